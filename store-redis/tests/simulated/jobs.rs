@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, lazy};
 use mtaio::cache::CacheNode;
 use mtaio::time::{Backoff, Deadline, timeout};
 use mtaio::{CancellationToken, RuntimeExt};
@@ -190,8 +190,8 @@ fn pushes_to_a_server_that_does_not_answer_end_together() {
         let late = async {
             // A task inherits the deadline, and ends by itself.
             let (queue, job) = (queue.clone(), "job".to_owned());
-            let task = async { sim.spawn(async move { queue.push(&job).await }) };
-            let pushed = Deadline::after(&sim, ms(50)).run(&sim, task).await.unwrap().await;
+            let spawn = lazy(|_| sim.spawn(async move { queue.push(&job).await }));
+            let pushed = Deadline::after(&sim, ms(50)).run(&sim, spawn).await.unwrap().await;
             (pushed.unwrap(), sim.now() - began)
         };
         let (pushed, (late, after)) = join(pushes, late).await;
