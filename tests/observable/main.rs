@@ -15,14 +15,14 @@ mod crowds;
 
 use std::cmp::Ordering;
 use std::pin::pin;
-use std::sync::Arc;
-use std::task::Poll;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
 
 use allocation_counter::measure;
-use mtaio::observable::{Change, MapChange, Observable, ObservableMap};
+use mtaio::observable::{Change, MapChange, Observable, ObservableMap, Watch};
 use mtaio::{Runtime, RuntimeExt};
 
-use common::{WORKER, Wakes, lets_others_run, on_every_runtime, poll_with, survives};
+use common::{WORKER, Wakes, lets_others_run, on_every_runtime, poll_with, survives, watched};
 
 on_every_runtime!(
     seeds = 50;
@@ -320,4 +320,34 @@ fn what_no_longer_follows_takes_no_room() {
     let source = Observable::new(1);
     let kept = measure(|| (0..10_000).for_each(|_| drop(source.map(|number| number + 1))));
     assert!(kept.bytes_current < 4096, "{} bytes", kept.bytes_current);
+}
+
+#[test]
+fn a_waker_may_subscribe_and_set_the_value_again() {
+    /// When it is woken, it waits with another watch and sets the value.
+    struct SetsAgain(Observable<u32>, Mutex<Option<Watch<u32>>>, Arc<Wakes>);
+
+    impl Wake for SetsAgain {
+        fn wake(self: Arc<Self>) {
+            let mut watch = self.0.watch();
+            assert!(poll_with(pin!(watch.changed()), &self.2).is_pending());
+            self.0.set(2);
+            *self.1.lock().unwrap() = Some(watch);
+        }
+    }
+
+    watched("a_waker_may_subscribe_and_set_the_value_again", || {
+        let (value, wakes) = (Observable::new(0), Wakes::new());
+        let again = Arc::new(SetsAgain(value.clone(), Mutex::default(), Arc::clone(&wakes)));
+        let (mut first, mut second) = (value.watch(), value.watch());
+        let waker = Waker::from(Arc::clone(&again));
+        assert!(pin!(first.changed()).poll(&mut Context::from_waker(&waker)).is_pending());
+        assert!(poll_with(pin!(second.changed()), &wakes).is_pending());
+        value.set(1);
+        assert_eq!(wakes.count(), 2, "the second watch, and that of the waker");
+        let third = again.1.lock().unwrap().take().expect("it was woken");
+        for mut watch in [first, second, third] {
+            assert_eq!(poll_with(pin!(watch.changed()), &wakes), Poll::Ready(Some(Arc::new(2))));
+        }
+    });
 }

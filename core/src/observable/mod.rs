@@ -28,8 +28,9 @@
 //! [`EventEmitter`](crate::event::EventEmitter); to hand each item to one consumer, a
 //! [`Queue`](crate::queue::Queue).
 //!
-//! No lock is held while your code runs: values are replaced, not changed in place. The exception is
-//! the `Ord` of the keys of an [`ObservableMap`].
+//! No lock is held while your code runs: values are replaced, not changed in place. The exceptions are
+//! the `Ord` of the keys of an [`ObservableMap`], and wakers: subscribers wait in a list of `event-listener`. A
+//! hand-written waker may read, set and subscribe, but it must not panic, or poll or drop a waiting subscription.
 
 mod changes;
 mod map;

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, ready};
 
+use event_listener::{Event, EventListener};
 use mtaio_runtime::Coop;
 
-use crate::sync::{Line, Numbered, Wakes, lock, poll_turn};
+use crate::sync::{Numbered, lock};
 
 /// A change of an [`Observable`](super::Observable) or a [`Derived`](super::Derived).
 #[derive(Debug, PartialEq)]
@@ -139,8 +141,9 @@ pub(super) struct State<C: Content> {
     pub(super) content: C,
     /// Nobody can change the content any more.
     pub(super) is_final: bool,
-    /// Subscribers of all kinds that wait for the next change.
-    waiting: Line,
+    /// Subscribers of all kinds that wait for the next change. Each change takes this list and leaves an empty one:
+    /// a list is locked while it wakes, and a waker may change the content again.
+    waiting: Event,
     pub(super) backlogs: Numbered<Backlog<C::Change>>,
     pub(super) derived: Numbered<Weak<Update>>,
 }
@@ -153,7 +156,7 @@ impl<C: Content> Shared<C> {
         Arc::new(Self(Mutex::new(State {
             content,
             is_final: false,
-            waiting: Line::new(),
+            waiting: Event::new(),
             backlogs: Numbered::new(),
             derived: Numbered::new(),
         })))
@@ -176,58 +179,56 @@ impl<C: Content> Shared<C> {
 ///
 /// Wakers, destructors and derived values are foreign code, so they run after the lock was released.
 pub(super) fn publish<C: Content>(mut state: MutexGuard<'_, State<C>>, changes: &[C::Change]) {
-    let mut wakes = Wakes::default();
     let mut missed = Vec::new();
     for (_, backlog) in state.backlogs.iter_mut() {
         changes.iter().for_each(|change| backlog.push(change, &mut missed));
     }
-    state.waiting.call_many(usize::MAX, &mut wakes);
+    let waiting = mem::take(&mut state.waiting);
     let derived: Vec<_> =
         state.derived.iter().filter_map(|(_, derived)| derived.upgrade()).collect();
     drop(state);
     drop(missed);
-    wakes.wake();
+    // Without any listener, `notify` would allocate the list.
+    if waiting.total_listeners() > 0 {
+        waiting.notify(usize::MAX);
+    }
     derived.iter().for_each(|update| update());
 }
 
 /// Waits for changes of a content. All kinds of subscriptions have one.
 pub(super) struct Reader<C: Content> {
     pub(super) shared: Arc<Shared<C>>,
-    place: Option<u64>,
+    listener: Option<EventListener>,
     coop: Coop,
 }
 
 impl<C: Content> Reader<C> {
     pub(super) fn new(shared: &Arc<Shared<C>>) -> Self {
-        Self { shared: Arc::clone(shared), place: None, coop: Coop::new() }
+        Self { shared: Arc::clone(shared), listener: None, coop: Coop::new() }
     }
 
     /// Returns the result of `next`, or waits for the next change. `None` is the end.
     pub(super) fn poll<T>(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         mut next: impl FnMut(&mut State<C>) -> Option<T>,
     ) -> Poll<Option<T>> {
-        let Self { shared, place, coop } = self;
-        ready!(coop.poll_proceed(cx));
-        let attempt = |state: &mut State<C>, place: &mut Option<u64>| {
-            // After a change the place is used up.
-            state.waiting.take_turn(place, false);
-            let found = next(state);
-            (found.is_some() || state.is_final).then_some(found)
-        };
-        let found = poll_turn(&shared.0, place, cx.waker(), |state| &mut state.waiting, attempt);
-        let found = ready!(found);
-        coop.next();
-        Poll::Ready(found)
-    }
-}
-
-impl<C: Content> Drop for Reader<C> {
-    fn drop(&mut self) {
-        let Some(place) = self.place else { return };
-        let waker = self.shared.lock().waiting.leave(place);
-        drop(waker);
+        ready!(self.coop.poll_proceed(cx));
+        loop {
+            let mut state = self.shared.lock();
+            let found = next(&mut state);
+            if found.is_some() || state.is_final {
+                drop(state);
+                self.listener = None;
+                self.coop.next();
+                return Poll::Ready(found);
+            }
+            // Under the lock, so that no change is missed.
+            let listener = self.listener.get_or_insert_with(|| state.waiting.listen());
+            drop(state);
+            ready!(Pin::new(listener).poll(cx));
+            self.listener = None;
+        }
     }
 }
 

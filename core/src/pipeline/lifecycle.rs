@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
+use async_lock::Semaphore;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use mtaio_runtime::{Ambient, DynRuntime, JoinError, Runtime, RuntimeExt, Task, TaskName};
@@ -12,7 +13,7 @@ use super::error::PipelineError;
 use super::link::Link;
 use crate::contain::{contain, discard};
 use crate::log;
-use crate::sync::{Permits, lock};
+use crate::sync::lock;
 
 /// The stages of a pipeline, which are set up for the first user and closed after the last one.
 ///
@@ -23,7 +24,7 @@ pub(super) struct Lifecycle<C: ?Sized, E> {
     pub(super) names: Vec<String>,
     entrance: Mutex<Entrance<E>>,
     /// The only permit is held from the start of a setup to the end of the close.
-    in_use: Arc<Permits>,
+    in_use: Arc<Semaphore>,
     /// Gets the errors of a close for which nobody waits.
     pub(super) on_close_error: Arc<Mutex<Option<CloseListener<E>>>>,
     pub(super) link: C,
@@ -74,7 +75,7 @@ impl<E> Drop for CloseErrors<E> {
 impl<C, E> Lifecycle<C, E> {
     pub(super) fn new(link: C, names: Vec<String>) -> Self {
         let entrance = Mutex::new(Entrance { session: Weak::new(), setup: None });
-        let in_use = Permits::new(1);
+        let in_use = Arc::new(Semaphore::new(1));
         Self { names, entrance, in_use, on_close_error: Arc::default(), link }
     }
 }
@@ -132,7 +133,7 @@ impl<C: ?Sized, E> Lifecycle<C, E> {
         let own_rt = rt.clone();
         let work = async move {
             let lifecycle = Arc::clone(&running.0);
-            let in_use = lifecycle.in_use.acquire().await;
+            let in_use = lifecycle.in_use.acquire_arc().await;
             lifecycle.link.setup().await?;
             let closing = Arc::clone(&lifecycle);
             let listener = Arc::clone(&lifecycle.on_close_error);

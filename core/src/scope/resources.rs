@@ -2,16 +2,17 @@ use std::borrow::Cow;
 use std::future::Future;
 use std::mem;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use async_lock::Semaphore;
 use mtaio_runtime::{Coop, Instant, OrderedMap, Runtime};
 
 use super::close::Open;
 use super::error::{CloseError, CloseFailure};
 use crate::contain::{contain, discard};
 use crate::log;
-use crate::sync::{Permits, lock};
+use crate::sync::lock;
 
 /// The future that closes a resource and owns it. It does nothing before its first poll.
 pub(super) type Closing = Pin<Box<dyn Future<Output = Result<(), CloseFailure>> + Send>>;
@@ -25,7 +26,7 @@ pub(super) struct Resources<R> {
     pub(super) limit: Option<Duration>,
     pub(super) list: Mutex<List>,
     /// Lets one caller at a time close the resources of a shared scope.
-    turn: OnceLock<Arc<Permits>>,
+    turn: Semaphore,
 }
 
 #[derive(Default)]
@@ -52,7 +53,7 @@ pub(super) struct Entry {
 
 impl<R: Runtime> Resources<R> {
     pub(super) fn new(rt: R) -> Self {
-        Self { rt, limit: None, list: Mutex::default(), turn: OnceLock::new() }
+        Self { rt, limit: None, list: Mutex::default(), turn: Semaphore::new(1) }
     }
 
     /// Moves everything into a new list.
@@ -61,7 +62,7 @@ impl<R: Runtime> Resources<R> {
         R: Clone,
     {
         let list = Mutex::new(mem::take(&mut *lock(&self.list)));
-        Self { rt: self.rt.clone(), limit: self.limit, list, turn: OnceLock::new() }
+        Self { rt: self.rt.clone(), limit: self.limit, list, turn: Semaphore::new(1) }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -100,7 +101,8 @@ impl<R: Runtime> Resources<R> {
 
     /// Like [`close_all`](Self::close_all), while others may use the scope. Resources in use stay, with an error.
     pub(super) async fn close_shared(&self) -> Vec<CloseError> {
-        let _turn = self.turn.get_or_init(|| Permits::new(1)).acquire().await;
+        Coop::new().await;
+        let _turn = self.turn.acquire().await;
         self.close_last_first(|entry| entry.closing.is_some()).await;
         let mut list = lock(&self.list);
         // The next call has a time limit of its own.
