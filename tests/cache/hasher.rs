@@ -57,3 +57,14 @@ fn each_key_of_the_hasher_counts() {
     assert_eq!(differ[..2], [[true; 3]; 2]);
     assert_eq!(differ[2..], [[false, true, true], [false, false, true]]);
 }
+
+/// 8,192 ids in a row go to 16 shards. By chance, each gets 512 with a standard deviation of 22.
+#[test]
+fn no_secret_crowds_a_row_of_integers_into_a_few_shards() {
+    for secret in 0..1_000 {
+        let state = KeyedState::with_keys(secret, secret + 1_000, 0, 0);
+        let mut shards = [0; 16];
+        (0..8_192_u64).for_each(|id| shards[(state.hash_one(id) >> 32) as usize % 16] += 1);
+        assert!(shards.iter().all(|ids| *ids < 640), "secret {secret}: {shards:?}");
+    }
+}

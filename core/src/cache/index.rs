@@ -50,6 +50,7 @@ impl Index {
         self.rebuild(len as u32 + 1, len + len / 3 + 1, hash_of);
     }
 
+    #[inline]
     pub(crate) fn remove(&mut self, hash: u32, slot: u32) {
         with_table!(self, table => {
             if let Ok(entry) = table.find_entry(wide(hash), |it| u32::from(*it) == slot) {

@@ -138,9 +138,28 @@ impl<K, V> Entries<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.index.find(hash, |slot| {
-            self.items[slot as usize].0.borrow() == key && !(self.has_void && self.is_void(slot))
-        })
+        if self.has_void {
+            return self.find_among_void(hash, key);
+        }
+        self.find_any(hash, key)
+    }
+
+    /// As [`find`](Self::find), in a shard without void entries.
+    #[inline(always)]
+    pub(crate) fn find_any<Q: Eq + ?Sized>(&self, hash: u32, key: &Q) -> Option<u32>
+    where
+        K: Borrow<Q>,
+    {
+        self.index.find(hash, |slot| self.items[slot as usize].0.borrow() == key)
+    }
+
+    #[cold]
+    fn find_among_void<Q: Eq + ?Sized>(&self, hash: u32, key: &Q) -> Option<u32>
+    where
+        K: Borrow<Q>,
+    {
+        let is_it = |slot| self.items[slot as usize].0.borrow() == key && !self.is_void(slot);
+        self.index.find(hash, is_it)
     }
 
     #[cold]
@@ -179,9 +198,18 @@ impl<K, V> Entries<K, V> {
 
     #[inline]
     pub(crate) fn hit(&mut self, hash: u32, slot: u32, now: Instant) {
+        if self.is_timed {
+            self.expiry.used(slot, now);
+        }
+        self.count_hit(hash, slot);
+    }
+
+    /// The part of a hit that needs no clock.
+    #[inline]
+    pub(crate) fn count_hit(&mut self, hash: u32, slot: u32) {
         self.hits += 1;
+        self.order.used(slot);
         self.order.requested(hash, true);
-        self.used(slot, now);
     }
 
     #[inline]

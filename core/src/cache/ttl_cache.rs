@@ -350,6 +350,32 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     {
         let (shard, hash) = self.locate(key);
         let mut entries = self.lock(shard);
+        if entries.is_timed || entries.has_void {
+            return self.read_checked(entries, shard, hash, key, read);
+        }
+        let Some(slot) = entries.find_any(hash, key) else {
+            entries.missed(hash);
+            return None;
+        };
+        let value = read(&entries.item(slot).1);
+        entries.count_hit(hash, slot);
+        Some(value)
+    }
+
+    /// As [`read`](Self::read), in a shard whose entries may have expired or be void.
+    // A call of its own: beside the clock it costs little, and inlined it would take the registers of the other case.
+    #[inline(never)]
+    fn read_checked<Q: Eq + ?Sized, T>(
+        &self,
+        mut entries: Held<'_, Entries<K, V>>,
+        shard: usize,
+        hash: u32,
+        key: &Q,
+        read: impl FnOnce(&V) -> T,
+    ) -> Option<T>
+    where
+        K: Borrow<Q>,
+    {
         let Some(slot) = entries.find(hash, key) else {
             entries.missed(hash);
             // Entries whose tag was invalidated wait to be freed. Misses share this work.
@@ -395,10 +421,8 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
         Q: Hash + ?Sized,
     {
         let hash = self.hasher.hash_one(key);
-        // The two come from different halves of the hash. With some secret keys of the hasher, 4 neighbouring
-        // bits are the same for most of a row of integers, but not those of two places.
-        let spread = (hash >> 32) ^ (hash >> 56);
-        (spread as usize & (self.shards.len() - 1), hash as u32)
+        // The two come from different halves of the hash.
+        ((hash >> 32) as usize & (self.shards.len() - 1), hash as u32)
     }
 }
 

@@ -65,7 +65,8 @@ impl fmt::Debug for KeyedHasher {
 impl Hasher for KeyedHasher {
     #[inline]
     fn finish(&self) -> u64 {
-        self.state
+        // With one secret in a hundred, a single product spreads a row of integers so unevenly that some shards overflow.
+        fold(self.state, GOLDEN)
     }
 
     #[inline]
@@ -98,6 +99,9 @@ impl Hasher for KeyedHasher {
         self.write_u64(number as u64);
     }
 }
+
+/// 2^64 divided by the golden ratio: a factor whose bits have no pattern.
+const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// Each bit of the result depends on most bits of both factors: the upper half of the product on all bits
 /// below, the lower half on all lower ones.
@@ -144,7 +148,7 @@ fn many(mut state: u64, bytes: &[u8], short: u64, long: u64) -> u64 {
 
 /// A bijection in which each bit of the result depends on all bits of the key: the finalizer of SplitMix64.
 const fn spread(key: u64) -> u64 {
-    let key = key.wrapping_add(0x9E37_79B9_7F4A_7C15);
+    let key = key.wrapping_add(GOLDEN);
     let key = (key ^ (key >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let key = (key ^ (key >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     key ^ (key >> 31)

@@ -37,10 +37,8 @@ impl<T> Shards<T> {
     /// Locks the table of the keys with this hash.
     #[inline]
     pub(crate) fn lock(&self, hash: u64) -> MutexGuard<'_, T> {
-        // The tables use the highest and the lowest bits. The place comes from two others, as in a cache: with
-        // some secret keys, 4 neighbouring bits are the same for most of a row of integers.
-        let spread = (hash >> 32) ^ (hash >> 56);
-        lock(&self.tables[spread as usize % self.tables.len()])
+        // The tables use the highest and the lowest bits.
+        lock(&self.tables[(hash >> 32) as usize % self.tables.len()])
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Mutex<T>> {

@@ -29,24 +29,18 @@ impl Ghost {
         let number = self.number(hash);
         let fingerprint = fingerprint(hash);
         let Some(Set(set)) = self.0.get_mut(number) else { return false };
-        if !set.contains(&fingerprint) {
-            return false;
+        // Without a branch, so that all places are compared at once.
+        let mut was_there = false;
+        for place in set {
+            was_there |= *place == fingerprint;
+            *place = if *place == fingerprint { 0 } else { *place };
         }
-        forget(set, fingerprint);
-        true
+        was_there
     }
 
     fn number(&self, hash: u32) -> usize {
         ((u64::from(hash) * self.0.len() as u64) >> 32) as usize
     }
-}
-
-// A call of its own: otherwise the compiler joins this loop with `contains`, which is slower then.
-#[inline(never)]
-fn forget(set: &mut [u16; 32], fingerprint: u16) {
-    let place = set.iter().take_while(|it| **it != fingerprint).count();
-    set.copy_within(place + 1.., place);
-    set[31] = 0;
 }
 
 /// The part of a hash that is remembered. It is never zero.

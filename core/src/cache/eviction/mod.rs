@@ -22,8 +22,8 @@ pub enum Eviction {
     /// they are used there.
     ///
     /// The cache adapts the size of this part to its load: small for scans and loops, larger for loads that
-    /// return to popular keys, and none for loads that return to recent keys. It notices a change of the load
-    /// after as many requests as a few times its capacity. A hit writes next to nothing.
+    /// return to popular keys, and none for loads that return to recent keys, where it evicts as LRU does. It
+    /// notices a change of the load after as many requests as a few times its capacity.
     ///
     /// An entry that is heavier than this whole part, and than 1/32 of its shard, is not on probation.
     #[default]

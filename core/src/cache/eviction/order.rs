@@ -16,6 +16,7 @@ use super::shadow::{SHARES, Shadows, Share};
 /// are all you need for cache eviction", SOSP 2023.) It differs from the paper:
 /// - The [share](SHARES) of the cache that is for new entries follows the load.
 /// - One use passes the probation.
+/// - While there is no probation, the main queue is ordered as by LRU.
 /// - A cache that was never full fills its main queue first.
 /// - An entry that is heavier than the whole small queue may be, and than [1/32](HEAVY) of the shard, goes to
 ///   the main one at once.
@@ -28,6 +29,8 @@ use super::shadow::{SHARES, Shadows, Share};
 #[repr(C)]
 pub(crate) struct Order {
     // First what a hit needs.
+    /// Whether a use is counted in the mark of its slot. Otherwise it may move the entry.
+    counts_uses: bool,
     eviction: Eviction,
     challenges: u8,
     /// Only in the shard that chooses the share.
@@ -40,6 +43,8 @@ pub(crate) struct Order {
     pub(crate) weight: u64,
     pub(crate) capacity: u64,
     share: Share,
+    /// How much of the capacity is for new entries. It [follows](Self::follow_share) the share.
+    small: u64,
     probation: Queue,
     main: Queue,
     ghost: Ghost,
@@ -72,6 +77,7 @@ impl Order {
     ) -> Self {
         let is_choosing = sample > 0 && eviction == Eviction::S3Fifo;
         Self {
+            counts_uses: false,
             eviction,
             shadows: is_choosing.then(|| Box::new(Shadows::new(0, sample))),
             marks: Vec::new(),
@@ -80,6 +86,7 @@ impl Order {
             weight: 0,
             capacity,
             share,
+            small: 0,
             probation: Queue::default(),
             main: Queue::default(),
             ghost: Ghost::default(),
@@ -99,14 +106,15 @@ impl Order {
         self.weights.as_ref().map_or(1, |weights| weights[slot as usize].into())
     }
 
-    /// How much of the capacity is for new entries.
+    /// Takes over the share that was chosen last, and returns how much of the capacity is for new entries.
     #[inline]
-    fn small(&self) -> u64 {
-        if self.eviction != Eviction::S3Fifo {
-            return 0;
+    fn follow_share(&mut self) -> u64 {
+        if self.eviction == Eviction::S3Fifo {
+            let share = SHARES[self.share.load(Ordering::Relaxed)];
+            self.small = (self.capacity * share / 1_024).max(share.min(1));
+            self.counts_uses = share > 0;
         }
-        let share = SHARES[self.share.load(Ordering::Relaxed)];
-        (self.capacity * share / 1_024).max(share.min(1))
+        self.small
     }
 
     /// Notes that the key with this hash was looked up. `is_hit`: it was found.
@@ -119,7 +127,7 @@ impl Order {
 
     #[inline]
     pub(crate) fn used(&mut self, slot: u32) {
-        if self.eviction == Eviction::S3Fifo {
+        if self.counts_uses {
             let mark = &mut self.marks[slot as usize];
             if *mark & !PROBATION < MOST_USES {
                 *mark += 1;
@@ -131,17 +139,19 @@ impl Order {
 
     #[inline(never)]
     fn reorder(&mut self, slot: u32) {
-        if self.eviction == Eviction::Lru {
-            self.main.renew(&mut self.links, slot);
-        } else if self.eviction == Eviction::Lfu {
-            self.requeue(slot, 0, self.uses[slot as usize].saturating_add(1));
+        match self.eviction {
+            // The mark is from a time with a probation.
+            Eviction::S3Fifo if self.marks[slot as usize] != 0 => self.requeue(slot, 0, 0),
+            Eviction::S3Fifo | Eviction::Lru => self.main.renew(&mut self.links, slot),
+            Eviction::Lfu => self.requeue(slot, 0, self.uses[slot as usize].saturating_add(1)),
+            Eviction::Fifo => {}
         }
     }
 
     /// Adds an entry, and returns its new slot.
     pub(crate) fn push(&mut self, hash: u32, weight: u32) -> u32 {
         let slot = self.links.len() as u32;
-        let small = self.small();
+        let small = self.follow_share();
         let is_filling = self.main.weight + u64::from(weight) <= self.capacity - small;
         let mark = self.mark_of_new(hash, weight, small, is_filling);
         self.links.push(Link { before: slot, after: slot, hash });
@@ -156,8 +166,8 @@ impl Order {
         slot
     }
 
-    /// Puts a new entry in the place of the one in `slot`, which is evicted.
-    #[inline]
+    /// Puts a new entry in the place of the one in `slot`, which is the last [victim](Self::victim).
+    #[inline(always)]
     pub(crate) fn replace(&mut self, slot: u32, hash: u32, weight: u32) {
         if let Some(shadows) = &mut self.shadows {
             shadows.evicted(&self.links);
@@ -165,7 +175,7 @@ impl Order {
         // The slot goes to the end of its queue, where the new entry mostly stays. That changes no link.
         let (queue, links) = self.queue(slot);
         queue.renew(links, slot);
-        let small = self.small();
+        let small = self.small;
         // If the share of new entries became smaller, the main queue grows.
         let is_growing =
             self.main.weight == 0 || self.probation.weight >= small + self.weight_of(slot);
@@ -189,7 +199,7 @@ impl Order {
         self.enqueue(slot);
     }
 
-    #[inline]
+    #[inline(always)]
     fn mark_of_new(&mut self, hash: u32, weight: u32, small: u64, has_main_room: bool) -> u8 {
         if let Some(shadows) = &mut self.shadows {
             shadows.insert(hash);
@@ -206,9 +216,9 @@ impl Order {
         if *uses == 0 {
             return true;
         }
-        // Every fourth challenge is free. Otherwise the entries of a loop would lose more uses than they get.
+        // Every eighth challenge is free. Otherwise the entries of a loop would lose more uses than they get.
         self.challenges = self.challenges.wrapping_add(1);
-        *uses -= u8::from(self.challenges % 4 != 0);
+        *uses -= u8::from(self.challenges % 8 != 0);
         self.main.renew(&mut self.links, victim);
         false
     }
@@ -254,14 +264,14 @@ impl Order {
     }
 
     /// The entry to evict next. `kept` is spared; without the others, it has to fit.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn victim(&mut self, kept: Option<u32>) -> Option<u32> {
         if self.eviction == Eviction::Lfu {
             let two = |queue: &Queue| queue.first().map(|it| [it, self.links[it as usize].after]);
             let mut oldest = self.by_uses.values().filter_map(two).flatten();
             return oldest.find(|slot| kept != Some(*slot));
         }
-        let small = self.small();
+        let small = self.follow_share();
         let mut spared = 0;
         loop {
             // If the main queue has no other entry, the others are on probation, however few they are.

@@ -13,7 +13,7 @@ pub(crate) type Share = Arc<AtomicUsize>;
 /// How much of a cache is for new entries, which are on probation there, in 1,024ths. The first is safe while
 /// the evidence for another one is weak. The second is for loops and scans, the third for loads that return to
 /// popular keys, and the last for loads that return to recent keys.
-pub(super) const SHARES: [u64; 4] = [51, 8, 128, 0];
+pub(super) const SHARES: [u64; 4] = [32, 8, 160, 0];
 
 /// The numbers of these shares.
 const SAFE: usize = 0;
@@ -42,12 +42,12 @@ pub(super) struct Shadows {
 /// How often the share is chosen while the real cache gets as many requests as it has entries.
 const CHOICES: usize = 4;
 
-/// Each choice multiplies the weight of earlier requests by this. After 10 times as many requests as there are
+/// Each choice multiplies the weight of earlier requests by this. After 14 times as many requests as there are
 /// entries, about a third of it is left.
-const MEMORY: f32 = 0.97;
+const MEMORY: f32 = 0.98;
 
 /// A lead of less than this many standard deviations may be chance.
-const LEAD: f32 = 2.5;
+const LEAD: f32 = 3.0;
 
 /// A cache without a probation is chosen only if it leads by more hits than this part of its capacity.
 ///
