@@ -79,13 +79,16 @@ impl<C: AsRef<Core<S, R>>, S: Supply, R: Runtime> Acquire<C, S, R> {
     fn poll_wait(&mut self, waker: &Waker) -> Poll<Result<S::Grant, AcquireError>> {
         let core = self.core.as_ref();
         let patience = self.patience;
+        // The clock is read once for the limit and for the beginning of the wait.
+        let mut now = None;
         let limit = *self.limit.get_or_insert_with(|| {
             let patience = patience.or(core.lock().patience);
-            patience.limit(core.rt.now())
+            patience.limit(*now.insert(core.rt.now()))
         });
         loop {
             let Some(place) = self.place else {
-                match self.begin(limit, waker.clone())? {
+                let now = now.take().unwrap_or_else(|| self.core.as_ref().rt.now());
+                match self.begin(limit, now, waker.clone())? {
                     Some(grant) => return Poll::Ready(Ok(grant)),
                     None => continue,
                 }
@@ -110,9 +113,13 @@ impl<C: AsRef<Core<S, R>>, S: Supply, R: Runtime> Acquire<C, S, R> {
     }
 
     /// Joins the waiters, unless the weight is granted now or the wait would be in vain.
-    fn begin(&mut self, limit: WaitLimit, waker: Waker) -> Result<Option<S::Grant>, AcquireError> {
+    fn begin(
+        &mut self,
+        limit: WaitLimit,
+        now: Instant,
+        waker: Waker,
+    ) -> Result<Option<S::Grant>, AcquireError> {
         let core = self.core.as_ref();
-        let now = core.rt.now();
         let mut state = core.lock();
         let heaviest = state.semaphore.supply.heaviest();
         // Nothing is admitted any more if all permits were forgotten.

@@ -38,6 +38,8 @@ struct Shared {
     parent: AtomicWaker,
     /// The slots to poll, in the order of their wakes.
     woken: Mutex<VecDeque<u64>>,
+    /// Whether there are any. It changes under their lock. Most looks find none, and need no lock for that.
+    has_woken: AtomicBool,
 }
 
 struct SlotWaker {
@@ -52,7 +54,8 @@ const KEPT: usize = 256;
 
 impl<K: Copy, F: Future> SlotSet<K, F> {
     pub(crate) fn new() -> Self {
-        let shared = Shared { parent: AtomicWaker::new(), woken: Mutex::default() };
+        let has_woken = AtomicBool::new(false);
+        let shared = Shared { parent: AtomicWaker::new(), woken: Mutex::default(), has_woken };
         Self { slots: Numbered::new(), vacant: VecDeque::new(), shared: Arc::new(shared) }
     }
 
@@ -154,11 +157,16 @@ impl<K: Copy, F: Future> SlotSet<K, F> {
 
 impl Shared {
     /// The next slot to poll, and the number of the others.
+    #[inline]
     fn next_woken(&self) -> Option<(u64, usize)> {
+        if !self.has_woken.load(Ordering::Acquire) {
+            return None;
+        }
         let mut woken = lock(&self.woken);
+        let next = woken.pop_front();
         woken.shrink_after_peak();
-        let next = woken.pop_front()?;
-        Some((next, woken.len()))
+        self.has_woken.store(!woken.is_empty(), Ordering::Release);
+        Some((next?, woken.len()))
     }
 }
 
@@ -169,7 +177,10 @@ impl Wake for SlotWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
-            lock(&self.shared.woken).push_back(self.number);
+            let mut woken = lock(&self.shared.woken);
+            woken.push_back(self.number);
+            self.shared.has_woken.store(true, Ordering::Release);
+            drop(woken);
             self.shared.parent.wake();
         }
     }
