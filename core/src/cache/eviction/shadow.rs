@@ -13,7 +13,7 @@ pub(crate) type Share = Arc<AtomicUsize>;
 /// How much of a cache is for new entries, which are on probation there, in 1,024ths. The first is safe while
 /// the evidence for another one is weak. The second is for loops and scans, the third for loads that return to
 /// popular keys, and the last for loads that return to recent keys.
-pub(super) const SHARES: [u64; 4] = [32, 8, 160, 0];
+pub(super) const SHARES: [u64; 4] = [48, 8, 160, 0];
 
 /// The numbers of these shares.
 const SAFE: usize = 0;
