@@ -113,11 +113,13 @@ impl<E: fmt::Display> fmt::Display for ServeError<E> {
     }
 }
 
-impl<E: Error + 'static> Error for ServeError<E> {
+/// `E` need not be an [`Error`], so that `?` works also if the stages return boxed errors or those of `anyhow`. The error of
+/// a stage is therefore part of the message, and not the `source`.
+impl<E: fmt::Debug + fmt::Display> Error for ServeError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Refused(error) => Some(error),
-            Self::Stage(error) => error.source(),
+            Self::Stage(_) => None,
             Self::Source(error) => Some(&**error),
         }
     }

@@ -84,7 +84,8 @@ impl Supervisor {
     }
 
     /// Sets a function that is called for each end of the tasks that start after this, for logs and alerts.
-    /// It is not called for a task that is cancelled. Its panics are ignored.
+    /// An end during a shutdown has [`NextStep::Stop`](super::NextStep::Stop). It is not called for a task that is
+    /// cancelled. Its panics are ignored.
     #[must_use]
     pub fn on_end(mut self, hook: impl Fn(&TaskEnd) + Send + Sync + 'static) -> Self {
         self.child.on_end = Some(Arc::new(hook));
