@@ -42,9 +42,9 @@ pub(super) struct Shadows {
 /// How often the share is chosen while the real cache gets as many requests as it has entries.
 const CHOICES: usize = 4;
 
-/// Each choice multiplies the weight of earlier requests by this. After 14 times as many requests as there are
+/// Each choice multiplies the weight of earlier requests by this. After 10 times as many requests as there are
 /// entries, about a third of it is left.
-const MEMORY: f32 = 0.98;
+const MEMORY: f32 = 0.97;
 
 /// A lead of less than this many standard deviations may be chance.
 const LEAD: f32 = 3.0;
