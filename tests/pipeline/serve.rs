@@ -330,7 +330,7 @@ async fn all_items_of_a_failed_batch_are_repeated<R: Runtime>(rt: R) {
     let error = refused.into_result().expect_err("it could wait for ever");
     assert!(matches!(error, ServeError::Refused(_)), "{error}");
     // As by `?`, though the stages' `String` is no `Error`.
-    let error: Box<dyn std::error::Error + Send + Sync> = error.into();
+    let error: Box<dyn Error + Send + Sync> = error.into();
     assert!(error.to_string().contains("without a time limit"), "{error}");
 
     let batches = pipeline::<String>().batch(Batch::size(4).within(ms(3)), add);
