@@ -104,6 +104,27 @@ fn what_is_read_soon_after_it_was_written_is_there() {
     });
 }
 
+/// 1,700 keys forwards and backwards. After each turn the 1,024 newest entries are read in a row, which at best makes
+/// 60 % of the requests hits. A queue that spares used entries keeps old ones in their place, and finds 40 %.
+#[test]
+fn keys_that_are_read_to_and_fro_find_what_lru_would() {
+    Sim::explore(Explore::new().seeds(0..5), |rt| async move {
+        let cache = TtlCache::<usize, ()>::new(&rt, 1_024).expect("a capacity");
+        let run = |turns| {
+            let before = cache.stats().hits;
+            for key in (0..turns).flat_map(|_| (0..1_700).chain((0..1_700).rev())) {
+                if cache.get(&key).is_none() {
+                    cache.insert(key, ());
+                }
+            }
+            (cache.stats().hits - before) as f64 / f64::from(turns * 3_400)
+        };
+        run(6);
+        let part = run(6);
+        assert!(part > 0.59, "{part}");
+    });
+}
+
 /// All shards use what one of them found out.
 #[test]
 fn shards_follow_the_load() {

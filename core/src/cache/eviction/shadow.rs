@@ -42,6 +42,10 @@ pub(super) struct Shadows {
 /// How often the share is chosen while the real cache gets as many requests as it has entries.
 const CHOICES: usize = 4;
 
+/// A cache that evicts nothing has nothing to learn: the shadows rest after this many times as many requests as it has
+/// entries. More than once, since a load may read all entries in a row, and shadows that miss the end of it misjudge it.
+const IDLE: usize = 4;
+
 /// Each choice multiplies the weight of earlier requests by this. After 10 times as many requests as there are
 /// entries, about a third of it is left.
 const MEMORY: f32 = 0.97;
@@ -96,8 +100,7 @@ impl Shadows {
     #[cold]
     pub(super) fn request(&mut self, hash: u32, is_hit: bool, share: &Share) {
         let places = self.caches[0].order.capacity as usize;
-        if self.idle >= places {
-            // A cache that evicts nothing has nothing to learn.
+        if self.idle >= IDLE * places {
             return;
         }
         self.idle += 1;
