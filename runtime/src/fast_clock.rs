@@ -6,10 +6,10 @@ use crate::Instant;
 /// A clock that reads the processor's time-stamp counter and follows a reference clock. For
 /// adapters that offer a cheaper `now`.
 ///
-/// It never goes back, on any thread. After every 100 ms of use it is compared with the reference:
-/// if it fell behind, it steps forward; if it ran ahead, it runs slower until the reference has
-/// caught up. Between two comparisons it drifts by less than a microsecond, because the counter's
-/// rate is known to a few parts in a million.
+/// It never goes back, on any thread, and advances in steps of a microsecond or more. After every
+/// 100 ms of use it is compared with the reference: if it fell behind, it steps forward; if it ran
+/// ahead, it runs slower until the reference has caught up. Between two comparisons it drifts by less
+/// than a microsecond, because the counter's rate is known to a few parts in a million.
 ///
 /// The crate `quanta` calibrates the counter. On a processor without a reliable counter, `quanta`
 /// reads the system's clock instead.
@@ -28,6 +28,9 @@ pub struct FastClock {
     true_rate: u64,
     /// Counts between two comparisons.
     period: u64,
+    /// The latest time that was returned. The counter alone can go back between threads: those of two processors may
+    /// differ a little, and one may be read ahead of the instructions that take a lock.
+    returned: AtomicU64,
 }
 
 impl FastClock {
@@ -47,6 +50,7 @@ impl FastClock {
             rate: AtomicU64::new(rate),
             true_rate: rate,
             period: counts(PERIOD, rate),
+            returned: AtomicU64::new(0),
             counter,
         };
         let (nanos, count) = clock.sample(reference);
@@ -70,7 +74,7 @@ impl FastClock {
             fence(Ordering::Acquire);
             let stable = version % 2 == 0 && self.version.load(Ordering::Relaxed) == version;
             if stable && elapsed < self.period {
-                return Instant::from_nanos(nanos);
+                return Instant::from_nanos(self.advance(nanos));
             }
             if stable {
                 self.compare(version, &reference);
@@ -78,6 +82,16 @@ impl FastClock {
                 std::hint::spin_loop();
             }
         }
+    }
+
+    /// Returns the time to report when the counter says `nanos`.
+    #[inline]
+    fn advance(&self, nanos: u64) -> u64 {
+        let returned = self.returned.load(Ordering::Relaxed);
+        if nanos.saturating_sub(returned) < STEP {
+            return returned;
+        }
+        self.returned.fetch_max(nanos, Ordering::Relaxed).max(nanos)
     }
 
     /// Compares the counter with the reference, unless another thread is doing so.
@@ -141,6 +155,9 @@ impl FastClock {
 
 /// Nanoseconds between two comparisons with the reference.
 const PERIOD: u64 = 100_000_000;
+
+/// The shortest step of the time, in nanoseconds. Each step is a write that all processors share, so there are few.
+const STEP: u64 = 1_000;
 
 /// Reading the reference takes longer than this, in nanoseconds, only if the thread was
 /// interrupted.
@@ -220,6 +237,20 @@ mod tests {
         time.store(10 * PERIOD, Ordering::Relaxed);
         processor.increment(2 * PERIOD);
         assert!(clock.now(reference) >= reference(), "it follows its reference again");
+    }
+
+    #[test]
+    fn stands_still_while_the_counter_is_behind_an_earlier_reading() {
+        let (counter, processor) = quanta::Clock::mock();
+        let reference = || Instant::from_nanos(PERIOD);
+        let clock = FastClock::of(counter, reference);
+        processor.increment(50_000);
+        let before = clock.now(reference);
+        assert_eq!(before, reference() + Duration::from_micros(50));
+        processor.decrement(40);
+        assert_eq!(clock.now(reference), before);
+        processor.increment(40 + STEP);
+        assert_eq!(clock.now(reference), before + Duration::from_micros(1));
     }
 
     #[test]
