@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::builder::{ConsumerBuilder, Settings};
 use super::entry::{Entry, Fields};
 use super::error::StreamError;
-use super::group::{Group, Held, Hold, Letter, Look, TakenEntry, is_no_group};
+use super::group::{Group, Held, Hold, Letter, Look, Seen, TakenEntry, is_no_group};
 use super::held::{HeldEntries, Lease};
 use super::id::Id;
 use super::node::StreamNode;
@@ -44,8 +44,7 @@ pub(super) struct Shared {
     pub(super) held: HeldEntries,
     /// When the next call looks for entries of others.
     claim_at: Mutex<Instant>,
-    /// The last new entry that this consumer got.
-    seen: Mutex<Option<Id>>,
+    seen: Mutex<Option<Seen>>,
     pub(super) looked: Mutex<Look>,
     counts: Counts,
     is_kept: AtomicBool,
@@ -215,17 +214,7 @@ impl Shared {
             }
             let taken = match self.group.take(claims, reads).await {
                 Err(error) if is_no_group(&error) => {
-                    let mut seen = *self.seen.lock();
-                    let is_again = seen.is_some();
-                    if self.start == "$" && !is_again {
-                        // If the server loses the group, a new one goes on here, and not with the next entry.
-                        let last = self.checked(self.group.last_id().await)?;
-                        seen = Some(last.unwrap_or(Id::ZERO));
-                        *self.seen.lock() = seen;
-                    }
-                    let created = self.group.create(&self.start, seen).await;
-                    self.checked(created)?;
-                    log::group_created(&self.group.stream, &self.group.name, is_again);
+                    self.checked(self.create_group().await)?;
                     return Ok(None);
                 }
                 taken => self.checked(taken)?,
@@ -244,6 +233,27 @@ impl Shared {
         }
     }
 
+    /// Creates the group: for the first time, or because the server has lost it.
+    async fn create_group(&self) -> Result<(), NodeError> {
+        let seen = self.seen.lock().clone();
+        let go_on_after = |id: Id| {
+            *self.seen.lock() = Some(Seen { id, fields: None });
+            id.to_string()
+        };
+        let start = match &seen {
+            Some(seen) if self.group.is_new_since(seen).await? => go_on_after(Id::ZERO),
+            Some(seen) => seen.id.to_string(),
+            // If the server loses the group, a new one goes on here, and not with the next entry.
+            None if self.start == "$" => {
+                go_on_after(self.group.last_id().await?.unwrap_or(Id::ZERO))
+            }
+            None => self.start.clone(),
+        };
+        self.group.create(&start).await?;
+        log::group_created(&self.group.stream, &self.group.name, seen.is_some());
+        Ok(())
+    }
+
     /// Begins the work on an entry, or gives it up if there is no sense in it.
     async fn open(
         self: &Arc<Self>,
@@ -251,9 +261,11 @@ impl Shared {
         sent: Instant,
     ) -> Result<Option<(Entry, Receipt)>, StreamError> {
         let TakenEntry { is_claimed, id, attempt, fields } = taken;
-        if !is_claimed {
+        if let Some(id) = Id::parse(&id).filter(|_| !is_claimed) {
             let mut seen = self.seen.lock();
-            *seen = (*seen).max(Id::parse(&id));
+            if seen.as_ref().is_none_or(|seen| seen.id < id) {
+                *seen = Some(Seen { id, fields: fields.clone().ok() });
+            }
         }
         let until = self.group.trusted_until(sent);
         let lease = Arc::new(Lease::new(Arc::clone(&id), attempt, until));

@@ -56,6 +56,14 @@ pub(super) struct TakenEntry {
     pub(super) fields: Result<Fields, usize>,
 }
 
+/// The last new entry that a consumer got. If the server loses the group, a new one goes on after it.
+#[derive(Clone)]
+pub(super) struct Seen {
+    pub(super) id: Id,
+    /// `None` if they were not read.
+    pub(super) fields: Option<Fields>,
+}
+
 /// An entry that this consumer has, for [`Group::hold`].
 pub(super) struct Hold {
     pub(super) id: Arc<str>,
@@ -191,15 +199,27 @@ impl Group {
         Ok(Look { pending, lag: u64::try_from(lag).ok(), dead, age })
     }
 
-    /// Creates the group, if there is none. `seen` is the last entry that this consumer got from an earlier one.
-    pub(super) async fn create(&self, start: &str, seen: Option<Id>) -> Result<(), NodeError> {
-        let stream = self.stream.as_bytes();
-        let start = match seen {
-            None => start.to_owned(),
-            // The ids of a new stream with the same name may begin anywhere.
-            Some(seen) if self.last_id().await? < Some(seen) => "0".to_owned(),
-            Some(seen) => seen.to_string(),
+    /// Whether the stream is another one than that of `seen`. The ids of a new stream with the same name may begin
+    /// anywhere, and may be those of the old one.
+    pub(super) async fn is_new_since(&self, seen: &Seen) -> Result<bool, NodeError> {
+        if self.last_id().await? < Some(seen.id) {
+            return Ok(true);
+        }
+        let Some(known) = &seen.fields else { return Ok(false) };
+        let id = seen.id.to_string();
+        let range = [b"XRANGE", self.stream.as_bytes(), id.as_bytes(), id.as_bytes()];
+        let Frame::Array(mut entries) = self.command(&range).await? else {
+            return Err(unexpected());
         };
+        // It may have been trimmed.
+        let Some(Frame::Array(mut entry)) = entries.pop() else { return Ok(false) };
+        let Some(Frame::Array(fields)) = entry.pop() else { return Err(unexpected()) };
+        Ok(read_fields(fields)?.as_ref() != Ok(known))
+    }
+
+    /// Creates the group, if there is none. It gets the entries after `start`.
+    pub(super) async fn create(&self, start: &str) -> Result<(), NodeError> {
+        let stream = self.stream.as_bytes();
         let create: [&[u8]; 6] =
             [b"XGROUP", b"CREATE", stream, self.name.as_bytes(), start.as_bytes(), b"MKSTREAM"];
         match self.command(&create).await {

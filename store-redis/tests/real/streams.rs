@@ -129,8 +129,13 @@ async fn entries_outlive_their_group_and_their_stream(on: On) {
     finish(take("5").await).await;
     finish(in_work).await;
     assert_eq!(server.say("DEL orders"), ":1");
+    server.say("XADD orders 1-1 number 0");
+    finish(take("0").await).await;
+    // A new stream may have the ids of the old one.
+    assert_eq!(server.say("DEL orders"), ":1");
     server.say("XADD orders 1-1 number 6");
     finish(take("6").await).await;
+    assert_eq!(server.say("XGROUP DESTROY orders billing"), ":1");
 
     // An entry that was trimmed can't be repeated, so it is kept with its error.
     publish("7").await;
