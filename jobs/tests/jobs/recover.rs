@@ -16,9 +16,16 @@ const PAGE: usize = 4096;
 const JOBS: u64 = 400;
 const DEAD: u64 = 3;
 
-fn open<R: Runtime>(rt: &R, folder: &Folder, file: &str) -> JobQueue<String> {
+/// `name` is that of a queue whose own one is lost.
+fn open<R: Runtime>(
+    rt: &R,
+    folder: &Folder,
+    file: &str,
+    name: Option<&String>,
+) -> JobQueue<String> {
     let store = FileStore::open(folder.file().with_file_name(file)).unwrap();
-    builder("mails").max_attempts(1).build(rt, store).unwrap()
+    let queue = name.map_or_else(|| builder("mails"), |name| JobQueue::builder(name.clone()));
+    queue.max_attempts(1).build(rt, store).unwrap()
 }
 
 fn value(id: u64) -> String {
@@ -27,7 +34,7 @@ fn value(id: u64) -> String {
 
 /// A file with jobs of seven keys, a delayed one, dead ones, and one that has ended.
 async fn fill<R: Runtime>(rt: &R, folder: &Folder) -> Vec<u8> {
-    let queue = open(rt, folder, "jobs.db");
+    let queue = open(rt, folder, "jobs.db", None);
     queue.push(&String::new()).id("done").await.unwrap();
     run_calls(&queue, 1, 1, async |_| Ok(())).await;
     for id in 0..DEAD {
@@ -55,7 +62,7 @@ async fn recover<R: Runtime>(rt: &R, folder: &Folder, damaged: &[u8], how: &str)
         Err(error) => panic!("{how}: {error}"),
     };
     assert!(fs::read(folder.file()).unwrap() == damaged, "{how}: it was changed");
-    let queue = open(rt, folder, "new.db");
+    let queue = open(rt, folder, "new.db", recovered.unnamed.first());
     let counts = queue.counts().await.unwrap();
     assert_eq!((counts.jobs(), counts.dead), (recovered.jobs, recovered.dead), "{how}");
     let last: Mutex<BTreeMap<String, u64>> = Mutex::default();
