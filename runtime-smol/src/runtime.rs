@@ -111,16 +111,17 @@ impl Runtime for Smol {
         F: Future<Output = ()> + Send + 'static,
     {
         // The code that drives the executor may have a deadline. Its tasks must not inherit it.
-        let future = Detached::new(future);
-        match &self.executor {
-            Handle::Global => smol::spawn(future).detach(),
-            Handle::Static(executor) => executor.spawn(future).detach(),
+        let shared;
+        let executor = match &self.executor {
+            Handle::Global => return smol::spawn(Detached::new(future)).detach(),
+            Handle::Static(executor) => executor,
             Handle::Shared(executor) => {
-                if let Some(executor) = executor.upgrade() {
-                    executor.spawn(future).detach();
-                }
+                let Some(executor) = executor.upgrade() else { return };
+                shared = executor;
+                &*shared
             }
-        }
+        };
+        executor.spawn(Detached::new(future)).detach();
     }
 
     fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {

@@ -91,7 +91,7 @@ impl<T: Send + 'static> Task<T> {
 impl<T> Future for Task<T> {
     type Output = Result<T, JoinError>;
 
-    #[inline]
+    #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Some(shared) = self.shared.take() else {
             panic!("task `{}` polled after completion", self.name)

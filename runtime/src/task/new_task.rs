@@ -31,7 +31,7 @@ pub struct NewTask<T> {
 
 impl<T: Send + 'static> NewTask<T> {
     /// Creates a task with a name for diagnostics.
-    #[inline]
+    #[inline(always)]
     pub fn new(name: impl Into<TaskName>) -> Self {
         Self { name: name.into(), shared: Shared::new() }
     }

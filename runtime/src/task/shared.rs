@@ -45,7 +45,7 @@ enum Outcome<T> {
 }
 
 impl<T> Shared<T> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn new() -> Arc<Self> {
         // Constants are written to the new place directly. Anything else would be copied there, which takes
         // a tenth of the time of a small task.
@@ -80,7 +80,7 @@ impl<T> Shared<T> {
     ///
     /// The reference of the running side is dropped before the joiner is woken. The joiner then
     /// usually holds the only one, and needs no lock.
-    #[inline]
+    #[inline(always)]
     pub(super) fn finish(shared: Arc<Self>, result: Result<T, JoinError>) {
         let mut state = shared.lock();
         if !matches!(state.outcome, Outcome::Awaited) {
