@@ -96,7 +96,7 @@ impl<F, P> BatchWorker<F, P> {
             assert!(returned == count, "it returned {returned} results for {count} items");
             results
         })));
-        let called = Ticket::work_on_all(&tickets, calling).await;
+        let called = Ticket::lease_of_all(&tickets).run(calling).await;
         counts.end(started, &context.rt);
         let results: Vec<Result<F::Out, Fault<F::Err>>> = match called {
             Some(Ok(results)) => results.into_iter().map(|it| it.map_err(Fault::Error)).collect(),

@@ -1,5 +1,3 @@
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -9,7 +7,7 @@ use futures_util::future::select_all;
 use mtaio_runtime::{DynRuntime, Instant, Panic, Runtime};
 
 use super::error::{Fault, PipelineError};
-use super::follow::{Followed, Leased};
+use super::follow::{Followed, Lease};
 use super::report::RunEnd;
 use super::source::Failure;
 use crate::contain::discard;
@@ -144,6 +142,7 @@ impl ItemCounts {
 
 impl<'a> Ticket<'a> {
     /// For an item that was just taken from the source.
+    #[inline]
     pub(super) fn taken(counts: &'a ItemCounts) -> Self {
         counts.taken.add(1);
         let mut ticket = Self::none(counts);
@@ -163,6 +162,7 @@ impl<'a> Ticket<'a> {
         Self { weight: 0, end: End::Unprocessed, counts, followed: None }
     }
 
+    #[inline]
     pub(super) fn absorb(&mut self, mut other: Self) {
         self.weight += std::mem::take(&mut other.weight);
         match (&mut self.followed, other.followed.take()) {
@@ -185,37 +185,34 @@ impl<'a> Ticket<'a> {
         std::mem::replace(self, Self::none(self.counts))
     }
 
-    /// Runs `work` on the items. Returns `None` if their leases are lost.
-    ///
-    /// The caller pins the work, since futures are large, and each function that gets one as a value moves it.
-    pub(super) fn work<'b, F: Future>(&'b self, work: Pin<&'b mut Option<F>>) -> Leased<'b, F> {
-        Leased::new(self.followed.as_ref().map(|followed| followed.lost()), work)
+    /// The leases of the items.
+    #[inline]
+    pub(super) fn lease(&self) -> Lease<'_> {
+        Lease { lost: self.followed.as_ref().map(|followed| followed.lost()) }
     }
 
     /// Whether a lease is lost now.
+    #[inline]
     pub(super) fn is_lost(&self) -> bool {
         let is_lost = |followed: &Followed<'_>| followed.lost().now_or_never().is_some();
         self.followed.as_deref().is_some_and(is_lost)
     }
 
-    /// Runs `work` on the items of all tickets, as [`work`](Self::work).
-    pub(super) fn work_on_all<'b, F: Future>(
-        tickets: &'b [Self],
-        work: Pin<&'b mut Option<F>>,
-    ) -> Leased<'b, F> {
+    /// The leases of the items of all tickets.
+    pub(super) fn lease_of_all(tickets: &[Self]) -> Lease<'_> {
         let followed = tickets.iter().filter_map(|ticket| ticket.followed.as_ref());
         let leases: Vec<_> = followed.map(|followed| followed.lost()).collect();
-        let lost = (!leases.is_empty()).then(|| select_all(leases).map(drop).boxed());
-        Leased::new(lost, work)
+        Lease { lost: (!leases.is_empty()).then(|| select_all(leases).map(drop).boxed()) }
     }
 
-    /// Ends the items after [`work`](Self::work) has returned `None`.
+    /// Ends the items after their [`Lease`] was lost.
     pub(super) fn lose(self) {
         let text = "stopped, because the lease of another item in its batch was lost";
         // The items with lost leases know it themselves.
         self.end_with(End::Failed, Failure::new(text));
     }
 
+    #[inline]
     pub(super) fn end(mut self, end: End) {
         self.end = end;
     }
@@ -229,6 +226,7 @@ impl<'a> Ticket<'a> {
 }
 
 impl Drop for Ticket<'_> {
+    #[inline]
     fn drop(&mut self) {
         self.counts.ended[self.end as usize].add(self.weight);
         if let Some(followed) = self.followed.take() {
@@ -242,14 +240,17 @@ impl Drop for Ticket<'_> {
 pub(super) struct Count(AtomicU64);
 
 impl Count {
+    #[inline]
     pub(super) fn add(&self, n: u64) {
         self.set(self.get().wrapping_add(n));
     }
 
+    #[inline]
     fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);
     }
 
+    #[inline]
     pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -270,6 +271,7 @@ const INTERVAL: u64 = 64;
 
 impl StageCounts {
     /// Counts an item that the stage takes. Returns the time if the call is to be timed.
+    #[inline]
     pub(super) fn start(&self, rt: &DynRuntime) -> Option<Instant> {
         let earlier = self.taken.get();
         self.taken.add(1);
@@ -277,6 +279,7 @@ impl StageCounts {
     }
 
     /// Adds the time of a call that has ended, if it was timed.
+    #[inline]
     pub(super) fn end(&self, started: Option<Instant>, rt: &DynRuntime) {
         if let Some(started) = started {
             let latency = rt.now() - started;

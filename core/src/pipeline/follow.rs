@@ -1,6 +1,6 @@
 //! Follows each item of a [`Source`] through the pipeline: to its outcome, or to the end of its lease.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -124,30 +124,46 @@ impl<T> EndedItems<T> {
     }
 }
 
-/// Work on items that is dropped when the lease of one of them is lost. Then the output is `None`.
-pub(super) struct Leased<'a, F> {
-    lost: Option<BoxFuture<'a, ()>>,
-    work: Pin<&'a mut Option<F>>,
+/// The leases of some items, if their source has leases. Work on the items is dropped when one of them is lost.
+pub(super) struct Lease<'a> {
+    pub(super) lost: Option<BoxFuture<'a, ()>>,
 }
 
-impl<'a, F> Leased<'a, F> {
-    pub(super) const fn new(lost: Option<BoxFuture<'a, ()>>, work: Pin<&'a mut Option<F>>) -> Self {
-        Self { lost, work }
-    }
-}
-
-impl<F: Future> Future for Leased<'_, F> {
-    type Output = Option<F::Output>;
-
+impl Lease<'_> {
+    /// Whether a lease is lost. Once it is, this must not be called again.
     #[inline]
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { lost, work } = self.get_mut();
+    pub(super) fn is_lost(&mut self, cx: &mut Context<'_>) -> bool {
+        self.lost.as_mut().is_some_and(|lost| lost.as_mut().poll(cx).is_ready())
+    }
+
+    /// Runs `work`. Returns `None` if a lease is lost.
+    ///
+    /// The caller pins the work, since futures are large, and each function that gets one as a value moves it.
+    pub(super) async fn run<F: Future>(
+        &mut self,
+        mut work: Pin<&mut Option<F>>,
+    ) -> Option<F::Output> {
+        poll_fn(|cx| {
+            self.poll(work.as_mut(), cx, |work, cx| {
+                work.as_pin_mut().map_or(Poll::Pending, |work| work.poll(cx))
+            })
+        })
+        .await
+    }
+
+    /// Polls `work` by `poll`. If a lease is lost, it drops the work instead, and returns `None`.
+    #[inline]
+    pub(super) fn poll<F, T>(
+        &mut self,
+        mut work: Pin<&mut Option<F>>,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(Pin<&mut Option<F>>, &mut Context<'_>) -> Poll<T>,
+    ) -> Poll<Option<T>> {
         // First the lease: after a pause of the whole process, the work must not go on.
-        if lost.as_mut().is_some_and(|lost| lost.as_mut().poll(cx).is_ready()) {
-            *lost = None;
+        if self.is_lost(cx) {
             discard(contain(|| work.set(None)));
             return Poll::Ready(None);
         }
-        work.as_mut().as_pin_mut().map_or(Poll::Ready(None), |work| work.poll(cx).map(Some))
+        poll(work, cx).map(Some)
     }
 }

@@ -29,18 +29,17 @@ impl<S: ItemStream + ?Sized> ItemStream for Pin<Box<S>> {
 pub(super) type Items<'a, T> = Pin<Box<dyn ItemStream<Item = Tracked<'a, T>> + Send + 'a>>;
 
 /// Waits for `work`, while the items before it continue.
-pub(super) async fn beside<T, F: Future>(
+pub(super) fn beside<T, F: Future>(
     source: &mut Items<'_, T>,
     mut work: Pin<&mut F>,
-) -> F::Output {
-    poll_fn(|cx| {
+) -> impl Future<Output = F::Output> {
+    poll_fn(move |cx| {
         let polled = work.as_mut().poll(cx);
         if polled.is_pending() {
             source.as_mut().poll_progress(cx);
         }
         polled
     })
-    .await
 }
 
 /// Makes a stream of `step`, an async function that returns the next item, or `None` after the last one.

@@ -1,17 +1,19 @@
 use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use futures_util::{Stream, StreamExt};
 use mtaio_runtime::Panic;
+use pin_project_lite::pin_project;
 
 use super::context::{RunContext, Tracked};
 use super::error::{Fault, PipelineError};
 use super::link::Link;
-use super::on_error::{Fail, Failed, OnError, settle};
+use super::on_error::{Fail, OnError, settle};
 use super::stage::Stage;
-use super::stream::{Items, beside, progress, steps};
-use crate::contain::{Contained, contain, discard, poll_to_end};
+use super::stream::{ItemStream, Items};
+use crate::contain::{Contained, contain, discard};
 
 /// A [`Stage`] at its place in a pipeline, with its error handling and its concurrency: [`OneByOne`] or
 /// [`Parallel`](super::Parallel).
@@ -25,7 +27,9 @@ pub struct Worker<S, P = Fail, N = OneByOne> {
 }
 
 impl<S, P, N> Worker<S, P, N> {
-    /// Takes an item through the stage. Returns `None` if it has ended here.
+    /// Takes an item through the stage, and handles its failure. Returns `None` if it has ended here.
+    //
+    // One function and not several: each async function that an item is passed through moves it, and its output.
     #[expect(clippy::manual_async_fn, reason = "an async function moves the item once more")]
     fn work<'a, In, E>(
         &'a self,
@@ -37,81 +41,91 @@ impl<S, P, N> Worker<S, P, N> {
         P: OnError<In, S::Err>,
     {
         async move {
-            let worked = {
-                let process = pin!(Some(self.process(context, value)));
-                ticket.work(process).await
+            let counts = &context.stages[self.index];
+            let mut lease = ticket.lease();
+            // `None` if the lease is lost.
+            let failed = 'failed: {
+                if poll_fn(|cx| Poll::Ready(lease.is_lost(cx))).await {
+                    discard(value);
+                    break 'failed None;
+                }
+                let started = counts.start(&context.rt);
+                let mut kept = None;
+                let called = {
+                    let mut call = pin!(None);
+                    let begun = match contain(|| kept = self.on_error.keep(&value)) {
+                        Ok(()) => contain(|| call.set(Some(self.stage.process(value)))),
+                        Err(panic) => {
+                            discard(value);
+                            Err(panic)
+                        }
+                    };
+                    match begun {
+                        Ok(()) => poll_fn(|cx| lease.poll(call.as_mut(), cx, poll_call)).await,
+                        Err(panic) => Some(Err(Fault::Panic(panic))),
+                    }
+                };
+                let Some(called) = called else {
+                    discard(kept);
+                    break 'failed None;
+                };
+                counts.end(started, &context.rt);
+                let fault = match called {
+                    // The copy for the error handling is not needed. Its destructor may panic, too.
+                    Ok(value) => match contain(|| drop(kept.take())) {
+                        Ok(()) => {
+                            counts.given.add(1);
+                            drop(lease);
+                            return Some(Tracked { value, ticket });
+                        }
+                        Err(panic) => {
+                            discard(value);
+                            Fault::Panic(panic)
+                        }
+                    },
+                    Err(fault) => fault,
+                };
+                counts.errors.add(1);
+                lease.run(pin!(Some(settle::<In, _, _>(&self.on_error, kept, fault)))).await
             };
-            match worked {
-                Some(Ok(value)) => return Some(Tracked { value, ticket }),
-                Some(Err((end, fault))) => context.end_item(ticket, end, self.stage.name(), fault),
+            drop(lease);
+            match failed {
+                Some((end, fault)) => context.end_item(ticket, end, self.stage.name(), fault),
                 None => ticket.lose(),
             }
             None
         }
     }
+}
 
-    /// Calls the stage, and handles its failure. Returns the fault unless a dead letter function has it.
-    //
-    // One function and not several: each async function that an item is passed through moves it, and its output.
-    #[expect(clippy::manual_async_fn, reason = "an async function moves the item once more")]
-    fn process<In, E>(
-        &self,
-        context: &RunContext<E>,
-        item: In,
-    ) -> impl Future<Output = Result<S::Out, Failed<S::Err>>>
-    where
-        S: Stage<In, Err: Into<E>>,
-        P: OnError<In, S::Err>,
-    {
-        async move {
-            let counts = &context.stages[self.index];
-            let started = counts.start(&context.rt);
-            let kept = match contain(|| self.on_error.keep(&item)) {
-                Ok(kept) => kept,
-                Err(panic) => {
-                    discard(item);
-                    counts.end(started, &context.rt);
-                    counts.errors.add(1);
-                    return Err(settle::<In, _, _>(&self.on_error, None, Fault::Panic(panic)).await);
-                }
-            };
-            let mut result = None;
-            let ended = {
-                let mut call = pin!(Some(async {
-                    let running = pin!(self.stage.process(item));
-                    // Kept outside, because the destructor of the future can panic after this.
-                    result = Some(running.await);
-                }));
-                poll_fn(|cx| poll_to_end(call.as_mut(), cx)).await
-            };
-            counts.end(started, &context.rt);
-            let (kept, fault) = match (ended, result) {
-                // The error says more than the panic of a destructor after it.
-                (ended, Some(Err(error))) => {
-                    discard(ended);
-                    (kept, Fault::Error(error))
-                }
-                (Err(panic), out) => {
-                    discard(out);
-                    (kept, Fault::Panic(panic))
-                }
-                // The copy for the error handling is not needed. Its destructor may panic, too.
-                (Ok(()), Some(Ok(out))) => match contain(|| drop(kept)) {
-                    Ok(()) => {
-                        counts.given.add(1);
-                        return Ok(out);
-                    }
-                    Err(panic) => {
-                        discard(out);
-                        (None, Fault::Panic(panic))
-                    }
-                },
-                (Ok(()), None) => unreachable!("the call has ended"),
-            };
-            counts.errors.add(1);
-            Err(settle::<In, _, _>(&self.on_error, kept, fault).await)
+/// Polls the call of a stage, and drops it in place when it has ended.
+#[inline]
+fn poll_call<Out, Err>(
+    mut call: Pin<&mut Option<impl Future<Output = Result<Out, Err>>>>,
+    cx: &mut Context<'_>,
+) -> Poll<Result<Out, Fault<Err>>> {
+    // Out here, because the destructor of the call can panic after this is there.
+    let mut result = None;
+    let polled = contain(|| {
+        if let Some(Poll::Ready(ended)) = call.as_mut().as_pin_mut().map(|call| call.poll(cx)) {
+            result = Some(ended);
+            call.set(None);
         }
-    }
+    });
+    Poll::Ready(match (polled, result) {
+        (Ok(()), None) => return Poll::Pending,
+        (Ok(()), Some(Ok(out))) => Ok(out),
+        // The error says more than the panic of a destructor after it.
+        (polled, Some(Err(error))) => {
+            discard(polled);
+            Err(Fault::Error(error))
+        }
+        (Err(panic), out) => {
+            discard(out);
+            discard(contain(|| call.set(None)));
+            Err(Fault::Panic(panic))
+        }
+    })
 }
 
 impl<In, E, S, P, N> Link<In, E> for Worker<S, P, N>
@@ -199,19 +213,73 @@ impl<In> Pace<In> for OneByOne {
         F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
         Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
     {
-        steps(source, 1, progress, move |mut source| {
-            let work = work.clone();
-            async move {
-                while let Some(item) = source.next().await {
-                    // The stages before this one go on meanwhile.
-                    let worked = beside(&mut source, pin!(work(item))).await;
-                    // `None` is an item that has ended here, such as a skipped one.
-                    if worked.is_some() {
-                        return (source, worked);
-                    }
-                }
-                (source, None)
+        Box::pin(InTurn { running: None, source: Some(source), work, ahead: None })
+    }
+}
+
+pin_project! {
+    /// The stream of [`OneByOne`]. Most stages are this, so it is written by hand: with
+    /// [`steps`](super::stream::steps), each output would be moved through two more futures.
+    struct InTurn<S, F, Fut, T> {
+        #[pin]
+        running: Option<Fut>,
+        // `None` after its last item.
+        source: Option<S>,
+        work: F,
+        // The output that was made while nobody took it.
+        ahead: Option<T>,
+    }
+}
+
+impl<S, F, Fut, T> Stream for InTurn<S, F, Fut, T>
+where
+    S: ItemStream + Unpin,
+    F: Fn(S::Item) -> Fut,
+    Fut: Future<Output = Option<T>>,
+{
+    type Item = T;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        let mut this = self.project();
+        if this.ahead.is_some() {
+            return Poll::Ready(this.ahead.take());
+        }
+        while let Some(source) = this.source {
+            if this.running.is_none() {
+                let Some(item) = ready!(source.poll_next_unpin(cx)) else { break };
+                this.running.set(Some((this.work)(item)));
             }
-        })
+            let polled = this.running.as_mut().as_pin_mut().map(|running| running.poll(cx));
+            let Some(Poll::Ready(output)) = polled else {
+                // The stages before this one go on meanwhile.
+                Pin::new(source).poll_progress(cx);
+                return Poll::Pending;
+            };
+            this.running.set(None);
+            // `None` is an item that has ended here, such as a skipped one.
+            if output.is_some() {
+                return Poll::Ready(output);
+            }
+        }
+        *this.source = None;
+        Poll::Ready(None)
+    }
+}
+
+impl<S, F, Fut, T> ItemStream for InTurn<S, F, Fut, T>
+where
+    S: ItemStream + Unpin,
+    F: Fn(S::Item) -> Fut,
+    Fut: Future<Output = Option<T>>,
+{
+    fn poll_progress(mut self: Pin<&mut Self>, cx: &mut Context<'_>) {
+        if self.ahead.is_none() {
+            // Otherwise the source has just been polled, or has ended.
+            let Poll::Ready(Some(output)) = self.as_mut().poll_next(cx) else { return };
+            *self.as_mut().project().ahead = Some(output);
+        }
+        if let Some(source) = self.project().source {
+            Pin::new(source).poll_progress(cx);
+        }
     }
 }

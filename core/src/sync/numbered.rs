@@ -115,12 +115,17 @@ impl<T> Default for Numbered<T> {
 }
 
 /// Where `number` is. Without gaps before it, its distance from the first number says so.
+#[inline]
 fn place(numbers: &VecDeque<u64>, number: u64) -> Option<usize> {
     let distance = number.checked_sub(*numbers.front()?)?;
     let distance = usize::try_from(distance).unwrap_or(usize::MAX);
     if numbers.get(distance) == Some(&number) {
         return Some(distance);
     }
+    search(numbers, number)
+}
+
+fn search(numbers: &VecDeque<u64>, number: u64) -> Option<usize> {
     numbers.binary_search(&number).ok()
 }
 

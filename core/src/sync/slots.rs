@@ -179,9 +179,13 @@ impl Wake for SlotWaker {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
             let mut woken = lock(&self.shared.woken);
             woken.push_back(self.number);
+            let is_first = woken.len() == 1;
             self.shared.has_woken.store(true, Ordering::Release);
             drop(woken);
-            self.shared.parent.wake();
+            // Otherwise the first one wakes the task, which waits again only after it has found none.
+            if is_first {
+                self.shared.parent.wake();
+            }
         }
     }
 }
