@@ -13,13 +13,20 @@ pub(super) struct Caller<K, V> {
     shards: Arc<[Shard<K, V>]>,
     shard: usize,
     pub(super) member: Member<V>,
+    /// Whether the key had no entry when it joined, and it has not waited since.
+    pub(super) is_missing: bool,
     /// Whether it runs a load, which is counted when it ends.
     counts_load: bool,
 }
 
 impl<K, V> Caller<K, V> {
-    pub(super) const fn new(shards: Arc<[Shard<K, V>]>, shard: usize, member: Member<V>) -> Self {
-        Self { shards, shard, member, counts_load: false }
+    pub(super) const fn new(
+        shards: Arc<[Shard<K, V>]>,
+        shard: usize,
+        member: Member<V>,
+        is_missing: bool,
+    ) -> Self {
+        Self { shards, shard, member, is_missing, counts_load: false }
     }
 
     /// Counts the load that this caller runs from now on, as soon as it ends.

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-use mtaio_runtime::{Ambient, Coop, Runtime};
+use mtaio_runtime::{Ambient, Coop, Instant, Runtime};
 
 use super::caller::Caller;
 use super::error::LoadError;
@@ -98,10 +98,13 @@ where
         // A second round follows only if the outcome of another caller's load is not for this one.
         loop {
             let mut caller = self.join(&key);
+            // The time is for the soft timeout of an old value.
+            let now = if caller.is_missing { Instant::ZERO } else { self.rt.now() };
             // Usually nobody else loads the key, so there is nothing to wait for.
-            let turn = match caller.member.try_load(self.rt.now()) {
+            let turn = match caller.member.try_load(now) {
                 true => Ok(Turn::Load),
                 false => {
+                    caller.is_missing = false;
                     until_deadline(&self.rt, caller.member.wait(&self.rt, self.patience)).await
                 }
             };
@@ -162,7 +165,8 @@ where
         L: Future<Output = Result<V, E>>,
     {
         // Another load may have ended since this caller found no value. `false`: this counts as no look-up.
-        if let Some(found) = self.find(&key, false) {
+        let found = if caller.is_missing { None } else { self.find(&key, false) };
+        if let Some(found) = found {
             if found.is_paused {
                 // Loads of the key have failed lately, and the next one has to wait. The other callers see that, too,
                 // when they get their turn.
@@ -246,10 +250,12 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     {
         let (shard, hash) = self.locate(key);
         let key = key.to_owned();
-        let (member, unneeded) = self.lock(shard).flights.join(hash, key);
+        let mut entries = self.lock(shard);
+        let is_missing = entries.find::<K>(hash, &key).is_none();
+        let (member, unneeded) = entries.flights.join(hash, key);
         // A key is dropped without the lock.
-        drop(unneeded);
-        Caller::new(Arc::clone(&self.shards), shard, member)
+        drop((entries, unneeded));
+        Caller::new(Arc::clone(&self.shards), shard, member, is_missing)
     }
 }
 

@@ -90,7 +90,7 @@ impl<V> Member<V> {
                     next.or_else(|| state.supersede(place, now, patience?, &mut replaced))
                 };
                 let waker = cx.waker();
-                let next = poll_turn(&flight.state, place, waker, |state| &mut state.line, attempt);
+                let next = poll_turn(&flight.state, place, waker, State::line, attempt);
                 let (Poll::Pending, Some(patience)) = (&next, patience) else { return next };
                 // The patience of all waiters counts from when the first of them began to wait for this load.
                 let due = lock(&flight.state).waited_since.unwrap_or(now) + patience;
@@ -137,10 +137,9 @@ impl<V> Member<V> {
         self.load == Some(lock(&self.flight.state).load)
     }
 
-    /// Whether other callers may wait for the outcome. Call it after the flight is off the list, when nobody can
-    /// join it any more.
+    /// Whether other callers may wait for the outcome. If not, the flight is off the list, and nobody can join it.
     pub(super) fn has_others(&self) -> bool {
-        lock(&self.flight.state).callers > 1
+        Arc::strong_count(&self.flight) > 1
     }
 
     /// Gives the outcome to all callers.
@@ -150,7 +149,7 @@ impl<V> Member<V> {
         update(&self.flight.state, |state, wakes| {
             if state.outcome.is_none() {
                 state.outcome = outcome.take();
-                state.line.end(wakes);
+                state.line.iter_mut().for_each(|line| line.end(wakes));
             }
         });
     }
@@ -163,6 +162,9 @@ impl<V> Member<V> {
 
     /// Gives up a load and a place in line. The next waiter gets the turn, and the load if that was left.
     pub(super) fn leave(&mut self) {
+        if !self.has_others() {
+            return;
+        }
         let place = self.place.take();
         // The waker, and a load that nobody continues, are dropped without the lock.
         let unneeded = update(&self.flight.state, |state, wakes| {
@@ -170,7 +172,7 @@ impl<V> Member<V> {
             if state.outcome.is_some() {
                 return (None, state.left.take());
             }
-            let waker = place.and_then(|place| state.line.leave(place));
+            let waker = place.and_then(|place| state.line().leave(place));
             // The line keeps no waker of a place that has the turn. If nobody loads, this caller was about to.
             let had_turn = place.is_some() && waker.is_none() && state.loading_since.is_none();
             // It only waited, or its load was superseded: the one that runs goes on.
@@ -178,10 +180,10 @@ impl<V> Member<V> {
                 return (waker, None);
             }
             state.loading_since = None;
-            if state.line.waiting() == 0 {
+            if state.waiting() == 0 {
                 return (waker, state.left.take());
             }
-            state.line.call_many(1, wakes);
+            state.line().call_many(1, wakes);
             (waker, None)
         });
         drop(unneeded);
@@ -217,7 +219,7 @@ impl<V, L> Drop for SharedLoad<V, L> {
         let mut load = Some((self.into_any)(load));
         let mut state = lock(&self.flight.state);
         let is_newest = self.number == Some(state.load);
-        if is_newest && state.outcome.is_none() && state.line.waiting() > 0 {
+        if is_newest && state.outcome.is_none() && state.waiting() > 0 {
             state.left = load.take();
         }
         drop(state);
@@ -258,6 +260,10 @@ impl<K, V> Flights<K, V> {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.listed.is_empty()
+    }
+
     /// Adds a caller to the flight for `key`, or begins one. Returns the key if it was not needed.
     pub(super) fn join(&mut self, hash: u32, key: K) -> (Member<V>, Option<K>)
     where
@@ -290,7 +296,7 @@ impl<K, V> Flights<K, V> {
     where
         K: Borrow<Q>,
     {
-        if !self.listed.is_empty() {
+        if !self.is_empty() {
             while let Some(key) = self.take(hash, |(known, _)| known.borrow() == key) {
                 self.void_keys.push(key);
             }
@@ -368,7 +374,8 @@ struct State<V> {
     left: Option<AnyLoad<V>>,
     /// When the first caller began to wait for the newest load.
     waited_since: Option<Instant>,
-    line: Line,
+    /// `None` until a caller has to wait: most flights have one caller.
+    line: Option<Box<Line>>,
 }
 
 /// The next step of a caller that waits.
@@ -387,7 +394,7 @@ impl<V> Flight<V> {
             loading_since: None,
             left: None,
             waited_since: None,
-            line: Line::new(),
+            line: None,
         };
         Self {
             hash,
@@ -409,6 +416,14 @@ impl<V> Flight<V> {
 }
 
 impl<V> State<V> {
+    fn line(&mut self) -> &mut Line {
+        self.line.get_or_insert_with(|| Box::new(Line::new()))
+    }
+
+    fn waiting(&self) -> usize {
+        self.line.as_ref().map_or(0, |line| line.waiting())
+    }
+
     /// The next step of the caller at `place`, or `None` if it has to wait.
     fn next(&mut self, place: &mut Option<u64>, now: Instant) -> Option<Next<V>> {
         if let Some(outcome) = &self.outcome {
@@ -416,11 +431,13 @@ impl<V> State<V> {
             return Some(Next::Return(Arc::clone(outcome)));
         }
         let is_loading = self.loading_since.is_some();
-        let is_free = !is_loading && self.line.turns() == 0 && self.line.waiting() == 0;
+        let is_first = self.line.as_mut().is_none_or(|line| {
+            let is_free = !is_loading && line.turns() == 0 && line.waiting() == 0;
+            line.take_turn(place, is_free)
+        });
         // A caller whose patience was over may have begun a load before the one whose turn it was. That one has used its
         // turn then, and waits again.
-        let is_turn = self.line.take_turn(place, is_free) && !is_loading;
-        is_turn.then(|| self.begin(now))
+        (is_first && !is_loading).then(|| self.begin(now))
     }
 
     fn supersede(
@@ -433,7 +450,7 @@ impl<V> State<V> {
         if now < *self.waited_since.get_or_insert(now) + patience {
             return None;
         }
-        *replaced = place.take().and_then(|place| self.line.leave(place));
+        *replaced = place.take().and_then(|place| self.line().leave(place));
         Some(self.begin(now))
     }
 
@@ -441,7 +458,7 @@ impl<V> State<V> {
         self.loading_since = Some(now);
         self.load = self.load.wrapping_add(1);
         // From here on, those in line wait for this load.
-        self.waited_since = (self.line.waiting() > 0).then_some(now);
+        self.waited_since = (self.waiting() > 0).then_some(now);
         Next::Load(self.load, self.left.take())
     }
 }
