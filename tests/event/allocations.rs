@@ -67,3 +67,16 @@ fn an_event_goes_with_its_emit_unless_it_is_kept() {
     now(keeping.off(), &wakes);
     (0..3).for_each(|_| assert!(emit()(), "it goes at once"));
 }
+
+/// The emitter keeps the calls of its last emit, also those of listeners by pattern.
+#[test]
+fn a_handler_goes_with_its_listener_right_after_an_emit() {
+    let (emitter, wakes) = (EventEmitter::new(), Wakes::new());
+    let (held, was_dropped) = Held::new();
+    let held = Arc::new(held);
+    let listener = emitter.all().on(async move |_: &AnyEvent| drop(held));
+    (0..2).for_each(|_| now(emitter.emit(Number(1)), &wakes));
+    assert!(!was_dropped());
+    now(listener.off(), &wakes);
+    assert!(was_dropped());
+}

@@ -35,8 +35,6 @@ pub(super) struct Dispatch<'a> {
     registry: &'a Registry,
     /// `None` once all is done.
     event: Option<Arc<Routed>>,
-    /// The event moves into each call and back out of it, which saves counting references. A panic loses it.
-    moving: Option<Arc<Routed>>,
     /// Only listeners with this priority are called: a view gets each event once for every priority in use there.
     only: Option<Priority>,
     /// The listeners and their calls, from the first poll on.
@@ -55,6 +53,7 @@ pub(super) struct Dispatch<'a> {
 
 impl<'a> Dispatch<'a> {
     /// Emits `event` at an emitter.
+    #[inline]
     pub(super) fn new(registry: &'a Registry, event: AnyEvent) -> Self {
         // The way of the event begins here. By it, `lead_on` finds loops of pipes.
         let routed = Routed { event, place: registry.address(), pipe: 0, before: None };
@@ -62,11 +61,11 @@ impl<'a> Dispatch<'a> {
     }
 
     /// Passes an event to the listeners of a view, or of the emitter behind a pipe.
+    #[inline]
     fn of(registry: &'a Registry, event: Routed, only: Option<Priority>) -> Self {
         Self {
             registry,
             event: Some(Arc::new(event)),
-            moving: None,
             only,
             memory: None,
             poll: None,
@@ -80,18 +79,18 @@ impl<'a> Dispatch<'a> {
 
     /// Continues the call that waits, and makes the later ones, one after the other.
     fn poll_in_order(&mut self, memory: &mut CallMemory, cx: &mut Context<'_>) -> Poll<()> {
-        while !self.report.stopped {
-            let Some((entry, call)) = memory.calls.get_mut(self.next as usize) else { break };
-            // A call that was pending was allowed when it started.
-            if !self.is_calling {
+        // The event moves into each call and back out of it, which saves counting references. A panic loses it.
+        let mut moving = None;
+        let mut is_calling = mem::take(&mut self.is_calling);
+        for (entry, call) in memory.calls.iter_mut().skip(self.next as usize) {
+            // A call that was pending was allowed when it started, and has the event.
+            if !mem::take(&mut is_calling) {
                 if !claim_call(entry, self.only, self.registry) {
                     self.next += 1;
                     continue;
                 }
-                self.is_calling = true;
-                // The call before has returned the event, unless it panicked. The first call has none before it.
-                if self.moving.is_none() {
-                    self.moving = self.event.clone();
+                if moving.is_none() {
+                    moving.clone_from(&self.event);
                 }
             }
             let prepared = match call {
@@ -99,20 +98,26 @@ impl<'a> Dispatch<'a> {
                 Some(call) => Ok(call),
                 None => entry.handler.prepare(entry.id).map(|new| call.insert(new)),
             };
-            let outcome = match prepared {
-                // It takes the event when it starts, and puts it back when it ends.
-                Ok(call) => ready!(call(&mut self.moving, cx)),
-                Err(panic) => Report::of_panic(entry.id, panic),
+            let polled = match prepared {
+                Ok(call) => call(&mut moving, cx),
+                Err(panic) => Poll::Ready(Report::of_panic(entry.id, panic)),
             };
-            self.is_calling = false;
+            let Poll::Ready(outcome) = polled else {
+                self.is_calling = true;
+                return Poll::Pending;
+            };
             self.next += 1;
             self.add(outcome);
+            if self.report.stopped {
+                break;
+            }
         }
         Poll::Ready(())
     }
 
     /// Starts all calls, and then polls only those that were woken. A handler that stops the event prevents further
     /// calls, but those that have started go on to their end.
+    #[inline(never)]
     fn poll_concurrent(&mut self, memory: &CallMemory, cx: &mut Context<'_>) -> Poll<()> {
         let mut running = self.concurrent.take().unwrap_or_else(|| Box::new(SlotSet::new()));
         while !self.report.stopped {
@@ -171,7 +176,17 @@ impl<'a> Dispatch<'a> {
         self.report.merge(part);
     }
 
+    /// Ends an emit that is dropped midway.
+    #[cold]
+    fn give_up(&mut self, mut memory: Box<CallMemory>) {
+        self.report.dropped = true;
+        discard(self.concurrent.take());
+        memory.calls.drain(..).for_each(discard);
+        self.end(None);
+    }
+
     /// Notes the end of the poll that is running, if there is one.
+    #[inline]
     fn end_poll(&mut self) {
         if let Some(poll) = self.poll.take() {
             self.registry.end_poll(poll);
@@ -179,7 +194,6 @@ impl<'a> Dispatch<'a> {
     }
 
     fn end(&mut self, memory: Option<Box<CallMemory>>) {
-        self.moving = None;
         let event = self.event.take();
         if let Some(event) = &event {
             self.registry.hooks.after(&event.event, &self.report);
@@ -235,13 +249,11 @@ impl Future for Dispatch<'_> {
 }
 
 impl Drop for Dispatch<'_> {
+    #[inline]
     fn drop(&mut self) {
         // `None` before the first poll and after the end.
-        if let Some(mut memory) = self.memory.take() {
-            self.report.dropped = true;
-            discard(self.concurrent.take());
-            memory.calls.drain(..).for_each(discard);
-            self.end(None);
+        if let Some(memory) = self.memory.take() {
+            self.give_up(memory);
         }
         // A poll is still running if a destructor has panicked in it.
         self.end_poll();

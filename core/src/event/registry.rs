@@ -47,6 +47,8 @@ struct State {
     /// The memory of the last emits, while no emit uses it. Events that only patterns match are left out,
     /// which bounds the size.
     prepared: OrderedMap<Key, Option<Box<CallMemory>>>,
+    /// The memory of the very last emit, so that an event that is repeated needs no search. It is always up to date.
+    last: Option<Box<CallMemory>>,
     version: u64,
     suppressed: PatternMap<()>,
     history: Vec<Kept>,
@@ -226,7 +228,7 @@ impl Registry {
             state.stats.suppressed += 1;
             return None;
         }
-        let displaced = state.keep_event(event);
+        let displaced = (!state.history.is_empty()).then(|| state.keep_event(event));
         let begun = (state.find(key), state.begin_poll());
         drop(state);
         drop(displaced);
@@ -322,9 +324,10 @@ impl Registry {
 impl State {
     /// Forgets what was prepared for events that gain or lose a listener. On average that costs no
     /// more than the emits that prepared it. Drop the result without the lock, as that runs user code.
-    fn outdate(&mut self, select: &Select) -> OrderedMap<Key, Option<Box<CallMemory>>> {
+    fn outdate(&mut self, select: &Select) -> impl Sized + use<> {
         self.version += 1;
-        match select {
+        let unused = self.last.take().and_then(|last| self.file(last));
+        let outdated: OrderedMap<_, _> = match select {
             // Also those with the same name and another type: they count this listener in `other_types`.
             Select::Event(key) => {
                 let types = self.by_name.get(&key.name).into_iter().flatten();
@@ -333,7 +336,8 @@ impl State {
                 keys.filter_map(|key| self.prepared.remove_entry(&key)).collect()
             }
             Select::Pattern(_) => mem::take(&mut self.prepared),
-        }
+        };
+        (unused, outdated)
     }
 
     fn forget_type(&mut self, key: &Key) {
@@ -347,7 +351,13 @@ impl State {
         }
     }
 
+    #[inline]
     fn find(&mut self, key: Key) -> Box<CallMemory> {
+        self.last.take_if(|last| last.key == key).unwrap_or_else(|| self.search(key))
+    }
+
+    #[inline(never)]
+    fn search(&mut self, key: Key) -> Box<CallMemory> {
         // If another emit of this event has borrowed the memory, this one makes its own.
         if let Some(mut memory) = self.prepared.get_mut(&key).and_then(Option::take) {
             // It is up to date: `outdate` has removed it if its listeners changed. By the version, `keep_memory` knows
@@ -359,7 +369,7 @@ impl State {
         let by_event = self.by_event.range(first..).take_while(|((other, _), _)| *other == key);
         let mut listeners: Vec<_> = by_event.map(|(_, entry)| Arc::clone(entry)).collect();
         if !listeners.is_empty() {
-            // The empty place to which `keep_memory` brings the memory after this emit.
+            // The empty place to which `file` brings the memory after this emit.
             self.prepared.get_or_default(key.clone());
         }
         listeners.extend(self.by_pattern.find(&key.name));
@@ -373,10 +383,18 @@ impl State {
 
     /// Keeps the memory of an emit for the next one. Returns it if it is of no use.
     fn keep_memory(&mut self, memory: Box<CallMemory>) -> Option<Box<CallMemory>> {
+        // With another version, a listener came or left during the emit.
+        if memory.version != self.version || memory.calls.is_empty() {
+            return Some(memory);
+        }
+        self.last.replace(memory).and_then(|before| self.file(before))
+    }
+
+    /// Puts the memory that was the last one in its place among the others. Returns what is of no use.
+    fn file(&mut self, memory: Box<CallMemory>) -> Option<Box<CallMemory>> {
         match self.prepared.get_mut(&memory.key) {
-            // Otherwise a listener came or left during the emit.
-            Some(kept) if memory.version == self.version => kept.replace(memory),
-            _ => Some(memory),
+            Some(kept) => kept.replace(memory),
+            None => Some(memory),
         }
     }
 
@@ -392,6 +410,7 @@ impl State {
     }
 
     /// Adds an event to the history. Returns those that it displaces.
+    #[inline(never)]
     fn keep_event(&mut self, event: &AnyEvent) -> Vec<(u64, AnyEvent)> {
         let mut displaced = Vec::new();
         for kept in self.history.iter_mut().filter(|kept| kept.pattern.matches(event.name())) {
