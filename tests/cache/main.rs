@@ -26,6 +26,7 @@ mod model;
 mod outage;
 mod patience;
 mod settings;
+mod short_way;
 mod soft;
 mod stage;
 mod tags;

@@ -36,6 +36,12 @@ pub(crate) struct Functions<K, V> {
     pub(crate) tags_of: Option<TagsOf<K, V>>,
 }
 
+impl<K, V> Functions<K, V> {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.weigher.is_none() && self.ttl_of.is_none() && self.tags_of.is_none()
+    }
+}
+
 type Weigher<K, V> = Box<dyn Fn(&K, &V) -> u32 + Send + Sync>;
 type TtlOf<K, V> = Box<dyn Fn(&K, &V) -> Option<Duration> + Send + Sync>;
 

@@ -34,6 +34,7 @@ impl Index {
     }
 
     /// Adds `slot`, the only one that is not there yet. `hash_of` returns the hash of a slot.
+    #[inline(always)]
     pub(crate) fn insert(&mut self, hash: u32, slot: u32, hash_of: impl Fn(u32) -> u32 + Copy) {
         let len = with_table!(self, table => {
             let is_clean = table.capacity() >= table.num_buckets() / 4 * 3;
@@ -50,7 +51,7 @@ impl Index {
         self.rebuild(len as u32 + 1, len + len / 3 + 1, hash_of);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, hash: u32, slot: u32) {
         with_table!(self, table => {
             if let Ok(entry) = table.find_entry(wide(hash), |it| u32::from(*it) == slot) {

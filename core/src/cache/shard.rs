@@ -90,7 +90,7 @@ impl<K, V> Entries<K, V> {
     /// Applies other settings, with this share of their capacity. Remove the entries that don't
     /// [fit](Self::fit) any more then.
     pub(crate) fn apply(&mut self, capacity: u64, settings: CacheSettings, now: Instant) {
-        self.order.capacity = capacity;
+        self.order.set_capacity(capacity);
         self.expiry.apply(settings, now, self.items.len());
         self.is_timed = self.expiry.is_timed();
     }
@@ -448,21 +448,42 @@ impl<K: Eq, V> Entries<K, V> {
         }
         let slot = if let Some(slot) = free {
             let cause = self.cause(slot, now, RemovalCause::Capacity);
-            let old = self.order.hash(slot);
-            self.pauses.end(old);
-            self.index.remove(old, slot);
-            self.order.replace(slot, hash, weight);
-            let (key, value) = mem::replace(&mut self.items[slot as usize], (key, value));
+            let (key, value) = self.exchange(slot, hash, weight, (key, value));
             self.note_removal(key, value, cause);
             slot
         } else {
             self.reserve_one();
             self.items.push((key, value));
-            self.order.push(hash, weight)
+            let slot = self.order.push(hash, weight);
+            self.index.insert(hash, slot, |slot| self.order.hash(slot));
+            slot
         };
-        self.index.insert(hash, slot, |slot| self.order.hash(slot));
         self.set_lifetime(slot, &lifetime);
         self.set_tags(slot, tags);
+    }
+
+    /// The entry to evict for `key`, if an [exchange](Self::exchange) is all that its insertion takes: the shard is
+    /// full, the key is new, and there are neither times nor loads in flight. Only for shards without weights and tags.
+    #[inline(always)]
+    pub(crate) fn plain_victim(&mut self, hash: u32, key: &K) -> Option<u32> {
+        let has_times = self.is_timed || self.expiry.has_end(None);
+        let is_full = self.order.weight == self.order.capacity;
+        if has_times || !is_full || !self.flights.is_empty() || self.find_any(hash, key).is_some() {
+            return None;
+        }
+        self.pauses.end(hash);
+        self.order.victim(None)
+    }
+
+    /// Puts a new entry in the slot of the last victim, and returns that.
+    #[inline(always)]
+    pub(crate) fn exchange(&mut self, slot: u32, hash: u32, weight: u32, item: (K, V)) -> (K, V) {
+        let old = self.order.hash(slot);
+        self.pauses.end(old);
+        self.index.remove(old, slot);
+        self.order.replace(slot, hash, weight);
+        self.index.insert(hash, slot, |slot| self.order.hash(slot));
+        mem::replace(&mut self.items[slot as usize], item)
     }
 
     /// The arrays double together, up to what the capacity lets them hold.

@@ -166,8 +166,32 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     /// A full cache evicts other entries. A value that weighs more than a shard may hold is not cached
     /// ([`RemovalCause::TooHeavy`]).
     pub fn insert(&self, key: K, value: V) {
-        let ttl = self.ttl_of(&key, &value);
-        self.insert_for(None, key, value, ttl);
+        if self.notifier.is_some() || !self.functions.is_empty() {
+            let ttl = self.ttl_of(&key, &value);
+            self.insert_for(None, key, value, ttl);
+            return;
+        }
+        // The short way of a full cache without times, which saves a tenth of the time of a miss with its insertion.
+        let (shard, hash) = self.locate(&key);
+        let mut entries = self.lock(shard);
+        let Some(victim) = entries.plain_victim(hash, &key) else {
+            return self.insert_locked(hash, key, value, entries);
+        };
+        let evicted = entries.exchange(victim, hash, 1, (key, value));
+        entries.counts.evictions += 1;
+        drop(entries);
+        discard(evicted);
+    }
+
+    /// Any other insertion into a cache without a listener and without functions.
+    //
+    // A call of its own: inlined it would take the registers of the short way.
+    #[inline(never)]
+    fn insert_locked(&self, hash: u32, key: K, value: V, mut entries: Held<'_, Entries<K, V>>) {
+        let now = self.now_to_insert(&entries, None);
+        let lifetime = entries.expiry.start(&self.rt, now, None);
+        entries.insert(New { hash, key, value, weight: 1, lifetime, tags: Vec::new() }, now);
+        self.finish(entries);
     }
 
     /// Inserts `value` as [`insert`](Self::insert) does, with the given time to live; with `None`, the entry
@@ -308,8 +332,7 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
         ttl: Ttl,
     ) -> (Held<'_, Entries<K, V>>, Instant) {
         let mut entries = self.lock(shard);
-        // An entry without an end needs the clock only if others here have one.
-        let now = if entries.expiry.has_end(ttl) { self.rt.now() } else { self.now(&entries) };
+        let now = self.now_to_insert(&entries, ttl);
         if self.notifier.is_some() {
             let slot = entries.find(hash, key);
             if let Some(slot) = slot.filter(|slot| entries.expiry.is_expired(*slot, now)) {
@@ -319,6 +342,12 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
             }
         }
         (entries, now)
+    }
+
+    /// An entry without an end needs the clock only if others here have one.
+    #[inline]
+    fn now_to_insert(&self, entries: &Entries<K, V>, ttl: Ttl) -> Instant {
+        if entries.expiry.has_end(ttl) { self.rt.now() } else { self.now(entries) }
     }
 
     /// Removes `key`. If it had a value, returns what `take` makes of it: the last of the removed entries.
@@ -445,7 +474,7 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     }
 
     /// Locks a shard. Panics in a closure that runs with one locked.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock(&self, shard: usize) -> Held<'_, Entries<K, V>> {
         refuse_reentry(&self.shards);
         self.shards[shard].lock()
@@ -492,6 +521,16 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     pub(super) fn finish(&self, mut entries: Held<'_, Entries<K, V>>) {
         if entries.removed.is_empty() && entries.flights.void_keys.is_empty() {
             return;
+        }
+        // Usually it is one entry and one key at most, which need no loops.
+        if self.notifier.is_none()
+            && !entries.removed.spilled()
+            && !entries.flights.void_keys.spilled()
+        {
+            let (removed, key) = (entries.removed.pop(), entries.flights.void_keys.pop());
+            drop(entries);
+            discard(removed);
+            return discard(key);
         }
         let removed = mem::take(&mut entries.removed);
         let keys = mem::take(&mut entries.flights.void_keys);

@@ -12,7 +12,7 @@ struct Set([u16; 32]);
 
 impl Ghost {
     /// Remembers `hash`. There is room for about `most` hashes.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remember(&mut self, hash: u32, most: usize) {
         if most / 64 >= self.0.len() {
             self.0 = vec![Set([0; 32]); most / 32 + 1];
@@ -24,7 +24,7 @@ impl Ghost {
     }
 
     /// Forgets `hash`, and returns whether it was remembered.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take(&mut self, hash: u32) -> bool {
         let number = self.number(hash);
         let fingerprint = fingerprint(hash);

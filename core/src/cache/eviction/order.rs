@@ -106,8 +106,13 @@ impl Order {
         self.weights.as_ref().map_or(1, |weights| weights[slot as usize].into())
     }
 
+    pub(crate) fn set_capacity(&mut self, capacity: u64) {
+        self.capacity = capacity;
+        self.follow_share();
+    }
+
     /// Takes over the share that was chosen last, and returns how much of the capacity is for new entries.
-    #[inline]
+    #[inline(always)]
     fn follow_share(&mut self) -> u64 {
         if self.eviction == Eviction::S3Fifo {
             let share = SHARES[self.share.load(Ordering::Relaxed)];
@@ -187,6 +192,8 @@ impl Order {
         } else {
             self.requeue(slot, mark, 0);
         }
+        // For the next victim, whose search then need not wait for the share.
+        self.follow_share();
     }
 
     /// Moves an entry to the end of the queue for this mark and this number of uses.
@@ -246,7 +253,7 @@ impl Order {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn reweigh(&mut self, slot: u32, weight: u32) {
         if let Some(weights) = &mut self.weights {
             let old = std::mem::replace(&mut weights[slot as usize], weight);
@@ -271,7 +278,7 @@ impl Order {
             let mut oldest = self.by_uses.values().filter_map(two).flatten();
             return oldest.find(|slot| kept != Some(*slot));
         }
-        let small = self.follow_share();
+        let small = self.small;
         let mut spared = 0;
         loop {
             // If the main queue has no other entry, the others are on probation, however few they are.
@@ -305,7 +312,7 @@ impl Order {
         self.main.weight == 0 || self.probation.weight > 0 && self.probation.weight >= small
     }
 
-    #[inline]
+    #[inline(always)]
     fn queue(&mut self, slot: u32) -> (&mut Queue, &mut [Link]) {
         let queue = if self.eviction == Eviction::Lfu {
             queue_of_uses(&mut self.by_uses, self.uses[slot as usize])

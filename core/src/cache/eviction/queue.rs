@@ -43,7 +43,7 @@ impl Queue {
     }
 
     /// Makes `slot` the newest.
-    #[inline]
+    #[inline(always)]
     pub(super) fn renew(&mut self, links: &mut [Link], slot: u32) {
         if self.first == slot {
             self.first = links[slot as usize].after;

@@ -115,10 +115,13 @@ impl Shadows {
             }
             slot.is_some()
         });
-        for (one, had_one) in had_it.into_iter().enumerate() {
-            for (other, had_other) in had_it.into_iter().enumerate() {
-                // The safe share, with the number 0, has no shadow.
-                self.wins[one + 1][other + 1] += f32::from(had_one && !had_other);
+        // Mostly they agree.
+        if had_it != [had_it[0]; 3] {
+            for (one, had_one) in had_it.into_iter().enumerate() {
+                for (other, had_other) in had_it.into_iter().enumerate() {
+                    // The safe share, with the number 0, has no shadow.
+                    self.wins[one + 1][other + 1] += f32::from(had_one && !had_other);
+                }
             }
         }
         if self.requests >= places.div_ceil(CHOICES) {
