@@ -125,6 +125,28 @@ fn keys_that_are_read_to_and_fro_find_what_lru_would() {
     });
 }
 
+/// In a loop over a little more than twice the capacity, about as many keys come back as there are entries. If each
+/// of them takes a use from an entry, they evict the entries just before these are read.
+#[test]
+fn a_loop_of_twice_the_capacity_keeps_its_entries() {
+    Sim::explore(Explore::new().seeds(0..6), |rt| async move {
+        for (capacity, keys) in [(100, 200), (100, 210), (100, 220), (512, 1_024), (512, 1_100)] {
+            for weight in [1, 7] {
+                let cache = TtlCache::<usize, ()>::up_to(capacity * weight).shards(1);
+                let cache =
+                    cache.weigher(move |_, ()| weight as u32).build(&rt).expect("a capacity");
+                let round = || {
+                    let misses = (0..keys).filter(|key| cache.get(key).is_none());
+                    keys - misses.map(|key| cache.insert(key, ())).count()
+                };
+                let hits: Vec<_> = (0..25).map(|_| round()).collect();
+                let is_kept = hits[5..].iter().all(|hits| *hits >= capacity * 95 / 100);
+                assert!(is_kept, "{keys} keys, {capacity} entries of weight {weight}: {hits:?}");
+            }
+        }
+    });
+}
+
 /// All shards use what one of them found out.
 #[test]
 fn shards_follow_the_load() {

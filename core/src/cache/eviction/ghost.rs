@@ -38,6 +38,11 @@ impl Ghost {
         was_there
     }
 
+    /// How many hashes it can remember.
+    pub(super) fn room(&self) -> usize {
+        self.0.len() * 32
+    }
+
     fn number(&self, hash: u32) -> usize {
         ((u64::from(hash) * self.0.len() as u64) >> 32) as usize
     }

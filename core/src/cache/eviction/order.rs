@@ -32,7 +32,6 @@ pub(crate) struct Order {
     /// Whether a use is counted in the mark of its slot. Otherwise it may move the entry.
     counts_uses: bool,
     eviction: Eviction,
-    challenges: u8,
     /// Only in the shard that chooses the share.
     shadows: Option<Box<Shadows>>,
     /// For each slot its uses, and whether it is on probation.
@@ -48,6 +47,8 @@ pub(crate) struct Order {
     probation: Queue,
     main: Queue,
     ghost: Ghost,
+    /// What is left to pay for [challenges](Self::wins).
+    credit: u64,
     /// Only with LFU: the uses of each slot, and the queues by uses.
     uses: Vec<u32>,
     by_uses: OrderedMap<u32, Queue>,
@@ -90,7 +91,7 @@ impl Order {
             probation: Queue::default(),
             main: Queue::default(),
             ghost: Ghost::default(),
-            challenges: 0,
+            credit: 0,
             uses: Vec::new(),
             by_uses: OrderedMap::new(),
         }
@@ -211,22 +212,31 @@ impl Order {
         if let Some(shadows) = &mut self.shadows {
             shadows.insert(hash);
         }
+        self.credit = self.credit.saturating_add(self.links.len() as u64);
         let is_heavy = small == 0 || u64::from(weight) > small.max(self.capacity / HEAVY);
         let is_main = has_main_room || is_heavy || self.ghost.take(hash) && self.wins();
         if is_main { 0 } else { PROBATION }
     }
 
     /// Whether a key that comes back wins against the next victim of the main queue.
+    ///
+    /// A used victim loses a use only if there is credit for that, which new entries earn. A loop gives each entry
+    /// one use per round, and its other keys come back only if the ghost holds all of them. So a ghost's worth of new
+    /// entries earns one use of two thirds of the entries, and no entry loses more uses than the loop gives it.
     fn wins(&mut self) -> bool {
         let Some(victim) = self.main.first() else { return true };
         let uses = &mut self.marks[victim as usize];
         if *uses == 0 {
             return true;
         }
-        // Every eighth challenge is free. Otherwise the entries of a loop would lose more uses than they get.
-        self.challenges = self.challenges.wrapping_add(1);
-        *uses -= u8::from(self.challenges % 8 != 0);
-        self.main.renew(&mut self.links, victim);
+        let price = self.ghost.room() as u64 * 3 / 2;
+        // Savings are spent on top of what a round earns, so they are small.
+        let most_saved = price * (self.links.len() as u64 / 16).max(4);
+        if let Some(left) = self.credit.min(most_saved).checked_sub(price) {
+            self.credit = left;
+            *uses -= 1;
+            self.main.renew(&mut self.links, victim);
+        }
         false
     }
 

@@ -133,7 +133,8 @@ impl Shadows {
 
     /// The share to use from now on, after the one that was `chosen`.
     fn best(&self, chosen: usize) -> usize {
-        let stake = STAKE * self.caches[0].order.capacity as f32;
+        let places = self.caches[0].order.capacity as f32;
+        let stake = STAKE * places;
         let is_best = |other| {
             let (lead, chance) = self.lead(NONE, other);
             lead > if chosen == NONE { 0.0 } else { stake.max(chance) }
@@ -142,9 +143,12 @@ impl Shadows {
             return NONE;
         }
         let (lead, chance) = self.lead(SMALL, LARGE);
-        let better = if lead > 0.0 { SMALL } else { LARGE };
+        // The large share has to win more hits than it takes entries from the main queue.
+        let taken = (SHARES[LARGE] - SHARES[SAFE]) as f32 / 1_024.0 * places;
+        let (better, enough) =
+            if lead > 0.0 { (SMALL, chance) } else { (LARGE, chance.max(taken)) };
         // A choice stands until half of its lead is gone, so that it doesn't change to and fro.
-        let needed = if chosen == better { chance / 2.0 } else { chance };
+        let needed = if chosen == better { enough / 2.0 } else { enough };
         if lead.abs() > needed { better } else { SAFE }
     }
 
