@@ -6,7 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use flate2::read::GzDecoder;
-use mtaio::cache::TtlCache;
+use mtaio::cache::{TtlCache, TtlCacheBuilder};
 use mtaio_tokio::Tokio;
 
 use crate::harness::Outcome;
@@ -48,8 +48,9 @@ pub(crate) fn print_hit_ratios(folder: &Path) -> Outcome<bool> {
     let known = known_ratios(&fs::read_to_string(folder.join("README.md")).unwrap_or_default());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let rt = Tokio::new(runtime.handle().clone())?;
-    println!("| trace | entries | mtaio | spread | quick_cache | moka | best | distance to it |");
-    println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
+    print!("| trace | entries | mtaio | spread | quick_cache | moka | best | distance to it |");
+    println!(" with weights | their spread |\n|{}", " --- |".repeat(10));
+    let mut weighed = Vec::new();
     let mut means = Vec::new();
     let mut distances = Vec::new();
     let mut spreads = Vec::new();
@@ -67,21 +68,21 @@ pub(crate) fn print_hit_ratios(folder: &Path) -> Outcome<bool> {
             let moka = moka::sync::Cache::new(capacity as u64);
             let quick = ratio(&keys, |key| quick.get(&key).is_some(), |key| quick.insert(key, ()));
             let moka = ratio(&keys, |key| moka.get(&key).is_some(), |key| moka.insert(key, ()));
-            let mut runs = Vec::with_capacity(RUNS);
-            for _ in 0..RUNS {
-                let ours = TtlCache::up_to(capacity).default_ttl(None).build_with_runtime(&rt)?;
-                runs.push(ratio(&keys, |key| ours.get(&key).is_some(), |key| ours.insert(key, ())));
-            }
-            let ours = runs.iter().sum::<f64>() / RUNS as f64;
-            let lowest = runs.iter().copied().fold(f64::MAX, f64::min);
-            let spread = runs.into_iter().fold(f64::MIN, f64::max) - lowest;
+            let Runs { mean: ours, lowest, spread } =
+                runs(&rt, &keys, || TtlCache::up_to(capacity))?;
+            let by_weight =
+                || TtlCache::up_to(capacity * MEAN_WEIGHT).weigher(|key, ()| weight(*key));
+            let with_weights = runs(&rt, &keys, by_weight)?;
             let distance = best.map(|best: f64| best - ours);
             let shown = |points: Option<f64>| points.map_or(String::new(), |it| format!("{it:.1}"));
             println!(
-                "| {name} | {capacity} | {ours:.1} | {spread:.1} | {quick:.1} | {moka:.1} | {} | {} |",
+                "| {name} | {capacity} | {ours:.1} | {spread:.1} | {quick:.1} | {moka:.1} | {} | {} | {:.1} | {:.1} |",
                 shown(best),
-                shown(distance)
+                shown(distance),
+                with_weights.mean,
+                with_weights.spread
             );
+            weighed.push((with_weights.mean - ours, with_weights.spread));
             means.extend(distance);
             distances.extend(best.map(|best| best - lowest));
             spreads.push(spread);
@@ -107,8 +108,38 @@ pub(crate) fn print_hit_ratios(folder: &Path) -> Outcome<bool> {
         println!("Largest loss to the column `default`: {worst:.1} points. Bound: {MOST_LOST:.1}.");
         is_met &= worst <= MOST_LOST;
     }
+    let gain = weighed.iter().map(|(gain, _)| gain).sum::<f64>() / weighed.len() as f64;
+    let unsteady = weighed.iter().filter(|(_, spread)| *spread > MOST_SPREAD).count();
+    println!(
+        "With weights: {gain:+.2} points on average. Rows whose runs differ by more than {MOST_SPREAD:.1}: {unsteady}."
+    );
     Ok(is_met)
 }
+
+/// The hit ratios of [`RUNS`] caches, in percent.
+struct Runs {
+    mean: f64,
+    lowest: f64,
+    spread: f64,
+}
+
+fn runs(rt: &Tokio, keys: &[u32], builder: impl Fn() -> TtlCacheBuilder<u32, ()>) -> Outcome<Runs> {
+    let mut runs = Vec::with_capacity(RUNS);
+    for _ in 0..RUNS {
+        let ours = builder().default_ttl(None).build_with_runtime(rt)?;
+        runs.push(ratio(keys, |key| ours.get(&key).is_some(), |key| ours.insert(key, ())));
+    }
+    let mean = runs.iter().sum::<f64>() / RUNS as f64;
+    let lowest = runs.iter().copied().fold(f64::MAX, f64::min);
+    Ok(Runs { mean, lowest, spread: runs.into_iter().fold(f64::MIN, f64::max) - lowest })
+}
+
+/// Traces have no sizes, so each key gets one of the powers of two from 512 to 65,536 by its hash.
+const fn weight(key: u32) -> u32 {
+    512 << ((key as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 61)
+}
+
+const MEAN_WEIGHT: usize = 512 * 255 / 8;
 
 /// The sizes of each trace with known hit ratios, from a table in Markdown with the columns `trace`,
 /// `entries`, `best` and perhaps `default`.

@@ -189,6 +189,24 @@ fn a_value_of_a_tenth_of_the_capacity_is_kept() {
     });
 }
 
+/// The weights are from 1 to 128, and half of all of it fits. New entries of more than the share for them must
+/// not evict those that the loop reads.
+#[test]
+fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
+    Sim::explore(Explore::new().seeds(0..10), |rt| async move {
+        let weight = |key: u32| 1 << (key % 8);
+        let capacity = (0..1_000).map(weight).sum::<u32>() / 2;
+        let cache = TtlCache::up_to(capacity as usize).weigher(move |key, ()| weight(*key));
+        let cache = cache.build(&rt).expect("a capacity");
+        let round = || {
+            let misses = (0..1_000).filter(|key| cache.get(key).is_none());
+            1_000 - misses.map(|key| cache.insert(key, ())).count()
+        };
+        let hits: Vec<_> = (0..20).map(|_| round()).collect();
+        assert!(hits[10..].iter().all(|hits| *hits >= 420), "{hits:?}");
+    });
+}
+
 /// Each entry is heavier than the smallest part of a shard for new entries.
 #[test]
 fn equal_weights_change_nothing() {

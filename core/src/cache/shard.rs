@@ -324,7 +324,7 @@ impl<K, V> Entries<K, V> {
         while !self.order.has_room(0, None) {
             let mut steps = usize::MAX;
             let void = self.next_void(&mut steps);
-            let Some(victim) = void.or_else(|| self.order.victim(kept)) else { return };
+            let Some(victim) = void.or_else(|| self.order.victim(1, kept)) else { return };
             self.remove(victim, self.cause(victim, now, RemovalCause::Capacity));
             if kept == Some(self.items.len() as u32) {
                 // It was the last one, which has moved.
@@ -437,7 +437,7 @@ impl<K: Eq, V> Entries<K, V> {
         // The last victim leaves its slot to the new entry, so that no other entry has to move.
         let mut free = None;
         while free.is_none() && !self.order.has_room(weight, None) {
-            let Some(victim) = self.order.victim(None) else {
+            let Some(victim) = self.order.victim(weight, None) else {
                 break;
             };
             if self.order.has_room(weight, Some(victim)) {
@@ -472,7 +472,7 @@ impl<K: Eq, V> Entries<K, V> {
             return None;
         }
         self.pauses.end(hash);
-        self.order.victim(None)
+        self.order.victim(1, None)
     }
 
     /// Puts a new entry in the slot of the last victim, and returns that.

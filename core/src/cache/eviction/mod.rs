@@ -25,7 +25,7 @@ pub enum Eviction {
     /// return to popular keys, and none for loads that return to recent keys, where it evicts as LRU does. It
     /// notices a change of the load after as many requests as a few times its capacity.
     ///
-    /// An entry that is heavier than this whole part, and than 1/32 of its shard, is not on probation.
+    /// An entry that is heavier than this whole part, and than 1/12 of its shard, is not on probation.
     #[default]
     S3Fifo,
     /// Evicts the least recently used entry.

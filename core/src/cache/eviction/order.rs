@@ -18,8 +18,8 @@ use super::shadow::{SHARES, Shadows, Share};
 /// - One use passes the probation.
 /// - While there is no probation, the main queue is ordered as by LRU.
 /// - A cache that was never full fills its main queue first.
-/// - An entry that is heavier than the whole small queue may be, and than [1/32](HEAVY) of the shard, goes to
-///   the main one at once.
+/// - With weights, the small queue has [extra room](Self::extra) for the heaviest entry so far. An entry that is
+///   heavier than the whole small queue may be, and than [1/12](HEAVY) of the shard, goes to the main one at once.
 /// - A key that comes back after its eviction challenges the next victim of the main queue. It goes there
 ///   only if the victim was not used; otherwise the victim loses a use. So the keys of a loop that is longer
 ///   than the cache don't evict each other just before they are read again.
@@ -44,6 +44,9 @@ pub(crate) struct Order {
     share: Share,
     /// How much of the capacity is for new entries. It [follows](Self::follow_share) the share.
     small: u64,
+    /// The part of `small` that is not for the share: by how much the heaviest entry so far exceeds a weight of 1,
+    /// [heavy](HEAVY) ones aside. Without it, each large entry that passes through would evict used ones.
+    extra: u64,
     probation: Queue,
     main: Queue,
     ghost: Ghost,
@@ -59,9 +62,9 @@ const PROBATION: u8 = 1 << 7;
 
 const MOST_USES: u8 = 3;
 
-/// A heavy entry takes more than one part of a shard, divided by this. If only the small queue counted, a shard
-/// for fewer than 128 equal entries would put none on probation, and a loop would get no hits.
-const HEAVY: u64 = 32;
+/// A heavy entry takes more than one part of a shard, divided by this. Room for it on probation would take too much
+/// from the others.
+const HEAVY: u64 = 12;
 
 /// How many used entries in a row one eviction spares: this bounds the time that it takes.
 const MOST_SPARED: usize = 128;
@@ -88,6 +91,7 @@ impl Order {
             capacity,
             share,
             small: 0,
+            extra: 0,
             probation: Queue::default(),
             main: Queue::default(),
             ghost: Ghost::default(),
@@ -109,6 +113,7 @@ impl Order {
 
     pub(crate) fn set_capacity(&mut self, capacity: u64) {
         self.capacity = capacity;
+        self.extra = self.extra.min(capacity / HEAVY);
         self.follow_share();
     }
 
@@ -117,7 +122,8 @@ impl Order {
     fn follow_share(&mut self) -> u64 {
         if self.eviction == Eviction::S3Fifo {
             let share = SHARES[self.share.load(Ordering::Relaxed)];
-            self.small = (self.capacity * share / 1_024).max(share.min(1));
+            self.small =
+                if share > 0 { (self.capacity * share / 1_024).max(1) + self.extra } else { 0 };
             self.counts_uses = share > 0;
         }
         self.small
@@ -213,7 +219,11 @@ impl Order {
             shadows.insert(hash);
         }
         self.credit = self.credit.saturating_add(self.links.len() as u64);
-        let is_heavy = small == 0 || u64::from(weight) > small.max(self.capacity / HEAVY);
+        let weight = u64::from(weight);
+        if weight > self.extra + 1 && weight <= self.capacity / HEAVY {
+            self.extra = weight - 1;
+        }
+        let is_heavy = small == 0 || weight > small.max(self.extra + 1);
         let is_main = has_main_room || is_heavy || self.ghost.take(hash) && self.wins();
         if is_main { 0 } else { PROBATION }
     }
@@ -280,22 +290,23 @@ impl Order {
         self.weight - left + u64::from(weight) <= self.capacity
     }
 
-    /// The entry to evict next. `kept` is spared; without the others, it has to fit.
+    /// The entry to evict next, for a new one of this `weight`. `kept` is spared; without the others, it has to fit.
     #[inline(always)]
-    pub(crate) fn victim(&mut self, kept: Option<u32>) -> Option<u32> {
+    pub(crate) fn victim(&mut self, weight: u32, kept: Option<u32>) -> Option<u32> {
         if self.eviction == Eviction::Lfu {
             let two = |queue: &Queue| queue.first().map(|it| [it, self.links[it as usize].after]);
             let mut oldest = self.by_uses.values().filter_map(two).flatten();
             return oldest.find(|slot| kept != Some(*slot));
         }
         let small = self.small;
+        let coming = u64::from(weight).min(self.extra + 1);
         let mut spared = 0;
         loop {
             // If the main queue has no other entry, the others are on probation, however few they are.
             let is_single = |slot: u32| {
                 self.main.first() == Some(slot) && self.links[slot as usize].after == slot
             };
-            let is_probation = self.is_probation_long(small) || kept.is_some_and(is_single);
+            let is_probation = self.is_probation_long(coming) || kept.is_some_and(is_single);
             let queue = if is_probation { &self.probation } else { &self.main };
             let slot = queue.first()?;
             let uses = self.marks[slot as usize] & !PROBATION;
@@ -316,10 +327,11 @@ impl Order {
         }
     }
 
-    /// Whether the next victim is on probation.
+    /// Whether the next victim is on probation, if this weight is `coming` there.
     #[inline]
-    const fn is_probation_long(&self, small: u64) -> bool {
-        self.main.weight == 0 || self.probation.weight > 0 && self.probation.weight >= small
+    const fn is_probation_long(&self, coming: u64) -> bool {
+        let weight = self.probation.weight;
+        self.main.weight == 0 || weight > 0 && weight + coming > self.small
     }
 
     #[inline(always)]

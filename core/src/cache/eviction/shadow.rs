@@ -198,7 +198,7 @@ impl Shadow {
 
     fn insert(&mut self, hash: u32) {
         let is_full = self.order.weight == self.order.capacity;
-        let slot = if let Some(victim) = if is_full { self.order.victim(None) } else { None } {
+        let slot = if let Some(victim) = if is_full { self.order.victim(1, None) } else { None } {
             self.index.remove(self.order.hash(victim), victim);
             self.order.replace(victim, hash, 1);
             victim
