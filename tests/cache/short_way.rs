@@ -40,7 +40,7 @@ fn a_cache_keeps_the_same_entries_with_a_listener() {
                         cache.insert_with_ttl(key, step, Duration::from_secs(1));
                         None
                     }
-                    ..10 => {
+                    3..10 => {
                         cache.insert(key, step);
                         None
                     }
@@ -60,7 +60,7 @@ fn a_cache_keeps_the_same_entries_with_a_listener() {
 }
 
 /// Notes the length of its cache when it is dropped, and panics.
-struct Curious(Weak<TtlCache<u32, Curious>>, Arc<AtomicUsize>);
+struct Curious(Weak<TtlCache<u32, Self>>, Arc<AtomicUsize>);
 
 impl Drop for Curious {
     fn drop(&mut self) {

@@ -178,7 +178,7 @@ impl<'a> Dispatch<'a> {
 
     /// Ends an emit that is dropped midway.
     #[cold]
-    fn give_up(&mut self, mut memory: Box<CallMemory>) {
+    fn give_up(&mut self, mut memory: CallMemory) {
         self.report.dropped = true;
         discard(self.concurrent.take());
         memory.calls.drain(..).for_each(discard);
@@ -253,7 +253,7 @@ impl Drop for Dispatch<'_> {
     fn drop(&mut self) {
         // `None` before the first poll and after the end.
         if let Some(memory) = self.memory.take() {
-            self.give_up(memory);
+            self.give_up(*memory);
         }
         // A poll is still running if a destructor has panicked in it.
         self.end_poll();
