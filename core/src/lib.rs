@@ -28,7 +28,7 @@
 //! | `full` | all of them, and [`Error`](https://docs.rs/mtaio/latest/mtaio/enum.Error.html) | |
 //! | `json`, `serde`, `tower`, `tracing` | [as in `mtaio`](https://docs.rs/mtaio/latest/mtaio/#cargo-features) | |
 //!
-//! With `policy`, a program builds 13 more crates, which takes 7 s on 2 cores; all parts take 19 s.
+//! With `policy`, a program builds 13 more crates, which takes 6 s on 2 cores; all parts take 16 s.
 //!
 //! Features only add, none is on by default, and none chooses a runtime. A library takes the runtime as a
 //! parameter, `rt: &impl Runtime`; the [guide](https://docs.rs/mtaio/latest/mtaio/guide/libraries/index.html)
