@@ -171,7 +171,7 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
             self.insert_for(None, key, value, ttl);
             return;
         }
-        // The short way of a full cache without times, which saves a tenth of the time of a miss with its insertion.
+        // The short way of a full cache without times, which saves about 6 % in the contest of get and insert.
         let (shard, hash) = self.locate(&key);
         let mut entries = self.lock(shard);
         let Some(victim) = entries.plain_victim(hash, &key) else {
