@@ -75,8 +75,9 @@ impl FileStore {
     /// Copies what can be read of a damaged file into a new one, and returns what is missing. The damaged file is left
     /// as it is.
     ///
-    /// Each page of the file has a checksum, so a job that is copied is right. One that ended before the damage may run
-    /// again, in rare cases long before. This blocks the thread, and needs memory for the ids of all jobs.
+    /// Each page of the file has a checksum, so a job that is copied into its queue is right. One that ended before the
+    /// damage may run again, in rare cases long before. Jobs whose checksums are lost are set aside in another queue: see
+    /// [`Recovered::unchecked`]. This blocks the thread, and needs memory for the ids of all jobs.
     ///
     /// # Examples
     ///

@@ -1,4 +1,4 @@
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use redb::StorageBackend;
@@ -43,24 +43,68 @@ enum Node {
 /// Gets the key, the value, and where that is in the file.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8], u64);
 
+/// Where a row was found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    LastCommit,
+    OlderCommit,
+    /// A page that no readable page links to, so it has no checksum. It may be in use, or a leftover.
+    LoosePage,
+}
+
+/// The keys above the first bound, up to and including the second. `None` is no bound.
+type Bounds<Key> = (Option<Key>, Option<Key>);
+
+/// The ranges of keys that can't be read in a tree, in their order.
+#[derive(Default)]
+pub(super) struct Gaps(Vec<Bounds<Vec<u8>>>);
+
+impl Gaps {
+    fn add(&mut self, (above, end): Bounds<&[u8]>) {
+        self.0.push((above.map(<[u8]>::to_vec), end.map(<[u8]>::to_vec)));
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let before = self.0.partition_point(|(_, end)| end.as_deref().is_some_and(|end| end < key));
+        self.0.get(before).is_some_and(|(above, _)| above.as_deref() < Some(key))
+    }
+}
+
+/// What a walk through a tree has met.
+#[derive(Default)]
+struct Walk {
+    /// The numbers of its pages, damaged ones too.
+    seen: BTreeSet<u64>,
+    gaps: Gaps,
+}
+
 impl Pages {
-    /// Visits the rows of the last commit. If some can't be read, those of older commits follow. `visit` also gets
-    /// whether the row is of the last one.
-    pub(super) fn rows(&self, mut visit: impl FnMut(bool, &[u8], &[u8], u64)) {
-        let mut is_whole = false;
-        let roots = self.roots();
-        for (number, root) in roots.iter().enumerate() {
-            if !is_whole {
-                is_whole =
-                    self.tree(*root, &mut |key, value, at| visit(number == 0, key, value, at));
-            }
+    /// Visits the rows of the last commit, and returns where some can't be read. Rows for these gaps follow: of older
+    /// commits, newest first, and then of loose pages.
+    pub(super) fn rows(&self, mut visit: impl FnMut(Source, &[u8], &[u8], u64)) -> Gaps {
+        let commits = self.commits();
+        let mut found = None;
+        let (source, first) = match commits.first() {
+            Some(last) => (Source::LastCommit, *last),
+            None => (Source::OlderCommit, found.insert(self.find_roots()).first().copied()),
+        };
+        let Walk { seen, gaps } =
+            self.tree(first, &mut |key, value, at| visit(source, key, value, at));
+        if gaps.0.is_empty() {
+            return gaps;
         }
-        if !is_whole {
-            let older = self.find_roots().into_iter().filter(|root| !roots.contains(root));
-            for root in older.take(2) {
-                self.tree(root, &mut |key, value, at| visit(false, key, value, at));
+        let mut fill = |source, key: &[u8], value: &[u8], at| {
+            if gaps.contains(key) {
+                visit(source, key, value, at);
             }
+        };
+        let found = found.unwrap_or_else(|| self.find_roots()).into_iter().map(Some);
+        let older = found.filter(|root| *root != first && !commits.contains(root)).take(2);
+        for root in commits.iter().copied().filter(|root| *root != first).chain(older) {
+            self.tree(root, &mut |key, value, at| fill(Source::OlderCommit, key, value, at));
         }
+        self.loose(&seen, &mut |key, value, at| fill(Source::LoosePage, key, value, at));
+        gaps
     }
 
     /// Reads a part of the file.
@@ -69,19 +113,13 @@ impl Pages {
         if end <= self.0.len().ok()? { self.0.read(at, length).ok() } else { None }
     }
 
-    /// The trees with the rows of the last two commits, the newer first.
-    fn roots(&self) -> Vec<Link> {
+    /// The trees with the rows of the last two commits, the newer first. `None` for one whose root is lost.
+    fn commits(&self) -> Vec<Option<Link>> {
         let header = self.read(0, PAGE as usize).unwrap_or_default();
         let slots = [64, 192].map(|at| header.get(at..at + 128).and_then(commit));
         let mut commits: Vec<(u64, Link)> = slots.into_iter().flatten().collect();
         commits.sort_by_key(|(number, _)| std::cmp::Reverse(*number));
-        let mut roots = Vec::new();
-        for (_, tables) in commits {
-            self.tree(tables, &mut |name, table, _| {
-                roots.extend(Some(table).filter(|_| name == ROWS).and_then(root_of_table));
-            });
-        }
-        roots
+        commits.into_iter().map(|(_, tables)| root_of_table(&self.get(tables, ROWS)?)).collect()
     }
 
     /// Looks for such trees on all pages, the newest first: the header may be damaged, and pages of older commits are
@@ -91,7 +129,8 @@ impl Pages {
         let mut found = Vec::new();
         for number in 1..pages {
             let Some(page) = self.read(number * PAGE, PAGE as usize) else { continue };
-            let Some((Node::Leaf { rows }, _)) = parse(&page) else { continue };
+            let node = parse(&page).filter(|(_, end)| *end <= page.len());
+            let Some((Node::Leaf { rows }, _)) = node else { continue };
             for (name, table) in rows {
                 let root = root_of_table(&page[table]).filter(|_| &page[name] == ROWS);
                 found.extend(root.and_then(|root| Some((self.last_number(root)?, root))));
@@ -130,45 +169,86 @@ impl Pages {
         None
     }
 
-    /// Visits what can be read of a tree. Returns whether that is all.
-    fn tree(&self, root: Link, visit: Visit<'_>) -> bool {
-        self.below(root, DEEPEST, &mut BTreeSet::new(), visit)
+    /// Visits what can be read of a tree.
+    fn tree(&self, root: Option<Link>, visit: Visit<'_>) -> Walk {
+        let mut walk = Walk::default();
+        match root {
+            Some(root) => self.below(root, (None, None), DEEPEST, &mut walk, visit),
+            None => walk.gaps.add((None, None)),
+        }
+        walk
     }
 
-    /// In a tree each page is `seen` once and at most `levels` deep, so that a crafted file takes no longer than others.
-    fn below(&self, link: Link, levels: u32, seen: &mut BTreeSet<u64>, visit: Visit<'_>) -> bool {
-        let may_be = levels > 0 && seen.insert(link.number);
-        let Some((at, page, node)) = self.node(link).filter(|_| may_be) else { return false };
-        match node {
-            Node::Leaf { rows } => {
-                for (key, value) in rows {
-                    let at = at + value.start as u64;
-                    visit(&page[key], &page[value], at);
+    /// In a tree each page is seen once and at most `levels` deep, so that a crafted file takes no longer than others.
+    fn below(
+        &self,
+        link: Link,
+        bounds: Bounds<&[u8]>,
+        levels: u32,
+        walk: &mut Walk,
+        visit: Visit<'_>,
+    ) {
+        let may_be = levels > 0 && walk.seen.insert(link.number);
+        match may_be.then(|| self.node(link)).flatten() {
+            None => walk.gaps.add(bounds),
+            Some((at, page, Node::Leaf { rows })) => visit_leaf(at, &page, rows, visit),
+            Some((_, page, Node::Branch { keys, children })) => {
+                let (mut above, last) = bounds;
+                for (number, child) in children.into_iter().enumerate() {
+                    let end = keys.get(number).map(|key| &page[key.clone()]).or(last);
+                    self.below(child, (above, end), levels - 1, walk, visit);
+                    above = end;
                 }
-                true
             }
-            Node::Branch { children, .. } => {
-                let mut is_whole = true;
-                for child in children {
-                    is_whole &= self.below(child, levels - 1, seen, visit);
+        }
+    }
+
+    /// Visits the rows of all that looks like a leaf, except in the pages with the numbers `known`.
+    fn loose(&self, known: &BTreeSet<u64>, visit: Visit<'_>) {
+        let known: BTreeMap<u64, u64> = known.iter().filter_map(|page| extent(*page)).collect();
+        for number in 1..self.0.len().unwrap_or(0) / PAGE {
+            let at = number * PAGE;
+            let before = known.range(..=at).next_back();
+            if before.is_some_and(|(start, size)| at - start < *size) {
+                continue;
+            }
+            let Some(head) = self.read(at, PAGE as usize) else { continue };
+            let Some((Node::Leaf { rows }, end)) = parse(&head) else { continue };
+            // A large page starts at a multiple of its size.
+            let size = (end as u64).div_ceil(PAGE).next_power_of_two();
+            let place = ((number - 1) % (BEFORE + REGION)).checked_sub(BEFORE);
+            if place.is_some_and(|place| place % size == 0) {
+                if let Some(page) = self.read(at, end) {
+                    visit_leaf(at, &page, rows, visit);
                 }
-                is_whole
             }
         }
     }
 
     /// Reads a page, unless its checksum is wrong.
     fn node(&self, link: Link) -> Option<(u64, Vec<u8>, Node)> {
-        // 5 bits for the size, as a power of 2; 19 free ones; 20 for the region; 20 for the place in it.
-        let size = PAGE.checked_shl((link.number >> 59) as u32)?;
-        let region = (link.number >> 20) & 0xF_FFFF;
-        let place = (link.number & 0xF_FFFF).checked_mul(size)?;
-        let at = PAGE + region * (BEFORE + REGION) * PAGE + BEFORE * PAGE + place;
+        let (at, size) = extent(link.number)?;
         let page = self.read(at, usize::try_from(size).ok()?)?;
         let (node, end) = parse(&page)?;
-        let is_right = XxHash3_128::oneshot(&page[..end]) == link.checksum;
+        let is_right = XxHash3_128::oneshot(page.get(..end)?) == link.checksum;
         is_right.then_some((at, page, node))
     }
+}
+
+fn visit_leaf(at: u64, page: &[u8], rows: Vec<(Range<usize>, Range<usize>)>, visit: Visit<'_>) {
+    for (key, value) in rows {
+        let at = at + value.start as u64;
+        visit(&page[key], &page[value], at);
+    }
+}
+
+/// Where the page with this number starts, and its size.
+fn extent(number: u64) -> Option<(u64, u64)> {
+    // 5 bits for the size, as a power of 2; 19 free ones; 20 for the region; 20 for the place in it.
+    let size = PAGE.checked_shl((number >> 59) as u32)?;
+    let region = (number >> 20) & 0xF_FFFF;
+    let place = (number & 0xF_FFFF).checked_mul(size)?;
+    Some((PAGE + region * (BEFORE + REGION) * PAGE + BEFORE * PAGE + place, size))
 }
 
 /// The number of a commit, and the tree with its tables.
@@ -191,7 +271,7 @@ fn link(bytes: &[u8]) -> Option<Link> {
     Some(Link { number, checksum })
 }
 
-/// Finds the parts of a page, and where the last one ends.
+/// Finds the parts of a page by its start, and where the last one ends. That may be beyond `page`.
 fn parse(page: &[u8]) -> Option<(Node, usize)> {
     let count = usize::from(u16::from_le_bytes(*page.get(2..)?.first_chunk()?));
     // Parts follow each other. The table at `ends` has their ends, as 4 bytes each.
@@ -199,8 +279,7 @@ fn parse(page: &[u8]) -> Option<(Node, usize)> {
         let mut parts = Vec::with_capacity(count);
         for number in 0..count {
             let end = u32::from_le_bytes(*page.get(ends + 4 * number..)?.first_chunk()?) as usize;
-            page.get(start..end)?;
-            parts.push(start..end);
+            parts.push((start <= end).then_some(start..end)?);
             start = end;
         }
         Some((parts, start))

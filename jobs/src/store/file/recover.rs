@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::disk::{Disk, SystemDisk, sync_folder};
 use super::engine::Engine;
-use super::pages::Pages;
+use super::pages::{Gaps, Pages, Source};
 use crate::store::entry::{Counters, Entry, Fields, Place};
 use crate::store::ledger::transact;
-use crate::store::table::{FORMAT, FORMAT_KEY, QUEUE_PREFIX, Table, last_number};
+use crate::store::table::{FORMAT, FORMAT_KEY, Keys, QUEUE_PREFIX, Table, last_number};
 use crate::store::{QueueInfo, StoreError};
 
 /// The result of [`FileStore::recover`](super::FileStore::recover): how many jobs were copied, and which are missing.
@@ -29,6 +29,10 @@ pub struct Recovered {
     pub lost_ids: Vec<String>,
     /// Queues whose own names are lost. Their jobs run when a queue with this name is opened.
     pub unnamed: Vec<String>,
+    /// Queues with jobs whose checksums are lost, such as `mails unchecked`, and how many each has. These jobs count in
+    /// no other field. Some may have ended long ago, and further damage to them can't be detected. They run when a queue
+    /// with this name is opened.
+    pub unchecked: BTreeMap<String, u64>,
 }
 
 /// The readable rows of a queue.
@@ -36,9 +40,33 @@ pub struct Recovered {
 struct FoundQueue {
     name: Option<String>,
     counters: Option<Counters>,
-    jobs: BTreeMap<String, Entry>,
-    /// Where the payloads are: place and length.
-    payloads: BTreeMap<u64, (u64, usize)>,
+    jobs: BTreeMap<String, (Entry, Source)>,
+    payloads: BTreeMap<u64, Payload>,
+}
+
+/// Where a payload is in the file.
+#[derive(Clone, Copy)]
+struct Payload {
+    at: u64,
+    length: usize,
+    is_checked: bool,
+}
+
+impl FoundQueue {
+    /// Keeps the first entry of a job. Loose pages come in no order, so among them the one that got furthest counts.
+    fn add(&mut self, id: &str, entry: Entry, source: Source) {
+        let progress = |entry: &Entry| {
+            let has_ended = matches!(entry.place, Place::Ended { .. });
+            let is_dead = matches!(entry.place, Place::Dead { .. });
+            (entry.number, has_ended, entry.attempts, is_dead)
+        };
+        let is_better = self.jobs.get(id).is_none_or(|(known, source)| {
+            *source == Source::LoosePage && progress(known) < progress(&entry)
+        });
+        if is_better {
+            self.jobs.insert(id.to_owned(), (entry, source));
+        }
+    }
 }
 
 /// Jobs that are copied in one transaction.
@@ -58,7 +86,7 @@ pub(super) fn recover<R: Runtime>(
     if new.exists() {
         return Err(failed(new, ErrorKind::AlreadyExists));
     }
-    let queues = read(&pages)?;
+    let (queues, gaps) = read(&pages)?;
     if queues.is_empty() {
         return Err(StoreError::damaged("nothing in the file can be read"));
     }
@@ -76,8 +104,33 @@ pub(super) fn recover<R: Runtime>(
     remove(&part)?;
     let mut engine = Engine::open(Arc::new(SystemDisk::new(&part)))?;
     let mut recovered = Recovered { lost: Some(0), ..Recovered::default() };
-    for (number, queue) in queues {
-        copy(rt, &pages, &mut engine, number, queue, &mut recovered)?;
+    let mut names = queues.values().filter_map(|queue| queue.name.clone()).collect();
+    for (number, mut queue) in queues {
+        let name = queue.name.take().unwrap_or_else(|| {
+            let name = format!("recovered {number}");
+            recovered.unnamed.push(name.clone());
+            name
+        });
+        let expected = queue
+            .counters
+            .as_ref()
+            .map(|counters| counters.waiting + counters.running + counters.delayed + counters.dead);
+        let lost_ids = &mut recovered.lost_ids;
+        let [checked, unchecked] = sort(number, queue, &gaps, lost_ids);
+        let copied = copy(rt, &pages, &mut engine, &name, &checked, lost_ids)?;
+        recovered.jobs += copied.jobs;
+        recovered.dead += copied.dead;
+        let mut found = copied.jobs + copied.dead + copied.removed;
+        if !unchecked.is_empty() {
+            let name = name_of_unchecked(&name, &mut names);
+            let copied = copy(rt, &pages, &mut engine, &name, &unchecked, lost_ids)?;
+            found += copied.jobs + copied.dead;
+            recovered.unchecked.insert(name, copied.jobs + copied.dead);
+        }
+        recovered.lost = recovered
+            .lost
+            .zip(expected)
+            .map(|(lost, expected)| lost + expected.saturating_sub(found));
     }
     drop(engine);
     remove(&reserve)?;
@@ -87,12 +140,14 @@ pub(super) fn recover<R: Runtime>(
 }
 
 /// Reads all but the payloads.
-fn read(pages: &Pages) -> Result<BTreeMap<u32, FoundQueue>, StoreError> {
+fn read(pages: &Pages) -> Result<(BTreeMap<u32, FoundQueue>, Gaps), StoreError> {
     let mut queues: BTreeMap<u32, FoundQueue> = BTreeMap::new();
     let mut format = u64::from(FORMAT);
-    pages.rows(|is_last, key, value, at| {
+    // The rows that can be trusted most come first.
+    let gaps = pages.rows(|source, key, value, at| {
+        let is_checked = source != Source::LoosePage;
         if key == FORMAT_KEY {
-            format = Fields(value).number().unwrap_or(format);
+            format = format.max(Fields(value).number().unwrap_or(0));
         } else if let Some(name) = key.strip_prefix(QUEUE_PREFIX) {
             if let Some(number) =
                 Fields(value).number().ok().and_then(|number| number.try_into().ok())
@@ -102,19 +157,18 @@ fn read(pages: &Pages) -> Result<BTreeMap<u32, FoundQueue>, StoreError> {
             }
         } else if let [1, high, middle, low, table, rest @ ..] = key {
             let queue = queues.entry(u32::from_be_bytes([0, *high, *middle, *low])).or_default();
-            // A row that was read before is that of a newer commit.
             if *table == Table::Counters as u8 {
                 // Those of an older commit count other jobs.
-                if is_last {
+                if source == Source::LastCommit {
                     queue.counters = Counters::decode(value).ok();
                 }
             } else if *table == Table::Jobs as u8 {
                 if let (Ok(id), Ok(entry)) = (std::str::from_utf8(rest), Entry::decode(value)) {
-                    queue.jobs.entry(id.to_owned()).or_insert(entry);
+                    queue.add(id, entry, source);
                 }
             } else if *table == Table::Payloads as u8 {
-                let number = last_number(key).unwrap_or(0);
-                queue.payloads.entry(number).or_insert((at, value.len()));
+                let payload = Payload { at, length: value.len(), is_checked };
+                queue.payloads.entry(last_number(key).unwrap_or(0)).or_insert(payload);
             }
         }
     });
@@ -122,23 +176,80 @@ fn read(pages: &Pages) -> Result<BTreeMap<u32, FoundQueue>, StoreError> {
         let found = u32::try_from(format).unwrap_or(u32::MAX);
         return Err(StoreError::Newer { found, supported: FORMAT });
     }
-    Ok(queues)
+    Ok((queues, gaps))
+}
+
+/// A job to be copied. One that has ended has no payload.
+struct Job {
+    id: String,
+    entry: Entry,
+    payload: Option<Payload>,
+}
+
+/// A job that was removed while it ran ends with the recovery. The counters have it still.
+fn is_removed(entry: &Entry) -> bool {
+    matches!(entry.place, Place::Running { .. }) && entry.fence == 0
+}
+
+/// Joins entries and payloads. Returns the checked jobs and the unchecked ones, in their order.
+fn sort(number: u32, queue: FoundQueue, gaps: &Gaps, lost_ids: &mut Vec<String>) -> [Vec<Job>; 2] {
+    let mut checked = Vec::new();
+    let mut unchecked = Vec::new();
+    for (id, (entry, source)) in queue.jobs {
+        let is_loose = source == Source::LoosePage;
+        if is_removed(&entry) || matches!(entry.place, Place::Ended { .. }) {
+            checked.push(Job { id, entry, payload: None });
+        } else if let Some(payload) = queue.payloads.get(&entry.number).copied() {
+            let jobs = if is_loose || !payload.is_checked { &mut unchecked } else { &mut checked };
+            jobs.push(Job { id, entry, payload: Some(payload) });
+        } else {
+            // Outside of the gaps, a job without a payload has ended since its entry was written.
+            let key = Keys::new(number).numbers(Table::Payloads, &[entry.number]);
+            if gaps.contains(&key) && !is_loose {
+                lost_ids.push(id);
+            }
+        }
+    }
+    [checked, unchecked].map(|mut jobs| {
+        jobs.sort_by_key(|Job { entry, .. }| match entry.place {
+            Place::Dead { number } => number,
+            // It joins its line later than all that are there.
+            _ if entry.order == 0 => u64::MAX,
+            _ => entry.order,
+        });
+        jobs
+    })
+}
+
+/// A name for the unchecked jobs of a queue, which is not among the `names` yet.
+fn name_of_unchecked(name: &str, names: &mut BTreeSet<String>) -> String {
+    // Names have a limit.
+    let start: String = name.chars().take(40).collect();
+    let mut name = format!("{start} unchecked");
+    let mut number = 1;
+    while !names.insert(name.clone()) {
+        number += 1;
+        name = format!("{start} unchecked {number}");
+    }
+    name
+}
+
+/// How many jobs were copied into a queue.
+#[derive(Default)]
+struct Copied {
+    jobs: u64,
+    dead: u64,
+    removed: u64,
 }
 
 fn copy<R: Runtime>(
     rt: &R,
     pages: &Pages,
     engine: &mut Engine,
-    number: u32,
-    queue: FoundQueue,
-    recovered: &mut Recovered,
-) -> Result<(), StoreError> {
-    let FoundQueue { name, counters, jobs, payloads } = queue;
-    let name = name.unwrap_or_else(|| {
-        let name = format!("recovered {number}");
-        recovered.unnamed.push(name.clone());
-        name
-    });
+    name: &str,
+    jobs: &[Job],
+    lost_ids: &mut Vec<String>,
+) -> Result<Copied, StoreError> {
     let info = QueueInfo {
         name: name.into(),
         rt: DynRuntime::new(rt),
@@ -147,33 +258,22 @@ fn copy<R: Runtime>(
         max_dead: u64::MAX,
         max_remembered: u64::MAX,
     };
-    let mut jobs: Vec<(String, Entry)> = jobs.into_iter().collect();
-    jobs.sort_by_key(|(_, entry)| match entry.place {
-        Place::Dead { number } => number,
-        // It joins its line later than all that are there.
-        _ if entry.order == 0 => u64::MAX,
-        _ => entry.order,
-    });
-    let mut found = 0;
+    let mut copied = Copied::default();
     for group in jobs.chunks(GROUP) {
         let mut whole = Vec::with_capacity(group.len());
-        for (id, entry) in group {
-            // A job that was removed while it ran ends with the recovery. The counters have it still.
-            let is_removed = matches!(entry.place, Place::Running { .. }) && entry.fence == 0;
-            if is_removed || matches!(entry.place, Place::Ended { .. }) {
-                found += u64::from(is_removed);
+        for Job { id, entry, payload } in group {
+            let Some(Payload { at, length, .. }) = *payload else {
+                copied.removed += u64::from(is_removed(entry));
                 whole.push((id, entry, Vec::new()));
                 continue;
-            }
-            let payload = payloads.get(&entry.number);
-            let Some(payload) = payload.and_then(|(at, length)| pages.read(*at, *length)) else {
-                recovered.lost_ids.push(id.clone());
+            };
+            let Some(payload) = pages.read(at, length) else {
+                lost_ids.push(id.clone());
                 continue;
             };
-            found += 1;
             match entry.place {
-                Place::Dead { .. } => recovered.dead += 1,
-                _ => recovered.jobs += 1,
+                Place::Dead { .. } => copied.dead += 1,
+                _ => copied.jobs += 1,
             }
             whole.push((id, entry, payload));
         }
@@ -185,9 +285,5 @@ fn copy<R: Runtime>(
             .result
         })?;
     }
-    let expected = counters
-        .map(|counters| counters.waiting + counters.running + counters.delayed + counters.dead);
-    recovered.lost =
-        recovered.lost.zip(expected).map(|(lost, expected)| lost + expected.saturating_sub(found));
-    Ok(())
+    Ok(copied)
 }
