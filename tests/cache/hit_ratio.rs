@@ -207,6 +207,24 @@ fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
     });
 }
 
+/// The number of entries changes all the time, which must not disturb the choice of the share. A quarter of the
+/// keys fit, and all of these are hits if the cache evicts by age.
+#[test]
+fn a_zigzag_over_entries_of_different_weights_gets_its_hits_with_each_seed() {
+    Sim::explore(Explore::new().seeds(30..50), |rt| async move {
+        let weight = |key: u32| 1 << (u64::from(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 61);
+        let capacity = (0..2_000).map(weight).sum::<u32>() / 4;
+        let cache = TtlCache::up_to(capacity as usize).weigher(move |key, ()| weight(*key));
+        let cache = cache.build(&rt).expect("a capacity");
+        let round = || {
+            let misses = (0..2_000).chain((0..2_000).rev()).filter(|key| cache.get(key).is_none());
+            4_000 - misses.map(|key| cache.insert(key, ())).count()
+        };
+        let hits: Vec<_> = (0..6).map(|_| round()).collect();
+        assert!(hits[2..].iter().all(|hits| *hits >= 750), "{hits:?}");
+    });
+}
+
 /// Each entry is heavier than the smallest part of a shard for new entries.
 #[test]
 fn equal_weights_change_nothing() {

@@ -29,6 +29,8 @@ pub(super) struct Shadows {
     limit: u32,
     /// The number of entries in the real cache for which the sample and the caches were made.
     entries: usize,
+    /// For how many evictions in a row the real cache has had a quarter more or fewer entries than that.
+    misfits: usize,
     /// The most entries in a shadow.
     most: usize,
     /// The sampled requests since the last eviction, and since the last choice.
@@ -69,7 +71,8 @@ impl Shadows {
         let places = most.min(room.div_ceil(2));
         let limit = (places as f64 / room.max(1) as f64 * f64::from(u32::MAX)) as u32;
         let caches = [SMALL, LARGE, NONE].map(|share| Shadow::new(places, share));
-        Self { caches, limit, entries, most, idle: 0, requests: 0, wins: Default::default() }
+        let wins = Default::default();
+        Self { caches, limit, entries, misfits: 0, most, idle: 0, requests: 0, wins }
     }
 
     /// Forgets what it knows, since the real cache has shrunk.
@@ -78,11 +81,16 @@ impl Shadows {
     }
 
     /// Notes that the real cache evicted an entry. Makes the shadows anew if the number of its entries has
-    /// changed much.
+    /// changed much, or for long.
+    ///
+    /// With weights, that number goes up and down all the time. New shadows have another history than the real
+    /// cache, and may do well with a share with which it does badly.
     #[inline(never)]
     pub(super) fn evicted(&mut self, links: &[Link]) {
         self.idle = 0;
-        if links.len().abs_diff(self.entries) > self.entries / 4 {
+        let change = links.len().abs_diff(self.entries);
+        self.misfits = if change > self.entries / 4 { self.misfits + 1 } else { 0 };
+        if change > links.len().min(self.entries) || self.misfits > self.entries {
             *self = Self { wins: self.wins, ..Self::new(links.len(), self.most) };
             // Not all of very many: this bounds the time that it takes.
             links.iter().take(1 << 16).for_each(|link| self.insert(link.hash));
