@@ -125,6 +125,20 @@ fn keys_that_are_read_to_and_fro_find_what_lru_would() {
     });
 }
 
+/// Most of the keys fit, so a cache that keeps the same ones is as good as LRU. That is no reason to change.
+#[test]
+fn a_tie_does_not_end_eviction_by_age() {
+    Sim::explore(Explore::new().seeds(0..20), |rt| async move {
+        let cache = TtlCache::<usize, ()>::new(&rt, 1_433).expect("a capacity");
+        let round = || {
+            let misses = (0..2_000).chain((1..=2_000).rev()).filter(|key| cache.get(key).is_none());
+            4_000 - misses.map(|key| cache.insert(key, ())).count()
+        };
+        let hits: Vec<_> = (0..20).map(|_| round()).collect();
+        assert!(hits[4..].iter().all(|hits| *hits >= 2_700), "{hits:?}");
+    });
+}
+
 /// In a loop over a little more than twice the capacity, about as many keys come back as there are entries. If each
 /// of them takes a use from an entry, they evict the entries just before these are read.
 #[test]
@@ -140,7 +154,8 @@ fn a_loop_of_twice_the_capacity_keeps_its_entries() {
                     keys - misses.map(|key| cache.insert(key, ())).count()
                 };
                 let hits: Vec<_> = (0..25).map(|_| round()).collect();
-                let is_kept = hits[5..].iter().all(|hits| *hits >= capacity * 95 / 100);
+                let is_kept = hits[5..].iter().all(|hits| *hits >= capacity * 92 / 100)
+                    && hits[12..].iter().all(|hits| *hits >= capacity * 95 / 100);
                 assert!(is_kept, "{keys} keys, {capacity} entries of weight {weight}: {hits:?}");
             }
         }

@@ -13,7 +13,7 @@ pub(crate) type Share = Arc<AtomicUsize>;
 /// How much of a cache is for new entries, which are on probation there, in 1,024ths. The first is safe while
 /// the evidence for another one is weak. The second is for loops and scans, the third for loads that return to
 /// popular keys, and the last for loads that return to recent keys.
-pub(super) const SHARES: [u64; 4] = [48, 8, 160, 0];
+pub(super) const SHARES: [u64; 4] = [44, 8, 160, 0];
 
 /// The numbers of these shares.
 const SAFE: usize = 0;
@@ -53,7 +53,7 @@ const IDLE: usize = 4;
 const MEMORY: f32 = 0.97;
 
 /// A lead of less than this many standard deviations may be chance.
-const LEAD: f32 = 3.0;
+const LEAD: f32 = 3.5;
 
 /// A cache without a probation is chosen only if it leads by more hits than this part of its capacity.
 ///
@@ -145,7 +145,13 @@ impl Shadows {
         let stake = STAKE * places;
         let is_best = |other| {
             let (lead, chance) = self.lead(NONE, other);
-            lead > if chosen == NONE { 0.0 } else { stake.max(chance) }
+            match (chosen, other) {
+                // On keys that are read to and fro, the small share may tie. The real cache has lost the entries
+                // by which it does.
+                (NONE, SMALL) => lead > -chance,
+                (NONE, _) => lead > 0.0,
+                _ => lead > stake.max(chance),
+            }
         };
         if is_best(SMALL) && is_best(LARGE) {
             return NONE;
@@ -155,8 +161,8 @@ impl Shadows {
         let taken = (SHARES[LARGE] - SHARES[SAFE]) as f32 / 1_024.0 * places;
         let (better, enough) =
             if lead > 0.0 { (SMALL, chance) } else { (LARGE, chance.max(taken)) };
-        // A choice stands until half of its lead is gone, so that it doesn't change to and fro.
-        let needed = if chosen == better { enough / 2.0 } else { enough };
+        // A choice stands until most of its lead is gone: each change to a larger share evicts used entries.
+        let needed = if chosen == better { enough / 4.0 } else { enough };
         if lead.abs() > needed { better } else { SAFE }
     }
 
