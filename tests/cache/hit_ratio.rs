@@ -125,6 +125,20 @@ fn keys_that_are_read_to_and_fro_find_what_lru_would() {
     });
 }
 
+/// Whichever keys are in the sample, the loop does not fit into the small caches that choose the share.
+#[test]
+fn a_loop_that_nearly_fits_gets_the_small_share_with_each_seed() {
+    Sim::explore(Explore::new().seeds(0..40), |rt| async move {
+        let cache = TtlCache::<usize, ()>::new(&rt, 970).expect("a capacity");
+        let round = || {
+            let misses = (0..1_000).filter(|key| cache.get(key).is_none());
+            1_000 - misses.map(|key| cache.insert(key, ())).count()
+        };
+        let hits: Vec<_> = (0..12).map(|_| round()).collect();
+        assert!(hits[11] >= 955, "{hits:?}");
+    });
+}
+
 /// Most of the keys fit, so a cache that keeps the same ones is as good as LRU. That is no reason to change.
 #[test]
 fn a_tie_does_not_end_eviction_by_age() {

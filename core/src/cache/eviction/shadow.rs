@@ -61,6 +61,9 @@ const LEAD: f32 = 3.5;
 /// the old ones. So what it wins has to make up for a good part of what there is to lose.
 const STAKE: f32 = 0.4;
 
+/// New shadows read at most this many entries of the real cache, which bounds the time that it takes.
+const MOST_READ: usize = 1 << 16;
+
 impl Shadows {
     /// For a cache with this number of entries, and with up to `most` in a shadow. With no entries, there is no
     /// sample yet.
@@ -92,15 +95,27 @@ impl Shadows {
         self.misfits = if change > self.entries / 4 { self.misfits + 1 } else { 0 };
         if change > links.len().min(self.entries) || self.misfits > self.entries {
             *self = Self { wins: self.wins, ..Self::new(links.len(), self.most) };
-            // Not all of very many: this bounds the time that it takes.
-            links.iter().take(1 << 16).for_each(|link| self.insert(link.hash));
+            if links.len() <= MOST_READ {
+                self.calibrate(links);
+            }
+            links.iter().take(MOST_READ).for_each(|link| self.insert(link.hash));
+        }
+    }
+
+    /// Moves the limit, so that the sample has exactly its part of these entries. If it had fewer by chance, a loop
+    /// that is too long for the real cache could fit into the shadows.
+    #[cold]
+    fn calibrate(&mut self, links: &[Link]) {
+        let mut hashes: Vec<u32> = links.iter().map(|link| scatter(link.hash)).collect();
+        let part = ((u64::from(self.limit) * hashes.len() as u64 + (1 << 31)) >> 32) as usize;
+        if part < hashes.len() {
+            self.limit = *hashes.select_nth_unstable(part).1;
         }
     }
 
     #[inline]
     pub(super) const fn samples(&self, hash: u32) -> bool {
-        // Scattered, since sampled keys must differ in all bits of their hashes.
-        hash.wrapping_mul(0x9E37_79B1) < self.limit
+        scatter(hash) < self.limit
     }
 
     /// Notes a request for a key of the sample. Now and then it chooses the share, about once for as many
@@ -190,6 +205,12 @@ impl Shadows {
             self.caches.iter_mut().for_each(|cache| cache.remove(hash));
         }
     }
+}
+
+/// Sampled keys must differ in all bits of their hashes.
+#[inline]
+const fn scatter(hash: u32) -> u32 {
+    hash.wrapping_mul(0x9E37_79B1)
 }
 
 /// A small cache of hashes.
