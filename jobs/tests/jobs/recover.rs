@@ -97,6 +97,11 @@ async fn recover<R: Runtime>(
         Err(error) => panic!("{how}: {error}"),
     };
     println!("{how}: {recovered:?}");
+    // Otherwise nobody would know that there is something to recover.
+    if recovered.lost != Some(0) || !recovered.unchecked.is_empty() {
+        let opened = FileStore::open(folder.file());
+        assert!(matches!(opened, Err(StoreError::Damaged { .. })), "{how}: it was opened");
+    }
     assert!(fs::read(folder.file()).unwrap() == damaged, "{how}: it was changed");
     let queue = open(rt, folder, "new.db", recovered.unnamed.first());
     let counts = queue.counts().await.unwrap();

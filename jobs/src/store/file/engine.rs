@@ -9,6 +9,7 @@ use mtaio_runtime::{Instant, Panic};
 use redb::{Builder, Database, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use super::disk::{Disk, Reserved};
+use super::pages::Pages;
 use crate::store::StoreError;
 use crate::store::entry::{Fields, put_number};
 use crate::store::ledger::Conditions;
@@ -97,9 +98,7 @@ impl Engine {
                 return Err(StoreError::RuntimeGone);
             }
             if database.is_none() {
-                // A file that was there and is gone is not replaced by an empty one.
-                let may_create = *session == 0;
-                *database = Some(open(disk, is_full, has_lost, may_create)?);
+                *database = Some(open(disk, is_full, has_lost, *session == 0)?);
             }
             let database = database.as_ref().ok_or(StoreError::RuntimeGone)?;
             let transaction = database.begin_write().map_err(failed)?;
@@ -145,7 +144,7 @@ fn open(
     disk: &Arc<dyn Disk>,
     is_full: &Arc<AtomicBool>,
     has_lost: &Arc<AtomicBool>,
-    may_create: bool,
+    is_first: bool,
 ) -> Result<Database, StoreError> {
     let start = |file| {
         // Later versions of the engine can't read the older format.
@@ -160,11 +159,16 @@ fn open(
     };
     loop {
         if let Some(file) = disk.open()? {
-            let database = start(file)?;
+            let pages = Pages(file);
+            if is_first && pages.were_damaged_at_rest() {
+                return Err(StoreError::damaged("a page of the file is wrong or missing"));
+            }
+            let database = start(pages.0)?;
             claim(&database)?;
             return Ok(database);
         }
-        if !may_create {
+        // A file that was there and is gone is not replaced by an empty one.
+        if !is_first {
             return Err(StoreError::damaged("the file was removed"));
         }
         disk.create(&|file| claim(&start(file)?))?;

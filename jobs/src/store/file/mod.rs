@@ -50,7 +50,7 @@ pub struct FileStore {
 impl FileStore {
     /// Opens the file, or creates it.
     ///
-    /// This blocks the thread, after a crash until the file was checked. Call it before the service starts, or in
+    /// This blocks the thread until the whole file was checked. Call it before the service starts, or in
     /// [`unblock`](mtaio_runtime::RuntimeExt::unblock). The drop of the last clone syncs and closes the file.
     ///
     /// # Errors
@@ -92,7 +92,11 @@ impl FileStore {
     ///     match FileStore::open("jobs.db") {
     ///         Err(StoreError::Damaged { reason }) => {
     ///             eprintln!("jobs.db is damaged: {reason}");
-    ///             eprintln!("{:?}", FileStore::recover(rt, "jobs.db", "recovered.db")?);
+    ///             let recovered = FileStore::recover(rt, "jobs.db", "recovered.db")?;
+    ///             eprintln!("{} jobs will run; lost: {:?}", recovered.jobs, recovered.lost);
+    ///             for name in recovered.unchecked.keys().chain(&recovered.unnamed) {
+    ///                 eprintln!("jobs in the queue `{name}` wait until you run it");
+    ///             }
     ///             rename("jobs.db", "jobs.db.damaged")?;
     ///             rename("recovered.db", "jobs.db")?;
     ///             Ok(FileStore::open("jobs.db")?)

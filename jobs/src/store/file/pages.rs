@@ -7,9 +7,9 @@ use twox_hash::XxHash3_128;
 use crate::store::entry::Fields;
 use crate::store::table::{Keys, LAST_QUEUE_KEY, Table};
 
-/// The pages of a damaged file, as far as their checksums are right.
+/// The pages of a file that may be damaged, as far as their checksums are right.
 ///
-/// The engine rejects a file in which one page is wrong. Its [format] is public: a header with the roots of the last
+/// The engine can't read past a page that is wrong. Its [format] is public: a header with the roots of the last
 /// two commits, and trees of pages, which have the checksums of the pages below them.
 ///
 /// [format]: https://github.com/cberner/redb/blob/master/docs/design.md
@@ -20,6 +20,9 @@ const PAGE: u64 = 4096;
 /// The pages of a region before its data, and those of its data, as the engine creates them.
 const BEFORE: u64 = 130;
 const REGION: u64 = 1 << 20;
+
+/// The version of the engine's format.
+const VERSION: u8 = 3;
 
 /// The name of the table with all rows, as the engine writes it.
 const ROWS: &[u8] = b"jobs";
@@ -105,6 +108,23 @@ impl Pages {
         }
         self.loose(&seen, &mut |key, value, at| fill(Source::LoosePage, key, value, at));
         gaps
+    }
+
+    /// Whether the file was closed normally, and a page with rows is wrong or missing. The engine checks a file only after
+    /// a crash, when its last commit may be incomplete.
+    pub(super) fn were_damaged_at_rest(&self) -> bool {
+        let Some(header) = self.read(0, PAGE as usize) else { return false };
+        // The lowest bit is the slot of the last commit. The next one is set while the file is open.
+        let flags = header[9];
+        let slot = &header[64 + 128 * usize::from(flags & 1)..][..128];
+        let layout = [PAGE, BEFORE, REGION].map(|size| (size as u32).to_le_bytes()).concat();
+        let is_known = header[12..24] == layout && slot[0] == VERSION;
+        let Some((_, tables)) = commit(slot).filter(|_| is_known && flags & 2 == 0) else {
+            return false;
+        };
+        let has_gaps = |root| !self.tree(Some(root), &mut |_, _, _| {}).gaps.0.is_empty();
+        let rows = self.get(tables, ROWS).and_then(|table| root_of_table(&table));
+        has_gaps(tables) || rows.is_some_and(has_gaps)
     }
 
     /// Reads a part of the file.

@@ -19,19 +19,19 @@ use crate::store::{QueueInfo, StoreError};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovered {
-    /// Jobs that will run.
+    /// Checked jobs that were copied into their queues, and will run.
     pub jobs: u64,
     /// Dead jobs.
     pub dead: u64,
-    /// At least how many jobs are missing, dead ones included. `None` if their number can't be read either.
+    /// At least how many jobs are missing, dead ones included. `None` if that is unknown: perhaps none is.
     pub lost: Option<u64>,
     /// The ids of the missing jobs that are known: their values can't be read.
     pub lost_ids: Vec<String>,
-    /// Queues whose own names are lost. Their jobs run when a queue with this name is opened.
+    /// New names, such as `recovered 1`, for queues whose names are lost. To run their jobs, run a queue with this name.
     pub unnamed: Vec<String>,
     /// Queues with jobs whose checksums are lost, such as `mails unchecked`, and how many each has. These jobs count in
-    /// no other field. Some may have ended long ago, and further damage to them can't be detected. They run when a queue
-    /// with this name is opened.
+    /// no other field. Some may have ended long ago, and further damage to them can't be detected. To run them, run a
+    /// queue with this name.
     pub unchecked: BTreeMap<String, u64>,
 }
 
