@@ -73,7 +73,7 @@ impl Gaps {
     }
 }
 
-/// What a walk through a tree has met.
+/// The pages and the gaps that were found while a tree was read.
 #[derive(Default)]
 struct Walk {
     /// The numbers of its pages, damaged ones too.
