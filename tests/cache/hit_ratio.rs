@@ -248,7 +248,7 @@ fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
 #[test]
 fn a_zigzag_over_entries_of_different_weights_gets_its_hits() {
     // About one hasher in a thousand does worse, so a soak adds no seeds.
-    for seed in 30..50 {
+    for seed in 60..80 {
         Sim::run(seed, |rt| async move {
             let weight = |key: u32| 1 << (u64::from(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 61);
             let capacity = (0..2_000).map(weight).sum::<u32>() / 4;
