@@ -1,11 +1,11 @@
-//! An adapter for another runtime: the thread pool of `futures`, with a small timer. The conformance suite
-//! checks that it does what [`Runtime`] requires.
+//! An adapter for another runtime: the `futures` thread pool, with a small timer. The conformance suite
+//! checks that it meets the [`Runtime`] contract.
 //!
 //! ```text
 //! cargo run --example adapter_thread_pool
 //! ```
 //!
-//! It prints the report of the suite, and exits with an error if a check fails.
+//! It prints the suite's report, and exits with an error if a check fails.
 
 #![allow(clippy::disallowed_methods)] // An adapter is where the clock and the entropy come from.
 
@@ -46,7 +46,7 @@ impl Runtime for Pool {
         PoolSleep { rt: self.clone(), deadline, id: self.entropy() }
     }
     fn spawn_detached<F: Future<Output = ()> + Send + 'static>(&self, _: TaskName, future: F) {
-        // A panic would end a thread of the pool.
+        // A panic would kill one of the pool's threads.
         let contained = AssertUnwindSafe(future).catch_unwind().map(drop);
         self.0.spawn_ok(Detached::new(contained));
     }
@@ -55,7 +55,7 @@ impl Runtime for Pool {
     }
 }
 
-/// The wakers of all sleeping tasks, by time. One thread wakes them.
+/// The wakers of all sleeping tasks, ordered by deadline. A single thread wakes them.
 static SLEEPERS: LazyLock<Mutex<BTreeMap<(Instant, u64), Waker>>> = LazyLock::new(|| {
     thread::spawn(wake_sleepers);
     Mutex::default()

@@ -1,5 +1,5 @@
-//! Rate limits that adapt to the load, one for each resource: many callers, a database that is overloaded
-//! for a while, and a mail server.
+//! Per-resource rate limits that adapt to load: many callers share a temporarily overloaded database and
+//! a mail server.
 //!
 //! ```text
 //! cargo run --example adaptive_limit -- --runtime smol
@@ -47,7 +47,7 @@ async fn call<R: Runtime>(
     calls
 }
 
-/// A phase of the day: the reported load, and the expected share of the rate.
+/// A phase of the day: the reported load, and the expected fraction of the rate.
 struct Phase {
     what: &'static str,
     resource: &'static str,
@@ -81,7 +81,7 @@ async fn day<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
         if (told - rate).abs() > 1e-6 {
             return Err(format!("{resource}, {what}: {told}/s, expected {rate}/s"));
         }
-        // Callers that wait at the end are admitted later, and a busy machine may admit fewer.
+        // Callers still waiting at the end are admitted later, and a busy machine may admit fewer.
         let most = rate * counts * TIME.as_secs_f64() + 8.0;
         let least = most / 2.0 - 8.0;
         if !(least..=most).contains(&(calls as f64)) {

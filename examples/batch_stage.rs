@@ -15,7 +15,7 @@ use mtaio::pipeline::{Batch, RunEnd, pipeline};
 
 mod common;
 
-/// Adds the numbers of a batch up.
+/// Sums the numbers in a batch.
 async fn process_batch(batch: Vec<u32>) -> Result<String, Infallible> {
     Ok(format!("{batch:?} come to {}", batch.iter().sum::<u32>()))
 }

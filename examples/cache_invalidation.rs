@@ -1,5 +1,5 @@
-//! Cache invalidation by events: two services cache what they read, and an event invalidates stale entries.
-//! The service that writes keeps its own value; the other one reads again.
+//! Event-driven cache invalidation: two services cache what they read, and an event invalidates stale
+//! entries. The service that writes keeps its own value; the other one reloads it.
 //!
 //! ```text
 //! cargo run --example cache_invalidation -- --runtime smol
@@ -54,7 +54,7 @@ impl<R: Runtime> Database<R> {
         Self { rt: rt.clone(), rows, asked, journal: journal.clone() }
     }
 
-    /// Reads a value. The result is as of the beginning of the call.
+    /// Reads a value as of the start of the call.
     async fn read(&self, key: &str) -> Result<String, NoSuchKey> {
         let row = self.rows.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned();
         self.asked.fetch_add(1, Ordering::SeqCst);
@@ -75,7 +75,7 @@ impl<R: Runtime> Database<R> {
     }
 }
 
-/// A service with a cache of its own.
+/// A service with its own cache.
 struct Service<R: Runtime> {
     name: &'static str,
     database: Database<R>,
@@ -108,7 +108,7 @@ impl<R: Runtime> Service<R> {
     }
 
     async fn update(&self, key: &str, value: &str) {
-        // Taken before the write: a concurrent write by another service makes it invalid.
+        // Taken before the write: a concurrent write by another service invalidates the lease.
         let lease = self.cache.lease(key);
         self.database.write(key, value).await;
         if !lease.fill(value.to_owned()) {

@@ -1,5 +1,5 @@
-//! Cascading timeouts: each attempt has more time than the one before, a fallback follows the last one, and
-//! one deadline covers everything.
+//! Cascading timeouts: each attempt gets more time than the previous one, a fallback follows the last
+//! attempt, and one deadline covers everything.
 //!
 //! ```text
 //! cargo run --example cascading_timeout -- --runtime smol
@@ -36,7 +36,7 @@ async fn search<R: Runtime>(rt: &R, word: &str) -> Result<String, String> {
     }
 }
 
-/// Looks up `word` with three attempts, each with more time, and then guesses.
+/// Looks up `word` in three attempts with increasing timeouts, then falls back to a guess.
 async fn look_up<R: Runtime>(
     rt: &R,
     journal: &Journal,
@@ -71,7 +71,7 @@ async fn look_all_up<R: Runtime>(
         }
     }
 
-    // With a short deadline, the second attempt is cut off, and there is no third one.
+    // With a short deadline, the second attempt is cut short, and there is no third.
     let started = rt.now();
     let hurry = Deadline::after(rt, ms(400)).named("hurry");
     let late = hurry.run(rt, look_up(rt, journal, "crab")).await;

@@ -1,6 +1,6 @@
 //! Error recovery: an executor runs tasks with up to three attempts, exponential backoff and full jitter.
 //!
-//! The errors decide whether a retry makes sense: it does after a timeout, but not after "not found".
+//! The error determines whether to retry: a timeout is retried, but "not found" is not.
 //!
 //! ```text
 //! cargo run --example error_recovery -- --runtime smol
@@ -20,7 +20,7 @@ use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt, TaskExecutor};
 
 use self::common::Journal;
 
-/// The maximum delay after the first attempt. It doubles with each further one.
+/// The maximum backoff after the first attempt. It doubles with each retry.
 const UNIT: Duration = Duration::from_millis(20);
 
 /// The time limit for a task. A task that completes immediately stays well within it on any machine.
@@ -28,7 +28,7 @@ const LIMIT: Duration = Duration::from_millis(250);
 
 const RECOVERY: RetryBuilder = Retry::builder().first_delay(UNIT).max_attempts(3);
 
-/// The error of a task: one of the library, or its own.
+/// A task's error: either mtaio's or its own.
 #[derive(Debug, thiserror::Error)]
 enum WorkError {
     #[error("{0}")]

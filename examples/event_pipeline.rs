@@ -1,5 +1,5 @@
 //! An event handler that processes each event in a pipeline and emits the result as another event. An
-//! invalid event is an error of the handler, and affects no other one.
+//! invalid event causes a handler error without affecting other events.
 //!
 //! ```text
 //! cargo run --example event_pipeline -- --runtime smol
@@ -16,14 +16,14 @@ use mtaio::{DynRuntime, EventEmitter, Instant, Runtime};
 
 mod common;
 
-/// An action of a user, as received.
+/// A user action, as received.
 #[derive(Clone)]
 struct Action {
     user_id: Option<u32>,
     what: &'static str,
 }
 
-/// A valid action, with the time of its arrival.
+/// A valid action, with its arrival time.
 struct Processed {
     action: Action,
     at: Instant,
@@ -33,7 +33,7 @@ async fn validate(action: Action) -> Result<Action, &'static str> {
     if action.user_id.is_some() { Ok(action) } else { Err("there is no user_id") }
 }
 
-/// An emitter that answers each `user_action` with a `processed_action`.
+/// An emitter that responds to each `user_action` with a `processed_action`.
 async fn set_up<R: Runtime>(rt: &R) -> Result<EventEmitter, Box<dyn Error>> {
     let clock = DynRuntime::new(rt);
     let actions = pipeline::<String>()

@@ -15,14 +15,14 @@ mod common;
 
 use self::common::Journal;
 
-/// The data of the events.
+/// The event payload.
 #[derive(Clone, Debug)]
 struct Data {
     priority: &'static str,
     processed: bool,
 }
 
-/// The result of the transformation of an urgent event.
+/// An urgent event after transformation.
 struct Urgent {
     about: String,
 }
@@ -53,7 +53,7 @@ async fn views<R: Runtime>(_rt: R, sabotage: bool) -> Result<(), String> {
     let filtered =
         emitter.filter(|event| event.get::<Data>().is_some_and(|data| data.priority == "high"));
 
-    // Change the events.
+    // Transform the events.
     let transformed = emitter.map(|event| match event.get::<Data>() {
         Some(data) => event.with_payload(Data { processed: true, ..data.clone() }),
         None => event.clone(),

@@ -38,8 +38,8 @@ impl Database {
     }
 }
 
-/// Creates a service, with its own connection to each node and its own near cache. It receives
-/// invalidations unless it is deaf.
+/// Creates a service with its own connection to each node and its own near cache. It receives invalidations
+/// unless it is `deaf`.
 fn service<R: Runtime>(
     rt: &R,
     engines: &[MemoryNode; 2],
@@ -60,7 +60,7 @@ fn service<R: Runtime>(
         .build(rt)?;
     let layered = LayeredCache::builder(&shared)
         .local_ttl(Duration::from_secs(60))
-        // During an outage of the nodes, the database gets one query per key and second.
+        // While the nodes are down, the database gets one query per key per second.
         .keep_near_while_unreachable(Duration::from_secs(1))
         .stale_on_error(Duration::from_secs(600));
     let told = told.into_iter().filter(|_| !is_deaf);
@@ -91,7 +91,7 @@ async fn layers<R: Runtime>(rt: R, sabotage: bool) -> Result<(), Box<dyn Error>>
         move || async move { database.user(id).await }
     };
 
-    // The first read loads from the database, the next ones use the nodes or the near cache.
+    // The first read loads from the database; later ones use the nodes or the near cache.
     show("here", here.get_or_load(&7, load(7)).await?);
     show("there", there.get_or_load(&7, load(7)).await?);
     show("there", there.get_or_load(&7, load(7)).await?);

@@ -1,11 +1,11 @@
-//! A service that reads its settings from a file, and applies each new version while it serves requests. No
-//! request fails, and a version with a mistake changes nothing.
+//! Hot reload: a service reads its settings from a file, and applies each new version while serving
+//! requests. No request fails, and an invalid version changes nothing.
 //!
 //! ```text
 //! cargo run --example live_settings --features serde -- --runtime smol
 //! ```
 //!
-//! It prints what became of each version, and exits with an error if that is wrong.
+//! It prints the outcome for each version, and exits with an error if one is unexpected.
 
 mod common;
 
@@ -31,7 +31,7 @@ const fn ms(millis: u64) -> Duration {
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
-/// Asks another service for prices, under settings that can change.
+/// Fetches prices from another service, with settings that can be reloaded.
 #[derive(Clone)]
 struct Prices {
     policy: BoxPolicy<u32, io::Error>,
@@ -47,7 +47,7 @@ impl Prices {
         Ok(Self { policy, rate, requests: Arc::default() })
     }
 
-    /// The other service is busy at the first attempt of each tenth request.
+    /// The other service is busy on the first attempt of every tenth request.
     async fn price<R: Runtime>(&self, rt: &R) -> Result<u32, AnyError> {
         self.rate.acquire().await?;
         let (rt, number) = (rt.clone(), self.requests.fetch_add(1, Ordering::Relaxed));
@@ -63,7 +63,7 @@ impl Prices {
     }
 }
 
-/// Applies the file if its text has changed, and notes what became of it.
+/// Applies the file if its contents have changed, and records the outcome.
 async fn reload(
     (prices, file, journal): (Prices, SettingsFile, Journal),
 ) -> Result<(), Infallible> {
@@ -71,7 +71,7 @@ async fn reload(
         Ok(false) => {}
         Ok(true) => journal.note(format_args!("applied: {}", prices.rate.rate())),
         Err(error) => {
-            // The name of the file precedes the reason, and the position in it follows.
+            // The reason is preceded by the file name, and followed by the position in the file.
             let reason = error.source().map(ToString::to_string).unwrap_or_default();
             let reason = reason.split(" at line").next().unwrap_or_default();
             journal.note(format_args!("refused: {reason}"));

@@ -130,7 +130,7 @@ impl Provider {
 const PRIMARY: &str = "hello from primary";
 const BACKUP: &str = "hello from backup";
 
-/// Conversations with a new client each, and the expected replies.
+/// Conversations, each with a new client, and the expected replies.
 const CONVERSATIONS: [&[(&str, &str)]; 4] = [
     // Three estimates would exceed the token limit, but each is settled at its real cost.
     &[("hi", PRIMARY), ("hi", PRIMARY), ("hi", PRIMARY), ("stall", "timed out")],

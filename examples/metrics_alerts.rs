@@ -1,5 +1,5 @@
-//! Metrics of an application, with alerts: requests, errors and the average response time. One rule alerts each
-//! minute while there are more than 100 errors, another one while replies are slow.
+//! Application metrics with alerts: requests, errors and the average response time. One rule fires every minute
+//! while there are more than 100 errors; another fires while responses are slow.
 //!
 //! ```text
 //! cargo run --example metrics_alerts -- --runtime smol
@@ -22,10 +22,10 @@ use mtaio::{Error, Runtime, RuntimeExt};
 #[path = "common/mod.rs"]
 mod common;
 
-/// Short, so that the example ends soon. In a real application, a minute has 60 s.
+/// A shortened minute, so that the example ends quickly. A real application would use 60 s.
 const MINUTE: Duration = Duration::from_millis(100);
 
-/// An application with metrics, which are read each minute.
+/// An application whose metrics are sampled every minute.
 struct Application {
     errors: Counter,
     response_time: Histogram,
@@ -60,7 +60,7 @@ async fn day<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
     let alerts = monitor.alerts(Overflow::DropOldest(16)).map_err(|error| error.to_string())?;
     let mut alerts = Alerts { rt: rt.clone(), alerts };
 
-    // Neither 100 errors nor fast replies raise an alert.
+    // Neither 100 errors nor fast responses raise an alert.
     errors.add(if sabotage { 101 } else { 100 });
     response_time.record_many(0.1, 400);
     rt.sleep(MINUTE * 3).await;
@@ -68,7 +68,7 @@ async fn day<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
         return Err(format!("{:?} fires too early", monitor.firing()));
     }
 
-    // One error more raises an alert each minute.
+    // One more error raises an alert every minute.
     errors.inc();
     let first = alerts.next("high_error_rate", AlertState::Firing).await?;
     let second = alerts.next("high_error_rate", AlertState::Firing).await?;
@@ -76,7 +76,7 @@ async fn day<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
         return Err(format!("wrong alert: {second:?}, expected the same with 101 errors"));
     }
 
-    // Replies become slow and then fast again, with one alert each.
+    // Responses become slow and then fast again, with one alert for each change.
     response_time.record_many(2.0, 800);
     let slow = alerts.next("slow_answers", AlertState::Firing).await?;
     response_time.record_many(0.1, 10_000);

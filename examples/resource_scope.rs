@@ -54,7 +54,7 @@ impl<R: Runtime> AsyncClose for Connection<R> {
     }
 }
 
-/// Imports the orders of the day, and returns their number.
+/// Imports the day's orders, and returns how many there were.
 async fn take_orders<R: Runtime>(
     rt: &R,
     journal: &Journal,

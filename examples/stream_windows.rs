@@ -1,4 +1,4 @@
-//! Windows and batches of a stream, by count and by time, on delays that airports report.
+//! Count-based and time-based windows and batches, over a stream of delays reported by airports.
 //!
 //! ```text
 //! cargo run --example stream_windows -- --runtime smol
@@ -44,7 +44,7 @@ async fn means<R: Runtime>(rt: &R) -> Result<Vec<i64>, ConfigError> {
     Ok(means.inspect(|mean| println!("mean of three: {mean} min")).collect().await)
 }
 
-/// Windows of four without overlap. The last one may be smaller.
+/// Non-overlapping windows of four. The last one may be smaller.
 async fn fours<R: Runtime>(rt: &R, sabotage: bool) -> Result<Vec<Vec<i64>>, ConfigError> {
     let slide = if sabotage { 3 } else { 4 };
     let fours = delays(rt).window(4, slide)?.with_tail();

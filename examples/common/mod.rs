@@ -1,5 +1,5 @@
-//! Helpers for the examples: the command line chooses the runtime, and the exit code shows whether the
-//! results are right.
+//! Helpers for the examples: the command line selects the runtime, and the exit code shows whether the
+//! results are correct.
 
 #![allow(unreachable_pub)] // In a program nothing is reachable: `pub` is what a module offers.
 
@@ -16,8 +16,8 @@ use mtaio_sim::Sim;
 #[allow(unused_imports)]
 pub use self::journal::Journal;
 
-/// Runs `example` on the runtime of `--runtime`: `tokio`, which is the default, `smol` or `sim`. Prints an
-/// error and returns it as the exit code.
+/// Runs `example` on the runtime selected by `--runtime`: `tokio` (the default), `smol` or `sim`. On
+/// error, prints it and returns a failure exit code.
 ///
 /// An example is an `async fn example<R: Runtime>(rt: R, sabotage: bool)`. With `--sabotage`, it makes a
 /// mistake on purpose, and must detect it.

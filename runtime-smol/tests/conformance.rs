@@ -46,7 +46,7 @@ impl Host for Owner {
         let rt = (self.handle)(Smol::new(&executor));
         let (running, stopped) = channel::bounded::<()>(1);
         thread::scope(|scope| {
-            // Dropped also when the body panics. The threads then stop, and the scope ends.
+            // Dropped even if the body panics, which stops the threads and ends the scope.
             let _running = running;
             for _ in 0..2 {
                 scope.spawn(|| smol::block_on(executor.run(stopped.recv())));

@@ -1,4 +1,4 @@
-//! Tokio, in both flavours, is all that [`Runtime`](mtaio_runtime::Runtime) promises.
+//! Both tokio flavors satisfy the [`Runtime`](mtaio_runtime::Runtime) contract.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -8,7 +8,7 @@ use mtaio_runtime::conformance::{Capability, Erased, Host, Suite};
 use mtaio_tokio::{CurrentTokio, Tokio};
 use tokio::runtime::Builder;
 
-/// Builds a runtime of one flavour, and ends it when it drops it.
+/// Builds a runtime of one flavor, and shuts it down by dropping it.
 struct Owner {
     builder: fn() -> Builder,
     handle: fn(Tokio) -> Tokio,
@@ -30,7 +30,7 @@ impl Host for Owner {
     }
 }
 
-/// Hands out the value that finds its runtime at each use.
+/// Provides `CurrentTokio`, which looks up its runtime on each use.
 struct Current(fn() -> Builder);
 
 impl Host for Current {

@@ -1,7 +1,7 @@
-//! Fetches web pages without putting a strain on their hosts.
+//! Fetches web pages without overloading their hosts.
 //!
-//! The library is written once, without a runtime and without an HTTP client. Its users bring both: the
-//! example `exchange_rates` uses it on tokio with reqwest, and `crawler` on smol with hyper.
+//! The library depends on neither a runtime nor an HTTP client. Its users provide both: the `exchange_rates`
+//! example uses it on tokio with reqwest, and `crawler` on smol with hyper.
 
 use std::error::Error;
 use std::future::Future;
@@ -19,17 +19,17 @@ use mtaio_core::{ConfigError, DynRuntime, Runtime, with_causes};
 use mtaio_http::{ClientLayer, ClientService};
 use tower_service::Service;
 
-/// Any error of this example.
+/// The error type of this example.
 pub type AnyError = Box<dyn Error + Send + Sync>;
 
-/// The largest page, in bytes.
+/// The maximum page size, in bytes.
 const LARGEST: usize = 1 << 20;
 
-/// The time for a page with all attempts. A server can stop in the middle of it, too.
+/// The total timeout for a page, including retries. It also covers a server that stalls mid-body.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Fetches pages: with retries, time limits and a circuit breaker per host, and at most at a given rate
-/// per host. Retries come on top of that rate.
+/// Fetches pages with retries, timeouts, and a circuit breaker and rate limit per host. Retries don't count
+/// against the rate limit.
 #[derive(Clone)]
 pub struct Fetcher {
     rate: KeyedRateLimiter<String>,
@@ -40,8 +40,8 @@ pub struct Fetcher {
 type Reading = Pin<Box<dyn Future<Output = Result<Option<String>, AnyError>> + Send>>;
 
 impl Fetcher {
-    /// `http` sends a request, `per_host` limits the pages of each host, and `settings` say how long an attempt
-    /// may take and how often it is retried.
+    /// `http` sends a request, `per_host` limits the page rate for each host, and `settings` configure the
+    /// attempt timeout and retries.
     ///
     /// # Errors
     ///
@@ -70,13 +70,13 @@ impl Fetcher {
     ///
     /// # Errors
     ///
-    /// If there is no response in time, or one with another status than success.
+    /// If the request times out, or the response has a non-success status.
     pub async fn get(&self, url: &Uri) -> Result<Option<String>, AnyError> {
         self.rate.acquire(url.host().unwrap_or_default()).await?;
         (self.read)(url.clone()).await
     }
 
-    /// The policies of the hosts, for metrics and for new settings.
+    /// The per-host policies, for metrics and for applying new settings.
     pub const fn policies(&self) -> &ClientLayer {
         &self.policies
     }

@@ -1,4 +1,4 @@
-//! Alerts for airports with late departures, by a sliding window over the last ones.
+//! Alerts for airports with late departures, based on a sliding window of recent departures.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ const WINDOW: usize = 50;
 /// A mean delay above this many minutes raises an alert.
 const LATE: i64 = 60;
 
-/// The last departures of each airport.
+/// The most recent departures from each airport.
 #[derive(Default)]
 pub struct Airports {
     windows: BTreeMap<String, Window>,
@@ -22,8 +22,7 @@ struct Window {
     is_late: bool,
 }
 
-/// The mean delay of an airport rose above the limit. The next alert follows only after it has fallen below
-/// it.
+/// An airport's mean delay rose above the limit. It must fall below the limit before it alerts again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
     pub airport: String,
@@ -47,7 +46,7 @@ impl Airports {
 }
 
 impl Window {
-    /// The sum of the window, if it is the first above the limit.
+    /// Returns the window's sum if it has just risen above the limit.
     fn push(&mut self, delay: i32) -> Option<i64> {
         if self.delays.len() == WINDOW {
             self.sum -= self.delays.pop_front().map_or(0, i64::from);

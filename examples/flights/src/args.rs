@@ -95,7 +95,7 @@ pub enum ArgsError {
     Syntax(#[from] lexopt::Error),
 }
 
-/// Parses the arguments, without the program's name. If an option occurs twice, the last one counts.
+/// Parses the arguments, without the program name. If an option occurs twice, the last one wins.
 pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, ArgsError> {
     let mut args = Args::default();
     let mut parser = Parser::from_args(arguments);

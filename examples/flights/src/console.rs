@@ -17,7 +17,7 @@ pub enum Told<'a> {
         flights: u64,
         planes: &'a Path,
     },
-    /// The number of rows that were read, and the part of the file, from 0 to 1.
+    /// The number of rows read, and the fraction of the file, from 0 to 1.
     Read {
         rows: u64,
         part: f64,
@@ -34,7 +34,7 @@ pub struct Console<W> {
 /// The width of the bar, in characters.
 const WIDTH: usize = 40;
 
-/// Erases the present line of a terminal.
+/// Erases the current terminal line.
 const ERASE: &str = "\r\x1b[2K";
 
 impl<W: Write> Console<W> {
@@ -42,7 +42,7 @@ impl<W: Write> Console<W> {
         Self { stderr, has_bar, malformed: 0 }
     }
 
-    // Where standard error can't be written there is nowhere left to say so.
+    // If writing to standard error fails, there is nowhere left to report it.
 
     pub fn tell(&mut self, told: Told) {
         match told {

@@ -1,4 +1,4 @@
-//! Malformed rows as lines of JSON, so that they can be corrected.
+//! Malformed rows as JSON Lines, so that they can be corrected.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -45,7 +45,7 @@ impl DeadLetters {
         Ok(Self { lines, written })
     }
 
-    /// Writes a row, unless the file has it. Blocks.
+    /// Writes a row, unless the file already contains it. Blocks.
     pub fn write(&mut self, row: &Malformed) -> Result<(), Failure> {
         let letter = Letter::of(row);
         let is_new = !self.written.contains(&letter.fingerprint());
@@ -63,7 +63,7 @@ impl<'a> Letter<'a> {
         }
     }
 
-    /// A number by which the row is recognised. The wording of the reason doesn't matter.
+    /// A hash that identifies the row, regardless of how the reason is worded.
     fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (&self.file, self.line, &self.text).hash(&mut hasher);

@@ -51,7 +51,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// 2 for errors of the user, otherwise 1.
+    /// 2 for user errors, otherwise 1.
     pub const fn exit_code(&self) -> u8 {
         match self {
             Self::Args(_)

@@ -50,7 +50,7 @@ impl Flight {
         }
     }
 
-    /// A number by which the flight is recognised when a later run reads it again.
+    /// A hash that identifies the flight when a later run reads it again.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.hash(&mut hasher);
@@ -59,7 +59,7 @@ impl Flight {
 
     fn parse([carrier, dep_time, dep_delay, tailnum, origin]: [Cell; 5]) -> Result<Self, String> {
         let (carrier, origin) = (carrier.key()?, origin.code()?);
-        // A flight without a time of departure was cancelled.
+        // A flight without a departure time was cancelled.
         let status = match (dep_time.number::<u16>()?, dep_delay.number()?) {
             (None, _) => Status::Cancelled,
             (Some(..=2400), Some(delay)) => Status::Departed { delay, tailnum: tailnum.code()? },

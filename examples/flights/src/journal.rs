@@ -1,4 +1,4 @@
-//! The flights as lines of JSON, for other programs and for a run that resumes an earlier one.
+//! The flights as JSON Lines, for other programs and for resuming an earlier run.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub struct Journal {
 /// memory.
 #[derive(Default)]
 pub struct Written {
-    /// By the number of the row.
+    /// Keyed by row number.
     pub fingerprints: BTreeMap<u64, u64>,
     pub summary: Summary,
 }
@@ -69,7 +69,7 @@ impl Journal {
         std::mem::take(&mut self.written)
     }
 
-    /// Writes the flights of a batch that the file lacks. Blocks.
+    /// Writes the flights in a batch that are not in the file yet. Blocks.
     pub fn write(&mut self, batch: &[Enriched]) -> Result<(), Failure> {
         let new = batch.iter().filter(|enriched| !enriched.is_written);
         self.lines.write(new.map(Line::of))

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::failure::Failure;
 use super::summary::Summary;
 
-/// The target of the JSON.
+/// Where the JSON is written.
 pub enum JsonOutput {
     Stdout,
     File { path: PathBuf, file: File },

@@ -1,4 +1,4 @@
-//! Files with lines of JSON, which a later run can continue.
+//! JSON Lines files that a later run can append to.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom, Write};
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::failure::Failure;
 
-/// A file of lines. Each write appends whole lines with one call of the system.
+/// A file of lines. Each write appends whole lines in one system call.
 pub struct JsonLines {
     path: PathBuf,
     file: File,
@@ -22,9 +22,9 @@ impl JsonLines {
         Self::open(path, true)
     }
 
-    /// Opens a file to append to it, or creates it. First each of its lines is read and passed to
-    /// `take`, which returns an error if the file can't be continued; then the file is left unchanged.
-    /// An incomplete line at the end is cut off: the run that wrote it was killed.
+    /// Opens a file for appending, or creates it. Each existing line is first passed to `take`; if
+    /// that returns an error, the file is left unchanged. An incomplete last line, left by a killed
+    /// run, is truncated.
     pub fn resume<L: DeserializeOwned>(
         path: &Path,
         mut take: impl FnMut(L) -> Result<(), String>,

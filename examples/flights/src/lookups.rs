@@ -19,11 +19,11 @@ const ANSWERS: usize = 512;
 /// The maximum number of concurrent calls.
 const CALLS: u32 = 48;
 
-/// The maximum number of calls per second, and in a burst.
+/// The maximum number of calls per second, and the burst size.
 const RATE: u32 = 200_000;
 const BURST: u32 = 1_000;
 
-/// The time limit of an attempt, longer than any successful call.
+/// The attempt timeout, longer than any successful call.
 const AN_ATTEMPT: Duration = Duration::from_millis(20);
 
 const ATTEMPTS: u32 = 4;
@@ -35,7 +35,7 @@ const A_WHILE: Duration = Duration::from_millis(20);
 /// share one load and its error.
 pub type Unanswered = LoadError<PolicyError<Fault>>;
 
-/// A client of the service. It also caches that a number is unknown.
+/// A client of the service. It also caches "not found" results.
 pub struct Lookups<R> {
     service: Arc<Service<R>>,
     aircraft: BoxPolicy<Option<Aircraft>, Fault>,
@@ -79,7 +79,7 @@ impl<R: Runtime> Lookups<R> {
             breaker,
             rate,
             permits,
-            // The tables of the service don't change, so its answers never expire.
+            // The service's tables don't change, so cached results never expire.
             known_aircraft: TtlCache::builder(ANSWERS).default_ttl(None).build(rt)?,
             known_airlines: TtlCache::builder(ANSWERS).default_ttl(None).build(rt)?,
         })

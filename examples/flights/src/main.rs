@@ -117,7 +117,7 @@ fn print(text: &str, stdout: &mut impl Write) -> Result<(), Failure> {
 
 /// Runs the job on the chosen runtime. The seed is for the simulator.
 ///
-/// `DynRuntime` stands for any of them, so that the compiler builds the job once and not three times.
+/// `DynRuntime` wraps any of them, so that the job is compiled once rather than three times.
 fn on_runtime(
     runtime: RuntimeName,
     seed: u64,

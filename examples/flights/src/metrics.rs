@@ -9,7 +9,7 @@ use super::news::Newspaper;
 use super::pipeline::{Desk, locked};
 use super::summary::{Carrier, Summary};
 
-/// Creates a registry with the metrics of all parts.
+/// Creates a registry with the metrics of all components.
 pub fn registry<R: Runtime>(desk: &Desk<R>, paper: &Newspaper) -> Result<Registry, ConfigError> {
     let registry = Registry::new();
     let (summary, paper) = (Arc::clone(&desk.summary), paper.clone());

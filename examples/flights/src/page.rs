@@ -10,7 +10,7 @@ use mtaio::{ConfigError, Runtime};
 
 use super::failure::Failure;
 
-/// A run takes a second or less, so the page needs values at short intervals.
+/// A run takes a second or less, so the page needs frequent samples.
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Records a run for its page.

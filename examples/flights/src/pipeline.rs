@@ -36,13 +36,13 @@ pub struct Enriched {
     pub row: u64,
     pub flight: Arc<Flight>,
     pub airline: Option<String>,
-    /// `None` also for a cancelled flight, which needs no lookup.
+    /// Also `None` for a cancelled flight, which needs no lookup.
     pub aircraft: Option<Aircraft>,
     /// Whether an earlier run looked up and wrote this flight, so that the summary already includes it.
     pub is_written: bool,
 }
 
-/// The tools of the pipeline, and its results.
+/// The pipeline's components and results.
 pub struct Desk<R: Runtime> {
     pub lookups: Arc<Lookups<R>>,
     pub emitter: EventEmitter,
@@ -86,7 +86,7 @@ pub async fn work<R: Runtime>(
     let batches = BatchWriter::new(rt, journal, emitter, profiler);
 
     let pipeline = pipeline::<Failure>()
-        // An error of the input file ends the run.
+        // An error in the input file ends the run.
         .then(async |row: Result<Parsed, Failure>| row)
         // A malformed row goes to the dead letters and does not end the run,
         .then(async |row: Parsed| row)
@@ -101,7 +101,7 @@ pub async fn work<R: Runtime>(
         .map_async(Parallel::unordered(FLIGHTS), async move |row: Row| enrich(&lookups, row).await)
         .dead_letter(async move |letter: Letter<Row, Unanswered>| {
             let row = Row { is_back: true, ..letter.item };
-            // A lookup that panics would do so again.
+            // A lookup that panicked would panic again.
             let again = letter.error.map_or(Err(Failure::LookupPanicked), |_| Ok(Ok(row)));
             locked(&goes_back).push_back(again);
         })
@@ -119,7 +119,7 @@ pub async fn work<R: Runtime>(
         let report = pipeline.run(rt, rows).for_each(add.clone()).await;
         runs.add(&report);
         let _counted = report.into_result().map_err(failure)?;
-        // Flights that were returned after the end of the file are processed now.
+        // Flights that were requeued after the end of the file are processed now.
         let left: Vec<_> = locked(&again).drain(..).collect();
         if left.is_empty() {
             return Ok(());
@@ -164,7 +164,7 @@ impl Stage<Row> for Watch {
     }
 }
 
-/// Looks up a flight's airline and aircraft, unless the flight is written.
+/// Looks up a flight's airline and aircraft, unless the flight was already written.
 async fn enrich<R: Runtime>(lookups: &Lookups<R>, row: Row) -> Result<Enriched, Unanswered> {
     let Row { number: row, flight, is_written, .. } = row;
     let (airline, aircraft) =

@@ -21,11 +21,11 @@ const CHUNK: usize = 1_000;
 pub struct Row {
     /// The number of the row, from 1. Malformed rows count.
     pub number: u64,
-    /// Shared with the copy for a repetition.
+    /// Shared with the copy that is kept for a retry.
     pub flight: Arc<Flight>,
     /// An earlier run wrote it.
     pub is_written: bool,
-    /// This is a repetition after a failed lookup.
+    /// This is a retry after a failed lookup.
     pub is_back: bool,
 }
 
@@ -35,7 +35,7 @@ pub type Parsed = Result<Row, Arc<Malformed>>;
 /// Rows to retry, or the error that ends the run.
 pub type Again = Arc<Mutex<VecDeque<Result<Parsed, Failure>>>>;
 
-/// The rows of a file, including repeated ones. Reports the progress and malformed rows.
+/// The rows of a file, including retried ones. Reports progress and malformed rows.
 pub fn rows<R: Runtime>(
     rt: &R,
     flights: Flights,
@@ -101,7 +101,7 @@ impl<R: Runtime, T: FnMut(Told)> Reader<R, T> {
         }
     }
 
-    /// A flight of the file, compared with what an earlier run wrote of this row.
+    /// A flight from the file, compared with what an earlier run wrote for this row.
     fn row(&mut self, number: u64, flight: Flight) -> Result<Row, Failure> {
         let written = self.written.remove(&number);
         if written.is_some_and(|fingerprint| fingerprint != flight.fingerprint()) {
@@ -115,7 +115,7 @@ impl<R: Runtime, T: FnMut(Told)> Reader<R, T> {
 /// A chunk, and the rows that are left; `None` after the last.
 type Read = Result<Option<(Chunk<Flight>, Flights)>, InputError>;
 
-/// Starts to read a chunk in a blocking function.
+/// Starts reading a chunk in a blocking task.
 fn read<R: Runtime>(rt: &R, mut rows: Flights) -> Task<Read> {
     rt.unblock(move || Ok(rows.read_chunk(CHUNK)?.map(|chunk| (chunk, rows))))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mtaio::monitor::Registry;
 
-/// The time limit to read a request and to write a reply.
+/// The timeout for reading a request and writing a response.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The maximum size of a request, in bytes. The rest is not read.
@@ -32,7 +32,7 @@ impl Server {
                 if over.load(Ordering::Relaxed) {
                     return;
                 }
-                // Errors of a client don't stop the server.
+                // Client errors don't stop the server.
                 let _ = stream.and_then(|stream| answer(&stream, &registry));
             }
         })?;

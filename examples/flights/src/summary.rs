@@ -7,8 +7,8 @@ use serde::{Serialize, Serializer};
 use super::flight::Status;
 use super::pipeline::Enriched;
 
-/// Counts and sums are whole numbers, so the order of the flights, which differs between runtimes, does not
-/// affect them.
+/// Counts and sums are integers, so they don't depend on the order of the flights, which differs between
+/// runtimes.
 #[derive(Default, Serialize)]
 pub struct Summary {
     /// The rows that were well-formed: departed and cancelled flights.
@@ -18,7 +18,7 @@ pub struct Summary {
 
 #[derive(Default, Serialize)]
 pub struct Carrier {
-    /// `None`, which JSON calls `null`, if the table of airlines has no such carrier.
+    /// `None` (`null` in JSON) if the airlines table has no such carrier.
     pub name: Option<String>,
     /// Departed flights. The fields after `cancelled` refer to them.
     pub flights: u64,
@@ -71,7 +71,7 @@ impl Mean {
         self.count += 1;
     }
 
-    /// The mean with 6 decimals; `None`, which is `null` in JSON, without values.
+    /// The mean to 6 decimal places, or `None` (`null` in JSON) if there are no values.
     pub fn value(self) -> Option<f64> {
         let mean = self.sum as f64 / f64::from(self.count);
         (self.count > 0).then(|| (mean * 1e6).round() / 1e6)

@@ -1,4 +1,4 @@
-//! The summary for people, of what the metrics say.
+//! The human-readable summary, built from the metrics.
 
 use std::fmt::Display;
 
@@ -50,14 +50,14 @@ pub fn table(metrics: &Snapshot) -> String {
     )
 }
 
-/// Of the same carrier, another number.
+/// Another metric for the same carrier.
 fn of(metrics: &Snapshot, name: &str, carrier: &Sample) -> f64 {
     let same = |sample: &&Sample| sample.labels == carrier.labels;
     let sample = metrics.family(name).and_then(|family| family.samples.iter().find(same));
     sample.map_or(f64::NAN, |sample| sample.value.as_f64())
 }
 
-/// A line an alert.
+/// One line per alert.
 pub fn alerts(alerts: &[Alert]) -> String {
     let line = |alert: &Alert| {
         let Alert { airport, departure, .. } = alert;

@@ -46,7 +46,7 @@ impl Tables {
 
 const CHUNK: usize = 1_000;
 
-/// Indexes a table by its key. If several rows have the same key, the first one counts.
+/// Indexes a table by its key. If several rows have the same key, the first one wins.
 fn index<T>(
     mut rows: Rows<(String, T), 2>,
     mut reject: impl FnMut(Malformed),

@@ -11,7 +11,7 @@ use super::lookups::Lookups;
 use super::pipeline::{Desk, Outputs, work};
 use super::tables::Tables;
 
-/// Or the rest of the file would be missing from a summary that looks whole.
+/// Otherwise the summary would look complete while missing the rest of the file.
 #[test]
 fn a_chunk_that_is_not_read_ends_the_run() {
     let columns = ["carrier", "dep_time", "dep_delay", "tailnum", "origin"];
@@ -38,7 +38,7 @@ fn what_is_known_is_not_asked_again_nor_that_there_is_nothing_to_know() {
     });
 }
 
-/// A bar that is drawn over and over, and makes room for what stays.
+/// The progress bar is redrawn repeatedly, and makes room for permanent messages.
 #[test]
 fn a_terminal_sees_how_far_it_is() {
     let row = Malformed {

@@ -1,4 +1,4 @@
-//! Writes files in blocking functions, and emits an event afterwards.
+//! Writes files in blocking tasks, and emits an event afterwards.
 
 use std::sync::{Arc, Mutex};
 

@@ -21,21 +21,21 @@ impl DirectoryConfig {
         }
     }
 
-    /// Sets how long a cached answer is valid. Default: 60 s. The answer that an aircraft does not
-    /// exist is valid for a quarter of that time. Each answer expires up to 10 % earlier, so that
-    /// answers which were cached together are not requested together again.
+    /// Sets the TTL of cached results. Default: 60 s. "Not found" results are cached for a quarter
+    /// of that time. Each entry expires up to 10 % early, so that entries that were cached together
+    /// are not reloaded together.
     pub const fn ttl(mut self, time: Duration) -> Self {
         self.ttl = time;
         self
     }
 
-    /// Sets how long an expired answer is still returned if the service fails. Default: 600 s.
+    /// Sets how long an expired result is still returned if the service fails. Default: 600 s.
     pub const fn stale_on_error(mut self, time: Duration) -> Self {
         self.stale_on_error = time;
         self
     }
 
-    /// Sets the maximum number of concurrent calls, and so of connections. Default: 8.
+    /// Sets the maximum number of concurrent calls, and therefore of connections. Default: 8.
     pub const fn max_calls(mut self, calls: u32) -> Self {
         self.max_calls = calls;
         self

@@ -6,20 +6,20 @@ use http::{HeaderValue, Method, Request, Response};
 
 use crate::error::ConnectionError;
 
-/// Limits on the head of a response: its length in bytes, and its number of headers.
+/// Limits on a response head: its length in bytes, and the number of headers.
 const MAX_HEAD: usize = 8 * 1024;
 const MAX_HEADERS: usize = 32;
 
 /// The maximum length of a response body, in bytes.
 const MAX_BODY: usize = 64 * 1024;
 
-/// A connection that serves one request after the other.
+/// A connection that serves one request at a time.
 ///
 /// The caller owns the connection during a call. A cancelled call drops it, so no later call can
 /// read the response of a cancelled one.
 pub(crate) struct Connection<Io> {
     io: Io,
-    /// Received bytes that belong to no response yet.
+    /// Received bytes that are not part of a response yet.
     buffer: Vec<u8>,
 }
 
@@ -35,7 +35,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Connection<Io> {
         Self { io, buffer: Vec::new() }
     }
 
-    /// Sends a request and reads its response. Also returns whether the connection can be used again.
+    /// Sends a request and reads its response. Also returns whether the connection can be reused.
     pub(crate) async fn call(
         &mut self,
         request: &Request<String>,
@@ -68,11 +68,11 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Connection<Io> {
         let body = std::mem::replace(&mut self.buffer, rest).split_off(len);
         let closes = response.headers().get(CONNECTION).map(HeaderValue::as_bytes);
         let closes = closes.is_some_and(|how| how.eq_ignore_ascii_case(b"close"));
-        // Bytes after the response belong to no request, so such a connection is not used again.
+        // Trailing bytes after the response belong to no request, so don't reuse such a connection.
         Ok((response.map(|()| body), !closes && self.buffer.is_empty()))
     }
 
-    /// Closes the connection. Errors don't matter.
+    /// Closes the connection, ignoring errors.
     pub(crate) async fn close(mut self) {
         let _ = self.io.close().await;
     }

@@ -20,11 +20,11 @@ use crate::health::{Health, follow};
 use crate::pool::Pool;
 use crate::stats::DirectoryStats;
 
-/// Time limits for a call with all its retries, and for each attempt.
+/// Timeouts for a call including its retries, and for each attempt.
 const TOTAL_LIMIT: Duration = Duration::from_secs(10);
 const ATTEMPT_LIMIT: Duration = Duration::from_millis(500);
 
-/// The maximum number of cached answers.
+/// The maximum number of cached results.
 const MAX_CACHED: usize = 10_000;
 
 /// The client of the service. Clones share the cache, the connections and the limits.
@@ -38,7 +38,7 @@ pub(crate) struct Inner<C: Connect> {
     pub(crate) calls: ConcurrencyLimiter,
     breaker: CircuitBreaker,
     health: Arc<Observable<Health>>,
-    /// Cancelled when new calls are rejected, and when calls in flight are cut off.
+    /// Cancelled to reject new calls, and to abort calls in flight, respectively.
     pub(crate) closing: CancellationToken,
     pub(crate) closed: CancellationToken,
 }
@@ -60,12 +60,12 @@ impl Directory {
 }
 
 impl<C: Connect> Directory<C> {
-    /// Creates a client that runs on `rt` and reaches the service by `connector`. Connections are
+    /// Creates a client that runs on `rt` and connects to the service with `connector`. Connections are
     /// opened when they are needed.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the default settings are invalid, which would be a bug of this library.
+    /// [`ConfigError`] if the default settings are invalid, which would be a bug in this library.
     pub fn new<R: Runtime>(rt: &R, connector: C) -> Result<Self, ConfigError> {
         Self::with_config(rt, connector, DirectoryConfig::new())
     }
@@ -74,7 +74,7 @@ impl<C: Connect> Directory<C> {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is out of range: no concurrent calls, or a time of zero or of
+    /// [`ConfigError`] if a setting is out of range: zero concurrent calls, or a duration of zero or of
     /// centuries.
     pub fn with_config<R: Runtime>(
         rt: &R,
@@ -123,17 +123,17 @@ impl<C: Connect> Directory<C> {
         })))
     }
 
-    /// Returns the number of seats of an aircraft, or `None` if the aircraft does not exist.
-    /// Answers are cached. Concurrent calls for the same aircraft share one request.
+    /// Returns the number of seats of an aircraft, or `None` if the aircraft does not exist. Results are
+    /// cached. Concurrent calls for the same aircraft share one request.
     ///
     /// # Errors
     ///
-    /// [`DirectoryError`] if all attempts failed and no older answer is cached.
+    /// [`DirectoryError`] if all attempts failed and no stale result is cached.
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe. Dropping the future closes the connection that it used. If other callers wait
-    /// for the same answer, one of them sends the request again.
+    /// Cancel safe. Dropping the future closes the connection that it used. If other callers wait for the
+    /// same result, one of them sends the request again.
     pub async fn seats(&self, tailnum: &str) -> Result<Option<u32>, DirectoryError> {
         let path = self.path(tailnum)?;
         let answer =
@@ -151,12 +151,12 @@ impl<C: Connect> Directory<C> {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the seats may or may not have changed, and the cached answer stays
-    /// until it expires. It is safe to set the same number again.
+    /// If the future is dropped, the seats may or may not have changed, and the cached result stays until
+    /// it expires. It is safe to set the same number again.
     pub async fn set_seats(&self, tailnum: &str, seats: u32) -> Result<bool, DirectoryError> {
         let path = self.path(tailnum)?;
-        // Taken before the request: a change that another task sees in the meantime invalidates the
-        // lease.
+        // Taken before the request: if another task sees a change in the meantime, the lease is
+        // invalidated.
         let lease = self.0.cache.lease(tailnum);
         let answer = self
             .0
@@ -207,7 +207,7 @@ impl<C: Connect> Directory<C> {
         Ok(format!("/seats/{tailnum}"))
     }
 
-    /// Whether the service works.
+    /// Whether the service is healthy.
     pub fn health(&self) -> Health {
         self.0.health.get()
     }

@@ -7,7 +7,7 @@ use mtaio_core::cache::LoadError;
 use mtaio_http::client::{ClientError, Failure};
 use thiserror::Error;
 
-/// The error of a connection to the service.
+/// A connection error.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ConnectionError {
@@ -32,7 +32,7 @@ pub enum CallError {
     /// The service is busy or down.
     #[error("the service failed: {0}")]
     Failed(#[from] Failure),
-    /// The service returned another status, which a retry would not change.
+    /// The service returned a non-retryable status.
     #[error("the service returned status {0}")]
     Status(StatusCode),
     /// The body is not a number.
@@ -65,7 +65,7 @@ pub enum DirectoryError {
     /// The aircraft number is invalid.
     #[error("invalid `tailnum`: `{0}`, expected 1 to 8 letters and digits")]
     Tailnum(String),
-    /// All attempts failed or the time was up, and no older answer is cached.
+    /// All attempts failed or timed out, and no stale result is cached.
     #[error("seats of {tailnum} unavailable: {error}")]
     Unanswered {
         /// The aircraft.
@@ -74,7 +74,7 @@ pub enum DirectoryError {
         #[source]
         error: LoadError<CallError>,
     },
-    /// All attempts failed or the time was up. The seats may have changed all the same.
+    /// All attempts failed or timed out. The seats may still have changed.
     #[error("change of the seats of {tailnum} not confirmed: {error}")]
     Unchanged {
         /// The aircraft.
@@ -88,7 +88,7 @@ pub enum DirectoryError {
     Closed,
 }
 
-/// Calls that were still in flight when a shutdown reached its time limit. They were cancelled.
+/// Calls that were cancelled because they were still in flight when the shutdown timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("calls cancelled by the shutdown: {calls}")]
 pub struct CutOff {

@@ -3,11 +3,11 @@ use std::sync::Arc;
 use mtaio_core::observable::Observable;
 use mtaio_core::policy::{Listener, PolicyEvent};
 
-/// Whether the service works, as seen by the calls of one [`Directory`](crate::Directory).
+/// The health of the service, as seen by the calls of one [`Directory`](crate::Directory).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Health {
-    /// It works, or it was not called yet.
+    /// It is healthy, or has not been called yet.
     Up,
     /// It failed too often. The circuit breaker is open and rejects calls for a while.
     Down,
@@ -15,7 +15,7 @@ pub enum Health {
     Probing,
 }
 
-/// Updates `health` from the events of the circuit breaker.
+/// Updates `health` from circuit breaker events.
 pub(crate) fn follow(health: &Arc<Observable<Health>>) -> impl Listener + 'static {
     let health = Arc::clone(health);
     move |event: &PolicyEvent| match event {

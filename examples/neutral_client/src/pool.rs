@@ -12,13 +12,12 @@ use crate::connect::Connect;
 use crate::connection::Connection;
 use crate::error::ConnectionError;
 
-/// The pool of connections, a service that sends each request once. Clones share the connections.
+/// The connection pool: a service that sends each request once. Clones share the connections.
 pub(crate) struct Pool<C: Connect>(Arc<Inner<C>>);
 
 struct Inner<C: Connect> {
     connector: C,
-    /// Last in, first out: the connection that was used last is the least likely to have been
-    /// closed.
+    /// Last in, first out: the most recently used connection is the least likely to have been closed.
     idle: LifoQueue<Connection<C::Io>>,
 }
 
@@ -41,8 +40,8 @@ impl<C: Connect> Pool<C> {
 
 impl<C: Connect> Inner<C> {
     async fn call(&self, request: &Request<String>) -> Result<Response<Vec<u8>>, ConnectionError> {
-        // If an idle connection turns out to be closed, the next one is tried. The service may have received the
-        // request all the same, so this is right only for idempotent ones, as all of this library are.
+        // If an idle connection turns out to be closed, try the next one. The service may still have received
+        // the request, so this is only safe because all of this library's requests are idempotent.
         while let Ok(mut connection) = self.idle.try_get() {
             match connection.call(request).await {
                 Err(ConnectionError::Closed) => {}

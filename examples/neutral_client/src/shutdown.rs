@@ -9,8 +9,7 @@ use crate::connect::Connect;
 use crate::directory::{Directory, Inner};
 use crate::error::CutOff;
 
-/// How long a scope waits for calls in flight, and how long it takes at most to close the
-/// connections.
+/// How long a scope waits for calls in flight, and the timeout for closing the connections.
 const DRAIN: Duration = Duration::from_secs(5);
 const CLOSE: Duration = Duration::from_secs(1);
 
@@ -30,11 +29,11 @@ impl<C: Connect> Directory<C> {
     pub async fn shutdown(&self, within: Duration) -> Result<(), CutOff> {
         let Inner { rt, pool, calls, closing, closed, .. } = &*self.0;
         closing.cancel();
-        // When this task has all permits, no call is in flight.
+        // Once this task holds all permits, no call is in flight.
         let all = timeout(rt, within, calls.acquire_many(calls.limit())).await;
         let stats = calls.stats();
         closed.cancel();
-        // Calls that were cut off close their connections when they end.
+        // Aborted calls close their connections when they end.
         let _ = timeout(rt, CLOSE, pool.close()).await;
         match all {
             Ok(Ok(_permits)) => Ok(()),
@@ -43,7 +42,7 @@ impl<C: Connect> Directory<C> {
     }
 }
 
-/// A scope shuts the client down with 5 s for calls in flight.
+/// A scope shuts the client down, allowing 5 s for calls in flight.
 impl<C: Connect> AsyncClose for Directory<C> {
     type Error = CutOff;
 

@@ -3,7 +3,7 @@ use mtaio_core::limit::ConcurrencyStats;
 use mtaio_core::monitor::{Collection, Stats};
 use mtaio_core::policy::BreakerStats;
 
-/// Statistics of a [`Directory`](crate::Directory). A registry of metrics can
+/// Statistics of a [`Directory`](crate::Directory). A metrics registry can
 /// [watch](mtaio_core::monitor::Registry::watch) them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

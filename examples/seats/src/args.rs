@@ -11,18 +11,18 @@ const USAGE: &str = "options:
     --pause SECONDS    time between a signal and the closing of the listener; /ready fails meanwhile,
                        so that a load balancer sends no more requests; default: 0";
 
-/// The options of the command line.
+/// The command-line options.
 #[derive(Clone, Copy, Debug)]
 pub struct Args {
-    /// The address on which to serve until a signal. Without it, the service runs its self-test.
+    /// The address to serve on until a signal arrives. Without it, the service runs its self-test.
     pub serve: Option<SocketAddr>,
-    /// The time between a signal and the closing of the listener. The service reports meanwhile
-    /// that it is not ready.
+    /// The delay between a signal and closing the listener. Meanwhile, the service reports that it
+    /// is not ready.
     pub pause: Duration,
     /// Breaks the service on purpose, to check that the self-test notices. This option is
     /// undocumented.
     pub sabotage: bool,
-    /// Ends the server on purpose, to check that the process ends with an error. This option is
+    /// Stops the server on purpose, to check that the process exits with an error. This option is
     /// undocumented.
     pub end_server: bool,
 }

@@ -28,8 +28,8 @@ pub type BackendError = LoadError<PolicyError<Fault>>;
 
 /// The store behind a cache and a policy.
 ///
-/// A load from the store needs one of a few permits, has a time limit, and is retried. If the store
-/// keeps failing, a circuit breaker stops the calls, and the cache returns expired answers.
+/// A load from the store needs one of a few permits, has a timeout, and is retried. If the store
+/// keeps failing, a circuit breaker stops the calls, and the cache returns stale results.
 #[derive(Clone)]
 pub struct Backend {
     store: Store,
@@ -42,8 +42,8 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// The validity of a cached answer, and of the answer that an aircraft does not exist. Both are
-    /// short, so that the self-test ends within seconds.
+    /// The TTLs for cached results and for "not found" results. Both are short, so that the
+    /// self-test ends within seconds.
     pub const TTL: Duration = Duration::from_millis(500);
     const ABSENT_TTL: Duration = Duration::from_millis(100);
 
@@ -52,7 +52,7 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid, which would be a bug of this example.
+    /// [`ConfigError`] if a setting is invalid, which would be a bug in this example.
     pub fn new<R: Runtime>(
         rt: &R,
         store: &Store,
@@ -98,7 +98,7 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if all attempts failed or the time was up, and no older answer is cached.
+    /// [`BackendError`] if all attempts failed or timed out, and no stale result is cached.
     pub async fn seats(&self, tailnum: &str) -> Result<Option<u32>, BackendError> {
         let store = &self.store;
         let load = || self.policy.run(async move |_| store.seats(tailnum).await);
@@ -109,7 +109,7 @@ impl Backend {
     ///
     /// # Errors
     ///
-    /// [`PolicyError`] if all attempts failed or the time was up.
+    /// [`PolicyError`] if all attempts failed or timed out.
     pub async fn change(
         &self,
         tailnum: &str,
@@ -123,7 +123,7 @@ impl Backend {
         Ok(changed)
     }
 
-    /// The number of calls to the store in flight.
+    /// The number of in-flight calls to the store.
     pub(crate) fn calls(&self) -> u64 {
         self.calls.stats().in_use
     }
@@ -133,7 +133,7 @@ impl Backend {
         self.cache.stats()
     }
 
-    /// Adds the metrics of its parts to `registry`.
+    /// Registers its components' metrics with `registry`.
     pub(crate) fn show(&self, registry: &Registry) -> Result<(), ConfigError> {
         let Self { cache, calls, breaker, counts, emitter, .. } = self.clone();
         registry.watch("seats", move || cache.stats())?;

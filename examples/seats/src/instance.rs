@@ -18,16 +18,16 @@ use tower::ServiceBuilder;
 
 use crate::{Fault, Front, Service, Store, routes};
 
-/// The reaction of an instance that can't remove old seats from the shared cache.
+/// What an instance does when it can't remove stale seats from the shared cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailedRemoval {
-    /// The planted mistake: the change succeeds all the same.
+    /// The planted bug: the change succeeds anyway.
     Ignored,
     /// The change fails, and is retried.
     Reported,
 }
 
-/// The time limit for a reply of Redis. It is shorter than an attempt of the service.
+/// The timeout for a Redis reply. It is shorter than the service's attempt timeout.
 const REDIS: Duration = Duration::from_millis(60);
 
 /// Returns an instance of the service, with the routes `GET` and `PUT /seats/{tailnum}`.
@@ -50,7 +50,7 @@ pub fn instance(
         .namespace("seats")
         .default_ttl(Duration::from_secs(3_600))
         .build(rt)?;
-    // Without `keep_near_while_unreachable`, since no instance may return old seats.
+    // Without `keep_near_while_unreachable`, since no instance may return stale seats.
     let cache =
         LayeredCache::builder(&shared).invalidations(redis.invalidations(1_000)?).build()?;
     let (client, fleet_url) = (Client::new(rt), fleet_url.to_owned());
@@ -70,8 +70,7 @@ pub fn instance(
         }
     });
 
-    // The service has its own cache, retries, a circuit breaker and time limits. The limit of its requests
-    // is shared.
+    // The service has its own cache, retries, circuit breaker and timeouts. Its request limit is shared.
     let service = Service::new(rt, store)?;
     let rate = SharedRateLimiter::builder(&redis, "requests", Rate::per_second(100)?, 20)
         .timeout(REDIS)

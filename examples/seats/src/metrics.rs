@@ -38,7 +38,7 @@ impl Metrics {
     ) -> Result<Monitor, ConfigError> {
         let open = Signal::value("mtaio_breaker_state").having("state", "open");
         let down = Rule::above("store_down", open, 0.5)
-            // The breaker opens again and again while the store is down. All of that is one alert.
+            // The breaker keeps reopening while the store is down. Treat that as a single alert.
             .keep_for(INTERVAL * 10)
             .severity(Severity::Critical)
             .message("the store is down, expired answers are returned");

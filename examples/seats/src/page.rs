@@ -9,7 +9,7 @@ use thiserror::Error;
 #[derive(Clone, Debug)]
 pub struct Page(BTreeMap<String, f64>);
 
-/// The error of a page of metrics.
+/// An error while fetching or checking the metrics page.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum PageError {

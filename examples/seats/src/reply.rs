@@ -1,4 +1,4 @@
-//! The responses of the service, for every HTTP library.
+//! The service's responses, independent of the HTTP library.
 
 use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use http::{HeaderValue, Response, StatusCode};
@@ -8,10 +8,10 @@ use mtaio_http::server::Rejection;
 
 use crate::backend::BackendError;
 
-/// The response to a request, which every HTTP library can send.
+/// A response that any HTTP library can send.
 pub type Reply = Response<String>;
 
-/// A response with a text.
+/// A plain-text response.
 pub fn text(text: String) -> Reply {
     typed(text, Registry::CONTENT_TYPE)
 }
@@ -40,7 +40,7 @@ pub fn status(status: StatusCode) -> Reply {
     Rejection::new(status).into_response()
 }
 
-/// The response to a load balancer that asks whether the service accepts requests.
+/// The response to a load balancer's readiness probe.
 pub fn ready(is_ready: bool) -> Reply {
     status(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE })
 }

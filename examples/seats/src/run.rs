@@ -16,7 +16,7 @@ const DRAIN: Duration = Duration::from_secs(3);
 /// How long the resources get to close.
 const CLOSE: Duration = Duration::from_secs(10);
 
-/// Runs the service as the command line asks: until `signal`, or through its self-test.
+/// Runs the service according to the command line: until `signal`, or through its self-test.
 ///
 /// # Errors
 ///

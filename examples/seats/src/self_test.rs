@@ -20,7 +20,7 @@ const CLIENTS: usize = 4;
 const CALLS: usize = 50;
 const CONCURRENT: usize = 16;
 
-/// The time limit for anything that has to happen.
+/// The timeout for anything that the test waits for.
 const LONG: Duration = Duration::from_secs(20);
 
 /// Why the self-test failed.
@@ -39,7 +39,7 @@ pub enum SelfTestError {
     /// An idle client had calls in flight.
     #[error(transparent)]
     CutOff(#[from] CutOff),
-    /// An answer was wrong.
+    /// A response was wrong.
     #[error("wrong seats of {tailnum}: {answered:?}, expected {expected:?}")]
     Wrong {
         /// The aircraft.
@@ -60,14 +60,14 @@ pub enum SelfTestError {
     Task(#[from] JoinError),
 }
 
-/// Tests the running service that `connector` reaches, then cancels `stop`.
+/// Tests the running service through `connector`, then cancels `stop`.
 ///
-/// Clients call the service, its store fails and recovers, and all answers, alerts and metrics are
-/// checked. If `stop` is cancelled before the end, the test stops early and succeeds.
+/// Clients call the service, its store fails and recovers, and all responses, alerts and metrics are checked. If
+/// `stop` is cancelled before the end, the test stops early and succeeds.
 ///
 /// # Errors
 ///
-/// [`SelfTestError`] for the first thing that is wrong.
+/// [`SelfTestError`] for the first check that fails.
 pub async fn self_test<R: Runtime, C: Connect + Clone>(
     rt: &R,
     service: &Service,
@@ -100,7 +100,7 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
         self.metrics().await
     }
 
-    /// Several clients call the service concurrently, and all answers are correct.
+    /// Several clients call the service concurrently, and all responses are correct.
     async fn many_calls(&self) -> Result<(), SelfTestError> {
         let known = Store::tailnums().map(|(tailnum, seats)| (tailnum, Some(seats)));
         let calls: Vec<_> = known.chain([("N404", None)]).cycle().take(CALLS).collect();
@@ -138,8 +138,7 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
         Ok(())
     }
 
-    /// While the store is down, the service returns expired answers, and the monitor raises an
-    /// alert.
+    /// While the store is down, the service returns stale results, and the monitor raises an alert.
     async fn store_fails(&mut self) -> Result<(), SelfTestError> {
         self.rt.sleep(Backend::TTL).await;
         self.service.store.set_condition(Condition::Down);
@@ -152,11 +151,11 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
 
     async fn store_recovers(&mut self) -> Result<(), SelfTestError> {
         self.service.store.set_condition(Condition::Usual);
-        // An open circuit breaker tries again only when there are calls.
+        // An open circuit breaker only probes the store when there are calls.
         let calls = self.keep_calling();
         self.expect_alert(AlertState::Resolved).await?;
         drop(calls);
-        // The store still fails sometimes, and the service then returns the expired answer.
+        // The store still fails sometimes, and the service then returns the stale result.
         for _ in 0..5 {
             self.rt.sleep(Backend::TTL).await;
             if self.check_seats("N102UW", 183).await.is_ok() {
@@ -221,7 +220,7 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
         check(tailnum, self.client()?.seats(tailnum).await?, Some(seats))
     }
 
-    /// Calls the service for all aircraft again and again, until the task is dropped.
+    /// Repeatedly calls the service for all aircraft until the task is dropped.
     fn keep_calling(&self) -> Task<()> {
         let (rt, connector) = (self.rt.clone(), self.connector.clone());
         self.rt.spawn(async move {

@@ -28,12 +28,12 @@ pub struct Service {
 }
 
 impl Service {
-    /// Opens the service on `rt`. `scope` closes it, last first: add the listener after this call, so
-    /// that no requests come in when the service closes.
+    /// Opens the service on `rt`. `scope` closes resources in reverse order, so add the listener
+    /// after this call: then no requests arrive while the service closes.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid, which would be a bug of this example.
+    /// [`ConfigError`] if a setting is invalid, which would be a bug in this example.
     pub fn open<R: Runtime>(rt: &R, scope: &ResourceScope) -> Result<Self, ConfigError> {
         let service = Self::new(rt, Store::new(rt))?;
         scope.add_with("cache", service.backend.clone(), async |backend| {
@@ -54,7 +54,7 @@ impl Service {
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// Same as [`open`](Self::open).
     pub fn new<R: Runtime>(rt: &R, store: Store) -> Result<Self, ConfigError> {
         let (emitter, front) = (EventEmitter::new(), Front::new(rt)?);
         let backend = Backend::new(rt, &store, &emitter)?;
@@ -74,7 +74,7 @@ impl Service {
         seats.map_or_else(|error| reply::unavailable(&error), reply::seats)
     }
 
-    /// The number of calls to the store in flight.
+    /// The number of in-flight calls to the store.
     pub(crate) fn calls(&self) -> u64 {
         self.backend.calls()
     }
@@ -90,11 +90,11 @@ impl Service {
         }
     }
 
-    /// Suppresses the events of changes until `scope` is closed. The self-test has to notice it.
+    /// Suppresses change events until `scope` is closed. The self-test must detect this.
     ///
     /// # Errors
     ///
-    /// Never; the name of the event is valid.
+    /// Never, since the event name is valid.
     pub fn sabotage(&self, scope: &ResourceScope) -> Result<(), ConfigError> {
         let suppressed = self.emitter.suppress(AircraftChanged::NAME)?;
         scope.add_with("sabotage", suppressed, async |suppressed| drop(suppressed));

@@ -24,7 +24,7 @@ const SEATS: [(&str, u32); 8] = [
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
-/// A call of a store elsewhere: see [`Store::remote`].
+/// A call to a remote store: see [`Store::remote`].
 type Call = dyn Fn(String, Option<u32>) -> Calling + Send + Sync;
 type Calling = Pin<Box<dyn Future<Output = Result<Option<u32>, Fault>> + Send>>;
 
@@ -39,7 +39,7 @@ struct Inner {
 /// The condition of a [`Store`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Every fourth call fails, and every ninth is never answered.
+    /// Every fourth call fails, and every ninth hangs.
     Usual,
     /// Every call is slow, and none fails.
     Slow,
@@ -64,8 +64,8 @@ impl Store {
         Self::create(rt, None)
     }
 
-    /// Creates a store whose data is elsewhere. `call` gets an aircraft, and its new seats if they change. It
-    /// returns the seats, or `None` if the aircraft doesn't exist.
+    /// Creates a store backed by a remote service. `call` gets an aircraft, and its new seats if they change.
+    /// It returns the seats, or `None` if the aircraft doesn't exist.
     pub fn remote<R, F>(
         rt: &R,
         call: impl Fn(String, Option<u32>) -> F + Send + Sync + 'static,
@@ -99,7 +99,7 @@ impl Store {
         *lock(&self.0.condition) = condition;
     }
 
-    /// Changes the seats without an event, as another program could do that uses the same database.
+    /// Changes the seats without emitting an event, as another program that uses the same database might.
     pub fn set_behind_our_back(&self, tailnum: &str, seats: u32) {
         lock(&self.0.seats).insert(tailnum.to_owned(), seats);
     }

@@ -1,4 +1,4 @@
-//! The backend answers although its store fails, tested in the simulator.
+//! The backend keeps responding while its store fails, tested in the simulator.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "these are tests")]
 
@@ -28,7 +28,7 @@ fn every_call_is_answered_although_the_store_fails() {
         let begun = rt.now();
         let executor = TaskExecutor::new(&rt).limit(4).expect("more than zero");
         executor.map(questions, ask).values().await.expect("no answer is wrong");
-        // One call in nine to the store is never answered.
+        // Every ninth call to the store hangs.
         assert!((rt.now() - begun).as_millis() >= 50, "the store never failed");
         let stats = backend.stats();
         assert!(stats.loads >= 9 && stats.hits >= 30, "{stats:?}");

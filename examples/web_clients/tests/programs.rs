@@ -141,10 +141,10 @@ fn the_proxy_answers_reloads_and_stops() {
     save(800_000);
     output.find(|line| line.contains("changed settings were applied")).unwrap();
     assert!(get("/rates/XXX").starts_with("HTTP/1.1 404 "));
-    // Another path of the service behind.
+    // Tries to reach another path on the upstream service.
     assert!(get("/rates/..%2Fa").starts_with("HTTP/1.1 404 "));
 
-    // Under load, no request fails, whatever the new file says.
+    // Under load, no request fails, regardless of the new file's contents.
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

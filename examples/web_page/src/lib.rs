@@ -1,4 +1,4 @@
-//! Exchange rates of a flaky service, for `index.html`.
+//! Exchange rates from a flaky service, for `index.html`.
 //!
 //! Build it with [wasm-pack](https://github.com/wasm-bindgen/wasm-pack), and open the page from any file server:
 //!
@@ -16,7 +16,7 @@ use wasm_bindgen::prelude::*;
 
 #[wasm_bindgen]
 extern "C" {
-    /// The service: a function of the page. It could as well be a `fetch`.
+    /// The service: a JavaScript function on the page. It could just as well be a `fetch`.
     #[wasm_bindgen(catch, js_name = askService)]
     async fn ask_service(currency: &str) -> Result<JsValue, JsValue>;
 }
@@ -25,7 +25,7 @@ async fn ask(currency: &str) -> Result<f64, Exception> {
     Ok(ask_service(currency).await?.try_into()?)
 }
 
-/// Exchange rates, which are kept for 10 seconds.
+/// Exchange rates, cached for 10 seconds.
 #[wasm_bindgen]
 pub struct Rates {
     cache: TtlCache<String, f64>,
@@ -34,7 +34,7 @@ pub struct Rates {
 
 #[wasm_bindgen]
 impl Rates {
-    /// Rates that wait a second for each answer, and ask up to 5 times.
+    /// Creates a client with a one-second timeout and up to 5 attempts.
     #[wasm_bindgen(constructor)]
     pub fn new() -> Result<Self, JsError> {
         let retry = Retry::builder().max_attempts(5).build()?;

@@ -1,4 +1,4 @@
-//! The small Redis replies like a real server. Needs `redis-server`, 7.0 or newer.
+//! The simulated Redis replies like a real server. Needs `redis-server` 7.0 or newer.
 
 #![allow(clippy::disallowed_methods, reason = "it waits for a process, on a thread of its own")]
 #![allow(clippy::expect_used, reason = "a test may fail")]
@@ -19,7 +19,7 @@ use real::Server;
 
 type Command = Vec<String>;
 
-/// Divides a line at its spaces, outside of quotes.
+/// Splits a line on spaces outside quotes.
 fn words(line: &str) -> Command {
     let mut words = Vec::new();
     for (at, part) in line.split('"').enumerate() {
@@ -32,7 +32,7 @@ fn words(line: &str) -> Command {
     words
 }
 
-/// Commands as a client sends them.
+/// Encodes commands as a client would.
 fn encode(commands: &[Command]) -> String {
     let word = |word: &String| format!("${}\r\n{word}\r\n", word.len());
     let command = |command: &Command| {
@@ -62,7 +62,7 @@ fn replies(all: &str, count: usize) -> Vec<Vec<String>> {
     (0..count).map(|_| next_reply(&mut lines)).collect()
 }
 
-/// Whether two replies are equal, except for the time that passes on a real server, and the order of keys.
+/// Whether two replies are equal, ignoring key order and the time that passes on a real server.
 fn are_alike(command: &Command, ours: &[String], theirs: &[String]) -> bool {
     if ["SCAN", "KEYS"].contains(&&*command[0]) {
         return sorted(ours) == sorted(theirs);
@@ -105,7 +105,7 @@ fn small_replies(seed: u64, commands: &[Command]) -> String {
     })
 }
 
-/// Compares the replies to the same commands. Returns the different ones.
+/// Sends the same commands to both servers and returns the replies that differ.
 fn differences(server: &Server, seed: u64, commands: &[Command]) -> Vec<String> {
     let ends = ["FLUSHALL", "SCRIPT FLUSH", "ECHO the-end"].map(words);
     let all = [&ends[..2], commands, &ends[2..]].concat();
@@ -120,7 +120,7 @@ fn differences(server: &Server, seed: u64, commands: &[Command]) -> Vec<String> 
         .collect()
 }
 
-/// The commands of the list; without those that need Lua, if it is missing.
+/// The listed commands, minus those that need Lua if it is not enabled.
 fn commands() -> Vec<Command> {
     let lines = include_str!("commands.txt").lines();
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -135,19 +135,19 @@ fn it_replies_like_a_real_server() {
     for begin in ["PING", "HELLO 3"] {
         let all = [vec![words(begin)], commands()].concat();
         let mut different = differences(&server, 0, &all);
-        // The greeting has the version of the server.
+        // The `HELLO` reply includes the server version.
         different.retain(|one| !one.starts_with("[\"HELLO\", \"3\"]"));
         assert!(different.is_empty(), "after {begin}: {}", different.join("\n"));
     }
 }
 
-/// Many orders of the same commands: so they meet values of any type and state.
+/// Runs the same commands in many orders, so that they hit values of every type and state.
 #[test]
 #[ignore = "needs redis-server"]
 fn it_replies_like_a_real_server_in_any_order() {
     let server = Server::start();
     let mut all = commands();
-    // On a real server, the same end is a later one than before.
+    // On a real server time passes, so setting the same TTL again moves the expiry later.
     all.retain(|command| !command.contains(&"GT".to_owned()) || command[0] == "ZADD");
     let mut firsts = BTreeSet::new();
     for seed in 0..100 {
@@ -158,7 +158,7 @@ fn it_replies_like_a_real_server_in_any_order() {
                 (0..300).map(draw).collect::<Vec<_>>()
             }
         });
-        // Later ones may follow from it.
+        // Later differences may be caused by the first.
         firsts.extend(differences(&server, seed, &drawn).into_iter().next());
     }
     assert!(firsts.is_empty(), "{}", Vec::from_iter(firsts).join("\n"));

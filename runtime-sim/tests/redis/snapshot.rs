@@ -1,4 +1,4 @@
-//! A server with the data that another one had.
+//! Starting a server from a snapshot of another one.
 
 use std::time::Duration;
 

@@ -67,7 +67,7 @@ fn a_consumer_waits_no_longer_than_it_asked_to() {
         send(&mut client, "XREADGROUP GROUP g ada BLOCK 1500 STREAMS s >").await;
         assert_eq!(read(&mut client).await, "*-1\r\n");
         assert_eq!(rt.now() - began, Duration::from_millis(1_500));
-        // Nobody waits any more, so the entry is new for the next reader.
+        // The reader is no longer blocked, so the next reader gets the entry as new.
         add(&redis, "late");
         send(&mut client, "XREADGROUP GROUP g ada BLOCK 1500 STREAMS s >").await;
         assert!(read(&mut client).await.contains("late"));
@@ -109,7 +109,7 @@ fn a_scan_returns_each_key_that_stays() {
             assert!(keys.len() <= 7);
             seen.extend(keys.iter().map(|key| format!("{key:?}")));
             cursor.clone_from(next);
-            // Keys that come and go don't disturb it.
+            // Adding and deleting keys doesn't affect the scan.
             redis.call(&[b"DEL", name(calls * 2).as_bytes()]);
             redis.call(&[b"SET", format!("new:{calls}").as_bytes(), b"1"]);
             calls += 1;

@@ -94,7 +94,7 @@ async fn connect_to(cluster: &Cluster) -> ClusterConnection {
     client(cluster).get_async_connection().await.expect("it is there")
 }
 
-/// A connection that can die without a word.
+/// A connection that can die silently.
 #[derive(Clone)]
 struct Mortal {
     connection: MultiplexedConnection,
@@ -123,7 +123,7 @@ impl ConnectionLike for Mortal {
     }
 }
 
-/// Opens connections to the server with the present port, and notes the life of each.
+/// Connects to the server's current port, and tracks whether each connection is alive.
 #[derive(Clone, Default)]
 struct Opener {
     port: Arc<AtomicU16>,
@@ -162,7 +162,7 @@ fn a_dead_connection_is_replaced() {
 
             opener.lives.lock().expect("nothing panics in it")[0].store(true, Ordering::Relaxed);
             for _ in 0..2 {
-                // A caller with less patience drops its call, which counts too.
+                // A caller with a shorter deadline drops its call, which counts too.
                 let patience = Deadline::after(&on.rt, ms(150));
                 let error = patience.run(&on.rt, node.get(b"ada")).await;
                 assert!(!matches!(error, Ok(Ok(_))), "{error:?}");
@@ -177,7 +177,7 @@ fn a_dead_connection_is_replaced() {
             on.until("it stays", async || node.get(b"ada").await.is_ok()).await;
             assert!(opener.count() > connections);
 
-            // After a failover, the connection may lead to a replica.
+            // After a failover, the connection may point to a replica.
             let primary = Server::start();
             server.say(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
             opener.port.store(primary.port(), Ordering::Relaxed);
@@ -189,7 +189,7 @@ fn a_dead_connection_is_replaced() {
     });
 }
 
-/// Some versions of the crate `redis` have connections that die of it.
+/// In some versions of the `redis` crate, this kills the connection.
 #[test]
 #[ignore = "needs redis-server"]
 fn slots_move_under_load() {

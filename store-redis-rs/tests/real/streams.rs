@@ -1,4 +1,4 @@
-//! Consumer groups of `mtaio-redis` over connections of the crate `redis`. They need `redis-server`.
+//! `mtaio-redis` consumer groups over `redis` crate connections. They need `redis-server`.
 
 #[path = "../../../store-redis/tests/common/streams.rs"]
 mod shared;

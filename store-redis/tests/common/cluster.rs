@@ -55,20 +55,20 @@ impl Cluster {
         self.0.iter().zip(&ids).map(add).collect()
     }
 
-    /// The names of the servers in the cluster.
+    /// The servers' cluster node IDs.
     fn ids(&self) -> Vec<String> {
         self.0.iter().map(|server| server.say("CLUSTER MYID")).collect()
     }
 
-    /// Moves the hash slots of these keys, one after the other, from the server that has it to the next one.
+    /// Moves each key's hash slot in turn from its current server to the next one.
     pub fn move_slots(&self, keys: &[String]) {
         for key in keys {
             self.move_slot(std::slice::from_ref(key));
         }
     }
 
-    /// Moves the hash slot of all these keys, one after the other, to the next server. One of them has to exist, and the
-    /// slot has no others.
+    /// Moves the hash slot that these keys share to the next server, one key at a time. At least one of them must
+    /// exist, and the slot must have no other keys.
     pub fn move_slot(&self, keys: &[String]) {
         let ids = self.ids();
         let slot = self.0[0].say(&format!("CLUSTER KEYSLOT {}", keys[0]))[1..].to_owned();
@@ -80,7 +80,7 @@ impl Cluster {
         target.say(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", ids[from]));
         source.say(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", ids[to]));
         for key in keys {
-            // The empty word stands for the keys at the end.
+            // The empty argument means that the keys follow at the end.
             source.say(&format!("MIGRATE 127.0.0.1 {}  0 5000 REPLACE KEYS {key}", target.port()));
         }
         for server in [target, source].into_iter().chain(&self.0) {
@@ -89,7 +89,7 @@ impl Cluster {
         self.wait_until_all_know(&keys[0], target);
     }
 
-    /// If a slot moves again before that, two servers may name each other for good.
+    /// If a slot moves again before all servers agree, two of them may redirect to each other forever.
     fn wait_until_all_know(&self, key: &str, owner: &Server) {
         let port = format!(":{}", owner.port());
         let knows = |server: &Server| {

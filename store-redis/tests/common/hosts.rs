@@ -22,7 +22,7 @@ const TOO_LONG: Duration = Duration::from_secs(300);
 /// A timeout that even an overloaded machine does not reach.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A stream of any runtime.
+/// A stream on any runtime.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
@@ -100,13 +100,13 @@ pub fn on_tokio<F: Future<Output = ()>>(scenario: impl FnOnce(On) -> F) {
     runtime.block_on(scenario(On::new(&rt, connect_by_tokio)));
 }
 
-/// The servers of the scenario are Valkey, if there is one. So each scenario runs with both.
+/// Uses Valkey servers if available, so that each scenario runs against both Redis and Valkey.
 pub fn on_smol<F: Future<Output = ()>>(scenario: impl FnOnce(On) -> F) {
     IS_VALKEY.set(true);
     smol::block_on(scenario(On::new(&Smol::global(), connect_by_smol)));
 }
 
-/// Fails a test that hangs.
+/// Fails the test if it hangs.
 pub fn watched(name: &'static str, test: impl FnOnce() + Send + 'static) {
     let (done, is_done) = mpsc::channel();
     let thread = thread::spawn(move || {

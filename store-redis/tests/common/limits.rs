@@ -10,7 +10,7 @@ use mtaio_runtime::Runtime;
 
 use super::hosts::PATIENCE;
 
-/// `one` and `other` are clients of the same server or cluster, which has no such limits yet.
+/// `one` and `other` are clients of the same server or cluster, where these limits don't exist yet.
 pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &N, other: &N) {
     let hour = Duration::from_secs(3_600);
     let rate = |node: &N| {

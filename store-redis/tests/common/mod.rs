@@ -1,4 +1,4 @@
-//! Helpers for the tests with real servers and for those with a scripted one.
+//! Helpers shared by the real-server and scripted-server tests.
 
 #![allow(
     dead_code,
@@ -22,7 +22,7 @@ pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// The number of rounds. `MTAIO_SIM_SEEDS` multiplies it, also for real servers.
+/// The number of rounds. `MTAIO_SIM_SEEDS` multiplies it, even with real servers.
 pub fn rounds(ordinary: u64) -> u64 {
     let factor = std::env::var("MTAIO_SIM_SEEDS").ok().and_then(|factor| factor.parse().ok());
     ordinary * factor.unwrap_or(1)

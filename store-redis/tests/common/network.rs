@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::ms;
 
-/// Each way takes the latency. While it is cut, data waits in it, and arrives late.
+/// Adds latency in each direction. While the link is cut, data is buffered and delivered late.
 #[derive(Debug)]
 pub struct Network {
     pub port: u16,

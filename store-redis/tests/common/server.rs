@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use mtaio_redis::Endpoint;
 
 thread_local! {
-    /// Whether this thread starts Valkey, if `MTAIO_VALKEY_SERVER` names its program, and not Redis.
+    /// Whether this thread starts Valkey instead of Redis, provided that `MTAIO_VALKEY_SERVER` is set.
     pub static IS_VALKEY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A server in a folder of its own on a free port. Dropping the handle stops it.
+/// A server with its own directory, on a free port. Dropping the handle stops it.
 #[derive(Debug)]
 pub struct Server {
     program: String,
@@ -42,7 +42,7 @@ impl Server {
         Self::start_in(&[], settings)
     }
 
-    /// Starts a server in a folder with these files: their names and contents. It reads `server.conf`.
+    /// Starts a server in a directory with these `(name, contents)` files. It reads `server.conf`.
     pub fn start_in(files: &[(&str, &str)], settings: &[&str]) -> Self {
         let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
         let folder =
@@ -52,7 +52,7 @@ impl Server {
             fs::write(folder.join(name), content).expect("it can be written");
         }
         let settings: Vec<_> = settings.iter().map(|setting| (*setting).to_owned()).collect();
-        // The Valkey of PyPI has no TLS.
+        // The Valkey build on PyPI has no TLS.
         let may_be_valkey = IS_VALKEY.get() && !settings.concat().contains("--tls-");
         let valkey = std::env::var("MTAIO_VALKEY_SERVER").ok().filter(|_| may_be_valkey);
         let program = valkey.unwrap_or_else(|| "redis-server".to_owned());
@@ -79,7 +79,7 @@ impl Server {
         Endpoint::new("127.0.0.1", self.port)
     }
 
-    /// Kills the server, like a crash.
+    /// Kills the server to simulate a crash.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().expect("it can be killed");
@@ -87,7 +87,7 @@ impl Server {
         }
     }
 
-    /// Stops the process until `resume`. The system still accepts connections and data for it.
+    /// Suspends the process until `resume`. The OS still accepts connections and data for it.
     pub fn pause(&self) {
         self.signal("-STOP");
     }
@@ -111,7 +111,7 @@ impl Server {
         }
     }
 
-    /// Sends a command, one argument for each word, and returns the raw reply.
+    /// Sends a command, with one argument per word, and returns the raw reply.
     pub fn say(&self, command: &str) -> String {
         self.say_all(&[command]).remove(0)
     }
@@ -128,7 +128,7 @@ impl Server {
         Ok(stream)
     }
 
-    /// Whether it runs and owns the port.
+    /// Returns whether the server started and bound the port.
     fn try_start(&mut self) -> bool {
         let config = Some(self.path("server.conf")).filter(|config| config.exists());
         let spawned = Command::new(&self.program)
@@ -182,7 +182,7 @@ pub fn free_port() -> u16 {
     listener.local_addr().expect("it is bound").port()
 }
 
-/// Sends a command in RESP2, and reads a reply of one line or one bulk.
+/// Sends a RESP2 command, and reads a single-line or bulk string reply.
 fn ask(stream: &mut TcpStream, command: &str) -> std::io::Result<String> {
     let words: Vec<&str> = command.split(' ').collect();
     let mut said = format!("*{}\r\n", words.len());

@@ -8,7 +8,7 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 
 use super::ms;
 
-/// All calls. The node ends empty.
+/// Exercises every call, and leaves the node empty.
 pub async fn everything_works<R: Runtime>(rt: &R, node: &impl CacheNode) {
     node.ping().await.expect("it is there");
     values_of_all_kinds(node).await;
@@ -126,14 +126,14 @@ pub async fn bytes_are_compared_as_they_are(node: &impl CacheNode) {
     }
 }
 
-/// A cache whose values have their last digit as a tag.
+/// A cache that tags each value with its last digit.
 pub fn with_tags(rt: &impl Runtime, node: impl CacheNode) -> DistributedCache<u32, u32> {
     let shared = DistributedCache::<u32, u32>::builder().node("redis", node).namespace("tags");
     let shared = shared.tags_of(|_, value| [format!("digit:{}", value % 10)]);
     shared.build(rt).expect("settings")
 }
 
-/// An invalidation by one client is for the other, too.
+/// One client's invalidation also applies to the other.
 pub async fn values_leave_with_their_tag<N: CacheNode>(rt: &impl Runtime, nodes: [N; 2]) {
     let [one, other] = nodes.map(|node| with_tags(rt, node));
     let values: Vec<u32> = (0..20).collect();
@@ -143,14 +143,14 @@ pub async fn values_leave_with_their_tag<N: CacheNode>(rt: &impl Runtime, nodes:
     for cache in [&other, &one] {
         assert_eq!(cache.get_many(&values).await.expect("an answer"), left);
     }
-    // A new value with the same tag is there for both.
+    // Both see a new value with the same tag.
     other.insert(&7, &27).await.expect("it is put in");
     assert_eq!(one.get(&7).await.expect("an answer"), Some(27));
     one.clear().await.expect("all are reachable");
 }
 
-/// A near cache reads 100 keys with one round trip, and writes them with another. Each way to the `node`
-/// takes 10 ms.
+/// A near cache reads 100 keys in one round trip, and writes them in another. The one-way latency to
+/// `node` is 10 ms.
 pub async fn many_keys_are_loaded_together<R: Runtime>(rt: &R, node: impl CacheNode) {
     node.ping().await.expect("it is there");
     let shared = DistributedCache::<u32, u32>::builder().node("redis", node).namespace("many");
@@ -162,7 +162,7 @@ pub async fn many_keys_are_loaded_together<R: Runtime>(rt: &R, node: impl CacheN
     let began = rt.now();
     assert_eq!(cache.get_or_load_many(&keys, load).await.ok(), Some(expected.clone()));
     let took = rt.now() - began;
-    // A busy machine needs some more time. One key after the other would take two seconds.
+    // Allows slack for a busy machine. One round trip per key would take two seconds.
     assert!(took > ms(30) && took < ms(1_000), "{took:?}");
     assert_eq!(shared.get_many(&keys).await.expect("an answer"), expected);
     shared.remove_many(&keys).await.expect("they are removed");

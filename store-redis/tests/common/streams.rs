@@ -17,7 +17,7 @@ use crate::common::ms;
 
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A customer, the number of the order, and the attempt.
+/// The customer, the order number and the attempt.
 type Order = (String, u32, u32);
 
 pub(crate) fn consumer<N: StreamNode + Clone>(node: &N, group: &str) -> ConsumerBuilder {
@@ -74,7 +74,7 @@ async fn bill<R: Runtime>(
     billing.serve(rt, orders).until(stop).await
 }
 
-/// `one` and `other` are clients of the same server or cluster, which has no such stream yet.
+/// `one` and `other` are clients of the same server or cluster, where the stream doesn't exist yet.
 ///
 /// Returns how many entries each of them finished.
 pub(crate) async fn entries_are_shared<R: Runtime, N: StreamNode + Clone>(
@@ -127,7 +127,7 @@ pub(crate) async fn entries_are_shared<R: Runtime, N: StreamNode + Clone>(
     finished
 }
 
-/// The server has no such streams yet.
+/// The streams must not exist on the server yet.
 pub(crate) async fn dead_letters_are_repeated<R: Runtime, N: StreamNode + Clone>(rt: &R, node: &N) {
     let publish = async |stream: &str, number: &str| {
         let publisher = Publisher::new(node, stream, 1_000).expect("settings");
@@ -161,7 +161,7 @@ pub(crate) async fn dead_letters_are_repeated<R: Runtime, N: StreamNode + Clone>
         assert_eq!(orders.remove(&rest[0].id).await.expect("a reply"), is_there);
         assert_eq!(orders.retry(&letters[0].id).await.expect("a reply"), is_there);
     }
-    // It is the same entry, and its attempts are counted from 1.
+    // It is the same entry, and its attempt count restarts at 1.
     assert_eq!(take(&orders, Outcome::Finish).await, given_up[0]);
     assert_eq!(orders.retry_all().await.expect("a reply"), 1);
     assert_eq!(take(&orders, give_up()).await, given_up[1]);
@@ -169,7 +169,7 @@ pub(crate) async fn dead_letters_are_repeated<R: Runtime, N: StreamNode + Clone>
     assert_eq!((letters.len(), &letters[0].entry), (1, &given_up[1]));
     timeout(rt, ms(300), shipping.take()).await.expect_err("other groups don't notice");
 
-    // An entry that was deleted is published again, and keeps its first id.
+    // A deleted entry is published again, and keeps its original id.
     let mails = Consumer::builder(node, "mails", "sending").delete_finished();
     let mails = mails.build(rt).expect("settings");
     let id = publish("mails", "4").await;

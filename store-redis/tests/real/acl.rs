@@ -13,7 +13,7 @@ use crate::common::story;
 
 on_tokio_and_smol!(a_key_prefix_applies_to_everything, a_hidden_eviction_policy_needs_attention);
 
-/// Uses every component once, and returns what then needs attention.
+/// Uses every component once, and returns the problems reported afterwards.
 async fn use_everything(on: &On, node: &mtaio_redis::RedisNode) -> Vec<String> {
     let (rt, registry) = (&on.rt, Registry::new());
     let lease = Lease::builder(node, "work").timeout(PATIENCE).build(rt).expect("settings");

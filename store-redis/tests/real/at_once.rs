@@ -1,5 +1,5 @@
-//! Calls without a usable runtime fail at once, as on a node in a `static` after the runtime has ended. In
-//! a loop, they let other tasks run.
+//! Calls fail immediately without a usable runtime, such as on a node in a `static` after the runtime has
+//! shut down. In a loop, they still yield to other tasks.
 
 use std::time::Duration;
 

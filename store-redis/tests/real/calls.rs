@@ -58,7 +58,7 @@ async fn entries_of_earlier_releases(on: On) {
             b"mt\x01\x01\x03\x00\x00\x00/\xaeZ\xe4\x15\xc6\xf2\x18\x00\x00\x00\x00\x00\x00\x00\x00\x9a\xbf\
               \xa8\xefS:V@\n\x00\x00\x00users:v3:9<`\xb6\xb1\xba\xf9\xd9n",
         ),
-        // By `Postcard`.
+        // Encoded with `Postcard`.
         (
             b"lists:v1:7",
             b"mt\x01\x00\x01\x00\x00\x00\x14A]\xe4\x15\xc6\xf2\x18\x91\x0f\xb1\xaa\xe3\x1fY$\x00\x00\x00\
@@ -133,7 +133,7 @@ async fn sizes(on: On) {
         Some(997)
     );
 
-    // A value of another client.
+    // A value written by another client.
     large.insert(b"key", &[1; 50_000], None).await.expect("it fits");
     let refused = small.get(b"key").await.expect_err("it does not");
     assert!(matches!(refused, NodeError::TooLarge { size: 50_000, limit: 1_000 }), "{refused}");
@@ -193,7 +193,7 @@ async fn a_near_cache_follows_other_clients(on: On) {
     let other = remote(&on.node(&server));
     for value in 0..200 {
         other.insert(&1, &value).await.expect("it is put in");
-        // All changes until now are reported before the reply.
+        // All invalidations so far arrive before the reply.
         node.ping().await.expect("it is there");
         for _ in 0..2 {
             assert_eq!(near.get(&1).await.expect("an answer"), Some(value));
@@ -202,7 +202,7 @@ async fn a_near_cache_follows_other_clients(on: On) {
     assert!(near.stats().local.hits >= 100, "{:?}", near.stats());
 }
 
-/// The server reports one key, however many values have the tag, and searches nothing.
+/// The server invalidates one key, however many values have the tag, and never scans.
 async fn near_values_leave_with_their_tag(on: On) {
     let server = Server::start();
     let client = async || {
@@ -218,7 +218,7 @@ async fn near_values_leave_with_their_tag(on: On) {
     let all: Vec<_> = keys.iter().copied().map(Some).collect();
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, key)));
     assert_eq!(one.get_or_load_many(&keys, load).await.ok(), Some(all.clone()));
-    // All changes until now are reported before the reply.
+    // All invalidations so far arrive before the reply.
     node.ping().await.expect("it is there");
     for _ in 0..2 {
         assert_eq!(other.get_many(&keys).await.ok(), Some(all.clone()));

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 use crate::common::server::{Server, free_port};
 
-/// Time limits that an overloaded machine meets.
+/// Timeouts long enough for an overloaded machine.
 fn builder(endpoint: Endpoint) -> RedisBuilder {
     let limit = Duration::from_secs(30);
     RedisNode::builder(endpoint).timeout(limit).connect_timeout(limit)

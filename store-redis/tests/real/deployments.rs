@@ -1,5 +1,5 @@
-//! Servers as people run them: without RESP3, without permissions, with TLS, behind Sentinel, in cluster
-//! mode, at a Unix socket.
+//! Realistic deployments: without RESP3, with restricted permissions, with TLS, behind Sentinel, in
+//! cluster mode, and on a Unix socket.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ async fn a_user_without_client_commands(on: On) {
     changes_are_doubted(&on.rt, &node).await;
 }
 
-/// Near values are doubted again and again, and at each ping.
+/// Near cache values are treated as possibly stale periodically, and on each ping.
 async fn changes_are_doubted<R: Runtime>(rt: &R, node: &RedisNode) {
     assert!(!node.stats().is_tracking && node.stats().is_connected);
     let mut told = node.invalidations(10).expect("it is tracked");
@@ -135,7 +135,7 @@ async fn an_encrypted_connection(on: On) {
 }
 
 async fn a_failover_by_sentinel(on: On) {
-    // Without this setting, the old primary takes writes for ten seconds more, and loses them.
+    // Without this setting, the old primary accepts writes for ten more seconds, and loses them.
     let primary =
         Server::start_with(&["--repl-diskless-sync-delay 0", "--min-replicas-to-write 1"]);
     let replica = Server::start_with(&[
@@ -184,7 +184,7 @@ fn a_cluster_behind_one_endpoint() {
     });
 }
 
-/// The node refuses what it can't do, and names the crate that can.
+/// The node rejects what it doesn't support, and names the crate that does.
 #[test]
 #[ignore = "needs redis-server"]
 fn one_of_several_shards() {

@@ -1,4 +1,4 @@
-//! A failover, with a connector that always leads to the present primary.
+//! Failover, with a connector that always points to the current primary.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -21,7 +21,7 @@ fn make_replica(replica: &Server, primary: &Server) {
     assert_eq!(replica.say(&format!("REPLICAOF 127.0.0.1 {}", primary.port())), "+OK");
 }
 
-/// A connector that stands for a host name: it uses the present value of `port`.
+/// A connector that acts like a host name: it resolves to the current value of `port`.
 fn by_name(port: &Arc<AtomicU16>, connect: impl Connector) -> impl Connector {
     let (port, connect) = (Arc::clone(port), Arc::new(connect));
     async move |to: Address| {
@@ -45,7 +45,7 @@ async fn writes_go_on_at_the_new_primary(on: On) {
 
     assert_eq!(new.say("REPLICAOF NO ONE"), "+OK");
     make_replica(&old, &new);
-    // The name still leads to the old primary.
+    // The name still resolves to the old primary.
     let error = node.insert(b"ada", b"37", None).await.expect_err("it is a replica");
     println!("{error}");
     port.store(new.port(), Ordering::Relaxed);
@@ -62,7 +62,7 @@ async fn writes_go_on_at_the_new_primary(on: On) {
     println!("{failed} failed, {stats:?}");
 }
 
-/// The old primary keeps its connections, and replies to reads for ever.
+/// The old primary keeps its connections, and serves reads forever.
 async fn a_process_that_only_reads_follows_the_primary(on: On) {
     let [old, new] = [(); 2].map(|()| Server::start_with(&["--repl-diskless-sync-delay 0"]));
     make_replica(&new, &old);

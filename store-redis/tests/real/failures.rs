@@ -108,7 +108,7 @@ async fn one_who_may_not_kill_clients(on: On) {
     assert!(node.stats().connections > 1);
 }
 
-/// Accepts connections one after the other, and calls `each` with them.
+/// Accepts connections one at a time, and passes them to `each`.
 fn listen(each: fn(std::net::TcpStream)) -> Endpoint {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
     let port = listener.local_addr().expect("it is bound").port();
@@ -169,7 +169,7 @@ async fn too_many_clients(on: On) {
     let server = Server::start();
     server.say("CONFIG SET maxclients 1");
     let (first, second) = (on.node(&server), on.node(&server));
-    // The server may not have noticed yet that other clients have left.
+    // The server may not have noticed yet that other clients have disconnected.
     on.until_reachable(&first).await;
     let error = second.ping().await.expect_err("and for no other");
     assert!(matches!(error, NodeError::Unavailable { .. }), "{error}");

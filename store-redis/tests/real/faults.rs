@@ -1,4 +1,4 @@
-//! A server that is killed, paused and cut off again and again under load.
+//! A server that is repeatedly killed, paused and partitioned under load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,7 +62,7 @@ async fn trouble_under_load(on: On) {
     on.until("a connection has leaked", is_alone).await;
 }
 
-/// Writes increasing numbers under a key of its own. Returns the number of failed calls.
+/// Writes increasing numbers to its own key. Returns the number of failed calls.
 async fn write_and_read<R: Runtime>(
     rt: R,
     node: RedisNode,

@@ -55,7 +55,7 @@ async fn permits_continue(on: On) {
     assert_eq!(limiter.stats().failed, 0, "{:?}", limiter.last_error());
 }
 
-/// These are the calls of the idempotency layer.
+/// The calls that the idempotency layer makes.
 async fn records_are_read_and_completed(on: On) {
     let server = Server::start();
     let node = on.node(&server);

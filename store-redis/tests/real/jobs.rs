@@ -1,4 +1,4 @@
-//! The store of jobs on real servers.
+//! The job store on real servers.
 
 mod costs;
 
@@ -26,7 +26,7 @@ on_tokio_and_smol!(
     lost_keys_are_reported,
 );
 
-/// Each write is on the disk before its reply.
+/// Syncs each write to disk before replying.
 const DURABLE: [&str; 2] = ["--appendonly yes", "--appendfsync always"];
 
 fn queue(on: &On, node: &RedisNode) -> JobQueue<String> {
@@ -88,12 +88,12 @@ async fn a_full_server_still_finishes_jobs(on: On) {
     };
     assert!(matches!(error, StoreError::NoSpace { .. }) && error.is_retryable(), "{error}");
     assert!(pushed > 100, "{pushed} jobs of 10 kB");
-    // The server is full while the first ones are taken, renewed and finished.
+    // The server is full while the first jobs are taken, renewed and finished.
     assert_eq!(run_all(&on, &queue).await.len(), pushed as usize);
     assert!(push(&queue, pushed).await.expect("there is space again"));
 }
 
-/// The server stays full, whatever is freed.
+/// The server stays full, no matter how much is freed.
 async fn a_full_server_rejects_only_new_jobs(on: On) {
     let server = Server::start_with(&["--maxmemory-policy noeviction"]);
     let queue =
@@ -145,13 +145,13 @@ async fn a_replica_is_left(on: On) {
     let error = push(&queue, 2).await.expect_err("it is a replica");
     assert!(matches!(error, StoreError::Unavailable { .. }) && error.is_retryable(), "{error}");
     assert!(mtaio::with_causes(&error).contains("READONLY"), "{error}");
-    // It may lose the jobs that it has, so it must not confirm them.
+    // A replica may lose its jobs, so it must not confirm the push.
     push(&queue, 1).await.expect_err("it is a replica");
     server.say("REPLICAOF NO ONE");
     on.until("it stays", async || push(&queue, 2).await.is_ok()).await;
 }
 
-/// The starts after it have greater numbers than those before.
+/// Attempts after the restart get higher fencing tokens than those before it.
 async fn a_restart_without_data_leaves_a_queue_that_works(on: On) {
     let mut server = Server::start();
     let queue = queue(&on, &on.node(&server));

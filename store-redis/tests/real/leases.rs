@@ -18,7 +18,7 @@ on_tokio_and_smol!(
     nobody_queues_behind_a_holder_of_an_earlier_release,
 );
 
-/// Survives a stall of several seconds. The simulated tests check exact times.
+/// Long enough to survive a stall of several seconds. The simulated tests check exact timing.
 const TTL: Duration = Duration::from_secs(9);
 
 fn lease(on: &On, server: &Server) -> Lease {
@@ -62,7 +62,7 @@ async fn a_lease_is_lost_when_the_server_hangs(on: On) {
     lease.run(async |_fence| ()).await.expect("the next one works");
 }
 
-/// The server can't know the holder any more, and may give the lease to another one.
+/// The server has forgotten the holder, and may grant the lease to another instance.
 async fn a_restart_without_data_ends_a_lease(on: On) {
     let mut server = Server::start();
     let (one, other) = (lease(&on, &server), lease(&on, &server));
@@ -95,7 +95,8 @@ async fn ids_are_claimed_once(on: On) {
     on.until("its key is left", async || server.say("DBSIZE") == ":2").await;
 }
 
-/// Such a holder compares the whole field with its name, so a queue in it would end its lease.
+/// An old holder compares the whole field with its name, so adding a waiter to the field would end
+/// its lease.
 async fn nobody_queues_behind_a_holder_of_an_earlier_release(on: On) {
     let server = Server::start();
     let node = on.node(&server);

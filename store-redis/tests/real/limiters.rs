@@ -40,7 +40,7 @@ async fn keys_expire_and_scripts_are_cached(on: On) {
     let ttl: u64 = server.say("PTTL mtaio:rate:calls")[1..].parse().expect("a number");
     assert!(ttl > 35_700_000 && ttl <= 36_000_100, "{ttl}");
     let stats = server.say("INFO commandstats");
-    // Of the rates, the permits, their settings, and the question about evictions.
+    // The scripts for rates, permits, their settings, and the eviction check.
     assert!(stats.contains("cmdstat_eval:calls=4,"), "each text is sent once: {stats}");
 
     server.say("SET mtaio:rate:calls text");
@@ -107,7 +107,7 @@ async fn leases_are_renewed_and_given_back(on: On) {
     on.until("they are not given back", is_free).await;
 }
 
-/// The end of its lease is in the far future, as after a server's clock went back.
+/// Its lease expires in the far future, as it would after the server's clock jumped back.
 async fn a_lost_instance_keeps_its_permits_for_one_ttl_at_most(on: On) {
     let server = Server::start();
     let entry = "'9'..string.char(32)..'9'..string.char(32)..'9999999999999'";
@@ -167,7 +167,7 @@ async fn a_server_that_evicts_keys_is_reported(on: On) {
     }
 }
 
-/// A client of the first release: with its script for permits, and without those that it did not have.
+/// A client from the first release: it uses the old permit script, and none of the scripts added since.
 #[derive(Clone)]
 struct FirstRelease(RedisNode);
 
@@ -222,13 +222,13 @@ async fn instances_of_the_first_release_share_the_limits(on: On) {
         });
         instances.push(callers);
     }
-    // Every caller is served in the end.
+    // Every caller is eventually served.
     for caller in instances.into_iter().flatten() {
         let most = caller.await.expect("no panic");
         assert!(most <= LIMIT, "{most}");
     }
 
-    // Tokens that the one has taken are missing for the other.
+    // Tokens taken by one client are unavailable to the other.
     let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("a good rate");
     let first = SharedRateLimiter::builder(&FirstRelease(on.node(&server)), "calls", per_hour, 5);
     let new = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 5);

@@ -1,4 +1,4 @@
-//! Values near the limits of a server, and replies that are too large in total.
+//! Values near the server's size limits, and replies that are too large in total.
 
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, NodeError};
@@ -16,7 +16,7 @@ on_tokio_and_smol!(
 const MIB: usize = 1 << 20;
 
 async fn a_value_beyond_the_limit_of_the_server_costs_nobody_the_connection(on: On) {
-    // The server buffers the value with its line end.
+    // The server buffers the value together with its line terminator.
     for (setting, limit) in
         [("--proto-max-bulk-len 2mb", 2 * MIB), ("--client-query-buffer-limit 2mb", 2 * MIB - 2)]
     {
@@ -93,6 +93,6 @@ async fn many_large_values_come_in_several_replies(on: On) {
                 value.as_ref().is_some_and(|value| value.len() == 4 * MIB && value.ends_with(key))
             })
     );
-    // In replies of 64 MiB.
+    // Split into replies of 64 MiB.
     assert_eq!((node.stats().calls - before, node.stats().connections), (2, 1));
 }

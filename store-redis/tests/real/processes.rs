@@ -1,5 +1,5 @@
-//! Four processes that share jobs: one is killed, one is stopped for longer than its lease, and one is cut off. The
-//! server is paused, restarted, and failed over by Sentinel.
+//! Four processes share jobs: one is killed, one is suspended for longer than its lease, and one is partitioned.
+//! The server is paused, restarted, and failed over by Sentinel.
 
 #![expect(clippy::disallowed_methods, reason = "the test waits for other processes")]
 
@@ -28,16 +28,16 @@ use crate::common::network::Network;
 use crate::common::server::Server;
 
 const PROCESSES: usize = 4;
-/// Longer than a busy machine delays a process.
+/// Longer than any scheduling delay on a busy machine.
 const LEASE: Duration = Duration::from_secs(4);
 const LONGEST: Duration = Duration::from_secs(90);
 
 const PROCESS: &str = "MTAIO_REDIS_PROCESS";
-/// The ports of the servers, Sentinel first, and then those to which this process connects instead.
+/// The servers' ports, Sentinel first, followed by the ports that this process connects to instead.
 const PORTS: &str = "MTAIO_REDIS_PORTS";
 const LOG: &str = "MTAIO_REDIS_LOG";
 
-/// A file to which all processes append lines. So there is one order of all that happens.
+/// A file that all processes append lines to, which gives a total order of events.
 #[derive(Clone)]
 struct Log(PathBuf, usize);
 
@@ -49,12 +49,12 @@ impl Log {
     }
 }
 
-/// The file that ends the pushing.
+/// The file that signals the processes to stop pushing.
 fn enough(log: &Path) -> PathBuf {
     log.with_extension("enough")
 }
 
-/// Notes the end of a start, also if it is dropped.
+/// Logs the end of an attempt, even if the attempt is dropped.
 struct Running(Log, String);
 
 impl Drop for Running {
@@ -63,7 +63,7 @@ impl Drop for Running {
     }
 }
 
-/// One of the processes. Does nothing in a usual run of the tests.
+/// The body of a child process. Does nothing in a normal test run.
 #[test]
 #[ignore = "needs redis-server"]
 fn child() {
@@ -95,7 +95,7 @@ async fn work(on: On, log: Log) {
             for number in 0_u32.. {
                 let id = format!("{key}-{number}");
                 log.note("pushes", format_args!("{key} {number}"));
-                // A push without an answer is repeated.
+                // A push that gets no reply is retried.
                 while queue.push(&number.to_string()).id(&id).key(&key).await.is_err() {
                     on.rt.sleep(ms(50)).await;
                     log.note("pushes", format_args!("{key} {number}"));
@@ -149,7 +149,7 @@ fn until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-/// Waits until a job runs in the process.
+/// Waits until the process is running a job.
 fn until_busy(log: &Path, process: usize) {
     let own = format!("{process} ");
     until(&format!("process {process} gets no jobs"), || {
@@ -159,14 +159,15 @@ fn until_busy(log: &Path, process: usize) {
     });
 }
 
-/// The parent's place in the log.
+/// The parent's process number in the log.
 const PARENT: usize = PROCESSES;
 
-/// Kills the primary, lets Sentinel promote the replica, and returns the ids of the jobs that the replica has then.
+/// Kills the primary, lets Sentinel promote the replica, and returns the ids of the jobs on the replica at that
+/// point.
 fn fail_over(primary: &mut Server, replica: &Server, sentinel: &Server, log: &Log) -> Vec<String> {
     let has = |line: &str| replica.say("INFO replication").contains(line);
     until("it does not replicate", || has("master_link_status:up"));
-    // The replica has all jobs that were confirmed until here, and may lack later ones.
+    // The replica has all jobs confirmed so far, but may miss later ones.
     log.note("fails", "over 1");
     until("it lags", || primary.say_all(&["SET mark 1", "WAIT 1 1000"])[1] == ":1");
     primary.kill();
@@ -190,7 +191,7 @@ fn no_job_is_lost_and_order_is_kept() {
     ]);
     let replica = Server::start_with(&[&format!("--replicaof 127.0.0.1 {}", primary.port())]);
     until("no replica", || primary.say("INFO replication").contains("state=online"));
-    // Sentinel does nothing until the test shortens this time.
+    // Sentinel does nothing until the test shortens this timeout.
     let config = format!(
         "sentinel monitor main 127.0.0.1 {} 1\nsentinel down-after-milliseconds main 600000\n\
          sentinel failover-timeout main 3000\n",
@@ -248,14 +249,14 @@ fn no_job_is_lost_and_order_is_kept() {
     check(&fs::read_to_string(&log.0).expect("it is there"), &held);
 }
 
-/// Replays what has happened, with a database that refuses writes of older starts.
+/// Replays the log against a database that rejects writes with stale fencing tokens.
 fn check(log: &str, held: &[String]) {
     let (mut pushes, mut confirmed) = (BTreeMap::new(), 0);
     let (mut pushed, mut running) = (BTreeSet::new(), BTreeMap::<&str, Vec<(usize, u64)>>::new());
     let (mut fences, mut written) =
         (BTreeMap::<&str, u64>::new(), BTreeMap::<&str, Vec<u32>>::new());
     let (mut overlaps, mut refused, mut failover) = (0, 0, 0);
-    // The new primary may not know the starts until this one, and start their jobs again.
+    // The new primary may have missed the attempts up to this one, and may run their jobs again.
     let (mut last_start, mut unsure) = (0, 0);
     for line in log.lines() {
         let words: Vec<&str> = line.split(' ').collect();

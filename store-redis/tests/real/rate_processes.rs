@@ -50,7 +50,7 @@ fn child() {
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     admitted: u32,
-    /// Calls that went to the fallback, including those that still wait there.
+    /// Calls that went to the fallback, including those still waiting there.
     fallbacks: u32,
 }
 

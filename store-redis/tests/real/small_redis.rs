@@ -1,4 +1,4 @@
-//! The small Redis of the simulator replies like a real server to the same random commands.
+//! The simulated Redis replies like a real server to the same random commands.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -18,7 +18,7 @@ fn words(command: &str) -> Command {
     command.split(' ').map(str::to_owned).collect()
 }
 
-/// Random commands with few keys and values, so that they meet each other's.
+/// Random commands over few keys and values, so that they collide.
 fn commands(rt: &Sim, count: usize) -> Vec<Command> {
     let pick = |all: &[&str]| all[rt.entropy() as usize % all.len()].to_owned();
     let key = || pick(&["a", "b", "c"]);
@@ -51,7 +51,7 @@ fn commands(rt: &Sim, count: usize) -> Vec<Command> {
     (0..count).map(|number| words(&command(number))).collect()
 }
 
-/// The commands as a client sends them.
+/// Encodes the commands as a client would.
 fn encode(commands: &[Command]) -> String {
     let word = |word: &String| format!("${}\r\n{word}\r\n", word.len());
     let command = |command: &Command| {
@@ -61,7 +61,7 @@ fn encode(commands: &[Command]) -> String {
     commands.iter().map(command).collect()
 }
 
-/// Sends all commands to the small Redis, and returns its replies.
+/// Sends all commands to the simulated Redis, and returns its replies.
 async fn ask_small(rt: &Sim, commands: &[Command]) -> String {
     let net = Net::new(rt);
     Redis::new(rt).listen(&net.host("redis"), 6379).expect("the port is free");
@@ -104,7 +104,8 @@ fn it_replies_like_a_real_server() {
     }
 }
 
-/// Sends each command by one of two clients. Returns all that both receive before the next one.
+/// Sends each command from one of two clients. Returns everything that both receive before the next
+/// command.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     mut clients: [S; 2],
     steps: &[(usize, Command)],
@@ -121,7 +122,7 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         let mut seen = [String::new(), String::new()];
         let command = encode(std::slice::from_ref(command));
         clients[*by].write_all(command.as_bytes()).await.expect("it reads");
-        // Changes are reported before the reply is sent.
+        // Invalidations are sent before the reply.
         read(&mut clients[*by], &mut seen[*by]).await;
         for (client, seen) in clients.iter_mut().zip(&mut seen) {
             let end = encode(&[words("ECHO the-end")]);
@@ -172,7 +173,7 @@ fn it_reports_changes_like_a_real_server() {
             let clients = [connect().await.expect("it is there"), connect().await.expect("too")];
             exchange(clients, &steps).await
         });
-        // Greetings name the server.
+        // `HELLO` replies name the server.
         for (step, (ours, theirs)) in steps.iter().zip(ours.iter().zip(&theirs)).skip(3) {
             assert_eq!(ours, theirs, "{step:?} of {steps:#?}");
         }
@@ -230,7 +231,7 @@ fn it_publishes_like_a_real_server() {
     assert_eq!(ours[1..], theirs[1..]);
 }
 
-/// The scripts of shared limits and leases have the same results, except for the time that has passed.
+/// The shared limit and lease scripts return the same results, apart from elapsed time.
 #[test]
 #[ignore = "needs redis-server"]
 fn it_shares_limits_like_a_real_server() {
@@ -271,7 +272,7 @@ fn it_shares_limits_like_a_real_server() {
             let replies = ask_small(&rt, &all).await;
             (all, replies, time)
         });
-        // Both have the same turn, which changes each second.
+        // Use the same turn on both servers, since it changes every second.
         let turn = |word: &String| {
             word.replace("math.floor(now / 1000) * more", &format!("{time} * more"))
         };
@@ -284,7 +285,7 @@ fn it_shares_limits_like_a_real_server() {
             let is_time = |number: i64| !(0..=1_000).contains(&number);
             match (number(ours), number(theirs)) {
                 (Some(ours), Some(theirs)) if ours == theirs => {}
-                // The number of a lease: the time of its server in microseconds, at least.
+                // A lease's fencing token, which is at least the server's time in microseconds.
                 (Some(ours), Some(theirs)) if ours.min(theirs) > 1_000_000_000_000_000 => {
                     assert!(ours.abs_diff(time as i64 * 1_000_000) < 60_000_000, "{ours}");
                 }

@@ -1,4 +1,4 @@
-//! Streams on a server that trims, is full, or refuses the consumer for a while.
+//! Streams on a server that trims, is full, or temporarily rejects the consumer.
 
 use futures_util::future::join;
 use mtaio::CancellationToken;

@@ -30,7 +30,7 @@ on_tokio_and_smol!(
 async fn instances_share_the_entries(on: On) {
     let server = Server::start();
     entries_are_shared(&on.rt, &on.node(&server), &on.node(&server)).await;
-    // The scripts are found by their hashes.
+    // The scripts are called by hash.
     let stats = server.say("INFO commandstats");
     let calls = |command: &str| {
         let line =
@@ -52,7 +52,7 @@ async fn entries_of_other_programs_work_as_they_are(on: On) {
     server.say("XADD orders 5-1 customer ada note");
     server.say("XADD orders 5-1 customer ada cents 1200");
     server.say("XADD orders 5-2 cents 1 cents 2");
-    // Another program in the same group has died with the first one.
+    // Another program in the same group died while holding the first entry.
     server.say("XGROUP CREATE orders billing 0");
     server.say("XREADGROUP GROUP billing python COUNT 1 STREAMS orders >");
     let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
@@ -68,7 +68,7 @@ async fn entries_of_other_programs_work_as_they_are(on: On) {
     on.until("the name of the other one is left", is_removed).await;
 }
 
-/// The simulated tests check that renewals keep long work from starting twice.
+/// The simulated tests check that renewals keep long work from being redelivered.
 async fn an_entry_in_progress_is_renewed(on: On) {
     let server = Server::start();
     server.say("XADD orders 5-1 customer ada");
@@ -106,7 +106,8 @@ async fn entries_outlive_their_group_and_their_stream(on: On) {
     publish("2").await;
     let in_work = take("2").await;
     publish("3").await;
-    // The new group repeats no entry that was taken, and misses none that was published meanwhile.
+    // The new group redelivers no entry that was taken, and misses none that was published
+    // meanwhile.
     assert_eq!(server.say("XGROUP DESTROY orders billing"), ":1");
     finish(take("3").await).await;
     finish(in_work).await;
@@ -122,13 +123,13 @@ async fn entries_outlive_their_group_and_their_stream(on: On) {
     assert_eq!(server.say("DEL orders"), ":1");
     server.say("XADD orders 1-1 number 0");
     finish(take("0").await).await;
-    // A new stream may have the ids of the old one.
+    // A new stream may reuse the old one's ids.
     assert_eq!(server.say("DEL orders"), ":1");
     server.say("XADD orders 1-1 number 6");
     finish(take("6").await).await;
     assert_eq!(server.say("XGROUP DESTROY orders billing"), ":1");
 
-    // An entry that was trimmed can't be repeated, so it is kept with its error.
+    // A trimmed entry can't be retried, so it is kept with its error.
     publish("7").await;
     let trimmed = take("7").await;
     assert_eq!(server.say("XTRIM orders MAXLEN 0"), ":2");
@@ -141,7 +142,7 @@ async fn entries_outlive_their_group_and_their_stream(on: On) {
     assert!(letter.text("dead:error").is_ok_and(|error| error.contains("has lost the entry")));
 }
 
-/// Its pause is longer than the lease, so the consumer keeps it from others until then.
+/// Its backoff is longer than the lease, so the consumer holds on to it until the backoff ends.
 async fn a_trimmed_entry_is_not_waited_for(on: On) {
     let server = Server::start();
     server.say("XADD orders * number 1");

@@ -44,7 +44,7 @@ async fn own_values(node: RedisNode, name: &'static str, rounds: u32) {
 fn no_call_gets_the_reply_of_a_dropped_one() {
     survives(|rt| async move {
         let peer = Peer::new(&rt);
-        // Few in-flight calls are allowed, so some are dropped while they wait for a permit.
+        // The in-flight limit is low, so some calls are dropped while waiting for a permit.
         let node = peer.build(peer.builder().max_in_flight(2));
         let worker = rt.spawn_named("worker", own_values(node.clone(), "worker", 2));
         let others = ["ada", "bob"].map(|name| rt.spawn(own_values(node.clone(), name, 2)));

@@ -1,4 +1,4 @@
-//! Connections to the wrong server: they are replaced, without an effect on other calls.
+//! Connections to the wrong server are replaced without affecting other calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ use crate::common::ms;
 
 const READONLY: &str = "READONLY You can't write against a read only replica.";
 
-/// Two servers, and a connector that leads to the primary.
+/// Two servers, and a connector that points to the primary.
 #[derive(Clone)]
 struct Pair {
     peers: [Peer; 2],
@@ -47,7 +47,7 @@ impl Pair {
         old.lock().is_replica = true;
     }
 
-    /// Makes the connector lead to the new primary.
+    /// Points the connector at the new primary.
     fn publish(&self) {
         self.found.store(1, Ordering::Relaxed);
     }
@@ -146,7 +146,7 @@ fn no_other_call_fails_when_a_connection_is_replaced() {
     Sim::explore(cancel.max_polls(100_000), scenario);
 }
 
-/// It gets no error that would tell it.
+/// It gets no error that would reveal the failover.
 #[test]
 fn a_process_that_only_reads_follows_the_primary() {
     explore(10, |rt| async move {
@@ -165,13 +165,13 @@ fn a_process_that_only_reads_follows_the_primary() {
             }
             last
         };
-        // The connector leads to the old server for a while.
+        // The connector points to the old server for a while.
         assert_eq!(read(Duration::from_secs(25)).await.as_deref(), Some(&b"36"[..]));
         assert!(node.stats().is_replica);
         pair.publish();
         assert_eq!(read(Duration::from_secs(11)).await.as_deref(), Some(&b"37"[..]));
         assert!(!node.stats().is_replica);
-        // Later there is nothing to look for.
+        // Once it has found the primary, it stops reconnecting.
         let connections = node.stats().connections;
         read(Duration::from_secs(25)).await;
         assert_eq!(node.stats().connections, connections);
@@ -238,7 +238,7 @@ fn the_old_server_is_connected_to_once_per_backoff() {
         let node = pair.node(&rt);
         node.insert(b"ada", b"36", None).await.expect("it is put in");
         pair.fail_over();
-        // The connector leads to the old server for a minute.
+        // The connector points to the old server for a minute.
         let end = rt.now() + Duration::from_secs(60);
         let mut waits = Vec::new();
         while rt.now() < end {
@@ -260,7 +260,7 @@ fn the_old_server_is_connected_to_once_per_backoff() {
         }
         assert!(rt.now() - began <= ms(5_100), "{:?}", rt.now() - began);
 
-        // Much later, it is replaced at once again.
+        // Much later, it is replaced immediately again.
         rt.sleep(Duration::from_secs(100)).await;
         pair.peers[1].lock().refuses_writes = Some(READONLY);
         let error = node.insert(b"ada", b"38", None).await.expect_err("it is a replica");

@@ -45,7 +45,7 @@ fn a_server_that_is_stuck() {
         let peer = Peer::new(&rt);
         let node = peer.build(peer.builder().timeout(ms(300)).connect_timeout(ms(100)));
 
-        // Stuck from the beginning.
+        // Stuck from the start.
         peer.set_mood(Mood::Stuck);
         let began = rt.now();
         let slow = connection_error(node.ping().await.expect_err("nobody answers"));
@@ -83,7 +83,7 @@ fn a_stuck_server_is_detected_also_by_short_calls() {
             let impatient = mtaio::time::timeout(&rt, ms(30), node.ping());
             assert!(!matches!(impatient.await, Ok(Ok(()))));
         }
-        // The time limit of the first call has elapsed by now.
+        // The first call has timed out by now.
         rt.sleep(ms(20)).await;
         peer.set_mood(Mood::Well);
         node.ping().await.expect("on a new connection");
@@ -91,7 +91,7 @@ fn a_stuck_server_is_detected_also_by_short_calls() {
     });
 }
 
-/// Data keeps coming, and the caller has given up long ago.
+/// Data keeps arriving long after the caller has timed out.
 #[test]
 fn a_reply_that_never_ends() {
     explore(|rt| async move {
@@ -133,7 +133,7 @@ fn a_lost_command_is_not_executed_after_later_ones() {
         peer.set_mood(Mood::Stuck);
         let failed = node.insert(b"ada", b"old", None).await;
         assert!(failed.is_err(), "nobody knows what became of it");
-        // The server continues during the next handshake at the earliest.
+        // The server resumes no earlier than during the next handshake.
         let later = rt.spawn({
             let node = node.clone();
             async move { node.insert(b"ada", b"new", None).await }
@@ -210,7 +210,7 @@ fn the_answer_to_another_question() {
     });
 }
 
-/// After a reply of the wrong type or an additional one, no later call gets a wrong reply.
+/// After an extra reply or one of the wrong type, no later call gets a wrong reply.
 #[test]
 fn a_connection_with_a_wrong_answer_is_given_up() {
     for said in [&b":7\r\n"[..], b":7\r\n:8\r\n"] {
@@ -283,7 +283,8 @@ fn errors_never_contain_the_password() {
                 RedisNode::builder(endpoint()).build(&rt, peer.connector()).expect("settings")
             };
 
-            // An old server repeats the unknown command, and is then asked without it.
+            // An old server echoes the unknown command, and the handshake is then retried without
+            // it.
             let peer = Peer::new(&rt);
             peer.lock().is_old = true;
             peer.lock().password = Some("other");
@@ -295,7 +296,7 @@ fn errors_never_contain_the_password() {
             peer.lock().password = Some("secret");
             assert_eq!(old.ping().await.is_ok(), password == "secret");
 
-            // This server repeats every command.
+            // This server echoes every command.
             let peer = Peer::new(&rt);
             peer.set_mood(Mood::Echo);
             let error = node(&peer).ping().await.expect_err("that is no answer");
@@ -305,7 +306,7 @@ fn errors_never_contain_the_password() {
     });
 }
 
-/// The replies of the handshake are longer than the maximum size of a value.
+/// The handshake replies are longer than the maximum value size.
 #[test]
 fn a_node_of_small_values() {
     explore(|rt| async move {
@@ -324,7 +325,7 @@ fn a_node_of_small_values() {
         let error = node.get(&key).await.expect_err("it is larger than allowed");
         assert!(matches!(error, NodeError::TooLarge { size: 5, limit: 4 }), "{error}");
 
-        // The next connection makes the server close a lost one.
+        // Reconnecting makes the server close the abandoned connection.
         peer.set_mood(Mood::Stuck);
         node.insert(b"a", b"x", None).await.expect_err("nobody answers");
         let later = rt.spawn({
@@ -372,7 +373,7 @@ fn a_loop_of_refused_calls_lets_others_run() {
         let node = peer.node();
         peer.set_mood(Mood::Gone);
         while node.ping().await.expect_err("it is gone").retry_after().is_none() {}
-        // From here on, calls fail at once.
+        // From here on, calls fail immediately.
         let other = rt.spawn(async {});
         let mut calls = 0;
         while !other.is_finished() {
@@ -419,7 +420,7 @@ fn a_dead_connection_is_detected_by_the_keepalive() {
     });
 }
 
-/// The pings of an idle connection don't wait for the longer time that a reply may take.
+/// Pings on an idle connection don't use the longer reply timeout.
 #[test]
 fn a_late_reply_puts_off_no_keepalive() {
     explore(|rt| async move {
@@ -465,7 +466,8 @@ fn a_connector_that_panics_costs_only_its_connection() {
     });
 }
 
-/// Where the server reports no changes, near values are doubted again and again, and at each ping.
+/// If the server sends no invalidations, near cache values are treated as possibly stale
+/// periodically, and on each ping.
 #[test]
 fn servers_that_report_no_changes() {
     for is_old in [true, false] {
@@ -477,7 +479,7 @@ fn servers_that_report_no_changes() {
                 state.password = Some("pw");
             }
             let endpoint = Endpoint::new("peer", 1);
-            // The small Redis has no logins.
+            // The simulated Redis has no authentication.
             let endpoint = if is_old { endpoint.with_login("app", "pw") } else { endpoint };
             let builder = RedisNode::builder(endpoint).track("").near_ttl(ms(700));
             let node = peer.build(builder);

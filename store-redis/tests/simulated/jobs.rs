@@ -1,4 +1,4 @@
-//! The store of jobs on the small Redis, which runs the real script.
+//! The job store on the simulated Redis, which runs the real script.
 
 mod control;
 mod first_release;
@@ -28,14 +28,14 @@ use crate::common::ms;
 use crate::instance::Instance;
 use crate::witness::{Witness, below, millis, push, push_all, work};
 
-/// `MTAIO_SIM_SEEDS=5` makes it a thousand, which takes some minutes without optimization.
+/// `MTAIO_SIM_SEEDS=5` makes it a thousand, which takes a few minutes in a debug build.
 const SEEDS: u64 = 200;
 const JOBS: u32 = 12;
 const INSTANCES: usize = 3;
 const LEASE: Duration = Duration::from_secs(1);
 
-/// A network with a server. What the server has confirmed survives its restarts, as with an append-only file that is
-/// synced for each write.
+/// A network with a server. Confirmed writes survive restarts, as with an append-only file that is synced on every
+/// write.
 struct World {
     net: Net,
     redis: Redis,
@@ -63,7 +63,7 @@ impl World {
         self.node(&self.net.host("client"), self.net.host("client"))
     }
 
-    /// Counts the calls of the script from now on.
+    /// Counts script calls from now on.
     fn count(&self) -> Arc<Calls> {
         let calls = Arc::<Calls>::default();
         let counted = Arc::clone(&calls);
@@ -181,7 +181,7 @@ fn boxing_does_not_change_the_verdict() {
     assert!(boxed.is_retryable());
 }
 
-/// A worker that finishes a job gets the next one with the same call.
+/// A worker that finishes a job gets the next one in the same call.
 #[test]
 fn a_job_takes_two_round_trips() {
     Sim::run(0, |sim| async move {
@@ -202,12 +202,12 @@ fn a_job_takes_two_round_trips() {
         assert_eq!(run.until(&stop).await.succeeded, 501);
         assert_eq!(calls.by_text.load(Ordering::Relaxed), 0, "the script was sent again");
         let calls = calls.by_hash.load(Ordering::Relaxed);
-        // Leases are renewed now and then.
+        // Leases are renewed occasionally.
         assert!(calls <= 2 * 500 + 10, "{calls} calls for 500 jobs");
     });
 }
 
-/// A caller that gives up does not disturb the others, and a job that is too large fails alone.
+/// A cancelled call doesn't affect the others, and neither does a job that is too large.
 #[test]
 fn pushes_at_the_same_time_share_calls() {
     Sim::run(0, |sim| async move {
@@ -260,7 +260,7 @@ fn a_push_that_is_not_polled_holds_up_no_other() {
     });
 }
 
-/// There are more of them than one call takes.
+/// There are more of them than fit in one call.
 #[test]
 fn pushes_to_a_server_that_does_not_answer_end_together() {
     Sim::run(0, |sim| async move {
@@ -271,7 +271,7 @@ fn pushes_to_a_server_that_does_not_answer_end_together() {
         let began = sim.now();
         let pushes = join_all((0..1_000).map(|_| async { queue.push(&"job".to_owned()).await }));
         let late = async {
-            // A task inherits the deadline, and ends by itself.
+            // A task inherits the deadline, and ends on its own.
             let (queue, job) = (queue.clone(), "job".to_owned());
             let spawn = lazy(|_| sim.spawn(async move { queue.push(&job).await }));
             let pushed = Deadline::after(&sim, ms(50)).run(&sim, spawn).await.unwrap().await;
@@ -315,7 +315,7 @@ fn idle_workers_call_the_server_at_most_20_times_a_second() {
     });
 }
 
-/// An id that is forgotten gives nobody anything to do.
+/// An id that leaves the deduplication window creates no work.
 #[test]
 fn forgotten_ids_wake_no_worker() {
     Sim::run(0, |sim| async move {
@@ -349,7 +349,7 @@ fn forgotten_ids_wake_no_worker() {
     });
 }
 
-/// A server that refuses to hand out jobs may still accept their ends.
+/// A server that refuses to hand out jobs may still accept their outcomes.
 #[test]
 fn work_that_succeeds_after_a_refusal_is_reported() {
     Sim::run(0, |sim| async move {
@@ -376,7 +376,7 @@ fn work_that_succeeds_after_a_refusal_is_reported() {
     });
 }
 
-/// Names and keys of jobs with the characters that separate the parts of a key on the server.
+/// Job names and keys that contain the separators used in Redis keys.
 #[test]
 fn queues_with_odd_names_are_apart() {
     Sim::run(0, |sim| async move {
@@ -425,7 +425,7 @@ fn errors_say_what_to_do() {
         let error =
             refusal("NOPERM this user has no permissions to run the 'evalsha' command").await;
         assert!(matches!(&error, StoreError::Refused { reason } if reason.starts_with("NOPERM")));
-        // The slot of the queue moves to another server of a cluster.
+        // The queue's slot moves to another server in the cluster.
         let error =
             refusal("ERR Script attempted to access a non local key in a cluster node").await;
         assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
@@ -503,8 +503,7 @@ async fn chaos(sim: Sim, struck: &AtomicU64) {
     }
 }
 
-/// Instances that crash, freeze or are cut off, and a server that restarts, or is replaced by a replica without the last
-/// changes.
+/// Instances crash, freeze or are partitioned, and the server restarts or fails over to a lagging replica.
 #[test]
 fn no_job_is_lost_and_order_is_kept() {
     let struck = AtomicU64::new(0);

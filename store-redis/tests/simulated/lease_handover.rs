@@ -20,7 +20,8 @@ fn lease(rt: &Sim, client: &Client) -> Lease {
     Lease::builder(client, "work").build(rt).expect("valid settings")
 }
 
-/// The job ignores the stop token, as in the guide. The stop may also come while the lease is being acquired.
+/// The job ignores the stop token, as in the guide. The stop may also arrive while the lease is being
+/// acquired.
 #[test]
 fn the_lease_is_free_when_the_shutdown_returns() {
     for running in [0, 1, 2, 3, 100] {

@@ -54,7 +54,7 @@ fn one_at_a_time_works() {
         for other in others {
             other.await.expect("it is not disturbed");
         }
-        // A dropped holder releases the lease, and does not wait for its end.
+        // Dropping the holder releases the lease without waiting for it to expire.
         assert!(rt.now() <= Instant::ZERO + Duration::from_secs(9), "{:?}", rt.now());
         rt.sleep(ms(50)).await;
     });
@@ -79,7 +79,7 @@ fn work_is_cancelled_before_another_instance_can_have_the_lease() {
         let held = lost.acquire().await.expect("it is free");
         assert!(other.try_acquire().await.expect("an answer").is_none());
 
-        // It is renewed while the holder lives.
+        // It is renewed while the holder is alive.
         let ended = held.run(rt.sleep(5 * TTL)).await;
         assert!(ended.is_ok() && lost.stats().is_held, "{ended:?}");
 
@@ -119,7 +119,7 @@ fn a_claim_is_made_once() {
             let (once, rt) = (once(day), rt.clone());
             rt.clone().spawn(async move {
                 rt.sleep(ms(rt.entropy() % 10)).await;
-                // The work is over at once, which ends no claim.
+                // The work finishes immediately, which doesn't release the claim.
                 once.claim("monday").await.expect("an answer").is_some()
             })
         });
@@ -142,7 +142,7 @@ fn a_claim_is_made_once() {
     });
 }
 
-/// Instances differ in their settings during a roll-out.
+/// Instances have different settings during a rollout.
 #[test]
 fn a_shorter_ttl_ends_no_lease_and_no_claim_of_others() {
     explore(|rt| async move {
@@ -185,7 +185,7 @@ fn a_dead_holder_keeps_a_lease_for_its_ttl_after_the_clock_went_back() {
     });
 }
 
-/// The server has given the lease to one of two calls, which both failed.
+/// The server granted the lease to one of two calls, both of which failed.
 #[test]
 fn a_lease_whose_reply_was_lost_goes_to_the_next_callers() {
     explore(|rt| async move {
@@ -204,12 +204,12 @@ fn a_lease_whose_reply_was_lost_goes_to_the_next_callers() {
     });
 }
 
-/// What the instances of a service do, as a store sees it that checks nothing.
+/// The instances' writes, as seen by a store that doesn't check fencing tokens.
 struct Ledger {
-    /// The fences of all leaders, in the order of their first steps.
+    /// The fencing tokens of all leaders, in the order of their first steps.
     leaders: Vec<u64>,
     steps: u64,
-    /// Until then, two instances may lead after a failover.
+    /// After a failover, there may be two leaders until this time.
     forgetful_until: Instant,
 }
 
@@ -266,8 +266,8 @@ impl Service {
     }
 }
 
-/// Each step is made by the last leader, also after a freeze. Only a failover lets two of them lead for a while,
-/// and the newer one has the greater number.
+/// Only the latest leader takes steps, even after a freeze. Only a failover can briefly produce two leaders, and
+/// the newer one has the higher fencing token.
 #[test]
 fn the_last_leader_works_whatever_happens() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -326,7 +326,7 @@ fn the_last_leader_works_whatever_happens() {
     assert!(u64::from(changes) > rounds(100), "nothing happened: {changes}");
 }
 
-/// A supervisor restarts the task when it fails, and not when another instance leads.
+/// A supervisor restarts the task when it fails, but not when another instance is the leader.
 #[test]
 fn a_supervised_task_runs_in_one_instance() {
     explore(|rt| async move {
@@ -359,14 +359,14 @@ fn a_supervised_task_runs_in_one_instance() {
         let restarts = leader.stats().tasks[0].restarts;
         assert!(counts().iter().sum::<u32>() <= 4 && restarts == 1, "{:?}", counts());
 
-        // It loses the lease for a minute, which is no failure.
+        // It loses the lease for a minute, which doesn't count as a failure.
         cut.set(Condition::Gone);
         rt.sleep(Duration::from_secs(60)).await;
         assert_eq!(leader.stats().tasks[0].restarts, 1);
         assert!(counts().iter().all(|count| *count >= 1), "the other one leads: {:?}", counts());
         cut.set(Condition::Well);
 
-        // Who waits for the lease stops at once, and so does who leads.
+        // Both the waiting instance and the leader stop immediately.
         let begin = rt.now();
         for service in [leader, waiting] {
             service.shutdown(Duration::from_secs(10)).await.expect("nothing was given up");

@@ -1,4 +1,4 @@
-//! Instances that share limits on the small Redis of the simulator.
+//! Instances that share limits on the simulated Redis.
 
 use std::sync::{Arc, Mutex};
 
@@ -23,7 +23,7 @@ pub(crate) fn explore<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
     Sim::explore(limited().seeds(0..30).schedule(Schedule::Pct(3)).faults(FAULTS), &scenario);
 }
 
-/// As [`explore`], and drops the task "worker" at each of its awaits.
+/// Like [`explore`], but also drops the "worker" task at each of its await points.
 #[track_caller]
 pub(crate) fn survive_cancellation<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
     explore(&scenario);
@@ -32,7 +32,7 @@ pub(crate) fn survive_cancellation<F: Future<Output = ()>>(scenario: impl Fn(Sim
     Sim::explore(limited().seeds(0..10).cancel(cancel).faults(FAULTS), &scenario);
 }
 
-/// The connection of one instance to the small Redis. Clones share it.
+/// One instance's connection to the simulated Redis. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Client {
     rt: Sim,
@@ -44,11 +44,11 @@ pub(crate) struct Client {
 pub(crate) enum Condition {
     #[default]
     Well,
-    /// No reply ever comes.
+    /// The server never replies.
     Silent,
-    /// Calls fail at once.
+    /// Calls fail immediately.
     Gone,
-    /// The server runs scripts, and its replies are lost.
+    /// The server runs scripts, but its replies are lost.
     Unheard,
     /// The user may not run scripts.
     Refused,

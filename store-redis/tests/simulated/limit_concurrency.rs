@@ -40,7 +40,7 @@ impl Gauge {
     }
 }
 
-/// After the last permit, the server knows of nobody.
+/// After the last permit is released, the server has no holders or waiters left.
 async fn check_released(rt: &Sim, client: &Client) {
     rt.sleep(ms(700)).await;
     assert_eq!(client.redis.call(&[b"EXISTS", b"mtaio:permits:calls"]), Reply::Integer(0));
@@ -75,13 +75,13 @@ fn all_instances_together_keep_the_limit() {
     });
 }
 
-/// The permits in use over time, by a task for each caller of each instance.
+/// Tracks the permits in use over time, with one task per caller of each instance.
 struct Load {
     rt: Sim,
     client: Client,
     limit: u32,
     in_use: Arc<AtomicU32>,
-    /// The calls of each instance that has started.
+    /// The call count of each started instance.
     served: Vec<Arc<AtomicU32>>,
 }
 
@@ -114,7 +114,7 @@ impl Load {
         }
     }
 
-    /// The mean part of the permits that is in use during `time`.
+    /// The mean fraction of permits in use during `time`.
     async fn mean(&self, time: Duration) -> f64 {
         let (mut sum, mut count, end) = (0, 0, self.rt.now() + time);
         while self.rt.now() < end {
@@ -127,11 +127,11 @@ impl Load {
 }
 
 fn busy() -> Explore {
-    // The callers of an instance go on after the scenario.
+    // An instance's callers keep running after the scenario ends.
     Explore::new().max_polls(10_000_000).seeds(0..3).allow_leaks()
 }
 
-/// 10 permits keep 10 calls running, whatever the number of instances.
+/// 10 permits keep 10 calls running, regardless of the number of instances.
 #[test]
 fn permits_that_cannot_be_divided_are_used_too() {
     for instances in [6, 7, 10, 13] {
@@ -176,14 +176,14 @@ fn instances_that_come_and_go_leave_no_permit_unused() {
         start(&mut load, 0);
         for i in 1..12 {
             start(&mut load, i);
-            // Three to four of them at the same time.
+            // Three to four of them run concurrently.
             let mean = load.mean(Duration::from_secs(2)).await;
             assert!(mean > 0.85, "{mean}");
         }
     });
 }
 
-/// The server knows of its waiters until the end of its lease.
+/// The server remembers its waiters until its lease expires.
 #[test]
 fn an_instance_that_dies_while_it_waits_reserves_nothing() {
     Sim::explore(busy(), |rt| async move {
@@ -230,7 +230,7 @@ fn a_limit_changes_while_it_is_in_use() {
         ours.set_limit(8).expect("a good limit");
         rt.sleep(Duration::from_secs(13)).await;
         drop(ours.acquire_many(8).await.expect("it is raised"));
-        // They stay for the next caller of this instance for a moment.
+        // This instance briefly keeps the permits for its next caller.
         rt.sleep(ms(50)).await;
         drop(theirs.acquire_many(8).await.expect("it is raised"));
         assert!(ours.set_limit(0).is_err());
@@ -265,7 +265,7 @@ fn a_busy_instance_leaves_others_their_share() {
     });
 }
 
-/// Some calls come just when their instance gives its permit back.
+/// Some calls arrive just as their instance releases its permit.
 #[test]
 fn calls_with_pauses_keep_the_limit() {
     explore(|rt| async move {
@@ -289,7 +289,7 @@ fn calls_with_pauses_keep_the_limit() {
     });
 }
 
-/// An instance whose calls follow each other closely keeps only what it uses, and renews its lease.
+/// An instance with back-to-back calls keeps only the permits that it uses, and renews its lease.
 #[test]
 fn steady_calls_hold_back_no_permits() {
     explore(|rt| async move {
@@ -346,7 +346,7 @@ fn a_lost_instance_frees_its_permits() {
     });
 }
 
-/// Instances differ in their settings during a roll-out.
+/// Instances have different settings during a rollout.
 #[test]
 fn a_shorter_ttl_ends_no_permits_of_others() {
     explore(|rt| async move {
@@ -378,7 +378,7 @@ fn a_waiter_is_not_refused_while_the_server_answers_again() {
         rt.sleep(Duration::from_secs(4)).await;
         client.set(Condition::Well);
         let (mut waiting, mut polls) = (pin!(limiter.acquire()), 0);
-        // It is polled again and again, as beside other futures of a task.
+        // It is polled repeatedly, as it would be alongside other futures in a task.
         let permit = poll_fn(|cx| {
             polls += 1;
             if polls < 50 {
@@ -391,7 +391,7 @@ fn a_waiter_is_not_refused_while_the_server_answers_again() {
     });
 }
 
-/// The lease ends while its renewal waits for a reply: others have the permits by then.
+/// The lease expires while its renewal awaits a reply, so others hold the permits by then.
 #[test]
 fn a_lost_lease_admits_nobody() {
     explore(|rt| async move {
@@ -473,7 +473,7 @@ fn the_fallback_decides_during_an_outage() {
             drop(two);
             third.await.expect("no panic").expect("it is admitted");
 
-            // What is in use counts again.
+            // The permits in use count again.
             client.set(Condition::Well);
             rt.sleep(ms(1_300)).await;
             let late = Deadline::after(&rt, ms(500)).run(&rt, async { refuse.acquire().await });

@@ -59,7 +59,8 @@ fn usage_of_all_instances_stays_within_the_quota_when_estimates_are_wrong() {
     const CALLERS: usize = 6;
     const MAX_COST: u64 = 400;
     let is_soak = std::env::var_os("MTAIO_SOAK").is_some_and(|on| on == "1");
-    // Estimates are wrong by up to ten times either way. The long run also has them always too low or too high.
+    // Estimates are off by up to 10x in either direction. The soak run also tests estimates that are always too
+    // low or too high.
     let (seeds, errors) = if is_soak { (5, &[0.0, -1.0, 1.0][..]) } else { (1, &[0.0][..]) };
     for &error in errors {
         Sim::explore(Explore::new().seeds(0..seeds), |rt| async move {

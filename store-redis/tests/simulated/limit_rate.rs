@@ -29,7 +29,8 @@ fn builder(client: &Client, rate: u32, burst: u32) -> SharedRateLimiterBuilder {
 /// The time and the weight of each admission.
 type Log = Arc<Mutex<Vec<(Instant, u32)>>>;
 
-/// Checks that no time `w` has more than `burst + rate * w`, with `late` for replies and timers.
+/// Checks that no window `w` admits more than `burst + rate * w`, allowing `late` for replies and
+/// timers.
 fn check_rate(log: &Log, rate: f64, burst: u32, late: Duration) {
     let log = log.lock().expect("nothing panics in it");
     for (i, (from, _)) in log.iter().enumerate() {
@@ -65,7 +66,7 @@ fn all_instances_together_keep_the_rate() {
         for other in others {
             other.await.expect("it is not disturbed");
         }
-        // 36 tokens, of which 4 are there at once. A cancelled worker may cost its own.
+        // 36 tokens, 4 of which are available immediately. A cancelled worker may waste its token.
         let took = rt.now() - start;
         assert!(took <= ms(320 + 60), "{took:?}");
         assert!(took >= ms(if is_cancelled { 250 } else { 310 }), "{took:?}");
@@ -77,7 +78,7 @@ fn settings(rate: u32, burst: u32) -> RateSettings {
     RateSettings { rate: per_second(rate), burst }
 }
 
-/// Admits calls of all limiters during `time`, and returns their number.
+/// Admits calls on all limiters for `time`, and returns the count.
 async fn admitted(rt: &Sim, limiters: &[SharedRateLimiter], time: Duration) -> u32 {
     let end = rt.now() + time;
     let callers = limiters.iter().flat_map(|limiter| [limiter; 3]).map(async |limiter| {
@@ -93,7 +94,7 @@ async fn admitted(rt: &Sim, limiters: &[SharedRateLimiter], time: Duration) -> u
     futures_util::future::join_all(callers).await.iter().sum()
 }
 
-/// A roll-out from 40 to 10 per second, and back.
+/// A rollout from 40 to 10 per second, and back.
 #[test]
 fn the_lowest_settings_apply_while_instances_have_different_ones() {
     explore(|rt| async move {
@@ -117,7 +118,7 @@ fn the_lowest_settings_apply_while_instances_have_different_ones() {
         let alone = admitted(&rt, std::slice::from_ref(&new), ten).await;
         assert!((95..=105).contains(&alone), "{alone}");
 
-        // It is raised again, here first.
+        // It is raised again, on this instance first.
         let other = limiter(10, 2).expect("good settings");
         new.apply(&settings(40, 8)).expect("good settings");
         let both = [new, other];
@@ -200,7 +201,7 @@ fn a_batch_saves_round_trips() {
         assert!(limiter.try_acquire_many(1).is_err());
         assert_eq!(limiter.stats().calls, 3);
 
-        // Tokens that are given back are used first.
+        // Refunded tokens are used first.
         limiter.refund(2);
         limiter.acquire_many(2).await.expect("it is admitted");
         assert_eq!(limiter.stats().calls, 3);
@@ -287,13 +288,13 @@ fn each_key_has_its_own_bucket() {
             None => Ok(all.clone()),
         });
         let per_user = per_user.expect("good settings");
-        // A key that is too long shares the bucket of all.
+        // A key that is too long falls back to the shared bucket.
         let long = "x".repeat(257);
         for user in ["ada", "bob", "a:b|c\0\n", "", &long] {
             per_user.get(user).acquire().await.expect("it is admitted");
             assert!(per_user.get(user).acquire().await.is_err(), "{user:?}");
         }
-        // One of them is for the settings.
+        // One of the keys holds the settings.
         assert_eq!(client.redis.call(&[b"DBSIZE"]), Reply::Integer(6));
         assert_eq!(client.redis.call(&[b"EXISTS", b"mtaio:rate:calls|ada"]), Reply::Integer(1));
         let limiter = builder(&client, 1, 1).build(&rt).expect("good settings");

@@ -1,4 +1,4 @@
-//! What the log tells, with the feature `tracing`.
+//! Log output with the `tracing` feature.
 
 #![expect(deprecated, reason = "covers the old paths along with `mtaio::lease`, which they wrap")]
 
@@ -114,7 +114,8 @@ fn outages_recoveries_and_pauses_of_shared_limits_are_logged_once() {
     ] {
         let log = Log::default();
         tracing::subscriber::with_default(log.clone(), || {
-            // Tests without a subscriber run beside this one, and may have switched the events off.
+            // Tests without a subscriber run concurrently with this one, and may have disabled the
+            // callsites.
             tracing::callsite::rebuild_interest_cache();
             Sim::run(0, |rt| async move {
                 let client = Client::new(&rt);

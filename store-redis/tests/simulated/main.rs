@@ -1,5 +1,5 @@
-//! Tests with a scripted server in the simulator: random schedules, spurious polls, late timers, data in
-//! pieces, broken connections, and calls that are dropped at every await.
+//! Tests with a scripted server in the simulator: random schedules, spurious polls, late timers, partial
+//! reads and writes, broken connections, and calls that are dropped at every await.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 

@@ -1,4 +1,4 @@
-//! The small Redis of the simulator, with failures that a test switches on.
+//! The simulated Redis, with failures that a test can enable.
 
 use std::io;
 use std::mem;
@@ -29,13 +29,13 @@ pub(crate) struct State {
     lines: Vec<Weak<Mutex<Line>>>,
     /// The password of a server without RESP3.
     pub(crate) password: Option<&'static str>,
-    /// A server without RESP3, which refuses `HELLO` like Redis 5.
+    /// A server without RESP3, which rejects `HELLO` like Redis 5.
     pub(crate) is_old: bool,
-    /// It requires a login before it says that it does not know a command, like Valkey.
+    /// Requires authentication before it reports an unknown command, like Valkey.
     pub(crate) hides_commands: bool,
     /// The user has no permission for `CLIENT TRACKING`.
     pub(crate) refuses_tracking: bool,
-    /// It says that it is a replica, if it is old.
+    /// Reports that it is a replica. Only applies to an old server.
     pub(crate) is_replica: bool,
     /// The error reply to all writes.
     pub(crate) refuses_writes: Option<&'static str>,
@@ -48,11 +48,11 @@ pub(crate) struct State {
 pub(crate) enum Mood {
     #[default]
     Well,
-    /// Reads nothing. It continues when it is well again.
+    /// Reads nothing until it is healthy again.
     Stuck,
     /// Replies in another protocol.
     Senseless,
-    /// Repeats every command.
+    /// Echoes every command.
     Echo,
     /// Refuses connections.
     Gone,
@@ -61,7 +61,7 @@ pub(crate) enum Mood {
 impl Peer {
     pub(crate) fn new(rt: &Sim) -> Self {
         let (net, redis, state) = (Net::new(rt), Redis::new(rt), Arc::<Mutex<State>>::default());
-        // Writes wait often, and reads and writes are often partial.
+        // Writes often block, and reads and writes are often partial.
         net.set_all_links(Link::new().buffer(200).partial_io(0.3));
         let listener = Arc::new(net.host("peer").listen(1).expect("the port is free"));
         let replies = Arc::clone(&state);
@@ -109,7 +109,7 @@ impl Peer {
         self.lock().lines.len()
     }
 
-    /// A connection, as long as the server has it.
+    /// A connection, for as long as the server keeps it open.
     pub(crate) fn line(&self, number: usize) -> Weak<Mutex<Line>> {
         Weak::clone(&self.lock().lines[number])
     }
@@ -158,7 +158,7 @@ impl Peer {
         });
     }
 
-    /// Sends data on all connections without a command.
+    /// Sends unsolicited data on all connections.
     pub(crate) fn say(&self, bytes: &[u8]) {
         self.change_all(|line| line.unsent.extend_from_slice(bytes));
     }
@@ -193,7 +193,7 @@ impl State {
             [b"HELLO", arguments @ ..] if self.is_old => {
                 let told: Vec<_> =
                     arguments.iter().map(|word| format!("`{}`, ", word.escape_ascii())).collect();
-                // At most this many keys.
+                // The echoed arguments are truncated to this length.
                 let told: String = told.concat().chars().take(128).collect();
                 let text = format!("ERR unknown command `HELLO`, with args beginning with: {told}");
                 return Some(Reply::Error(text));

@@ -1,4 +1,5 @@
-//! A near cache while other clients write and connections break: after a barrier, it has no stale values.
+//! A near cache has no stale values after a barrier, even while other clients write and connections
+//! break.
 
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache};
@@ -10,7 +11,7 @@ use mtaio_sim::{Explore, Faults, Schedule, Sim};
 use super::peer::Peer;
 use crate::common::ms;
 
-/// Repeats a call until it succeeds, as connections break in these tests.
+/// Retries a call until it succeeds, since connections break in these tests.
 async fn barrier<N: CacheNode>(rt: &Sim, node: &N) {
     while node.ping().await.is_err() {
         rt.sleep(ms(10)).await;
@@ -25,7 +26,7 @@ pub(crate) fn remote(rt: &Sim, node: &RedisNode) -> DistributedCache<u64, u64> {
     builder.build(rt).expect("settings")
 }
 
-/// Readers and writers of a layered cache, and another process that writes through a node of its own.
+/// Readers and writers of a layered cache, and another process that writes through its own node.
 async fn layered_race(rt: Sim) {
     let peer = Peer::new(&rt);
     let build = || peer.builder().timeout(ms(100)).connect_timeout(ms(50));

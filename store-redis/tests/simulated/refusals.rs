@@ -1,4 +1,4 @@
-//! Settings and URLs. Invalid ones are refused with the name, the value and the expected range.
+//! Settings and URLs. Invalid ones are rejected with the name, the value and the expected range.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_redis::{Address, Endpoint, RedisBuilder, RedisNode};
 use mtaio_sim::Sim;
 
-/// A node that never gets to connect.
+/// A node that never connects.
 fn build(rt: &Sim, builder: RedisBuilder) -> Result<RedisNode, ConfigError> {
     let nobody = async |_: Address| Ok(Cursor::new(Vec::new()));
     builder.clone().build_with_runtime(rt, nobody).map(drop).and(builder.build(rt, nobody))

@@ -1,4 +1,4 @@
-//! Schedules of several instances, whose jobs are on the small Redis.
+//! Schedules on several instances, with their jobs in the simulated Redis.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn one_of_five_instances_runs_each_job() {
         let instances: Vec<_> = (0..5).map(start).collect();
         rt.sleep(20 * MINUTE).await;
         drop(instances);
-        // Those of 0:30, 0:40 and 0:50 are missed.
+        // The runs at 0:30, 0:40 and 0:50 are missed.
         rt.sleep(35 * MINUTE).await;
         let _instances: Vec<_> = (0..5).map(start).collect();
         rt.sleep(10 * MINUTE).await;

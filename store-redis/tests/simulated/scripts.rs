@@ -1,4 +1,4 @@
-//! The text of a script decides what runs, whatever hash comes with it.
+//! A script's text determines what runs, regardless of the hash that comes with it.
 
 use mtaio_redis::{Address, Endpoint, RedisNode, Script, ScriptNode};
 use mtaio_sim::Sim;

@@ -1,4 +1,4 @@
-//! A node with the small Redis of the simulator.
+//! A node connected to the simulated Redis.
 
 use futures_util::StreamExt;
 use mtaio::RuntimeExt;
@@ -49,7 +49,7 @@ fn clients_are_told_of_changes_and_share_limits() {
     });
 }
 
-/// Twemproxy closes the connection at a command that it does not know.
+/// Twemproxy closes the connection on an unknown command.
 #[test]
 fn a_proxy_gets_only_commands_that_it_knows() {
     Sim::run(0, |rt| async move {
@@ -69,7 +69,7 @@ fn a_proxy_gets_only_commands_that_it_knows() {
     });
 }
 
-/// The new server gives its connections the same numbers as the old one.
+/// The new server reuses the old one's connection ids.
 #[test]
 fn a_node_connects_to_a_server_that_was_restarted() {
     Sim::explore(Explore::new(), |rt| async move {

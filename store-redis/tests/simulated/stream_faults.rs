@@ -1,4 +1,4 @@
-//! Entries of a stream, and a server or a group that fails in the middle of the work.
+//! Stream entries when the server or the group fails mid-processing.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use crate::common::{ms, rounds};
 
 const LONG: Duration = Duration::from_secs(600);
 
-/// Serves the stream until `stop`, in a task of `host`, with `work` for one entry at a time.
+/// Serves the stream in a task on `host` until `stop`, calling `work` for one entry at a time.
 fn serve<F, Fut>(host: &Host, orders: ConsumerBuilder, stop: &CancellationToken, work: F)
 where
     F: Fn(Entry) -> Fut + Clone + Send + Sync + 'static,
@@ -51,7 +51,7 @@ fn an_entry_whose_outcome_is_refused_is_not_repeated_at_once() {
     });
 }
 
-/// After a failover, the group may not know any more who has an entry.
+/// After a failover, the group may have forgotten which consumer owns an entry.
 #[test]
 fn work_ends_when_another_consumer_gets_its_entry() {
     Sim::run(0, |rt| async move {
@@ -72,7 +72,7 @@ fn work_ends_when_another_consumer_gets_its_entry() {
                 }
             });
             if name == "a" {
-                // It has the entry. The server forgets that, and hands the entry out again after a while.
+                // It owns the entry. The server forgets that, and redelivers the entry after a while.
                 rt.sleep(Duration::from_secs(1)).await;
                 redis.call(&[b"XACK", b"orders", b"billing", id.as_bytes()]);
                 rt.sleep(Duration::from_secs(2)).await;
@@ -113,7 +113,8 @@ fn what_is_published_after_a_restart_without_data_is_not_missed() {
     });
 }
 
-/// Its fields stay on the server, as they may be what no consumer could read in time.
+/// Its fields stay on the server, since they may be the reason that no consumer could read it in
+/// time.
 #[test]
 fn an_entry_that_was_too_often_in_work_becomes_a_dead_letter_with_its_fields() {
     Sim::run(0, |rt| async move {

@@ -1,4 +1,4 @@
-//! Settings of streams, and what operators see.
+//! Stream settings, and what operators see.
 
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ fn dead_letters_and_lost_entries_need_attention() {
         let problems = || page.problems().iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(problems(), [""; 0]);
 
-        // Another instance dies with an entry, and the stream is trimmed.
+        // Another instance dies while holding an entry, and the stream is trimmed.
         publish(&redis, 1, 1);
         redis.call(&[b"XGROUP", b"CREATE", b"orders", b"billing", b"0"]);
         let read = [&b"XREADGROUP"[..], b"GROUP", b"billing", b"gone", b"STREAMS", b"orders", b">"];

@@ -1,4 +1,4 @@
-//! Several instances that share the entries of a stream, while they are killed, frozen and cut off.
+//! Several instances share a stream's entries while being killed, frozen and partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -70,19 +70,19 @@ fn pending(redis: &Redis) -> i64 {
     count(redis, &[b"XPENDING", b"orders", b"billing"])
 }
 
-/// A database that notes what the instances do, and rejects nothing.
+/// A database that records what the instances do, and rejects nothing.
 #[derive(Default)]
 struct Ledger {
-    /// The last start of each entry.
+    /// The latest attempt of each entry.
     started: BTreeMap<String, u64>,
     starts: u64,
-    /// For each entry, the instances that have finished it, each with the time.
+    /// For each entry, which instances finished it and when.
     done: BTreeMap<String, Vec<(usize, Instant)>>,
     /// The faults, each with its instance and its time.
     faults: Vec<(usize, Instant)>,
-    /// The last first attempt for each customer, by the instance.
+    /// The most recent first attempt, per customer and instance.
     last: BTreeMap<(u64, u64), u64>,
-    /// The number of the instances, with those that were replaced.
+    /// The number of instances, including replaced ones.
     instances: u64,
 }
 
@@ -99,7 +99,7 @@ impl World {
         look(&mut self.ledger.lock().expect("nothing panics in it"))
     }
 
-    /// Starts an instance, in place of the last one with this name.
+    /// Starts an instance, replacing the previous one with this name.
     fn start(&self, who: usize) -> Process {
         let process = Process::new(self.net.host(NAMES[who]).restart());
         let node = node(&process, &process.host);
@@ -143,7 +143,7 @@ impl World {
         });
         for _ in 0..rt.entropy() % 30 {
             rt.sleep(ms(20)).await;
-            // Nobody works on an entry that another one has.
+            // No instance works on an entry that another one owns.
             self.with(|ledger| assert_eq!(ledger.started[entry.id()], start, "{who} has lost it"));
         }
         if rt.entropy().is_multiple_of(10) {
@@ -156,8 +156,8 @@ impl World {
     }
 }
 
-/// An entry is done once. It is done again only if its instance could not acknowledge it, as it was killed, frozen or
-/// cut off at that time.
+/// Each entry is processed once, unless its instance could not acknowledge it because it was killed, frozen or
+/// partitioned at the time.
 #[test]
 fn each_entry_is_done_whatever_happens() {
     let repeated = &AtomicU64::new(0);
@@ -261,7 +261,7 @@ fn a_stop_gives_entries_to_others_soon() {
     });
 }
 
-/// A run that is dropped gives its entries back, also those that were on their way to it.
+/// A dropped run releases its entries, including those still in transit to it.
 #[test]
 fn a_dropped_run_keeps_no_entry() {
     survive_cancellation(|rt| async move {
@@ -270,7 +270,7 @@ fn a_dropped_run_keeps_no_entry() {
         let (stop, done) = (CancellationToken::new(), Arc::<Mutex<BTreeSet<String>>>::default());
         let serve = |name: &'static str| {
             let (host, stop, done) = (net.host(name), stop.clone(), Arc::clone(&done));
-            // Nobody waits for the end of a lease.
+            // No instance has to wait for a lease to expire.
             let orders = orders(&node(&host, &host)).lease(Duration::from_secs(3_600));
             let orders = orders.build(&host).expect("good settings");
             rt.spawn_named(name, async move {
@@ -298,7 +298,7 @@ fn a_dropped_run_keeps_no_entry() {
     });
 }
 
-/// A downstream outage fills neither the memory nor the dead letters: the stream is the buffer.
+/// A downstream outage fills neither memory nor the dead-letter stream: the stream is the buffer.
 #[test]
 fn no_new_entries_are_taken_while_many_wait_for_their_next_attempt() {
     Sim::explore(Explore::new().seeds(0..rounds(10)), |rt| async move {
@@ -321,7 +321,7 @@ fn no_new_entries_are_taken_while_many_wait_for_their_next_attempt() {
         rt.sleep(Duration::from_secs(10)).await;
         let stats = seen.stats();
         assert!((10..=14).contains(&stats.retrying), "{stats:?}");
-        // Pauses that are longer than a lease are kept.
+        // Backoffs longer than the lease are honored.
         assert_eq!((stats.failed, pending(&redis)), (stats.retrying as u64, stats.retrying as i64));
         is_well.store(true, Ordering::Relaxed);
         rt.sleep(Duration::from_secs(15)).await;

@@ -1,8 +1,8 @@
-/// Spellings of a missing value. Letter case doesn't matter, nor do marks around the word: `#N/A` is
-/// missing, and so is `-`.
+/// Spellings of a missing value. Case and surrounding punctuation are ignored: `#N/A` is missing,
+/// and so is `-`.
 const MISSING: [&str; 8] = ["", "na", "n/a", "nan", "nat", "null", "none", "\\n"];
 
-/// The cell of a row, which its methods turn into a clean value.
+/// A cell in a row. Its methods parse it into a clean value.
 #[derive(Clone, Copy)]
 pub struct Cell<'a> {
     pub(super) column: &'static str,
@@ -10,7 +10,7 @@ pub struct Cell<'a> {
 }
 
 impl<'a> Cell<'a> {
-    /// The text without spaces around it, or `None` if the value is missing.
+    /// The trimmed text, or `None` if the value is missing.
     pub fn text(self) -> Result<Option<&'a str>, String> {
         let text = str::from_utf8(self.saved);
         let text = text.map_err(|_| self.refuse("not UTF-8: save the file as UTF-8"))?.trim();
@@ -19,19 +19,19 @@ impl<'a> Cell<'a> {
         Ok((!is_missing).then_some(text))
     }
 
-    /// The code of an airline, an aircraft or an airport, in capitals.
+    /// An airline, aircraft or airport code, in uppercase.
     pub fn code(self) -> Result<Option<String>, String> {
         Ok(self.text()?.map(str::to_uppercase))
     }
 
-    /// A code that no row may lack. Here `NA` is not missing: it stands for North American Airlines.
+    /// A required code. Here `NA` is not a missing value: it stands for North American Airlines.
     pub fn key(self) -> Result<String, String> {
         let is_na = self.saved.trim_ascii() == b"NA";
         let code = self.code()?.or_else(|| is_na.then(|| "NA".to_owned()));
         code.ok_or_else(|| format!("`{}` is missing", self.column))
     }
 
-    /// A whole number. Spreadsheets and data frames also save it as `517.0`, `517,0` or `5.17E+02`.
+    /// An integer. Spreadsheets and data frames also save it as `517.0`, `517,0` or `5.17E+02`.
     pub fn number<T: TryFrom<i64>>(self) -> Result<Option<T>, String> {
         let Some(text) = self.text()? else { return Ok(None) };
         if text.ends_with(".000") || text.ends_with(",000") {

@@ -7,7 +7,7 @@ use super::record::{Cells, Record};
 /// The characters that may separate cells.
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
-/// How compressed files begin, and what unpacks them.
+/// The magic bytes of compressed files, and the tool that unpacks each.
 const PACKED: [(&[u8], &str); 4] = [
     (b"\x1f\x8b", "gunzip"),
     (b"BZh", "bunzip2"),
@@ -15,15 +15,15 @@ const PACKED: [(&[u8], &str); 4] = [
     (b"(\xb5/\xfd", "unzstd"),
 ];
 
-/// How many lines are searched for the header. A title and notes may stand above it.
+/// How many lines are searched for the header. A title and notes may precede it.
 const SEARCHED: usize = 20;
 
 /// How the rows are laid out.
 pub(super) struct Header<const N: usize> {
     pub(super) delimiter: u8,
-    /// The number of columns. Nameless ones at the end don't count.
+    /// The number of columns, excluding unnamed trailing ones.
     width: usize,
-    /// The columns that the program reads, with their places. An optional column may have none.
+    /// The columns that the program reads, with their indexes. An optional column may have none.
     columns: [(&'static str, Option<usize>); N],
 }
 
@@ -36,8 +36,8 @@ struct Line {
 }
 
 impl<const N: usize> Header<N> {
-    /// Finds the line that names `columns`, whatever separates them, and returns where it ends. Order,
-    /// letter case, spaces and underscores don't matter.
+    /// Finds the line that names `columns`, with any delimiter, and returns where it ends. Order,
+    /// case, spaces and underscores are ignored.
     pub(super) fn find(
         text: &[u8],
         columns: [&'static str; N],
@@ -90,7 +90,7 @@ impl<const N: usize> Header<N> {
 }
 
 impl Line {
-    /// The places of all columns of this name.
+    /// The indexes of all columns with this name.
     fn places(&self, column: &str) -> Vec<usize> {
         let names = self.names.iter().flatten().enumerate();
         names
@@ -100,7 +100,7 @@ impl Line {
     }
 }
 
-/// The first lines of a file that are not blank.
+/// The first non-blank lines of a file.
 fn lines(text: &[u8], delimiter: u8) -> impl Iterator<Item = Line> {
     let mut end = 0;
     let records = iter::from_fn(move || {

@@ -1,10 +1,10 @@
 //! CSV files as people and programs save them, read a chunk of rows at a time.
 //!
 //! `text.rs` decodes the file, `record.rs` splits it, `header.rs` finds the columns, and `cell.rs`
-//! makes clean values of their cells. The rest of the program doesn't know how a table was saved.
+//! parses cells into clean values. The rest of the program doesn't know how a table was saved.
 //!
-//! The crate `csv` is not used: after an unclosed quote it takes the rest of the file for one cell.
-//! Here such a quote costs one line.
+//! The `csv` crate is not used because it treats everything after an unclosed quote as one cell.
+//! Here, such a quote only affects one line.
 
 mod cell;
 mod error;

@@ -2,7 +2,7 @@ use std::borrow::Cow;
 
 use super::text::MAX_LINE;
 
-/// The characters of a record that a report shows.
+/// How many characters of a record a report shows.
 const SHOWN: usize = 1_000;
 
 /// The text of each cell, without its quotes.
@@ -17,8 +17,8 @@ pub(super) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The record that `text` begins with. A record that can't be split is one line long, so that an
-    /// unclosed quote costs its own line only.
+    /// The first record in `text`. A record that can't be split is one line long, so that an unclosed
+    /// quote only affects its own line.
     pub(super) fn first(text: &'a [u8], delimiter: u8) -> Self {
         let reason = match split(&text[..text.len().min(MAX_LINE + 2)], delimiter) {
             Ok((cells, length)) if length <= MAX_LINE + 1 => {
@@ -43,7 +43,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Splits the record that `text` begins with, by RFC 4180. Returns its cells and its length.
+/// Splits the first record in `text` according to RFC 4180. Returns its cells and its length.
 fn split(text: &[u8], delimiter: u8) -> Result<(Cells<'_>, usize), &'static str> {
     let (mut cells, mut length) = (Vec::new(), 0);
     loop {
@@ -58,8 +58,8 @@ fn split(text: &[u8], delimiter: u8) -> Result<(Cells<'_>, usize), &'static str>
     }
 }
 
-/// The cell that `text` begins with, and where it ends. Spaces may surround the quotes. A quote inside
-/// an unquoted cell is an ordinary character.
+/// The first cell in `text`, and where it ends. Spaces may surround the quotes. A quote inside an
+/// unquoted cell is an ordinary character.
 fn first_cell(text: &[u8], delimiter: u8) -> Result<(Cow<'_, [u8]>, usize), &'static str> {
     let end_after = |at: usize| {
         let end = text[at..].iter().position(|byte| *byte == delimiter || *byte == b'\n');

@@ -9,7 +9,7 @@ use super::header::Header;
 use super::record::Record;
 use super::text::Text;
 
-/// The rows of a file with a header, each made a `T` of `N` of its columns.
+/// The rows of a file with a header, each parsed into a `T` from `N` of its columns.
 pub struct Rows<T, const N: usize> {
     path: PathBuf,
     text: Text,
@@ -23,8 +23,8 @@ pub struct Rows<T, const N: usize> {
 pub type Chunk<T> = Vec<(u64, Result<T, Malformed>)>;
 
 impl<T, const N: usize> Rows<T, N> {
-    /// Opens the file at `path` and looks for `columns` in its header; `optional` ones may be
-    /// missing. `parse` makes a `T` of their cells, or returns what is wrong with them.
+    /// Opens the file at `path` and looks for `columns` in its header; `optional` ones may be missing.
+    /// `parse` builds a `T` from their cells, or returns what is wrong with them.
     pub fn open(
         path: &Path,
         columns: [&'static str; N],
@@ -43,12 +43,12 @@ impl<T, const N: usize> Rows<T, N> {
         Ok(Self { path, text, header, count: 0, parse })
     }
 
-    /// Which part of the file is read, from 0 to 1.
+    /// The fraction of the file that has been read, from 0 to 1.
     pub fn part_read(&self) -> f64 {
         self.text.part_read()
     }
 
-    /// Reads `size` rows, at the end of the file fewer; `None` after the last.
+    /// Reads `size` rows, or fewer at the end of the file. Returns `None` after the last row.
     pub fn read_chunk(&mut self, size: usize) -> Result<Option<Chunk<T>>, InputError> {
         let rows = iter::from_fn(|| self.read_row().transpose()).take(size);
         let chunk: io::Result<Chunk<T>> = rows.collect();
@@ -67,7 +67,8 @@ impl<T, const N: usize> Rows<T, N> {
             if length == 0 {
                 return Ok(None);
             }
-            // Journals number the rows like this: an empty line doesn't count, one of empty cells does.
+            // Journals number rows this way: an empty line doesn't count, but a line of empty cells
+            // does.
             self.count += u64::from(record.text != b"\n");
             if record.is_blank(self.header.delimiter) {
                 self.text.skip(length);

@@ -4,23 +4,23 @@ use std::sync::Arc;
 
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 
-/// The longest line, in bytes. The rest of a longer one is dropped, so that it can't fill memory.
+/// The maximum line length, in bytes. Longer lines are truncated to bound memory use.
 pub(super) const MAX_LINE: usize = 64 * 1024;
 
-/// The text of a file, read piece by piece. Lines end with `\n`, whatever ends them in the file.
+/// The text of a file, read in chunks. Line endings are normalized to `\n`.
 pub(super) struct Text {
     file: Arc<File>,
-    /// Decodes UTF-16 with a byte-order mark, and passes on everything else.
+    /// Decodes UTF-16 with a byte-order mark, and passes everything else through.
     input: DecodeReaderBytes<Arc<File>, Vec<u8>>,
     has_ended: bool,
     piece: Vec<u8>,
-    /// Where the unread text begins in the piece.
+    /// Where the unread text begins in the chunk.
     start: usize,
     /// The number of the next line, from 1.
     line: u64,
-    /// The length of the last line in the piece.
+    /// The length of the last line in the chunk.
     line_length: usize,
-    /// The last byte of the file that is in the piece.
+    /// The last byte of the file that was read into the chunk.
     last: u8,
 }
 
@@ -33,7 +33,7 @@ impl Text {
         Self { file, input, has_ended: false, piece, start: 0, line: 1, line_length: 0, last: 0 }
     }
 
-    /// The unread text: at least two lines of the greatest length, or the rest of the file.
+    /// The unread text: at least two maximum-length lines, or the rest of the file.
     pub(super) fn peek(&mut self) -> io::Result<&[u8]> {
         while !self.has_ended && self.piece.len() - self.start < 2 * MAX_LINE {
             self.piece.drain(..self.start);
@@ -58,7 +58,7 @@ impl Text {
         self.line
     }
 
-    /// Which part of the file is read, from 0 to 1.
+    /// The fraction of the file that has been read, from 0 to 1.
     pub(super) fn part_read(&self) -> f64 {
         let length = self.file.metadata().map_or(0, |metadata| metadata.len());
         let position = self.file.as_ref().stream_position().unwrap_or(length);
@@ -67,7 +67,8 @@ impl Text {
 
     fn push(&mut self, byte: u8) {
         match byte {
-            // Fixed-width exports pad cells with it. UTF-16 without a mark has one beside each letter.
+            // Fixed-width exports pad cells with NUL, and UTF-16 without a BOM has one next to each
+            // letter.
             b'\0' => return,
             b'\n' if self.last == b'\r' => {}
             b'\n' | b'\r' => {

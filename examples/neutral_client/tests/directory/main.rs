@@ -17,7 +17,7 @@ use neutral_client::{CallError, ConnectionError, Directory, DirectoryError, Heal
 
 use self::service::{Reaction, Service};
 
-/// Runs the scenario with many schedules, also with spurious polls and late timers.
+/// Runs the scenario under many schedules, including spurious polls and late timers.
 #[track_caller]
 fn simulated<F: Future<Output = ()>>(
     reaction: fn(usize) -> Reaction,
@@ -94,7 +94,7 @@ fn it_honours_retry_after() {
             assert!(rt.now() - begun >= Duration::from_secs(2));
         },
     );
-    // A pause that is longer than there is time is left to the caller.
+    // A backoff longer than the remaining time is left to the caller.
     simulated(
         |_| Reaction::Later(20),
         async |_, service, directory| {

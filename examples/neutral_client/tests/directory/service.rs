@@ -11,7 +11,7 @@ use mtaio_sim::Sim;
 use mtaio_sim::net::{Connection, Listener, Net};
 use neutral_client::Connect;
 
-/// The reaction of the service to a request.
+/// How the service responds to a request.
 #[derive(Clone, Copy)]
 pub enum Reaction {
     /// Responds with this status. The body of a 200 is the number in the path.
@@ -89,7 +89,7 @@ impl Service {
                 Reaction::NoHttp => ("220 mail.example ESMTP\r\n\r\n".to_owned(), true),
                 Reaction::NoLength => ("HTTP/1.1 200 OK\r\n\r\n55".to_owned(), true),
             };
-            // In small pieces, as a network may deliver them.
+            // In small chunks, as a network may deliver them.
             for piece in text.as_bytes().chunks(7) {
                 if line.write_all(piece).await.is_err() {
                     return;
@@ -122,7 +122,7 @@ impl Connect for Service {
     }
 }
 
-/// The path of a request, and what it sets the seats to, once all of it is there.
+/// The request's path and its new seat count, once the whole request has arrived.
 fn whole(request: &[u8]) -> Option<(String, Option<String>)> {
     let (head, body) = std::str::from_utf8(request).expect("ASCII").split_once("\r\n\r\n")?;
     let mut words = head.split(' ');

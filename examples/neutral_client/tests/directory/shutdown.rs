@@ -1,4 +1,4 @@
-//! Shutting the client down, by a call and by a scope.
+//! Shutting the client down, directly and through a scope.
 
 use std::time::Duration;
 

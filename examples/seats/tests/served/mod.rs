@@ -1,4 +1,4 @@
-//! Tests of both services, on the running program.
+//! Tests for both services, run against the real binaries.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -52,7 +52,7 @@ impl Served {
         assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
     }
 
-    /// Waits until it has ended. Returns whether it reported success.
+    /// Waits for the process to exit, and returns whether it succeeded.
     pub fn has_succeeded(mut self) -> bool {
         self.program.wait().unwrap().success()
     }
@@ -128,7 +128,8 @@ pub fn finishes_requests_in_flight(program: &str) {
     assert!(service.has_succeeded());
 }
 
-/// The first signal begins the shutdown, with its pause. The second one ends the process.
+/// The first signal starts the graceful shutdown, including its delay. The second one ends the
+/// process.
 pub fn ends_at_once_after_a_second_signal(program: &str) {
     let mut service = Served::start(&format!("{program} --pause 60"), 256);
     let ready = "GET /ready HTTP/1.1\r\nhost: seats\r\nconnection: close\r\n\r\n";
@@ -140,7 +141,7 @@ pub fn ends_at_once_after_a_second_signal(program: &str) {
     assert_eq!(service.program.wait().unwrap().code(), Some(1));
 }
 
-/// A server that ends takes the process with it.
+/// If the server stops, the process exits.
 pub fn ends_with_its_server(program: &str) {
     let mut command = Command::new(program);
     let ended = command.args(["--serve", "127.0.0.1:0", "--end-server"]).output().unwrap();

@@ -1,4 +1,4 @@
-//! The same code on tokio, on smol and in the simulator, with the same results.
+//! The same code gives the same results on tokio, on smol and in the simulator.
 
 use http::Request;
 use http_body_util::BodyExt;

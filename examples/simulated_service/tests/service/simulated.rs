@@ -1,4 +1,4 @@
-//! The whole service in the simulator: three instances, Redis, the service upstream and their clients,
+//! The whole service in the simulator: three instances, Redis, the upstream service and their clients,
 //! with slow and broken connections, a partition and a crash.
 
 use std::time::Duration;
@@ -27,7 +27,7 @@ const FAULTS: Link = Link::new()
 /// Delays that stay within the service's timeouts, and no other faults.
 const DELAYS: Link = Link::new().latency(Duration::from_millis(1)).jitter(Duration::from_millis(2));
 
-/// Serves `router` at port 80 of a host.
+/// Serves `router` on port 80 of a host.
 fn start(host: &Host, router: Router) {
     let server = Server::bind(host, "0.0.0.0:80").unwrap();
     host.spawn_named("server", server.serve(router, &CancellationToken::new())).detach();
@@ -89,9 +89,9 @@ async fn all_learn_of_a_change(rt: Sim, link: Link, removal: FailedRemoval) {
         task.await.unwrap();
     }
 
-    // New connections work from now on, so that a timeout of the check is not taken for old seats.
+    // New connections work from now on, so that a timeout in the check isn't mistaken for stale data.
     net.set_all_links(DELAYS);
-    // Old seats may stay in the cache of an instance for a while, but not in the shared one.
+    // Stale seats may stay in an instance's cache for a while, but not in the shared one.
     let (host, end) = (net.host("customer"), rt.now() + Duration::from_secs(5));
     for name in INSTANCES {
         while call(&host, "GET", name, "").await.is_none_or(|seats| seats != "60") {
@@ -134,7 +134,7 @@ fn all_instances_share_one_rate_limit() {
         for call in calls.collect::<Vec<_>>() {
             assert!(call.await.unwrap());
         }
-        // 60 requests: 20 at once, and then 100 per second.
+        // 60 requests: a burst of 20, and then 100 per second.
         let took = rt.now() - Instant::ZERO;
         assert!((380..450).contains(&took.as_millis()), "{took:?}");
     });

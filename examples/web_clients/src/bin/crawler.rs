@@ -1,11 +1,12 @@
-//! A crawler on smol: it reads all pages of a site, and prints what it can't read. Use it on sites of your own,
-//! as it doesn't know `robots.txt`.
+//! A crawler on smol: it fetches every page of a site, and prints those that fail. Use it only on your own sites,
+//! since it ignores `robots.txt`.
 //!
 //! ```text
 //! cargo run -p web-clients --bin crawler -- http://127.0.0.1:8000/
 //! ```
 //!
-//! It reads at most 8 pages at a time and 20 a second. Ctrl-C ends it: what was read until then has been printed.
+//! It fetches at most 8 pages concurrently and 20 per second. Ctrl-C stops it; the results so far have already
+//! been printed.
 
 use std::collections::HashSet;
 use std::pin::pin;
@@ -26,7 +27,7 @@ use smol::stream::{StreamExt, stop_after_future};
 use smol_hyper::rt::FuturesIo;
 use tower::service_fn;
 
-/// A site can have endless pages, such as a calendar.
+/// A site can have infinitely many pages, such as a calendar.
 const MOST_PAGES: usize = 10_000;
 
 fn main() -> Result<(), AnyError> {
@@ -68,24 +69,24 @@ fn main() -> Result<(), AnyError> {
     })
 }
 
-/// Sends a request on a connection of its own.
+/// Sends a request on a new connection.
 async fn send(request: Request<Bytes>) -> io::Result<Response<Incoming>> {
     let uri = request.uri();
     let address = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
     let connection = FuturesIo::new(TcpStream::connect(&address).await?);
     let (mut sender, connection) = handshake(connection).await.map_err(io::Error::other)?;
     smol::spawn(connection).detach(); // It ends with the response.
-    // A server expects the path alone, and the host in a header.
+    // A server expects only the path, with the host in a header.
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let request = Request::get(path).header("host", address).body(Empty::<Bytes>::new());
     let response = sender.send_request(request.map_err(io::Error::other)?).await;
     response.map_err(io::Error::other)
 }
 
-/// The links to pages of the same site.
+/// The links to pages on the same site.
 fn links<'a>(from: &'a Uri, page: &'a str) -> impl Iterator<Item = Uri> + 'a {
     let paths = page.split("href=\"/").skip(1).filter_map(|rest| rest.split(['"', '#']).next());
-    // Two slashes begin the address of another site.
+    // A link that starts with two slashes points to another site.
     paths.filter(|path| !path.starts_with('/')).filter_map(|path| {
         let site = Uri::builder().scheme(from.scheme_str()?).authority(from.authority()?.as_str());
         site.path_and_query(format!("/{path}")).build().ok()

@@ -6,8 +6,8 @@
 //! curl http://127.0.0.1:8080/rates/EUR
 //! ```
 //!
-//! A changed settings file applies within a second. Ctrl-C and SIGTERM stop the proxy once all requests are
-//! answered. For a service with `https://`, add a TLS feature to reqwest.
+//! Changes to the settings file apply within a second. Ctrl-C and SIGTERM stop the proxy once all requests
+//! have completed. For an `https://` upstream, enable a TLS feature of reqwest.
 
 use std::env;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ use mtaio_tokio::{Tokio, shutdown_signal};
 use tokio::net::TcpListener;
 use tower::ServiceBuilder;
 
-/// Exchange rates by currency. The settings of the cache `rates` say how old they may be.
+/// Exchange rates by currency. The `rates` cache settings control how stale they may be.
 #[derive(Clone)]
 struct Rates {
     fetcher: Fetcher,
@@ -48,11 +48,11 @@ impl Rates {
 }
 
 async fn rate(rates: State<Rates>, currency: Path<String>) -> Result<String, StatusCode> {
-    // Anything else could lead to other paths of the service.
+    // Anything else could reach other paths on the upstream service.
     if currency.len() != 3 || !currency.bytes().all(|letter| letter.is_ascii_uppercase()) {
         return Err(StatusCode::NOT_FOUND);
     }
-    // Without the error's text, which names the service.
+    // Omit the error message, which names the upstream service.
     let rate = rates.of(&currency).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
     rate.ok_or(StatusCode::NOT_FOUND)
 }
@@ -78,7 +78,8 @@ async fn main() -> Result<(), AnyError> {
     let cache = rates.cache.clone();
     registry.watch("rates", move || cache.stats())?;
 
-    // Behind a load balancer, all clients have its address: `TrustedProxies` finds theirs.
+    // Behind a load balancer, all clients appear to have its address. Use `TrustedProxies` to get their
+    // real ones.
     let clients = settings.rate_limit("clients")?.build_keyed(&rt)?;
     let layers = ServiceBuilder::new()
         .layer(MetricsLayer::new(&rt, &registry, |_| "/rates/{currency}")?)
@@ -87,13 +88,13 @@ async fn main() -> Result<(), AnyError> {
         .layer(ReceiveDeadline::new(&rt, Duration::from_secs(5))?);
     let router = Router::new()
         .route("/rates/{currency}", get(rate).layer(layers))
-        // Let your load balancer pass on `/rates` alone, or serve this at another address.
+        // Have your load balancer forward only `/rates`, or serve this on another address.
         .route("/metrics", get(async move || registry.render()))
         .with_state(rates.clone());
     let listener = TcpListener::bind(address).await?;
     println!("listening on {}", listener.local_addr()?);
 
-    // If the server ends, or a job panics again and again, they cancel `stop`.
+    // `stop` is cancelled if the server exits or a job keeps panicking.
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(&rt, &stop);
     let router = router.into_make_service_with_connect_info::<SocketAddr>();

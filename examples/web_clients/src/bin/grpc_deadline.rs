@@ -1,7 +1,7 @@
-//! A deadline that travels over two gRPC hops, without any code in the handlers.
+//! A deadline that propagates across two gRPC hops, without any code in the handlers.
 //!
-//! A client gives a call 2 s. It reaches the front service, which takes 100 ms and then calls the
-//! backend. The backend knows how much time is left.
+//! A client makes a call with a 2 s deadline. It reaches the front service, which takes 100 ms and
+//! then calls the backend. The backend knows how much time is left.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -22,7 +22,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tower::Layer;
 
-/// A client with time limits and a circuit breaker, which tells how much time is left.
+/// A client with timeouts and a circuit breaker that propagates its deadline.
 type Client = HealthClient<ClientService<SendDeadlineService<Channel>, Streaming>>;
 
 fn client(rt: &Tokio, address: SocketAddr) -> Result<Client, Box<dyn Error>> {
@@ -42,7 +42,7 @@ async fn serve(rt: &Tokio, service: Checked) -> Result<SocketAddr, Box<dyn Error
     Ok(address)
 }
 
-/// The front service has a backend, and the backend has none.
+/// The front service has a backend; the backend itself has none.
 struct Checked {
     rt: Tokio,
     backend: Option<Client>,

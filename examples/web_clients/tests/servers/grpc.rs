@@ -1,4 +1,4 @@
-//! A generated client of tonic under a policy, and a server behind all layers.
+//! A generated tonic client under a policy, and a server behind all layers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +17,8 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tower::{Layer, ServiceBuilder};
 
-/// Replies to each call in order, and then with `Ok`. It never replies with `Cancelled`, but hangs.
+/// Replies to each call in order, and then with `Ok`. `Cancelled` makes it hang instead of
+/// replying.
 #[derive(Clone, Default)]
 struct Flaky {
     replies: Arc<Mutex<Vec<Code>>>,
@@ -60,7 +61,7 @@ impl Health for Flaky {
     }
 }
 
-/// A gRPC call has no method that tells whether it may be repeated, so the caller does.
+/// gRPC has no HTTP method that marks a call as safe to retry, so the caller has to.
 #[test]
 fn tonic_client() {
     mtaio_tokio::block_on(async |rt| {
@@ -93,7 +94,7 @@ fn tonic_client() {
         assert_eq!(error.last_failure().map(Status::code), Some(Code::NotFound));
         assert_eq!(server.calls(), 1);
 
-        // A call that must not be repeated, whatever ends it.
+        // A call that must not be retried, however it ends.
         for reply in [Code::Unavailable, Code::Cancelled] {
             server.expect([reply]);
             let result: Result<_, PolicyError<Status>> = policy.run_once(call).await;
@@ -132,7 +133,7 @@ fn tonic_server() {
     .unwrap();
 }
 
-/// gRPC answers it with the HTTP status 200.
+/// gRPC responds to it with HTTP status 200.
 #[test]
 fn a_service_that_fails_opens_the_breaker_of_its_clients() {
     mtaio_tokio::block_on(async |rt| {

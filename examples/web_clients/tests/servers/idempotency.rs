@@ -1,4 +1,5 @@
-//! A `POST` over a real connection, whose first answer comes too late: its client repeats it, and it runs once.
+//! A `POST` over a real connection whose first response comes too late: the client retries it, and it runs only
+//! once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ async fn serve(rt: &Tokio) -> (SocketAddr, Arc<AtomicU32>) {
 fn a_late_order_is_made_once() {
     mtaio_tokio::block_on(async |rt| {
         let (address, orders) = serve(&rt).await;
-        // Each attempt is shorter than an order.
+        // The attempt timeout is shorter than an order takes.
         let mut settings =
             PolicySettings { timeout: Some(Duration::from_millis(100)), ..Default::default() };
         settings.retry.as_mut().unwrap().max_attempts = 20;

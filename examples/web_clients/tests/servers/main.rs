@@ -38,7 +38,7 @@ use tower::{Layer, Service, ServiceExt, service_fn};
 use self::server::Reply::{Closes, Hangs, Leaves, Midway, SeeOther, Status};
 use self::server::{Reply, Server};
 
-/// They run at the same time, since they mostly wait.
+/// They run concurrently, since they mostly wait.
 async fn scenarios<Rt, I, B>(rt: Rt, inner: I)
 where
     Rt: Runtime,
@@ -72,7 +72,7 @@ where
                 Err(error) => assert_eq!(error.sent_once(), Some(SentOnce::Method)),
             }
         }
-        // Nor does a request follow later.
+        // No request is sent later either.
         rt.sleep(Duration::from_millis(100)).await;
         assert_eq!(servers.map(|server| server.count()), [1; 5]);
     };
@@ -154,7 +154,7 @@ fn tonic_channel() {
     .unwrap();
 }
 
-/// A port that is taken, but on which nobody listens.
+/// A port that is bound but not listening.
 fn refusing() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -185,7 +185,7 @@ fn a_post_is_sent_again_after_a_refused_connection() {
     .unwrap();
 }
 
-/// Whether the server has not looked at the request: it refused the stream, or was about to leave.
+/// Whether the server did not process the request: it refused the stream, or was shutting down.
 fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut errors = causes.filter_map(|cause| cause.downcast_ref::<h2::Error>());
@@ -214,7 +214,7 @@ fn a_post_is_sent_again_if_the_server_leaves_before_it() {
     .unwrap();
 }
 
-/// The error of the second host looks like that of the first, which has executed the request.
+/// The second host's error looks like the first host's, which did execute the request.
 #[test]
 fn a_post_that_is_redirected_to_a_dead_host_is_sent_once() {
     mtaio_tokio::block_on(async |rt| {
@@ -256,7 +256,7 @@ fn a_deadline_travels_in_a_header_of_http() {
     .unwrap();
 }
 
-/// What is logged, line by line.
+/// The log output, line by line.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -272,7 +272,8 @@ impl Write for Log {
 
 #[test]
 fn what_a_server_sends_is_not_logged() {
-    // With a single subscriber, `tracing` takes threads that have none for the whole process.
+    // With only one subscriber, `tracing` lets a thread without one disable callsites for the whole
+    // process.
     let _other = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let log = Log::default();
     let writer = log.clone();

@@ -45,7 +45,7 @@ where
     BoxCloneSyncService::new(service)
 }
 
-/// Asks a server of [`limited`] requests.
+/// Sends requests to a [`limited`] server.
 fn check(address: SocketAddr, breaker: &CircuitBreaker) {
     let ask = |request: &str| {
         let mut stream = TcpStream::connect(address).unwrap();

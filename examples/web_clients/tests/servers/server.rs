@@ -1,4 +1,4 @@
-//! A server of HTTP/1 and HTTP/2 that fails on purpose.
+//! An HTTP/1 and HTTP/2 server that fails on purpose.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -9,20 +9,20 @@ use axum::body::Bytes;
 use axum::http::Request;
 use http_body_util::Full;
 
-/// The reaction to a request.
+/// How the server responds to a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Reply {
-    /// This status, with the body `hello`. A 429 asks for a pause of 1 s.
+    /// This status, with the body `hello`. A 429 asks the client to retry after 1 s.
     Status(u16),
-    /// HTTP/1 alone: a redirect to this port of the same host.
+    /// HTTP/1 only: a redirect to this port on the same host.
     SeeOther(u16),
     /// The connection is closed without a response.
     Closes,
-    /// The connection is closed within the head of the response.
+    /// The connection is closed in the middle of the response head.
     Midway,
     /// There is no response, and the connection stays open.
     Hangs,
-    /// HTTP/2 alone: the server says that it leaves and has not looked at the request.
+    /// HTTP/2 only: the server sends GOAWAY without processing the request.
     Leaves,
 }
 
@@ -80,7 +80,7 @@ fn converse(mut stream: TcpStream, replies: &[Reply], requests: &Mutex<usize>) -
             Reply::SeeOther(_) => 303,
             Reply::Closes => return Ok(()),
             Reply::Hangs => continue,
-            // The last stream that it has looked at is 0, and the error is none.
+            // GOAWAY with last stream id 0 and `NO_ERROR`.
             Reply::Leaves => {
                 stream.write_all(&frame(GOAWAY, 0, [0; 4], &[0; 8]))?;
                 // Closing with unread input would reset the connection, and the client could miss the frame.
@@ -89,7 +89,7 @@ fn converse(mut stream: TcpStream, replies: &[Reply], requests: &Mutex<usize>) -
         };
         let after = if status == 429 { "1" } else { "0" };
         let response = if is_http2 {
-            // Each field begins with a zero, and each text with its length.
+            // Each field starts with a zero byte, and each string with its length.
             let (status, mut head) = (status.to_string(), Vec::new());
             for field in [[":status", &*status], ["retry-after", after]] {
                 head.push(0);
@@ -130,12 +130,12 @@ const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 
-/// A frame of HTTP/2, with the id of its stream.
+/// An HTTP/2 frame with its stream id.
 fn frame(of_type: u8, flags: u8, id: [u8; 4], payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, of_type, flags], &id[..], payload].concat()
 }
 
-/// Reads frames up to the end of a request, and returns the id of its stream.
+/// Reads frames up to the end of a request, and returns its stream id.
 fn read_http2(stream: &mut TcpStream) -> io::Result<[u8; 4]> {
     loop {
         let mut head = [0; 9];

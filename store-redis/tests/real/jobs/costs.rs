@@ -20,7 +20,7 @@ on_tokio_and_smol!(
     workers_poll_without_permission_for_wakeups,
 );
 
-/// Returns how often a command has run. An empty name counts all commands except those of this function.
+/// Returns how many times a command has run. An empty name counts all commands except this function's own.
 fn calls(server: &Server, name: &str) -> u64 {
     let stats = server.say("INFO commandstats");
     let rows =
@@ -91,7 +91,7 @@ async fn workers_poll_without_permission_for_wakeups(on: On) {
     }
 }
 
-/// Returns the commands for a page of each list, for a take beside a paused group, and for a step.
+/// Returns the command counts for a page of each list, a take while a group is paused, and a step.
 async fn costs(on: &On, size: u32) -> Vec<u64> {
     let server = Server::start();
     let store = RedisJobs::new(&on.node(&server));
@@ -141,7 +141,7 @@ async fn costs_do_not_grow_with_jobs_or_steps(on: On) {
     let (small, large) = (costs(&on, 200).await, costs(&on, 5_000).await);
     println!("{small:?} and {large:?} commands");
     for (small, large) in small.into_iter().zip(large) {
-        // On a slow machine, pings and the upkeep that runs once a minute get in between.
+        // On a slow machine, pings and the once-a-minute maintenance add to the count.
         assert!(small < 60 && large <= small + 20, "{small} and {large} commands");
     }
 }

@@ -1,4 +1,5 @@
-//! Four processes share capped groups while one is killed, and jobs are cancelled, paused, snoozed, replaced and awaited.
+//! Four processes share groups with concurrency limits while one is killed, and jobs are cancelled, paused, snoozed,
+//! replaced and awaited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,7 +20,7 @@ const MAX_PER_GROUP: usize = 2;
 const JOBS: u32 = 240;
 const KEYS: u32 = 12;
 const GROUPS: u32 = 4;
-/// The id and key of a job that is replaced again and again.
+/// The id and key of a job that is repeatedly replaced.
 const LATEST: &str = "latest";
 /// The id and key of the jobs that only end when they are cancelled.
 const ENDLESS: &str = "endless";
@@ -29,7 +30,7 @@ fn exports(on: &On, port: u16) -> JobQueue<u32> {
     queue(on, port, builder.max_running_per_group(MAX_PER_GROUP as u64))
 }
 
-/// One of the processes. Does nothing in a usual run of the tests.
+/// The body of a child process. Does nothing in a normal test run.
 #[test]
 #[ignore = "needs redis-server"]
 fn child() {
@@ -70,7 +71,7 @@ async fn operate(on: On) {
     let spawn = |number| Some(Worker::spawn("control", number, server.port(), &log.0));
     let mut workers: Vec<_> = (0..PROCESSES).map(spawn).collect();
 
-    // One process dies with a slot and a key.
+    // One process dies while holding a slot and a key.
     queue.push(&0).id(ENDLESS).key(ENDLESS).group(0).await.expect("it is there");
     on.until("it doesn't start", async || read().contains("starts endless")).await;
     let victim: usize = read()[..1].parse().expect("a process");

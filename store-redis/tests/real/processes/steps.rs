@@ -1,4 +1,4 @@
-//! A process that is killed again and again while its jobs store steps.
+//! A process that is repeatedly killed while its jobs store steps.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,7 +21,7 @@ fn orders(on: &On, port: u16) -> JobQueue<u32> {
     queue(on, port, JobQueue::builder("orders").lease(ms(1_000)))
 }
 
-/// The process. Does nothing in a usual run of the tests.
+/// The body of the child process. Does nothing in a normal test run.
 #[test]
 #[ignore = "needs redis-server"]
 fn child() {

@@ -1,4 +1,5 @@
-//! Jobs with groups and steps that an operator controls, while instances crash or are cut off and the server restarts.
+//! Jobs with groups and steps that an operator controls, while instances crash or are partitioned and the server
+//! restarts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

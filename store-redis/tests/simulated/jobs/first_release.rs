@@ -1,4 +1,4 @@
-//! The store of commit 1b6d3ad6: its script, and the calls that it made.
+//! The store as of commit 1b6d3ad6: its script, and the calls that it made.
 
 use std::pin::Pin;
 use std::time::Duration;

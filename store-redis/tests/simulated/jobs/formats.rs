@@ -1,4 +1,5 @@
-//! Data and instances of commit 1b6d3ad6, and what a queue leaves on the server.
+//! Compatibility with data and instances from commit 1b6d3ad6, and what a queue leaves on the
+//! server.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -104,7 +105,7 @@ fn jobs_of_the_first_format_open_in_every_state() {
     }
 }
 
-/// The work of a job before it succeeds.
+/// What a job does before it succeeds.
 #[derive(Clone, Copy)]
 enum Work {
     Nothing,
@@ -166,7 +167,7 @@ fn no_status_is_wrong_beside_the_first_release() {
     Sim::run(0, |sim| async move {
         let world = World::new(&sim);
         let new = queue(&sim, RedisJobs::new(&world.client()));
-        // It forgets all ids but the last.
+        // Only the last id stays in the deduplication window.
         let old = JobQueue::<String>::builder("jobs").remember(MINUTE, 1);
         let old = old.build(&sim, FirstRelease(world.client())).unwrap();
         let job = "job".to_owned();

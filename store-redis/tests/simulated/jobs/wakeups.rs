@@ -52,7 +52,7 @@ impl Service {
         queue.wait(&id).await.unwrap().result().unwrap().unwrap()
     }
 
-    /// Returns the longest of some pickups at random times.
+    /// Returns the slowest of several pickups at random times.
     async fn slowest_pickup(&self, max_pause: Duration) -> Duration {
         let mut slowest = Duration::ZERO;
         for number in 0..10 {
@@ -106,7 +106,7 @@ fn idle_queues_share_one_subscription_and_cost_little() {
     Sim::run(0, |sim| async move {
         let world = World::new(&sim);
         let node = world.client();
-        // The last queue has a store of its own.
+        // The last queue has its own store.
         let stores = vec![RedisJobs::new(&node); 7].into_iter().chain([RedisJobs::new(&node)]);
         let service = Service::start(&sim, &world, stores);
         sim.sleep(ms(1_000)).await;
