@@ -79,6 +79,7 @@ pub mod jobs;
 pub mod lease;
 pub mod limit;
 mod link;
+#[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 mod log;
 mod login;
 mod node;

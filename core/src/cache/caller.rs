@@ -3,7 +3,8 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::shard::{Shard, is_inside};
+use super::reentry::is_inside;
+use super::shard::Shard;
 use super::single_flight::{Member, Outcome};
 
 /// A caller that is waiting for a key's load, running it, or holding a lease. It leaves the flight when dropped.

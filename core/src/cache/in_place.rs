@@ -6,7 +6,8 @@ use std::hash::{BuildHasher, Hash};
 use mtaio_runtime::Runtime;
 
 use super::listener::RemovalCause;
-use super::shard::{Entries, Inside, New};
+use super::reentry::Inside;
+use super::shard::{Entries, New};
 use super::ttl_cache::TtlCache;
 use crate::contain::contain;
 

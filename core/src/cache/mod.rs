@@ -70,6 +70,7 @@ mod load;
 mod load_many;
 mod maintenance;
 mod node;
+mod reentry;
 mod refresh;
 pub(crate) mod settings;
 mod shard;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::Runtime;
 
 use super::builder::{TtlCacheBuilder, part_of};
-use super::shard::refuse_reentry;
+use super::reentry::refuse_reentry;
 use super::ttl_cache::TtlCache;
 use crate::config::{ConfigError, check, check_period};
 #[cfg(feature = "serde")]

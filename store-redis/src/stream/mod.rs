@@ -11,6 +11,7 @@ mod group;
 mod held;
 mod id;
 mod keeper;
+#[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 mod log;
 mod node;
 mod publisher;
