@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
 use mtaio_core::Retryable;
+use mtaio_core::limit::AcquireError;
 use mtaio_core::policy::PolicyError;
 use pin_project_lite::pin_project;
 use tower_layer::Layer;
@@ -23,6 +24,7 @@ use crate::headers::{GRPC_PUSHBACK, GRPC_STATUS, grpc_code, is_grpc, whole_secon
 /// | policy error | status |
 /// | --- | --- |
 /// | a limiter rejected the call | 503, or 429 with [`RejectLayer::limit_status`] |
+/// | a shared limiter's server is unreachable, or a limiter's runtime has shut down | 503 |
 /// | a circuit breaker is open | 503 |
 /// | the call timed out | 504 |
 /// | the call failed, for example because an upstream service is down | 502 |
@@ -110,6 +112,13 @@ impl<E> From<&PolicyError<E>> for Rejection {
                 retry_after: open.retry_after(),
                 ..Self::new(StatusCode::SERVICE_UNAVAILABLE)
             },
+            // An outage is not the client's fault, so it must not look like an exceeded quota.
+            PolicyError::Limited(
+                outage @ (AcquireError::Unavailable { .. } | AcquireError::RuntimeGone),
+            ) => Self {
+                is_limited: false,
+                ..Self::limited(StatusCode::SERVICE_UNAVAILABLE, outage.retry_after())
+            },
             PolicyError::Limited(error) => {
                 Self::limited(StatusCode::SERVICE_UNAVAILABLE, error.retry_after())
             }
@@ -178,6 +187,8 @@ impl RejectLayer {
     }
 
     /// Sets the status for requests that a limiter rejects. Default: 503. Use 429 for per-client limits.
+    ///
+    /// Outages always get 503, such as when a shared limiter's server is unreachable.
     pub const fn limit_status(mut self, status: StatusCode) -> Self {
         self.limit_status = Some(status);
         self

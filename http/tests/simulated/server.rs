@@ -11,9 +11,9 @@ use crate::common::{ms, survives};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
 use mtaio::RuntimeExt;
-use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, Rate};
+use mtaio::limit::{AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Rate};
 use mtaio::monitor::Registry;
-use mtaio::policy::{BreakerConfig, CircuitBreaker, Policy};
+use mtaio::policy::{BreakerConfig, CircuitBreaker, Policy, PolicyError};
 use mtaio_http::ReceiveDeadline;
 use mtaio_http::server::{
     LimitLayer, MetricsLayer, RejectLayer, Rejection, RejectionText, TrustedProxies,
@@ -154,6 +154,29 @@ fn errors_of_a_policy_become_responses() {
         let rejected = format!("429{busy}{}", says("Too Many Requests"));
         assert_eq!(ask(too_many, get("/", "ada")).await.unwrap(), rejected);
     });
+}
+
+#[test]
+fn a_limiter_outage_is_503_whatever_the_limit_status() {
+    let retry_after = Some(ms(2_500));
+    for (error, expected) in [
+        (AcquireError::Unavailable { retry_after }, "503 retry-after: 3"),
+        (AcquireError::Unavailable { retry_after: None }, "503 retry-after: 1"),
+        (AcquireError::RuntimeGone, "503 retry-after: 1"),
+        (
+            AcquireError::Limited { retry_after },
+            "429 retry-after: 3 ratelimit: \"default\";r=0;t=3",
+        ),
+    ] {
+        Sim::run(0, |_| async move {
+            let rejects = service_fn(move |_: Request<()>| async move {
+                Err::<Response<()>, _>(PolicyError::<Infallible>::Limited(error))
+            });
+            let layer = RejectLayer::new().limit_status(StatusCode::TOO_MANY_REQUESTS);
+            let response = layer.layer(rejects).oneshot(get("/", "ada")).await.unwrap();
+            assert_eq!(head(&response), expected, "{error}");
+        });
+    }
 }
 
 /// A handler can turn any error of a policy into a response, also one with the text of another service.
