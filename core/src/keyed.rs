@@ -79,7 +79,7 @@ pub struct PerKey<K, T>(Arc<Inner<K, T>>);
 /// For your own type, implement this trait by delegating to the type's fields, or use
 /// [`build_with`](PerKeyBuilder::build_with).
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` does not say when a `PerKey` has to keep it",
+    message = "`{Self}` does not implement `InUse`, which `PerKey` needs for eviction",
     label = "not `InUse`",
     note = "write `impl InUse for {Self} {{}}`, or use `build_with(|_| false, ..)` instead of `build(..)`"
 )]

@@ -161,7 +161,7 @@ where
         let all = RoutingInfo::MultiNode((MultipleNodeRoutingInfo::AllMasters, None));
         let pongs = self.route(cluster, &[b"PING"], all).await?;
         let Frame::Map(pongs) = pongs else {
-            return Err(NodeError::protocol("the cluster connection names no servers"));
+            return Err(NodeError::protocol("the cluster connection lists no servers"));
         };
         let address = |frame: &Frame| {
             let Frame::Bulk(address) = frame else { return None };

@@ -84,8 +84,8 @@ use crate::endpoint::Address;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a connector",
     label = "not an async callback from an `Address` to a stream",
-    note = "write `async move |to: Address| ..` that returns an `io::Result` of a stream of futures",
-    note = "for a stream of tokio, call `tokio_util::compat::TokioAsyncReadCompatExt::compat`"
+    note = "write `async move |to: Address| ..` that returns an `io::Result` of a `futures-io` stream",
+    note = "for a tokio stream, call `tokio_util::compat::TokioAsyncReadCompatExt::compat`"
 )]
 pub trait Connector: Send + Sync + 'static {
     /// Opens a connection.

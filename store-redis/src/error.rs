@@ -23,7 +23,7 @@ pub enum ConnectionError {
         source: Arc<io::Error>,
     },
     /// The [`RedisBuilder::login`](crate::RedisBuilder::login) callback failed.
-    #[error("no login for {address}")]
+    #[error("failed to get credentials for {address}")]
     Login {
         /// The server's address.
         address: String,

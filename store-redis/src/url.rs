@@ -55,7 +55,7 @@ fn parse(url: &str) -> Result<Endpoint, ConfigError> {
         }
     };
     if let Some(fragment) = fragment {
-        let allowed = "none: the connector decides about certificates";
+        let allowed = "none: configure certificates on the connector";
         return Err(ConfigError::new("fragment", quoted(fragment), allowed));
     }
     parse_query(query, Endpoint { login, ..endpoint })
@@ -154,7 +154,7 @@ fn parse_query(query: &str, mut endpoint: Endpoint) -> Result<Endpoint, ConfigEr
                 endpoint.login.get_or_insert_with(default).password = decoded("password", value)?;
             }
             _ => {
-                let allowed = "db, protocol, user or password: other settings are the builder's";
+                let allowed = "db, protocol, user or password: set other options on the builder";
                 return Err(ConfigError::new("query", quoted(name), allowed));
             }
         }

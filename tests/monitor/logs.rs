@@ -113,7 +113,7 @@ fn a_run_of_a_policy_is_a_span_with_its_attempts_inside() {
         result.await.unwrap();
         policy.run(async |_| Err::<(), _>("down")).await.unwrap_err();
     });
-    let next = "an attempt failed, another one follows";
+    let next = "an attempt failed and will be retried";
     let expected = [
         format!(
             "WARN [policy/attempt number=1 otel.status_code=\"ERROR\"] {next} attempt=1 delay=10ms \
@@ -125,7 +125,7 @@ fn a_run_of_a_policy_is_a_span_with_its_attempts_inside() {
     assert!(lines[2].contains("attempt=2 delay=10ms error=\"") && lines[2].contains("\"timeout\""));
     let last = lines.last().unwrap();
     assert!(last.starts_with("DEBUG [policy/attempt number=3"), "{last}");
-    assert!(last.ends_with("no other follows attempt=3 reason=attempt limit reached"), "{last}");
+    assert!(last.ends_with("not be retried attempt=3 reason=attempt limit reached"), "{last}");
     let failed = " otel.status_code=\"ERROR\"";
     let expected = [
         "policy".to_owned(),
@@ -244,9 +244,9 @@ fn failovers_and_pauses_name_the_endpoint() {
         ("an endpoint was paused endpoint=\"main\" paused_for=2s", 1),
         ("a limiter was paused paused_for=2s", 1),
         ("a limiter was paused paused_for=3s", 1),
-        ("another one follows endpoint=\"main\" attempt=1", 1),
-        ("another one follows endpoint=\"1\" attempt=2", 1),
-        ("another one follows endpoint=\"1\" attempt=1", 1),
+        ("will be retried endpoint=\"main\" attempt=1", 1),
+        ("will be retried endpoint=\"1\" attempt=2", 1),
+        ("will be retried endpoint=\"1\" attempt=1", 1),
         ("secret", 0),
     ] {
         assert_eq!(count(text), expected, "{text} in {lines:#?}");
@@ -276,11 +276,11 @@ fn restarts_and_shutdowns_are_logged() {
     });
     let task = "task=\"re\\\"fresh\" reason=\"it failed: no route\"";
     let expected = [
-        format!("WARN [] a task ended and is restarted {task} delay=5ms"),
-        format!("ERROR [] a task ended and is given up: the service stops {task}"),
-        "ERROR [] a task ended and is given up: the service stops task=\"consumer\" reason=\"it returned\"".into(),
-        "WARN [] tasks still ran at the limit of the shutdown tasks=\"server\" limit=10ms".into(),
-        "INFO [] an executor shuts down live=1".into(),
+        format!("WARN [] a task exited and will be restarted {task} delay=5ms"),
+        format!("ERROR [] a task exited and will not be restarted, so the service is stopping {task}"),
+        "ERROR [] a task exited and will not be restarted, so the service is stopping task=\"consumer\" reason=\"it returned\"".into(),
+        "WARN [] shutdown timed out with tasks still running tasks=\"server\" limit=10ms".into(),
+        "INFO [] an executor is shutting down live=1".into(),
         "INFO [] an executor has shut down finished=0 cancelled=1".into(),
     ];
     assert_eq!(lines, expected);

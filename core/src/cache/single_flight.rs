@@ -43,7 +43,7 @@ pub(crate) type Outcome<V> = Arc<Result<Option<V>, Arc<dyn Any + Send + Sync>>>;
 /// A load that any caller can run.
 pub(crate) type AnyLoad<V> = Pin<Box<dyn Future<Output = Outcome<V>> + Send>>;
 
-/// What a caller does after waiting.
+/// A caller's next step after waiting.
 pub(super) enum Turn<V> {
     /// Run a load.
     Load,

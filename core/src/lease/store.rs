@@ -55,7 +55,7 @@ pub struct LeaseRequest<'a> {
     pub key: &'a str,
     /// Identifies the caller with 32 random hexadecimal digits.
     pub holder: &'a str,
-    /// What to do.
+    /// The operation to perform.
     pub action: LeaseAction,
     /// How long the store should keep the key, and with it the last fencing token, after the lease has ended.
     pub retention: Duration,

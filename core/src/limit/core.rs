@@ -153,11 +153,11 @@ impl<S: Supply, R: Runtime> Core<S, R> {
     ///   +------+ ---------------> +------------+ ----------> +-----+
     ///   | idle |                  | being made |             | set |
     ///   +------+ <--------------- +------------+ <---------- +-----+
-    ///      ^      it rang at once,               an earlier     |
+    ///      ^      it fired immediately,          an earlier     |
     ///      |      the runtime ended,             event is due   |
     ///      |      or nobody waits any more                      |
     ///      +----------------------------------------------------+
-    ///                 it rings, or nobody waits any more
+    ///                 it fires, or nobody waits any more
     /// ```
     ///
     /// | state | `rings_at` | `timer` |

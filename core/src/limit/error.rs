@@ -160,12 +160,10 @@ impl fmt::Display for AcquireError {
                 write!(f, "limit reached, and the queue is full: {waiting} waiting")
             }
             Self::Weight(error) => fmt::Display::fmt(error, f),
-            Self::RuntimeGone => {
-                f.write_str("can't wait for the limiter: the runtime that it was made with is gone")
-            }
+            Self::RuntimeGone => f.write_str("can't wait for the limiter: the runtime is gone"),
             Self::Limited { retry_after } => write!(f, "limit reached{}", hint(retry_after)),
             Self::Unavailable { retry_after } => {
-                write!(f, "the server of the limit is unreachable{}", hint(retry_after))
+                write!(f, "the shared limiter's server is unreachable{}", hint(retry_after))
             }
         }
     }

@@ -59,10 +59,10 @@ events! {
         ?delay,
         error = text.map(|text| text.to_string()).as_deref(),
         "error.type" = kind,
-        "an attempt failed, another one follows"
+        "an attempt failed and will be retried"
     );
     fn gave_up(attempt: u32, reason: &dyn Display) =>
-        debug!(target: "mtaio::policy", attempt, %reason, "an attempt failed, no other follows");
+        debug!(target: "mtaio::policy", attempt, %reason, "an attempt failed and will not be retried");
     fn breaker_opened(open_for: Option<Duration>) => {
         let open_for = open_for.map(tracing::field::debug);
         warn!(target: "mtaio::policy", open_for, "a circuit breaker opened");
@@ -76,7 +76,7 @@ events! {
     fn endpoint_abandoned(endpoint: &str) => warn!(
         target: "mtaio::policy",
         endpoint,
-        "callers keep giving up before an endpoint responds: set a shorter attempt timeout"
+        "calls keep being cancelled before an endpoint responds: set a shorter attempt timeout"
     );
     fn limiter_paused(paused_for: Duration) =>
         debug!(target: "mtaio::policy", ?paused_for, "a limiter was paused");
@@ -88,7 +88,7 @@ events! {
     fn load_shared() => debug!(target: "mtaio::cache", "a caller shared the load of another one");
     // No caller sees the error of a background refresh, so it is logged as a warning.
     fn load_failed(is_refresh: bool, kind: &str) => if is_refresh {
-        warn!(target: "mtaio::cache", { "error.type" = kind }, "a refresh in the background failed");
+        warn!(target: "mtaio::cache", { "error.type" = kind }, "a background refresh failed");
     } else {
         debug!(target: "mtaio::cache", { "error.type" = kind }, "a load failed");
     };
@@ -105,12 +105,12 @@ events! {
     fn task_restarts(task: &TaskName, reason: &dyn Display, delay: Duration) => {
         let task = task.to_string();
         let reason = reason.to_string();
-        warn!(target: "mtaio::supervisor", task, reason, ?delay, "a task ended and is restarted");
+        warn!(target: "mtaio::supervisor", task, reason, ?delay, "a task exited and will be restarted");
     };
     fn task_given_up(task: &TaskName, reason: &dyn Display) => {
         let task = task.to_string();
         let reason = reason.to_string();
-        error!(target: "mtaio::supervisor", task, reason, "a task ended and is given up: the service stops");
+        error!(target: "mtaio::supervisor", task, reason, "a task exited and will not be restarted, so the service is stopping");
     };
     fn task_failed_during_shutdown(task: &TaskName, reason: &dyn Display) => {
         let task = task.to_string();
@@ -119,19 +119,19 @@ events! {
     };
     fn tasks_cancelled(tasks: &[TaskName], limit: Duration) => {
         let tasks = tasks.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        warn!(target: "mtaio::executor", tasks, ?limit, "tasks still ran at the limit of the shutdown");
+        warn!(target: "mtaio::executor", tasks, ?limit, "shutdown timed out with tasks still running");
     };
     fn settings_applied(file: &Path) => {
         let file = file.display().to_string();
         info!(target: "mtaio::settings", file, "changed settings were applied");
     };
     fn shutdown_begins(live: usize) =>
-        info!(target: "mtaio::executor", live, "an executor shuts down");
+        info!(target: "mtaio::executor", live, "an executor is shutting down");
     fn shutdown_ended(finished: usize, cancelled: usize, stuck: &[TaskName]) => if stuck.is_empty() {
         info!(target: "mtaio::executor", finished, cancelled, "an executor has shut down");
     } else {
         let stuck = stuck.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let message = "an executor has shut down, and some tasks still run";
+        let message = "an executor has shut down, but some tasks are still running";
         warn!(target: "mtaio::executor", finished, cancelled, stuck, "{message}");
     };
 
@@ -156,5 +156,5 @@ events! {
         Level::Error => error!(target: "mtaio::monitor", alert = name, state, "{alert}"),
     };
     fn collector_panicked() =>
-        error!(target: "mtaio::monitor", "a collector panicked: its metrics are left out");
+        error!(target: "mtaio::monitor", "a collector panicked, so its metrics are omitted");
 }

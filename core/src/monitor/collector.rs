@@ -81,7 +81,7 @@ type Series = (Arc<str>, Labels);
 
 type Conflict = (ConfigError, BTreeSet<u64>);
 
-/// What a metric name is used for.
+/// The role of a metric name.
 pub(super) enum Name {
     /// A family that the registry owns.
     Own(Arc<dyn AnyFamily>),

@@ -39,7 +39,7 @@ impl Stats for DistributedStats {
     fn tell(&self, metrics: &mut Collection) {
         report_shared(self, metrics);
         if self.unreachable > 0 {
-            let down = Problem::new(Severity::Critical, "has nodes that don't answer");
+            let down = Problem::new(Severity::Critical, "has unresponsive nodes");
             metrics.problem(down.detail(self.unreachable));
         }
     }
@@ -80,7 +80,7 @@ fn report_shared(stats: &DistributedStats, metrics: &mut Collection) {
                 stats.quorums_missed,
             ),
             (Severity::Warning, "has nodes that miss writes", stats.writes_missed),
-            (Severity::Warning, "finds damaged values", stats.damaged),
+            (Severity::Warning, "finds corrupt values", stats.damaged),
             (Severity::Warning, "has too many outdated values to repair", stats.repairs_skipped),
         ] {
             metrics.problem(Problem::counted(severity, text, count));

@@ -178,7 +178,7 @@ stats! {
         counter "mtaio_emitter_looped_total" looped, "Events stopped in a loop of pipes.";
         ! Warning "has handlers that fail" failed;
         ! Warning "drops events before all handlers ran" dropped;
-        ! Warning "stops events that come back in a loop" looped;
+        ! Warning "stops events that loop through pipes" looped;
     }
     event::BatchStats {
         gauge "mtaio_batch_listener_waiting" waiting, "Events in the buffer.";
@@ -280,9 +280,9 @@ stats! {
         counter "mtaio_registry_overflowed_total" overflowed, "Requests beyond a series limit.";
         counter "mtaio_registry_refused_total" refused, "Invalid samples from collectors.";
         counter "mtaio_registry_panics_total" panicked, "Panics in collectors.";
-        ! Warning "counts series beyond the limit of their metric together" overflowed;
-        ! Warning "leaves out metrics that break a rule" refused;
-        ! Warning "leaves out collectors that panic" panicked;
+        ! Warning "merges series that exceed their metric's limit" overflowed;
+        ! Warning "omits invalid metrics" refused;
+        ! Warning "omits collectors that panic" panicked;
     }
 }
 

@@ -64,7 +64,8 @@ impl<E> RunContext<E> {
         match (self.describe, fault) {
             (Some(describe), Some(fault)) => ticket.end_with(end, describe(fault.of(name))),
             (Some(_), None) => {
-                let text = format!("`{name}` failed, and its dead letter function got the error");
+                let text =
+                    format!("`{name}` failed, and the error went to its dead letter handler");
                 ticket.end_with(end, Failure::new(text));
             }
             (None, Some(fault)) if matches!(end, End::Failed) => {

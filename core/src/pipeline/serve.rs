@@ -109,7 +109,7 @@ where
             ServeReport::new(report, Outcomes::default(), Some(error))
         };
         if lifecycle.link.can_hold_forever() {
-            let allowed = "a time limit, as by `Batch::size(100).within(time)`";
+            let allowed = "a time limit, such as `Batch::size(100).within(time)`";
             let refused = ConfigError::new("batch", "without a time limit", allowed);
             return failed(ServeError::Refused(refused));
         }

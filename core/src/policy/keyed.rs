@@ -60,7 +60,7 @@ impl<S> Policy<S> {
     message = "a policy with the stages `{Self}` can't be run for a key `{Q}` with results `{T}` and errors `{E}`",
     label = "this needs a `cache` or `rate_limit_by_key` stage for such keys, or one inside the other",
     note = "the keys of these stages can be borrowed as `{Q}`",
-    note = "with a cache the errors are `Clone + Send + Sync + 'static`, since all callers that wait for one call get them"
+    note = "with a cache, errors must be `Clone + Send + Sync + 'static`, because concurrent callers share one result"
 )]
 pub trait StageFor<Q: ?Sized, T, E, At> {
     /// Runs `next` for `key`, or returns without running it.

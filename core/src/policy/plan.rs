@@ -38,7 +38,7 @@ pub(super) trait TakeSettings: Send + Sync {
     fn take(&self, settings: &PolicySettings) -> Result<(), ConfigError>;
 }
 
-/// What the ordering rules need to know about a stage.
+/// The properties of a stage that the ordering rules check.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     /// The name of the builder's method.
@@ -94,7 +94,7 @@ impl Plan {
         let (value, expected) = match &plan.takers[..] {
             [taker] => return plan.check().map(|()| Arc::clone(taker)),
             [] => ("a policy with other stages", "one that was built with `settings`"),
-            _ => ("a policy with several", "one, since each would get all of them"),
+            _ => ("a policy with several", "exactly one"),
         };
         Err(ConfigError::new("settings", value, expected))
     }
@@ -133,12 +133,12 @@ fn check_order(outer: &Entry, inner: &Entry) -> Result<(), ConfigError> {
         ("timeout", "retry") => (outer, "inside `retry`, for an attempt; `deadline` is for all"),
         ("retry", "deadline") => (inner, "outside `retry`; `timeout` is for an attempt"),
         ("hedge", "deadline") => (inner, "outside `hedge`; `timeout` is for one of its calls"),
-        ("cache", "fallback") => (inner, "outside `cache`, which would keep it"),
+        ("cache", "fallback") => (inner, "outside `cache`, or its value would be cached"),
         ("retry" | "hedge" | "breaker", "fallback") => {
             (inner, "outside `retry`, `hedge` and `breaker`, which would see no failure")
         }
         ("hedge", "cache") => (outer, "inside `cache`: outside it would wait for the same call"),
-        ("breaker", "cache") => (outer, "inside `cache`, or what is kept would be its successes"),
+        ("breaker", "cache") => (outer, "inside `cache`, or cache hits would count as successes"),
         _ => return Ok(()),
     };
     let place = match (is_same, outer.name == inner.name, refused.name == inner.name) {

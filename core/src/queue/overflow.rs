@@ -1,6 +1,6 @@
 use crate::config::{ConfigError, check};
 
-/// What to do when an item is put into a full queue: apply backpressure or shed load.
+/// The behavior when an item is put into a full queue: apply backpressure or shed load.
 ///
 /// Each variant's field is the capacity, which must be at least 1. See [`Queue::new`](super::Queue::new) for examples.
 #[doc(alias = "load shedding")]

@@ -15,11 +15,11 @@ pub struct TaskEnd {
     pub name: TaskName,
     /// Why it ended.
     pub reason: EndReason,
-    /// What the supervisor does next.
+    /// The supervisor's next action.
     pub next: NextStep,
 }
 
-/// What a [`Supervisor`](super::Supervisor) does when a task exits.
+/// The action that a [`Supervisor`](super::Supervisor) takes when a task exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NextStep {

@@ -133,12 +133,12 @@ impl<T> Index<u64> for Numbered<T> {
     type Output = T;
 
     fn index(&self, number: u64) -> &T {
-        self.get(number).unwrap_or_else(|| panic!("nothing has the number {number}"))
+        self.get(number).unwrap_or_else(|| panic!("no entry with number {number}"))
     }
 }
 
 impl<T> IndexMut<u64> for Numbered<T> {
     fn index_mut(&mut self, number: u64) -> &mut T {
-        self.get_mut(number).unwrap_or_else(|| panic!("nothing has the number {number}"))
+        self.get_mut(number).unwrap_or_else(|| panic!("no entry with number {number}"))
     }
 }

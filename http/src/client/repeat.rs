@@ -22,7 +22,7 @@ pub struct Idempotent(pub bool);
 
 /// A strategy for replaying a request body on a retry.
 #[diagnostic::on_unimplemented(
-    message = "the request body `{B}` can't be repeated by `{Self}`",
+    message = "the request body `{B}` can't be replayed by `{Self}`",
     note = "a body that is not `Clone` needs `ClientLayer::streaming`, and `Default` for empty bodies"
 )]
 pub trait RepeatBody<B>: 'static {

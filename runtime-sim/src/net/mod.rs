@@ -2,7 +2,7 @@
 //!
 //! A [`Net`] has named [hosts](Host). A host is the [`Runtime`](mtaio_runtime::Runtime) of its tasks, listens on ports
 //! and connects to other hosts. A [`Connection`] is a TCP-like byte stream that implements the `futures` I/O traits.
-//! What the network does (delays, resets, partial reads) is drawn from the seed. So a failing run can be replayed, and
+//! Network behavior (delays, resets, partial reads) is drawn from the seed, so a failing run can be replayed, and
 //! a failure report lists the network events that matter.
 //!
 //! Code that takes a [`Network`](mtaio_runtime::Network) runs in it unchanged:

@@ -8,7 +8,7 @@ pub(super) struct Interpreter;
 impl Interpreter {
     pub(super) fn run(&mut self, _sha1: &str, _text: &[u8], _call: &mut ScriptCall<'_>) -> Reply {
         Reply::error(
-            "ERR no function was given for this script: use `Redis::script`, or the feature `lua` of `mtaio-sim`",
+            "ERR no function is registered for this script: use `Redis::script`, or the `lua` feature of `mtaio-sim`",
         )
     }
 }

@@ -110,6 +110,6 @@ fn header(input: &[u8], at: &mut usize, kind: u8) -> io::Result<Option<usize>> {
     *at += end + 2;
     number.map(Some).ok_or_else(|| {
         let line = line[..end].escape_ascii();
-        io::Error::new(io::ErrorKind::InvalidData, format!("no command of RESP: \"{line}\""))
+        io::Error::new(io::ErrorKind::InvalidData, format!("invalid RESP command: \"{line}\""))
     })
 }

@@ -87,7 +87,10 @@ async fn hold(node: &dyn ScriptNode, request: LeaseRequest<'_>) -> Result<LeaseR
     let arguments = [holder, &fence, &ttl, &retention, &queue_for].map(str::as_bytes);
     let reply = node.run_script(&HOLD, key.as_bytes(), &arguments).await?;
     let [fence, left] = reply[..] else {
-        return Err(NodeError::protocol(format!("{} numbers from a script, not 2", reply.len())));
+        return Err(NodeError::protocol(format!(
+            "a script returned {} numbers, expected 2",
+            reply.len()
+        )));
     };
     Ok(match [fence, left].map(|number| u64::try_from(number).unwrap_or_default()) {
         [0, left] => LeaseReply::Taken(Duration::from_millis(left)),

@@ -304,7 +304,10 @@ impl Server {
         };
         let numbers = timeout(rt, *limit, call).await??;
         <[i64; N]>::try_from(numbers).map_err(|numbers| {
-            NodeError::protocol(format!("{} numbers from a script, not {N}", numbers.len()))
+            NodeError::protocol(format!(
+                "a script returned {} numbers, expected {N}",
+                numbers.len()
+            ))
         })
     }
 

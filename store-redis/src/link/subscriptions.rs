@@ -3,7 +3,7 @@
 //! They can't use the first one: RESP2 allows no other commands beside them, and servers apply a small output buffer limit to
 //! subscribers.
 //!
-//! A task owns the connection while any listener exists. It reconnects with backoff after an error, and also when the first
+//! A task owns the connection while any listener exists. It reconnects with backoff after an error, and when the first
 //! connection was replaced, since that may have found a new primary. No error reaches a caller: listeners only learn whether
 //! they are subscribed.
 

@@ -93,7 +93,7 @@ impl Tracking {
                 return Ok(0);
             }
             Frame::Array(keys) => keys,
-            other => return Err(Garbage(format!("an invalidation of {}", kind(&other)))),
+            other => return Err(Garbage(format!("an invalidation with {}", kind(&other)))),
         };
         let count = keys.len();
         for key in keys {
@@ -103,7 +103,7 @@ impl Tracking {
                     listeners.iter().for_each(|listener| listener.key(Arc::clone(&key)));
                 }
                 Frame::TooLarge(_) => all(),
-                other => return Err(Garbage(format!("an invalidation of {}", kind(&other)))),
+                other => return Err(Garbage(format!("an invalidation with {}", kind(&other)))),
             }
         }
         Ok(count)

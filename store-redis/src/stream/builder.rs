@@ -140,7 +140,7 @@ impl ConsumerBuilder {
         let dead = match hash_tag(&stream) {
             Some(_) => format!("{stream}:{group}:dead"),
             None if stream.contains('}') => {
-                let allowed = "a name with `}` only behind a hash tag, such as `{eu}:orders`";
+                let allowed = "a name with `}` only after a hash tag, such as `{eu}:orders`";
                 return Err(ConfigError::new("stream", format!("{stream:?}"), allowed));
             }
             None => format!("{{{stream}}}:{group}:dead"),

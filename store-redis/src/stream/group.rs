@@ -389,5 +389,5 @@ fn read_fields(frames: Vec<Frame>) -> Result<Result<Fields, usize>, NodeError> {
 }
 
 fn unexpected() -> NodeError {
-    NodeError::protocol("unexpected reply about a stream")
+    NodeError::protocol("unexpected reply to a stream command")
 }

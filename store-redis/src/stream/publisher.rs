@@ -76,7 +76,7 @@ impl Publisher {
         }
         match self.node.command(&parts).await? {
             Frame::Bulk(id) => Ok(String::from_utf8_lossy(&id).into_owned()),
-            _ => Err(NodeError::protocol("no id for a new entry")),
+            _ => Err(NodeError::protocol("`XADD` did not return an entry id")),
         }
     }
 }

@@ -91,7 +91,7 @@ impl Envelope {
         if bytes.get(KIND).is_some_and(|kind| kind & !TAGGED == expected) {
             return Ok(());
         }
-        Err("another codec wrote it: count up the schema version when the codec changes".into())
+        Err("another codec wrote it: increment the schema version when the codec changes".into())
     }
 
     /// Parses the bytes that a node stores under `key`, and checks them against the reader's schema version.

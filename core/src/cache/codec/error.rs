@@ -69,7 +69,7 @@ impl fmt::Display for EnvelopeError {
             Self::Format { found, known } => {
                 write!(f, "the value has format {found}, expected {known} or less")
             }
-            Self::Damaged => f.write_str("the value is damaged"),
+            Self::Damaged => f.write_str("the value is corrupt"),
             Self::Schema { found, expected } => {
                 write!(f, "the value has schema version {found}, expected {expected}")
             }

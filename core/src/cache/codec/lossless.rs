@@ -28,7 +28,7 @@ impl fmt::Display for Loss {
         match self {
             Self::SkippedField(field) => write!(
                 f,
-                "postcard can't leave out the field `{field}` (`skip_serializing_if`); `mtaio::cache::Json` can"
+                "postcard can't skip the field `{field}` (`skip_serializing_if`); `mtaio::cache::Json` can"
             ),
             Self::Number(number) => write!(f, "JSON has no number {number}"),
             Self::SomeNull => {

@@ -66,7 +66,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
     fn decode(&self, bytes: &[u8]) -> Result<T, CodecError> {
         match ::postcard::take_from_bytes(bytes).map_err(explained)? {
             (value, []) => Ok(value),
-            (_, rest) => Err(format!("{} bytes are left over", rest.len()).into()),
+            (_, rest) => Err(format!("{} trailing bytes after the value", rest.len()).into()),
         }
     }
 }

@@ -147,7 +147,7 @@ impl<R: Runtime> Replicas<R> {
                 if made.len() == writes.len() {
                     return Ok(made);
                 }
-                let reason = format!("{} results of {} writes", made.len(), writes.len());
+                let reason = format!("got {} results for {} writes", made.len(), writes.len());
                 Err(NodeError::protocol(reason))
             })
         };

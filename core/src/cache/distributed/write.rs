@@ -130,7 +130,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let encoded = self.0.keys.encode(key, &mut bytes);
         encoded.map_err(|error| not_encoded("the key", error.into_inner()))?;
         if u32::try_from(bytes.len()).is_err() {
-            return Err(not_encoded("the key", "it has 4 GiB or more"));
+            return Err(not_encoded("the key", "it is 4 GiB or larger"));
         }
         Ok(bytes.into())
     }

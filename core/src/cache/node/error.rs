@@ -61,7 +61,7 @@ impl fmt::Display for NodeError {
                 "key and value are too large for the node: {size} bytes, expected {limit} or less"
             ),
             Self::Panicked(panic) => write!(f, "the node panicked: {panic}"),
-            Self::Protocol { reason } => write!(f, "invalid reply of the node: {reason}"),
+            Self::Protocol { reason } => write!(f, "invalid reply from the node: {reason}"),
         }
     }
 }

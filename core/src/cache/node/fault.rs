@@ -165,7 +165,7 @@ impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
         }
         match self.step(fault) {
             Link::Up => Ok(()),
-            Link::Down => Err(NodeError::unavailable("a fault, on purpose")),
+            Link::Down => Err(NodeError::unavailable("injected fault")),
             Link::Silent => pending().await,
         }
     }

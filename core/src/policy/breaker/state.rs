@@ -415,7 +415,7 @@ impl Probes {
     }
 }
 
-/// What a call says about the health of the service.
+/// A call's outcome, as evidence of the service's health.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallOutcome {
     Success,

@@ -63,7 +63,7 @@ struct State {
     streak_grew_at: u64,
 }
 
-/// What the choice of an endpoint depends on.
+/// The inputs to endpoint selection.
 #[derive(Clone, Copy)]
 pub(super) struct Status {
     pub(super) is_ejected: bool,
@@ -76,7 +76,7 @@ pub(super) struct Status {
     pub(super) in_flight: u64,
 }
 
-/// What an attempt says about its endpoint.
+/// An attempt's effect on its endpoint's health.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
     /// It responded, possibly with an error that is the caller's fault.
