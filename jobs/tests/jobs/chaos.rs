@@ -1,5 +1,5 @@
-//! The promises, under crashes, frozen processes, partitions and slow functions: no job is lost, jobs of a key run in
-//! order, and two starts of a job overlap only after a freeze.
+//! The guarantees hold under crashes, frozen processes, partitions and slow handlers: no job is lost, jobs with the
+//! same key run in order, and two attempts of a job overlap only after a freeze.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,8 +9,9 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Faults, Sim};
 
-use crate::instance::{Instance, Remote};
+use crate::instance::Instance;
 use crate::operated::{self, Audit};
+use crate::proxy::Proxy;
 use crate::stores::builder;
 use crate::witness::{Witness, below, millis, push_all, work};
 
@@ -20,7 +21,7 @@ const INSTANCES: usize = 3;
 const LEASE: Duration = Duration::from_secs(1);
 
 fn start(number: usize, instance: &Instance, store: &MemoryStore, witness: &Witness) {
-    let remote = Remote { store: store.clone(), instance: instance.clone() };
+    let remote = Proxy::with_hook(store.clone(), instance.clone());
     let queue = builder("jobs").lease(LEASE).max_attempts(1_000).build(instance, remote).unwrap();
     work(number, instance, queue, witness);
 }
@@ -83,7 +84,7 @@ async fn operated_scenario(sim: Sim, struck: &AtomicU64) {
     let (net, audit) = (Net::new(&sim), Audit::default());
     let store = MemoryStore::with_sync_time(Duration::from_millis(5));
     let start = |instance: Instance| {
-        let remote = Remote { store: store.clone(), instance: instance.clone() };
+        let remote = Proxy::with_hook(store.clone(), instance.clone());
         audit.work(&instance, operated::builder().build(&instance, remote).unwrap());
         instance
     };

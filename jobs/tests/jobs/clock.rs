@@ -4,15 +4,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mtaio_runtime::{Instant, Runtime, TaskName};
 
-/// A runtime with a wall clock of its own, as each instance of a service has.
+/// A runtime with its own wall clock, like each instance of a service.
 #[derive(Clone)]
 pub(crate) struct Clock<R> {
     rt: R,
-    /// What the clock shows, when it was set, and how fast it goes.
+    /// The time that the clock was set to, the instant at which it was set, and its speed.
     set: Arc<Mutex<(SystemTime, Instant, u32)>>,
 }
 
-/// A day of 2025, by its number from 0, and the seconds since its midnight in UTC.
+/// Returns the time `seconds` after midnight UTC on a day of 2025, counted from 0.
 pub(crate) fn day(number: u64, seconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_735_689_600 + number * 86_400 + seconds)
 }
@@ -27,7 +27,7 @@ impl<R: Runtime> Clock<R> {
         (set.0, set.1) = (time, self.rt.now());
     }
 
-    /// The same clock, which goes `factor` times as fast from now on.
+    /// Makes the clock run `factor` times as fast from now on.
     pub(crate) fn fast(self, factor: u32) -> Self {
         self.set(self.wall_clock());
         self.set.lock().unwrap().2 = factor;

@@ -1,4 +1,4 @@
-//! Each store passes the suite for stores.
+//! Each store passes the conformance suite.
 
 use mtaio_jobs::conformance::Suite;
 use mtaio_jobs::{FileStore, MemoryDisk, MemoryStore};
@@ -40,7 +40,7 @@ fn memory_store_with_many_seeds() {
     });
 }
 
-/// A crash ends the leases of a file, but not those of a server.
+/// Unlike a server, a file store loses its leases in a crash.
 #[test]
 fn file_store_with_several_seeds() {
     Sim::explore(Explore::new().seeds(0..5), async |rt| {

@@ -1,4 +1,4 @@
-//! Looking at jobs, and controlling them from outside.
+//! Inspecting and controlling jobs.
 
 use std::collections::BTreeSet;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! What operations cost, counted in rows that are read or written. The memory and file stores share these numbers.
+//! The cost of operations, in rows read or written. The memory and file stores share these numbers.
 
 use std::time::Duration;
 

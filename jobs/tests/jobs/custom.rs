@@ -1,4 +1,5 @@
-//! A store of another crate: it builds all values itself, and does what a test wants after each take.
+//! A third-party store, written against the first release: it implements only the required methods, and builds its
+//! replies with the public constructors. That is why it doesn't use `Proxy`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -19,7 +20,7 @@ use crate::stores::{Notes, builder, push, run_calls};
 pub(crate) struct Custom {
     store: Arc<dyn JobStore>,
     info: Arc<Mutex<Option<QueueInfo>>>,
-    /// Called with the number of jobs that a take has brought.
+    /// Called after each take with the number of jobs taken.
     after_take: Arc<dyn Fn(usize) + Send + Sync>,
 }
 
@@ -156,14 +157,14 @@ fn a_run_ends_when_its_store_panics() {
 
         push(&queue, &["a"]).await;
         let (_job, receipt) = queue.take().await.unwrap().unwrap();
-        // The report is the next take, and brings no job.
+        // The outcome is reported by the next take, which returns no job and so panics.
         let settled = timeout(&rt, LONG, queue.settle(&receipt, &Outcome::Finish)).await;
         assert!(settled.expect("it ends").is_err());
     })
     .unwrap();
 }
 
-/// Otherwise a worker that waits for the last push sleeps on.
+/// Otherwise, a worker that is waiting for the last push would never wake up.
 #[test]
 fn pushes_at_the_same_time_wake_workers() {
     const PUSHES: u64 = 4;

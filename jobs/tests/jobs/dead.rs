@@ -1,4 +1,4 @@
-//! Failures, and what becomes of jobs that are given up.
+//! Failures and dead jobs.
 
 use std::error::Error;
 use std::time::Duration;
@@ -50,7 +50,7 @@ async fn an_error_can_end_the_attempts<R: Runtime>(rt: R) {
     }
 }
 
-/// As that of a rate limit.
+/// An error caused by a rate limit, which says when to retry.
 #[derive(Debug, thiserror::Error)]
 #[error("no prices")]
 struct NoPrices(#[source] mtaio::limit::TryAcquireError);
@@ -111,7 +111,7 @@ async fn dead_jobs_are_listed_repeated_and_removed<R: Runtime>(rt: R) {
     }
 }
 
-/// An older release gets a job of a newer one.
+/// An older release takes a job that a newer one pushed.
 async fn a_job_that_cannot_be_decoded_is_kept<R: Runtime>(rt: R) {
     for store in stores() {
         let newer = builder("tests").build(&rt, store.clone()).unwrap();

@@ -1,4 +1,4 @@
-//! Files: who may open them, and what happens when something is wrong with them.
+//! The file store's locking, permissions and error handling.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -106,7 +106,7 @@ fn a_dangling_symlink_creates_its_target() {
     assert!(matches!(FileStore::open(&cycle), Err(StoreError::File { .. })));
 }
 
-/// They are left as they are.
+/// The files are left unchanged.
 #[test]
 fn damaged_files_are_refused() {
     let folder = Folder::new();
@@ -151,7 +151,7 @@ fn a_database_of_another_program_is_refused() {
     }
 }
 
-/// The system reports once that writes were lost. What is confirmed after that is on the disk all the same.
+/// The OS reports lost writes only once. Pushes that are confirmed afterwards must still be durable.
 async fn a_failed_sync_is_reported<R: Runtime>(rt: R) {
     let disk = MemoryDisk::new();
     let queue = builder("tests").build(&rt, FileStore::open_on(&disk).unwrap()).unwrap();
@@ -175,7 +175,7 @@ async fn a_failed_sync_is_reported<R: Runtime>(rt: R) {
     assert_eq!(confirmed, ["a", "b"]);
 }
 
-/// Calls go on when their callers have left, so these must not pile up. A worker can always report an end.
+/// Calls outlive their callers, so they must not pile up. A worker can always report an outcome.
 #[test]
 fn calls_that_wait_are_limited() {
     Sim::run(0, |rt| async move {
@@ -212,7 +212,7 @@ async fn jobs_finish_on_a_full_disk<R: Runtime>(rt: R) {
     });
     assert_eq!(report.await.succeeded, pushed as u64);
     assert_eq!(queue.counts().await.unwrap().jobs(), 0);
-    // Again with space.
+    // Pushes succeed again once there is space.
     disk.set_capacity(None);
     rt.sleep(Duration::from_millis(1_100)).await;
     push(&queue, &["a"]).await;

@@ -71,7 +71,7 @@ fn change_rows(file: &Path, mut change: impl FnMut(&mut Vec<u8>)) {
     transaction.commit().unwrap();
 }
 
-/// An older release works on a file of a newer one in the same format, as after a rollback.
+/// After a rollback, an older release can use a newer release's file if the format is the same.
 #[test]
 fn fields_of_a_newer_release_are_kept() {
     const MORE: &[u8] = b"\x07later";
@@ -111,8 +111,8 @@ fn write() {
 /// The shortest run of equal bytes that is packed.
 const RUN: usize = 16;
 
-/// Packs runs of equal bytes: their number in 4 bytes, little-endian, the byte, the number of other bytes that follow, and
-/// these.
+/// Run-length encodes a file. Each record holds the run's length (4 bytes, little-endian), its byte, the number of
+/// literal bytes that follow, and those bytes.
 fn pack(file: &[u8]) -> Vec<u8> {
     let run = |at: usize| file[at..].iter().take_while(|byte| **byte == file[at]).count();
     let (mut packed, mut at) = (Vec::new(), 0);

@@ -35,7 +35,7 @@ async fn a_key_runs_one_job_at_a_time_in_order<R: Runtime>(rt: R) {
     }
 }
 
-/// Also with one worker.
+/// This holds even with one worker.
 async fn a_busy_key_delays_no_other<R: Runtime>(rt: R) {
     for queue in queues(&rt) {
         for number in 0..10 {
@@ -67,7 +67,7 @@ async fn a_dead_job_releases_its_key<R: Runtime>(rt: R) {
         let report = report.await;
         assert_eq!((report.failed, report.given_up, report.succeeded), (19, 1, 1));
         assert_eq!(notes.all().last().unwrap(), "good");
-        // It goes to the end of the line.
+        // A requeued job goes to the back of its per-key queue.
         queue.push(&"next".to_owned()).key("ada").await.unwrap();
         assert!(queue.retry("bad").await.unwrap());
         let notes = Notes::default();

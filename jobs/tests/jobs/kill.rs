@@ -26,14 +26,14 @@ fn open<R: Runtime>(rt: &R, path: &Path) -> JobQueue<String> {
     builder("killed").max_attempts(1_000).build(rt, FileStore::open(path).unwrap()).unwrap()
 }
 
-/// Lines are written at once, so that the killed process leaves whole ones.
+/// Uses one write per line, so that a kill can't leave half a line.
 pub(crate) fn say(what: &str, job: impl std::fmt::Display) {
     let line = format!("{what} {job}\n");
     std::io::stdout().write_all(line.as_bytes()).unwrap();
 }
 
-/// The process that is killed: pushes and runs jobs, and prints what was confirmed. Does nothing in a usual run of
-/// the tests.
+/// The process that is killed: pushes and runs jobs, and prints what was confirmed. Does nothing in a normal
+/// test run.
 #[test]
 fn child() {
     let (Some(path), Ok(first)) = (std::env::var_os(FILE), std::env::var(FIRST)) else { return };
@@ -76,7 +76,7 @@ pub(crate) fn kill_repeatedly(test: &str, folder: &Folder, mut note: impl FnMut(
         let reader = thread::spawn(move || {
             output.lines().map_while(Result::ok).for_each(|line| send.send(line).unwrap());
         });
-        // Every third one while it opens the file, the others under load.
+        // Kill every third child while it opens the file, and the others under load.
         if kill % 3 > 0 {
             let first = |line: &String| line.starts_with("ran ");
             while let Ok(line) = lines.recv_timeout(LONG) {

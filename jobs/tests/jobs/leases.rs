@@ -1,4 +1,4 @@
-//! Leases: of slow jobs, of processes that died, and of workers that lost theirs.
+//! Leases, with slow jobs, dead processes, and workers that lose their lease.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ async fn a_slow_job_is_not_started_again<R: Runtime>(rt: R) {
     }
 }
 
-/// A poll that takes longer than the lease, on a runtime with one thread: nobody can renew it.
+/// Runs `test` on a single-threaded runtime, where nothing can renew a lease during a long poll.
 fn in_one_thread(test: impl AsyncFnOnce(Tokio, JobQueue<String>)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {

@@ -40,7 +40,7 @@ async fn too_many_dead_jobs_refuse_new_ones<R: Runtime>(rt: R) {
     }
 }
 
-/// Its jobs wait behind one that hangs. None of them is the next one, so the delay is 0.
+/// The key's jobs are blocked behind one that hangs. None of them is ready, so the queue's delay is 0.
 #[test]
 fn a_key_that_stands_still_needs_attention() {
     mtaio_sim::Sim::run(0, |rt| async move {

@@ -35,7 +35,6 @@ mod overlap;
 mod payloads;
 mod pipelines;
 mod planted;
-mod planted_features;
 mod power_cuts;
 mod proxy;
 mod pushes;
@@ -50,5 +49,5 @@ mod spans;
 mod steps;
 mod stores;
 mod upgrades;
-#[allow(dead_code, reason = "the tests on Redis have a use for the rest")]
+#[allow(dead_code, reason = "the Redis tests use the rest")]
 mod witness;

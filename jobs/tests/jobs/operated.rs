@@ -29,7 +29,7 @@ pub(crate) fn builder() -> JobQueueBuilder<u32> {
     builder.backoff(Backoff::constant(Duration::from_millis(10))).cancel_grace(LEASE / 2)
 }
 
-/// Sees what the handlers and the operator do, and checks it.
+/// Records and checks what the handlers and the operator do.
 #[derive(Clone, Default)]
 pub(crate) struct Audit(Arc<Mutex<State>>);
 
@@ -213,7 +213,7 @@ impl Audit {
     }
 }
 
-/// Whatever happens to the earlier versions, the last one runs last.
+/// The latest version must run last, regardless of what happens to earlier ones.
 async fn replace(sim: &Sim, queue: &JobQueue<u32>) {
     for version in VERSIONS {
         sim.sleep(millis(sim, 1_000)).await;

@@ -1,68 +1,221 @@
-//! The suite for stores finds planted bugs.
+//! The conformance suite finds planted bugs in a store's basic rules, atomicity, handling of content, and features.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, SystemTime};
 
-use mtaio_jobs::MemoryStore;
 use mtaio_jobs::conformance::Suite;
 use mtaio_jobs::store::{
-    Counts, DeadJob, End, Ended, JobStore, NewJob, Pushed, QueueInfo, Start, StoreFuture, Taken,
+    Command, Counts, DeadJob, Detail, End, Ended, Feature, Filter, GroupQuery, GroupStatus, Hold,
+    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, Replace, Start, StoreError,
+    StoreFuture, Taken, Update,
 };
+use mtaio_jobs::{JobQueue, JobState, MemoryStore, Priority};
 use mtaio_sim::Explore;
 
-#[derive(Clone, Copy, Debug)]
+use crate::direct::info_of;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
     None,
-    /// Confirms some pushes and forgets the jobs.
+    // Basic rules.
     LosesJobs,
-    /// Hands out jobs in the wrong order.
-    LastFirst,
-    /// The numbers of starts don't grow.
-    OldFence,
-    /// Takes a failed job for a finished one.
+    TakesInReverse,
+    ReusesFences,
     FinishesFailures,
-    /// Says that every lease holds.
-    HoldsAll,
+    RenewsLostLeases,
+    // Each of these is correct as long as calls don't overlap, like a store without its lock.
+    ChecksIdThenPushes,
+    ChecksLimitThenPushes,
+    ReportsThenTakes,
+    CountsThenRemoves,
+    ChecksCapThenTakes,
+    // Content.
+    CutsIdsAtNul,
+    CutsErrorsAtNul,
+    CutsGroupsAtNul,
+    WrapsHugeDelays,
+    CutsPayloads,
+    PushAllGoesOn,
+    // Control.
+    DropsAttributes,
+    DropsResults,
+    DropsProgress,
+    SnoozesCostAttempts,
+    QuestionsRenew,
+    HidesCancellations,
+    CancelsByRemoving,
+    IgnoresReplace,
+    IgnoresMaxPostponement,
+    ListsOnePage,
+    AcceptsAnyCursor,
+    SpinsWhilePaused,
+    NeverWakes,
+    ForgetsPauseInCrash,
+    // Groups.
+    IgnoresPriorities,
+    IgnoresCaps,
+    IgnoresRates,
+    IgnoresGroupLimits,
+    ServesGroupsInReverse,
+    NeverPausesGroups,
+    // Steps.
+    DropsSteps,
+    ConfirmsLostSteps,
+    RestartKeepsSteps,
+    ReusesPushTimes,
 }
 
 struct Planted {
     store: MemoryStore,
     bug: Bug,
+    has_features: bool,
+    /// Whether a queue was paused since the last crash.
+    has_paused: AtomicBool,
+}
+
+fn cut_at_nul(text: &mut String) {
+    text.truncate(text.find('\0').unwrap_or(text.len()));
+}
+
+/// The same queue with the default limits.
+fn unlimited(queue: &QueueInfo) -> QueueInfo {
+    info_of(queue.rt(), JobQueue::builder(queue.name()).lease(queue.lease()))
+}
+
+impl Planted {
+    async fn state(&self, queue: &QueueInfo, id: &str) -> Option<JobState> {
+        let mut records =
+            self.store.find(queue, vec![id.to_owned()], Detail::Summary).await.unwrap();
+        records.remove(0).map(|record| record.state)
+    }
+
+    async fn faulty_push(&self, queue: &QueueInfo, mut job: NewJob) -> Result<Pushed, StoreError> {
+        match self.bug {
+            Bug::LosesJobs if job.id.ends_with('7') => {
+                job.id.push_str("-lost");
+                let pushed = self.store.push(queue, job.clone()).await?;
+                self.store.remove(queue, vec![job.id]).await?;
+                return Ok(pushed);
+            }
+            Bug::ChecksIdThenPushes if self.state(queue, &job.id).await.is_none() => {
+                job.replace = Some(Replace::default());
+            }
+            Bug::ChecksLimitThenPushes => {
+                let counts = self.store.counts(queue).await?;
+                if counts.jobs() < queue.max_jobs() && counts.dead < queue.max_dead() {
+                    return self.store.push(&unlimited(queue), job).await;
+                }
+            }
+            Bug::IgnoresGroupLimits if queue.group_limits().max_jobs_per_group.is_some() => {
+                return self.store.push(&unlimited(queue), job).await;
+            }
+            Bug::CutsIdsAtNul => cut_at_nul(&mut job.id),
+            Bug::CutsGroupsAtNul => job.group.iter_mut().for_each(cut_at_nul),
+            Bug::WrapsHugeDelays => {
+                job.delay = Duration::from_nanos(job.delay.as_nanos().try_into().unwrap_or(0));
+            }
+            Bug::CutsPayloads => job.payload.truncate(65_535),
+            Bug::DropsAttributes => job.attributes.clear(),
+            Bug::IgnoresReplace => job.replace = None,
+            Bug::IgnoresMaxPostponement => job.replace = job.replace.map(|_| Replace::default()),
+            Bug::IgnoresPriorities => job.priority = Priority::Normal,
+            _ => {}
+        }
+        self.store.push(queue, job).await
+    }
+
+    async fn faulty_take(
+        &self,
+        queue: &QueueInfo,
+        mut ended: Vec<Ended>,
+        mut limit: usize,
+    ) -> Result<Taken, StoreError> {
+        for Ended { end, .. } in &mut ended {
+            match (self.bug, &mut *end) {
+                (Bug::FinishesFailures, End::Failed { .. }) => *end = End::Finished,
+                (Bug::CutsErrorsAtNul, End::GivenUp { error, .. }) => cut_at_nul(error),
+                (Bug::DropsResults, End::Succeeded { .. }) => *end = End::Finished,
+                (Bug::SnoozesCostAttempts, End::Postponed { delay, reason, .. }) => {
+                    *end = End::failed(reason.clone(), *delay);
+                }
+                _ => {}
+            }
+        }
+        let (mut info, limits) = (queue.clone(), queue.group_limits());
+        match (self.bug, limits.max_running) {
+            (Bug::ReportsThenTakes, _) => {
+                drop(self.store.take(queue, ended.split_off(0), 0).await?);
+            }
+            // Only the scenario with concurrent workers has such a large cap.
+            (Bug::ChecksCapThenTakes, Some(cap @ 5..)) => {
+                let running = self.store.take(queue, ended.split_off(0), 0).await?.counts.running;
+                limit = limit.min(cap.saturating_sub(running) as usize);
+                let builder = JobQueue::builder(queue.name()).lease(queue.lease());
+                let per_group = limits.max_running_per_group.unwrap();
+                info = info_of(queue.rt(), builder.max_running_per_group(per_group));
+            }
+            (Bug::IgnoresCaps, _) if limits.max_running_per_group.is_some() => {
+                info = unlimited(queue);
+            }
+            (Bug::IgnoresRates, _) if limits.rate_per_group.is_some() => info = unlimited(queue),
+            _ => {}
+        }
+        let mut taken = self.store.take(&info, ended, limit).await?;
+        match self.bug {
+            Bug::TakesInReverse => taken.jobs.reverse(),
+            Bug::ReusesFences => taken.jobs.iter_mut().for_each(|job| job.fence = 1),
+            Bug::SpinsWhilePaused if taken.counts.is_paused => {
+                taken.next_due = Some(Duration::ZERO);
+            }
+            Bug::ServesGroupsInReverse => taken.jobs.sort_by(|a, b| b.group.cmp(&a.group)),
+            Bug::ReusesPushTimes => {
+                taken.jobs.iter_mut().for_each(|job| job.pushed_at = Some(SystemTime::UNIX_EPOCH));
+            }
+            _ => {}
+        }
+        Ok(taken)
+    }
 }
 
 impl JobStore for Planted {
-    fn push<'a>(&'a self, queue: &'a QueueInfo, mut job: NewJob) -> StoreFuture<'a, Pushed> {
-        if matches!(self.bug, Bug::LosesJobs) && job.id.ends_with('7') {
-            job.id.push_str("-lost");
-            return Box::pin(async move {
-                let pushed = self.store.push(queue, job.clone()).await?;
-                self.store.remove(queue, vec![job.id]).await?;
-                Ok(pushed)
-            });
-        }
-        self.store.push(queue, job)
+    fn supports(&self, _feature: Feature) -> bool {
+        self.has_features
+    }
+
+    fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
+        Box::pin(self.faulty_push(queue, job))
+    }
+
+    fn push_all<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        jobs: Vec<NewJob>,
+    ) -> StoreFuture<'a, Vec<Result<Pushed, StoreError>>> {
+        Box::pin(async move {
+            let mut results = Vec::new();
+            for job in jobs {
+                results.push(self.push(queue, job).await);
+                if results.last().unwrap().is_err() && self.bug != Bug::PushAllGoesOn {
+                    break;
+                }
+            }
+            Ok(results)
+        })
     }
 
     fn take<'a>(
         &'a self,
         queue: &'a QueueInfo,
-        mut ended: Vec<Ended>,
-        most: usize,
+        ended: Vec<Ended>,
+        limit: usize,
     ) -> StoreFuture<'a, Taken> {
-        if matches!(self.bug, Bug::FinishesFailures) {
-            for ended in &mut ended {
-                if matches!(ended.end, End::Failed { .. }) {
-                    ended.end = End::Finished;
-                }
-            }
-        }
         Box::pin(async move {
-            let mut taken = self.store.take(queue, ended, most).await?;
-            match self.bug {
-                Bug::LastFirst => taken.jobs.reverse(),
-                Bug::OldFence => taken.jobs.iter_mut().for_each(|job| job.fence = 1),
-                _ => {}
+            let Self { store, bug, .. } = self;
+            if *bug == Bug::ForgetsPauseInCrash && !self.has_paused.load(Ordering::Relaxed) {
+                store.control(queue, Command::Resume).await?;
             }
-            Ok(taken)
+            self.faulty_take(queue, ended, limit).await
         })
     }
 
@@ -71,14 +224,13 @@ impl JobStore for Planted {
         queue: &'a QueueInfo,
         since: u64,
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-        self.store.wait(queue, since)
+        self.store.wait(queue, if self.bug == Bug::NeverWakes { u64::MAX } else { since })
     }
 
     fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
         Box::pin(async move {
-            let renewed = self.store.renew(queue, starts).await?;
-            let holds_all = matches!(self.bug, Bug::HoldsAll);
-            Ok(renewed.into_iter().map(|is_held| is_held || holds_all).collect())
+            let renewed = self.store.renew(queue, starts).await?.into_iter();
+            Ok(renewed.map(|is_held| is_held || self.bug == Bug::RenewsLostLeases).collect())
         })
     }
 
@@ -86,9 +238,9 @@ impl JobStore for Planted {
         &'a self,
         queue: &'a QueueInfo,
         after: u64,
-        most: usize,
+        limit: usize,
     ) -> StoreFuture<'a, Vec<DeadJob>> {
-        self.store.dead(queue, after, most)
+        self.store.dead(queue, after, limit)
     }
 
     fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
@@ -96,35 +248,235 @@ impl JobStore for Planted {
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.remove(queue, ids)
+        let Self { store, bug, .. } = self;
+        if *bug != Bug::CountsThenRemoves {
+            return store.remove(queue, ids);
+        }
+        Box::pin(async move {
+            let records = store.find(queue, ids.clone(), Detail::Summary).await?;
+            store.remove(queue, ids).await?;
+            let has_ended = |state| matches!(state, JobState::Succeeded | JobState::Cancelled);
+            Ok(records.iter().flatten().filter(|job| !has_ended(job.state)).count())
+        })
     }
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
         self.store.counts(queue)
     }
+
+    fn update<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        mut updates: Vec<Update>,
+    ) -> StoreFuture<'a, Vec<Hold>> {
+        let Self { store, bug, .. } = self;
+        for update in &mut updates {
+            match bug {
+                Bug::DropsProgress => update.progress = None,
+                Bug::DropsSteps => update.steps.clear(),
+                Bug::QuestionsRenew => update.renews = true,
+                _ => {}
+            }
+        }
+        Box::pin(async move {
+            let replies = store.update(queue, updates.clone()).await?.into_iter().zip(updates);
+            let falsify = |(reply, update): (Hold, Update)| match (bug, reply) {
+                (Bug::HidesCancellations, Hold::Cancelled) => Hold::Held,
+                (Bug::ConfirmsLostSteps, Hold::Lost) if !update.steps.is_empty() => Hold::Held,
+                _ => reply,
+            };
+            Ok(replies.map(falsify).collect())
+        })
+    }
+
+    fn find<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+        self.store.find(queue, ids, detail)
+    }
+
+    fn list<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        filter: Filter,
+        after: Option<String>,
+        limit: usize,
+    ) -> StoreFuture<'a, RecordPage> {
+        Box::pin(async move {
+            match (self.bug, self.store.list(queue, filter, after, limit).await) {
+                (Bug::AcceptsAnyCursor, Err(_)) => Ok(RecordPage::default()),
+                (Bug::ListsOnePage, Ok(mut page)) => {
+                    page.next = None;
+                    Ok(page)
+                }
+                (_, page) => page,
+            }
+        })
+    }
+
+    fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize> {
+        let Self { store, bug, .. } = self;
+        self.has_paused.fetch_or(command == Command::Pause, Ordering::Relaxed);
+        match (bug, command) {
+            (Bug::CancelsByRemoving, Command::Cancel(ids)) => store.remove(queue, ids),
+            (Bug::RestartKeepsSteps, Command::Restart(ids)) => store.repeat(queue, ids),
+            (Bug::NeverPausesGroups, Command::PauseGroup(_)) => Box::pin(async { Ok(1) }),
+            (_, command) => store.control(queue, command),
+        }
+    }
+
+    fn groups<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        query: GroupQuery,
+    ) -> StoreFuture<'a, Vec<GroupStatus>> {
+        self.store.groups(queue, query)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    /// The whole suite, for a store that declares no features.
+    Basic,
+    /// The rules, for a store that declares no features.
+    BasicRules,
+    Rules,
+    Random,
+}
+
+/// Returns the message of the first failure.
+fn failure(bug: Bug, part: Part, seeds: u64) -> Option<String> {
+    (0..seeds).find_map(|seed| {
+        let run = Explore::new().run_seed(seed, async |rt| {
+            let (store, has_features) =
+                (MemoryStore::new(), matches!(part, Part::Rules | Part::Random));
+            let open = async || {
+                store.crash();
+                Planted {
+                    store: store.clone(),
+                    bug,
+                    has_features,
+                    has_paused: AtomicBool::new(false),
+                }
+            };
+            match part {
+                Part::Basic => Suite::new(&rt).check(open).await,
+                Part::Random => Suite::new(&rt).check_random(open).await,
+                _ => Suite::new(&rt).check_rules(open().await).await,
+            }
+        });
+        run.err().map(|failure| failure.to_string())
+    })
+}
+
+#[track_caller]
+fn assert_found(part: Part, seeds: u64, bugs: &[(Bug, &str)]) {
+    let mut missed = Vec::new();
+    for (bug, expected) in bugs {
+        let message = failure(*bug, part, seeds);
+        if !message.as_ref().is_some_and(|message| message.contains(expected)) {
+            missed.push(format!("{bug:?}: expected `{expected}` in {message:?}"));
+        }
+    }
+    assert!(missed.is_empty(), "{}", missed.join("\n"));
 }
 
 #[test]
-fn planted_bugs_are_found() {
-    for bug in [
-        Bug::None,
-        Bug::LosesJobs,
-        Bug::LastFirst,
-        Bug::OldFence,
-        Bug::FinishesFailures,
-        Bug::HoldsAll,
-    ] {
-        let is_found = (0..20).any(|seed| {
-            let run = Explore::new().run_seed(seed, async |rt| {
-                let store = MemoryStore::new();
-                let open = async || {
-                    store.crash();
-                    Planted { store: store.clone(), bug }
-                };
-                Suite::new(&rt).check(open).await;
-            });
-            run.is_err()
-        });
-        assert_eq!(is_found, !matches!(bug, Bug::None), "{bug:?}");
+fn a_wrapper_without_bugs_passes() {
+    for (part, seeds) in
+        [(Part::Basic, 20), (Part::BasicRules, 3), (Part::Rules, 3), (Part::Random, 10)]
+    {
+        assert_eq!(failure(Bug::None, part, seeds), None);
     }
+}
+
+#[test]
+fn bugs_in_the_basic_rules_are_found() {
+    for bug in [
+        Bug::LosesJobs,
+        Bug::TakesInReverse,
+        Bug::ReusesFences,
+        Bug::FinishesFailures,
+        Bug::RenewsLostLeases,
+    ] {
+        assert!(failure(bug, Part::Basic, 20).is_some(), "{bug:?}");
+    }
+}
+
+#[test]
+fn calls_that_are_not_atomic_are_found() {
+    let bugs = [
+        (Bug::ChecksIdThenPushes, "concurrent_pushes_store_an_id_once"),
+        (Bug::ChecksLimitThenPushes, "concurrent_pushes_keep_the_limit"),
+        (Bug::ReportsThenTakes, "a_release_and_a_take_are_one_step"),
+        (Bug::CountsThenRemoves, "concurrent_retries_and_removals_count_once"),
+    ];
+    assert_found(Part::BasicRules, 5, &bugs);
+    assert_found(Part::Rules, 20, &[(Bug::ChecksCapThenTakes, "whether the queue has a slot")]);
+}
+
+#[test]
+fn unusual_content_is_checked_in_a_store_without_features() {
+    let bugs = [
+        (Bug::CutsIdsAtNul, "texts_may_contain_any_character"),
+        (Bug::CutsErrorsAtNul, "texts_may_contain_any_character"),
+        (Bug::WrapsHugeDelays, "delays_may_be_huge"),
+        (Bug::CutsPayloads, "payloads_may_be_large"),
+        (Bug::PushAllGoesOn, "push_all_stops_at_the_first_error"),
+        (Bug::NeverWakes, "a_push_ends_a_wait"),
+    ];
+    assert_found(Part::BasicRules, 1, &bugs);
+}
+
+#[test]
+fn the_rules_find_bugs_in_each_feature() {
+    // Several scenarios notice most of these, and any of them may be the first.
+    let any = ", expected ";
+    let bugs = [
+        (Bug::DropsAttributes, "attributes"),
+        (Bug::DropsResults, "result"),
+        (Bug::DropsProgress, "progress"),
+        (Bug::SnoozesCostAttempts, any),
+        (Bug::QuestionsRenew, "only_some_updates_renew_a_lease"),
+        (Bug::HidesCancellations, "[Held], expected [Cancelled]"),
+        (Bug::CancelsByRemoving, any),
+        (Bug::IgnoresReplace, "`is_new`"),
+        (Bug::IgnoresMaxPostponement, "postponement_is_limited"),
+        (Bug::ListsOnePage, "list"),
+        (Bug::AcceptsAnyCursor, "an_invalid_cursor_is_refused"),
+        (Bug::SpinsWhilePaused, "a_pause_only_stops_takes"),
+        (Bug::CutsGroupsAtNul, "group_names_may_contain_any_character"),
+        (Bug::IgnoresPriorities, any),
+        (Bug::IgnoresCaps, any),
+        (Bug::IgnoresRates, "a_rate_allows_a_burst"),
+        (Bug::IgnoresGroupLimits, "groups_have_limits"),
+        (Bug::ServesGroupsInReverse, "the jobs that were taken"),
+        (Bug::NeverPausesGroups, any),
+        (Bug::DropsSteps, "step"),
+        (Bug::ConfirmsLostSteps, "an_attempt_that_lost_its_job_stores_no_step"),
+        (Bug::RestartKeepsSteps, "a_dead_job_keeps_its_steps"),
+        (Bug::ReusesPushTimes, "a_later_job_with_the_same_id_starts_afresh"),
+    ];
+    assert_found(Part::Rules, 1, &bugs);
+}
+
+#[test]
+fn the_model_finds_bugs_in_each_feature() {
+    let bugs = [
+        Bug::DropsResults,
+        Bug::DropsProgress,
+        Bug::HidesCancellations,
+        Bug::IgnoresReplace,
+        Bug::ListsOnePage,
+        Bug::ForgetsPauseInCrash,
+        Bug::IgnoresPriorities,
+        Bug::IgnoresCaps,
+        Bug::ServesGroupsInReverse,
+        Bug::NeverPausesGroups,
+        Bug::DropsSteps,
+    ];
+    assert_found(Part::Random, 100, &bugs.map(|bug| (bug, "The last calls")));
 }

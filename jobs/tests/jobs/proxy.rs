@@ -1,24 +1,54 @@
-//! A store in front of another one, which delays, fails and counts calls.
+//! A store that forwards its calls to another one, through a hook that can delay, fail or record them.
 
-use std::pin::Pin;
+use std::future::ready;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mtaio_jobs::store::{
-    Counts, DeadJob, Ended, JobStore, NewJob, Pushed, QueueInfo, Start, StoreError, StoreFuture,
-    Taken,
+    Command, Counts, DeadJob, Detail, Ended, Feature, Filter, GroupQuery, GroupStatus, Hold,
+    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, Start, StoreError, StoreFuture,
+    Taken, Update,
 };
 use mtaio_runtime::{Runtime, RuntimeExt};
 
 #[derive(Clone)]
-pub(crate) struct Proxy {
+pub(crate) struct Proxy<H = Arc<Mutex<State>>> {
     store: Arc<dyn JobStore>,
-    state: Arc<Mutex<State>>,
+    pub(crate) hook: H,
 }
 
+pub(crate) trait Hook: Send + Sync + 'static {
+    /// Returns `false` to hide one of the store's features.
+    fn supports(&self, _: Feature) -> bool {
+        true
+    }
+
+    /// Wraps every call except `wait`. The call reaches the store only if `next` is polled.
+    fn around<'a, T: Send + 'a>(
+        &'a self,
+        call: Call,
+        queue: &'a QueueInfo,
+        next: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T>;
+}
+
+#[allow(dead_code, reason = "the Redis tests have no hook that reads the fields")]
+pub(crate) enum Call {
+    Push,
+    /// Holds the number of jobs.
+    PushAll(usize),
+    Take,
+    Renew,
+    Update(Vec<Update>),
+    Find,
+    Other,
+}
+
+/// The settings and counters of the default hook, which hides all optional features.
 #[derive(Default)]
 pub(crate) struct State {
-    /// Pushes take a random time up to this.
+    /// The maximum of each push's random delay.
     pub(crate) push_jitter: Duration,
     pub(crate) take_delay: Duration,
     pub(crate) renewal_delay: Duration,
@@ -30,78 +60,178 @@ pub(crate) struct State {
 
 impl Proxy {
     pub(crate) fn new(store: impl JobStore) -> Self {
-        Self { store: Arc::new(store), state: Arc::default() }
+        Self::with_hook(store, Arc::default())
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        self.hook.lock().unwrap()
     }
 }
 
-impl JobStore for Proxy {
-    fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
-        let delay = self.state().push_jitter * (queue.rt().entropy() % 100) as u32 / 100;
+impl Hook for Arc<Mutex<State>> {
+    fn supports(&self, _: Feature) -> bool {
+        false
+    }
+
+    fn around<'a, T: Send + 'a>(
+        &'a self,
+        call: Call,
+        queue: &'a QueueInfo,
+        next: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        let (rt, mut state) = (queue.rt(), self.lock().unwrap());
+        let (delay, error) = match call {
+            Call::Push => (state.push_jitter * (rt.entropy() % 100) as u32 / 100, None),
+            Call::Take => {
+                state.takes += 1;
+                (state.take_delay, state.error)
+            }
+            Call::Renew => (state.renewal_delay, None),
+            _ => return next,
+        };
+        let renewal_began = matches!(call, Call::Renew).then(|| rt.now());
         Box::pin(async move {
-            queue.rt().sleep(delay).await;
-            self.store.push(queue, job).await
+            rt.sleep(delay).await;
+            if let Some(error) = error {
+                return Err(error());
+            }
+            let result = next.await;
+            if let Some(began) = renewal_began {
+                let mut state = self.lock().unwrap();
+                state.slowest_renewal = state.slowest_renewal.max(rt.now() - began);
+            }
+            result
         })
+    }
+}
+
+impl<H: Hook> Proxy<H> {
+    pub(crate) fn with_hook(store: impl JobStore, hook: H) -> Self {
+        Self { store: Arc::new(store), hook }
+    }
+
+    fn call<'a, T: Send + 'a>(
+        &'a self,
+        call: Call,
+        queue: &'a QueueInfo,
+        forward: impl FnOnce() -> StoreFuture<'a, T> + Send + 'a,
+    ) -> StoreFuture<'a, T> {
+        // Some stores start a call before its future is polled, so create that future lazily.
+        self.hook.around(call, queue, Box::pin(async move { forward().await }))
+    }
+
+    fn call_if<'a, T: Send + 'a>(
+        &'a self,
+        feature: Feature,
+        call: Call,
+        queue: &'a QueueInfo,
+        forward: impl FnOnce() -> StoreFuture<'a, T> + Send + 'a,
+    ) -> StoreFuture<'a, T> {
+        if !self.hook.supports(feature) {
+            return Box::pin(ready(Err(StoreError::Unsupported { feature })));
+        }
+        self.call(call, queue, forward)
+    }
+}
+
+impl<H: Hook> JobStore for Proxy<H> {
+    fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
+        self.call(Call::Push, queue, move || self.store.push(queue, job))
     }
 
     fn take<'a>(
         &'a self,
         queue: &'a QueueInfo,
         ended: Vec<Ended>,
-        most: usize,
+        limit: usize,
     ) -> StoreFuture<'a, Taken> {
-        let mut state = self.state();
-        state.takes += 1;
-        let State { error, take_delay, .. } = *state;
-        Box::pin(async move {
-            queue.rt().sleep(take_delay).await;
-            match error {
-                Some(error) => Err(error()),
-                None => self.store.take(queue, ended, most).await,
-            }
-        })
+        self.call(Call::Take, queue, move || self.store.take(queue, ended, limit))
     }
 
-    fn wait<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        since: u64,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+    fn wait<'a>(&'a self, queue: &'a QueueInfo, since: u64) -> BoxFuture<'a, ()> {
         self.store.wait(queue, since)
     }
 
     fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        let (began, delay) = (queue.rt().now(), self.state().renewal_delay);
-        Box::pin(async move {
-            queue.rt().sleep(delay).await;
-            let renewed = self.store.renew(queue, starts).await;
-            let mut state = self.state();
-            state.slowest_renewal = state.slowest_renewal.max(queue.rt().now() - began);
-            renewed
-        })
+        self.call(Call::Renew, queue, move || self.store.renew(queue, starts))
     }
 
     fn dead<'a>(
         &'a self,
         queue: &'a QueueInfo,
         after: u64,
-        most: usize,
+        limit: usize,
     ) -> StoreFuture<'a, Vec<DeadJob>> {
-        self.store.dead(queue, after, most)
+        self.call(Call::Other, queue, move || self.store.dead(queue, after, limit))
     }
 
     fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.repeat(queue, ids)
+        self.call(Call::Other, queue, move || self.store.repeat(queue, ids))
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.remove(queue, ids)
+        self.call(Call::Other, queue, move || self.store.remove(queue, ids))
     }
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
-        self.store.counts(queue)
+        self.call(Call::Other, queue, move || self.store.counts(queue))
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.hook.supports(feature) && self.store.supports(feature)
+    }
+
+    fn push_all<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        jobs: Vec<NewJob>,
+    ) -> StoreFuture<'a, Vec<Result<Pushed, StoreError>>> {
+        self.call(Call::PushAll(jobs.len()), queue, move || self.store.push_all(queue, jobs))
+    }
+
+    fn update<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        updates: Vec<Update>,
+    ) -> StoreFuture<'a, Vec<Hold>> {
+        let call = Call::Update(updates.clone());
+        self.call_if(Feature::Control, call, queue, move || self.store.update(queue, updates))
+    }
+
+    fn find<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+        self.call_if(Feature::Control, Call::Find, queue, move || {
+            self.store.find(queue, ids, detail)
+        })
+    }
+
+    fn list<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        filter: Filter,
+        after: Option<String>,
+        limit: usize,
+    ) -> StoreFuture<'a, RecordPage> {
+        self.call_if(Feature::Control, Call::Other, queue, move || {
+            self.store.list(queue, filter, after, limit)
+        })
+    }
+
+    fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize> {
+        self.call_if(Feature::Control, Call::Other, queue, move || {
+            self.store.control(queue, command)
+        })
+    }
+
+    fn groups<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        query: GroupQuery,
+    ) -> StoreFuture<'a, Vec<GroupStatus>> {
+        self.call_if(Feature::Groups, Call::Other, queue, move || self.store.groups(queue, query))
     }
 }

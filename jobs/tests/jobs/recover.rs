@@ -16,14 +16,14 @@ const PAGE: usize = 4096;
 const JOBS: u64 = 400;
 const DEAD: u64 = 3;
 
-/// No page has more entries of jobs.
+/// An upper bound on the job entries in one page.
 const MOST_IN_PAGE: u64 = 150;
 
-/// The first byte of a page with rows, and of one with links to others and their checksums.
+/// A page's first byte: a leaf holds rows, and a branch holds links to other pages and their checksums.
 const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 
-/// `name` is that of a queue whose own one is lost, or of one with unchecked jobs.
+/// Pass `name` to open a queue that lost its original name, or one that holds unchecked jobs.
 fn open<R: Runtime>(
     rt: &R,
     folder: &Folder,
@@ -35,7 +35,7 @@ fn open<R: Runtime>(
     queue.max_attempts(1).remember(Duration::from_secs(60), 1).build(rt, store).unwrap()
 }
 
-/// The value of the job 1 is larger than a page.
+/// Job 1's value is larger than a page.
 fn value(id: impl ToString) -> String {
     let id = id.to_string();
     format!("{id} {}", "x".repeat(if id == "1" { 3 * PAGE } else { 200 }))
@@ -62,7 +62,7 @@ async fn fill<R: Runtime>(rt: &R, folder: &Folder) -> Vec<u8> {
     fs::read(folder.file()).unwrap()
 }
 
-/// Runs the jobs that wait, which have their values and the order of their keys.
+/// Runs the waiting jobs, and checks their values and their order within each key.
 async fn run<R: Runtime>(rt: &R, queue: &JobQueue<String>, how: &str) {
     let waiting = queue.counts().await.unwrap().waiting;
     let last: Mutex<BTreeMap<String, u64>> = Mutex::default();
@@ -76,7 +76,7 @@ async fn run<R: Runtime>(rt: &R, queue: &JobQueue<String>, how: &str) {
             }
             Ok(())
         });
-        // A value that can't be decoded is no call.
+        // A value that can't be decoded never reaches the handler, so the run would hang.
         let report = mtaio::time::timeout(rt, Duration::from_secs(60), report).await.expect(how);
         assert_eq!(report.succeeded, waiting, "{how}");
     }
@@ -129,7 +129,7 @@ fn page(file: &mut [u8], number: usize) -> &mut [u8] {
     &mut file[number * PAGE..][..PAGE]
 }
 
-/// The pages that are not empty. Which one has what differs from run to run.
+/// The pages that are not empty. Their layout differs from run to run.
 fn used(file: &[u8]) -> Vec<usize> {
     let pages = file.chunks(PAGE).enumerate();
     pages.filter(|(_, page)| page.iter().any(|byte| *byte != 0)).map(|(at, _)| at).collect()
@@ -144,7 +144,7 @@ fn a_damaged_page_costs_only_the_jobs_in_it() {
         assert_eq!((all.jobs, all.dead, all.lost), (JOBS, DEAD, Some(0)));
         assert_eq!(all.unchecked, BTreeMap::new());
 
-        // All pages that lead to others, and a sample of the rest.
+        // All pages that link to others, and a sample of the rest.
         let pages = used(&whole).into_iter().filter(|number| {
             let page = &whole[number * PAGE..][..PAGE];
             let names_the_table = page[..64].windows(4).any(|name| name == b"jobs");
@@ -156,7 +156,7 @@ fn a_damaged_page_costs_only_the_jobs_in_it() {
                 page(&mut damaged, number).fill(0);
                 format!("page {number} is empty")
             } else {
-                // Near the start, where each page has something.
+                // Flip a bit near the start, where every page holds data.
                 page(&mut damaged, number)[9 + turn] ^= 0x10;
                 format!("a bit of page {number} is wrong")
             };
@@ -186,7 +186,7 @@ fn jobs_whose_checksums_are_lost_are_set_aside() {
     .unwrap();
 }
 
-/// Loose pages have both: the one with the wrong value, and the leftovers of jobs that have ended.
+/// Unlinked pages hold both the job with the damaged value and the remains of jobs that have ended.
 #[test]
 fn wrong_values_and_ended_jobs_do_not_come_back() {
     let folder = Folder::new();

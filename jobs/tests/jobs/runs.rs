@@ -1,4 +1,4 @@
-//! Workers: how many, and how they stop.
+//! Worker concurrency and shutdown.
 
 use std::error::Error;
 use std::fmt;
@@ -118,7 +118,7 @@ impl<'de> Deserialize<'de> for Fragile {
     }
 }
 
-/// Its text panics.
+/// Its `Display` implementation panics.
 #[derive(Debug)]
 struct Mute;
 

@@ -132,7 +132,7 @@ pub(crate) async fn only_the_job_that_crashes_its_process_dies(sim: &Sim, store:
     assert_eq!(crash_loop(sim, &store, 4, 4, SECOND).await, [0]);
 }
 
-/// The time comes while the pushes are still going on.
+/// The jobs become due while pushes are still in progress.
 pub(crate) async fn jobs_with_the_same_due_time_run_in_push_order(sim: &Sim, store: Proxy) {
     store.state().push_jitter = 10 * MILLISECOND;
     let (queue, time) = (queue(sim, &store), sim.wall_clock() + Duration::from_micros(600_500));

@@ -1,4 +1,4 @@
-//! Jobs at times of the calendar.
+//! Cron schedules.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,7 +11,8 @@ use mtaio_sim::{Explore, Faults, Sim};
 
 use crate::clock::{Clock, day};
 use crate::common::on_every_runtime;
-use crate::instance::{Instance, Remote};
+use crate::instance::Instance;
+use crate::proxy::Proxy;
 use crate::stores::{Notes, builder, push, run_calls, stores};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -25,7 +26,7 @@ fn schedule(queue: &JobQueue<String>, expression: &str, name: &str) -> ScheduleB
     queue.schedule(expression, name, |_time| String::new())
 }
 
-/// Runs jobs for a while, and returns their ids without the year, the seconds and the name, which is `name`.
+/// Runs jobs for a while, and returns their ids without `name`, the year and the seconds.
 async fn ran<R: Runtime>(
     rt: &R,
     queue: &JobQueue<String>,
@@ -80,7 +81,7 @@ fn one_of_five_instances_runs_each_job() {
             let own = queue(&clock, &store);
             schedule(&own, "*/10 * * * *", "often").start().unwrap()
         };
-        // Until it has found the store.
+        // Give the first instance time to reach the store.
         let mut instances = vec![start()];
         rt.sleep(MINUTE).await;
         let work = queue(&rt, &store);
@@ -107,7 +108,7 @@ fn one_of_five_instances_runs_each_job() {
     });
 }
 
-/// Without such outages, none is missing.
+/// Clock skew alone loses no job.
 #[test]
 fn no_job_is_missing_while_an_instance_runs() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
@@ -148,7 +149,7 @@ fn what_an_outage_missed_runs_once_or_is_skipped() {
     });
 }
 
-/// A deployment at noon doesn't run the job of the night.
+/// A deployment at noon doesn't run the nightly job.
 #[test]
 fn a_new_schedule_and_a_new_expression_have_missed_nothing() {
     Sim::run(0, |rt| async move {
@@ -162,7 +163,7 @@ fn a_new_schedule_and_a_new_expression_have_missed_nothing() {
         clock.set(day(1, 32_395));
         assert_eq!(ran(&rt, &queue, "daily", MINUTE).await, ["01-02T09:00"]);
         drop(morning);
-        // The same one again: its last job has run.
+        // Restart the same schedule, whose latest job has already run.
         let _morning = schedule(&queue, "0 9 * * *", "daily").start().unwrap();
         assert!(ran(&rt, &queue, "daily", 5 * MINUTE).await.is_empty());
     });
@@ -173,7 +174,7 @@ fn a_full_queue_and_a_store_out_of_reach_delay_the_job() {
     Sim::run(0, |rt| async move {
         let store = MemoryStore::new();
         let instance = Instance::new(&rt, Net::new(&rt).host("api"));
-        let remote = Remote { store: store.clone(), instance: instance.clone() };
+        let remote = Proxy::with_hook(store.clone(), instance.clone());
         let queue: JobQueue<String> =
             builder("reports").max_jobs(1).build(&instance, remote).unwrap();
         let _often = schedule(&queue, "*/10 * * * *", "often").start().unwrap();
@@ -228,7 +229,7 @@ fn days_on_which_the_clock_jumps() {
         ),
         // 2:30 comes twice on 26 October.
         (298, BERLIN, "30 2 * * *", &["10-26T00:30", "10-27T01:30"]),
-        // Each hour, also if it has the same name.
+        // An hourly job runs every hour, even when the local time repeats.
         (
             298,
             BERLIN,
@@ -268,7 +269,7 @@ fn days_on_which_the_clock_jumps() {
     ];
     Sim::run(0, |rt| async move {
         for (number, zone, expression, expected) in cases {
-            // Just before that day, an hour a minute.
+            // Start just before that day, and let an hour pass each minute.
             let clock = Clock::new(&rt, day(number, 0) - Duration::from_secs(1)).fast(60);
             let queue = queue(&clock, &MemoryStore::new());
             let schedule = schedule(&queue, expression, "s").time_zone(zone).start().unwrap();
@@ -279,7 +280,7 @@ fn days_on_which_the_clock_jumps() {
     });
 }
 
-/// The last time that was due and the next one are found in different ways.
+/// The previous and the next due time are computed differently, and must agree.
 #[test]
 fn what_runs_is_what_was_next() {
     // The day before the clock jumps, at night or at midnight.
@@ -363,7 +364,7 @@ fn a_schedule_ends_with_its_handle_or_its_supervisor() {
         rt.sleep(5 * MINUTE).await;
         assert_eq!(queue.counts().await.unwrap().jobs(), jobs);
 
-        // A token of its own ends it, too, and frees its name only with the handle.
+        // A token also stops the schedule, but its name stays taken until the handle is gone.
         let stop = CancellationToken::new();
         let held = schedule(&queue, "* * * * *", "often").until(&stop).start().unwrap();
         stop.cancel();
@@ -373,7 +374,7 @@ fn a_schedule_ends_with_its_handle_or_its_supervisor() {
     });
 }
 
-/// It is tried again, and the next time has its own job.
+/// The call that panicked is retried until it produces the job.
 #[test]
 fn a_panic_ends_no_schedule() {
     Sim::run(0, |rt| async move {

@@ -75,7 +75,7 @@ async fn odd_ids_and_keys_are_kept_apart<R: Runtime>(rt: R) {
     }
 }
 
-/// It is closed by the end of the last run, if its queue was dropped before.
+/// If the queue was dropped first, the file is closed when the last run ends.
 async fn a_file_stays_open_while_its_jobs_run<R: Runtime>(rt: R) {
     let folder = Folder::new();
     let queue = builder("tests").build(&rt, FileStore::open(folder.file()).unwrap()).unwrap();
@@ -136,7 +136,7 @@ fn a_clock_that_is_set_back_by_a_day_stops_nothing() {
     });
 }
 
-/// Many free workers take jobs in portions, so that other callers of the store get their turn.
+/// Many free workers take jobs in batches, so that other callers of the store get their turn.
 #[test]
 fn any_number_of_workers_can_run() {
     Sim::run(0, |rt| async move {

@@ -1,18 +1,16 @@
 //! Helpers for scenarios in virtual time, and a store that records the calls that matter to them.
 
-use std::pin::Pin;
+use std::future::ready;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use mtaio_jobs::store::{
-    Command, Counts, DeadJob, Detail, Ended, Feature, Hold, JobRecord, JobStore, NewJob, Pushed,
-    QueueInfo, Start, StoreError, StoreFuture, Taken, Update,
-};
+use mtaio_jobs::store::{Feature, JobStore, QueueInfo, StoreError, StoreFuture, Update};
 use mtaio_jobs::{Job, JobQueue, JobState, MemoryStore, RunReport};
 use mtaio_runtime::{RuntimeExt, Task};
 use mtaio_sim::{Explore, Sim};
 
+use crate::proxy::{Call, Hook, Proxy};
 use crate::stores::stores;
 
 pub(crate) type Store = Arc<dyn JobStore>;
@@ -32,7 +30,7 @@ pub(crate) fn on_each_store(scenario: impl AsyncFn(Sim, Store) -> anyhow::Result
 
 /// Runs a scenario with a few seeds on a [`Spy`].
 pub(crate) fn on_spy(scenario: impl AsyncFn(Sim, Spy) -> anyhow::Result<()>) {
-    simulate(&|sim| Box::pin(scenario(sim, Spy::default())));
+    simulate(&|sim| Box::pin(scenario(sim, Spy::with_hook(MemoryStore::new(), Arc::default()))));
 }
 
 fn simulate<'a>(scenario: &dyn Fn(Sim) -> LocalBoxFuture<'a, anyhow::Result<()>>) {
@@ -63,12 +61,8 @@ pub(crate) async fn state(queue: &JobQueue<u32>, id: &str) -> JobState {
     queue.status(id).await.unwrap().state
 }
 
-/// A [`MemoryStore`] without lists and groups, whose calls are recorded and can fail.
-#[derive(Clone, Default)]
-pub(crate) struct Spy {
-    pub(crate) store: MemoryStore,
-    calls: Arc<Mutex<Calls>>,
-}
+/// A store without groups, whose calls are recorded and can fail.
+pub(crate) type Spy = Proxy<Arc<Mutex<Calls>>>;
 
 #[derive(Default)]
 pub(crate) struct Calls {
@@ -83,7 +77,7 @@ pub(crate) struct Calls {
 
 impl Spy {
     pub(crate) fn calls(&self) -> MutexGuard<'_, Calls> {
-        self.calls.lock().unwrap()
+        self.hook.lock().unwrap()
     }
 
     /// The number of steps in each call that had any.
@@ -91,98 +85,35 @@ impl Spy {
         let steps = |call: &Vec<Update>| call.iter().map(|update| update.steps.len()).sum();
         self.calls().updates.iter().map(steps).filter(|steps| *steps > 0).collect()
     }
-
-    fn unless_down<'a, T: Send + 'a>(&self, call: StoreFuture<'a, T>) -> StoreFuture<'a, T> {
-        if self.calls().is_down {
-            Box::pin(async { Err(StoreError::unavailable("down")) })
-        } else {
-            call
-        }
-    }
 }
 
-impl JobStore for Spy {
-    fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
-        self.store.push(queue, job)
-    }
-
-    fn take<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        ended: Vec<Ended>,
-        most: usize,
-    ) -> StoreFuture<'a, Taken> {
-        self.store.take(queue, ended, most)
-    }
-
-    fn wait<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        since: u64,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-        self.store.wait(queue, since)
-    }
-
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        self.store.renew(queue, starts)
-    }
-
-    fn dead<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        after: u64,
-        most: usize,
-    ) -> StoreFuture<'a, Vec<DeadJob>> {
-        self.store.dead(queue, after, most)
-    }
-
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.repeat(queue, ids)
-    }
-
-    fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.remove(queue, ids)
-    }
-
-    fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
-        self.store.counts(queue)
-    }
-
+impl Hook for Arc<Mutex<Calls>> {
     fn supports(&self, feature: Feature) -> bool {
         feature != Feature::Groups
     }
 
-    fn push_all<'a>(
+    fn around<'a, T: Send + 'a>(
         &'a self,
-        queue: &'a QueueInfo,
-        jobs: Vec<NewJob>,
-    ) -> StoreFuture<'a, Vec<Result<Pushed, StoreError>>> {
-        self.calls().chunks.push(jobs.len());
-        self.unless_down(self.store.push_all(queue, jobs))
-    }
-
-    fn update<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        updates: Vec<Update>,
-    ) -> StoreFuture<'a, Vec<Hold>> {
-        self.calls().updates.push(updates.clone());
-        if self.calls().is_full && updates.iter().any(|update| !update.steps.is_empty()) {
-            return Box::pin(async { Err(StoreError::NoSpace { reason: "planted".into() }) });
+        call: Call,
+        _: &'a QueueInfo,
+        next: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        let mut calls = self.lock().unwrap();
+        match call {
+            Call::PushAll(jobs) => calls.chunks.push(jobs),
+            Call::Update(updates) => {
+                let has_steps = updates.iter().any(|update| !update.steps.is_empty());
+                calls.updates.push(updates);
+                if calls.is_full && has_steps {
+                    return Box::pin(ready(Err(StoreError::NoSpace { reason: "planted".into() })));
+                }
+            }
+            Call::Find => {}
+            _ => return next,
         }
-        self.unless_down(self.store.update(queue, updates))
-    }
-
-    fn find<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        ids: Vec<String>,
-        detail: Detail,
-    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
-        self.unless_down(self.store.find(queue, ids, detail))
-    }
-
-    fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize> {
-        self.store.control(queue, command)
+        if calls.is_down {
+            return Box::pin(ready(Err(StoreError::unavailable("down"))));
+        }
+        next
     }
 }

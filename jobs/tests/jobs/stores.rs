@@ -1,4 +1,4 @@
-//! The stores, and what tests do with a queue.
+//! The stores under test, and helpers for queues.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -13,18 +13,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 thread_local! {
-    /// Opened once per test, as an unoptimized build takes long for it.
+    /// Opened once per test, because opening is slow in an unoptimized build.
     static FILE: FileStore = FileStore::open_on(&MemoryDisk::new()).expect("an empty disk");
     static CALLS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// One of each. The queues that are built after this are new.
+/// Returns one store of each kind. Queues built after this call get fresh names, so they start empty.
 pub(crate) fn stores() -> Vec<Arc<dyn JobStore>> {
     CALLS.set(CALLS.get() + 1);
     vec![Arc::new(MemoryStore::new()), Arc::new(FILE.with(Clone::clone))]
 }
 
-/// A queue with short pauses.
+/// A queue with a short backoff.
 pub(crate) fn builder<T: Serialize + DeserializeOwned + 'static>(name: &str) -> JobQueueBuilder<T> {
     let name = format!("{name} {}", CALLS.get());
     JobQueue::builder(name).backoff(Backoff::constant(Duration::from_millis(10)))
@@ -41,7 +41,7 @@ pub(crate) async fn push(queue: &JobQueue<String>, values: &[&str]) {
     }
 }
 
-/// What jobs have noted.
+/// A log that handlers append to.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notes(Arc<Mutex<Vec<String>>>);
 

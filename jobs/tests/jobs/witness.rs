@@ -1,4 +1,4 @@
-//! Workers whose process may die or freeze at any time, and a database that sees what they do.
+//! Workers whose process may die or freeze at any time, and a database that checks what they do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,19 +11,19 @@ use mtaio_sim::Sim;
 
 use super::instance::Instance;
 
-/// A database that notes what the workers do, and rejects writes of older starts.
+/// A database that records what the workers do, and rejects writes with a stale fencing token.
 #[derive(Clone, Default)]
 pub(crate) struct Witness(Arc<Mutex<State>>);
 
 #[derive(Default)]
 pub(crate) struct State {
-    /// The starts that run now: instance, key and fence.
+    /// The instance, key and fencing token of each running attempt.
     running: Vec<(usize, String, u64)>,
-    /// For each key the fence of its last start.
+    /// For each key, the fencing token of its latest attempt.
     started: BTreeMap<String, u64>,
-    /// For each key the greatest fence that has written.
+    /// For each key, the highest fencing token of any write.
     fences: BTreeMap<String, u64>,
-    /// For each key the jobs in the order of their first writes. A failover begins a new list.
+    /// For each key, the jobs in the order of their first writes. A failover begins a new list.
     written: BTreeMap<(String, usize), Vec<u32>>,
     frozen_fences: Vec<u64>,
     /// The number of confirmed pushes.
@@ -31,22 +31,22 @@ pub(crate) struct State {
     failovers: Vec<Failover>,
 }
 
-/// A failover of the store that lost its last changes.
+/// A failover in which the store lost its latest changes.
 struct Failover {
     /// The jobs whose pushes may be lost.
     pushes: Range<u32>,
-    /// The fences of the new primary's first starts. Older starts may still run beside them.
+    /// The fencing tokens of the new primary's first attempts, which older attempts may overlap.
     fences: Range<u64>,
 }
 
 impl State {
-    /// The number of failovers before a start.
+    /// The number of failovers before an attempt.
     fn failovers_before(&self, fence: u64) -> usize {
         self.failovers.iter().filter(|failover| failover.fences.start <= fence).count()
     }
 }
 
-/// Removed from the running ones when it is dropped.
+/// Marks an attempt as running until it is dropped.
 pub(crate) struct Running(Witness, u64);
 
 impl Drop for Running {
@@ -78,7 +78,7 @@ impl Witness {
         Running(self.clone(), fence)
     }
 
-    /// All that runs on the instance may now overlap with later starts.
+    /// Allows the instance's running attempts to overlap later ones.
     fn freeze(&self, instance: usize) {
         let mut state = self.lock();
         let State { running, frozen_fences, .. } = &mut *state;
@@ -115,7 +115,7 @@ impl Witness {
         self.lock().pushed
     }
 
-    /// The store has lost its changes since the push of this number. From now on, its starts have at least this fence.
+    /// Records that the store lost its changes after `pushed` pushes, and that its fencing tokens now start at `fence`.
     pub(crate) fn fail_over(&self, pushed: u32, fence: u64, lease: Duration) {
         let mut state = self.lock();
         let pushes = pushed..state.pushed;
@@ -123,14 +123,14 @@ impl Witness {
         state.failovers.push(Failover { pushes, fences });
     }
 
-    /// Whether the store may have forgotten a start.
+    /// Whether the store may have forgotten an attempt.
     fn may_be_forgotten(&self, fence: u64) -> bool {
         let state = self.lock();
         state.failovers_before(fence) < state.failovers.len()
     }
 
-    /// Checks that this number of jobs was done, and those of a key in the order of their pushes. Returns those that
-    /// were not done and may be lost by a failover.
+    /// Checks that `jobs` jobs ran, in push order for each key. Returns the missing ones, which a failover must account
+    /// for.
     pub(crate) fn check(&self, jobs: u32) -> Vec<u32> {
         let State { written, failovers, .. } = &*self.lock();
         for ((key, _), written) in written {
@@ -190,7 +190,7 @@ pub(crate) fn work(number: usize, instance: &Instance, queue: JobQueue<String>, 
         .detach();
 }
 
-/// Pushes this number of jobs one after another, in a task.
+/// Spawns a task that pushes `jobs` jobs, one after another.
 pub(crate) fn push_all(
     sim: &Sim,
     queue: &JobQueue<String>,
@@ -210,7 +210,7 @@ pub(crate) fn push_all(
 /// Pushes a job with one of four keys.
 pub(crate) async fn push(sim: &Sim, queue: &JobQueue<String>, number: u32) -> PushReceipt {
     let (value, key) = (number.to_string(), number % 4);
-    // A push without an answer is repeated.
+    // Retry until the store confirms the push.
     loop {
         match queue.push(&value).id(number).key(key).await {
             Ok(receipt) => return receipt,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, JobState, MemoryStore};
+use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, JobState};
 use mtaio_runtime::DynRuntime;
 use mtaio_sim::Explore;
 use mtaio_smol::Smol;
@@ -13,7 +13,7 @@ use smol::block_on;
 
 use super::browser::Browser;
 use super::server::serve;
-use super::stores::Store;
+use super::stores::basic_queue;
 use super::{HOUR, ODD_NAMES, admin_of, encode, queue, shop};
 use crate::common::is_soak;
 
@@ -219,7 +219,7 @@ fn it_fits_phones_and_large_screens(browser: &mut Browser) {
 }
 
 fn failures_are_shown(browser: &mut Browser) {
-    let basic = Store::Basic(MemoryStore::new()).queue(&Smol::global(), "basic");
+    let basic = basic_queue(&Smol::global());
     let mails = queue(&Smol::global(), "mails");
     let (url, server) = serve(admin_of(&basic).queue(&mails).allow_actions().build().unwrap());
     browser.open(&url);

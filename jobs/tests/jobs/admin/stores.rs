@@ -1,118 +1,56 @@
 //! Stores that fail, hang or lack features.
 
 use std::future::{pending, ready};
-use std::pin::Pin;
 use std::time::Duration;
 
-use mtaio_jobs::store::{
-    Counts, DeadJob, Ended, Feature, Filter, JobStore, NewJob, Pushed, QueueInfo, RecordPage,
-    Start, StoreError, StoreFuture, Taken,
-};
+use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
 use mtaio_jobs::{JobQueue, MemoryStore};
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
 use serde_json::json;
 
 use super::{admin_of, changed, error, get, give_up_on_all, post, queue, try_get};
+use crate::custom::Custom;
+use crate::proxy::{Call, Hook, Proxy};
 
-#[derive(Clone)]
-pub(super) enum Store {
-    /// It has only the required methods.
-    Basic(MemoryStore),
+/// A queue whose store implements only the required methods.
+pub(super) fn basic_queue(rt: &impl Runtime) -> JobQueue<String> {
+    JobQueue::builder("basic").build(rt, Custom::new(MemoryStore::new(), |_| {})).unwrap()
+}
+
+pub(super) enum Outage {
     Failing(fn() -> StoreError),
     Hanging,
 }
 
-impl Store {
+impl Outage {
     pub(super) fn queue(self, rt: &impl Runtime, name: &str) -> JobQueue<String> {
-        JobQueue::builder(name).build(rt, self).unwrap()
+        JobQueue::builder(name).build(rt, Proxy::with_hook(MemoryStore::new(), self)).unwrap()
     }
+}
 
-    fn call<'a, T: Send + 'a>(
+impl Hook for Outage {
+    fn around<'a, T: Send + 'a>(
         &'a self,
-        call: impl FnOnce(&'a MemoryStore) -> StoreFuture<'a, T>,
+        _: Call,
+        _: &'a QueueInfo,
+        _: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
         match self {
-            Self::Basic(store) => call(store),
             Self::Failing(error) => Box::pin(ready(Err(error()))),
             Self::Hanging => Box::pin(pending()),
         }
     }
 }
 
-impl JobStore for Store {
-    fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
-        self.call(|store| store.push(queue, job))
-    }
-
-    fn take<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        ended: Vec<Ended>,
-        limit: usize,
-    ) -> StoreFuture<'a, Taken> {
-        self.call(|store| store.take(queue, ended, limit))
-    }
-
-    fn wait<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        since: u64,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-        match self {
-            Self::Basic(store) => store.wait(queue, since),
-            _ => Box::pin(pending()),
-        }
-    }
-
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        self.call(|store| store.renew(queue, starts))
-    }
-
-    fn dead<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        after: u64,
-        limit: usize,
-    ) -> StoreFuture<'a, Vec<DeadJob>> {
-        self.call(|store| store.dead(queue, after, limit))
-    }
-
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.call(|store| store.repeat(queue, ids))
-    }
-
-    fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.call(|store| store.remove(queue, ids))
-    }
-
-    fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
-        self.call(|store| store.counts(queue))
-    }
-
-    fn supports(&self, _: Feature) -> bool {
-        !matches!(self, Self::Basic(_))
-    }
-
-    fn list<'a>(
-        &'a self,
-        queue: &'a QueueInfo,
-        filter: Filter,
-        after: Option<String>,
-        limit: usize,
-    ) -> StoreFuture<'a, RecordPage> {
-        self.call(|store| store.list(queue, filter, after, limit))
-    }
-}
-
-pub(super) const UNREACHABLE: Store =
-    Store::Failing(|| StoreError::unavailable("connection refused"));
+pub(super) const UNREACHABLE: Outage =
+    Outage::Failing(|| StoreError::unavailable("connection refused"));
 
 #[test]
 fn an_unreachable_queue_hides_no_other() {
     Sim::run(0, |rt| async move {
-        let admin = admin_of(&Store::Hanging.queue(&rt, "hanging"))
-            .queue(&Store::Hanging.queue(&rt, "also hanging"))
+        let admin = admin_of(&Outage::Hanging.queue(&rt, "hanging"))
+            .queue(&Outage::Hanging.queue(&rt, "also hanging"))
             .queue(&UNREACHABLE.queue(&rt, "down"))
             .queue(&queue(&rt, "fine"))
             .allow_actions()
@@ -137,7 +75,7 @@ fn an_unreachable_queue_hides_no_other() {
 #[test]
 fn a_rejected_login_is_not_blamed_on_the_request() {
     Sim::run(0, |rt| async move {
-        let locked = Store::Failing(|| StoreError::refused("wrong password")).queue(&rt, "locked");
+        let locked = Outage::Failing(|| StoreError::refused("wrong password")).queue(&rt, "locked");
         let response =
             try_get(&admin_of(&locked).build().unwrap(), "/queues/locked/jobs?state=dead&after=1")
                 .await;
@@ -148,7 +86,7 @@ fn a_rejected_login_is_not_blamed_on_the_request() {
 #[test]
 fn a_store_without_optional_features_has_counts_and_retries() {
     Sim::run(0, |rt| async move {
-        let basic = Store::Basic(MemoryStore::new()).queue(&rt, "basic");
+        let basic = basic_queue(&rt);
         basic.push(&String::new()).id("1").await.unwrap();
         give_up_on_all(&basic).await;
         let admin = admin_of(&basic).allow_actions().build().unwrap();
