@@ -1,7 +1,6 @@
 //! A pool of any driver, with a schema and a timeout.
 
 use std::fmt;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,66 +45,41 @@ impl Database {
         sql: &str,
         params: &[Param<'_>],
     ) -> Result<Reply, PostgresError> {
-        self.query_on(&mut Session::default(), sql, params).await
-    }
-
-    /// Like [`query`](Self::query), on the session's connection.
-    pub(crate) async fn query_on(
-        &self,
-        session: &mut Session,
-        sql: &str,
-        params: &[Param<'_>],
-    ) -> Result<Reply, PostgresError> {
-        let sql = self.schema.qualify(sql);
-        self.within(self.timeout, session.query(&*self.pool, &sql, params)).await
+        self.execute(&self.schema.qualify(sql), params, self.timeout).await
     }
 
     pub(crate) async fn migrate(&self) -> Result<(), PostgresError> {
-        let (mut session, sql) = (Session::default(), self.schema.migration_sql());
-        self.within(MIGRATION_TIMEOUT, session.query(&*self.pool, &sql, &[])).await.map(drop)
+        self.execute(&self.schema.migration_sql(), &[], MIGRATION_TIMEOUT).await.map(drop)
     }
 
-    async fn within(
+    /// Acquires a connection and runs `sql` on it. The timeout covers both.
+    async fn execute(
         &self,
+        sql: &str,
+        params: &[Param<'_>],
         timeout: Duration,
-        call: impl Future<Output = Result<Reply, DriverError>>,
     ) -> Result<Reply, PostgresError> {
-        match select(pin!(call), pin!(self.rt.sleep(timeout))).await {
-            Either::Left((result, _)) => {
-                result.map_err(|error| PostgresError::new(error, &self.schema))
-            }
-            Either::Right(_) => Err(PostgresError::TimedOut { timeout }),
+        let classify = |error| PostgresError::new(error, &self.schema);
+        let mut timer = pin!(self.rt.sleep(timeout));
+        let Either::Left((acquired, _)) = select(self.pool.acquire(), timer.as_mut()).await else {
+            return Err(PostgresError::TimedOut { timeout, had_connection: false });
+        };
+        let mut in_flight = InFlight(None);
+        let connection = in_flight.0.insert(acquired.map_err(classify)?);
+        let Either::Left((result, _)) = select(connection.query(sql, params), timer).await else {
+            return Err(PostgresError::TimedOut { timeout, had_connection: true });
+        };
+        if !result.as_ref().is_err_and(needs_new_connection) {
+            // Return the connection to the pool.
+            drop(in_flight.0.take());
         }
+        result.map_err(classify)
     }
 }
 
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Database").field("schema", &self.schema.name()).finish_non_exhaustive()
-    }
-}
-
-/// Keeps one connection for several statements. It takes a new one after a statement was dropped or the connection failed.
-#[derive(Default)]
-pub(crate) struct Session(Option<Box<dyn DynConnection>>);
-
-impl Session {
-    async fn query(
-        &mut self,
-        pool: &dyn DynPool,
-        sql: &str,
-        params: &[Param<'_>],
-    ) -> Result<Reply, DriverError> {
-        let mut in_flight = InFlight(self.0.take());
-        let connection = match &mut in_flight.0 {
-            Some(connection) => connection,
-            empty => empty.insert(pool.acquire().await?),
-        };
-        let result = connection.query(sql, params).await;
-        if !result.as_ref().is_err_and(needs_new_connection) {
-            self.0 = in_flight.0.take();
-        }
-        result
     }
 }
 

@@ -10,7 +10,7 @@ use mtaio_jobs::store::StoreError;
 use crate::driver::DriverError;
 use crate::schema::{Schema, VERSION};
 
-/// Error of a call to PostgreSQL.
+/// The error from a call to PostgreSQL.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PostgresError {
@@ -35,11 +35,15 @@ pub enum PostgresError {
         /// The cause.
         source: DriverError,
     },
-    /// The pool had no free connection, or the server didn't reply in time. The call may or may not have taken effect.
+    /// The pool provided no connection in time, or the server didn't reply in time.
+    ///
+    /// sqlx retries a refused connection without reporting the error, so with sqlx this also occurs if the server is down.
     #[non_exhaustive]
     TimedOut {
         /// How long the call waited.
         timeout: Duration,
+        /// Whether the call had a connection. If so, it may or may not have taken effect. If not, nothing was sent.
+        had_connection: bool,
     },
     /// The server rejects the call, for example because of a wrong password or a missing privilege.
     #[non_exhaustive]
@@ -101,16 +105,20 @@ impl fmt::Display for PostgresError {
         match self {
             Self::NotMigrated { schema } => write!(
                 f,
-                "the PostgreSQL schema `{schema}` is missing or older than version {VERSION}: call `migrate`, or run the script of `Schema::migration_sql`"
+                "the PostgreSQL schema `{schema}` is missing or older than version {VERSION}: call `migrate`, or run the script from `Schema::migration_sql`"
             ),
             Self::Newer { found, supported } => write!(
                 f,
                 "the PostgreSQL schema has version {found}, expected {supported}: use a newer release"
             ),
             Self::Unavailable { .. } => f.write_str("the PostgreSQL server is unavailable"),
-            Self::TimedOut { timeout } => write!(
+            Self::TimedOut { timeout, had_connection: false } => write!(
                 f,
-                "no reply from PostgreSQL within {timeout:?}: the server is slow or unreachable, or the pool has no free connection"
+                "can't get a connection to PostgreSQL within {timeout:?}: the server is down or unreachable, the host or port is wrong, or all pooled connections are in use"
+            ),
+            Self::TimedOut { timeout, had_connection: true } => write!(
+                f,
+                "no reply from PostgreSQL within {timeout:?}: the server is overloaded, the statement is waiting for a lock, or the connection was lost"
             ),
             Self::Refused { .. } => f.write_str("the PostgreSQL server rejected the call"),
         }

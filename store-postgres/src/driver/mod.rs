@@ -54,7 +54,7 @@ pub enum Param<'a> {
     Bytes(Option<&'a [u8]>),
 }
 
-/// An error of the driver or the server.
+/// An error from the driver or the server.
 #[derive(Debug)]
 pub struct DriverError {
     sqlstate: Option<Box<str>>,

@@ -73,7 +73,7 @@ impl<P: Pool> PostgresJobsBuilder<P> {
     }
 }
 
-/// It leaves out the pool, whose settings may contain a password.
+/// Omits the pool, whose settings may contain a password.
 impl<P> fmt::Debug for PostgresJobsBuilder<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PostgresJobsBuilder")

@@ -59,7 +59,7 @@ impl PostgresJobs {
         Self::builder(pool).build_unchecked(rt)
     }
 
-    /// Starts to build a store.
+    /// Returns a builder, for another schema, timeout or poll interval.
     pub fn builder<P: Pool>(pool: P) -> PostgresJobsBuilder<P> {
         PostgresJobsBuilder::new(pool)
     }

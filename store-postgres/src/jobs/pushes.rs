@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 4 << 20;
 
 type Results = Vec<Result<Pushed, StoreError>>;
 
-/// The callers that wait, by queue and settings. There is an entry for as long as a task sends for it.
+/// The waiting callers, by queue and settings. An entry exists for as long as its [`Sender`] runs.
 #[derive(Default)]
 pub(super) struct Pushes(Mutex<HashMap<String, VecDeque<Caller>>>);
 
@@ -37,7 +37,7 @@ struct Room {
 impl Room {
     const EMPTY_CALL: Self = Self { jobs: MAX_JOBS, bytes: MAX_BYTES };
 
-    /// Makes room for these jobs, if they fit or come first.
+    /// Reserves room for these jobs, and returns whether they fit. The first jobs of a call always do.
     fn admit(&mut self, jobs: &[NewJob]) -> bool {
         let bytes = jobs.iter().map(request::size).sum();
         let fits = self.jobs == MAX_JOBS || (jobs.len() <= self.jobs && bytes <= self.bytes);
@@ -115,7 +115,7 @@ impl Sender {
                         let _ = caller.reply.send(Ok(own));
                     }
                 }
-                // Those who wait fail too. Otherwise they would sit through one timeout after another.
+                // Fail the waiting pushes too. Otherwise each later batch would wait for its own timeout.
                 Err(error) => {
                     for caller in callers.into_iter().chain(self.remove_entry()) {
                         let _ = caller.reply.send(Err(duplicate(&error)));

@@ -8,10 +8,10 @@ use mtaio_jobs::store::{
 };
 use serde_json::{Value, json};
 
-/// Longer times are shortened to this.
+/// Durations are capped at this.
 const CENTURY: Duration = Duration::from_secs(36_525 * 24 * 60 * 60);
 
-/// Greater limits are lowered to this, so that the server can add them without overflow.
+/// Limits are capped at this, so that the server can add them without overflow.
 const MAX_NUMBER: u64 = i64::MAX as u64 / 4;
 
 /// A `jsonb` value has at most 256 MiB, and a byte takes two hex digits.
@@ -165,7 +165,7 @@ impl Request {
             GroupQuery::Named(name) => Self::read("named_group").with("group_name", hex(name)),
             GroupQuery::Busiest(n) => Self::read("busiest_groups").with("limit", page_size(*n)),
             GroupQuery::Blocked(n) => Self::read("blocked_groups").with("limit", page_size(*n)),
-            _ => return Err(unknown("query for groups")),
+            _ => return Err(unknown("group query")),
         })
     }
 }
@@ -241,7 +241,7 @@ const fn state_name(state: JobState) -> Option<&'static str> {
 }
 
 fn unknown(what: &str) -> StoreError {
-    StoreError::refused(format!("this release of mtaio-postgres doesn't know the {what}"))
+    StoreError::refused(format!("this release of mtaio-postgres doesn't support this {what}"))
 }
 
 /// Encodes bytes in PostgreSQL's hex format.

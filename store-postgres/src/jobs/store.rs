@@ -35,7 +35,9 @@ impl JobStore for PostgresJobs {
     fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
         Box::pin(async move {
             let result = pushes::push_all(&self.client, queue, vec![job]).await?.pop();
-            result.unwrap_or_else(|| Err(StoreError::damaged("a push got no result")))
+            result.unwrap_or_else(|| {
+                Err(StoreError::damaged("PostgreSQL returned no result for a push"))
+            })
         })
     }
 
@@ -180,5 +182,9 @@ fn convert<A: Into<B>, B>(items: Vec<A>) -> Vec<B> {
 fn parse_position(text: &str) -> Result<[i64; 2], StoreError> {
     let numbers = text.split_once('.');
     let position = numbers.and_then(|(at, number)| Some([at.parse().ok()?, number.parse().ok()?]));
-    position.ok_or_else(|| StoreError::refused("`after` is not the end of a page of this store"))
+    position.ok_or_else(|| {
+        StoreError::refused(
+            "invalid `after`, expected the `next` of an earlier page of the same list",
+        )
+    })
 }

@@ -106,7 +106,7 @@ impl PostgresJobs {
     }
 }
 
-/// Error of [`PostgresJobs::finish_in`].
+/// The error from [`PostgresJobs::finish_in`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum FinishError {

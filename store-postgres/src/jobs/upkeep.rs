@@ -1,4 +1,4 @@
-//! Calls that nobody waits for. Each call admits pushes from the inbox and moves due jobs, so these keep a queue up to date
+//! Background calls. Each call admits pushes from the inbox and moves due jobs, so these keep a queue up to date
 //! while its workers are busy or absent.
 
 use std::collections::HashMap;

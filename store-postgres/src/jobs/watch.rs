@@ -24,7 +24,7 @@ pub(super) struct Watch {
     database: Database,
     max_interval: Duration,
     state: Mutex<State>,
-    /// Tells the task that its next poll may be due earlier.
+    /// Notifies the task that its next poll may be due earlier.
     activity: Event,
 }
 

@@ -14,7 +14,8 @@ use super::{PostgresNode, bytes, int, micros};
 use crate::database::Reply;
 use crate::driver::Param;
 
-/// How often a write is sent. It is only resent if the server revoked it along with a later one, so it had no effect.
+/// The maximum number of times that a write is sent. It is only resent if the server revoked it along with a later one, so
+/// it had no effect.
 const MAX_ATTEMPTS: usize = 3;
 
 /// Numbers the writes of a node and its clones.

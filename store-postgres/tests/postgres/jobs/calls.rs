@@ -15,7 +15,7 @@ use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 
 use super::{PATIENCE, Setup, builder, ms, run_all, store, until};
-use crate::server::{Server, deadpool, unique_schema};
+use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A pool or a connection that logs its statements. It is also a driver that the crate doesn't know.
 struct Logged<T>(T, Log);
@@ -130,13 +130,33 @@ async fn a_call_without_a_reply_times_out_and_gives_up_its_connection() -> anyho
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_server_that_is_down_is_reported_as_a_failure_to_connect() -> anyhow::Result<()> {
+    let (rt, server) = (Tokio::current()?, Server::start());
+    server.kill();
+
+    // deadpool reports the driver's error.
+    let queue = builder().build(&rt, store(&rt, &unique_schema(), deadpool(&server.url(), 1)))?;
+    let error = mtaio::with_causes(&queue.counts().await.expect_err("the server is down"));
+    assert!(error.contains("Connection refused"), "{error}");
+
+    // sqlx keeps retrying, and reports nothing.
+    let store = PostgresJobs::builder(sqlx_pool(&server.url(), 1)).timeout(ms(300)).build(&rt)?;
+    let queue = builder().build(&rt, store)?;
+    let error = mtaio::with_causes(&queue.counts().await.expect_err("the server is down"));
+    let expected = "can't get a connection to PostgreSQL within 300ms: the server is down";
+    assert!(error.contains(expected), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
     let (rt, server, schema) = (Tokio::current()?, Server::shared(), unique_schema());
     let (name, pool) = (schema.name(), deadpool(&server.url(), 2));
     let store = store(&rt, &schema, pool.clone());
     let queue = builder().build(&rt, store.clone())?;
     let missing = format!(
-        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 1: call `migrate`, or run the script of `Schema::migration_sql`"
+        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 1: call `migrate`, or run the script from `Schema::migration_sql`"
     );
     assert_eq!(queue.counts().await.expect_err("there is no schema").to_string(), missing);
     server.sql(&format!("create schema {name}"));
