@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mtaio_core::ConfigError;
 
-use crate::push::check_name;
+use crate::validate::check_name;
 
 const VERSION: u8 = 1;
 

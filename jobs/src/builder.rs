@@ -13,10 +13,10 @@ use mtaio_runtime::{DynRuntime, Runtime};
 
 use crate::dead_hook::DeadHook;
 use crate::observed::Observed;
-use crate::push::check_name;
 use crate::queue::Shared;
 use crate::settings::{Features, Settings};
 use crate::store::{JobStore, QueueInfo};
+use crate::validate::check_name;
 use crate::{FailedJob, JobQueue};
 
 /// Settings of a [`JobQueue`]. See [`JobQueue::builder`].
@@ -171,22 +171,22 @@ impl<T, C> JobQueueBuilder<T, C> {
         self
     }
 
-    /// Caps how many of the queue's jobs run concurrently, over all instances. Default: no cap.
+    /// Caps how many of the queue's jobs run concurrently, across all instances. Default: no cap.
     #[doc(alias = "global concurrency")]
     pub const fn max_running(mut self, jobs: u64) -> Self {
         self.settings.groups.max_running = Some(jobs);
         self
     }
 
-    /// Caps how many jobs of one [group](crate::Push::group) run concurrently, over all instances. Default: no cap.
+    /// Caps how many jobs of one [group](crate::Push::group) run concurrently, across all instances. Default: no cap.
     ///
-    /// For this and the other settings per group, the jobs without a group form one more group.
+    /// For this and the other per-group settings, the jobs without a group form one more group.
     pub const fn max_running_per_group(mut self, jobs: u64) -> Self {
         self.settings.groups.max_running_per_group = Some(jobs);
         self
     }
 
-    /// Sets how many jobs one group can hold, not counting dead ones. Its further pushes are rejected. Default: no limit.
+    /// Sets how many jobs one group can hold, not counting dead ones. Further pushes to it are rejected. Default: no limit.
     pub const fn max_jobs_per_group(mut self, jobs: u64) -> Self {
         self.settings.groups.max_jobs_per_group = Some(jobs);
         self
@@ -199,7 +199,7 @@ impl<T, C> JobQueueBuilder<T, C> {
         self
     }
 
-    /// Limits how often the attempts of one group start, over all instances. A job that waits for its turn holds no worker.
+    /// Limits how often the attempts of one group start, across all instances. A job that waits for its turn holds no worker.
     /// Default: no limit.
     #[doc(alias = "rate limit")]
     pub const fn rate_per_group(mut self, rate: Rate) -> Self {

@@ -9,12 +9,12 @@ use mtaio_core::time::until_deadline;
 use mtaio_runtime::{Runtime, RuntimeExt};
 use serde::de::DeserializeOwned;
 
-use crate::push::check_name;
 use crate::queue::Shared;
 use crate::store::{Command, Detail, Feature, JobRecord, JobState, StoreError};
+use crate::validate::check_name;
 use crate::{JobError, JobQueue, JobStatus, WaitError};
 
-/// A wait polls the store at intervals that double from the first of these to the second.
+/// The interval at which `wait` polls the store starts at the minimum, and doubles up to the maximum.
 const MIN_WAIT_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_WAIT_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -44,7 +44,7 @@ impl<T> JobQueue<T> {
     /// # Errors
     ///
     /// [`JobError`] if the job is dead, cancelled or [unknown](Self::status), so that a caller who polls doesn't wait forever.
-    /// Also if the result is not a `V` or was evicted, or if the store fails.
+    /// It also fails if the result is not a `V` or was evicted, or if the store fails.
     ///
     /// # Cancel safety
     ///
@@ -118,7 +118,7 @@ impl<T> JobQueue<T> {
     }
 
     /// Stops all instances from starting jobs until the queue is [resumed](Self::resume), even across restarts. Running jobs
-    /// finish, and pushes go on. Returns `false` if the queue was already paused.
+    /// finish, and pushes are still accepted. Returns `false` if the queue was already paused.
     ///
     /// # Errors
     ///

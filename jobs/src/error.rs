@@ -88,7 +88,7 @@ pub enum JobError {
         last_error: Option<String>,
     },
     /// The attempt has ended or lost its lease, so it can't store anything.
-    #[error("the attempt is over")]
+    #[error("the job's attempt has ended or lost its lease")]
     AttemptOver,
     /// The store failed, or lacks the feature. The error is shared because several steps can fail with one write.
     #[error(transparent)]
@@ -105,7 +105,7 @@ impl From<StoreError> for JobError {
     }
 }
 
-/// Error of [`JobQueue::wait`](crate::JobQueue::wait). The job itself is not affected.
+/// The error from [`JobQueue::wait`](crate::JobQueue::wait). The job itself is not affected.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum WaitError {

@@ -1,13 +1,13 @@
-//! Looking at and controlling groups.
+//! Inspecting and controlling groups.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::list::{MAX_LIMIT, check_limit};
-use crate::push::check_name;
 use crate::queue::Shared;
 use crate::store::{Command, Feature, Filter, GroupQuery, GroupStatus, StoreError};
+use crate::validate::check_name;
 use crate::{JobQueue, List};
 
 /// One group of a queue's jobs, such as those of a tenant. See [`JobQueue::group`].
@@ -70,7 +70,7 @@ impl Group {
     }
 
     /// Stops all instances from starting the group's jobs until it is [resumed](Self::resume). Running jobs finish, and pushes
-    /// go on. Returns `false` if the group was already paused.
+    /// are still accepted. Returns `false` if the group was already paused.
     pub async fn pause(&self) -> Result<bool, StoreError> {
         self.control(Command::PauseGroup(self.name.clone())).await
     }

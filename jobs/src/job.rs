@@ -53,7 +53,7 @@ impl<T> Job<T> {
         self.start.attempt
     }
 
-    /// Returns the fencing token, which is greater than that of every earlier attempt in the queue.
+    /// Returns the fencing token, which is greater than every earlier attempt's in the queue.
     ///
     /// A process that stalled past its lease may complete a write after another worker has taken over the job. To reject
     /// that write, have your database store the greatest token it has seen and refuse smaller ones.

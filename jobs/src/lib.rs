@@ -36,6 +36,7 @@ pub mod store;
 mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod validate;
 
 #[doc(inline)]
 pub use mtaio_core::{GiveUp, RetryAfter};
@@ -53,7 +54,7 @@ pub use run::{Receipt, Run, RunReport, RunSummary, Step, WorkerError};
 #[cfg(feature = "schedule")]
 pub use schedule::{Overlap, Schedule, ScheduleBuilder};
 pub use stats::JobStats;
-pub use status::{JobStatus, StepStatus};
+pub use status::{JobStatus, StepStatus, SucceededJob};
 #[cfg(feature = "file")]
 pub use store::{FileStore, MemoryDisk};
 pub use store::{GroupStatus, JobState, MemoryStore, Priority};

@@ -11,10 +11,10 @@ use crate::queue::Shared;
 use crate::store::{Feature, Filter, JobState, StoreError};
 use crate::{JobQueue, JobStatus};
 
-/// The most jobs or groups that one call returns.
+/// The maximum number of jobs or groups that one call returns.
 pub(crate) const MAX_LIMIT: usize = 1_000;
 
-/// A store may return short pages. This many calls try to fill one of ours.
+/// A store may return short pages. A page is filled with at most this many calls.
 const MAX_CALLS: usize = 8;
 
 /// A request for a page of jobs, which can be configured before it is awaited. See [`JobQueue::list`].
@@ -34,7 +34,7 @@ pub struct List {
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct JobPage {
-    /// The jobs. A page may be short or empty even if the list goes on.
+    /// The jobs. A page may be short or empty even if more pages follow.
     pub jobs: Vec<JobStatus>,
     /// The position to pass to [`List::after`] for the next page, or `None` at the end of the list. It is safe in a URL.
     pub next: Option<String>,

@@ -56,7 +56,7 @@ events! {
     fn cancelled(queue: &str, job: &str, attempt: u32) =>
         tracing::info!(target: "mtaio::jobs", queue, job, attempt, "a running job was cancelled");
     fn hook_failed(queue: &str, job: &str, error: &str) =>
-        tracing::error!(target: "mtaio::jobs", queue, job, error, "the hook for dead jobs failed");
+        tracing::error!(target: "mtaio::jobs", queue, job, error, "the on_dead hook failed");
     fn progress_unsupported(queue: &str) =>
         tracing::warn!(target: "mtaio::jobs", queue, "progress is discarded because the job store doesn't support it");
     fn store_failed(queue: &str, error: &StoreError) =>
@@ -65,7 +65,7 @@ events! {
         tracing::error!(target: "mtaio::jobs", queue, error = %mtaio_core::with_causes(error), "workers are stopping after a permanent error of the job store");
     #[cfg(feature = "schedule")]
     fn schedule_failed(queue: &str, schedule: &str, error: &str) =>
-        tracing::warn!(target: "mtaio::jobs", queue, schedule, error, "a schedule could not push its job, it will try again");
+        tracing::warn!(target: "mtaio::jobs", queue, schedule, error, "a schedule failed to push its job and will retry");
     #[cfg(feature = "schedule")]
     fn schedule_skipped(queue: &str, schedule: &str, time: &str) =>
         tracing::warn!(target: "mtaio::jobs", queue, schedule, time, "a schedule skipped a job that was too late");

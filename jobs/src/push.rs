@@ -11,8 +11,8 @@ use mtaio_runtime::Runtime;
 use crate::JobQueue;
 use crate::attributes::Attributes;
 use crate::queue::Shared;
-use crate::settings::check_not_zero;
 use crate::store::{Feature, JobState, NewJob, Priority, QueueInfo, Replace, StoreError};
+use crate::validate::{check_name, check_not_zero};
 
 /// A push that can be configured before it is awaited. See [`JobQueue::push`].
 ///
@@ -104,7 +104,7 @@ impl<'a, T: 'static> Push<'a, T> {
     }
 
     /// Sets the group, such as the tenant. Groups share the workers fairly, and can have [caps and
-    /// limits](crate::JobQueueBuilder::max_running_per_group). Unlike a key, a group orders nothing. Default: none.
+    /// limits](crate::JobQueueBuilder::max_running_per_group). Unlike a key, a group imposes no order. Default: none.
     #[doc(alias = "tenant")]
     pub fn group(mut self, group: impl ToString) -> Self {
         self.group = Some(group.to_string());
@@ -125,7 +125,7 @@ impl<'a, T: 'static> Push<'a, T> {
 
     /// Sets a header, such as a trace context, which the handler can [read](crate::JobExt::header).
     ///
-    /// Names are case-sensitive and have 1 to 200 bytes. A job can have 32 headers, with 8 KiB in all.
+    /// Names are case-sensitive and have 1 to 200 bytes. A job can have 32 headers, totalling 8 KiB.
     #[doc(alias = "metadata")]
     pub fn header(mut self, name: impl Into<String>, value: impl ToString) -> Self {
         self.attributes.headers.insert(name.into(), value.to_string());
@@ -258,26 +258,6 @@ const MAX_EXCESS: usize = 1 << 20;
 /// How long a generated id is remembered, so that a push that got no reply can be retried with it.
 const RETRY_WINDOW: Duration = Duration::from_secs(10 * 60);
 
-const MAX_NAME: usize = 200;
-
-/// Checks the name of a queue, a group or a step, an id or a key.
-pub(crate) fn check_name(field: &'static str, name: &str) -> Result<(), ConfigError> {
-    check_length(field, name, MAX_NAME, "1 to 200 bytes")
-}
-
-/// `range` describes `1..=max` for the error.
-pub(crate) fn check_length(
-    field: &'static str,
-    text: &str,
-    max: usize,
-    range: &'static str,
-) -> Result<(), ConfigError> {
-    if text.is_empty() || text.len() > max {
-        return Err(ConfigError::new(field, format!("{} bytes", text.len()), range));
-    }
-    Ok(())
-}
-
 /// Generates a version 7 UUID. It starts with a timestamp, so jobs that are pushed together are stored together.
 fn new_id(rt: &impl Runtime) -> String {
     let time = rt.wall_clock().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -293,7 +273,7 @@ fn new_id(rt: &impl Runtime) -> String {
     )
 }
 
-/// Error of [`JobQueue::push`].
+/// The error from [`JobQueue::push`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PushError {

@@ -31,7 +31,7 @@ impl PushSummary {
     }
 }
 
-/// Error of [`JobQueue::push_all`]. To resume, skip the first `confirmed.total()` jobs.
+/// The error from [`JobQueue::push_all`]. To resume, skip the first `confirmed.total()` jobs.
 #[derive(Debug, Error)]
 #[error("can't push all jobs: the first {} are confirmed", confirmed.total())]
 #[non_exhaustive]

@@ -7,6 +7,7 @@ use mtaio_core::limit::Rate;
 use mtaio_core::time::{Backoff, Jitter};
 
 use crate::store::{Feature, GroupLimits, GroupRate, JobStore, StoreError};
+use crate::validate::check_not_zero;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
@@ -153,16 +154,6 @@ impl Settings {
     pub(crate) fn group_limits(&self) -> GroupLimits {
         let rate = |rate: Rate| GroupRate { interval: rate.period(), burst: self.burst_per_group };
         GroupLimits { rate_per_group: self.rate_per_group.map(rate), ..self.groups }
-    }
-}
-
-pub(crate) fn check_not_zero(
-    field: &'static str,
-    time: Option<Duration>,
-) -> Result<(), ConfigError> {
-    match time {
-        Some(Duration::ZERO) => Err(ConfigError::new(field, "0s", "more than zero")),
-        _ => Ok(()),
     }
 }
 

@@ -60,7 +60,7 @@ impl Stats for JobStats {
         metrics.section(&JOBS, |metrics| {
             for (name, help, value) in [
                 ("mtaio_jobs_waiting", "Jobs that are due.", counts.waiting),
-                ("mtaio_jobs_running", "Jobs that were taken.", counts.running),
+                ("mtaio_jobs_running", "Jobs that are running.", counts.running),
                 ("mtaio_jobs_delayed", "Jobs that are not due yet.", counts.delayed),
                 ("mtaio_jobs_dead", "Dead jobs.", counts.dead),
                 ("mtaio_jobs_paused", "1 if the queue is paused.", counts.is_paused.into()),
@@ -73,7 +73,7 @@ impl Stats for JobStats {
             ] {
                 metrics.gauge(name, help, &[], value as f64);
             }
-            let help = "For how long the next job could have been taken.";
+            let help = "How long the next job has been ready to run.";
             metrics.gauge("mtaio_jobs_delay_seconds", help, &[], delay.as_secs_f64());
             let help = "How long the oldest attempt in this process has been running.";
             let longest = self.longest_running.as_secs_f64();
@@ -87,7 +87,7 @@ impl Stats for JobStats {
                 ("mtaio_jobs_given_back_total", "Jobs released at shutdown.", self.given_back),
                 ("mtaio_jobs_lost_total", "Jobs that lost their lease.", self.lost),
                 ("mtaio_jobs_refused_total", "Pushes to a full queue or disk.", self.refused),
-                ("mtaio_jobs_store_errors_total", "Failed calls of the store.", self.store_errors),
+                ("mtaio_jobs_store_errors_total", "Failed calls to the store.", self.store_errors),
                 (
                     "mtaio_jobs_schedule_errors_total",
                     "Failed attempts to push a scheduled job.",

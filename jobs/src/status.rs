@@ -1,6 +1,7 @@
 //! The status of a job, decoded from a store's record.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
@@ -16,7 +17,28 @@ pub(crate) const FULL_PROGRESS: f64 = 1e6;
 ///
 /// A job that has ended may have only its id, state and result. In a [list](crate::JobQueue::list), the fields from
 /// [`payload`](Self::payload) on are empty.
+///
+/// Ignoring a status causes a warning, because [`wait`](crate::JobQueue::wait) returns `Ok` even if the job is dead:
+///
+/// ```compile_fail
+/// #[deny(unused_must_use)]
+/// async fn export(exports: &mtaio_jobs::JobQueue<u64>) -> anyhow::Result<()> {
+///     exports.wait("export 7").await?;
+///     Ok(())
+/// }
+/// ```
+///
+/// [`into_result`](Self::into_result) turns that into an error:
+///
+/// ```
+/// #[deny(unused_must_use)]
+/// async fn export(exports: &mtaio_jobs::JobQueue<u64>) -> anyhow::Result<()> {
+///     exports.wait("export 7").await?.into_result()?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq)]
+#[must_use = "the job may be dead or cancelled: call `into_result`, or check `state`"]
 #[non_exhaustive]
 pub struct JobStatus {
     /// The id.
@@ -61,6 +83,18 @@ pub struct JobStatus {
     pub result_json: Option<String>,
 }
 
+/// The status of a job that has succeeded, which is safe to ignore. It dereferences to the [`JobStatus`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct SucceededJob(JobStatus);
+
+impl Deref for SucceededJob {
+    type Target = JobStatus;
+
+    fn deref(&self) -> &JobStatus {
+        &self.0
+    }
+}
+
 /// A stored [step](crate::JobExt::step) or [sleep](crate::JobExt::sleep).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -79,9 +113,9 @@ impl JobStatus {
     /// # Errors
     ///
     /// [`JobError::NotSucceeded`] in any other state, with the job's last error.
-    pub fn into_result(self) -> Result<Self, JobError> {
+    pub fn into_result(self) -> Result<SucceededJob, JobError> {
         if self.state == JobState::Succeeded {
-            return Ok(self);
+            return Ok(SucceededJob(self));
         }
         Err(JobError::NotSucceeded { id: self.id, state: self.state, last_error: self.last_error })
     }

@@ -111,7 +111,7 @@ impl Attempt {
         let limit = self.shared.settings.max_attempts.saturating_add(MAX_HOOK_CRASHES);
         let is_skipped = may_have_crashed && self.number > limit;
         if is_skipped {
-            let error = "it is skipped because the process crashed in its earlier calls";
+            let error = "skipped because the process crashed during earlier calls to the hook";
             log::hook_failed(&self.shared.info.name, self.id(), error);
         }
         is_skipped

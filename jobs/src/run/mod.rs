@@ -6,39 +6,36 @@ mod link;
 mod renewal;
 mod report;
 mod running;
+mod session;
 mod source;
 mod step_writer;
 mod steps;
 mod watch;
+mod workers;
 
 use std::error::Error;
 use std::fmt;
-use std::future::{Future, IntoFuture, poll_fn};
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
+use std::future::IntoFuture;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use mtaio_core::callback::Callback;
-use mtaio_core::{CancellationToken, ConfigError, Deferral, Retryable, with_causes};
+use mtaio_core::{CancellationToken, ConfigError};
 use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
 
-use self::attempt::Attempt;
-use self::keeper::{Keeper, Until};
-use self::link::{Handed, Link, Message, Outcome};
+use self::keeper::Until;
+use self::link::{Handed, Message, Outcome};
 pub(crate) use self::renewal::Leases;
 pub use self::report::{RunReport, RunSummary, WorkerError};
 pub(crate) use self::running::Running;
+pub(crate) use self::session::Session;
 pub use self::source::Receipt;
 pub use self::steps::Step;
-use crate::queue::Shared;
-use crate::store::Started;
+use self::workers::{run_attempt, run_jobs};
 use crate::sync::lock;
-use crate::{GiveUp, Job, JobQueue, log};
+use crate::{Job, JobQueue};
 
 /// The workers of a queue, which can be configured before they are awaited. See [`JobQueue::run`].
 ///
@@ -191,145 +188,6 @@ impl<'a, T, F> Run<'a, T, F> {
             Ok(report) => RunReport { error: failure, ..report },
             Err(error) => RunReport { error: Some(error.into()), ..RunReport::default() },
         }
-    }
-}
-
-/// Keeps a [`Keeper`] running. Dropping it signals that the run has ended.
-pub(crate) struct Session(Arc<Link>);
-
-impl Session {
-    fn start(shared: &Arc<Shared>, until: Until) -> (Arc<Self>, Detached<RunReport>) {
-        let link = Arc::new(Link::new());
-        let keeper = Keeper::new(shared, &link, until).run();
-        let name = format!("jobs {}", shared.info.name);
-        let spawn = || shared.info.rt.spawn_named(name, keeper);
-        let keeper = Ambient::current().without_deadline().enter(spawn);
-        (Arc::new(Self(link)), Detached(Some(keeper)))
-    }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.0.messages.close();
-    }
-}
-
-/// Runs jobs until the job queue is closed and all jobs have ended, or until the drain times out. Returns the drain's
-/// deadline.
-async fn run_jobs<T, Fut>(
-    queue: &JobQueue<T>,
-    link: &Link,
-    stop: &CancellationToken,
-    drain: Option<Duration>,
-    run_job: impl Fn(Handed) -> Fut,
-) -> Option<mtaio_runtime::Instant>
-where
-    Fut: Future<Output = Outcome>,
-{
-    let rt = &queue.shared.info.rt;
-    let mut jobs = link.jobs.stream();
-    let mut running = FuturesUnordered::new();
-    let mut stopped = stop.cancelled().fuse();
-    let mut drained = None;
-    let mut drained_at = None;
-    poll_fn(move |cx| {
-        if stopped.poll_unpin(cx).is_ready() {
-            link.jobs.close();
-            // Jobs that arrived in the meantime are not started.
-            for (Started { fence, .. }, _) in link.jobs.try_get_batch(usize::MAX) {
-                link.report(Outcome::released(fence));
-            }
-            drained_at = drain.map(|drain| rt.now().saturating_add(drain));
-            drained = drained_at.map(|at| rt.sleep_until(at));
-        }
-        let is_over = loop {
-            match jobs.poll_next_unpin(cx) {
-                Poll::Ready(Some(start)) => running.push(run_job(start)),
-                Poll::Ready(None) => break true,
-                Poll::Pending => break false,
-            }
-        };
-        while let Poll::Ready(next) = running.poll_next_unpin(cx) {
-            match next {
-                Some(outcome) => {
-                    link.report(outcome);
-                    link.send(Message::Request(1));
-                }
-                None if is_over => return Poll::Ready(drained_at),
-                None => break,
-            }
-        }
-        let timer = drained.as_mut().map_or(Poll::Pending, |timer| timer.poll_unpin(cx));
-        timer.map(|()| drained_at)
-    })
-    .await
-}
-
-/// Runs one attempt, from decoding the job to its outcome.
-async fn run_attempt<T, F, O, E>(queue: &JobQueue<T>, job: Handed, work: F) -> Outcome
-where
-    T: Send + 'static,
-    F: Callback<Job<T>, Output = Result<O, E>>,
-    E: Into<Box<dyn Error + Send + Sync>>,
-{
-    let (started, running) = job;
-    let mut attempt = Attempt::new(&queue.shared, &started, Arc::clone(&running));
-    let number = attempt.number;
-    let run = async move {
-        // User code runs not only in the handler, but also in the decoder and in an error's `Display` and destructor.
-        let calling = call_handler(&mut attempt, queue, started, work);
-        let ended = AssertUnwindSafe(calling).catch_unwind().await;
-        let outcome = ended.unwrap_or_else(|panic| attempt.panicked(panic));
-        if let Some(hook) = attempt.hook_before(&outcome) {
-            hook.await;
-        }
-        outcome
-    };
-    log::in_span(queue.name(), &running.start.id, number, run).await
-}
-
-async fn call_handler<T, F, O, E>(
-    attempt: &mut Attempt,
-    queue: &JobQueue<T>,
-    started: Started,
-    work: F,
-) -> Outcome
-where
-    T: Send + 'static,
-    F: Callback<Job<T>, Output = Result<O, E>>,
-    E: Into<Box<dyn Error + Send + Sync>>,
-{
-    let job = match attempt.begin(queue, started) {
-        Ok(job) => job,
-        Err(outcome) => return outcome,
-    };
-    let handler = async { work.call(job).await };
-    let error = match watch::supervise(&attempt.running, handler).await {
-        Err(stop) => return attempt.stopped(stop),
-        Ok(Ok(_)) => return attempt.succeeded(),
-        Ok(Err(error)) => error.into(),
-    };
-    let text = with_causes(&*error);
-    if GiveUp::is_in(&*error) {
-        return attempt.dead(text);
-    }
-    attempt.returned_error(text, error.retry_after(), Deferral::find(&*error))
-}
-
-/// A task that keeps running if this is dropped.
-struct Detached<T: Send + 'static>(Option<Task<T>>);
-
-impl<T: Send + 'static> Future for Detached<T> {
-    type Output = <Task<T> as Future>::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
-        self.0.as_mut().map_or(Poll::Pending, |task| task.poll_unpin(cx))
-    }
-}
-
-impl<T: Send + 'static> Drop for Detached<T> {
-    fn drop(&mut self) {
-        self.0.take().into_iter().for_each(Task::detach);
     }
 }
 

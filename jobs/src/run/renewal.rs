@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(750);
 /// interval, this makes a second.
 const CHECK_DELAY: Duration = Duration::from_millis(250);
 
-/// The most attempts in one call to the store.
+/// The maximum number of attempts in one call to the store.
 const MAX_BATCH: usize = 1_000;
 
 /// The attempts in progress, by fencing token.
@@ -138,7 +138,7 @@ pub(super) async fn send_updates(
         let sent_at = queue.info.rt.now();
         let holds = call_store(queue, batch).await?;
         if holds.len() != batch.len() {
-            return Err(StoreError::unavailable("the store returned a wrong number of results"));
+            return Err(StoreError::unavailable("the store returned the wrong number of results"));
         }
         for ((running, update), hold) in batch.iter().zip(holds) {
             running.record_reply(update, sent_at, hold);

@@ -18,7 +18,7 @@ use crate::store::{StoreError, StoredStep, Update};
 const BATCH_STEPS: usize = 256;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The backoff after a failed write doubles from the first of these to the second.
+/// The backoff after a failed write starts at the minimum, and doubles up to the maximum.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 

@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 
 use super::running::Running;
 use super::step_writer::Write;
-use crate::push::check_name;
 use crate::step_value::{self, CURSOR};
 use crate::store::{Feature, StoreError, StoredStep};
+use crate::validate::check_name;
 use crate::{JobError, idempotency_key};
 
 /// A step that is running. See [`JobExt::step`](crate::JobExt::step).

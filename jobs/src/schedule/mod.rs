@@ -19,9 +19,9 @@ pub use self::builder::ScheduleBuilder;
 use self::calendar::Calendar;
 pub use self::overlap::Overlap;
 use crate::JobQueue;
-use crate::push::check_length;
 use crate::queue::Shared;
 use crate::sync::lock;
+use crate::validate::check_length;
 
 /// The lease in a schedule's internal queues, whose jobs are only held for a few store calls.
 const INTERNAL_LEASE: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@ use mtaio_core::{Retryable, provide_verdict};
 
 use super::Feature;
 
-/// Error of a [`JobStore`](super::JobStore).
+/// The error from a [`JobStore`](super::JobStore).
 ///
 /// After [`Unavailable`](Self::Unavailable), the call may or may not have taken effect. Every call is safe to retry: a push
 /// is deduplicated by the job's id, and an outcome by its fencing token.
@@ -118,7 +118,7 @@ impl fmt::Display for StoreError {
             Self::InUse { path } => {
                 write!(f, "the job store is in use by another process, or opened twice: {path}")
             }
-            Self::RuntimeGone => f.write_str("the runtime of the queue is gone"),
+            Self::RuntimeGone => f.write_str("the job queue's runtime has shut down"),
             Self::Unsupported { feature } => write!(f, "the job store doesn't support {feature}"),
         }
     }

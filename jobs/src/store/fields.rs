@@ -42,14 +42,14 @@ impl<'a> Fields<'a> {
     pub(super) fn number(&mut self) -> Result<u64, StoreError> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or_else(cut_off)?;
+            let (byte, rest) = self.0.split_first().ok_or_else(truncated)?;
             self.0 = rest;
             number |= u64::from(byte & 0x7F) << shift;
             if byte & 0x80 == 0 {
                 return Ok(number);
             }
         }
-        Err(StoreError::damaged("a number is too long"))
+        Err(StoreError::damaged("a row contains a varint that is too long"))
     }
 
     pub(super) fn numbers<const N: usize>(&mut self) -> Result<[u64; N], StoreError> {
@@ -67,8 +67,8 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn bytes(&mut self, length: u64) -> Result<&'a [u8], StoreError> {
-        let length = usize::try_from(length).map_err(|_| cut_off())?;
-        let (bytes, rest) = self.0.split_at_checked(length).ok_or_else(cut_off)?;
+        let length = usize::try_from(length).map_err(|_| truncated())?;
+        let (bytes, rest) = self.0.split_at_checked(length).ok_or_else(truncated)?;
         self.0 = rest;
         Ok(bytes)
     }
@@ -80,13 +80,13 @@ impl<'a> Fields<'a> {
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, StoreError> {
-    std::str::from_utf8(bytes).map_err(|_| StoreError::damaged("a text is not UTF-8"))
+    std::str::from_utf8(bytes).map_err(|_| StoreError::damaged("a row contains invalid UTF-8"))
 }
 
 pub(super) fn unknown(what: &str, number: u64) -> StoreError {
     StoreError::damaged(format!("a row has the unknown {what} {number}"))
 }
 
-fn cut_off() -> StoreError {
-    StoreError::damaged("a row is cut off")
+fn truncated() -> StoreError {
+    StoreError::damaged("a row is truncated")
 }

@@ -75,7 +75,7 @@ impl Default for GroupLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupRate {
-    /// The average time between two starts: 1 µs to a day.
+    /// The average time between two attempts: 1 µs to a day.
     pub interval: Duration,
     /// How many attempts an idle group may start together: 1 to 1,000,000.
     pub burst: u32,

@@ -127,7 +127,7 @@ impl Taken {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Started {
-    /// The fencing token, which is greater than that of every earlier attempt in the queue.
+    /// The fencing token, which is greater than every earlier attempt's in the queue.
     pub fence: u64,
     /// The number of this attempt, from 1. Attempts that were [released](End::GivenBack),
     /// [postponed](End::Postponed) or [snoozed](End::Snoozed) don't count.

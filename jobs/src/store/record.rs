@@ -13,7 +13,7 @@ pub enum Detail {
     Full,
 }
 
-/// What a store knows about a job.
+/// A job's stored state. The queue decodes it into a [`JobStatus`](crate::JobStatus).
 ///
 /// For a job that has ended, only the id, the state and the result are required, and the payload is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,12 +98,12 @@ pub enum Filter {
     },
 }
 
-/// A part of a list.
+/// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordPage {
-    /// [Summaries](Detail::Summary) of the jobs. There may be few or none even if the list goes on.
+    /// [Summaries](Detail::Summary) of the jobs. There may be few or none even if more pages follow.
     pub jobs: Vec<JobRecord>,
-    /// Where the list goes on: up to 2,000 ASCII letters, digits, `-` and `.`. `None` at its end.
+    /// The cursor for the next page: up to 2,000 ASCII letters, digits, `-` and `.`. `None` on the last page.
     pub next: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What an attempt tells the store while it runs.
+//! The updates that a running attempt sends to the store.
 
 use super::Start;
 

@@ -23,7 +23,7 @@ use crate::{Job, JobQueueBuilder, JobState, MemoryStore};
 /// How long a write can stay unconfirmed.
 const SYNC_TIME: Duration = Duration::from_millis(2);
 
-/// These end a run whose job hangs, or snoozes forever.
+/// Limits that end a run whose job hangs, or snoozes forever.
 const MAX_POLLS: u64 = 200_000;
 const MAX_WAKEUPS: usize = 1_000;
 

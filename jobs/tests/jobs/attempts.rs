@@ -131,7 +131,7 @@ fn the_hook_runs_before_a_job_dies_and_cannot_keep_it_alive() {
         );
 
         builder::<String>("tests").build(&sim, store)?.push(&"no number".into()).id("text").await?;
-        queue.wait("text").await?;
+        assert_eq!(queue.wait("text").await?.state, JobState::Dead);
         assert!(notes.all()[3].starts_with("text None: can't decode the job"));
         assert_eq!(queue.counts().await?.dead, 4);
         Ok(())
@@ -215,7 +215,7 @@ async fn spawned_jobs_run_steps_and_stop_with_their_run<R: Runtime>(rt: R) {
     });
     let watch = async {
         assert_eq!(queue.wait("2").await.unwrap().result().unwrap(), Some(4));
-        queue.wait("1").await.unwrap();
+        queue.wait("1").await.unwrap().into_result().unwrap();
         eventually(&rt, "one hangs", || census.now() == 1).await;
         stop.cancel();
     };

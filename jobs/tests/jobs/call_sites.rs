@@ -43,7 +43,7 @@ async fn service(orders: JobQueue<u32>, rows: Vec<u32>, tenant: &str) -> anyhow:
     });
     run.spawned().until(&stop).until_empty().await.into_result()?;
 
-    orders.wait("order 7").await?;
+    orders.wait("order 7").await?.into_result()?;
     assert_eq!(orders.result::<String>("order 7").await?.as_deref(), Some(url));
     Ok(())
 }

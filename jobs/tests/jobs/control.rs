@@ -69,7 +69,7 @@ fn results_are_limited() {
             start(&sim, &queue, 1, async |job, _| Ok(job.set_result(&"x".repeat(*job as usize))?));
         for (id, size) in [("old", 98), ("new", 98), ("large", 99)] {
             queue.push(&size).id(id).await?;
-            queue.wait(id).await?;
+            drop(queue.wait(id).await?);
         }
         assert!(matches!(queue.result::<String>("old").await, Err(JobError::ResultEvicted)));
         assert_eq!(queue.result::<String>("new").await?.unwrap().len(), 98);

@@ -164,7 +164,7 @@ fn a_higher_priority_goes_first_but_starves_no_other() {
         let began = sim.now();
         sim.sleep(ms(4_500)).await;
         assert_eq!(state(&queue, "low").await, JobState::Waiting);
-        queue.wait("low").await?;
+        queue.wait("low").await?.into_result()?;
         assert!(sim.now() - began < secs(8) && urgent.load(Ordering::Relaxed) >= 5);
         Ok(())
     });

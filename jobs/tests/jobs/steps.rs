@@ -136,7 +136,7 @@ fn a_sleep_frees_the_worker_and_keeps_the_key_after_running_steps_have_finished(
             status.steps[0].wakes_at.unwrap().duration_since(began)?.as_secs_f32().round(),
             60.0
         );
-        queue.wait("same key").await?;
+        queue.wait("same key").await?.into_result()?;
         assert_eq!(notes.all(), ["second", "other at 2", "sleeps at 60", "same key at 60"]);
         Ok(())
     });

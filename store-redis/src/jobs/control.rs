@@ -1,4 +1,4 @@
-//! The commands of an operator.
+//! Operator commands.
 
 use std::time::Duration;
 

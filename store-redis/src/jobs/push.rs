@@ -129,7 +129,8 @@ impl RedisJobs {
             info.rt().spawn_detached(TASK, self.clone().push_waiting(info.clone(), queue));
         }
         let result = until_deadline(info.rt(), result).await.map_err(StoreError::unavailable)?;
-        result.unwrap_or_else(|_| Err(StoreError::unavailable("the call was dropped")))
+        let dropped = "the push got no reply: the runtime shut down, or the Redis client panicked";
+        result.unwrap_or_else(|_| Err(StoreError::unavailable(dropped)))
     }
 
     fn push_waiting(

@@ -24,7 +24,7 @@ pub(super) struct Queue {
 /// The queues of a store.
 #[derive(Default)]
 pub(super) struct Queues {
-    /// Those that were used, by name.
+    /// The queues that have been used, by name.
     used: Mutex<BTreeMap<Arc<str>, Arc<Queue>>>,
     /// Whether the server has rejected a poll of several queues, as a cluster does.
     pub(super) are_sharded: AtomicBool,

@@ -53,12 +53,14 @@ impl Reply {
     }
 
     pub(super) fn bytes(&mut self) -> Result<Vec<u8>, StoreError> {
-        self.strings.next().ok_or_else(|| StoreError::damaged("a reply of the server is too short"))
+        self.strings
+            .next()
+            .ok_or_else(|| StoreError::damaged("the reply from Redis has too few fields"))
     }
 
     fn text(&mut self) -> Result<String, StoreError> {
         let text = String::from_utf8(self.bytes()?);
-        text.map_err(|_| StoreError::damaged("a text on the server is not UTF-8"))
+        text.map_err(|_| StoreError::damaged("the reply from Redis contains invalid UTF-8"))
     }
 
     pub(super) fn number(&mut self) -> Result<u64, StoreError> {
@@ -71,7 +73,9 @@ impl Reply {
             return Ok(None);
         }
         let number = text.parse();
-        number.map(Some).map_err(|_| StoreError::damaged("a number on the server is invalid"))
+        number
+            .map(Some)
+            .map_err(|_| StoreError::damaged("the reply from Redis contains an invalid number"))
     }
 
     pub(super) fn maybe_duration(&mut self) -> Result<Option<Duration>, StoreError> {
@@ -217,7 +221,7 @@ impl Reply {
 }
 
 fn no_number() -> StoreError {
-    StoreError::damaged("a reply has no number")
+    StoreError::damaged("the reply from Redis is missing a number")
 }
 
 const fn priority(number: u64) -> Priority {

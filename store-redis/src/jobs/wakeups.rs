@@ -31,7 +31,7 @@ use crate::link::{Event, Listener};
 
 /// The default poll interval while wakeups work.
 const SAFETY_INTERVAL: Duration = Duration::from_secs(5);
-/// The poll interval while wakeups fail, and the one from which a node that has none backs off.
+/// The poll interval while wakeups fail, and the initial interval for a node that can't subscribe.
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// The default limit of that backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -256,7 +256,7 @@ impl RedisJobs {
         if versions.as_ref().is_err_and(is_cross_slot) {
             self.queues.are_sharded.store(true, Ordering::Relaxed);
         }
-        // After an error, the workers take, which reports it and backs off.
+        // After an error, wake the workers. Their next take reports it and backs off.
         let mut versions = versions.unwrap_or_default().into_iter();
         for (queue, taken) in queues {
             queue.wakeups.on_poll(versions.next().and_then(|text| parse_version(&text)), *taken);
@@ -270,7 +270,7 @@ fn is_cross_slot(error: &NodeError) -> bool {
     ["crossslot", "same slot", "same shard", "same node"].iter().any(|words| text.contains(words))
 }
 
-/// Versions are exact in the server's floating-point numbers, so a greater number is none.
+/// Versions are exact in the server's floating-point numbers, so a greater number is not a version.
 fn parse_version(text: &[u8]) -> Option<u64> {
     str::from_utf8(text).ok()?.parse().ok().filter(|version| *version < 1 << 53)
 }

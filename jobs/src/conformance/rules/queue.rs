@@ -316,7 +316,7 @@ impl Queue {
         self.expect("the states", &found[..], expected);
     }
 
-    /// Reads one page into `ids`, and returns where the list goes on.
+    /// Reads one page into `ids`, and returns the cursor for the next one.
     pub(super) async fn page(
         &self,
         filter: &Filter,

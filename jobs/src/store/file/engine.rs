@@ -198,7 +198,7 @@ fn open_file(disk: &Arc<dyn Disk>) -> Result<Backend, StoreError> {
     };
     let pages = Pages(file);
     if pages.were_damaged_at_rest() {
-        return Err(StoreError::damaged("a page of the file is wrong or missing"));
+        return Err(StoreError::damaged("the file has a corrupt or missing page"));
     }
     Ok(Backend::new(pages.0, disk))
 }

@@ -7,7 +7,7 @@
 //! | `Paused` | from a pause until it is resumed | `Blocked` |
 //! | `Delayed` | its "not before" time is in the future | `Blocked` |
 //! | `Open` | otherwise, if it has jobs | `Eligible`, at each priority that has a ready job |
-//! | `Idle` | it has no jobs, but its rate remembers recent starts | `IdleGroups` |
+//! | `Idle` | it has no jobs, but its rate still counts recent attempts | `IdleGroups` |
 //!
 //! A group with jobs is also in `Busiest`. A group in none of these states has no rows.
 

@@ -197,7 +197,7 @@ impl<'a, R: Rows> Ledger<'a, R> {
 
     /// Looks up the job that another row refers to by id.
     fn linked(&self, id: &[u8]) -> Result<(String, Entry), StoreError> {
-        let missing = || StoreError::damaged("a row names a job that doesn't exist");
+        let missing = || StoreError::damaged("a row refers to a job that doesn't exist");
         let id = std::str::from_utf8(id).map_err(|_| missing())?;
         let entry = self.entry(id)?.ok_or_else(missing)?;
         Ok((id.to_owned(), entry))
@@ -227,7 +227,8 @@ fn queue_number<R: Rows>(rows: &mut R, name: &str) -> Result<u32, StoreError> {
     let key = queue_key(name);
     if let Some(number) = rows.get(&key)? {
         let number = Fields(&number).number()?;
-        return u32::try_from(number).map_err(|_| StoreError::damaged("a queue has no number"));
+        return u32::try_from(number)
+            .map_err(|_| StoreError::damaged("a queue's number is out of range"));
     }
     let last = rows.get(LAST_QUEUE_KEY)?.map_or(Ok(0), |last| Fields(&last).number())?;
     let number = u32::try_from(last + 1).unwrap_or(u32::MAX);

@@ -93,7 +93,7 @@ async fn an_outcome_waits_for_the_open_transaction() -> anyhow::Result<()> {
         let expected =
             if commits { (JobState::Succeeded, None) } else { (JobState::Dead, Some("no")) };
         assert_eq!((status.state, status.last_error.as_deref()), expected);
-        queue.wait(next.id()).await?;
+        queue.wait(next.id()).await?.into_result()?;
     }
     queue.remove("rolled back").await?;
     assert_eq!((setup.rows("job_body"), setup.rows("job_attempt")), (0, 0));

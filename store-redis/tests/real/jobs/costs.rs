@@ -61,7 +61,7 @@ async fn an_idle_queue_costs_at_most_two_commands_a_second(on: On) {
     let scenario = async {
         on.until("it doesn't subscribe", async || calls(&server, "subscribe") > 0).await;
         queue.push(&0).id("grouped").group("ada").await.expect("it is allowed");
-        queue.wait("grouped").await.expect("it ends");
+        assert_eq!(queue.wait("grouped").await.expect("it ends").state, JobState::Succeeded);
         on.rt.sleep(ms(2_000)).await;
         let (start, before) = (on.rt.now(), calls(&server, ""));
         on.rt.sleep(ms(20_000)).await;

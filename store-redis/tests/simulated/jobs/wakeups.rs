@@ -150,13 +150,13 @@ fn a_resume_and_a_free_slot_wake_the_workers_of_another_instance() {
         let operating = async {
             leaving.until(&stops[0]).await.into_result().unwrap();
             let mut freed = vec![sim.now()];
-            first.wait("2").await.unwrap();
+            first.wait("2").await.unwrap().into_result().unwrap();
             first.pause().await.unwrap();
             first.push(&3).id(3).await.unwrap();
             sim.sleep(ms(1_300)).await;
             freed.push(sim.now());
             first.resume().await.unwrap();
-            first.wait("3").await.unwrap();
+            first.wait("3").await.unwrap().into_result().unwrap();
             stops[1].cancel();
             freed
         };

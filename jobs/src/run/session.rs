@@ -1,0 +1,51 @@
+//! Starts the keeper of a run or a pipeline, and lets it outlive them.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt;
+use mtaio_runtime::{Ambient, RuntimeExt, Task};
+
+use super::keeper::{Keeper, Until};
+use super::link::Link;
+use super::report::RunReport;
+use crate::queue::Shared;
+
+/// Keeps a [`Keeper`] running. Dropping it signals that the run has ended.
+pub(crate) struct Session(pub(super) Arc<Link>);
+
+impl Session {
+    pub(super) fn start(shared: &Arc<Shared>, until: Until) -> (Arc<Self>, Detached<RunReport>) {
+        let link = Arc::new(Link::new());
+        let keeper = Keeper::new(shared, &link, until).run();
+        let name = format!("jobs {}", shared.info.name);
+        let spawn = || shared.info.rt.spawn_named(name, keeper);
+        let keeper = Ambient::current().without_deadline().enter(spawn);
+        (Arc::new(Self(link)), Detached(Some(keeper)))
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.0.messages.close();
+    }
+}
+
+/// A task that keeps running if this is dropped.
+pub(super) struct Detached<T: Send + 'static>(pub(super) Option<Task<T>>);
+
+impl<T: Send + 'static> Future for Detached<T> {
+    type Output = <Task<T> as Future>::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.as_mut().map_or(Poll::Pending, |task| task.poll_unpin(cx))
+    }
+}
+
+impl<T: Send + 'static> Drop for Detached<T> {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Task::detach);
+    }
+}

@@ -1,0 +1,122 @@
+//! Calls the handler for each job that the keeper hands over, and reports the outcomes.
+
+use std::error::Error;
+use std::future::{Future, poll_fn};
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use mtaio_core::callback::Callback;
+use mtaio_core::{CancellationToken, Deferral, Retryable, with_causes};
+use mtaio_runtime::{Instant, Runtime};
+
+use super::attempt::Attempt;
+use super::link::{Handed, Link, Message, Outcome};
+use super::watch;
+use crate::store::Started;
+use crate::{GiveUp, Job, JobQueue, log};
+
+/// Runs jobs until the job queue is closed and all jobs have ended, or until the drain times out. Returns the drain's
+/// deadline.
+pub(super) async fn run_jobs<T, Fut>(
+    queue: &JobQueue<T>,
+    link: &Link,
+    stop: &CancellationToken,
+    drain: Option<Duration>,
+    run_job: impl Fn(Handed) -> Fut,
+) -> Option<Instant>
+where
+    Fut: Future<Output = Outcome>,
+{
+    let rt = &queue.shared.info.rt;
+    let mut jobs = link.jobs.stream();
+    let mut running = FuturesUnordered::new();
+    let mut stopped = stop.cancelled().fuse();
+    let mut drained = None;
+    let mut drained_at = None;
+    poll_fn(move |cx| {
+        if stopped.poll_unpin(cx).is_ready() {
+            link.jobs.close();
+            // Jobs that arrived in the meantime are not started.
+            for (Started { fence, .. }, _) in link.jobs.try_get_batch(usize::MAX) {
+                link.report(Outcome::released(fence));
+            }
+            drained_at = drain.map(|drain| rt.now().saturating_add(drain));
+            drained = drained_at.map(|at| rt.sleep_until(at));
+        }
+        let is_over = loop {
+            match jobs.poll_next_unpin(cx) {
+                Poll::Ready(Some(start)) => running.push(run_job(start)),
+                Poll::Ready(None) => break true,
+                Poll::Pending => break false,
+            }
+        };
+        while let Poll::Ready(next) = running.poll_next_unpin(cx) {
+            match next {
+                Some(outcome) => {
+                    link.report(outcome);
+                    link.send(Message::Request(1));
+                }
+                None if is_over => return Poll::Ready(drained_at),
+                None => break,
+            }
+        }
+        let timer = drained.as_mut().map_or(Poll::Pending, |timer| timer.poll_unpin(cx));
+        timer.map(|()| drained_at)
+    })
+    .await
+}
+
+/// Runs one attempt, from decoding the job to its outcome.
+pub(super) async fn run_attempt<T, F, O, E>(queue: &JobQueue<T>, job: Handed, work: F) -> Outcome
+where
+    T: Send + 'static,
+    F: Callback<Job<T>, Output = Result<O, E>>,
+    E: Into<Box<dyn Error + Send + Sync>>,
+{
+    let (started, running) = job;
+    let mut attempt = Attempt::new(&queue.shared, &started, Arc::clone(&running));
+    let number = attempt.number;
+    let run = async move {
+        // User code runs not only in the handler, but also in the decoder and in an error's `Display` and destructor.
+        let calling = call_handler(&mut attempt, queue, started, work);
+        let ended = AssertUnwindSafe(calling).catch_unwind().await;
+        let outcome = ended.unwrap_or_else(|panic| attempt.panicked(panic));
+        if let Some(hook) = attempt.hook_before(&outcome) {
+            hook.await;
+        }
+        outcome
+    };
+    log::in_span(queue.name(), &running.start.id, number, run).await
+}
+
+async fn call_handler<T, F, O, E>(
+    attempt: &mut Attempt,
+    queue: &JobQueue<T>,
+    started: Started,
+    work: F,
+) -> Outcome
+where
+    T: Send + 'static,
+    F: Callback<Job<T>, Output = Result<O, E>>,
+    E: Into<Box<dyn Error + Send + Sync>>,
+{
+    let job = match attempt.begin(queue, started) {
+        Ok(job) => job,
+        Err(outcome) => return outcome,
+    };
+    let handler = async { work.call(job).await };
+    let error = match watch::supervise(&attempt.running, handler).await {
+        Err(stop) => return attempt.stopped(stop),
+        Ok(Ok(_)) => return attempt.succeeded(),
+        Ok(Err(error)) => error.into(),
+    };
+    let text = with_causes(&*error);
+    if GiveUp::is_in(&*error) {
+        return attempt.dead(text);
+    }
+    attempt.returned_error(text, error.retry_after(), Deferral::find(&*error))
+}
