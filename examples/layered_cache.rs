@@ -39,7 +39,7 @@ impl Database {
 }
 
 /// Creates a service with its own connection to each node and its own near cache. It receives invalidations
-/// unless it is `deaf`.
+/// unless `is_deaf` is set.
 fn service<R: Runtime>(
     rt: &R,
     engines: &[MemoryNode; 2],

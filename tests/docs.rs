@@ -1,4 +1,4 @@
-//! The pages for look-up, held against the sources: what is missing there fails here by its name.
+//! Checks the reference pages against the source, and names anything that they lack.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -100,7 +100,7 @@ fn all_messages_have_one_form() {
     let sources = sources();
     let texts: Vec<&str> = sources.iter().flat_map(|source| messages(source)).collect();
     assert!(texts.len() > 80, "found only {texts:#?}");
-    // As in the standard library: a message may stand inside of another one.
+    // As in the standard library: a message may be embedded in another one.
     let is_sentence = |text: &&&str| {
         let mut letters = text.chars();
         let begins = letters.next().is_some_and(char::is_uppercase);
@@ -315,14 +315,14 @@ fn inline_links(text: &str) -> impl Iterator<Item = &str> {
     links.filter(|link| !link.starts_with("https://"))
 }
 
-/// The name by which links find a heading.
+/// The anchor that links to a heading.
 fn anchor(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = words.chars().filter(|char| char.is_alphanumeric() || " -_".contains(*char));
     kept.map(|char| if char == ' ' { '-' } else { char }).collect()
 }
 
-/// The messages of errors in `source`: in attributes of `thiserror`, and in what errors write by hand.
+/// The error messages in `source`: those in `thiserror` attributes, and hand-written ones.
 fn messages(source: &str) -> Vec<&str> {
     let errors = errors(source);
     let mut found = Vec::new();
@@ -339,7 +339,7 @@ fn messages(source: &str) -> Vec<&str> {
     found
 }
 
-/// The string literals of `source`, without those of comments and attributes.
+/// The string literals in `source`, except in comments and attributes.
 fn texts(source: &str) -> Vec<String> {
     let is_code = |line: &&str| !is_comment(line) && !line.trim_start().starts_with('#');
     let code: Vec<&str> = source.lines().filter(is_code).collect();
@@ -443,7 +443,7 @@ fn defaults(section: &str) -> Vec<(&str, &str)> {
     found
 }
 
-/// The value of the field `name` in the `Debug` text of settings, unless it is `None` or settings of its own.
+/// The value of the `name` field in the settings' `Debug` output, unless it is `None` or nested settings.
 fn field<'a>(settings: &'a str, name: &str) -> Option<&'a str> {
     let (_, value) = settings.split_once(&format!(" {name}: "))?;
     let value = value.strip_prefix("Some(").unwrap_or(value);

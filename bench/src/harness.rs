@@ -40,9 +40,9 @@ struct Peer {
 pub(crate) enum Target {
     /// The CPU time of all threads, as a multiple of the peer's. This is the cost that users pay for.
     Cpu(f64),
-    /// The time that passes, as a multiple of the peer's, where several threads share the work.
+    /// Wall-clock time, as a multiple of the peer's, for work that several threads share.
     Wall(f64),
-    /// The time that passes, in nanoseconds.
+    /// Wall-clock time, in nanoseconds.
     Nanos(f64),
 }
 
@@ -193,7 +193,7 @@ pub(crate) fn repeated<T>(operation: impl Fn() -> T + 'static) -> Side {
     })
 }
 
-/// A tokio runtime, and our adapter of it.
+/// A tokio runtime, and our adapter for it.
 #[derive(Clone)]
 pub(crate) struct TokioHost {
     pub(crate) name: &'static str,
@@ -216,7 +216,8 @@ impl TokioHost {
         Ok(Self { name, runtime, adapter })
     }
 
-    /// Times `body` where a program's code runs: in `block_on`, or in a task of the many threads.
+    /// Times `body` where application code runs: in `block_on`, or in a task on the multi-threaded
+    /// runtime.
     pub(crate) fn side<F>(&self, body: impl Fn(u64) -> F + 'static) -> Side
     where
         F: Future<Output = Outcome> + Send + 'static,

@@ -19,7 +19,7 @@ struct Known {
     default: Option<f64>,
 }
 
-/// The sizes without a table, as parts of the number of different keys.
+/// The cache sizes to use without a table, as fractions of the number of distinct keys.
 const PARTS: [usize; 4] = [100, 20, 10, 4];
 
 /// The targets in points: for the mean and the largest distance to the best, for the largest difference between
@@ -29,8 +29,8 @@ const MAX_GAP: f64 = 4.0;
 const MAX_SPREAD: f64 = 2.0;
 const MAX_LOSS: f64 = 5.0;
 
-/// How often each row is run with our cache. Each run has random hashes of its own, on which the samples depend
-/// by which the cache adapts.
+/// How many times each row is run with our cache. Each run has its own random hash seed, which determines the
+/// samples that the cache adapts to.
 const RUNS: usize = 10;
 
 /// Prints a table for the traces in `folder`: each key is requested, and inserted if it is missing. Returns
@@ -181,7 +181,7 @@ fn read(file: &Path) -> Outcome<Vec<u32>> {
     Ok(keys.iter().map(|key| u32::from_le_bytes(*key)).collect())
 }
 
-/// Percent of the requests that find their key.
+/// The hit ratio, in percent.
 fn ratio(keys: &[u32], has: impl Fn(u32) -> bool, insert: impl Fn(u32)) -> f64 {
     let hits = keys.iter().filter(|key| {
         let hit = has(**key);

@@ -1,4 +1,5 @@
-//! `mtaio::Error`: `?` converts the error of every part, and keeps its text and whether it is retryable.
+//! `mtaio::Error`: `?` converts every component's error, preserving its message and whether it is
+//! retryable.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -24,7 +25,7 @@ use mtaio::{
 };
 use mtaio_sim::Sim;
 
-/// Items have to be nothing but sent, as in `queue.put(job).await?` with a boxed closure.
+/// Items only need to be `Send`, as in `queue.put(job).await?` with a boxed closure.
 #[test]
 fn errors_that_return_an_item_are_errors_for_any_item() {
     type Job = Box<dyn FnOnce() + Send>;
@@ -47,7 +48,7 @@ fn refused() -> ConfigError {
     Sim::run(0, |rt| async move { mtaio::TaskExecutor::new(&rt).limit(0).unwrap_err() })
 }
 
-/// Checks an error that becomes a variant of its own.
+/// Checks an error that gets its own variant.
 #[track_caller]
 fn kept<E: Into<Error> + std::fmt::Display>(error: E, is_retryable: bool) {
     let text = error.to_string();

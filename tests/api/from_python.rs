@@ -1,4 +1,4 @@
-//! The page for those who come from Python: names, defaults, and the order of priorities.
+//! The migration page for Python users: names, defaults, and priority order.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -103,7 +103,7 @@ async fn priorities_have_the_order_that_the_page_names<R: Runtime>(_rt: R) {
     assert_eq!(called, [Priority::HIGH, Priority::NORMAL, Priority::LOW]);
 }
 
-/// What `CacheInvalidator` of the guide tells others.
+/// The event that the guide's `CacheInvalidator` sends to others.
 struct DataUpdated {
     affected_keys: Vec<String>,
     clear_all: bool,

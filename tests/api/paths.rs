@@ -1,5 +1,5 @@
 //! Every public path of commit 646fb4d still exists in `mtaio`, which re-exports another crate: otherwise this file
-//! does not compile. The list was made of that commit's documentation as JSON.
+//! does not compile. The list was generated from that commit's rustdoc JSON.
 
 #![allow(unused_imports, deprecated, reason = "that they exist is the test")]
 
@@ -137,7 +137,7 @@ use mtaio::{
     with_causes as _,
 };
 
-/// The names of the crate's root stay usable where those of a module are imported by a glob, too.
+/// Names in the crate root stay usable even if a module's names are glob-imported too.
 mod globs {
     macro_rules! beside_the_root {
         ($($part:ident)*) => {$(

@@ -1,4 +1,4 @@
-//! A parser for the part of Rust's grammar that imports need.
+//! A parser for the subset of Rust's grammar that imports need.
 
 use std::collections::BTreeMap;
 

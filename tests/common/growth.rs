@@ -3,8 +3,8 @@
 use std::fs;
 use std::thread;
 
-/// Fails if ten times the work takes far more than ten times the processor time, as quadratic work does.
-/// Checks nothing on systems that don't report the time of a thread.
+/// Fails if ten times the work takes far more than ten times the CPU time, as quadratic work does.
+/// Checks nothing on systems that don't report per-thread CPU time.
 #[track_caller]
 pub fn grows_with_the_work(what: &str, mut work: impl FnMut(usize)) {
     const FEW: usize = 1_000;
@@ -20,7 +20,7 @@ pub fn grows_with_the_work(what: &str, mut work: impl FnMut(usize)) {
     assert!(many < 35 * few.max(500_000), "{what}: {few} ns, and {many} ns for ten times as many");
 }
 
-/// The processor time of this thread, in nanoseconds.
+/// This thread's CPU time, in nanoseconds.
 fn processor_time() -> Option<u64> {
     // The system updates the time when the thread yields.
     thread::yield_now();

@@ -21,8 +21,8 @@ pub trait Host: 'static {
     /// The runtime's handle.
     type Rt: Runtime;
 
-    /// Builds a runtime, runs `body` on it, and shuts it down before it returns. The global executor of smol
-    /// is never shut down.
+    /// Builds a runtime, runs `body` on it, and shuts it down before it returns. Smol's global executor is
+    /// never shut down.
     fn run<F: Future>(body: impl FnOnce(Self::Rt) -> F) -> F::Output;
 
     /// Tests a scenario: once with a time limit, or in a simulation once for each seed.
@@ -92,7 +92,7 @@ fn on_tokio<F: Future>(builder: &mut Builder, body: impl FnOnce(Tokio) -> F) -> 
     runtime.block_on(body(rt))
 }
 
-/// The global executor of smol.
+/// Smol's global executor.
 #[derive(Debug)]
 pub struct SmolGlobal;
 
@@ -104,7 +104,7 @@ impl Host for SmolGlobal {
     }
 }
 
-/// An executor of smol with two threads.
+/// A smol executor with two threads.
 #[derive(Debug)]
 pub struct SmolOwn;
 
@@ -116,7 +116,7 @@ impl Host for SmolOwn {
         let rt = Smol::new(&executor);
         let (running, stopped) = channel::bounded::<()>(1);
         thread::scope(|scope| {
-            // Dropped also if the body panics, so that the threads stop and the scope ends.
+            // Dropped even if the body panics, so that the threads stop and the scope ends.
             let _running = running;
             for _ in 0..2 {
                 scope.spawn(|| smol::block_on(executor.run(stopped.recv())));

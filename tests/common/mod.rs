@@ -43,8 +43,8 @@ pub fn is_soak() -> bool {
 /// `sim::scenario` and so on. Simulations run it with 100 seeds by default;
 /// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number.
 ///
-/// All runtimes come as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is compiled once
-/// and not four times. [`on_every_type`] is for parts that are generic over the runtime's types.
+/// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is compiled once rather
+/// than four times. [`on_every_type`] is for components that are generic over the runtime's types.
 macro_rules! on_every_runtime {
     (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
         $crate::common::on_hosts! { $seeds; [$($scenario)+]
@@ -121,7 +121,7 @@ macro_rules! on_host {
                 #[test]
                 fn $scenario() {
                     let name = concat!(stringify!($runtime), "::", stringify!($scenario));
-                    // As a pointer to a function, so that the host is compiled once for all scenarios.
+                    // A function pointer, so that the host is compiled once for all scenarios.
                     let scenario: $crate::common::Scenario<$host> =
                         |rt| Box::pin(super::$scenario(rt));
                     <$host as $crate::common::Host>::check(name, $seeds, scenario);

@@ -10,7 +10,7 @@ fn limit() -> Duration {
     if super::is_soak() { LIMIT * 10 } else { LIMIT }
 }
 
-/// Runs `body` on a thread of its own, and fails with `name` if it hangs.
+/// Runs `body` on its own thread, and fails with `name` if it hangs.
 pub fn watched<T: Send + 'static>(name: &str, body: impl FnOnce() -> T + Send + 'static) -> T {
     let (ended, end) = mpsc::channel();
     let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {

@@ -1,5 +1,4 @@
-//! Loads: one for each key, also when callers are dropped. A removed value never returns with an older
-//! load.
+//! One load per key, even when callers are dropped. An older load never brings back a removed value.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -68,8 +67,8 @@ fn an_overtaken_load_does_not_get_in() {
                         };
                         let before = origin.load(Ordering::SeqCst);
                         let value = cache.get_or_load(&7, load).await.expect("it can't fail");
-                        // As new as what was there when it was asked for, but for a change whose
-                        // writer has not come to the cache yet.
+                        // At least as new as the value at the time of the request, except for a
+                        // change whose writer hasn't reached the cache yet.
                         assert!(value + 1 >= before, "{value} after {before}");
                         rt.yield_now().await;
                     }

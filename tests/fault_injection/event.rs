@@ -58,7 +58,7 @@ async fn emitting(rt: Sim, concurrent: bool) {
     assert_eq!(emitter.emit(Number(2)).await.failed(), 0);
     let ended = *ended.lock().expect("no panic");
     assert_eq!((ended[1], ended[2]), (3, 3), "it is as usable as before");
-    // Of one that was polled at all the report says what ran.
+    // If the emit was polled at all, the report says which handlers ran.
     let told = told.lock().expect("no panic");
     match (first, told.iter().find(|(number, ..)| *number == 0)) {
         (Some(ran), found) => {

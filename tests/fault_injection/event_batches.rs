@@ -95,7 +95,7 @@ async fn batching(rt: Sim) {
         let oldest = batch.events[0].at;
         let due = oldest.saturating_add(ms(WITHIN));
         assert!(batch.begun <= due.max(free).saturating_add(ms(LATE)), "it is late");
-        // A small one has had its time, or is the last.
+        // An incomplete batch has reached its time limit, or is the last.
         assert!(batch.events.len() == SIZE || batch.begun >= due || batch.begun >= off);
         free = batch.ended;
     }

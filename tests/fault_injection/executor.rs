@@ -17,7 +17,7 @@ fn limited(rt: &Sim) -> TaskExecutor {
     TaskExecutor::new(rt).limit(LIMIT).expect("a limit")
 }
 
-/// Checks that no permit is lost: exactly `LIMIT` jobs can run at once.
+/// Checks that no permit is lost: exactly `LIMIT` jobs can run concurrently.
 async fn all_permits_are_there(rt: &Sim, executor: &TaskExecutor) {
     let census = Census::default();
     let meeting = executor.map(0..2 * LIMIT, {
@@ -117,7 +117,7 @@ fn a_gather_ends_at_its_first_error() {
                 });
                 let error =
                     executor.gather(futures.collect::<Vec<_>>()).await.expect_err("2 fails");
-                // The failing one has been told when all others have ended.
+                // The failure is only reported once all other jobs have ended.
                 assert_eq!(census.now(), 0);
                 error.into_failed()
             })
@@ -210,7 +210,7 @@ fn a_token_wakes_all_who_wait_and_only_when_it_is_cancelled() {
                     token.cancelled().await;
                     assert!(token.is_cancelled());
                     woken.fetch_add(1, Ordering::SeqCst);
-                    // A second wait completes at once.
+                    // A second wait completes immediately.
                     let mut again = Box::pin(token.cancelled());
                     poll_fn(|cx| {
                         assert!(again.as_mut().poll(cx).is_ready());

@@ -1,5 +1,5 @@
-//! The guarantees of the library's parts under everything that the simulator can do: random schedules,
-//! spurious polls, late timers, and tasks that are dropped at every await.
+//! The guarantees of the library's components under everything that the simulator can do: random
+//! schedules, spurious polls, late timers, and tasks that are dropped at every await.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 

@@ -1,4 +1,4 @@
-//! Tasks: a dropped handle cancels its task, and a detached task goes on.
+//! Tasks: a dropped handle cancels its task, and a detached task keeps running.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! One part for each key: made once, shared beyond the bound, gone when it is idle.
+//! One component per key: created once, shared beyond the key limit, and removed when idle.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
@@ -14,7 +14,7 @@ use mtaio::policy::{BoxPolicy, BreakerConfig, BreakerState, CircuitBreaker, Poli
 use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-/// Parts that are numbered in the order in which they were made. The shared one has the number 0.
+/// Components numbered in creation order. The shared one is number 0.
 fn numbered<R: Runtime>(rt: &R, max_keys: usize) -> PerKey<String, usize> {
     let made = AtomicUsize::new(0);
     PerKey::builder(rt)
@@ -49,7 +49,7 @@ async fn idle_keys_leave_unless_they_are_in_use<R: Runtime>(rt: R) {
     parts.get("idle");
     assert_eq!(sweep(&rt, &parts).await, 2);
     assert_eq!(*parts.get("held"), *held);
-    // Its time counts from when it was last held.
+    // Its idle time counts from when it was last held.
     drop(held);
     parts.get("held");
     assert_eq!(parts.len(), 2);
@@ -86,7 +86,7 @@ fn per_key<R: Runtime, T: InUse + 'static>(
     PerKey::builder(rt).idle_after(ms(100)).build(move |rt, _| make(rt)).unwrap()
 }
 
-/// An open breaker, a held permit, a waiting caller and missing tokens keep the part of an idle key.
+/// An open breaker, a held permit, a waiting caller or missing tokens keep an idle key's component alive.
 async fn parts_in_use_stay<R: Runtime>(rt: R) {
     const OPEN: BreakerConfig = BreakerConfig::new().window(1).open_for(LONG);
     let breakers = per_key(&rt, |rt| CircuitBreaker::new(rt, OPEN));
@@ -130,7 +130,7 @@ on_every_runtime!(seeds = 10;
     parts_in_use_stay,
 );
 
-/// A host that is down and that nobody calls any more is forgotten at last.
+/// A host that is down and no longer called is eventually forgotten.
 #[test]
 fn an_open_breaker_leaves_when_it_would_admit_a_probe() {
     Sim::run(0, |rt| async move {

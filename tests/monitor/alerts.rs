@@ -41,7 +41,7 @@ struct Log {
     seconds: [Vec<Seen>; SERIES],
 }
 
-/// Series that wander, stand still, vanish, come back, are NaN, and reset.
+/// Series that drift, stay constant, vanish, reappear, are NaN, and reset.
 struct World {
     noise: Noise,
     levels: [f64; SERIES],
@@ -377,7 +377,7 @@ fn an_alert_has_the_labels_and_the_last_value_of_its_series() {
     });
 }
 
-/// A clock that goes back counts as one that stands still.
+/// A clock that goes backwards is treated as standing still.
 #[test]
 fn a_clock_that_leaps_counts() {
     by_hand(async |rt| {

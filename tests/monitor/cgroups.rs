@@ -1,4 +1,4 @@
-//! The limits of containers, read from folders as the kernel fills them.
+//! Container limits, read from directories laid out as the kernel does.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::system::Fixture;
 const MIB: u64 = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A machine with 8 GiB, of which 6 are available, and 4 processors that are busy for 100 of 400 s.
+/// A machine with 8 GiB, of which 6 are available, and 4 CPUs that are busy for 100 of 400 s.
 fn machine(name: &str) -> Fixture {
     let fixture = Fixture::new(name);
     fixture.write("meminfo", "MemTotal: 8388608 kB\nMemAvailable: 6291456 kB\nSwapTotal: 4 kB\n");
@@ -56,7 +56,7 @@ fn a_container_of_version_2() {
     fixture.write("cgroup/cpu.stat", "usage_usec 30000000\nuser_usec 1\n");
     let system = fixture.limited();
     assert_eq!(memory(&system), (256, 156));
-    // 1.5 processors for 100 s.
+    // 1.5 CPUs for 100 s.
     assert_eq!(system.cpu, Ok(Cpu { busy: SECOND * 30, idle: SECOND * 120, cores: 2 }));
     // The host's view has no limits.
     assert_eq!(memory(&fixture.proc().read()), (8_192, 6_144));
@@ -65,7 +65,7 @@ fn a_container_of_version_2() {
 #[test]
 fn a_container_of_version_1() {
     let fixture = machine("cgroup-v1");
-    // The path is that of the host, and the container sees its own group as the root.
+    // The path is the host's, and the container sees its own cgroup as the root.
     fixture.write("self/cgroup", "9:memory:/docker/4f2a\n4:cpuacct,cpu:/docker/4f2a\n0::/x\n");
     fixture.write("cgroup/memory/memory.limit_in_bytes", &format!("{}\n", 512 * MIB));
     fixture.write("cgroup/memory/memory.usage_in_bytes", &format!("{}\n", 300 * MIB));
@@ -83,7 +83,7 @@ fn a_container_of_version_1() {
     assert_eq!((memory(&system), system.cpu.unwrap().cores), ((8_192, 6_144), 4));
 }
 
-/// A service of systemd has a group within others, whose limits apply too.
+/// A systemd service has a cgroup nested in others, whose limits apply too.
 #[test]
 fn the_strictest_of_nested_groups_applies() {
     let fixture = machine("cgroup-nested");

@@ -182,7 +182,7 @@ fn a_panic_in_a_destructor_is_contained() {
     }
 
     let registry = Registry::new();
-    // Also where the collector is refused.
+    // Even if the collector is rejected.
     registry
         .register(|metrics: &mut Collection| metrics.gauge("a", "A.", &[], 1.0))
         .map(|id| {
@@ -215,7 +215,7 @@ fn the_name_label_distinguishes_parts_of_one_type() {
         assert_eq!(entries("one").map(|value| value.as_f64()), Some(0.0));
         assert_eq!(entries("two\"\n").map(|value| value.as_f64()), Some(1.0));
         parse(&registry.render());
-        // A dropped part is not reported any more, and the other one still is.
+        // A dropped component is no longer reported, but the other one still is.
         drop(one);
         assert!(!registry.render().contains("\"one\""));
         assert_eq!(registry.gather().families.len(), snapshot.families.len());
@@ -294,8 +294,8 @@ fn registering_costs_the_same_however_many_there_are() {
     });
 }
 
-/// A program that watches a part for each peer: they share the room of a name, also that of parts that are
-/// gone, and a flood of them costs linear time.
+/// A program that watches one component per peer: they share a name's series limit, even with components
+/// that are gone, and a flood of them takes linear time.
 #[test]
 fn collectors_share_the_room_of_a_name() {
     const ROOM: usize = 100;

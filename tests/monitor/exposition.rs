@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use crate::common::ms;
 use crate::parser::{Parsed, parse};
 
-/// Texts that have broken other exporters.
+/// Strings that have broken other exporters.
 const NASTY: [&str; 16] = [
     "",
     " ",

@@ -1,4 +1,4 @@
-//! The events and spans that each part sends to `tracing`.
+//! The events and spans that each component sends to `tracing`.
 
 use std::fmt::{self, Write};
 use std::pin::pin;
@@ -92,7 +92,8 @@ impl Subscriber for Log {
 fn logged<F: Future<Output = ()>>(scenario: impl FnOnce(Sim) -> F) -> (Vec<String>, Vec<String>) {
     let log = Log::default();
     with_default(log.clone(), || {
-        // Tests without a subscriber run beside this one, and may have switched the events off.
+        // Tests without a subscriber run concurrently with this one, and may have disabled the
+        // callsites.
         tracing::callsite::rebuild_interest_cache();
         Sim::run(0, scenario);
     });
@@ -165,7 +166,7 @@ fn breakers_and_rejections_are_logged() {
 
 #[test]
 fn a_streak_of_abandoned_attempts_is_logged_once() {
-    // Each round has concurrent calls that take this long, and whose callers leave after 500 ms.
+    // Each round has concurrent calls that take this long, and whose callers cancel after 500 ms.
     let hang = (1, 9_000);
     for (rounds, abandoned, warnings) in [
         (vec![hang; 12], 12, 1),

@@ -148,7 +148,7 @@ fn unescape(text: &str, is_quoted: bool) -> Outcome<String> {
     Ok(plain)
 }
 
-/// Parses a float like Go: Rust accepts more.
+/// Parses a float as Go does, since Rust accepts more.
 fn number(text: &str) -> Outcome<f64> {
     match text {
         "NaN" => return Ok(f64::NAN),
@@ -229,7 +229,7 @@ fn check_many(family: &Parsed, key: &str, suffix: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// Texts that the parser must refuse.
+/// Inputs that the parser must reject.
 #[test]
 fn the_parser_is_strict() {
     let head = "# HELP a_total A.\n# TYPE a_total counter\n";

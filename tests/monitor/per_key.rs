@@ -1,4 +1,4 @@
-//! The parts of a `PerKey` as metrics.
+//! A `PerKey`'s components as metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ fn limiters<R: Runtime>(rt: &R, max_keys: usize) -> Limiters {
     limiters.build(|rt, _key| ConcurrencyLimiter::new(rt, 5)).unwrap()
 }
 
-/// The permits in use for a key, or for the keys that share a part.
+/// The permits in use for a key, or for the keys that share a component.
 fn in_use(registry: &Registry, key: Option<&str>) -> Option<f64> {
     let mut labels = vec![("name", "clients")];
     labels.extend(key.map(|key| ("key", key)));
@@ -124,7 +124,7 @@ fn a_key_whose_breaker_opens_is_shown_though_there_is_no_room_for_all() {
     });
 }
 
-/// The `stats()` of a part are asked only if they are shown.
+/// A component's `stats()` is only called if it is shown.
 #[test]
 fn a_report_costs_as_much_as_it_shows() {
     Sim::run(0, async |rt| {

@@ -1,4 +1,4 @@
-//! What needs attention: reported by parts, and followed from reading to reading.
+//! Problems that need attention: reported by components, and tracked across readings.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 type Report = dyn Fn(&mut Collection) + Send;
 
-/// A part named `mails` whose report can be replaced.
+/// A component named `mails` whose report can be replaced.
 fn part(registry: &Registry) -> Arc<Mutex<Box<Report>>> {
     let report: Arc<Mutex<Box<Report>>> = Arc::new(Mutex::new(Box::new(|_: &mut Collection| {})));
     let watched = Arc::clone(&report);
@@ -126,7 +126,7 @@ fn events_are_listed_until_a_minute_after_the_last_one() {
         assert_eq!(problems[0].to_string(), "mails loses mails: 2");
         assert_eq!(problems[0].since(), Some(before));
 
-        // A part that was replaced counts from 0.
+        // A component that was replaced counts from 0.
         lost.store(1, Ordering::Relaxed);
         assert_eq!(texts(&page), ["mails loses mails: 1"]);
     });
@@ -341,7 +341,7 @@ fn a_problem_is_one_line_of_text() {
     });
 }
 
-/// Its total is older than the one that is known, which is no restart of the part.
+/// Its total is older than the known one, which doesn't mean that the component restarted.
 #[test]
 fn a_reading_that_was_overtaken_is_ignored() {
     let shown = mtaio_tokio::block_on(async |rt| {

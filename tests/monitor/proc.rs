@@ -92,7 +92,7 @@ fn disks_count_once() {
         line("sdaa", 1_000, 100),
         line("nvme0n1", 10_000, 1_000),
         line("nvme0n1p1", 10_000, 1_000),
-        // Another disk, although its name begins like that of the first.
+        // Another disk, although its name starts with the first one's.
         line("nvme0n10", 100_000, 10_000),
         line("dm-0", 7, 7),
         line("loop3", 7, 7),

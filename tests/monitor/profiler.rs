@@ -97,7 +97,7 @@ async fn many(rt: impl Runtime, tasks: u32) {
     assert_eq!((profiler.stats().running, profiler.stats().dropped), (0, 0));
     let parents = parents(&spans);
     for (name, parent) in &parents {
-        // The name of a span is that of its parent, a slash, and its own part.
+        // A span's name is its parent's name, a slash, and its own segment.
         let must = name.rsplit_once('/').map(|(parent, _)| parent);
         assert_eq!(parent.as_deref(), must, "{name}");
     }

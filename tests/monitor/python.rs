@@ -1,4 +1,4 @@
-//! Prometheus' client for Python parses both text formats.
+//! The Prometheus Python client parses both text formats.
 
 use std::env;
 use std::io::Write;

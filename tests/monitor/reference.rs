@@ -1,5 +1,5 @@
-//! A reference implementation of alerts. It looks at all readings at once and keeps no state between
-//! them, so that it shares no error with the library.
+//! A reference implementation of alerts. It processes all readings together and keeps no state between
+//! them, so that it shares no bugs with the library.
 
 use std::time::Duration;
 

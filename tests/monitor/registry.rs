@@ -163,7 +163,7 @@ fn a_counter_never_wraps_around() {
     busy.add(u64::MAX - 10_000);
     busy.add(20_000);
     assert_eq!(busy.get(), u64::MAX);
-    // Also from another thread.
+    // From another thread too.
     std::thread::scope(|scope| _ = scope.spawn(|| counter.add(5)));
     assert_eq!(counter.get(), u64::MAX);
 }

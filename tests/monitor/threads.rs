@@ -1,4 +1,4 @@
-//! Many threads at once: no update is lost, and readings are consistent.
+//! Many concurrent threads: no update is lost, and readings are consistent.
 
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -202,7 +202,7 @@ fn running_spans_are_shown_and_dropped_ones_counted() {
     });
 }
 
-/// Each span has a name of its own, as where a name contains the number of a request.
+/// Each span has a unique name, as when names contain a request id.
 #[test]
 fn a_summary_costs_each_running_span_the_same() {
     by_hand(async |rt| {

@@ -1,4 +1,4 @@
-//! Events and spans of `tracing`, with the feature.
+//! `tracing` events and spans, with the `tracing` feature.
 
 use std::fmt::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -85,7 +85,8 @@ fn a_panic_of_a_collector_is_an_event() {
 fn an_alert_is_an_event_with_a_level_by_severity() {
     let told = Told::default();
     with_default(told.clone(), || {
-        // Tests without a subscriber run beside this one, and may have switched the events off.
+        // Tests without a subscriber run concurrently with this one, and may have disabled the
+        // callsites.
         tracing::callsite::rebuild_interest_cache();
         Sim::run(0, |rt| async move {
             let monitor = Monitor::builder(&rt).without_system().build().expect("it makes sense");

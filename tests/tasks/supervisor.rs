@@ -1,4 +1,4 @@
-//! Supervised tasks: restarts, giving up, stops.
+//! Supervised tasks: restarting, giving up and stopping.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, missing_docs, reason = "a test may fail")]
 
@@ -362,8 +362,8 @@ async fn shutdown_can_be_dropped_at_any_await<R: Runtime>(rt: R) {
     eventually(&rt, "the task is dropped", || Arc::strong_count(&alive) == 1).await;
 }
 
-/// A service until it gives up its task, which ends in every way: by an error, by a panic during a restart,
-/// by a panic of a destructor, and by returning.
+/// Runs a service until it gives up on its task, which ends in every possible way: with an error, a panic
+/// during a restart, a panic in a destructor, and by returning.
 async fn service<R: Runtime>(rt: R, alive: Census) -> Result<(), TaskFailed> {
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(&rt, &stop).restart(QUICK.give_up_after(3, LONG)).unwrap();

@@ -1,4 +1,4 @@
-//! What is tokio's own: its contexts, its paused clock, its budget.
+//! Behavior specific to tokio: its contexts, its paused clock, and its cooperative budget.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -56,7 +56,7 @@ fn handles_work_inside_of_another_runtime() {
         let ours = ours.expect("the system has threads");
         let rt = Tokio::new(ours.handle().clone()).expect("it has timers");
         let other = Builder::new_current_thread().build().expect("it needs nothing");
-        // The other one has no timers, and is not what our handle means.
+        // The other runtime has no timers, and is not the one that our handle refers to.
         other.block_on(async move {
             let deadline = rt.now() + Duration::from_millis(3);
             rt.sleep_until(deadline).await;
@@ -157,7 +157,8 @@ async fn a_foreign_thread_sees_the_paused_clock() {
 #[tokio::test(start_paused = true)]
 async fn a_sleep_ends_by_the_fast_clock_which_does_not_follow_the_paused_one() {
     let rt = Tokio::current().expect("it runs on tokio").with_fast_clock();
-    // Tokio's timers are over at once, ours only when the clock that we read says so.
+    // Tokio's timers expire immediately; ours only expire once the clock that we read has reached
+    // the deadline.
     for millis in [1, 5, 20] {
         let (deadline, real) = (rt.now() + Duration::from_millis(millis), real_now());
         rt.sleep_until(deadline).await;
@@ -264,7 +265,8 @@ fn a_loop_of_sleeps_lets_others_run() {
         let looping = rt.spawn({
             let (rt, seen) = (rt.clone(), Arc::clone(&seen));
             async move {
-                // Each is over when it is made: only the budget makes this task give way.
+                // Each has already expired when it is created: only the budget makes this task
+                // yield.
                 while !seen.load(std::sync::atomic::Ordering::SeqCst) {
                     rt.sleep_until(mtaio_runtime::Instant::ZERO).await;
                 }

@@ -16,7 +16,7 @@ use wasm_bindgen::prelude::*;
 
 #[wasm_bindgen]
 extern "C" {
-    /// Fails as often as it was told to.
+    /// Fails the configured number of times.
     #[wasm_bindgen(catch, js_name = askService)]
     async fn ask_service(question: &str) -> Result<JsValue, JsValue>;
 }
@@ -63,7 +63,7 @@ pub async fn ask(question: String) -> Result<String, JsError> {
     answer.await?.map_err(|error| JsError::new(&error.to_string()))
 }
 
-/// Awaits promises that are ready for a second, or until a timer of 10 ms has fired. Returns whether it has.
+/// Awaits ready promises for a second, or until a 10 ms timer fires. Returns whether it fired.
 #[wasm_bindgen]
 pub async fn timers_fire_beside_promises() -> bool {
     static HAS_FIRED: AtomicBool = AtomicBool::new(false);
@@ -82,7 +82,7 @@ pub async fn timers_fire_beside_promises() -> bool {
     asking.await.unwrap_or(false)
 }
 
-/// Panics in a task. Returns whether somebody who awaits the task hears of that within 50 ms.
+/// Panics in a task. Returns whether a caller that awaits the task sees the panic within 50 ms.
 #[wasm_bindgen]
 pub async fn panic_in_a_task() -> bool {
     let task = Web.spawn(async { panic!("on purpose") });

@@ -37,7 +37,7 @@ fn text(key: u64) -> String {
     format!("user:{key:08}")
 }
 
-/// The keys that are requested one after the other, as numbers, and the room for entries in each cache.
+/// The sequence of requested keys, as numbers, and the capacity of each cache.
 struct Load {
     keys: Vec<u64>,
     room: u64,
@@ -56,12 +56,12 @@ impl Load {
     /// Keys whose popularity follows Zipf's law: the second is requested half as often as the first, the
     /// third a third as often. There is room for a tenth of them, and four of five requests hit.
     ///
-    /// With the same room, `quick_cache` would evict 6 % more entries than we do. It gets 15 % more room, with
-    /// which both evict equally many.
+    /// With the same capacity, `quick_cache` would evict 6 % more entries than we do. It gets 15 % more capacity, so
+    /// that both evict equally often.
     fn popular() -> Self {
         let mut state = 1_u64;
         let keys = (0..1_000_000).map(|_| {
-            // The usual linear congruential generator of 64 bits, by Knuth.
+            // Knuth's 64-bit linear congruential generator.
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);

@@ -26,7 +26,7 @@ pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
     Ok(benchmarks)
 }
 
-/// Both read the time-stamp counter of the processor.
+/// Both read the CPU's time-stamp counter.
 fn rate_check(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = host.adapter.clone().with_fast_clock();
     let ours = RateLimiter::with_runtime(&rt, Rate::per_second(MANY.get())?, u32::MAX)?;
@@ -39,7 +39,8 @@ fn rate_check(host: &TokioHost) -> Outcome<Benchmark> {
     ))
 }
 
-/// Retry, rate, concurrency and timeout, beside the same layers of tower, which has no circuit breaker.
+/// Retry, rate, concurrency and timeout, compared with the same tower layers. Tower has no circuit
+/// breaker.
 fn policies(host: &TokioHost) -> [Benchmark; 2] {
     let ours = |has_breaker: bool| {
         let rt = host.adapter.clone();

@@ -13,7 +13,7 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 use crate::plain_load::{CONCURRENCY, payload, push_and_run, redis_jobs};
 use crate::redis_server::RedisServer;
 
-/// apalis moves all waiting jobs by one call, which fails from about 8,000 on.
+/// apalis moves all waiting jobs in one call, which fails above about 8,000.
 const JOBS: u64 = 5_000;
 
 pub(super) fn benchmark(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {

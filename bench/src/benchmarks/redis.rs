@@ -1,4 +1,4 @@
-//! Calls of a Redis server, which this program starts on this machine.
+//! Calls to a Redis server, which this program starts locally.
 
 use std::sync::Arc;
 

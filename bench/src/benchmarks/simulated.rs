@@ -1,4 +1,4 @@
-//! The network of the simulator beside a pipe in memory.
+//! The simulator's network, compared with an in-memory pipe.
 
 use std::time::Instant;
 

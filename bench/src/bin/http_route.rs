@@ -1,7 +1,7 @@
 //! Compares the CPU time of an axum route with all `mtaio-http` layers against the same route with no layers.
 //!
-//! `cargo run --profile bench -p mtaio-bench --bin http_route`. It needs `wrk`, which Debian has as a package.
-//! Each side is a process of its own, and they take turns.
+//! `cargo run --profile bench -p mtaio-bench --bin http_route`. It needs `wrk`, which Debian packages. Each
+//! side runs in its own process, and they take turns.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
@@ -39,7 +39,7 @@ fn bare() -> Router {
     Router::new().route("/users/{id}", get(async || "ada"))
 }
 
-/// The route of the guide `http.md`, with limits that the load doesn't reach.
+/// The route from the `http.md` guide, with limits that the load doesn't reach.
 fn layers(rt: &impl Runtime) -> Result<Router, ConfigError> {
     let proxies = TrustedProxies::new(["10.0.0.0/8"])?;
     let client = move |request: &Parts| {
@@ -65,7 +65,7 @@ async fn serve(side: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// A server in a process of its own, which ends with this value.
+/// A server in its own process, which is stopped on drop.
 struct Server {
     process: Child,
     url: String,
@@ -123,7 +123,7 @@ async fn main() -> Outcome<()> {
     }
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
-        // New processes for each round: where the memory of one lies can cost it a tenth of its time.
+        // New processes for each round: memory layout alone can slow one down by 10 %.
         let [bare, layers] = SIDES.map(|side| Server::start(side)?.micros_per_request());
         rounds.push((bare?, layers?));
     }

@@ -1,5 +1,5 @@
-//! Settings that accept any number or any duration: the meaning of the extremes, without a panic or an
-//! endless wait.
+//! Settings that accept any number or duration: extreme values have a defined meaning, and never panic
+//! or hang.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -320,7 +320,7 @@ fn weights() {
             }
             assert!(told.iter().all(|message| *message == refused), "{told:?}");
         }
-        // Permits that are returned never add up to more than before.
+        // Returned permits never add up to more than there were before.
         for weight in WEIGHTS {
             paced.refund(weight);
             keyed.refund(&1, weight);

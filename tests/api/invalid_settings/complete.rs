@@ -61,7 +61,7 @@ const OTHERS: &[(&str, &str)] = &[
     ("cache::LayeredCache::apply", "local_capacity"),
     ("limit::WindowLimiter::apply", "limit"),
     ("limit::WindowSettings::build", "limit"),
-    // The section of the name.
+    // The section that the name belongs to.
     ("settings::ServiceSettings::adaptive_concurrency_limit", "adaptive_concurrency_limits"),
     ("settings::ServiceSettings::adaptive_rate_limit", "adaptive_rate_limits"),
     ("settings::ServiceSettings::apply", "window_limits"),
@@ -86,7 +86,7 @@ const OTHERS: &[(&str, &str)] = &[
     ("cache::Rendezvous::new", "node"),
     // The combination of two parameters.
     ("limit::Adaptation::range", "range"),
-    // An error of the user's function.
+    // An error from the user's function.
     ("policy::EndpointsBuilder::configure", "burst"),
     // The name of the stage.
     ("policy::Builder::pause_on_retry_after_with", "pause_on_retry_after"),
@@ -166,7 +166,7 @@ fn error_fields_have_names_that_users_know() {
     assert!(wrong.is_empty(), "\n{}", wrong.into_iter().collect::<Vec<_>>().join("\n"));
 }
 
-/// All public functions of the core: of its types, and free ones.
+/// All public functions in the core, both methods and free functions.
 fn signatures() -> BTreeMap<String, Signature> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
     let mut known = BTreeMap::new();
@@ -205,7 +205,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 struct Place {
     of: Option<String>,
     all_public: bool,
-    /// The implementation of a trait, whose declaration has the signatures.
+    /// A trait implementation, whose signatures come from the trait's declaration.
     of_trait: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Files of settings as people and editors save them: read, or refused with the cause and the line.
+//! Settings files as people and editors save them: either parsed, or rejected with the cause and
+//! the line.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,7 +64,7 @@ fn a_refusal_has_the_line_of_its_value() {
             FILE.replace("max_a", "most_a"),
             "unknown `policies.mails.retry.most_attempts`: 0, expected one of",
         ),
-        // A default contradicts a value: the deadline is 30 s.
+        // A default conflicts with a value: the deadline is 30 s.
         (
             FILE.replace('0', "1").replace("1s", "40s"),
             "invalid `policies.mails.timeout`: 40s, expected no more",
@@ -163,7 +164,7 @@ fn attempts_can_be_unlimited() {
     }
 }
 
-/// `64 KiB` are no 65,536 entries.
+/// `64 KiB` doesn't mean 65,536 entries.
 #[test]
 fn a_size_needs_a_weigher() {
     let caches =
@@ -222,11 +223,12 @@ fn a_file_with_a_size_for_a_cache_without_a_weigher_still_reloads() {
     assert_eq!(settings.layered_cache("users").unwrap().local_capacity, 1_000_000);
 }
 
-/// So `capacity = 1` of `10_000` is never applied. Each look at this file finds another text.
+/// So a partial write, such as `capacity = 1` for `10_000`, is never applied. Each read of this
+/// file returns different contents.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_file_is_read_when_two_looks_find_the_same_text() {
-    // The clock of this file ticks a hundred times a second.
+    // This file changes a hundred times a second.
     const CHANGING: &str = "/proc/uptime";
     let read = |_: &str| Ok::<_, std::fmt::Error>(ServiceSettings::default());
     let refused = SettingsFile::open(CHANGING, read).unwrap_err().to_string();
@@ -296,7 +298,7 @@ fn the_program_has_settings_in_the_same_file() {
         settings.reload(&[("clients", &clients)]).unwrap_err();
         assert_eq!((&*shop.current().url, clients.burst()), ("b.org", 3));
 
-        // A section with a mistyped name is no setting of the program either.
+        // A section with a misspelled name isn't accepted as an application setting either.
         file.save(text("c.org", 4).replace("rate_limits", "rate_limit"));
         let refused = open().unwrap_err().to_string();
         assert!(refused.contains("unknown field `rate_limit`"), "{refused}");

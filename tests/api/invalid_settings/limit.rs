@@ -25,7 +25,7 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     live(rt, table);
 }
 
-/// The settings of the other limiters, also while those are in use.
+/// The other limiters' settings, including changes while they are in use.
 fn live(rt: &Sim, table: &mut Table) {
     let concurrency = |min| AdaptiveConcurrencySettings { min, ..Default::default() };
     let (allowed, limiter) = ("1 to `max`", concurrency(1).build(rt).unwrap());

@@ -1,5 +1,5 @@
-//! Invalid settings: each is refused by the builder, with the name of the setting, its value, and the
-//! expected range.
+//! Invalid settings: the builder rejects each one with the setting's name, its value, and the expected
+//! range.
 //!
 //! `cargo test -p mtaio --test api invalid_settings -- --nocapture` shows all messages side by side. A test
 //! [compares](complete) the table with the sources, so that no function is left out.
@@ -26,7 +26,7 @@ mod without_delay;
 use mtaio_sim::Sim;
 use table::Table;
 
-/// All refusals. Each row is checked when it is added.
+/// All rejections. Each row is checked when it is added.
 fn table() -> Table {
     Sim::run(0, |rt| async move {
         let mut table = Table::default();

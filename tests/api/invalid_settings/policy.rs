@@ -127,7 +127,7 @@ fn breakers(rt: &Sim, table: &mut Table) {
     });
 }
 
-/// The same settings by the builder, which leaves the checks to [`BreakerConfig`].
+/// The same settings through the builder, which delegates validation to [`BreakerConfig`].
 fn breaker_builders(rt: &Sim, table: &mut Table) {
     let of = || CircuitBreaker::builder(rt);
     table.each("policy::BreakerBuilder::build", "probes", [0], CALLS, |n| of().probes(n).build());

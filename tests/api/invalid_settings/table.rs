@@ -3,7 +3,7 @@ use std::time::Duration;
 use mtaio::ConfigError;
 use mtaio::queue::Overflow;
 
-/// The refusals, with their messages.
+/// The rejections, with their messages.
 #[derive(Default)]
 pub(crate) struct Table(Vec<Row>);
 
@@ -29,8 +29,8 @@ impl Table {
         &self.0
     }
 
-    /// Checks that the function `of` refuses its setting `field`, and that the message has `value` and
-    /// `allowed`.
+    /// Checks that the function `of` rejects its `field` setting, and that the message contains
+    /// `value` and `allowed`.
     #[track_caller]
     pub(crate) fn refused<T>(
         &mut self,
@@ -48,7 +48,7 @@ impl Table {
         self.0.push(Row { of, field: error.field(), message });
     }
 
-    /// Checks each of `values`, which the message must show as they are.
+    /// Checks each of `values`, which the message must show verbatim.
     #[track_caller]
     pub(crate) fn each<V: Given, T>(
         &mut self,

@@ -1,4 +1,4 @@
-//! Retries without a delay let other tasks run, also if each attempt fails at once.
+//! Retries without a delay let other tasks run, even if each attempt fails immediately.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ impl Door {
         door
     }
 
-    /// Returns the result at once.
+    /// Returns the result immediately.
     fn ask(&self, attempt: u64) -> Result<(), u64> {
         assert!(attempt < 1_000, "no other task has run");
         if self.0.load(Ordering::Relaxed) { Ok(()) } else { Err(attempt) }

@@ -1,4 +1,4 @@
-//! `Json` returns the value that was stored, or refuses it.
+//! `Json` returns the value that was stored, or rejects it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! Codecs: values that can be stored, values that are refused, and compatibility with stored data.
+//! Codecs: values that can be stored, values that are rejected, and compatibility with stored data.
 
 #![allow(
     clippy::expect_used,

@@ -1,4 +1,4 @@
-//! `Postcard` returns the value that was stored, or refuses it.
+//! `Postcard` returns the value that was stored, or rejects it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

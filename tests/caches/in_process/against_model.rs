@@ -15,7 +15,7 @@ use crate::in_process::model::{Model, Told};
 
 const STEPS: usize = 500;
 
-/// The soak multiplies them by 100, which gives ten million steps for each policy.
+/// The soak run multiplies them by 100, which gives ten million steps for each policy.
 fn seeds() -> Range<u64> {
     0..if is_soak() { 50 } else { 10 }
 }
@@ -64,15 +64,15 @@ fn fifo() {
     check(Eviction::Fifo);
 }
 
-/// The kinds above are too small for a probation. Here all parts have to agree while entries are
-/// evicted, expire, leave and change their weights.
+/// The kinds above are too small for a probation segment. Here all internal structures must stay
+/// consistent while entries are evicted, expire, are removed and change weight.
 #[test]
 fn with_a_probation() {
     Sim::explore(Explore::new().seeds(seeds()), |rt| async move {
         let builder = TtlCache::<usize, u32>::builder(100).weigher(|_, value| value % 5 + 1);
         let cache = builder.default_ttl(nanos(400)).build_with_runtime(&rt);
         let cache = cache.expect("it makes sense");
-        // The newest value of each key, and its end.
+        // The newest value of each key, and its expiry time.
         let mut newest = BTreeMap::new();
         for value in 0..1_000 {
             rt.sleep(nanos(below(&rt, 4) as u64)).await;

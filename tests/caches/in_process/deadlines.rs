@@ -26,8 +26,8 @@ fn spawn_with_deadline<R: Runtime, T: Send + 'static>(
     Ambient::current().with_deadline(deadline).enter(|| rt.spawn(future))
 }
 
-/// Spawns a caller with a deadline in 20 ms that has started a load. The load takes `takes`, and would
-/// give up at an inherited deadline.
+/// Spawns a caller that has started a load and has a deadline in 20 ms. The load takes `takes`, and would stop
+/// at an inherited deadline.
 async fn short_leader<R: Runtime>(rt: &R, cache: &Cache<R>, takes: Duration) -> Task<Loaded> {
     let begun = Gate::default();
     let leader = spawn_with_deadline(rt, ms(20), {
@@ -62,7 +62,7 @@ async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
     assert_eq!((cache.get(&7), cache.stats().load_failures), (Some(2), 1));
 }
 
-/// The first caller gives up at its deadline, or is dropped. Its load goes on for the one that has time.
+/// The first caller times out or is dropped. Its load continues for the caller that still has time.
 async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
     for is_dropped in [false, true] {
         let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
@@ -115,7 +115,7 @@ async fn a_load_in_time_is_for_all<R: Runtime>(rt: R) {
         async move { cache.get_or_load(&7, load).await }
     });
     assert_eq!(loaded.await.expect("it ends").expect("it is quick"), 1);
-    // Also with a deadline in the past, as the load is polled before the clock is read.
+    // Even with a deadline in the past, since the load is polled before the clock is read.
     let loaded = Ambient::current().with_deadline(rt.now());
     let loaded = loaded.attach(cache.get_or_load(&8, || async { Ok::<_, Elapsed>(8) })).await;
     assert_eq!(loaded.expect("it is quick"), 8);
@@ -210,8 +210,8 @@ fn deadlines_and_drops_in_any_order() {
     });
 }
 
-/// The same with loads that the next waiter continues: however many callers give up, there is one load as long
-/// as somebody waits.
+/// The same with loads that the next waiter continues: however many callers time out, there is one load as
+/// long as any caller waits.
 #[test]
 fn a_load_outlives_its_callers_in_any_order() {
     survives(|rt| async move {

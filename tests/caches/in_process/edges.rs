@@ -183,7 +183,7 @@ fn a_capacity_of_one() {
 
 type Change = fn(&TtlCache<u32, u32>, u32);
 
-/// Also if it would be the next to leave.
+/// Even if it is next in line for eviction.
 #[test]
 fn a_value_that_gets_heavier_evicts_others() {
     let changes: [Change; 2] = [
@@ -207,7 +207,7 @@ fn a_value_that_gets_heavier_evicts_others() {
     }
 }
 
-/// Those that leave are on probation, and lighter than all that may be there.
+/// The evicted entries are on probation, and together weigh less than its limit.
 #[test]
 fn a_value_that_grows_to_nearly_the_capacity_evicts_the_rest() {
     watched("a_value_that_grows_to_nearly_the_capacity_evicts_the_rest", || {
@@ -283,7 +283,7 @@ fn closures_that_see_entries_in_place_may_not_use_the_cache() {
         let cache = TtlCache::<u32, u32>::new(&rt, 10_000).expect("a capacity");
         let other = TtlCache::<u32, u32>::new(&rt, 10).expect("a capacity");
         cache.insert_many([(1, 1), (2, 2)]);
-        // Also for keys in other shards.
+        // This also applies to keys in other shards.
         for key in 1..40 {
             refused("with", || cache.with(&1, |_| cache.get(&key)));
             refused("update", || cache.update(&1, |_| cache.insert(key, 1)));
@@ -348,9 +348,8 @@ fn a_hasher_of_choice_and_keys_that_fall_together() {
     });
 }
 
-/// Keys that collide under known hash keys do not collide in a cache, which draws random ones. A seed
-/// always gives the same.
-/// Each shard has a part of the capacity.
+/// Keys that collide under known hash seeds don't collide in a cache, which picks random ones. A
+/// simulation seed always gives the same ones. Each shard has a share of the capacity.
 #[test]
 fn integers_in_a_row_spread_over_all_shards() {
     on_sim(async |rt| {

@@ -1,4 +1,4 @@
-//! The default hasher spreads keys that are alike.
+//! The default hasher spreads similar keys.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, Hash};
@@ -7,18 +7,18 @@ use mtaio::cache::KeyedState;
 
 const STATE: KeyedState = KeyedState::with_keys(1, 2, 3, 4);
 
-/// Numbers and strings that are alike, as keys are: of each part of the hash that is looked at,
-/// about as many values come up as would if it were drawn.
+/// For similar numbers and strings, as real keys are, each used range of hash bits takes about as
+/// many distinct values as random bits would.
 #[test]
 fn keys_that_are_alike_are_spread() {
     fn check<T: Hash>(name: &str, keys: impl Iterator<Item = T>) {
         let hashes: Vec<u64> = keys.take(1 << 14).map(|key| STATE.hash_one(key)).collect();
         assert_eq!(hashes.len(), 1 << 14, "{name}");
         assert_eq!(hashes.iter().collect::<HashSet<_>>().len(), 1 << 14, "{name}");
-        // The place in a shard, its tag, and the shard.
+        // The slot in a shard, its tag, and the shard.
         for shift in [0, 8, 18, 32, 50] {
             let parts: HashSet<u64> = hashes.iter().map(|hash| hash >> shift & 0x3FFF).collect();
-            // 1 - 1/e of them come up where they are drawn, 10357; more are as good.
+            // Random bits would hit 1 - 1/e of the values, or 10357. More is fine too.
             assert!(parts.len() > 10_000, "{name}, {shift}: {}", parts.len());
         }
     }

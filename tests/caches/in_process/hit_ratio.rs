@@ -1,37 +1,35 @@
-//! The default policy keeps the right entries under each load, and follows a change of the load.
+//! The default policy keeps the right entries under each workload, and adapts when the workload changes.
 
 use mtaio::cache::{KeyedState, TtlCache};
 use mtaio_sim::{Explore, Sim};
 
 use crate::in_process::below;
 
-/// The keys of a load for a cache of 500 entries, and the least part of them that should be hits.
-/// `draw(n)` returns a number below `n`.
+/// The keys of a workload for a cache of 500 entries, and the minimum expected hit ratio. `draw(n)` returns a number
+/// below `n`.
 #[derive(Clone, Copy)]
 struct Load {
     keys: fn(at: usize, draw: &dyn Fn(usize) -> usize) -> usize,
     least: f64,
 }
 
-/// 600 keys in turns. At best, 499 of them stay.
+/// A loop over 600 keys. At best, 499 of them stay.
 const LOOP: Load = Load { keys: |at, _| at % 600, least: 0.7 };
 
-/// 400 keys at random, and after each 2,000 requests 1,000 others once. At best, 2/3 are hits.
+/// 400 random keys, with a scan of 1,000 others after every 2,000 requests. At best, 2/3 are hits.
 const SCANS: Load =
     Load { keys: |at, draw| if at % 3_000 < 2_000 { draw(400) } else { 1_000 + at }, least: 0.64 };
 
-/// One of the 300 newest keys, and a new one with each second request. At best, 57 % are hits.
+/// One of the 300 newest keys, and a new one on every second request. At best, 57 % are hits.
 const RECENCY: Load = Load { keys: |at, draw| 300 + at / 2 - draw(300), least: 0.53 };
 
-/// 20,000 keys, each the more often the lower its number is. The lowest 500 get 63 % of the
-/// requests.
+/// 20,000 keys, where lower numbers are more popular. The lowest 500 get 63 % of the requests.
 const FREQUENCY: Load = Load {
     keys: |_, draw| 20_000_f64.powf(draw(1 << 20) as f64 / f64::from(1 << 20)) as usize,
     least: 0.53,
 };
 
-/// Runs one load after the other, each for 40 times the size of the cache, and checks the second
-/// half of each.
+/// Runs the workloads in sequence, each for 40 times the cache size, and checks the second half of each.
 fn check(loads: &'static [Load], seeds: u64) {
     Sim::explore(Explore::new().seeds(0..seeds), move |rt| async move {
         let cache = TtlCache::<(usize, usize), ()>::new(&rt, 500).expect("a capacity");
@@ -61,7 +59,7 @@ fn each_load_alone() {
     check(&[FREQUENCY], 2);
 }
 
-/// From each load to each other one.
+/// Every transition from one workload to another.
 #[test]
 fn loads_that_change() {
     check(&[LOOP, RECENCY, FREQUENCY, LOOP, SCANS, RECENCY, SCANS, FREQUENCY, RECENCY], 2);
@@ -153,11 +151,11 @@ fn a_tie_does_not_end_eviction_by_age() {
     });
 }
 
-/// In a loop over a little more than twice the capacity, about as many keys come back as there are entries. If each
-/// of them takes a use from an entry, they evict the entries just before these are read.
+/// In a loop over slightly more than twice the capacity, about as many evicted keys return as there are entries. If
+/// each of them decrements an entry's use count, they evict entries just before those are read.
 #[test]
 fn a_loop_of_twice_the_capacity_keeps_its_entries() {
-    // About one hasher in a thousand does worse, so a soak adds no seeds.
+    // About one hash seed in a thousand does worse, so the soak run adds no seeds.
     for seed in 0..6 {
         Sim::run(seed, |rt| async move {
             for (capacity, keys) in [(100, 200), (100, 210), (100, 220), (512, 1_024), (512, 1_100)]
@@ -184,12 +182,12 @@ fn a_loop_of_twice_the_capacity_keeps_its_entries() {
     }
 }
 
-/// All shards use what one of them found out.
+/// All shards use what one of them has learned.
 #[test]
 fn shards_follow_the_load() {
     Sim::run(0, |rt| async move {
         let cache = TtlCache::<usize, ()>::new(&rt, 8_000).expect("a capacity");
-        // Each key returns after 7,000 others, and never again: only a queue by age keeps them.
+        // Each key is requested again after 7,000 others, and then never again: only FIFO eviction keeps them.
         let read = |key| {
             let is_hit = cache.get(&key).is_some();
             if !is_hit {
@@ -226,8 +224,8 @@ fn a_value_of_a_tenth_of_the_capacity_is_kept() {
     });
 }
 
-/// The weights are from 1 to 128, and half of all of it fits. New entries of more than the share for them must
-/// not evict those that the loop reads.
+/// Weights range from 1 to 128, and half of the total fits. New entries that exceed their share must not evict those
+/// that the loop reads.
 #[test]
 fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
@@ -250,7 +248,7 @@ fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
 /// keys fit, and all of these are hits if the cache evicts by age.
 #[test]
 fn a_zigzag_over_entries_of_different_weights_gets_its_hits() {
-    // About one hasher in a thousand does worse, so a soak adds no seeds.
+    // About one hash seed in a thousand does worse, so the soak run adds no seeds.
     for seed in 60..80 {
         Sim::run(seed, |rt| async move {
             let weight = |key: u32| 1 << (u64::from(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 61);
@@ -270,7 +268,7 @@ fn a_zigzag_over_entries_of_different_weights_gets_its_hits() {
     }
 }
 
-/// Each entry is heavier than the smallest part of a shard for new entries.
+/// Each entry is heavier than the smallest share of a shard reserved for new entries.
 #[test]
 fn equal_weights_change_nothing() {
     for load in [LOOP, SCANS, RECENCY, FREQUENCY] {

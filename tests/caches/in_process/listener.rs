@@ -183,8 +183,7 @@ on_every_runtime!(
     a_destructor_that_panics_costs_nobody_else,
 );
 
-/// Each thread inserts rising numbers under a few keys. All of them must be reported, and those of a key in
-/// order.
+/// Each thread inserts increasing numbers under a few keys. All of them must be reported, in order per key.
 #[test]
 fn a_keys_values_are_told_in_order_on_threads() {
     const THREADS: u32 = 4;
@@ -263,7 +262,7 @@ fn a_key_that_left_gets_its_next_value_later_on_threads() {
     });
 }
 
-/// Also one that would insert a value after a miss.
+/// Even one that would insert a value after a miss.
 #[test]
 fn a_hit_does_not_wait_for_the_listener() {
     watched("a_hit_does_not_wait_for_the_listener", || {

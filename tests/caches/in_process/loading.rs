@@ -1,4 +1,4 @@
-//! Loads: one for each key, also when callers are dropped; shared errors; stale values; and changes during
+//! Loads: one for each key, even when callers are dropped; shared errors; stale values; and changes during
 //! a load.
 
 use std::convert::Infallible;
@@ -216,7 +216,7 @@ async fn who_waits_gives_up_at_its_deadline<R: Runtime>(rt: R) {
     // The caller's own deadline has passed, so a retry makes no sense.
     assert!(matches!(&error, LoadError::Elapsed(elapsed) if elapsed.is_inherited()));
     assert!(!error.is_retryable());
-    // The next caller starts a load of its own.
+    // The next caller starts its own load.
     drop(stuck);
     let value = cache.get_or_load(&7, || async { Ok::<_, Infallible>(3) }).await;
     assert_eq!(value.expect("it can't fail"), 3);
@@ -236,7 +236,7 @@ async fn a_value_is_refreshed_before_it_expires<R: Runtime>(rt: R) {
     assert_eq!(cache.get_or_refresh(&7, load(&origin)).await.expect("it can't fail"), 1);
     assert_eq!(origin.loads(), 1);
     rt.sleep(ms(20)).await;
-    // The stale value is returned at once.
+    // The stale value is returned immediately.
     assert_eq!(cache.get_or_refresh(&7, load(&origin)).await.expect("it can't fail"), 1);
     eventually(&rt, "it is loaded anew", || cache.get(&7) == Some(2)).await;
     assert_eq!((origin.loads(), cache.stats().misses), (2, 1));

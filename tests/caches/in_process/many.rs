@@ -1,4 +1,4 @@
-//! `get_or_load_many`: the origin is called once, also if it fails or callers give up.
+//! `get_or_load_many`: the origin is called once, even if it fails or callers cancel.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::in_process::loading::{Cache, held_load};
 
 type Loaded = Result<Vec<Option<u32>>, LoadError<&'static str>>;
 
-/// An origin that has the keys below 10, each with ten times its number, and notes its requests.
+/// An origin that maps each key below 10 to ten times its value, and records its requests.
 #[derive(Clone, Default)]
 struct Origin(Arc<Mutex<Vec<Vec<u32>>>>);
 
@@ -89,7 +89,7 @@ async fn the_origin_is_asked_once_for_what_is_missing<R: Runtime>(rt: R) {
     assert_eq!((none.expect("it is nothing"), origin.asked()), (vec![], vec![]));
 }
 
-/// Also if another caller changes the key while this call looks it up.
+/// Even if another caller changes the key while this call looks it up.
 async fn a_key_that_comes_twice_is_loaded_once<R: Runtime>(rt: R) {
     let (cache, origin) = (cache(&rt), Origin::default());
     let keys: [u32; 2] = [1, 1];
@@ -243,8 +243,8 @@ on_every_runtime!(
     what_changes_meanwhile_is_not_cached,
 );
 
-/// Callers with overlapping keys in different orders, some of which are dropped at any point. Nobody waits
-/// for a caller that waits, too.
+/// Callers with overlapping keys in different orders, some of which are dropped at any point. No caller
+/// waits for another caller that is itself waiting.
 #[test]
 fn callers_never_wait_for_each_other() {
     survives(|rt| async move {

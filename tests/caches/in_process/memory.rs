@@ -1,4 +1,4 @@
-//! A cache frees the memory of a peak, without frequent reallocations.
+//! A cache frees its memory after a peak, without frequent reallocations.
 
 use std::convert::Infallible;
 use std::future::{Future, pending};
@@ -104,8 +104,8 @@ fn churn_does_not_make_it_grow() {
     assert!(more.abs() < KIB, "{more} bytes more than {size}");
 }
 
-/// Full caches of 16 bytes an entry. The default policy remembers evicted keys, and learns the load by small
-/// caches of up to 8 KiB together. That may weigh in a small cache, and not in a large one.
+/// Full caches with 16-byte entries. The default policy remembers evicted keys, and models the workload with
+/// small caches totaling up to 8 KiB. That overhead may matter in a small cache, but not in a large one.
 #[test]
 fn a_cache_that_adapts_takes_little() {
     for (capacity, most) in [

@@ -15,7 +15,7 @@ pub struct Entry {
     last_use: u64,
 }
 
-/// The removals that the listener of a cache was called for.
+/// The removals reported to a cache's listener.
 pub type Told = Arc<Mutex<Vec<(u64, u64, RemovalCause)>>>;
 
 /// The expected behaviour of a cache with one shard.
@@ -169,7 +169,7 @@ impl Model {
         self.order.push_back(key);
     }
 
-    /// Evicts another entry than `kept`.
+    /// Evicts an entry other than `kept`.
     fn evict(&mut self, kept: Option<u64>) {
         let victim = match self.eviction {
             Eviction::S3Fifo => self.next_evicted(),
@@ -189,8 +189,8 @@ impl Model {
         self.leave(victim, RemovalCause::Capacity);
     }
 
-    /// The default policy learns from the load, and `hit_ratio` checks what it keeps. So the model
-    /// evicts the same keys, but only as many as it has to.
+    /// The default policy adapts to the workload, and `hit_ratio` checks what it keeps. So the
+    /// model evicts the same keys, but only as many as it has to.
     fn next_evicted(&self) -> u64 {
         let is_evicted = |gone: &&(u64, u64, RemovalCause)| gone.2 == RemovalCause::Capacity;
         let known = self.gone.iter().filter(is_evicted).count();

@@ -1,4 +1,4 @@
-//! An origin that fails: callers get the old value, and it is asked ever less often.
+//! A failing origin: callers get the stale value, and reloads back off.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,10 +30,10 @@ async fn many_reads_ask_it_twice<R: Runtime>(rt: R) {
     for _ in 0..500 {
         assert_eq!(cache.get_or_load(&7, fails).await.expect("there is an old value"), 70);
     }
-    // The first failure may be chance.
+    // The first failure may be a fluke.
     assert!(origin.loads() <= 3, "{} loads", origin.loads());
     assert_eq!(cache.stats().stale, 500);
-    // Without an old value there is nothing else to return.
+    // Without a stale value there is nothing else to return.
     for number in 1..4 {
         let failed = async || Err::<u32, u32>(number);
         assert_eq!(
@@ -41,7 +41,7 @@ async fn many_reads_ask_it_twice<R: Runtime>(rt: R) {
             Some(&number)
         );
     }
-    // A new value ends the pause.
+    // A new value ends the backoff.
     cache.insert_with_ttl(7, 71, ms(1));
     rt.sleep(ms(2)).await;
     assert_eq!(cache.get_or_load(&7, async || Ok::<_, u32>(72)).await.expect("it is well"), 72);
@@ -49,7 +49,7 @@ async fn many_reads_ask_it_twice<R: Runtime>(rt: R) {
 
 on_every_runtime!(seeds = 5; many_reads_ask_it_twice);
 
-/// Reads key 7 each 100 ms for a minute, and returns when the origin was asked, in seconds.
+/// Reads key 7 every 100 ms for a minute, and returns the times of the origin calls, in seconds.
 async fn asked<F: Future<Output = Option<u32>>>(
     rt: &Sim,
     read: impl Fn() -> F,
@@ -92,7 +92,7 @@ fn the_pauses_grow_for_all_ways_to_load() {
     });
 }
 
-/// A pause ends with its entry, also if that is evicted.
+/// A backoff ends with its entry, even if the entry is evicted.
 #[test]
 fn pauses_take_no_memory_without_entries() {
     let run = || {

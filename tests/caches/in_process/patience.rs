@@ -1,4 +1,4 @@
-//! Patience: if the caller that loads does not finish in time, a waiting caller starts another load.
+//! Patience: if the loading caller doesn't finish in time, a waiting caller starts another load.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};

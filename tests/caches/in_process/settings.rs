@@ -1,4 +1,4 @@
-//! Settings that change while a cache is in use.
+//! Changing settings while a cache is in use.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -31,7 +31,7 @@ fn any_settings<R: Runtime>(rt: &R) -> CacheSettings {
     }
 }
 
-/// Only entries leave that don't fit any more, and each caller gets its value.
+/// Only entries that no longer fit are evicted, and each caller gets its value.
 async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
     let causes = Arc::new(Mutex::new(BTreeSet::new()));
     let told = Arc::clone(&causes);
@@ -134,7 +134,7 @@ fn new_times_apply_from_now_on() {
         apply(settings);
         assert!(cache.get_or_load(&"late", load).await.is_err());
 
-        // Entries without an end get one.
+        // Entries without an expiry time get one.
         let eternal = CacheSettings { default_ttl: None, ..CacheSettings::default() };
         let cache = TtlCache::<u32, u32>::builder(10).default_ttl(None).build(&rt);
         let cache = cache.expect("a capacity");
@@ -147,7 +147,7 @@ fn new_times_apply_from_now_on() {
     });
 }
 
-/// A service may apply its file again and again.
+/// A service may apply the same file repeatedly.
 #[test]
 fn a_time_to_idle_that_stays_goes_on() {
     Sim::run(0, |rt| async move {
@@ -178,7 +178,7 @@ fn an_entry_that_is_too_heavy_now_leaves_alone() {
     });
 }
 
-/// So a file of settings is refused as a whole, before any part of it is applied.
+/// So a settings file is rejected as a whole, before any of it is applied.
 #[test]
 fn a_capacity_below_the_number_of_shards_is_possible() {
     Sim::run(0, |rt| async move {

@@ -1,4 +1,5 @@
-//! A full cache without times, listener and weights inserts by a way of its own. Nobody can tell.
+//! A full cache without expiry, listener or weights inserts through a fast path, with no observable
+//! difference.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -10,7 +11,7 @@ use mtaio_sim::{Explore, Sim};
 
 use crate::in_process::below;
 
-/// A listener makes a cache take the long way. Leases and a few entries with times do so for a while.
+/// A listener forces a cache onto the slow path. Leases and a few expiring entries do so temporarily.
 #[test]
 fn a_cache_keeps_the_same_entries_with_a_listener() {
     Sim::explore(Explore::new().seeds(0..8), |rt| async move {
@@ -60,7 +61,7 @@ fn a_cache_keeps_the_same_entries_with_a_listener() {
     });
 }
 
-/// Notes the length of its cache when it is dropped, and panics.
+/// Records the length of its cache when it is dropped, and panics.
 struct Curious(Weak<TtlCache<u32, Self>>, Arc<AtomicUsize>);
 
 impl Drop for Curious {

@@ -1,4 +1,4 @@
-//! The soft timeout: callers get the expired value when a reload takes long, and the reload goes on.
+//! The soft timeout: callers get the expired value when a reload is slow, and the reload continues.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +105,7 @@ async fn a_deadline_ends_the_wait_and_not_the_reload<R: Runtime>(rt: R) {
     assert_eq!(old.value, 1);
     eventually(&rt, "it is loaded", || cache.get(&7) == Some(2)).await;
 
-    // Without an old value, the caller gives up.
+    // Without a stale value, the caller times out.
     let never = std::future::pending::<Result<u32, &str>>;
     let deadline = Ambient::current().with_deadline(rt.now() + ms(5));
     let late = deadline.attach(cache.get_maybe_stale(&8, never)).await;
@@ -140,7 +140,7 @@ crate::common::in_virtual_time!(
     a_deadline_ends_the_wait_and_not_the_reload,
 );
 
-/// The limit counts from the beginning of the reload, so only the first caller waits.
+/// The timeout counts from the start of the reload, so only the first caller waits.
 #[test]
 fn later_callers_get_the_old_value_at_once() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
@@ -160,7 +160,7 @@ fn later_callers_get_the_old_value_at_once() {
     });
 }
 
-/// Its first caller is gone, and the second one has not begun it.
+/// The caller that started it is gone, and the second one didn't start it.
 #[test]
 fn a_continued_reload_goes_on() {
     Sim::run(0, |rt| async move {

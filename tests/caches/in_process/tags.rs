@@ -1,4 +1,4 @@
-//! Tags: entries that are removed together, also while some are loaded.
+//! Tags: entries that are removed together, even while some are loading.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ async fn entries_leave_with_their_tag<R: Runtime>(rt: R) {
     assert_eq!((cache.len(), cache.stats().removals, cache.get(&13)), (18, 2, None));
     cache.invalidate_tag("odd");
     assert_eq!(held(&cache), [0, 2, 4, 6, 8, 10, 12, 14, 16, 18]);
-    // A new value has its own tags, also if it was changed in place.
+    // A new value has its own tags, even if it was changed in place.
     cache.insert(2, 5);
     cache.update(&4, |value| *value = 7);
     assert_eq!(cache.get_or_insert_with(5, || 9), 9);
@@ -69,7 +69,7 @@ async fn a_load_that_runs_does_not_bring_them_back<R: Runtime>(rt: R) {
         let loaded = cache.get_or_load(&9, async || Ok::<_, String>(77)).await;
         assert_eq!((loaded.expect("it loads"), cache.get(&9)), (77, Some(77)));
     }
-    // After many tags nobody remembers which.
+    // After many invalidated tags, the cache no longer tracks which ones they were.
     let cache = cache(&rt);
     let (gate, loads) = held_load(&rt, &cache, || Ok::<_, String>(77)).await;
     (0..2_000).for_each(|tag| cache.invalidate_tag(&format!("other:{tag}")));
@@ -77,7 +77,7 @@ async fn a_load_that_runs_does_not_bring_them_back<R: Runtime>(rt: R) {
     assert_eq!((loads.await.expect("it ends").expect("it loads"), cache.get(&7)), (77, None));
 }
 
-/// Callers that come after an invalidation don't get the value of a load that began before it.
+/// Callers that arrive after an invalidation don't get the value of a load that began before it.
 async fn later_callers_load_anew<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let (gate, loads) = held_load(&rt, &cache, || Ok::<_, String>(71)).await;
@@ -102,7 +102,7 @@ async fn later_callers_load_anew<R: Runtime>(rt: R) {
     assert_eq!(cache.get(&7), Some(73));
 }
 
-/// Invalidations of other tags don't part the callers of a load.
+/// Invalidating other tags doesn't stop callers from sharing a load.
 #[test]
 fn callers_share_a_load_whatever_else_changes() {
     Sim::run(0, |rt| async move {
@@ -135,7 +135,8 @@ on_every_runtime!(
     later_callers_load_anew,
 );
 
-/// However many entries have a tag, its invalidation drops few of them. For everybody all are gone.
+/// However many entries have a tag, invalidating it drops only a few right away, but all of them
+/// appear removed.
 #[test]
 fn many_entries_are_gone_at_once_and_dropped_later() {
     const MANY: u32 = 20_000;
@@ -161,7 +162,7 @@ fn many_entries_are_gone_at_once_and_dropped_later() {
         assert!(!cache.contains(&1) && cache.get(&1).is_none() && cache.remove(&1).is_none());
         assert!(!cache.touch(&3) && cache.update(&3, |_| ()).is_none());
 
-        // New values of the same keys stay, also while the old ones are dropped.
+        // New values for the same keys stay, even while the old ones are being dropped.
         (0..100).for_each(|key| insert(2 * key + 1));
         assert_eq!(cache.len(), half + 100);
         cache.invalidate_tag("even");
@@ -175,7 +176,7 @@ fn many_entries_are_gone_at_once_and_dropped_later() {
     });
 }
 
-/// Entries that are gone don't push others out.
+/// Invalidated entries don't cause others to be evicted.
 #[test]
 fn removed_entries_leave_their_room() {
     Sim::run(0, |rt| async move {
@@ -189,7 +190,7 @@ fn removed_entries_leave_their_room() {
     });
 }
 
-/// Random changes of a cache with many entries for each tag, against a map.
+/// Random changes to a cache with many entries per tag, compared with a map.
 #[test]
 fn tags_agree_with_a_model() {
     Sim::explore(Explore::new().seeds(0..20), |rt| async move {
@@ -231,7 +232,7 @@ fn tags_agree_with_a_model() {
     });
 }
 
-/// Removing a tag looks at no other entry: it hashes and compares no key, and asks for no tags.
+/// Removing a tag touches no other entry: it hashes and compares no keys, and computes no tags.
 #[test]
 fn a_tag_is_found_without_a_search() {
     thread_local!(static CALLS: Cell<usize> = const { Cell::new(0) });

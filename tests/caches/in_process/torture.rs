@@ -1,4 +1,4 @@
-//! Many threads at once: no change is lost, no key has the value of another one, and all counts are exact.
+//! Many concurrent threads: no change is lost, no key gets another key's value, and all counts are exact.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,7 +35,7 @@ fn no_update_is_lost() {
     });
 }
 
-/// Other threads wait for a shard until they sleep, and go on when it is free.
+/// Other threads wait for a shard until they park, and resume when it is free.
 #[test]
 fn a_shard_may_be_locked_for_long() {
     watched("a_shard_may_be_locked_for_long", || {

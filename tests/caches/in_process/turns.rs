@@ -15,7 +15,7 @@ use mtaio::time::timeout;
 
 use crate::common::{ms, on_every_real_runtime};
 
-/// Repeats an operation that always completes at once, until a timeout fires.
+/// Repeats an operation that always completes immediately, until a timeout fires.
 async fn ends<R: Runtime, F: Future>(rt: &R, mut operation: impl FnMut() -> F) {
     let endless = async {
         loop {

@@ -1,4 +1,4 @@
-//! Foreign and damaged data in a node: an error that names the key, never the value of another key.
+//! Foreign or corrupt data in a node yields an error that names the key, never another key's value.
 
 use mtaio::cache::{
     CacheNode, Codec, CodecError, DistributedCache, DistributedError, EnvelopeError, MemoryNode,
@@ -68,7 +68,7 @@ fn what_is_foreign_is_named() {
             node.insert(key, value, None).await.expect("it has room");
         };
 
-        // Another schema version has keys of its own. Data that was copied to them is an error.
+        // Another schema version has its own keys. Data copied to them is an error.
         assert_eq!(two.get(&"key".into()).await.ok(), Some(None));
         put(b"mtaio:v2:key", &raw(b"mtaio:v1:key").await).await;
         assert_eq!(damage(&two, "key").await, EnvelopeError::Schema { found: 1, expected: 2 });

@@ -53,7 +53,7 @@ async fn a_load_leaves_nothing_behind<R: Runtime>(rt: R) {
 
 on_every_runtime!(seeds = 10; a_load_leaves_nothing_behind, a_repair_brings_nothing_back);
 
-/// A read finds a node that is behind, and repairs it while all is cleared.
+/// A read finds a lagging node, and repairs it while the cache is being cleared.
 async fn a_repair_brings_nothing_back<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let cache = over(&nodes, 3).build_with_runtime(&rt).expect("it makes sense");
@@ -74,14 +74,14 @@ async fn a_repair_brings_nothing_back<R: Runtime>(rt: R) {
     }
 }
 
-/// One node is empty already when another one still returns the old value.
+/// One node is already empty while another still returns the old value.
 #[test]
 fn a_read_during_a_clear_brings_nothing_back() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let cache = over(&nodes[..2], 2).build_with_runtime(&rt).expect("it makes sense");
         cache.insert(&1, &7).await.expect("both are there");
-        // It leaves the mark after 10 ms, and is cleared after 30 ms.
+        // It writes the marker after 10 ms, and is cleared after 30 ms.
         nodes[1].set_faults(NodeFaults::new().latency(ms(20), ms(20))).expect("a latency");
         let late = async {
             rt.sleep(ms(5)).await;

@@ -251,7 +251,7 @@ impl Codec<u32> for Hooked {
 #[test]
 fn invalidations_are_applied_by_all_who_read_meanwhile() {
     Sim::run(0, |rt| async move {
-        // One that fits into the buffer, and more than fit.
+        // A batch that fits in the buffer, and one that overflows it.
         for arriving in [1..2_u8, 1..4] {
             let (hook, node) = (Hook::default(), MemoryNode::with_runtime(&rt, 1 << 20));
             let remote = DistributedCache::<u32, u64>::builder().key_codec(Hooked(hook.clone()));

@@ -40,7 +40,7 @@ async fn a_write_ends_at_its_callers_deadline<R: Runtime>(rt: R) {
     assert!(!late.is_retryable(), "its time is up: {late}");
     let DistributedError::Quorum(late) = late else { panic!("{late}") };
     assert_eq!((late.done(), late.failures().len()), (1, 2));
-    // A caller's deadline is no failure of the nodes.
+    // A caller's deadline doesn't count as a node failure.
     assert!(cache.node_stats().iter().all(|node| node.breaker.failures == 0));
     cache.settled().await;
 }

@@ -1,4 +1,4 @@
-//! Nodes that panic, refuse calls or are full, with breakers, limits and deadlines.
+//! Nodes that panic, reject calls or are full, with breakers, limits and deadlines.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use mtaio_sim::Sim;
 use crate::common::{ms, on_every_runtime};
 use crate::shared::{over, three};
 
-/// A node that gives the same result to every call.
+/// A node that returns the same result for every call.
 struct Always<F>(F);
 
 impl<F: Fn() -> NodeError + Send + Sync + 'static> CacheNode for Always<F> {

@@ -256,7 +256,7 @@ async fn what_is_told_is_acted_on<R: Runtime>(rt: R) {
     cache.invalidate_all();
     assert_eq!(seen().await, [4; 8]);
 
-    // With invalidations for read keys only, written values are not kept near.
+    // If only keys that were read get invalidations, written values are not kept in the near cache.
     let (_invalidator, told) = Invalidations::channel(4).expect("it makes sense");
     let cache = LayeredCache::builder(&remote).invalidations_of_reads(told).build();
     let cache = cache.expect("it makes sense");

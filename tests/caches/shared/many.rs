@@ -1,4 +1,4 @@
-//! Many keys at once: one request to each node, and one to the origin.
+//! Batches of keys: one request to each node, and one to the origin.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,7 +65,7 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     assert_eq!(calls(&nodes), [2; 3], "one to read and one to write");
     assert_eq!((began.load(Ordering::SeqCst), asked.load(Ordering::SeqCst)), (1, 100));
 
-    // Values and absence are known to the process, and to the nodes.
+    // Both values and absences are cached in the process and in the nodes.
     assert_eq!(cache.get_or_load_many(&keys, &load).await.ok(), Some(values(&keys)));
     assert_eq!(calls(&nodes), [2; 3]);
     let other = LayeredCache::builder(&remote).build().expect("it makes sense");
@@ -84,7 +84,7 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     assert_eq!(failed.expect_err("it has no value").failure(), Some(&"down"));
 }
 
-/// A value that no node takes is returned, and the others are stored.
+/// A value that no node accepts is still returned, and the others are stored.
 async fn one_value_that_is_refused_spoils_no_other<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1_000).expect("a size");
     let remote = DistributedCache::<u32, String>::builder().node("ada", node.clone());
@@ -98,7 +98,7 @@ async fn one_value_that_is_refused_spoils_no_other<R: Runtime>(rt: R) {
     assert_eq!((node.stats().len, cache.stats().local.len, cache.stats().unkept), (3, 3, 2));
 }
 
-/// Callers with some keys in common ask the origin once for each.
+/// Callers with overlapping keys load each key from the origin once.
 async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(1));
     let remote = over(&nodes, 1).build_with_runtime(&rt).expect("it makes sense");
@@ -123,7 +123,7 @@ async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     assert_eq!(asked.load(Ordering::SeqCst), 100);
 }
 
-/// It has only the methods that every node has, and fails for one key.
+/// It implements only the required node methods, and fails for one key.
 struct Simple<R: Runtime> {
     rt: R,
     node: MemoryNode<R>,
@@ -167,7 +167,7 @@ impl<R: Runtime> CacheNode for Simple<R> {
     }
 }
 
-/// And one write that fails spoils no other.
+/// And one failed write doesn't affect the others.
 async fn a_node_without_write_many_gets_no_more_calls_than_it_may<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("a size");
     let (running, most) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -222,14 +222,14 @@ async fn more_keys_than_calls_take_several_writes<R: Runtime>(rt: R) {
             assert_eq!(cache.get_or_load_many(&keys, &load).await.ok(), Some(expected));
         });
         join_all(callers).await;
-        // Each has asked the origin once, and the node once to read and 4 times to write.
+        // Each has called the origin once, and the node once to read and 4 times to write.
         assert_eq!((loads.load(Ordering::SeqCst), nodes[0].stats().calls), (2, 2 * 5));
     }
     let node = remote.node_stats()[0];
     assert_eq!((cache.stats().unkept, node.calls.turned_away), (0, 0));
 }
 
-/// A node that is behind gets a removal after the value, also if that came with many others.
+/// A lagging node gets a removal after the value, even if the value was part of a batch.
 #[test]
 fn a_slow_node_brings_no_removed_value_back() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {

@@ -1,4 +1,4 @@
-//! The node in memory, the node with injected faults, and invalidations.
+//! The in-memory node, the fault-injecting node, and invalidations.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

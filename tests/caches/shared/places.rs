@@ -89,7 +89,7 @@ fn the_order_of_the_names_makes_no_difference() {
     }
 }
 
-/// Services with different releases share nodes, so these places must never change.
+/// Services on different releases share nodes, so this placement must never change.
 #[test]
 fn places_are_the_same_in_every_release() {
     let few = Rendezvous::new(["ada", "bob", "eve"], 3).expect("it makes sense");

@@ -1,4 +1,4 @@
-//! Invalid settings are refused by the builders.
+//! The builders reject invalid settings.
 
 use std::time::Duration;
 

@@ -57,7 +57,7 @@ impl Connection {
         self.0.listener.lost();
     }
 
-    /// Restores the connection. Invalidations from meanwhile are lost.
+    /// Restores the connection. Invalidations sent in the meantime are lost.
     pub fn mend(&self) {
         if self.0.is_up.load(Ordering::SeqCst) {
             return;
@@ -79,7 +79,7 @@ impl Connection {
         self.0.tap.lock().expect("nobody panics").next().now_or_never().flatten()
     }
 
-    /// Sends all invalidations until now, and returns the number of the last one.
+    /// Sends all pending invalidations, and returns the number of the last one.
     fn enqueue(&self) -> u64 {
         while let Some(told) = self.told() {
             self.0.wire.lock().expect("nobody panics").0.push_back(told);

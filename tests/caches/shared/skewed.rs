@@ -64,7 +64,7 @@ fn a_write_is_newer_than_what_its_writer_knows() {
             (60, Second::Another, 1),
             (60, Second::AnotherThatHasRead, 2),
             (60, Second::TheSame, 2),
-            // A clock that is days ahead doesn't take others with it.
+            // A clock that is days ahead doesn't drag the others with it.
             (2 * DAY, Second::AnotherThatHasRead, 1),
         ] {
             let nodes = three(&rt, ms(0));

@@ -24,7 +24,7 @@ fn tag(value: u64) -> String {
     format!("digit:{}", value % 10)
 }
 
-/// A process with a client of its own.
+/// A process with its own client.
 fn process<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> LayeredCache<u32, u64, R> {
     let client = node.client();
     let told = client.invalidations(100).expect("it makes sense");
@@ -57,7 +57,7 @@ async fn values_leave_with_their_tag_in_all_processes<R: Runtime>(rt: R) {
         assert_eq!(cache.remote().get_many(&keys).await.ok(), Some(left));
         assert_eq!(cache.remote().get(&7).await.ok(), Some(None));
     }
-    // New values are there for all.
+    // New values are visible to all.
     other.insert(&7, &107).await.expect("it is there");
     for cache in [&one, &other] {
         assert_eq!(
@@ -99,7 +99,7 @@ async fn a_node_that_missed_it_brings_nothing_back<R: Runtime>(rt: R) {
         nodes[away].set_link(Link::Up);
         assert_eq!(cache.get(&1).await.ok(), Some(None));
         cache.settled().await;
-        // A loaded value takes the place of the outdated one.
+        // A loaded value replaces the outdated one.
         let layered = LayeredCache::builder(&cache).build().expect("it makes sense");
         let loaded = layered.get_or_load(&1, async || Ok::<_, ()>(Some(17))).await;
         assert_eq!((loaded.ok(), layered.stats().unkept), (Some(Some(17)), 0));
@@ -121,7 +121,7 @@ async fn a_generation_that_is_lost_brings_nothing_back<R: Runtime>(rt: R) {
     assert_eq!(one.remote().get_many(&[7, 17]).await.ok(), Some(vec![None, Some(17)]));
 }
 
-/// Releases that don't know tags refuse the value for its mark.
+/// Releases without tag support reject the value because of its marker.
 async fn a_value_with_tags_is_marked<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
     let cache = process(&rt, &node);
@@ -137,7 +137,7 @@ async fn a_value_with_tags_is_marked<R: Runtime>(rt: R) {
     assert_eq!((bytes[3], cache.get(&7).await.ok()), (0, Some(Some(70))));
 }
 
-/// However many values have the tag, nothing is searched. Many values take as many requests as one.
+/// However many values have the tag, nothing is scanned. Many values take as many requests as one.
 async fn an_invalidation_is_one_write<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let node = &nodes[..1];

@@ -1,4 +1,4 @@
-//! Two nodes of which one may be down, and the values that it has missed.
+//! Two nodes, one of which may be down, and the values that it has missed.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::shared::{Node, over, three};
 
 const KEYS: u32 = 20;
 
-/// The time in which a node gets what it has missed.
+/// How long a node takes to catch up on what it missed.
 const BACK: Duration = Duration::from_secs(3);
 
 fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64, R> {
     let cache = over(&nodes[..2], 1).high_availability();
-    // That of `over` stays open for longer than the default one.
+    // The breaker from `over` stays open for longer than the default one.
     let breaker = mtaio::policy::BreakerConfig::new().window(20).min_calls(5);
     let cache = cache.node_breaker(breaker.open_for(Duration::from_secs(1)).probes(1));
     cache.build_with_runtime(rt).expect("it makes sense")
@@ -64,7 +64,7 @@ fn no_replaced_value_is_served_for_long() {
             rt.sleep(Duration::from_secs(100)).await;
             nodes[away].set_link(Link::Up);
             rt.sleep(BACK).await;
-            // Also if the other node is down now.
+            // Even if the other node is down now.
             for down in [None, Some(1 - away)] {
                 down.into_iter().for_each(|node| nodes[node].set_link(Link::Down));
                 for key in 0..KEYS {
@@ -112,7 +112,7 @@ fn a_node_that_comes_back_empty_is_filled() {
             for key in 0..KEYS {
                 assert_eq!(cache.get(&key).await.ok(), Some(Some(1)));
             }
-            // A node that is not asked first for a key is only filled by reads of many.
+            // A node that is not a key's first choice is only filled by batch reads.
             let keys: Vec<u32> = (0..KEYS).collect();
             cache.get_many(&keys).await.expect("both are there");
             cache.settled().await;
@@ -120,7 +120,7 @@ fn a_node_that_comes_back_empty_is_filled() {
     });
 }
 
-/// If it has missed more than is remembered, it begins anew.
+/// If it has missed more writes than are tracked, it starts from scratch.
 #[test]
 fn a_node_that_missed_too_much_is_emptied() {
     Sim::run(0, |rt| async move {
@@ -160,7 +160,7 @@ fn nothing_is_handed_over_after_a_clear() {
             if is_back {
                 nodes[0].set_link(Link::Up);
             }
-            // So the other process is the first that finds the node.
+            // So the other process is the first to reach the node.
             rt.sleep(ms(500)).await;
             caches[clearing].clear().await.expect("one is there");
             rt.sleep(ms(700)).await;
@@ -174,7 +174,7 @@ fn nothing_is_handed_over_after_a_clear() {
     }
 }
 
-/// A node with so many keys that it is emptied slowly.
+/// A node with so many keys that clearing it is slow.
 struct Large<R: Runtime>(Node<R>, R);
 
 impl<R: Runtime> CacheNode for Large<R> {

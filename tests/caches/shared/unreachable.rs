@@ -72,7 +72,7 @@ async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
     }
     let loads = loads.into_inner();
 
-    // When the node is back and its breaker closed, changes are seen at once.
+    // When the node is back and its breaker closed, changes are seen immediately.
     node.set_link(Link::Up);
     invalidator.lost();
     rt.sleep(10 * SECOND).await;
@@ -168,7 +168,7 @@ fn a_load_is_kept_and_shared_although_the_node_is_lost_again() {
     });
 }
 
-/// So it can replace an error for the whole period, however late it is read.
+/// So it can be served instead of an error for the whole period, however late it is read.
 #[test]
 fn a_doubtful_value_expires_when_it_is_read() {
     Sim::run(0, |rt| async move {

@@ -1,4 +1,4 @@
-//! Insertions while the nodes are down are kept near, and written when the nodes are back.
+//! Insertions while the nodes are down are kept in the near cache, and written when the nodes are back.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -65,7 +65,8 @@ fn it_is_kept_for_its_time_and_written_later() {
     });
 }
 
-/// With an old value to return, an origin that fails is asked ever less often. The nodes are asked each time.
+/// With a stale value to return, loads from a failing origin back off. The nodes are still queried every
+/// time.
 #[test]
 fn a_failing_origin_has_pauses() {
     Sim::run(0, |rt| async move {
@@ -91,7 +92,7 @@ fn a_failing_origin_has_pauses() {
     });
 }
 
-/// An insertion that succeeds reaches the nodes. So one that can't be repeated fails.
+/// A successful insertion reaches the nodes, so one that can't be replayed fails.
 #[test]
 fn only_what_the_nodes_will_get_is_kept() {
     Sim::run(0, |rt| async move {
@@ -139,7 +140,7 @@ fn an_older_value_does_not_replace_it_after_the_outage() {
     });
 }
 
-/// A read at the same time may replace the value that is only here.
+/// A concurrent read may replace the value that exists only in this process.
 #[test]
 fn an_insertion_that_succeeds_is_seen() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {

@@ -14,7 +14,7 @@ use mtaio_sim::{Explore, Sim};
 use crate::common::{WORKER, done_or_dropped, is_soak, ms, survives};
 use crate::concurrency::below;
 
-/// A server that works on `capacity` requests at once, for about 20 ms each.
+/// A server that works on `capacity` requests concurrently, for about 20 ms each.
 #[derive(Clone)]
 struct Server {
     rt: Sim,

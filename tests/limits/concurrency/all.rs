@@ -72,7 +72,7 @@ fn all_or_nothing() {
         assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
         assert_eq!(one.stats().in_use, 0);
 
-        // Tokens of the rate are refunded when another limiter refuses.
+        // Rate limit tokens are refunded when another limiter rejects the call.
         rt.sleep(ms(300)).await;
         let refused = acquire_all(((&rate, 3), (&one, 2))).await.map(drop);
         assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
@@ -80,8 +80,8 @@ fn all_or_nothing() {
     });
 }
 
-/// Each limiter always has waiters, so every try is refused. A caller that wants several gets them by holding
-/// one while it waits for the next.
+/// Each limiter always has waiters, so every non-blocking attempt is rejected. A caller that wants several
+/// gets them by holding one while it waits for the next.
 #[test]
 fn who_wants_several_is_not_starved_by_those_who_want_one() {
     survives(|rt| async move {
@@ -201,7 +201,7 @@ fn threads_in_any_order_all_get_through() {
     });
 }
 
-/// Also if an earlier limiter would have to be waited for.
+/// Even if an earlier limiter would have to be waited for.
 #[test]
 fn what_one_of_them_never_admits_is_refused_at_once() {
     Sim::run(0, |rt| async move {
@@ -212,7 +212,7 @@ fn what_one_of_them_never_admits_is_refused_at_once() {
         assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());
         assert_eq!(rate.stats().available, 5, "what was tried is given back");
 
-        // A weight that can be admitted is waited for while nothing is held.
+        // For an admissible weight, it waits without holding anything.
         let mut waits = Box::pin(acquire_all((&fork, (&rate, 5))));
         assert!(poll_with(waits.as_mut(), &Wakes::new()).is_pending());
         assert_eq!(rate.stats().available, 5);

@@ -23,7 +23,7 @@ fn daily() -> Rate {
     Rate::per_day(1).expect("a rate")
 }
 
-/// Checks that a wait returns the error at once.
+/// Checks that a wait returns the error immediately.
 #[track_caller]
 fn told<T>(waited: impl Future<Output = Result<T, AcquireError>>) {
     let error = block_on(waited).map(drop).expect_err("there is no timer");

@@ -1,4 +1,4 @@
-//! Limiters: order of service, errors, and that no permit is lost or made.
+//! Limiters: the order of service, errors, and that no permit is lost or created.
 
 #![allow(
     clippy::expect_used,
@@ -18,9 +18,9 @@ mod turns;
 use mtaio::Runtime;
 use mtaio::limit::{Rate, RateLimiter};
 
-/// A random number below `n`, by the seed of a simulation.
+/// A random number below `n`, from the seed of a simulation.
 pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
-    // Scales all 64 bits down, which is even enough for small `n`.
+    // Scales all 64 bits down, which is uniform enough for small `n`.
     ((u128::from(rt.entropy()) * n as u128) >> 64) as usize
 }
 

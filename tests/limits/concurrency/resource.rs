@@ -79,7 +79,7 @@ fn who_gives_up_has_cost_nothing() {
         limiter.refund(permit, 1);
         drop(limiter.try_acquire().expect("both are free"));
 
-        // A call that gets a permit but no token gives the permit back.
+        // A call that gets a permit but no token releases the permit.
         assert!(limiter.try_acquire().is_err());
         assert_eq!(limiter.concurrency().stats().in_use, 0);
     });
@@ -101,7 +101,7 @@ fn a_wait_has_one_end() {
         assert!(rt.now() - start <= ms(30), "not once for each part");
         assert_eq!(limiter.concurrency().stats().in_use, 0);
 
-        // A weight above either limit is refused at once, also behind other waiters.
+        // A weight above either limit is rejected immediately, even behind other waiters.
         let held = concurrency.try_acquire_many(2).expect("free");
         let wakes = Wakes::new();
         let mut waits = Box::pin(limiter.acquire());
@@ -217,7 +217,7 @@ fn what_is_too_heavy_for_the_rate_is_refused_at_once_also_while_nothing_is_free(
         assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());
         assert_eq!(rt.now(), started);
 
-        // Also behind another waiter.
+        // Even behind another waiter.
         let mut first = Box::pin(limiter.acquire());
         assert!(poll_with(first.as_mut(), &Wakes::new()).is_pending());
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;

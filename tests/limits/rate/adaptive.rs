@@ -50,7 +50,7 @@ fn the_guides_rule() {
         assert_eq!(limiter.rate("mail"), per_second(100), "each has its own");
         assert_eq!(AdaptiveRateLimiter::<String>::new(&rt).rate("x"), per_second(1));
 
-        // An end that is no whole number of nanoseconds is reached exactly, too.
+        // A bound that is not a whole number of nanoseconds is reached exactly, too.
         let limiter = limiter.between(per_second(50), per_second(300)).expect("a range");
         for _ in 0..20 {
             hertz(&limiter, "database", 0.0);
@@ -122,14 +122,14 @@ fn with_one_budget_the_resources_share_the_time() {
         let late = Deadline::after(&rt, ms(4)).run(&rt, limiter.acquire("slow")).await;
         assert!(late.expect("it knows at once").is_err());
         assert_eq!(rt.now(), at(30));
-        // Who gives up takes no time from the others.
+        // A waiter that times out doesn't delay the others.
         assert!(timeout(&rt, ms(2), limiter.acquire("slow")).await.is_err());
         limiter.acquire("slow").await.expect("no deadline");
         assert_eq!((rt.now(), limiter.stats().waiting), (at(35), 0));
     });
 }
 
-/// The callers come at once, and the rate changes after 5 ms.
+/// The callers arrive together, and the rate changes after 5 ms.
 #[test]
 fn a_new_rate_holds_for_those_who_wait_for_one_budget() {
     for (burst, rate, expected) in [(1, 50, [0, 10, 30, 50]), (2, 200, [0, 0, 15, 20])] {

@@ -216,7 +216,8 @@ fn a_waiter_for_more_than_a_new_burst_is_admitted_when_the_bucket_is_full() {
         limiter.apply(&settings).expect("good settings");
         waiter.await.expect("it waited before");
         assert_eq!(rt.now(), at(200));
-        // Its four tokens have to come before the next one, also if the same settings are applied again.
+        // Its four tokens must be refilled before the next one, even if the same settings are applied
+        // again.
         for _ in 0..2 {
             let refused = limiter.try_acquire().unwrap_err();
             assert_eq!(refused.retry_after(), Some(ms(300)));

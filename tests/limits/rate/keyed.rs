@@ -19,7 +19,7 @@ fn keyed(rt: &Sim, rate: Rate, burst: u32) -> KeyedRateLimiter<u64, Sim> {
     KeyedRateLimiter::with_runtime(rt, rate, burst).expect("a burst")
 }
 
-/// Each key behaves as a limiter of its own.
+/// Each key behaves as an independent limiter.
 #[test]
 fn a_key_is_as_good_as_a_limiter() {
     Sim::run(0, |rt| async move {
@@ -51,7 +51,7 @@ fn a_key_is_as_good_as_a_limiter() {
     });
 }
 
-/// A key takes one word, which has no room for all digits of a time.
+/// A key takes one machine word, which can't hold a time at full precision.
 #[test]
 fn rates_per_key_are_kept_to_a_millionth() {
     Sim::run(0, |rt| async move {
@@ -112,7 +112,7 @@ fn keys_take_forty_bytes_each_at_most() {
     });
 }
 
-/// Ever new keys, each of which is idle soon.
+/// A steady stream of new keys, each of which soon goes idle.
 #[test]
 fn keys_that_pass_by_leave_nothing() {
     Sim::run(0, |rt| async move {
@@ -145,7 +145,7 @@ async fn keys_beyond_the_most_share_a_rate<R: Runtime>(rt: R) {
     }
     assert_eq!(limiter.stats().keys, 3);
     assert!(limiter.try_acquire(&0).is_ok(), "known keys keep their own rate");
-    // A waiter of a new key gets the common tokens.
+    // A waiter for a new key gets the shared tokens.
     limiter.refund(&12, 1);
     assert_eq!(limiter.acquire(&13).await, Ok(()));
     assert!(limiter.try_acquire(&14).is_err());
@@ -245,13 +245,13 @@ async fn those_who_wait_get_no_more_than_comes<R: Runtime>(rt: R) {
     for task in tasks {
         assert_eq!(task.await.expect("it does not panic"), Ok(()));
     }
-    // Ten calls for each key, two of them at once.
+    // Ten calls for each key, two of which are admitted immediately.
     assert!(rt.now() - start >= ms(2) * 8, "{:?}", rt.now() - start);
     let refused = keyed.acquire_many("ada", 3).await;
     assert_eq!(refused, Err(WeightError::new(3, 2).into()));
 }
 
-/// Waiters that leave in the order in which they came.
+/// Waiters that cancel in arrival order.
 fn fifty_give_up<R: Runtime>(keyed: &KeyedRateLimiter<u64, R>) {
     let wakes = Wakes::new();
     let mut waiters: Vec<_> = (0..50).map(|_| Box::pin(keyed.acquire(&7))).collect();
@@ -310,7 +310,7 @@ fn those_behind_a_place_that_is_given_up_move_up() {
         second.await.expect("there is no deadline");
         assert_eq!(rt.now(), at(100));
 
-        // A token that was used is not given back.
+        // A token that was used is not refunded.
         assert_eq!(next(), Some(ms(100)));
     });
 }
@@ -351,7 +351,7 @@ fn a_key_that_is_waited_for_may_be_refunded_and_removed() {
     });
 }
 
-/// Most keys are in tables that nobody looks into any more.
+/// Most keys are in tables that are no longer accessed.
 #[test]
 fn idle_keys_go_while_a_single_one_is_used() {
     Sim::run(0, |rt| async move {

@@ -36,8 +36,8 @@ impl Ledger {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks that no token was made: in any window of time, at most a whole burst was admitted, plus what came
-    /// in that time and the grace, plus what was refunded.
+    /// Checks that no token was created: any time window admits at most a full burst, plus the refill during
+    /// that window and the grace period, plus refunds.
     ///
     /// A waiter records its admission when it is polled, a little later. So the order within an instant is
     /// unknown.
@@ -74,8 +74,8 @@ impl Ledger {
         }
     }
 
-    /// Checks that no token was lost or made: `available` lies between a model that makes up for every delay up
-    /// to the grace, and one that makes up for none.
+    /// Checks that no token was lost or created: `available` lies between a model that makes up for every delay
+    /// up to the grace, and one that makes up for none.
     pub fn check_available(&self, now: Instant, available: u32) {
         let burst = f64::from(self.burst);
         let most = (burst - self.debt(now, GRACE.as_secs_f64())).floor() + 1e-6;

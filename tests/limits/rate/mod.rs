@@ -1,4 +1,5 @@
-//! Rate limiters: what they admit, in which order and at what cost, and that no token is lost or made.
+//! Rate limiters: what they admit, in which order and at what cost, and that no token is lost or
+//! created.
 
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
@@ -23,7 +24,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// An instant after the begin of the simulation.
+/// An instant after the start of the simulation.
 fn at(millis: u64) -> Instant {
     Instant::ZERO + ms(millis)
 }

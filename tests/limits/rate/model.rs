@@ -57,7 +57,7 @@ impl Watched {
             Arc::new(Noted { it: self.clone(), weight, is_granted: AtomicBool::new(false) });
         let mut waits = Box::pin(self.limiter.acquire_many(weight));
         if noted.poll(&mut waits).is_pending() {
-            // Also when the worker is dropped.
+            // Even if the worker is dropped.
             let _gives_back = GivesBack { noted, _waits: waits };
             self.rt.sleep(ms(after)).await;
         }
@@ -78,7 +78,7 @@ impl Watched {
         self.limiter.set_rate(per_second(rate)).expect("a short burst");
     }
 
-    /// For a moment when nobody waits.
+    /// Only valid while there are no waiters.
     fn check(&self) {
         self.ledger.check_windows();
         let stats = self.limiter.stats();
@@ -209,7 +209,7 @@ fn the_trait_gives_back_what_it_took() {
         for worker in workers {
             done_or_dropped(worker.await);
         }
-        // All was refunded, so two tokens are there at once.
+        // Everything was refunded, so two tokens are available immediately.
         assert_eq!(limiter.try_acquire_many(2), Ok(()));
         let _future_is_send: &dyn Send = &limiter.acquire();
         let rate: Rate = limiter.rate();

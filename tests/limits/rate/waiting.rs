@@ -40,7 +40,7 @@ struct Counting {
     rt: Sim,
     live: Arc<AtomicUsize>,
     most: Arc<AtomicUsize>,
-    /// Whether the next poll of a sleep wakes at once, and does nothing else.
+    /// Whether the next poll of a sleep only wakes its task immediately.
     is_hasty: Arc<AtomicBool>,
 }
 
@@ -136,8 +136,8 @@ impl Runtime for Counting {
 
 const CROWD: usize = 300;
 
-/// Many callers wait, and some give up. The rest take no longer than their number needs, in order, with two
-/// polls each, behind one timer.
+/// Many callers wait, and some cancel. The rest are served in order, as fast as the rate allows, with two
+/// polls each and a single timer.
 async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64) {
     let rt = Counting::new(&sim);
     let limiter = limiter(&rt, per_second(1_000), burst);
@@ -208,11 +208,11 @@ async fn all_come_through<R: Runtime>(rt: R) {
             task.await.expect("it is not dropped").expect("there is no deadline");
         }
     }
-    // A task that is dropped ends soon, but not at once.
+    // A dropped task ends soon, but not immediately.
     eventually(&rt, "nobody waits", || limiter.stats().waiting == 0).await;
 }
 
-/// Nobody overtakes a waiter, though there are enough tokens for a lighter call.
+/// No call overtakes a waiter, even if there are enough tokens for a lighter call.
 async fn nobody_overtakes<R: Runtime>(rt: R) {
     let limiter = RateLimiter::new(&rt, per_second(10), 10).expect("a burst");
     limiter.try_acquire_many(5).expect("it is full");
@@ -224,7 +224,7 @@ async fn nobody_overtakes<R: Runtime>(rt: R) {
     assert!(poll_with(light.as_mut(), &wakes).is_pending());
     assert_eq!(limiter.stats().waiting, 2);
 
-    // A refund serves the first waiter at once.
+    // A refund serves the first waiter immediately.
     limiter.refund(5);
     assert_eq!(wakes.count(), 1);
     assert!(poll_with(heavy.as_mut(), &wakes).is_ready());
@@ -243,7 +243,7 @@ crate::common::in_virtual_time!(
     nobody_overtakes,
 );
 
-/// The tokens that a heavy waiter waited for serve those behind it when it leaves.
+/// When a heavy waiter cancels, the tokens that it waited for serve the waiters behind it.
 #[test]
 fn who_leaves_lets_the_next_one_in() {
     Sim::run(0, |rt| async move {
@@ -275,13 +275,13 @@ fn who_does_not_come_when_woken_holds_up_nobody() {
         limiter.acquire().await.expect("there is no deadline");
         assert_eq!((rt.now(), wakes.count()), (at(6), 5));
 
-        // They give back what they were granted, up to the burst.
+        // They refund what they were granted, up to the burst.
         drop(lazy);
         assert_eq!(limiter.stats().available, 1);
     });
 }
 
-/// The next waiter gets the returned token at once, before its own time.
+/// The next waiter gets the refunded token immediately, ahead of its turn.
 #[test]
 fn who_is_dropped_with_its_grant_lets_the_next_one_in() {
     Sim::run(0, |rt| async move {
@@ -318,7 +318,7 @@ fn a_future_moves_between_tasks() {
     });
 }
 
-/// A timer may wake before its time, also while it is being set, and is then set again.
+/// A timer may wake early, even while it is being set, and is then set again.
 #[test]
 fn a_timer_that_wakes_while_it_is_set_leaves_nobody_waiting() {
     Sim::run(0, |rt| async move {
@@ -331,7 +331,7 @@ fn a_timer_that_wakes_while_it_is_set_leaves_nobody_waiting() {
     });
 }
 
-/// No timer stays registered when nobody waits: the simulation would report it.
+/// No timer stays registered when there are no waiters: the simulation would report it.
 #[test]
 fn no_timer_stays_for_nobody() {
     Sim::explore(Explore::new().seeds(0..20).faults(FAULTS), |rt| async move {

@@ -1,4 +1,4 @@
-//! Limits per window of time.
+//! Limits per time window.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -102,7 +102,7 @@ fn settings_and_weights_that_make_no_sense_are_refused() {
     });
 }
 
-/// With heavy waiters in front, the time of a wait is not known at once. It ends at the deadline.
+/// With heavy waiters in front, the wait time is not known up front. It ends at the deadline.
 #[test]
 fn a_deadline_ends_a_wait() {
     Sim::run(0, |rt| async move {

@@ -1,4 +1,4 @@
-//! A real browser: Chromium without a window, driven by the DevTools protocol.
+//! A real browser: headless Chromium, driven by the DevTools protocol.
 
 #![allow(clippy::disallowed_methods, reason = "it waits for a process, on a thread of its own")]
 

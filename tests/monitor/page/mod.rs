@@ -90,7 +90,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     browser.wait_for_text(".caches", "4,321");
     browser.wait_for_text(".breakers", "closed");
     browser.wait_for_text(".metrics", "5,000");
-    // Each section has a table of its own, in any script.
+    // Each section has its own table, in any script.
     let titles = browser
         .evaluate("[...document.querySelectorAll('section h2')].map(it => it.textContent).join()");
     let titles = titles.as_str().expect("a text");
@@ -101,7 +101,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     browser.wait_for_text(".breakers", "forced open");
     browser.wait_for_text("#attention", "is forced open");
 
-    // A click on what needs attention finds everything with that name.
+    // Clicking a problem finds everything with that name.
     browser.evaluate("document.querySelector('#attention button').click()");
     browser.wait_for("document.querySelector('.caches').hidden");
     browser.evaluate("find('')");
@@ -113,7 +113,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     assert_eq!(browser.evaluate("document.querySelectorAll('img, b b').length"), 0);
     assert_eq!(browser.evaluate("document.title"), "(1) shop");
 
-    // A hidden tab asks nothing.
+    // A hidden tab makes no requests.
     let hide = |is_hidden: bool| {
         format!(
             "Object.defineProperty(document, 'hidden', {{ value: {is_hidden}, configurable: true }});

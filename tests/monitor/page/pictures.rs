@@ -1,5 +1,5 @@
-//! The page on phones and large screens, with few parts and with many. With `MTAIO_SOAK=1`, the test leaves
-//! pictures in `target/tmp`, among them that of the README.
+//! The page on phones and large screens, with few components and with many. With `MTAIO_SOAK=1`, the test
+//! saves screenshots in `target/tmp`, including the README's.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A service in which everything goes wrong at once, and then recovers.
+//! A service in which everything goes wrong at the same time, and then recovers.
 
 use std::fs;
 use std::path::Path;
@@ -24,7 +24,7 @@ use mtaio_sim::Sim;
 use super::browser::Browser;
 use crate::common::ms;
 
-/// What has to be listed: the names of a part, and what is wrong with it.
+/// The expected problems: a component's names, and what is wrong with it.
 const TROUBLES: [&str; 13] = [
     "customers acme is open and rejects calls",
     "sessions redis-2 doesn't answer",

@@ -23,7 +23,7 @@ async fn a_dropped_probe_gives_its_place_back<R: Runtime>(rt: R) {
         let probe = breaker.run(pending::<Result<(), ()>>());
         assert!(probe.now_or_never().is_none());
         drop(breaker.try_begin().expect("the place is free"));
-        // A future that was never polled has no place.
+        // A future that was never polled holds no slot.
         drop(breaker.run(pending::<Result<(), ()>>()));
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
     }
@@ -85,7 +85,7 @@ fn a_forgotten_probe_is_not_waited_for() {
     });
 }
 
-/// Another probe takes its place, and its result still counts.
+/// Another probe takes its slot, and its result still counts.
 #[test]
 fn a_probe_that_hangs_is_not_waited_for_and_may_answer() {
     Sim::run(0, |rt| async move {
@@ -96,7 +96,7 @@ fn a_probe_that_hangs_is_not_waited_for_and_may_answer() {
         assert!(breaker.try_begin().is_err());
         rt.sleep(SECOND).await;
         let [first, second] = [(); 2].map(|()| breaker.try_begin().expect("the same places"));
-        // The late probes return no places, which others have taken.
+        // The late probes don't release slots that others have taken since.
         hanging.into_iter().for_each(drop);
         assert!(breaker.try_begin().is_err());
         drop(second);

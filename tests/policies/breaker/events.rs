@@ -49,7 +49,7 @@ async fn who_listens_hears_each_change_of_its_state<R: Runtime>(rt: R) {
     assert_eq!(take(&heard), [Closed]);
 }
 
-/// The listener is called without a lock, so using the breaker in it is no deadlock.
+/// The listener is called without a lock, so using the breaker from it doesn't deadlock.
 #[test]
 fn who_listens_may_call_back_and_panic() {
     Sim::run(0, |rt| async move {

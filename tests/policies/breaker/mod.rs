@@ -32,7 +32,7 @@ fn breaker<R: Runtime>(rt: &R, config: BreakerConfig) -> CircuitBreaker<R> {
     CircuitBreaker::with_runtime(rt, config).expect("good settings")
 }
 
-/// Makes a call that ends at once. Returns whether the breaker admitted it.
+/// Makes a call that ends immediately. Returns whether the breaker admitted it.
 fn call<R: Runtime>(breaker: &CircuitBreaker<R>, succeeds: bool) -> bool {
     match breaker.try_begin() {
         Ok(call) if succeeds => call.success(),

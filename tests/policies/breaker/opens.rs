@@ -118,7 +118,7 @@ fn a_few_calls_say_nothing() {
     });
 }
 
-/// A success can be the call that reaches the least number of calls.
+/// A success can be the call that reaches the minimum number of calls.
 #[test]
 fn it_is_enough_of_them_with_a_success_too() {
     Sim::run(0, |rt| async move {

@@ -1,4 +1,4 @@
-//! Settings that `new` refuses, with field and value.
+//! Settings that `new` rejects, with field and value.
 
 use std::time::Duration;
 
@@ -94,13 +94,13 @@ fn new_settings_keep_the_counts() {
         apply(BreakerSettings { window: 100, ..new() });
         assert_eq!(counts(), (15, 7));
         apply(BreakerSettings { time_window: Some(10 * SECOND), ..new() });
-        // Of too many calls, a part is kept with the same share of failures.
+        // If there are too many calls, a subset with the same failure rate is kept.
         (0..85).for_each(|_| assert!(call(&breaker, true)));
         assert_eq!(counts(), (100, 7));
         (0..43).for_each(|_| assert!(call(&breaker, false)));
         apply(BreakerSettings { window: 100, ..new() });
         assert_eq!(counts(), (100, 34));
-        // They also leave evenly.
+        // They are also evicted evenly.
         (0..50).for_each(|_| assert!(call(&breaker, true)));
         assert_eq!(counts(), (100, 17));
         apply(BreakerSettings { time_window: Some(10 * SECOND), ..new() });
@@ -130,7 +130,7 @@ fn a_half_open_breaker_may_get_fewer_probes_than_have_ended() {
     });
 }
 
-/// A breaker whose window is full of successes takes a short cut, which a failure has to end.
+/// A breaker whose window is full of successes takes a fast path, which a failure must end.
 #[test]
 fn a_failure_counts_after_many_successes() {
     Sim::run(0, |rt| async move {

@@ -82,7 +82,7 @@ fn a_probe_of_an_earlier_time_counts_for_nothing() {
         late.success();
         other.success();
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
-        // It returns no place either.
+        // It doesn't release a slot either.
         drop(dropped);
         assert!(breaker.try_begin().is_err());
         for place in places.into_iter().take(2) {

@@ -50,7 +50,7 @@ fn what_it_counts_is_what_was_recorded() {
                 let expected = f64::from(window) / 3.0;
                 let off = stats.failures as f64 - expected;
                 assert!(off.abs() <= expected * 0.5 + 2.0 * THREADS as f64, "{stats:?}");
-                // As many successes as the window has places leave no failure in it.
+                // A full window of successes leaves no failure in it.
                 for _ in 0..window {
                     assert!(call(&breaker, true));
                 }
@@ -108,7 +108,7 @@ fn no_more_probes_than_may_be_and_it_is_never_wedged() {
             while breaker.try_begin().map(drop).is_err() {
                 thread::yield_now();
             }
-            // The breaker is half-open. Within `open_for` no place is lent twice.
+            // The breaker is half-open. Within `open_for`, no probe slot is granted twice.
             let patient = BreakerSettings { open_for: HOUR, ..settings };
             breaker.apply(&patient).expect("good settings");
             let (alive, most) = (AtomicU32::new(0), AtomicU32::new(0));

@@ -147,7 +147,7 @@ fn if_all_are_paused_a_call_waits_for_the_first_unless_that_is_too_late() {
         assert_eq!(servers.call_once(&endpoints, &policy).await, Ok(1));
         assert_eq!(servers.log(), [(1, 2_100)]);
 
-        // The cap on the pause doesn't make a call retry earlier than the server asked.
+        // The cap on the delay doesn't make a call retry earlier than the server asked.
         let error = servers.call(&Endpoints::in_order([0]).build(&rt).unwrap(), &policy).await;
         assert!(matches!(error, Err(PolicyError::Exhausted(e)) if e.reason == GaveUp::RetryAfter));
     });

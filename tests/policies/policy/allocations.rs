@@ -1,4 +1,4 @@
-//! A policy allocates nothing for a call that succeeds at once.
+//! A policy allocates nothing for a call that succeeds immediately.
 
 use std::future::Future;
 use std::pin::pin;

@@ -52,7 +52,7 @@ async fn where_all_fail_it_is_the_last_error<R: Runtime>(rt: R) {
     assert_eq!(failed.await, Err(1));
 }
 
-/// A write such as `DELETE` is repeated after a failure, but never in flight twice.
+/// A write such as `DELETE` is retried after a failure, but never in flight twice.
 async fn an_unhedged_call_is_repeated_one_by_one<R: Runtime>(rt: R) {
     let settings = PolicySettings {
         hedge: Some(HedgeSettings { after: ms(5), at_most: 3 }),

@@ -134,7 +134,7 @@ fn a_wait_for_an_inner_limiter_teaches_nothing() {
             assert!(policy.run(async |_| Ok::<_, ()>(())).await.is_ok());
             assert_eq!(told.take(), [Completed(outcome)]);
         }
-        // A timeout in the queue gives the admission back.
+        // A timeout in the queue refunds the admission.
         let policy = Policy::builder(&rt).concurrency_limit(&told).timeout(ms(5)).rate_limit(&rate);
         let policy = policy.build().unwrap();
         assert!(policy.run(async |_| Ok::<_, ()>(())).await.unwrap_err().is_refused());
@@ -142,7 +142,7 @@ fn a_wait_for_an_inner_limiter_teaches_nothing() {
     });
 }
 
-/// If the limiter heard only of timeouts, its limit would fall to 1 and stay there.
+/// If the limiter were only notified of timeouts, its limit would fall to 1 and stay there.
 #[test]
 fn a_key_with_a_free_token_has_not_waited() {
     Sim::run(0, async |rt| {
@@ -184,7 +184,7 @@ impl Limiter for Endless {
     fn refund(&self, (): (), _weight: u32) {}
 }
 
-/// An admission is given back only if no attempt was made.
+/// An admission is refunded only if no attempt was made.
 #[test]
 fn a_call_that_was_made_once_costs_its_admission() {
     Sim::run(0, async |rt| {
@@ -220,7 +220,7 @@ fn a_call_that_was_made_once_costs_its_admission() {
     });
 }
 
-/// A caller that gives up, or whose deadline ends, says nothing about the service.
+/// A caller that cancels or reaches its deadline says nothing about the service's health.
 #[test]
 fn a_callers_own_deadline_tells_of_the_caller() {
     Sim::run(0, async |rt| {

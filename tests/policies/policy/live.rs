@@ -1,4 +1,4 @@
-//! Settings that change while policies, limiters and breakers are in use.
+//! Changing settings while policies, limiters and breakers are in use.
 
 use std::any::TypeId;
 use std::sync::{Arc, Barrier, Mutex};
@@ -23,7 +23,7 @@ use crate::common::{
     poll_once,
 };
 
-/// The parts of a service, all in use.
+/// The components of a service, all in use.
 #[derive(Clone)]
 struct Parts {
     policy: BoxPolicy<u32, String>,
@@ -110,7 +110,7 @@ impl Parts {
         }
     }
 
-    /// Applies random settings to one of the parts. One in ten is invalid, and changes nothing.
+    /// Applies random settings to one of the components. One in ten is invalid, and changes nothing.
     fn change<R: Runtime>(&self, rt: &R) {
         match below(rt, 10) {
             0 => self.policy.apply(&any_policy(rt)).unwrap(),
@@ -178,7 +178,7 @@ impl Parts {
     }
 }
 
-/// No caller is lost while settings change, and all permits come back.
+/// No caller is lost while settings change, and all permits are released.
 async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
     let parts = Parts::new(&rt);
     let workers: Vec<_> = (0..5)
@@ -252,7 +252,7 @@ async fn an_open_breaker_stays_open<R: Runtime>(rt: R) {
     policy.apply(&PolicySettings { retry: None, ..settings }).unwrap();
     let rejected = policy.run(async |_| Ok::<_, ()>(())).await;
     assert!(matches!(rejected, Err(PolicyError::Open(_))), "{rejected:?}");
-    // The listener of the policy hears the breaker, and each event once.
+    // The policy's listener receives each of the breaker's events once.
     let events = events.lock().unwrap().clone();
     let count = |wanted| events.iter().filter(|event| **event == wanted).count();
     assert_eq!(count(PolicyEvent::Opened { open_for: Some(LONG) }), 1, "{events:?}");
@@ -272,7 +272,7 @@ async fn settings_have_to_fit_the_stages_around_them<R: Runtime>(rt: R) {
     let fixed = Policy::builder(&rt).timeout(LONG).build().unwrap();
     assert_eq!(fixed.apply(&settings).unwrap_err().field(), "settings");
 
-    // Of two stages with settings, each would get those of the other.
+    // With two such stages, each would get the other's settings.
     let deadline = PolicySettings { deadline: Some(LONG), timeout: None, ..settings.clone() };
     let both = Policy::builder(&rt).settings(&deadline, Always).unwrap();
     let both = both.settings(&settings, Always).unwrap().build().unwrap();
@@ -345,7 +345,7 @@ async fn a_file_applies_to_all_parts_or_to_none<R: Runtime>(rt: R) {
     assert_eq!(window.stats().limit, 3);
 }
 
-/// Threads that change a policy at once leave all of its stages with the settings of one of them.
+/// Threads that change a policy concurrently leave all of its stages with one thread's settings.
 #[test]
 fn changes_at_once_do_not_mix() {
     let breaker = BreakerSettings { open_for: LONG, ..BreakerSettings::default() };

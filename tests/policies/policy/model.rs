@@ -19,7 +19,7 @@ const ATTEMPTS: u32 = 3;
 const HEDGES: u32 = 2;
 const FALLBACK: u64 = u64::MAX;
 
-/// The parts that all callers share.
+/// The components that all callers share.
 #[derive(Clone)]
 struct Shared {
     breaker: CircuitBreaker,

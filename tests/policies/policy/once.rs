@@ -43,7 +43,7 @@ async fn a_timeout_is_repeated_only_where_the_retry_says_so<R: Runtime>(rt: R) {
     assert_eq!(calls_that_hang(&rt, RETRY.idempotent(false).build().unwrap()).await, 1);
 }
 
-/// A policy with all stages that can repeat or reject a call.
+/// A policy with all stages that can retry or reject a call.
 fn policy<R: Runtime>(
     rt: &R,
     breaker: &CircuitBreaker,

@@ -71,7 +71,7 @@ async fn the_last_failure_is_the_source<R: Runtime>(rt: R) {
 async fn a_refusal_by_a_limiter_keeps_it_too<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let others = permits.clone();
-    // Takes the permit during the pause.
+    // Takes the permit during the backoff.
     let taker = move |event: &PolicyEvent| {
         if let PolicyEvent::Retry { .. } = event {
             std::mem::forget(others.try_acquire().unwrap());

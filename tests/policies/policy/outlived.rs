@@ -1,5 +1,5 @@
 //! Policies that outlive their runtime, such as one in a `static` that several tests use. Operations that
-//! wait for a timer return an error at once, if they can return one.
+//! wait for a timer return an error immediately, if they can return one.
 
 use futures::{StreamExt as _, stream};
 use mtaio::policy::{Batcher, BatcherError, BoxPolicy, GaveUp, Policy, PolicyError, Retry};

@@ -24,14 +24,14 @@ async fn work_that_can_wait_outlasts_an_open_breaker<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_attempts(3).wait_for_breaker().build().unwrap();
     let patient = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let hasty = Policy::builder(&rt).breaker(&breaker).build().unwrap();
-    // Each failure opens the breaker, and the waits in between are no attempts.
+    // Each failure opens the breaker, and the waits in between don't count as attempts.
     let result = patient.run(async |attempt: Attempt| match attempt.number() {
         3 => Ok(3),
         _ => Err("down"),
     });
     assert_eq!(result.await, Ok(3));
 
-    // A call that must not be repeated waits too, since it was not made.
+    // A call that must not be retried waits too, since it was not made.
     assert_eq!(hasty.run(async |_| Err::<(), _>("down")).await, Err(PolicyError::Failed("down")));
     let count = Count::default();
     let calls = count.clone();

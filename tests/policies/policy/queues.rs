@@ -1,4 +1,4 @@
-//! The time that a call waits for a limiter is no failure of the service, whatever stages are around the limiter.
+//! Time spent waiting for a limiter doesn't count as a service failure, whichever stages wrap the limiter.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ async fn a_wait_makes_no_call_slow<R: Runtime>(rt: R) {
     for _ in 0..4 {
         assert_eq!(policy.run(async |_| Ok::<_, String>(())).await, Ok(()));
     }
-    // A caller that gives up while it waits says nothing about the service either.
+    // A caller that cancels while waiting says nothing about the service's health either.
     let full = one_per(&rt, LONG);
     full.try_acquire().unwrap();
     let waits =
@@ -99,7 +99,7 @@ async fn a_wait_makes_no_call_slow<R: Runtime>(rt: R) {
     let stats = breaker.stats();
     assert_eq!((stats.state, stats.slow, stats.refused), (BreakerState::Closed, 0, 0));
 
-    // A call is slow by the time after its wait.
+    // Only the time after the wait counts toward a slow call.
     let clock = rt.clone();
     let slow = async move |_| {
         clock.sleep(ms(21)).await;
@@ -161,7 +161,7 @@ async fn a_hedge_that_waits_hides_no_slow_call<R: Runtime>(rt: R) {
 
 async fn a_call_that_was_never_made_may_be_repeated<R: Runtime>(rt: R) {
     let rate = one_per(&rt, ms(30));
-    // A retry with a function repeats no timeouts: the server may have done the work.
+    // A retry with a classifier function doesn't retry timeouts: the server may have done the work.
     let retry = Retry::constant(ms(1)).max_attempts(20).classify(|_: &String| Verdict::Stop);
     let policy =
         Policy::builder(&rt).retry(retry.build().unwrap()).timeout(ms(20)).rate_limit(&rate);
@@ -210,7 +210,7 @@ async fn callers_with_different_deadlines_get_what_they_have_time_for<R: Runtime
     assert_eq!((stats.calls, stats.failures, stats.state), (1, 0, BreakerState::Closed));
 }
 
-/// Settings change while callers wait, call, fail and are repeated: none is lost, and the limit holds.
+/// Settings change while callers wait, call, fail and are retried: none is lost, and the limit holds.
 async fn settings_change_under_traffic<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let retry = RetrySettings { first_delay: ms(1), max_attempts: 50, ..Default::default() };

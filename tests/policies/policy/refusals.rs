@@ -1,4 +1,4 @@
-//! Policies that `build` refuses, with the messages.
+//! Policies that `build` rejects, with the messages.
 
 use std::time::Duration;
 
@@ -217,7 +217,7 @@ fn one_limiter_twice() {
                 .concurrency_limit(&others)
                 .concurrency_limit(&adaptive),
         );
-        // A rate comes back with time: a call waits a little longer, but not for itself.
+        // A rate limit refills over time: a call waits a little longer, but doesn't deadlock.
         built(Policy::builder(&rt).rate_limit(&rate).retry(retry()).rate_limit(&rate));
     });
 }

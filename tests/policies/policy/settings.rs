@@ -291,7 +291,7 @@ fn one_file_describes_the_parts_of_a_service() {
     }
 }
 
-/// The crate `config` reads TOML, YAML and variables, and hands them on through serde.
+/// The `config` crate reads TOML, YAML and environment variables, and passes them on through serde.
 fn read_layers(
     layers: ConfigBuilder<DefaultState>,
 ) -> Result<ServiceSettings, config::ConfigError> {
@@ -341,7 +341,7 @@ fn toml_yaml_and_environment_variables_are_read_alike() {
     assert_eq!(read_layers(yaml).unwrap(), expected);
     assert_eq!(read_layers(Config::builder().add_source(text)).unwrap(), expected);
 
-    // A variable changes the file, and can leave a stage out.
+    // An environment variable overrides the file, and can disable a stage.
     let changes = variables(&[
         ("policies.payments.breaker", "false"),
         ("policies.payments.retry.max_attempts", "2"),

@@ -65,7 +65,7 @@ async fn the_deadline_is_for_all_attempts<R: Runtime>(rt: R) {
     let policy = Policy::builder(&rt).deadline(ms(30)).retry(retry).build().unwrap();
     let begun = rt.now();
     let error = policy.run(async |_| Err::<(), _>("busy")).await.unwrap_err();
-    // The retry gives up instead of a pause beyond the deadline.
+    // The retry stops instead of backing off past the deadline.
     assert_eq!(error.failed(), Some(&"busy"));
     assert!(matches!(error, PolicyError::Exhausted(retries) if retries.reason == GaveUp::Deadline));
     assert!(rt.now() - begun < LONG);
@@ -116,7 +116,8 @@ async fn some_errors_are_no_failures<R: Runtime>(rt: R) {
     assert_eq!(breaker.state(), BreakerState::Open);
 }
 
-/// A call that an inner stage rejects does not count for a breaker, and the rate gets it back.
+/// A call that an inner stage rejects doesn't count for a breaker, and its rate limit token is
+/// refunded.
 async fn what_is_refused_inside_was_not_called<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_day(1).unwrap(), 1).unwrap();

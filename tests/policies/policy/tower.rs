@@ -18,8 +18,8 @@ use tower_service::Service;
 use crate::common::{LONG, lets_others_run, ms, on_every_runtime};
 use crate::policy::Count;
 
-/// A service that panics if it is called without being ready, which each clone has to be for itself. The
-/// request decides how long a call takes and how many calls fail.
+/// A service that panics if it is called without being ready, which each clone tracks separately. The
+/// request determines how long a call takes and how many calls fail.
 #[derive(Debug)]
 struct Strict {
     rt: DynRuntime,
@@ -245,7 +245,7 @@ async fn a_request_that_is_not_idempotent_is_sent_once<R: Runtime>(rt: R) {
     }
 }
 
-/// A pool with one place, which a ready service takes.
+/// A pool with one slot, which a ready service takes.
 struct Pool {
     place: ConcurrencyLimiter,
     taken: Option<OwnedPermit>,

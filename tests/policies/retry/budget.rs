@@ -50,7 +50,7 @@ fn the_ratio_is_exact_within_a_hundredth() {
     const CALLS: u32 = 10_000;
     for hundredths in (5..=95).step_by(5) {
         let ratio = f64::from(hundredths) / 100.0;
-        // Callers that want one retry each, callers that want many, and callers that come together.
+        // Callers that want one retry each, callers that want many, and concurrent callers.
         for (wants, at_once) in [(1, 1), (4, 1), (4, 100)] {
             let budget = budget(ratio);
             let mut granted = 0;
@@ -138,17 +138,17 @@ fn new_settings_keep_the_balance_and_the_counts() {
 #[test]
 fn so_many_a_second_whoever_calls() {
     let budget = RetryBudget::builder(0.001).min_per_second(10).build().expect("good settings");
-    // Ten at once, and then one each tenth of a second.
+    // A burst of ten, and then one every tenth of a second.
     assert_eq!((0..100).filter(|_| budget.try_withdraw(NOW)).count(), 10);
     for tenth in 1..=100 {
         let now = NOW + tenth * ms(100);
         assert_eq!((0..100).filter(|_| budget.try_withdraw(now)).count(), 1, "at {now:?}");
         assert!(!budget.try_withdraw(now + ms(99)));
     }
-    // After an hour without retries, there are those of one second.
+    // After an hour without retries, only one second's worth is available.
     let later = NOW + 3_600 * SECOND;
     assert_eq!((0..100).filter(|_| budget.try_withdraw(later)).count(), 10);
-    // At the end of the clock it refuses, and does not overflow.
+    // At the end of the clock's range, it rejects instead of overflowing.
     let last = (0..100).filter(|_| budget.try_withdraw(Instant::MAX)).count();
     assert!(last <= 10, "{last}");
 }

@@ -32,7 +32,7 @@ async fn a_first_attempt_that_succeeds_asks_nothing_of_the_runtime<R: Runtime>(r
 }
 
 /// Counts the allocations of a call whose first attempt succeeds, or is pending, fails, and is followed
-/// by a pause.
+/// by a backoff.
 fn allocations<R: Runtime>(rt: &R, fails: bool) -> u64 {
     let retry = Retry::constant(LONG).build().expect("good settings");
     let once = || {

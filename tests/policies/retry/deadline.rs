@@ -1,4 +1,4 @@
-//! A retry gives up instead of a pause beyond the caller's deadline.
+//! A retry stops instead of backing off past the caller's deadline.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn what_the_error_asks_for_is_held_to_it_too() {
     });
 }
 
-/// A deadline inside of an attempt does not end the retry.
+/// A deadline inside an attempt does not end the retry.
 #[test]
 fn a_deadline_of_an_attempt_is_not_the_callers() {
     Sim::run(0, |rt| async move {

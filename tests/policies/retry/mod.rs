@@ -1,4 +1,4 @@
-//! Retries: attempts, pauses, classified errors and budgets.
+//! Retries: attempts, backoff, classified errors and budgets.
 
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 

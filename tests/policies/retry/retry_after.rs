@@ -1,4 +1,4 @@
-//! Pauses that an error asks for: their limit, and how they spread the callers.
+//! Delays that an error asks for: their limit, and how they spread out the callers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ async fn a_longer_pause_than_allowed_ends_it_at_once<R: Runtime>(rt: R) {
     assert!(error.to_string().contains("longer than `max_retry_after`"), "{error}");
 }
 
-/// A server that asks all callers to come back after the same time.
+/// A server that asks all callers to retry after the same delay.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Busy(Duration);
 
@@ -58,7 +58,7 @@ async fn a_spread_pause_is_no_shorter_than_asked_for<R: Runtime>(rt: R) {
     assert_eq!(error.expect_err("it is too long").reason, GaveUp::RetryAfter);
 }
 
-/// The pauses of 100 callers that a server asks to wait for `hint`.
+/// The delays of 100 callers that a server asks to wait for `hint`.
 fn waits<C>(retry: Retry<C>, hint: Duration) -> Vec<Result<Duration, RetryError<Busy>>>
 where
     C: Classify<Busy> + Send + Sync + 'static,
@@ -114,7 +114,7 @@ fn spread_callers_return_one_by_one_and_none_before_it_was_asked_to() {
     assert!(last - first > ms(400), "{first:?} to {last:?}");
 }
 
-/// `Retry-After: 0`, or a date that is over, does not switch off the backoff.
+/// `Retry-After: 0`, or a date in the past, doesn't disable the backoff.
 #[test]
 fn a_hint_of_zero_counts_as_none() {
     Sim::run(0, |rt| async move {
@@ -124,7 +124,7 @@ fn a_hint_of_zero_counts_as_none() {
         let error = hinted.run(&rt, async |_: Attempt| Err::<(), _>(Busy(Duration::ZERO))).await;
         assert_eq!(error.expect_err("it is busy").elapsed, ms(700));
         assert_eq!(rt.now() - begun, ms(700));
-        // A function that decides for no pause gets none.
+        // If the function chooses no delay, there is none.
         let exact = retry.classify(|_: &Busy| Verdict::After(Duration::ZERO)).build();
         let exact = exact.expect("good settings");
         let error = exact.run(&rt, async |_: Attempt| Err::<(), _>(Busy(SECOND))).await;
@@ -132,7 +132,7 @@ fn a_hint_of_zero_counts_as_none() {
     });
 }
 
-/// A server that asks for no pause at all does not switch off the backoff.
+/// A server that asks for no delay at all doesn't disable the backoff.
 #[test]
 fn a_spread_pause_is_never_shorter_than_the_backoff() {
     const RETRY: RetryBuilder = Retry::exponential(ms(100)).max_attempts(4).spread_retry_after();

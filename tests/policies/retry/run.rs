@@ -141,7 +141,7 @@ fn an_error_says_whether_and_when() {
         _ => Verdict::Stop,
     });
     let (made, error) = attempts(retry.build().expect("good settings"), |number| number);
-    // The backoff goes on where it was.
+    // The backoff continues where it left off.
     assert_eq!(made, [0, 1_000, 1_005, 1_005, 3_005, 7_005]);
     assert_eq!((error.attempts, error.reason, error.last), (6, GaveUp::Stopped, 6));
 }
@@ -201,7 +201,7 @@ fn the_time_of_all_attempts() {
     let (made, error) = until(ms(2_999));
     assert_eq!(made, [0, 1_000, 2_000]);
     assert_eq!((error.reason, error.elapsed), (GaveUp::Time, 2 * SECOND));
-    // A pause that an error asks for counts as well.
+    // A delay that an error asks for counts as well.
     let hint = Retry::constant(ms(1)).max_time(SECOND).classify(|()| Verdict::After(2 * SECOND));
     let (made, error) = attempts(hint.build().expect("good settings"), |_| ());
     assert_eq!((made, error.reason), (vec![0], GaveUp::Time));

@@ -1,4 +1,4 @@
-//! Settings that `build` refuses, with field and value.
+//! Settings that `build` rejects, with field and value.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The errors of the library are `Retryable`, also if a user's error wraps them.
+//! The library's errors are `Retryable`, even if a user's error wraps them.
 
 use std::error::Error as StdError;
 use std::sync::Arc;

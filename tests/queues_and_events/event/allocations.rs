@@ -68,7 +68,7 @@ fn an_event_goes_with_its_emit_unless_it_is_kept() {
     (0..3).for_each(|_| assert!(emit()(), "it goes at once"));
 }
 
-/// The emitter keeps the calls of its last emit, also those of listeners by pattern.
+/// The emitter keeps the calls of its last emit, including those of pattern listeners.
 #[test]
 fn a_handler_goes_with_its_listener_right_after_an_emit() {
     let (emitter, wakes) = (EventEmitter::new(), Wakes::new());

@@ -99,7 +99,7 @@ async fn what_comes_while_another_is_handled_is_the_next_one<R: Runtime>(rt: R) 
     assert_eq!(*seen.lock().unwrap(), [vec![0, 1], vec![2]]);
 }
 
-/// Although the time of all of them is over.
+/// Even though all of them are past their time limit.
 async fn a_backlog_comes_in_full_batches<R: Runtime>(rt: R) {
     let (emitter, sizes, gate) =
         (EventEmitter::new(), Arc::new(Mutex::new(Vec::new())), Gate::default());

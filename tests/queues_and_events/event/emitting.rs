@@ -38,7 +38,7 @@ async fn handlers_come_by_priority_and_then_by_age<R: Runtime>(rt: R) {
             journal.note(number);
         });
     }
-    // Listeners with patterns and those of views are in the same order.
+    // Pattern listeners and view listeners share one order.
     let noting = journal.clone();
     let before = emitter.all().filter(|_| true);
     before.on_with(Priority::new(50), async move |_: &AnyEvent| noting.note("all"));
@@ -271,7 +271,7 @@ async fn suppressed_events_are_told_to_nobody<R: Runtime>(_rt: R) {
     assert!(emitter.suppress("").is_err());
 }
 
-/// Also if the event is not.
+/// Even if the event is not.
 #[test]
 fn the_future_of_an_emit_is_unpin() {
     struct Pinned(PhantomPinned);

@@ -12,7 +12,7 @@ impl Journal {
         self.0.lock().unwrap().push(what.to_string());
     }
 
-    /// Takes the notes since the last call.
+    /// Takes the entries recorded since the last call.
     pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap())
     }

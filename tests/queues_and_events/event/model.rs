@@ -1,4 +1,4 @@
-//! An emitter against a simple model: listeners are added and removed in any order, also by handlers
+//! An emitter against a simple model: listeners are added and removed in any order, even by handlers
 //! that emit themselves. They listen by type, name and pattern, and in views and views of views.
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ struct One {
     is_meant: bool,
 }
 
-/// The action of a handler, beside the note that it was called.
+/// What a handler does, besides recording that it was called.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Does {
     Nothing,

@@ -1,4 +1,4 @@
-//! Handlers that emit each other's events, without an end.
+//! Handlers that endlessly emit each other's events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -19,7 +19,7 @@ on_every_runtime!(
     a_ring_of_tasks_goes_on,
 );
 
-/// An emitter whose errors are noted.
+/// An emitter whose errors are recorded.
 fn noting(journal: &Journal) -> EventEmitter {
     let notes = journal.clone();
     let builder = EventEmitter::builder().on_error(move |_: &_, failure: &Failure| {
@@ -102,7 +102,7 @@ async fn a_ring_with_a_policy_in_each_handler_leaves_room_on_the_stack<R: Runtim
     assert!(used < 5 << 18, "{used} bytes of stack");
 }
 
-/// Each task has a stack of its own.
+/// Each task has its own stack.
 async fn a_ring_of_tasks_goes_on<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let emitter = noting(&journal);

@@ -1,4 +1,4 @@
-//! Events that have the name which a listener expects, and another type.
+//! Events with the name that a listener expects, but a different type.
 
 use mtaio::Runtime;
 use mtaio::event::{AnyEvent, EventEmitter};

@@ -9,7 +9,7 @@ use mtaio_runtime::Coop;
 
 use crate::common::{Wakes, block_on, grows_with_the_work, poll_with};
 
-/// In a task of its own.
+/// Waits in its own task.
 fn wait(watch: &mut Watch<usize>, wakes: &Arc<Wakes>) {
     Coop::begin_task();
     assert!(poll_with(pin!(watch.changed()), wakes).is_pending());

@@ -1,4 +1,4 @@
-//! A queue that has grown to its load allocates nothing.
+//! A queue that has grown to fit its load allocates nothing.
 
 use std::pin::Pin;
 use std::task::Poll;

@@ -166,7 +166,7 @@ fn an_item_may_call_the_queue_when_it_is_dropped() {
             let queue = Arc::new(Queue::new(overflow).unwrap());
             let item = || Item { queue: Arc::downgrade(&queue), dropped: Arc::clone(&dropped) };
             drop(queue.try_put(item()));
-            // The item is refused, replaces another, or has to wait.
+            // The item is rejected, replaces another, or has to wait.
             drop(queue.try_put(item()));
             let mut put = queue.put(item());
             let _ = poll_with(Pin::new(&mut put), &Wakes::new());

@@ -23,7 +23,7 @@ on_every_runtime!(
 /// The largest number of awaits of a task here.
 const MOST: usize = 12;
 
-/// Polls a future some times, and then drops it: at once, or when it is woken.
+/// Polls a future a few times, and then drops it, either immediately or when it is woken.
 struct DropAt {
     polls: usize,
     at_once: bool,
@@ -72,7 +72,7 @@ async fn a_putter_that_is_dropped<R: Runtime>(rt: R) {
     let mut ended = 0;
     for way in all_ways(make) {
         let (before, worker) = (put.load(Ordering::SeqCst), rt.spawn(way));
-        // Another waiter in the same line, which must be served.
+        // Another waiter in the same wait queue, which must be served.
         let other = rt.spawn({
             let queue = Arc::clone(&queue);
             async move { queue.put(100).await.expect("it is open") }
@@ -126,7 +126,7 @@ async fn a_getter_that_is_dropped<R: Runtime>(rt: R) {
             }
         });
         put += 21;
-        // Another waiter in the same line, which takes the items that the worker leaves.
+        // Another waiter in the same wait queue, which takes the items that the worker leaves.
         let rest = rt.spawn({
             let (queue, got) = (Arc::clone(&queue), Arc::clone(&got));
             async move {

@@ -87,7 +87,7 @@ fn a_claim_does_not_outlive_the_queue() {
     }
 }
 
-/// The place of a waiter that ended is not confused with a later one.
+/// A finished waiter's slot is not confused with a later one's.
 #[test]
 fn old_places_do_no_harm() {
     let queue = Queue::bounded(1).unwrap();

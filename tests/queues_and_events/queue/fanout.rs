@@ -19,7 +19,7 @@ fn subscribed<const N: usize>(room: [usize; N]) -> (Topics<u32>, [Subscriber<u32
     (topics, subscribers)
 }
 
-/// Reads what is there, without waiting.
+/// Reads what is available, without waiting.
 fn read(subscriber: &mut Subscriber<u32>) -> Vec<u32> {
     let waiting = subscriber.stats().waiting;
     let next = || match poll_with(pin!(subscriber.recv()), &Wakes::new()) {

@@ -1,4 +1,4 @@
-//! The memory of queues and waiting lines after a peak. A load that swings allocates nothing.
+//! The memory of queues and wait queues after a peak. An oscillating load allocates nothing.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -14,10 +14,10 @@ type Item = [u8; 256];
 const ITEM: Item = [7; 256];
 const PEAK: usize = 10_000;
 
-/// The most bytes that may remain: about one page of memory.
+/// The maximum number of bytes that may remain: about one page of memory.
 const REMAINS: i64 = 5_000;
 
-/// Polls with a waker that wakes nobody.
+/// Polls with a no-op waker.
 fn poll<F: Future + ?Sized>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }

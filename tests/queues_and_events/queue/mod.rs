@@ -28,8 +28,8 @@ mod yields;
 
 use mtaio::Runtime;
 
-/// Returns a number below `n`, by the seed of a simulation.
+/// A random number below `n`, from the seed of a simulation.
 pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
-    // Scales the high bits, which is even enough for small numbers.
+    // Scales the high bits, which is uniform enough for small numbers.
     ((u128::from(rt.entropy()) * n as u128) >> 64) as usize
 }

@@ -16,7 +16,7 @@ impl Line {
         self.turns.extend(self.waiting.pop_front());
     }
 
-    /// Gives up a place, and returns whether it had a turn.
+    /// Removes a waiter, and returns whether it had a turn.
     pub fn leave(&mut self, id: usize) -> bool {
         self.waiting.retain(|waiting| *waiting != id);
         self.turns.remove(&id)
@@ -78,7 +78,7 @@ impl Model {
         true
     }
 
-    /// Ends all waits and turns, except those of joiners.
+    /// Ends all waits and turns, except for joiners.
     pub fn close(&mut self) {
         self.closed = true;
         (self.putters, self.getters) = (Line::default(), Line::default());

@@ -55,7 +55,7 @@ fn what_has_no_room_is_refused() {
     );
 }
 
-/// A getter's turn is a claim to one item, not to a certain one.
+/// A getter's turn is a claim to any one item, not to a specific one.
 #[test]
 fn who_was_woken_for_an_item_that_went_gets_the_one_for_which_it_went() {
     let queue = Queue::new(Overflow::Latest).unwrap();

@@ -1,4 +1,4 @@
-//! Panics of foreign code affect only the caller.
+//! Panics in user code affect only the caller.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -121,7 +121,7 @@ fn an_order_that_panics_costs_no_item_and_no_turn() {
     assert_eq!(queue.try_get_batch(10).len(), 4, "two are still claimed");
     let (mut third, third_woken) = (queue.get(), Wakes::new());
     assert!(poll_with(Pin::new(&mut third), &third_woken).is_pending());
-    // The getter that panicked still has its turn, and gives it up.
+    // The getter that panicked still has its turn, and releases it.
     drop(bad);
     assert_eq!(third_woken.count(), 1);
     assert!(poll_with(Pin::new(&mut third), &third_woken).is_ready());
@@ -136,7 +136,7 @@ fn an_order_that_panics_in_a_batch_keeps_no_put_asleep() {
     let mut puts = [8, 9, 10, 11].map(|number| queue.put(Fickle(number), number));
     assert!(puts.iter_mut().all(|put| poll_with(Pin::new(put), &wakes).is_pending()));
 
-    // Enough for a part of the items.
+    // Enough for some of the items.
     COMPARES.set(9);
     assert!(catch_unwind(AssertUnwindSafe(|| queue.try_get_batch(8))).is_err());
     COMPARES.set(u32::MAX);

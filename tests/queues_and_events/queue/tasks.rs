@@ -27,7 +27,7 @@ const CAPACITY: usize = 3;
 /// The producer of an item, and its number.
 type Item = (usize, usize);
 
-/// Polls `attempt()` a few times and drops it, again and again, until one is done.
+/// Repeatedly polls `attempt()` a few times and drops it, until one completes.
 async fn hesitating<R, F>(rt: &R, mut attempt: impl FnMut() -> F) -> F::Output
 where
     R: Runtime,

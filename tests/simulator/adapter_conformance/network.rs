@@ -1,4 +1,4 @@
-//! Each network check rejects a network with the fault that it is there to find.
+//! Each network check rejects a network with the fault that it targets.
 
 use std::future::{Future, pending};
 use std::io::{self, IoSlice};

@@ -1,5 +1,5 @@
-//! After a run everything has been dropped, also after a failure. The conformance suite has what every runtime
-//! guarantees after its end.
+//! After a run, everything has been dropped, even after a failure. The conformance suite covers what every
+//! runtime guarantees after shutdown.
 
 use std::future::{Future, pending, poll_fn};
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! What is a lost wakeup and what is not, also beside periodic timers. `tests/simulator/planted_bugs` of `mtaio` has more.
+//! What counts as a lost wakeup, with and without periodic timers. See `tests/simulator/planted_bugs` for more.
 
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex};
@@ -202,8 +202,7 @@ fn a_long_sleep_beside_a_ticker_is_no_deadlock() {
     assert_eq!(names(failed(failure, Diagnosis::Livelock).tasks()), ["ticker"]);
 }
 
-/// A chain of tasks that waits for a sleeping task is no deadlock, however long the chain and the
-/// sleep are.
+/// A chain of tasks that waits for a sleeping task is not a deadlock, however long the chain and the sleep are.
 #[test]
 fn a_chain_of_tasks_that_waits_for_a_long_sleep_is_no_deadlock() {
     for explore in [Explore::new(), Explore::new().rescue_before_time()] {

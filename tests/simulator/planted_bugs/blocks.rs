@@ -1,4 +1,4 @@
-//! Parts that several of the planted bugs use. The parts are correct; the bugs use them wrongly.
+//! Building blocks for several of the planted bugs. They are correct; the bugs misuse them.
 
 use std::collections::VecDeque;
 use std::future::Future;

@@ -127,7 +127,7 @@ pub async fn an_item_is_lost_with_its_receiver<R: Runtime>(rt: R, code: Code) {
     assert_eq!(received.get() + left, 3, "an item is lost");
 }
 
-/// One task loads a value for several others. It is dropped, and the others wait for ever.
+/// One task loads a value for several others. It is dropped, and the others wait forever.
 pub async fn a_shared_load_is_lost_with_its_leader<R: Runtime>(rt: R, code: Code) {
     #[derive(Default)]
     struct Flight {

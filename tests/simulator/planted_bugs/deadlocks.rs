@@ -1,4 +1,4 @@
-//! Deadlocks: tasks wait for each other in a circle.
+//! Deadlocks: tasks wait for each other in a cycle.
 
 use std::sync::Arc;
 

@@ -156,7 +156,7 @@ pub async fn a_retry_hides_a_lost_wakeup<R: Runtime>(rt: R, code: Code) {
 }
 
 /// A reply is polled by one task and then awaited by another. It wakes the first one. (No old waker
-/// of the waiting task was woken, so this is no stale waker.)
+/// of the waiting task was woken, so this is not a stale waker.)
 pub async fn a_reply_wakes_the_first_caller<R: Runtime>(rt: R, code: Code) {
     #[derive(Default)]
     struct Reply {

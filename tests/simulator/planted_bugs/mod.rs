@@ -1,9 +1,9 @@
 //! Planted bugs that the simulator has to find and diagnose correctly.
 //!
 //! Each bug is a small program with one mistake, written against `Runtime`. A flag turns the
-//! mistake off. With the mistake, the simulator has to find the bug within 1,000 seeds, also beside
-//! a periodic timer. Without it, the simulator must find nothing. The same programs run on tokio
-//! with a paused clock, for comparison. The results are in `runtime-sim/docs/corpus.md`.
+//! mistake off. With the mistake, the simulator has to find the bug within 1,000 seeds, even
+//! alongside a periodic timer. Without it, the simulator must find nothing. The same programs run
+//! on tokio with a paused clock, for comparison. The results are in `runtime-sim/docs/corpus.md`.
 
 #![allow(
     clippy::expect_used,

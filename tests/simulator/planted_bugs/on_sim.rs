@@ -97,7 +97,7 @@ fn a_late_timer_is_no_lost_wakeup() {
     finds_no_mistake(bugs, |explore| explore.rescue_before_time().faults(HARSH));
 }
 
-/// A spurious poll is no progress of a task.
+/// A spurious poll doesn't count as progress.
 #[test]
 fn a_deadlock_beside_a_ticker_is_found_with_spurious_polls() {
     let spurious = Faults::new().spurious_polls(0.1);

@@ -243,7 +243,7 @@ fn an_item_costs_each_copy_the_same_however_many_there_are() {
     }
 }
 
-/// Also after a wake that brought no item.
+/// Even after a wakeup that brought no item.
 #[test]
 fn every_wake_of_the_source_wakes_a_copy_that_waits() {
     let waker = Cell::new(None);

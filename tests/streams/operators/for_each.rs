@@ -15,7 +15,7 @@ fn calls_go_on_while_a_body_takes_its_time() {
     Sim::run(0, |rt| async move {
         let steps = Arc::new(AtomicUsize::new(0));
         let (clock, counted) = (rt.clone(), Arc::clone(&steps));
-        // The first call is ready at once. The three others take one step per millisecond.
+        // The first call is ready immediately. The three others take one step per millisecond.
         let work = async move |n: u32| {
             for _ in 0..if n == 0 { 0 } else { 2_000 } {
                 clock.sleep(ms(1)).await;

@@ -1,4 +1,4 @@
-//! Invalid settings are refused with field and value.
+//! Invalid settings are rejected with field and value.
 
 use std::time::Duration;
 

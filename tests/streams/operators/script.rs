@@ -14,7 +14,7 @@ pub struct Script {
 }
 
 impl Script {
-    /// Up to 40 items. Many come exactly when something is due.
+    /// Up to 40 items. Many arrive exactly when something is due.
     pub fn draw(rt: &Sim) -> Self {
         let mut at = 0;
         let count = below(rt, 41);

@@ -1,5 +1,5 @@
 //! Simple reference implementations of the operators of `Timed`, from a script to the output with its
-//! times in milliseconds. An item that comes exactly at a due time comes after it.
+//! times in milliseconds. An item that arrives exactly at a due time counts as arriving after it.
 
 use crate::operators::script::Script;
 
@@ -90,7 +90,7 @@ pub fn sampled(script: &Script, period: u64) -> Out<u32> {
     last.map(|&(at, item)| (((at / period + 1) * period).min(script.end), item)).collect()
 }
 
-/// `None` is a timeout. An item that comes exactly at its timeout is in time.
+/// `None` is a timeout. An item that arrives exactly at its timeout is in time.
 pub fn timeouts(script: &Script, limit: u64) -> Out<Option<u32>> {
     let mut out = Vec::new();
     let mut asked = 0;

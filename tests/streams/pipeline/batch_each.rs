@@ -1,4 +1,4 @@
-//! Batches whose function returns a result for each item: each has an end of its own.
+//! Batches whose function returns a result per item: each item has its own outcome.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,7 +16,7 @@ on_every_runtime!(
     single_items_are_processed_too,
 );
 
-/// Doubles even numbers, and refuses the others.
+/// Doubles even numbers, and rejects the others.
 async fn double(batch: Vec<u32>) -> Vec<Result<u32, String>> {
     let double = |n: u32| if n % 2 == 0 { Ok(n * 2) } else { Err(format!("{n} is odd")) };
     batch.into_iter().map(double).collect()

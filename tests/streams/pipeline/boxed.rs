@@ -46,7 +46,7 @@ async fn boxed_is_the_same<R: Runtime>(rt: R) {
     assert_eq!(sum, 6);
 }
 
-/// A body of a generic type is no `AsyncFnMut`.
+/// A body of a generic type is not an `AsyncFnMut`.
 async fn delivered<B, Fut>(run: BoxRun<'_, u32, u64, String>, body: B) -> u64
 where
     B: FnMut(u64) -> Fut + Send,
@@ -69,7 +69,7 @@ async fn a_list_is_a_stage<R: Runtime>(rt: R) {
     assert_eq!(error.into_failed().as_deref(), Some("times 3"));
 }
 
-/// The compiler has to see that their futures are `Send`, also if the error type has a lifetime.
+/// The compiler has to see that their futures are `Send`, even if the error type has a lifetime.
 async fn runs_can_be_spawned<R: Runtime>(rt: R) {
     let odd = async |n: u32| if n % 2 == 1 { Ok(n) } else { Err("even") };
     let pipeline = pipeline::<&str>().then(odd).skip().build().expect("it is fine");

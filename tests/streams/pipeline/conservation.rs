@@ -78,7 +78,7 @@ const NEVER: u64 = 99;
 
 const ITEMS: u64 = 16;
 
-/// Items that are ready at once, after a yield, or after a delay.
+/// Items that are ready immediately, after a yield, or after a delay.
 fn source(
     rt: &Sim,
     alive: &Arc<AtomicUsize>,
@@ -226,7 +226,7 @@ fn every_item_has_one_end_when_the_run_is_cancelled() {
     });
 }
 
-/// Ordered output is the same as that of sequential processing.
+/// Ordered output matches sequential processing.
 #[test]
 fn ordered_output_is_the_sequential_one() {
     survives(|rt| async move {

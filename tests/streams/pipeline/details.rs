@@ -21,7 +21,7 @@ fn told(log: &Log) -> Vec<String> {
     log.lock().unwrap_or_else(PoisonError::into_inner).drain(..).collect()
 }
 
-/// Notes each call. Its setup fails if it is named `broken`.
+/// Records each call. Its setup fails if it is named `broken`.
 struct Noted(&'static str, Log);
 
 impl Noted {
@@ -90,7 +90,7 @@ fn of_several_errors_the_first_is_told() {
     });
 }
 
-/// Notes each call, and panics in one of them.
+/// Records each call, and panics in one of them.
 struct Hasty(&'static str, Noted);
 
 impl Hasty {
@@ -143,7 +143,7 @@ fn a_panic_in_a_list_keeps_no_stage_open() {
     });
 }
 
-/// Ready at once. Its destructor panics, and so does that of its output.
+/// Ready immediately. Its destructor panics, and so does its output's.
 struct Twice;
 
 impl Future for Twice {
@@ -168,7 +168,7 @@ impl Drop for Rude {
     }
 }
 
-/// Two panics at once would abort the process.
+/// A double panic would abort the process.
 #[test]
 fn neither_a_call_nor_what_it_came_to_can_be_dropped() {
     Sim::run(0, |rt| async move {
@@ -267,7 +267,7 @@ fn a_buffer_has_the_room_that_it_says() {
         });
         let (out, _) = pipeline.run(&rt, stream::iter(0..20)).collect().await;
         assert_eq!(out, (0..20).collect::<Vec<_>>());
-        // One item in work, five in the buffer, and one that is finished before it.
+        // One item in progress, five in the buffer, and one that is finished before it.
         assert_eq!(watcher.await.expect("it ends"), 7);
     });
 }

@@ -135,8 +135,8 @@ async fn stages_are_counted<R: Runtime>(rt: R) {
     assert!(report.stages[0].longest_latency >= report.stages[0].mean_latency);
 }
 
-/// An error whose conversion or destructor panics is reported all the same,
-/// also if the source had ended before.
+/// An error whose conversion or destructor panics is still reported, even if the source had already
+/// ended.
 #[test]
 fn a_failure_after_the_source_has_ended_is_how_the_run_ended() {
     Sim::run(0, |rt| async move {

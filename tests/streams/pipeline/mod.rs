@@ -1,4 +1,4 @@
-//! Pipelines: every item has one end, whatever fails or is cancelled.
+//! Pipelines: every item has exactly one outcome, whatever fails or is cancelled.
 
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
@@ -18,7 +18,7 @@ mod turns;
 
 use mtaio::pipeline::RunReport;
 
-/// Checks that every item of a report has one end.
+/// Checks that every item in a report has exactly one outcome.
 #[track_caller]
 fn assert_conserved<E: std::fmt::Debug>(report: &RunReport<E>) {
     let ends = report.delivered

@@ -141,7 +141,7 @@ fn without_a_runtime_there_is_no_close() {
     assert!(matches!(error, mtaio::pipeline::PipelineError::RuntimeGone), "{error}");
 }
 
-/// Errors of a close are for those who wait for it, and not for later users.
+/// Close errors go to the callers that await the close, not to later users.
 #[test]
 fn nobody_is_told_of_a_close_that_was_anothers() {
     Sim::run(0, |rt| async move {
@@ -165,7 +165,7 @@ fn nobody_is_told_of_a_close_that_was_anothers() {
     });
 }
 
-/// A close in the background, or one whose caller gave up, has a listener for its errors.
+/// A background close, or one whose caller stopped waiting, reports its errors to a listener.
 #[test]
 fn errors_of_a_close_for_which_nobody_waits_are_reported() {
     Sim::run(0, |rt| async move {
@@ -218,7 +218,7 @@ async fn a_loop_over_process_lets_others_run<R: Runtime>(rt: R) {
     lets_others_run(&rt, async { while boxed.process(1).await.is_ok() {} }).await;
 }
 
-/// Not one that gave up, and not one that is no longer polled.
+/// Neither one that stopped waiting, nor one that is no longer polled.
 #[test]
 fn nobody_who_waits_for_the_setup_holds_up_the_others() {
     Sim::run(0, |rt| async move {

@@ -1,4 +1,4 @@
-//! A panic costs the item that caused it, and the report names its stage.
+//! A panic only affects the item that caused it, and the report names its stage.
 
 use std::future::{Future, poll_fn, ready};
 use std::panic::{AssertUnwindSafe, panic_any};

@@ -149,7 +149,7 @@ fn a_full_stage_does_not_hold_up_those_before_it() {
     });
 }
 
-/// The same if nobody takes the output of that stage yet.
+/// The same if nothing consumes that stage's output yet.
 #[test]
 fn a_full_stage_before_one_that_waits_does_not_hold_up_those_before_it() {
     Sim::explore(Explore::new().seeds(0..20), |rt| async move {

@@ -1,4 +1,4 @@
-//! Sources of work that pipelines serve: every item ends as its source needs it, and none is lost.
+//! Work sources that pipelines serve: every item is settled as its source requires, and none is lost.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -32,7 +32,7 @@ struct State {
     delayed: Vec<(Instant, u64)>,
     leased: BTreeMap<u64, CancellationToken>,
     most_leased: usize,
-    /// The number of times that each item was repeated after a failure.
+    /// The number of times that each item was retried after a failure.
     repeated: BTreeMap<u64, u64>,
     given_back: u64,
     finished: Vec<u64>,
@@ -60,7 +60,7 @@ impl Retryable for Broken {
     }
 }
 
-/// An item in work, which returns to the queue if this is dropped without an outcome.
+/// An item in progress, which returns to the queue if this is dropped without an outcome.
 struct Receipt {
     n: u64,
     lost: CancellationToken,
@@ -329,7 +329,7 @@ async fn all_items_of_a_failed_batch_are_repeated<R: Runtime>(rt: R) {
     assert_eq!((refused.end, refused.taken), (RunEnd::Failed, 0));
     let error = refused.into_result().expect_err("it could wait for ever");
     assert!(matches!(error, ServeError::Refused(_)), "{error}");
-    // As by `?`, though the stages' `String` is no `Error`.
+    // Converts as `?` would, although the stages' `String` is not an `Error`.
     let error: Box<dyn Error + Send + Sync> = error.into();
     assert!(error.to_string().contains("without a time limit"), "{error}");
 
@@ -341,7 +341,7 @@ async fn all_items_of_a_failed_batch_are_repeated<R: Runtime>(rt: R) {
     assert_eq!(queue.finished(), [0, 1, 2, 3]);
 }
 
-/// Emits each number as often as it says, and holds the zeros back.
+/// Emits each number as many times as its value, and holds back the zeros.
 #[derive(Clone)]
 struct Repeat;
 

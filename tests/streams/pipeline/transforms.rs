@@ -1,4 +1,4 @@
-//! Transforms and batches: held back items come out, and stand for their inputs.
+//! Transforms and batches: buffered items are emitted, and account for their inputs.
 
 use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Emit, RunEnd, Transform, pipeline};

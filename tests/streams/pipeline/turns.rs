@@ -65,7 +65,7 @@ impl Runtime for Ticking {
     }
 }
 
-/// Also if no item gets through the pipeline.
+/// Even if no item gets through the pipeline.
 #[test]
 fn others_have_their_turn_after_128_items() {
     Sim::run(0, |rt| async move {

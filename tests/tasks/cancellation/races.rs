@@ -96,7 +96,7 @@ fn no_waiter_on_another_thread_is_missed() {
     });
 }
 
-/// A line of descendants whose tokens are dropped, except for the last one, while it is cancelled.
+/// A chain of descendants whose tokens are dropped, except for the last one, while it is cancelled.
 #[test]
 fn a_request_reaches_the_last_of_a_line_that_grows_and_shrinks() {
     watched("a_request_reaches_the_last_of_a_line_that_grows_and_shrinks", || {

@@ -14,7 +14,7 @@ use crate::common::{Wakes, poll_with};
 
 const MANY: usize = 10_000;
 
-/// The length of a line of descendants. A recursion through all of them would overflow the stack.
+/// The length of a chain of descendants. A recursion through all of them would overflow the stack.
 const DEEP: usize = 20_000;
 
 #[test]
@@ -244,7 +244,7 @@ fn on_a_small_stack(test: impl FnOnce() + Send + 'static) {
     thread.expect("the system has a thread for a test").join().expect("no panic");
 }
 
-/// A line of descendants, each the child of the one before it.
+/// A chain of descendants, each the child of the one before it.
 fn line() -> Vec<CancellationToken> {
     let mut line = vec![CancellationToken::new()];
     for _ in 0..DEEP {

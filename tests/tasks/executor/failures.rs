@@ -85,7 +85,7 @@ fn after_a_hundred_names_failures_are_counted_together() {
     });
 }
 
-/// Ready at once. Its destructor panics.
+/// Ready immediately. Its destructor panics.
 struct Clingy(#[expect(dead_code, reason = "it is dropped")] Bomb);
 
 impl Future for Clingy {

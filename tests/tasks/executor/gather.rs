@@ -183,7 +183,7 @@ async fn dropping_gather_ends_everything<R: Runtime>(rt: R) {
         drop(gather);
         eventually(&rt, "all calls are dropped", || census.now() == 0).await;
         eventually(&rt, "no task is left", || executor.stats().live == 0).await;
-        // Every permit was given back.
+        // Every permit was released.
         let all = executor.map(0..3_u32, async |n| Ok::<_, String>(n)).await;
         assert_eq!(all.expect("the executor goes on"), [0, 1, 2]);
     }

@@ -22,7 +22,7 @@ impl Steps {
         Self(Arc::new(Mutex::new((left, None))))
     }
 
-    /// Wakes the future also after its end, and with wakers that it had before.
+    /// Wakes the future even after it has completed, and with its earlier wakers.
     fn step(&self) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.0 = state.0.saturating_sub(1);

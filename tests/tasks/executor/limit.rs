@@ -48,7 +48,7 @@ async fn inline_gives_its_permits_back<R: Runtime>(rt: R) {
             }
         }
         drop(gather);
-        // If a permit was lost, the two could not run at once.
+        // If a permit was lost, the two could not run concurrently.
         let (left, right) = (Gate::default(), Gate::default());
         let meet = [(left.clone(), right.clone()), (right, left)];
         let met = executor.map(meet, async move |(mine, theirs): (Gate, Gate)| {

@@ -113,7 +113,7 @@ async fn shutdown_takes_no_more_work<R: Runtime>(rt: R) {
     let gathered = executor.map(0..3_u32, async |n| Ok::<_, String>(n)).await;
     let error = gathered.expect_err("nothing is taken");
     assert!(matches!(error, GatherError::Unfinished { index: 0, error: RunError::Closed }));
-    // Inline work is not affected, and every permit was given back.
+    // Inline work is not affected, and every permit was released.
     assert_eq!(executor.inline().run(async { 1 }).await.expect("runs"), 1);
 }
 

@@ -15,8 +15,8 @@ fn terminate() {
     assert!(sent.expect("every Unix has it").success());
 }
 
-/// One signal ends all futures, also after one was dropped. The next one ends the process, though its only
-/// thread with a runtime is blocked.
+/// One signal completes all futures, even after one was dropped. The next one ends the process, although
+/// its only runtime thread is blocked.
 fn signals_end_the_futures_and_then_the_process<F: Future<Output = ()>>(
     test: &'static str,
     signal: impl Fn() -> io::Result<F> + Send + 'static,

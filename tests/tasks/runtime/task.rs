@@ -20,7 +20,7 @@ on_every_type!(
     an_erased_runtime_is_not_erased_again,
 );
 
-/// A task handle is `Send` and `Sync`, also if the task's value is not `Sync`.
+/// A task handle is `Send` and `Sync`, even if the task's value is not `Sync`.
 const _: () = {
     const fn sent_and_shared<T: Send + Sync>() {}
     sent_and_shared::<Task<Cell<u8>>>();

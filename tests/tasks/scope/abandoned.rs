@@ -264,7 +264,7 @@ fn the_limit_goes_on_from_where_it_was() {
             scope.add("a", journal.thing("a").hangs());
             scope.add("b", journal.thing("b").hangs());
         });
-        // At 105 the first 5 of closing are over. At 107 a new task takes over.
+        // At 105, the first 5 ms of closing have passed. At 107, a new task takes over.
         timeout(&rt, ms(107), run).await.expect_err("it hangs");
         assert_eq!(journal.lines(), ["drop b"]);
         let tick = Duration::from_nanos(1);

@@ -109,7 +109,7 @@ async fn a_body_that_panics_before_it_is_pending<R: Runtime>(rt: R) {
     assert_eq!(journal.lines(), ["close a"]);
 }
 
-/// A future that is ready at once, and panics when it is dropped.
+/// A future that is ready immediately, and panics when it is dropped.
 struct Explosive<T>(Option<T>, #[allow(dead_code, reason = "it is dropped")] Bomb);
 
 impl<T: Unpin> Future for Explosive<T> {

@@ -22,7 +22,7 @@ impl Journal {
         self.lines().iter().any(|noted| noted == line)
     }
 
-    /// Creates a resource that closes at once.
+    /// Creates a resource that closes immediately.
     pub fn thing(&self, name: &'static str) -> Thing {
         Thing { name, end: End::Closes, journal: self.clone() }
     }

@@ -37,7 +37,7 @@ async fn a_shared_scope_is_closed_once_however_often_it_is_asked<R: Runtime>(rt:
         let (scope, journal) = (Arc::clone(&scope), journal.clone());
         rt.spawn(async move {
             let closed = scope.close_all().await;
-            // Whoever returns finds everything closed.
+            // Every caller that returns finds everything closed.
             assert_eq!(journal.lines(), ["last", "first"]);
             closed
         })

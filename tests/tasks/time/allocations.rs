@@ -1,4 +1,4 @@
-//! Allocations of a timeout. Only those of the calling thread are counted.
+//! Allocations by a timeout. Only the calling thread's are counted.
 
 use std::future::{Future, pending};
 use std::hint::black_box;
@@ -14,7 +14,7 @@ use crate::time::HOUR;
 
 /// Allocations of a timeout that is made, polled once while pending, and dropped.
 ///
-/// Timers share a queue with those of other threads, and some calls also reorganize that queue. The
+/// Timers share a queue with other threads' timers, and some calls also reorganize that queue. The
 /// minimum of many calls is the cost of the timeout itself.
 fn allocations<R: Runtime>(rt: &R) -> u64 {
     let once = || {

@@ -1,4 +1,4 @@
-//! Delays without jitter, and refused settings.
+//! Delays without jitter, and rejected settings.
 
 use std::time::Duration;
 

@@ -281,7 +281,7 @@ async fn a_dropped_scope_drops_all<R: Runtime>(rt: R) {
 }
 
 async fn a_sleep_keeps_the_deadline_of_its_call<R: Runtime>(rt: R) {
-    // Called outside of the scope, it inherits nothing there: the scope itself ends.
+    // Called outside the scope, it inherits no deadline, so the scope itself times out.
     let scope = Deadline::after(&rt, ms(2)).named("scope");
     let elapsed = scope.run(&rt, sleep(&rt, HOUR)).await.expect_err("the sleep is longer");
     assert_eq!(elapsed.by(), TimeLimit::Deadline(Some("scope")));
@@ -291,7 +291,7 @@ async fn a_sleep_keeps_the_deadline_of_its_call<R: Runtime>(rt: R) {
     assert!(slept.expect_err("the deadline has passed").is_inherited());
 }
 
-/// They end at once, so a loop that ignores their errors would keep the thread.
+/// They end immediately, so a loop that ignores their errors would monopolize the thread.
 async fn waits_after_the_deadline_let_others_run<R: Runtime>(rt: R) {
     let passed = Ambient::current().with_deadline(rt.now());
     let sleeps = async { while sleep(&rt, HOUR).await.is_err() {} };

@@ -51,7 +51,7 @@ async fn ticks_are_due_a_period_apart_and_never_early<R: Runtime>(rt: R) {
     }
 }
 
-/// Cancels waits for ticks again and again before the ticks are due.
+/// Repeatedly cancels waits for ticks before the ticks are due.
 async fn a_dropped_tick_is_taken_by_the_next_call<R: Runtime>(rt: R) {
     let period = ms(5);
     let mut ticks = interval(&rt, period).expect("a period");

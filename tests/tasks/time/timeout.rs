@@ -87,7 +87,7 @@ async fn the_time_counts_from_the_first_poll<R: Runtime>(rt: R) {
     let brief = timeout(&rt, ms(30), rt.yield_now());
     let never = timeout(&rt, ms(30), pending::<()>());
     rt.sleep(ms(45)).await;
-    // It is pending once, which would be too late had the time counted from where it was made.
+    // It is pending once, which would be too late if the timeout had started at its creation.
     assert_eq!(brief.await, Ok(()));
     let polled = rt.now();
     never.await.expect_err("it never ends");
@@ -121,7 +121,7 @@ async fn what_is_ready_at_the_late_poll_wins<R: Runtime>(rt: R) {
     let gate = Gate::default();
     let mut passing = pin!(timeout(&rt, ms(20), gate.passed()));
     assert!(poll_once(&mut passing).await.is_pending());
-    // Nobody polls while the time runs out.
+    // Nothing polls it while the time runs out.
     rt.sleep(ms(25)).await;
     gate.open();
     assert_eq!(poll_once(&mut passing).await, Poll::Ready(Ok(())));
@@ -190,7 +190,7 @@ async fn an_owned_timeout_keeps_its_limit_and_its_timer<R: Runtime>(rt: R) {
     let elapsed = late.into_owned().into_owned().await.expect_err("it never ends");
     assert_eq!(elapsed.limit(), ms(20));
     assert!(begun.is_pending() && rt.now() - start >= ms(20));
-    // The second look is for how long was waited.
+    // The second clock read measures how long it waited.
     assert_eq!(probe.counts(), Counts { now: 2, sleep: 1, ..Counts::default() });
 }
 

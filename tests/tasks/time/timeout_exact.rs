@@ -11,7 +11,7 @@ use mtaio_sim::{Diagnosis, Explore, Sim};
 use crate::common::{Gate, poll_once};
 use crate::time::{HOUR, ms};
 
-/// The smallest time there is.
+/// The smallest possible duration.
 const TICK: Duration = Duration::from_nanos(1);
 
 #[test]
@@ -71,7 +71,7 @@ fn of_two_equal_timeouts_the_inner_one_is_told() {
 
 #[test]
 fn whoever_opens_at_the_deadline_the_time_of_the_answer_is_the_same() {
-    // Whether a task that acts at the very deadline is seen depends on who is polled first.
+    // Whether a task that acts exactly at the deadline is seen depends on which is polled first.
     let mut seen = [0, 0];
     for seed in 0..100 {
         let in_time = Sim::run(seed, |rt| async move {
@@ -107,7 +107,7 @@ fn a_limit_beyond_all_time_never_elapses() {
     }
 }
 
-/// The other scenarios lean on it: a timer that a timeout leaves behind is seen.
+/// The other scenarios rely on this: a timer that a timeout leaks is detected.
 #[test]
 fn a_timer_left_behind_would_be_a_leak() {
     let left = Sim::try_run(0, |rt| async move {

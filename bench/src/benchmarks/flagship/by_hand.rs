@@ -1,5 +1,5 @@
-//! The example's work with futures' streams instead of this library. It reads the same files by the
-//! same reader, and writes the same lines.
+//! The example's work, done with `futures` streams instead of this library. It reads the same files with the same
+//! reader, and writes the same lines.
 //!
 //! With guards, it also treats the service and the runtime as the example does: timeouts, retries, a limit of
 //! concurrent calls, and files in blocking functions. It has no circuit breaker, no rate limit, no shared loads, no
@@ -35,7 +35,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(1);
 /// The size of the example's caches.
 const ANSWERS: NonZeroUsize = NonZeroUsize::new(512).unwrap();
 
-/// Answers of the service that are known already.
+/// Cached responses from the service.
 type Known<T> = Mutex<LruCache<String, Option<T>>>;
 
 /// Up to 64 flights are looked up concurrently, with a cache in front of the service.

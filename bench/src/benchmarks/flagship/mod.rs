@@ -1,4 +1,4 @@
-//! The example `flights` beside the same work by hand.
+//! The `flights` example, compared with a hand-written equivalent.
 
 mod by_hand;
 mod faults;
@@ -67,7 +67,7 @@ fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/data").join(name)
 }
 
-/// A file that has no name any more once it is open.
+/// A file that is unlinked once it is open.
 fn journal() -> Outcome<Journal> {
     static NUMBER: AtomicU64 = AtomicU64::new(0);
     let number = NUMBER.fetch_add(1, Ordering::Relaxed);

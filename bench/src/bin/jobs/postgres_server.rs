@@ -75,7 +75,7 @@ impl PostgresServer {
         Ok(PgPoolOptions::new().connect(&self.url).await?)
     }
 
-    /// Returns a migrated store with a pool of its own.
+    /// Returns a migrated store with its own pool.
     pub(crate) async fn jobs(&self) -> Outcome<PostgresJobs> {
         let store = PostgresJobs::new(&Tokio::current()?, self.pool().await?);
         store.migrate().await?;

@@ -55,7 +55,7 @@ fn a_row_of_several_lines_is_kept_whole() {
     assert_eq!(letter, expected);
 }
 
-/// Also malformed rows of the other tables, which are read before the flights.
+/// Including malformed rows from the other tables, which are read before the flights.
 #[test]
 fn a_resumed_run_keeps_each_row_once() {
     let files = Files::new("letters-resumed")

@@ -1,4 +1,4 @@
-//! Forms of tables that spreadsheets and other programs write: ordinary ones have the same result, and
+//! Table formats that spreadsheets and other programs write: ordinary ones give the same result, and
 //! ambiguous ones an error.
 
 use std::collections::BTreeSet;
@@ -219,7 +219,7 @@ pub fn refuses_a_table_of_mostly_malformed_rows(runtime: &str) {
     }
 }
 
-/// A table longer than the read buffer, with line ends across the borders of the buffer.
+/// A table longer than the read buffer, with line endings that straddle buffer boundaries.
 #[test]
 fn numbers_the_lines_of_a_long_table() {
     let mut rows = String::from("carrier,dep_time,dep_delay,tailnum\r\n");

@@ -38,7 +38,7 @@ impl Ran {
         assert!(self.result.is_ok(), "{:?}", self.result);
     }
 
-    /// Checks that the message contains `part`, with the exit code for errors of the user.
+    /// Checks that the message contains `part`, and that the exit code indicates a user error.
     #[track_caller]
     pub fn refused(&self, part: &str) {
         let (message, code) = self.result.as_ref().expect_err("it must be refused");

@@ -9,7 +9,7 @@ use crate::flights;
 use crate::harness::run;
 use crate::sample::{January, data, summary};
 
-/// One run with all outputs, in which nearly half of the lookups fail. Flights whose lookup is repeated are
+/// One run with all outputs, in which nearly half of the lookups fail. Flights whose lookup is retried are
 /// written and reported once.
 pub fn sums_up_a_week_although_lookups_fail(runtime: &str) {
     let january = January::part(0..6_000, &format!("week-{runtime}"));

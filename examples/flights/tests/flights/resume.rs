@@ -1,4 +1,4 @@
-//! Resumed runs: each goes on where a killed one stopped.
+//! Resumed runs: each continues where a killed one stopped.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -50,7 +50,7 @@ pub fn goes_on_where_it_was_killed(runtime: &str) {
     january.is_written();
 }
 
-/// Enough for six batches, each of which is written at once.
+/// Enough for six batches, each of which is written in one write.
 const ROWS: usize = 3_000;
 
 /// The approximate size of their output, in bytes.
@@ -72,7 +72,7 @@ fn kill_at(size: u64, child: &mut Child, file: &str) {
     child.wait().unwrap();
 }
 
-/// Removes an incomplete last line, which a process leaves that is killed while the system writes for it.
+/// Removes an incomplete last line, which is left if a process is killed mid-write.
 fn whole_lines(mut text: Vec<u8>) -> Vec<u8> {
     text.truncate(text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
     text
@@ -161,7 +161,7 @@ fn a_run_without_resume_starts_over() {
 #[test]
 fn written_rows_are_counted_and_not_looked_up() {
     let files = Files::new("resume-count").with_flights(FLIGHTS);
-    // The number of seats is not that of the table.
+    // The number of seats differs from the table's.
     let told = FIRST.replace("100}", "7}");
     let file = files.add("lines.jsonl", format!("{told}\n").as_bytes());
     let ran = files.run(["--json", "-", "--jsonl", &file, "--resume"]);

@@ -76,7 +76,7 @@ pub fn numbers_lines_whatever_ends_them(runtime: &str) {
     for line in MIXED.trim_ascii_end().split(|byte| *byte == b'\n') {
         crlf.extend([line, b"\r\n"].concat());
     }
-    // The last line has no end.
+    // The last line has no terminator.
     crlf.truncate(crlf.len() - 2);
     let ran = files.with_flights(&crlf).run(["--runtime", runtime, "--json", "-"]);
     ran.succeeded();

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::harness::Files;
 
-/// The malformed rows, with the reasons for their refusal.
+/// The malformed rows, with the reasons for rejecting them.
 const PLANTED: [(&str, &str); 3] = [
     (
         "2013,1,1,late,515,2,830,819,11,UA,1,N1,EWR,IAH,1,1,5,15,x",
@@ -81,7 +81,7 @@ impl January {
         assert_eq!(rows(&lines).len(), count(&lines), "a row is there twice");
     }
 
-    /// Appends an incomplete line, like that of a run that was killed while it wrote.
+    /// Appends an incomplete line, as if a run had been killed mid-write.
     pub fn tear(&self) {
         for name in ["lines.jsonl", "letters.jsonl"] {
             let mut file = File::options().append(true).open(self.files.path(name)).unwrap();

@@ -48,7 +48,7 @@ fn is_complete(january: &January, outcome: &Outcome) {
     is_conserved(outcome, flights, malformed);
 }
 
-/// Checks that each item that entered the pipeline has exactly one outcome, including repeated ones.
+/// Checks that each item that entered the pipeline has exactly one outcome, including retried ones.
 fn is_conserved(outcome: &Outcome, flights: u64, malformed: u64) {
     let count = |name: &str, labels: &[(&str, &str)]| {
         let labels: Vec<_> =
@@ -98,7 +98,7 @@ fn see(january: &January, explore: &Explore, schedule: u64, service: Service) ->
     }
 }
 
-/// Equal are all polls, times, messages and files, with their order.
+/// All polls, times, messages and files are equal, and in the same order.
 #[test]
 fn a_seed_always_gives_the_same_run() {
     let january = January::part(20_700..22_200, "replay");

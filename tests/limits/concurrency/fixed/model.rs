@@ -18,14 +18,15 @@ pub struct Waiting {
     pub due: Option<Instant>,
 }
 
-/// A semaphore whose permits belong to the first waiter as soon as they come back, before that is polled.
+/// A semaphore that assigns released permits to the first waiter immediately, before that waiter is
+/// polled.
 #[derive(Debug)]
 pub struct Model {
     pub limit: u32,
-    /// The weight in use, with what was granted to waiters that were not polled since.
+    /// The weight in use, including grants to waiters that haven't been polled since.
     pub out: u32,
     pub line: VecDeque<Waiting>,
-    /// How the waits ended whose futures were not polled since.
+    /// The outcomes of waits whose futures haven't been polled since.
     pub verdicts: BTreeMap<usize, (u32, Verdict)>,
     pub elapsed: u64,
     pub turned_away: u64,
@@ -37,7 +38,7 @@ impl Model {
         Self { limit, out: 0, line, verdicts, elapsed: 0, turned_away: 0 }
     }
 
-    /// Takes `weight`, if it is free and nobody waits.
+    /// Takes `weight` if it is available and there are no waiters.
     pub fn take(&mut self, weight: u32) -> bool {
         let admitted = self.line.is_empty() && self.out + weight <= self.limit;
         if admitted {
@@ -51,7 +52,7 @@ impl Model {
         self.grant();
     }
 
-    /// Cancels a wait: gives up the place, or what was granted there.
+    /// Cancels a wait: removes the waiter, or releases what it was granted.
     pub fn leave(&mut self, id: usize) {
         self.line.retain(|waiting| waiting.id != id);
         match self.verdicts.remove(&id) {
@@ -78,7 +79,7 @@ impl Model {
         self.set_limit(self.limit.saturating_sub(weight));
     }
 
-    /// Ends the waits whose time is over, one after the other.
+    /// Ends the waits that have timed out, one at a time.
     pub fn advance(&mut self, now: Instant) {
         loop {
             let dues = self.line.iter().filter_map(|waiting| waiting.due);

@@ -70,7 +70,7 @@ fn permits_that_are_forgotten_come_back_with_the_next_limit() {
         assert_eq!(none.to_string(), "invalid `weight`: 1, expected 1 to 0");
         limiter.set_limit(3).expect("a limit");
         drop(limiter.try_acquire_many(3).expect("all are back"));
-        // A permit that `mem::forget` takes stays in use.
+        // A permit leaked with `mem::forget` stays in use.
         std::mem::forget(limiter.try_acquire().expect("free"));
         limiter.set_limit(4).expect("a limit");
         assert!(limiter.try_acquire_many(4).is_err());

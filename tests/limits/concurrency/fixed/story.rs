@@ -207,7 +207,7 @@ impl<'a> Story<'a> {
     /// A forgotten waiter loses what it is granted, and nothing else.
     fn forget_a_waiter(&mut self) {
         let Some(picked) = self.pick() else { return };
-        // An owned one would keep the limiter and its timer for ever.
+        // An owned one would keep the limiter and its timer alive forever.
         if let Acquire::Borrowed(_) = self.waiters[picked].acquire {
             mem::forget(self.waiters.swap_remove(picked));
         }
@@ -263,9 +263,9 @@ impl<'a> Story<'a> {
         }
     }
 
-    /// Everything is given back in any order, but for what was granted to forgotten waiters.
+    /// Everything is released in any order, except what was granted to forgotten waiters.
     fn end(mut self) {
-        // Ends also where a shrunk run always draws the same number.
+        // Terminates even if a shrunk run always draws the same number.
         for round in 0.. {
             if self.guards.is_empty() && self.waiters.is_empty() {
                 break;
@@ -314,7 +314,7 @@ fn an_end_that_has_come_needs_no_place() {
         let Err(AcquireError::Elapsed(elapsed)) = late else { panic!("{late:?}") };
         assert!(elapsed.is_inherited());
         assert_eq!((limiter.stats().waiting, limiter.stats().elapsed), (0, 1));
-        // A free permit is granted also after the deadline, since nobody has to wait for it.
+        // A free permit is granted even after the deadline, since no waiting is needed.
         drop(held);
         let over = Deadline::at(rt.now());
         assert!(over.run(&rt, async { limiter.acquire().await.is_ok() }).await.expect("at once"));

@@ -73,7 +73,7 @@ async fn a_deadline_ends_the_wait<R: Runtime>(rt: R) {
             ambient.enter(|| rt.spawn(waits)).await
         }
     });
-    // On a busy machine the wait may be over before anybody looks.
+    // On a busy machine, the wait may end before the test observes it.
     eventually(&rt, "it waits", || {
         let stats = limiter.stats();
         stats.waiting == 1 || stats.elapsed == 1
@@ -116,8 +116,8 @@ async fn what_is_owned_goes_along<R: Runtime>(rt: R) {
     assert_eq!((limiter.stats().in_use, limiter.stats().waiting), (0, 0));
 }
 
-/// Workers with different weights and patience, some of which are dropped, while the limit changes. The
-/// weight in use never exceeds the highest limit, all of it comes back, and each wait ends.
+/// Workers with different weights and timeouts, some of which are dropped, while the limit changes. The
+/// weight in use never exceeds the highest limit, all of it is released, and every wait ends.
 #[test]
 fn nothing_is_lost_or_made_wherever_they_are_dropped() {
     const MOST: u32 = 5;

@@ -12,7 +12,7 @@ use crate::common::{Wakes, block_on, ms, poll_with, watched};
 const THREADS: usize = 6;
 const ROUNDS: usize = 3_000;
 
-/// Threads that take, wait, give up, give back and set the limit. A waiter that is never served hangs.
+/// Threads that acquire, wait, cancel, release and set the limit. A waiter that is never served hangs.
 #[test]
 fn threads_never_hold_more_than_there_are_and_all_are_served() {
     for most in [1, 5] {
@@ -42,7 +42,7 @@ fn race(most: u32) {
                     }
                 }
                 1 => {
-                    // Gives up its place, or the permit that it was granted since.
+                    // Cancels the wait, or releases the permit that was granted in the meantime.
                     let mut acquire = pin!(limiter.acquire_many(weight));
                     let polled = poll_with(acquire.as_mut(), &Wakes::new());
                     (0..turns).for_each(|_| thread::yield_now());

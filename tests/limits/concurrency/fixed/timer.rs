@@ -15,7 +15,7 @@ use mtaio_sim::Sim;
 
 use crate::common::{Wakes, ms, poll_with};
 
-/// A simulation that counts its timers: how many there are, the most there were, and how often one was set.
+/// A simulation that counts its timers: the current number, the peak, and how often one was set.
 #[derive(Clone)]
 struct Counting {
     rt: Sim,
@@ -117,7 +117,7 @@ fn a_thousand_wait_by_one_timer() {
         for task in tasks {
             task.await.expect("it ends");
         }
-        // Beside the tasks' own sleeps.
+        // In addition to the tasks' own sleeps.
         assert_eq!(rt.counts()[0], 1);
         assert!(rt.counts()[1] <= 1_001, "{:?}", rt.counts());
         drop((limiter.stats(), held));
@@ -169,7 +169,7 @@ fn the_time_of_the_others_is_up_also_when_the_first_was_forgotten() {
         drop(held);
         assert_eq!(limiter.stats().in_use, 0);
 
-        // The timer rings when nobody waits. A later wait sets it again.
+        // The timer fires with no waiters. A later wait sets it again.
         let held = limiter.acquire_many(2).await.expect("free");
         assert!(waits.acquire().await.is_err());
         let mut gone = Box::pin(waits.acquire());
@@ -195,7 +195,7 @@ fn nothing_is_left_when_the_limiter_goes() {
     });
 }
 
-/// A waker is foreign code: it may call back, and so may its destructor.
+/// A waker is user code: it may call back into the limiter, and so may its destructor.
 #[test]
 fn wakers_are_woken_and_dropped_outside_of_the_lock() {
     struct Foreign(ConcurrencyLimiter<Sim>, Arc<AtomicUsize>);
@@ -248,7 +248,7 @@ fn wakers_are_woken_and_dropped_outside_of_the_lock() {
     });
 }
 
-/// The timer wakes all waiters whose time is over, also if one of their wakers panics.
+/// The timer wakes all waiters that have timed out, even if one of their wakers panics.
 #[test]
 fn a_waker_that_panics_keeps_nobody_waiting() {
     struct Rude;

@@ -95,7 +95,7 @@ fn futures_and_jobs_that_are_kept_after_the_shutdown() {
     );
 }
 
-/// Whether the runtime drops new futures at once, as it must after its shutdown.
+/// Whether the runtime drops new futures immediately, as it must after its shutdown.
 fn is_gone(rt: &DynRuntime) -> bool {
     let (held, dropped) = Held::new();
     rt.spawn_detached(TaskName::new("probe"), async move { drop(held) });

@@ -3,7 +3,7 @@
 //! Tasks are implemented in `mtaio-runtime`, so no adapter can break them. An adapter can still
 //! wake the wrong task, poll at the wrong time, keep what it should drop, or show the wrong time.
 //! Each fault here wraps a runtime that works. Most run in the simulator, where sleeps take no time
-//! and a stuck task is reported as a deadlock at once.
+//! and a stuck task is reported as a deadlock immediately.
 
 mod clocks;
 mod end;
@@ -186,7 +186,7 @@ fn stuck_on_tokio(fault: impl Fault, name: &str) {
     fails(OnTokio(Arc::new(fault)), name, "it hangs", Duration::from_millis(300));
 }
 
-/// Like [`found`], by a suite that runs inside of the runtime.
+/// Like [`found`], with a suite that runs inside the runtime.
 #[track_caller]
 fn found_inside(fault: impl Fault, name: &'static str, complaint: &str) {
     let report = common::Sim::run(|rt| async move {

@@ -61,7 +61,7 @@ fn a_spawn_that_loses_some() {
     found(LosesSome::default(), "spawn_thousands", "expected a value");
 }
 
-/// Polls a future again and again while it wakes itself, so no other task runs.
+/// Keeps polling a future as long as it wakes itself, so no other task runs.
 struct NeverYields;
 
 impl Fault for NeverYields {

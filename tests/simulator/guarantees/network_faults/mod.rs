@@ -63,7 +63,7 @@ fn check<F: Future<Output = ()>>(link: Link, scenario: impl Fn(World) -> F) {
 }
 
 impl World {
-    /// Runs `handler` for each connection to the server, in a task of its own.
+    /// Runs `handler` for each connection to the server, in its own task.
     fn serve<F>(&self, handler: fn(Self, Connection) -> F)
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
@@ -92,7 +92,7 @@ impl World {
         self.net.host("client").connect("server:1").await
     }
 
-    /// Asks on a connection of its own, within 100 ms.
+    /// Sends a request on a new connection, with a 100 ms timeout.
     async fn ask(&self, number: u64) -> io::Result<u64> {
         let asking = async { exchange(&mut self.connect().await?, number).await };
         self.within(100, asking).await

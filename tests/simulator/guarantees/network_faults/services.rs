@@ -1,4 +1,4 @@
-//! Mistakes of services that only several connections show.
+//! Service bugs that only appear with several connections.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -212,7 +212,7 @@ async fn two_leaders_during_a_partition(w: World) {
         }
         say(&mut connection, u64::from(is_free)).await
     });
-    // Until when each node believes that it leads.
+    // Until when each node believes that it is the leader.
     let leads = Arc::new(Mutex::new([0, 0]));
     let nodes = ["a", "b"].into_iter().enumerate().map(|(node, name)| {
         let (w, leads) = (w.clone(), Arc::clone(&leads));

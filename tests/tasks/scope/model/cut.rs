@@ -41,7 +41,7 @@ impl<F: Future> Future for Cut<F> {
     }
 }
 
-/// A runtime that drops each task after some polls, as a runtime does that ends.
+/// A runtime that drops each task after a few polls, like a runtime that is shutting down.
 #[derive(Clone)]
 pub struct Cutting<R> {
     rt: R,

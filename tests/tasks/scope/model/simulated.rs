@@ -12,7 +12,7 @@ const WORKER: &str = "worker";
 
 const FAULTS: Faults = Faults::new().spurious_polls(0.1).late_timers(Duration::from_millis(3));
 
-/// Several concurrent runs in tasks of their own, with closes that hang.
+/// Several concurrent runs in their own tasks, with closes that hang.
 async fn side_by_side(rt: Sim) {
     let mut cases = Vec::new();
     for _ in 0..3 {
