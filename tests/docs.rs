@@ -31,7 +31,7 @@ const PACKAGES: [&str; 14] = [
 ];
 
 /// Types with settings whose names don't end in `Builder` or `Layer`.
-const SETTINGS: [&str; 14] = [
+const SETTINGS: [&str; 18] = [
     "Adaptation",
     "AdaptiveRateLimiter",
     "Backoff",
@@ -43,7 +43,11 @@ const SETTINGS: [&str; 14] = [
     "Faults",
     "HistogramOptions",
     "Link",
+    "List",
     "NodeFaults",
+    "Push",
+    "RedisJobs",
+    "RedisRsNode",
     "RetryStream",
     "Rule",
 ];
@@ -92,6 +96,24 @@ fn every_error_is_in_errors() {
     assert!(errors.len() > 40, "found only {errors:?}");
     let missing: Vec<_> =
         errors.iter().filter(|error| !page.contains(&format!("`{error}`"))).collect();
+    assert!(missing.is_empty(), "docs/errors.md: missing: {missing:?}");
+}
+
+#[test]
+fn every_error_variant_is_in_errors() {
+    let page = page("errors");
+    let (mut checked, mut missing) = (0, Vec::new());
+    for source in sources() {
+        for error in errors(&source) {
+            for variant in variants(&source, &error) {
+                checked += 1;
+                if !page.contains(&format!("{variant}`")) {
+                    missing.push(format!("{error}::{variant}"));
+                }
+            }
+        }
+    }
+    assert!(checked > 100, "checked only {checked}");
     assert!(missing.is_empty(), "docs/errors.md: missing: {missing:?}");
 }
 
@@ -371,6 +393,15 @@ fn errors(source: &str) -> Vec<String> {
         is_error &= line.starts_with('#') || line.starts_with(' ') || line.starts_with(')');
     }
     found
+}
+
+/// The variants of the public enum `name`, or none if it is a struct.
+fn variants(source: &str, name: &str) -> Vec<String> {
+    let is_header =
+        |line: &str| line.strip_prefix("pub enum ").is_some_and(|rest| first_word(rest) == name);
+    let body = source.lines().skip_while(|line| !is_header(line)).take_while(|line| *line != "}");
+    let members = body.filter_map(|line| line.strip_prefix("    "));
+    members.filter(|line| line.starts_with(char::is_uppercase)).map(first_word).collect()
 }
 
 /// The settings of `source`, with their types: public methods that take a builder by value.
