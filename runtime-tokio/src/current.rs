@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use mtaio_runtime::{AdapterClock, AdapterDeadline, Detached, Instant, Runtime, Sleep, TaskName};
 use pin_project_lite::pin_project;
-use tokio::runtime::{Handle, Id};
+use tokio::runtime::Handle;
 
 use crate::runtime::exact_now;
 use crate::{Tokio, TokioSleep};
@@ -57,7 +57,7 @@ impl Runtime for CurrentTokio {
     }
 
     fn sleep_until(&self, deadline: Instant) -> CurrentSleep {
-        CurrentSleep { deadline, timer: None, runtime: None }
+        CurrentSleep { deadline, timer: None, is_waiting: false }
     }
 
     fn spawn_detached<F>(&self, _name: TaskName, future: F)
@@ -87,8 +87,8 @@ pin_project! {
         deadline: Instant,
         #[pin]
         timer: Option<TokioSleep>,
-        // The runtime that the timer belongs to.
-        runtime: Option<Id>,
+        // Whether the last poll left a timer pending.
+        is_waiting: bool,
     }
 }
 
@@ -107,15 +107,23 @@ impl Future for CurrentSleep {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let mut this = self.project();
-        let current = Handle::try_current().ok().map(|handle| handle.id());
-        if current.is_some() && current != *this.runtime {
+        // `Handle::id` needs tokio 1.49. Without it, runtimes can't be told apart, so every poll inside one replaces the
+        // timer.
+        if Handle::try_current().is_ok() {
             let deadline = *this.deadline;
+            // A new timer would yield again on every poll of a task that keeps exhausting its coop budget.
+            if *this.is_waiting && exact_now() >= deadline {
+                *this.is_waiting = false;
+                return Poll::Ready(());
+            }
             // Tokio panics if the runtime has timers disabled.
             let timer = catch_unwind(|| tokio::time::sleep_until(Tokio::to_native(deadline)));
             let deadline = AdapterDeadline::new(deadline, &AdapterClock::default());
             this.timer.set(timer.ok().map(|timer| TokioSleep::new(timer, deadline)));
-            *this.runtime = current;
         }
-        this.timer.as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(cx))
+        let Some(timer) = this.timer.as_pin_mut() else { return Poll::Pending };
+        let polled = timer.poll(cx);
+        *this.is_waiting = polled.is_pending();
+        polled
     }
 }

@@ -77,18 +77,9 @@ impl Tokio {
         Instant::from_std(instant.into_std())
     }
 
-    /// Creates a timer in this runtime's context. Entering the context doubles the cost, so that step is skipped if the
-    /// caller is already in it.
+    /// Creates a timer in this runtime's context, whichever context the caller is in.
     #[inline]
     fn timer(&self, deadline: tokio::time::Instant) -> tokio::time::Sleep {
-        match Handle::try_current() {
-            Ok(current) if current.id() == self.0.handle.id() => tokio::time::sleep_until(deadline),
-            _ => self.timer_from_outside(deadline),
-        }
-    }
-
-    #[cold]
-    fn timer_from_outside(&self, deadline: tokio::time::Instant) -> tokio::time::Sleep {
         let _context = self.0.handle.enter();
         tokio::time::sleep_until(deadline)
     }

@@ -95,6 +95,46 @@ fn multi_thread_with_fast_clock() {
     Suite::new().verify(Owner { handle: Tokio::with_fast_clock, ..Owner::MULTI_THREAD });
 }
 
+mod current_sleep {
+    use std::future::poll_fn;
+    use std::io;
+    use std::pin::pin;
+    use std::task::Poll;
+    use std::time::Duration;
+
+    use mtaio_runtime::RuntimeExt;
+    use tokio::task::coop::consume_budget;
+
+    use super::*;
+
+    #[test]
+    fn moves_to_the_runtime_that_polls_it() -> io::Result<()> {
+        let paused = || Builder::new_current_thread().enable_time().start_paused(true).build();
+        let mut sleep = pin!(CurrentTokio.sleep(Duration::from_secs(3600)));
+        let polled = paused()?.block_on(poll_fn(|cx| Poll::Ready(sleep.as_mut().poll(cx))));
+        assert!(polled.is_pending());
+        paused()?.block_on(async {
+            let started = tokio::time::Instant::now();
+            tokio::time::timeout(Duration::from_secs(7200), sleep).await?;
+            assert!(started.elapsed() < Duration::from_secs(3601));
+            Ok(())
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn completes_in_a_task_that_always_exhausts_its_budget() {
+        let mut sleep = pin!(CurrentTokio.sleep(Duration::from_secs(1)));
+        for is_due in [false, true] {
+            let polled = poll_fn(|cx| {
+                while pin!(consume_budget()).poll(cx).is_ready() {}
+                Poll::Ready(sleep.as_mut().poll(cx))
+            });
+            assert_eq!(polled.await.is_ready(), is_due);
+            tokio::time::advance(Duration::from_secs(2)).await;
+        }
+    }
+}
+
 #[cfg(feature = "net")]
 mod network {
     use std::io::{self, ErrorKind};
