@@ -54,6 +54,7 @@ async fn jobs_are_there_after_a_restart<R: Runtime>(rt: R) {
     assert_eq!(run_calls(&queue, 2, 2, async |_| Ok(())).await.succeeded, 2);
 }
 
+#[cfg(unix)] // Windows reports other errors.
 #[test]
 fn a_file_that_cannot_be_opened_is_named() {
     let folder = Folder::new();

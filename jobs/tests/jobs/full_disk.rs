@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
-use std::process::Command;
 
 use futures_util::future::join_all;
 use mtaio_jobs::store::StoreError;
@@ -12,7 +11,6 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
 
 use crate::common::is_soak;
-use crate::files::Folder;
 use crate::stores::{builder, push, run_calls};
 
 const MIB: u64 = 1024 * 1024;
@@ -23,6 +21,7 @@ fn disk_size() -> u64 {
 
 enum Disk {
     Memory(MemoryDisk),
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "mounting needs Linux"))]
     Mounted(PathBuf),
 }
 
@@ -206,9 +205,14 @@ fn the_file_stays_locked_after_a_failed_commit() {
 }
 
 /// Runs itself in a private mount namespace, where it mounts a small tmpfs for each scenario.
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "needs Linux with unshare, mount and user namespaces"]
 fn on_a_real_file_system() {
+    use std::process::Command;
+
+    use crate::files::Folder;
+
     const FOLDER: &str = "MTAIO_JOBS_MOUNT_FOLDER";
     let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
         let folder = Folder::new();

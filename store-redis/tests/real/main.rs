@@ -1,5 +1,6 @@
 //! Tests with real servers, on tokio and on smol. They need `redis-server`.
 
+#![cfg(unix)] // They stop and resume processes with signals.
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 #[path = "../common/mod.rs"]

@@ -405,7 +405,8 @@ fn a_settings_file_is_applied_when_its_text_changes() {
     };
     let open = || SettingsFile::open(&path, |text| serde_json::from_str(text));
     let missing = open().unwrap_err().to_string();
-    assert!(missing.starts_with(&format!("settings file `{}`: No such file", path.display())));
+    let not_found = std::fs::read(&path).unwrap_err().to_string();
+    assert!(missing.starts_with(&format!("settings file `{}`: {not_found}", path.display())));
     save("2");
     let wrong = SettingsFile::open(&path, |_| Err("a mistake\n")).unwrap_err();
     let message = format!("settings file `{}`: a mistake", path.display());
@@ -431,6 +432,6 @@ fn a_settings_file_is_applied_when_its_text_changes() {
         save("5");
         assert_eq!((reload("clients"), clients.burst()), (Ok(true), 5));
         std::fs::remove_file(path).unwrap();
-        assert!(reload("clients").unwrap_err().contains("No such file"));
+        assert!(reload("clients").unwrap_err().contains(&not_found));
     });
 }
