@@ -7,32 +7,56 @@ use mtaio_core::ConfigError;
 use crate::driver::Connection;
 use crate::error::PostgresError;
 
-/// The SQL files of each schema version, in the order in which they run.
+/// The schema version that this release installs and needs. Any change to the SQL raises it.
 ///
-/// A released version never changes: a fix is a new version. A new version must not alter the tables that users'
-/// transactions write, because it would wait for those transactions, and everything else would wait for it.
-const MIGRATIONS: &[&[&str]] = &[&[
-    include_str!("../sql/v1/common.sql"),
-    include_str!("../sql/v1/node.sql"),
-    include_str!("../sql/v1/lease.sql"),
-    include_str!("../sql/v1/cache.sql"),
-    include_str!("../sql/v1/jobs/tables.sql"),
-    include_str!("../sql/v1/jobs/groups.sql"),
-    include_str!("../sql/v1/jobs/transitions.sql"),
-    include_str!("../sql/v1/jobs/push.sql"),
-    include_str!("../sql/v1/jobs/inbox.sql"),
-    include_str!("../sql/v1/jobs/timers.sql"),
-    include_str!("../sql/v1/jobs/take.sql"),
-    include_str!("../sql/v1/jobs/outcomes.sql"),
-    include_str!("../sql/v1/jobs/control.sql"),
-    include_str!("../sql/v1/jobs/read.sql"),
-    include_str!("../sql/v1/jobs/call.sql"),
-    include_str!("../sql/v1/jobs/transactions.sql"),
-    include_str!("../sql/v1/jobs/view.sql"),
-]];
+/// A schema also serves older clients, down to `oldest_client` in `sql/routines/common.sql`.
+pub(crate) const VERSION: u32 = 2;
 
-/// The schema version that this release needs.
-pub(crate) const VERSION: u32 = MIGRATIONS.len() as u32;
+/// The current routines, in an order in which they can be created. Each migration replaces all of them.
+const ROUTINES: &[&str] = &[
+    include_str!("../sql/routines/common.sql"),
+    include_str!("../sql/routines/node.sql"),
+    include_str!("../sql/routines/lease.sql"),
+    include_str!("../sql/routines/cache.sql"),
+    include_str!("../sql/routines/jobs/counters.sql"),
+    include_str!("../sql/routines/jobs/groups.sql"),
+    include_str!("../sql/routines/jobs/transitions.sql"),
+    include_str!("../sql/routines/jobs/push.sql"),
+    include_str!("../sql/routines/jobs/inbox.sql"),
+    include_str!("../sql/routines/jobs/timers.sql"),
+    include_str!("../sql/routines/jobs/take.sql"),
+    include_str!("../sql/routines/jobs/outcomes.sql"),
+    include_str!("../sql/routines/jobs/control.sql"),
+    include_str!("../sql/routines/jobs/read.sql"),
+    include_str!("../sql/routines/jobs/call.sql"),
+    include_str!("../sql/routines/jobs/transactions.sql"),
+];
+
+/// A change to the tables. A released step never changes, and a version that only fixes routines has none.
+struct Step {
+    /// The schema version that introduced it.
+    version: u32,
+    /// Creates new objects, before the routines. It must not lock an existing table.
+    create: &'static [&'static str],
+    /// Changes existing objects, after the routines. It is retried if a lock isn't available.
+    alter: &'static str,
+}
+
+const STEPS: &[Step] = &[
+    Step {
+        version: 1,
+        create: &[
+            include_str!("../sql/tables/1/node.sql"),
+            include_str!("../sql/tables/1/jobs.sql"),
+        ],
+        alter: include_str!("../sql/tables/1/alter.sql"),
+    },
+    Step {
+        version: 2,
+        create: &[include_str!("../sql/tables/2/create.sql")],
+        alter: include_str!("../sql/tables/2/alter.sql"),
+    },
+];
 
 /// The default name, which the SQL files use as well.
 const DEFAULT_NAME: &str = "mtaio";
@@ -84,11 +108,13 @@ impl Schema {
 
     /// Creates the schema or brings it up to date. Several instances may do this concurrently.
     ///
-    /// It takes effect completely or not at all. The role must own the schema, or be allowed to create it.
+    /// It takes effect completely or not at all, and leaves a newer schema as it is. Instances of older releases keep working.
+    /// The role must own the schema, or be allowed to create it.
     ///
     /// # Errors
     ///
-    /// [`PostgresError::Newer`] if a newer release has migrated the schema, or the server's error.
+    /// [`PostgresError::Newer`] if the schema no longer serves this release, [`PostgresError::Unavailable`] if other
+    /// transactions keep its tables in use for 30 s, or the server's error.
     pub async fn migrate(&self, connection: &mut impl Connection) -> Result<(), PostgresError> {
         let result = connection.query(&self.migration_sql(), &[]).await;
         result.map(drop).map_err(|error| PostgresError::new(error, self))
@@ -96,13 +122,15 @@ impl Schema {
 
     /// Returns the statement that [`migrate`](Self::migrate) runs, for your own migration tool or `psql`.
     ///
-    /// It applies only the versions that the database lacks, so it can run any number of times, inside a transaction or
-    /// outside.
+    /// It applies only what the database lacks, so it can run any number of times. Inside a transaction, commit
+    /// immediately afterwards, because pushes may have to wait until then.
     pub fn migration_sql(&self) -> String {
-        let versions: Vec<String> = (1..).zip(MIGRATIONS).map(migration_step).collect();
         let script = include_str!("../sql/migrate.sql")
             .replace("{latest}", &VERSION.to_string())
-            .replace("{versions}", &versions.concat());
+            .replace("{additions}", &missing_steps(|step| step.create.join("\n")))
+            .replace("{alterations}", &missing_steps(|step| step.alter.to_owned()))
+            .replace("{routines}", &ROUTINES.join("\n"))
+            .replace("{view}", include_str!("../sql/view.sql"));
         self.qualify(&script).replace("{name}", &self.name)
     }
 
@@ -113,8 +141,14 @@ impl Schema {
     }
 }
 
-/// Returns the PL/pgSQL that applies one version, unless the database has it.
-fn migration_step((version, files): (u32, &&[&str])) -> String {
-    let statements = files.join("\n");
-    format!("if installed < {version} then execute $version$\n\n{statements}\n$version$; end if;\n")
+/// Returns the PL/pgSQL that runs one part of each step that the database lacks.
+fn missing_steps(part: fn(&Step) -> String) -> String {
+    let guarded = STEPS.iter().map(|step| {
+        format!(
+            "if installed < {} then execute $sql$\n\n{}\n$sql$; end if;\n",
+            step.version,
+            part(step)
+        )
+    });
+    guarded.collect()
 }

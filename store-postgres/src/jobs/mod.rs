@@ -1,4 +1,4 @@
-//! The job store. Its rules are in `sql/v1/jobs`, starting with `tables.sql`.
+//! The job store. Its rules are in `sql/routines/jobs`, and its tables in `sql/tables`.
 
 mod builder;
 mod client;
@@ -69,7 +69,7 @@ impl PostgresJobs {
     ///
     /// # Errors
     ///
-    /// [`PostgresError::Newer`] if a newer release has migrated the schema, or the server's error.
+    /// [`PostgresError::Newer`] if the schema no longer serves this release, or the server's error.
     pub async fn migrate(&self) -> Result<(), PostgresError> {
         self.client.database.migrate().await
     }

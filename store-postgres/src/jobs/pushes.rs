@@ -17,6 +17,9 @@ use super::request::{self, Request};
 const MAX_JOBS: usize = 1_000;
 const MAX_BYTES: usize = 4 << 20;
 
+/// Replacing a job takes the server as long as storing this many new ones.
+const REPLACEMENT_COST: usize = 16;
+
 type Results = Vec<Result<Pushed, StoreError>>;
 
 /// The waiting callers, by queue and settings. An entry exists for as long as its [`Sender`] runs.
@@ -40,9 +43,10 @@ impl Room {
     /// Reserves room for these jobs, and returns whether they fit. The first jobs of a call always do.
     fn admit(&mut self, jobs: &[NewJob]) -> bool {
         let bytes = jobs.iter().map(request::size).sum();
-        let fits = self.jobs == MAX_JOBS || (jobs.len() <= self.jobs && bytes <= self.bytes);
+        let cost = jobs.iter().map(|job| job.replace.map_or(1, |_| REPLACEMENT_COST)).sum();
+        let fits = self.jobs == MAX_JOBS || (cost <= self.jobs && bytes <= self.bytes);
         if fits {
-            self.jobs = self.jobs.saturating_sub(jobs.len());
+            self.jobs = self.jobs.saturating_sub(cost);
             self.bytes = self.bytes.saturating_sub(bytes);
         }
         fits

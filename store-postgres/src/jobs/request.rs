@@ -1,4 +1,4 @@
-//! The requests that `sql/v1/jobs` reads.
+//! The requests that `sql/routines/jobs` reads.
 
 use std::time::{Duration, SystemTime};
 

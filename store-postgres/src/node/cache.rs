@@ -1,4 +1,4 @@
-//! The client of `sql/v1/cache.sql`.
+//! The client of `sql/routines/cache.sql`.
 //!
 //! A [`CacheNode`] must not let a dropped or failed write take effect after a later call. A single connection would
 //! guarantee that only until it breaks, and would make each write wait for the previous one's commit. Instead, calls use

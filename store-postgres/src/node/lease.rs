@@ -1,4 +1,4 @@
-//! The client of `sql/v1/lease.sql`.
+//! The client of `sql/routines/lease.sql`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -84,7 +84,7 @@ impl PostgresNode {
     ///
     /// # Errors
     ///
-    /// [`PostgresError::Newer`] if a newer release has migrated the schema, or the server's error.
+    /// [`PostgresError::Newer`] if the schema no longer serves this release, or the server's error.
     pub async fn migrate(&self) -> Result<(), PostgresError> {
         self.0.database.migrate().await
     }

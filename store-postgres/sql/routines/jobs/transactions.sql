@@ -1,43 +1,91 @@
--- What runs inside users' transactions. Nothing here waits for a lock, or reads a row that another such transaction writes.
+-- What runs inside users' transactions. Nothing here waits for another transaction, or reads a row that one writes.
 
--- Appends a job, unless the queue is full. Then it returns the limit that was reached, and writes nothing.
--- `settings` override those of the store's latest call.
-create function mtaio._append(queue_name bytea, settings jsonb, n mtaio.new_job, payload bytea, attributes bytea)
-returns json language plpgsql
-set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
-set jit = off set plan_cache_mode = force_generic_plan as $$
-declare
-  known mtaio.queue;
-  reached json;
+create or replace function mtaio._transaction_began() returns bigint language sql stable as $$
+  select (date_part('epoch', transaction_timestamp()) * 1e6)::bigint
+$$;
+
+-- Gives a push the next number in the inbox.
+create or replace function mtaio._put_in_inbox(queue_name bytea, n mtaio.new_job) returns void language plpgsql as $$
 begin
-  select * into known from mtaio.queue where name = queue_name;
-  if found then
-    reached := mtaio._reached_limit(
-      jsonb_populate_record(mtaio._queue_state(known.id), settings), pg_sequence_last_value(known.gauge), n.group_name, 0);
-    if reached is not null then
-      return reached;
-    end if;
-    perform nextval(known.gauge);
+  n.inbox_number := nextval('mtaio.job_inbox_number');
+  n.arrived_at := mtaio.now_micros();
+  insert into mtaio.job_inbox values (queue_name, n.inbox_number, pg_current_xact_id(), n);
+end $$;
+
+-- The trigger on `job_body`, which fires at commit. It ignores the rows of earlier transactions, which a restore inserts.
+create or replace function mtaio._enter_inbox() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+  -- A push that version 1 began before the migration has only its `pushed_at`.
+  if (new.push).arrived_at = mtaio._transaction_began() or (new.push).pushed_at >= mtaio._transaction_began() then
+    perform mtaio._put_in_inbox(new.queue, new.push);
   end if;
-  insert into mtaio.job_body values (n.body, payload, attributes, queue_name, n);
   return null;
 end $$;
 
--- `PostgresJobs::push_in`. Returns the limit that was reached, or null.
-create function mtaio.push_in(client_version bigint, request bytea) returns bytea language plpgsql
+-- Appends a job, unless the queue is full. Then it returns the limit that was reached, and writes nothing.
+-- `settings` override the stored ones.
+create or replace function mtaio._append(
+  queue_name bytea, settings jsonb, n mtaio.new_job, payload bytea, attributes bytea
+) returns json language plpgsql
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+  queue_id constant int := (select id from mtaio.queue where name = queue_name);
+  q mtaio.queue_state;
+  measured bigint;
+  reached json;
+begin
+  if queue_id is not null then
+    q := jsonb_populate_record(mtaio._queue_state(queue_id), settings);
+    measured := mtaio._read_gauge(queue_id);
+    reached := mtaio._reached_limit(q, coalesce(measured, mtaio._job_count(q)), n.group_name, 0);
+    if reached is not null then
+      return reached;
+    elsif measured is null then
+      perform mtaio._set_gauge(queue_id, coalesce(mtaio._job_count(q), 0) + 1);
+    else
+      perform nextval(mtaio._gauge(queue_id));
+    end if;
+  end if;
+
+  if current_setting('session_replication_role') <> 'replica' and exists(
+    select from pg_trigger where tgrelid = 'mtaio.job_body'::regclass and tgname = 'enter_inbox' and tgenabled in ('O', 'A'))
+  then
+    n.arrived_at := mtaio._transaction_began();
+    insert into mtaio.job_body values (n.body, payload, attributes, queue_name, n);
+  else
+    -- The trigger wouldn't fire, so the job takes its position now instead of at the commit.
+    insert into mtaio.job_body values (n.body, payload, attributes);
+    perform mtaio._put_in_inbox(queue_name, n);
+  end if;
+  return null;
+end $$;
+
+-- `PostgresJobs::push_in` and `push_all_in`. Returns null, or the limit that was reached and how many jobs came before.
+create or replace function mtaio.push_in(client_version bigint, request bytea) returns bytea language plpgsql
 security definer set search_path = pg_catalog, pg_temp as $$
 declare
   parsed constant jsonb := convert_from(request, 'UTF8');
-  job constant jsonb := parsed->'job';
+  jobs constant jsonb := coalesce(parsed->'jobs', jsonb_build_array(parsed->'job'));
+  job jsonb;
+  reached json;
 begin
-  perform mtaio.require_version(client_version);
-  return convert_to(mtaio._append(
-    (parsed->>'queue')::bytea, parsed->'settings', mtaio._parse_push(job, mtaio.now_micros()),
-    (job->>'payload')::bytea, (job->>'attributes')::bytea)::text, 'UTF8');
+  perform mtaio.require_version(client_version), mtaio._ensure_epoch();
+  for appended in 0 .. jsonb_array_length(jobs) - 1 loop
+    job := jobs->appended;
+    reached := mtaio._append(
+      (parsed->>'queue')::bytea, parsed->'settings', mtaio._parse_push(job, mtaio.now_micros()),
+      (job->>'payload')::bytea, (job->>'attributes')::bytea);
+    if reached is not null then
+      return convert_to((reached::jsonb || jsonb_build_object('appended', appended))::text, 'UTF8');
+    end if;
+  end loop;
+  return null;
 end $$;
 
 -- `PostgresJobs::finish_in`. It raises if the attempt doesn't hold the job, so that the transaction can't commit.
-create function mtaio.finish_in(client_version bigint, queue_name bytea, job_id bytea, job_fence bigint, job_result bytea)
+create or replace function mtaio.finish_in(client_version bigint, queue_name bytea, job_id bytea, job_fence bigint, job_result bytea)
 returns bytea language plpgsql security definer set search_path = pg_catalog, pg_temp
 set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
 declare
@@ -55,7 +103,7 @@ begin
   return null;
 end $$;
 
-create function mtaio._checked_name(field text, name text) returns bytea language plpgsql as $$
+create or replace function mtaio._checked_name(field text, name text) returns bytea language plpgsql as $$
 declare
   bytes constant bytea := convert_to(name, 'UTF8');
 begin
@@ -66,7 +114,7 @@ begin
 end $$;
 
 -- Checks and appends a job from SQL.
-create function mtaio._push_sql(
+create or replace function mtaio._push_sql(
   queue text, payload jsonb, inout id text, key text, group_name text, priority text, run_at timestamptz,
   remember interval, out reached json
 ) language plpgsql set enable_seqscan = off set enable_bitmapscan = off set jit = off as $$
@@ -94,6 +142,7 @@ begin
   n.id := mtaio._checked_name('id', id);
   n.key := mtaio._checked_name('key', key);
   n.group_name := coalesce(mtaio._checked_name('group_name', group_name), '');
+  perform mtaio._ensure_epoch();
   n.body := nextval('mtaio.job_body_number');
   n.size := length(bytes);
   n.remember := date_part('epoch', remember) * 1e6;
@@ -109,7 +158,7 @@ begin
   reached := mtaio._append(queue_name, '{}', n, bytes, '');
 end $$;
 
-create function mtaio.push(
+create or replace function mtaio.push(
   queue text, payload jsonb, id text default null, key text default null, group_name text default null,
   priority text default 'normal', run_at timestamptz default null, remember interval default null
 ) returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -125,7 +174,7 @@ begin
 end $$;
 comment on function mtaio.push is 'Pushes a job when the transaction commits, and returns its id. Raises if the queue is full.';
 
-create function mtaio.try_push(
+create or replace function mtaio.try_push(
   queue text, payload jsonb, id text default null, key text default null, group_name text default null,
   priority text default 'normal', run_at timestamptz default null, remember interval default null
 ) returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
@@ -135,8 +184,3 @@ begin
   return case when pushed.reached is null then pushed.id end;
 end $$;
 comment on function mtaio.try_push is 'Pushes a job when the transaction commits, and returns its id, or null if the queue is full.';
-
--- These run with the owner's privileges, so other roles need a grant.
-revoke execute on function
-  mtaio.push, mtaio.try_push, mtaio.push_in, mtaio.finish_in, mtaio.poll, mtaio._run_call, mtaio._flush, mtaio._enter_inbox
-  from public;

@@ -1,14 +1,6 @@
 -- The view for people.
 
--- Returns bytes as text, or in the hex format if they are not valid text.
-create function mtaio._readable(bytes bytea) returns text language plpgsql stable strict as $$
-begin
-  return convert_from(bytes, 'UTF8');
-exception when character_not_in_repertoire or untranslatable_character then
-  return '\x' || encode(bytes, 'hex');
-end $$;
-
-create view mtaio.jobs as
+create or replace view mtaio.jobs as
 select
   mtaio._readable(queue) as queue,
   mtaio._readable(id) as id,
@@ -27,6 +19,8 @@ from (
   select queue.name as queue, job.id, mtaio._shown_state(job) as state, key, group_name, priority, attempts, pushed_at,
     case when state = 'delayed' then at end as due_at, progress, error, body, result
   from mtaio.job join mtaio.queue on queue.id = job.queue
+  -- Schedules keep their own state in two internal queues.
+  where not (size = 0 and queue.name like '% (runs of %)' or job.id = 'registration' and queue.name like '% (schedule %)')
   union all
   select queue, (push).id,
     case when (push).due_at > (push).arrived_at then 'delayed' else 'waiting' end::mtaio.job_state,

@@ -4,7 +4,7 @@
 --
 -- Each job goes to the group with the fewest running jobs, and a group that was served goes behind the others. So a
 -- group's job number k (from 0) is taken in the order of (running + k, k, turn).
-create function mtaio._next_jobs(q mtaio.queue_state, groups mtaio.job_group[], p int, wanted bigint)
+create or replace function mtaio._next_jobs(q mtaio.queue_state, groups mtaio.job_group[], p int, wanted bigint)
 returns mtaio.job[] language plpgsql as $$
 begin
   return array(
@@ -31,10 +31,11 @@ begin
 end $$;
 
 -- Starts attempts for up to `wanted` jobs, and returns them.
-create function mtaio._take(inout q mtaio.queue_state, wanted bigint, out reply json) language plpgsql as $$
+create or replace function mtaio._take(inout q mtaio.queue_state, wanted bigint, out reply json) language plpgsql as $$
 declare
   -- A reply must arrive long before the client's timeout.
   bytes_left bigint := 16 * 1024 * 1024;
+  rounds_left int := mtaio._batch_size() / mtaio._slow_step_cost();
   groups mtaio.job_group[];
   candidates int;
   chosen int;
@@ -43,9 +44,11 @@ declare
   batch mtaio.job[];
   taken mtaio.job[] := '{}';
   were_interrupted boolean[] := '{}';
+  unusable mtaio.job_outcome[];
 begin
-  wanted := case when q.is_paused then 0 else least(wanted, q.max_running - q.running) end;
-  while wanted > 0 and bytes_left > 0 loop
+  wanted := case when q.is_paused then 0 else least(wanted, q.max_running - q.running, mtaio._batch_size()) end;
+  while wanted > 0 and bytes_left > 0 and rounds_left > 0 loop
+    rounds_left := rounds_left - 1;
     candidates := 0;
     for p in reverse 3 .. 1 loop
       continue when q.eligible[p] = 0;
@@ -86,18 +89,24 @@ begin
     wanted := wanted - cardinality(batch);
   end loop;
 
-  select coalesce(json_agg(started), '[]') into reply from (
+  select coalesce(json_agg(started) filter (where payload is not null), '[]'),
+    array_agg(row(id, fence, 'dead', null, 'the job''s payload is missing from the database', null)::mtaio.job_outcome)
+      filter (where payload is null)
+  into reply, unusable from (
     select id, fence, attempts, key, group_name, priority, pushed_at, q.now - pushed_at as age, error,
       were_interrupted[ordinality] as was_interrupted, content.payload, content.attributes,
       case when has_steps then mtaio._steps(body) end as steps
-    from unnest(taken) with ordinality,
-      lateral (select payload, attributes from mtaio.job_body where job_body.number = body limit 1) content
+    from unnest(taken) with ordinality
+    left join lateral (select payload, attributes from mtaio.job_body where job_body.number = body limit 1) content on true
     order by ordinality
   ) started;
+  if unusable is not null then
+    q := mtaio._end_attempts(q, unusable);
+  end if;
 end $$;
 
 -- Stores jobs that have just become running, with leases that start now.
-create function mtaio._start_attempts(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
+create or replace function mtaio._start_attempts(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
 begin
   q := mtaio._put_jobs(q, jobs);
   q.first_lease := least(q.first_lease, q.now + q.lease);

@@ -1,7 +1,7 @@
 -- Groups: their rows, and which of them is served next.
 
 -- Returns a group, which is empty if it has no row.
-create function mtaio._group(queue_id int, group_name bytea) returns mtaio.job_group language plpgsql as $$
+create or replace function mtaio._group(queue_id int, group_name bytea) returns mtaio.job_group language plpgsql as $$
 declare
   g mtaio.job_group;
 begin
@@ -13,7 +13,7 @@ begin
 end $$;
 
 -- Replaces the rows `olds` by `news`, after deriving their turns and timers, and updates the queue's counts of groups.
-create function mtaio._put_groups(inout q mtaio.queue_state, olds mtaio.job_group[], news mtaio.job_group[])
+create or replace function mtaio._put_groups(inout q mtaio.queue_state, olds mtaio.job_group[], news mtaio.job_group[])
 language plpgsql as $$
 declare
   -- An empty group stays for a moment. Otherwise, each lookup of a group that is often empty would walk its deleted rows.
@@ -76,7 +76,7 @@ begin
 end $$;
 
 -- Returns the first eligible groups of a priority, by running jobs and then by turn.
-create function mtaio._next_groups(q mtaio.queue_state, p int, wanted bigint) returns mtaio.job_group[]
+create or replace function mtaio._next_groups(q mtaio.queue_state, p int, wanted bigint) returns mtaio.job_group[]
 language plpgsql as $$
 declare
   idle bigint := least(wanted, q.idle[p]);
@@ -106,7 +106,7 @@ begin
 end $$;
 
 -- Returns when the next job of a group became ready.
-create function mtaio._ready_since(g mtaio.job_group, p int) returns bigint language plpgsql as $$
+create or replace function mtaio._ready_since(g mtaio.job_group, p int) returns bigint language plpgsql as $$
 begin
   return (
     select since from mtaio.job
@@ -115,7 +115,7 @@ begin
 end $$;
 
 -- Unblocks the groups whose "not before" time has come, and deletes those that have been empty for long enough.
-create function mtaio._advance_groups(inout q mtaio.queue_state) language plpgsql as $$
+create or replace function mtaio._advance_groups(inout q mtaio.queue_state) language plpgsql as $$
 declare
   groups mtaio.job_group[];
 begin

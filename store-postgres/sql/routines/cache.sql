@@ -5,23 +5,8 @@
 -- number that it has abandoned. The call first waits for the client's running writes, and revokes those that have yet to
 -- arrive.
 
-create table mtaio.cache (
-  key_hash bytea primary key,   -- SHA-256, because an index entry has a size limit.
-  key bytea not null,
-  value bytea not null,
-  expires_at bigint not null
-);
-create index on mtaio.cache (expires_at);
-
-create table mtaio.cache_client (
-  id bigint primary key,
-  revoked bigint not null,      -- Writes up to this number are rejected.
-  delete_at bigint not null
-);
-create index on mtaio.cache_client (delete_at);
-
 -- Starts the transaction of a call, once no write up to the number `abandoned` can take effect anymore.
-create procedure mtaio.cache_begin(version bigint, timeout_ms bigint, client bigint, abandoned bigint)
+create or replace procedure mtaio.cache_begin(version bigint, timeout_ms bigint, client bigint, abandoned bigint)
 language plpgsql as $$
 declare
   day constant bigint := 86400000000;
@@ -41,13 +26,13 @@ begin
 end $$;
 
 -- Returns whether a write may run. If so, it can't be revoked until its transaction ends.
-create function mtaio.cache_admit(client bigint, number bigint) returns bool language plpgsql as $$
+create or replace function mtaio.cache_admit(client bigint, number bigint) returns bool language plpgsql as $$
 begin
   perform pg_advisory_xact_lock_shared(client);
   return not exists (select from mtaio.cache_client where id = client and revoked >= number);
 end $$;
 
-create procedure mtaio.cache_get(
+create or replace procedure mtaio.cache_get(
   version bigint, timeout_ms bigint, client bigint, abandoned bigint,
   key_ bytea,
   inout reply bytea default null
@@ -59,7 +44,7 @@ end $$;
 
 -- Inserts or removes an entry. The reply is one byte that says whether it did, or null if the write was revoked. A null
 -- `ttl` never expires.
-create procedure mtaio.cache_write(
+create or replace procedure mtaio.cache_write(
   version bigint, timeout_ms bigint, client bigint, abandoned bigint, number bigint,
   action bytea, key_ bytea, expected bytea, value_ bytea, ttl bigint,
   inout reply bytea default null
@@ -73,7 +58,6 @@ declare
 begin
   call mtaio.cache_begin(version, timeout_ms, client, abandoned);
   if not mtaio.cache_admit(client, number) then
-    commit;
     return;
   end if;
   now_ := mtaio.now_micros();
@@ -92,18 +76,20 @@ begin
   is_done := found;
   if is_done and ttl = 0 then
     delete from mtaio.cache where key_hash = hash;
+  elsif not is_done then
+    -- A retried call may find its work done by a commit that is not durable yet.
+    perform mtaio._flush();
   end if;
   reply := boolsend(is_done);
 
   delete from mtaio.cache where key_hash = any (array(
     select key_hash from mtaio.cache where expires_at <= now_
     order by expires_at limit mtaio.node_cleanup_size(number) for update skip locked));
-  commit;
 end $$;
 
 -- Visits up to 1,000 entries whose hash is greater than `after`, and removes those whose key has the prefix. The reply is
 -- the last hash that it visited, empty if there was none, or null if the write was revoked.
-create procedure mtaio.cache_clear(
+create or replace procedure mtaio.cache_clear(
   version bigint, timeout_ms bigint, client bigint, abandoned bigint, number bigint,
   prefix bytea, after bytea,
   inout reply bytea default null
@@ -116,6 +102,6 @@ begin
     visited := array(select key_hash from mtaio.cache where key_hash > after order by key_hash limit 1000);
     delete from mtaio.cache where key_hash = any (visited) and substring(key for length(prefix)) = prefix;
     reply := coalesce(visited[cardinality(visited)], '');
+    perform mtaio._flush();
   end if;
-  commit;
 end $$;

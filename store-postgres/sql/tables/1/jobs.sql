@@ -1,4 +1,5 @@
--- The tables of the job store. They are private: use the view `jobs` and the functions `push` and `try_push`.
+-- The tables of the job store. They are private: use the view `jobs` and the functions `push` and `try_push`. Later
+-- steps add to them.
 --
 -- A user's transaction only appends, so it never waits for anyone. Everything else happens in the procedure `call`, under
 -- one advisory lock per queue.
@@ -37,7 +38,7 @@ create type mtaio.new_job as (
   max_postponement bigint,
   pushed_at bigint,
   due_at bigint,
-  arrived_at bigint,       -- When the push committed.
+  arrived_at bigint,       -- When the push committed. In `job_body`, when its transaction began.
   inbox_number bigint,     -- Null unless it came through the inbox.
   caller int               -- Pushes of several callers share a call. A caller's first rejected job rejects the rest.
 );
@@ -55,12 +56,10 @@ create type mtaio.job_outcome as (
 create table mtaio.queue (
   id int generated always as identity primary key,
   name bytea not null unique,
-  -- A sequence that holds about the number of jobs. Unlike a row, it can be read and raised by users' transactions without
-  -- locks or serialization failures.
-  gauge regclass
+  gauge regclass                                 -- Unused.
 );
 
--- One row per queue. Functions pass it around as `q`, and `_run_call` stores it as a new version.
+-- One row per queue. Functions pass it around as `q`, and `_store_queue` stores it as a new version.
 create table mtaio.queue_state (
   queue int not null,
   version bigint not null default 0,
@@ -70,7 +69,7 @@ create table mtaio.queue_state (
   fence bigint not null default 0,
   is_paused boolean not null default false,
 
-  -- The settings of the latest caller.
+  -- The settings of the latest caller that pushed or ran jobs.
   lease bigint,
   max_jobs bigint,
   max_dead bigint,

@@ -1,7 +1,7 @@
 -- New jobs: deduplication, limits, replacements and successors.
 
 -- Stores jobs under distinct ids that are free, or whose jobs have ended.
-create function mtaio._insert_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[]) language plpgsql as $$
+create or replace function mtaio._insert_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[]) language plpgsql as $$
 declare
   n mtaio.new_job;
   j mtaio.job;
@@ -59,7 +59,7 @@ begin
   q := mtaio._enqueue(q, due);
 end $$;
 
-create function mtaio._has_earlier_job(q mtaio.queue_state, j mtaio.job, inbox_number bigint) returns boolean
+create or replace function mtaio._has_earlier_job(q mtaio.queue_state, j mtaio.job, inbox_number bigint) returns boolean
 language plpgsql as $$
 begin
   if q.first_due <= j.at then
@@ -81,7 +81,7 @@ end $$;
 
 -- Returns the limit that rejects one more job, as {"what", "found", "limit"}, or null. `jobs` is the queue's number of jobs,
 -- and `more_in_group` is how many of them the group's row doesn't count yet.
-create function mtaio._reached_limit(q mtaio.queue_state, jobs bigint, group_name bytea, more_in_group bigint)
+create or replace function mtaio._reached_limit(q mtaio.queue_state, jobs bigint, group_name bytea, more_in_group bigint)
 returns json language plpgsql as $$
 declare
   max_dead bigint := q.max_dead;
@@ -109,7 +109,7 @@ begin
 end $$;
 
 -- Makes `n` replace `j`, which is waiting, delayed or running, or makes it the successor of `j`.
-create function mtaio._replace(inout q mtaio.queue_state, j mtaio.job, n mtaio.new_job) language plpgsql as $$
+create or replace function mtaio._replace(inout q mtaio.queue_state, j mtaio.job, n mtaio.new_job) language plpgsql as $$
 declare
   has_started boolean := j.state = 'running' or j.attempts > 0 or j.has_steps or (j.successor).id is not null;
   inherited bigint := case when has_started then (j.successor).pushed_at else j.pushed_at end;
@@ -135,7 +135,7 @@ end $$;
 
 -- Pushes jobs in order. Returns {"is_new", "state"} or {"full"} for each, or null after a rejected job of the same caller.
 -- Limits don't apply to jobs from the inbox, whose transactions have committed.
-create function mtaio._push_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[], out results json[])
+create or replace function mtaio._push_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[], out results json[])
 language plpgsql as $$
 declare
   entry record;
@@ -145,9 +145,10 @@ declare
   rejected_caller int;
   -- Jobs are collected for as long as nothing depends on them.
   accepted mtaio.new_job[] := '{}';
+  accepted_ids bytea[] := '{}';
   accepted_groups bytea[] := '{}';
   has_group_limit boolean := q.max_jobs_per_group is not null;
-  has_replaced boolean := false;
+  earlier mtaio.new_job;
 begin
   results := '{}';
   for entry in
@@ -162,29 +163,38 @@ begin
       results := array_append(results, null);
       continue;
     end if;
-    if entry.is_repeated or (holder.id is not null and (n.replaces or has_replaced)) then
+    if n.replaces and (entry.is_repeated or holder.id is not null) then
       q := mtaio._insert_jobs(q, accepted);
       accepted := '{}';
+      accepted_ids := '{}';
       accepted_groups := '{}';
       holder := mtaio._job(q, n.id);
+    elsif entry.is_repeated then
+      holder := mtaio._job(q, n.id);
     end if;
+    earlier := case when entry.is_repeated then accepted[array_position(accepted_ids, n.id)] end;
 
-    if not n.replaces and mtaio._is_known(holder, q.now) then
-      results := results || json_build_object('is_new', false, 'state', mtaio._shown_state(holder));
+    if n.inbox_number is not null and n.body in (earlier.body, holder.body, (holder.successor).body) then
+      -- A restore under version 1 has put this push into the inbox again.
+      continue;
+    elsif earlier.id is not null or not n.replaces and mtaio._is_known(holder, q.now) then
+      results := results || json_build_object('is_new', false, 'state', case
+        when earlier.id is null then mtaio._shown_state(holder)
+        when earlier.due_at > q.now then 'delayed' else 'waiting'
+      end);
       if n.inbox_number is not null then
         delete from mtaio.job_body where number = n.body;
       end if;
       continue;
     elsif holder.state < 'dead' then
       q := mtaio._replace(q, holder, n);
-      has_replaced := true;
       results := results || json_build_object('is_new', true, 'state', mtaio._shown_state(mtaio._job(q, n.id)));
       continue;
     end if;
 
     if n.inbox_number is null then
       reached := mtaio._reached_limit(
-        q, q.waiting + q.delayed + q.running + q.backlog + cardinality(accepted), n.group_name,
+        q, mtaio._job_count(q) + cardinality(accepted), n.group_name,
         case when has_group_limit then cardinality(array_positions(accepted_groups, n.group_name)) else 0 end);
       if reached is not null then
         results := results || json_build_object('full', reached);
@@ -199,12 +209,13 @@ begin
       q := mtaio._cancel_jobs(q, array[holder]);
     end if;
     accepted := accepted || n;
+    accepted_ids := accepted_ids || n.id;
   end loop;
   q := mtaio._insert_jobs(q, accepted);
 end $$;
 
 -- Reads a job of a request, whose due time is either `due_at` or `delay` from now, and gives it a body number.
-create function mtaio._parse_push(request jsonb, pushed_at bigint) returns mtaio.new_job language plpgsql as $$
+create or replace function mtaio._parse_push(request jsonb, pushed_at bigint) returns mtaio.new_job language plpgsql as $$
 declare
   n mtaio.new_job := jsonb_populate_record(null::mtaio.new_job, request);
 begin
@@ -216,7 +227,7 @@ begin
 end $$;
 
 -- The call `push`.
-create function mtaio._push(inout q mtaio.queue_state, jobs jsonb, out reply json) language plpgsql as $$
+create or replace function mtaio._push(inout q mtaio.queue_state, jobs jsonb, out reply json) language plpgsql as $$
 declare
   pushes mtaio.new_job[] := array(select mtaio._parse_push(value, q.now) from jsonb_array_elements(jobs));
   done record := mtaio._push_jobs(q, pushes);

@@ -1,18 +1,7 @@
 -- The state of `Lease` and `Once`.
 
-create table mtaio.lease (
-  key bytea primary key,
-  fence bigint not null,     -- The last fencing token,
-  holder text not null,      -- who got it,
-  ends_at bigint not null,   -- when that lease ends,
-  ttl bigint not null,       -- and how long it was granted for.
-  waiters jsonb not null,    -- For each waiter, when it joined the queue and when it loses its place.
-  delete_at bigint not null
-);
-create index on mtaio.lease (delete_at);
-
 -- Executes a `LeaseRequest`. The reply is the caller's fencing token, or else the negated time that the lease has left.
-create procedure mtaio.lease_hold(
+create or replace procedure mtaio.lease_hold(
   version bigint, timeout_ms bigint, number bigint,
   action bytea, key_ bytea, holder_ bytea, fence_ bigint, ttl_ bigint, queue_for bigint, retention bigint,
   inout reply bytea default null
@@ -87,5 +76,4 @@ begin
   delete from mtaio.lease where key = any (array(
     select key from mtaio.lease where delete_at < now_
     order by delete_at limit mtaio.node_cleanup_size(number) for update skip locked));
-  commit;
 end $$;

@@ -1,7 +1,7 @@
 -- What an operator does: retry, remove, cancel and pause. Each function replies with how many things it changed.
 
 -- Returns the jobs with these ids that have not ended, each once, in the order of the ids.
-create function mtaio._live_jobs(q mtaio.queue_state, ids bytea[]) returns mtaio.job[] language plpgsql as $$
+create or replace function mtaio._live_jobs(q mtaio.queue_state, ids bytea[]) returns mtaio.job[] language plpgsql as $$
 begin
   return array(
     select live.job
@@ -10,7 +10,7 @@ begin
     order by wanted.i);
 end $$;
 
-create function mtaio._retry(inout q mtaio.queue_state, ids bytea[], starts_over boolean, out reply json)
+create or replace function mtaio._retry(inout q mtaio.queue_state, ids bytea[], starts_over boolean, out reply json)
 language plpgsql as $$
 declare
   j mtaio.job;
@@ -32,7 +32,7 @@ begin
 end $$;
 
 -- Cancels or removes jobs. A running job is only marked, and keeps its key and its slot until its attempt ends.
-create function mtaio._cancel(inout q mtaio.queue_state, ids bytea[], removes boolean, out reply json)
+create or replace function mtaio._cancel(inout q mtaio.queue_state, ids bytea[], removes boolean, out reply json)
 language plpgsql as $$
 declare
   j mtaio.job;
@@ -62,14 +62,14 @@ begin
   reply := to_json(changed);
 end $$;
 
-create function mtaio._pause(inout q mtaio.queue_state, pauses boolean, out reply json) language plpgsql as $$
+create or replace function mtaio._pause(inout q mtaio.queue_state, pauses boolean, out reply json) language plpgsql as $$
 begin
   reply := to_json((q.is_paused <> pauses)::int);
   q.clock := q.clock + (q.is_paused <> pauses)::int;
   q.is_paused := pauses;
 end $$;
 
-create function mtaio._control_group(inout q mtaio.queue_state, op text, group_name bytea, delay bigint, out reply json)
+create or replace function mtaio._control_group(inout q mtaio.queue_state, op text, group_name bytea, delay bigint, out reply json)
 language plpgsql as $$
 declare
   was constant mtaio.job_group := mtaio._group(q.queue, group_name);

@@ -1,6 +1,6 @@
 -- What happens with time: leases expire, jobs become due, and ids and results are forgotten. Calls do this on their way.
 
-create function mtaio._advance(inout q mtaio.queue_state) language plpgsql as $$
+create or replace function mtaio._advance(inout q mtaio.queue_state) language plpgsql as $$
 declare
   due_until bigint;
 begin
@@ -22,14 +22,14 @@ begin
 end $$;
 
 -- Returns the lowest `at` of the jobs in a state, given a lower bound.
-create function mtaio._first_at(q mtaio.queue_state, in_state mtaio.job_state, bound bigint) returns bigint
+create or replace function mtaio._first_at(q mtaio.queue_state, in_state mtaio.job_state, bound bigint) returns bigint
 language plpgsql as $$
 begin
   return (select at from mtaio.job where queue = q.queue and state = in_state and at >= bound order by at limit 1);
 end $$;
 
 -- Deletes the ended jobs whose time is over, and those closest to it if there are too many. Likewise for results.
-create function mtaio._forget(inout q mtaio.queue_state) language plpgsql as $$
+create or replace function mtaio._forget(inout q mtaio.queue_state) language plpgsql as $$
 declare
   -- More than a call can end.
   max_rows constant int := 4 * mtaio._batch_size();
@@ -75,7 +75,7 @@ begin
 end $$;
 
 -- Raises the lower bounds to the first live rows, so that the next call needn't look, or needn't look far.
-create function mtaio._tighten_bounds(inout q mtaio.queue_state) language plpgsql as $$
+create or replace function mtaio._tighten_bounds(inout q mtaio.queue_state) language plpgsql as $$
 begin
   q.first_due := case when q.delayed > 0 then mtaio._first_at(q, 'delayed', q.first_due) end;
   if q.running = 0 then

@@ -1,7 +1,7 @@
 -- Looking up jobs and groups.
 
 -- Returns the row of an id. Its fields are null if there is none.
-create function mtaio._job(q mtaio.queue_state, job_id bytea) returns mtaio.job language plpgsql as $$
+create or replace function mtaio._job(q mtaio.queue_state, job_id bytea) returns mtaio.job language plpgsql as $$
 declare
   j mtaio.job;
 begin
@@ -10,21 +10,21 @@ begin
 end $$;
 
 -- Whether a row holds its id. An ended job's row may outlast its time.
-create function mtaio._is_known(j mtaio.job, now_micros bigint) returns boolean language sql immutable as $$
+create or replace function mtaio._is_known(j mtaio.job, now_micros bigint) returns boolean language sql immutable as $$
   select (j.state <= 'dead' or j.at > now_micros) is true
 $$;
 
 -- A job that was removed while it runs is shown as cancelled, unless its id lives on in a successor.
-create function mtaio._shown_state(j mtaio.job) returns mtaio.job_state language sql immutable as $$
+create or replace function mtaio._shown_state(j mtaio.job) returns mtaio.job_state language sql immutable as $$
   select case when j.is_removed and (j.successor).id is null then 'cancelled' else j.state end
 $$;
 
-create function mtaio._steps(body_number bigint) returns json language plpgsql as $$
+create or replace function mtaio._steps(body_number bigint) returns json language plpgsql as $$
 begin
   return (select json_agg(step) from (select name, value from mtaio.job_step where body = body_number) step);
 end $$;
 
-create function mtaio._record(q mtaio.queue_state, j mtaio.job, is_full boolean) returns json language plpgsql as $$
+create or replace function mtaio._record(q mtaio.queue_state, j mtaio.job, is_full boolean) returns json language plpgsql as $$
 declare
   state constant mtaio.job_state := mtaio._shown_state(j);
   content mtaio.job_body;
@@ -54,7 +54,7 @@ begin
     'result', case when is_full then j.result end);
 end $$;
 
-create function mtaio._find(q mtaio.queue_state, ids bytea[], is_full boolean) returns json language plpgsql as $$
+create or replace function mtaio._find(q mtaio.queue_state, ids bytea[], is_full boolean) returns json language plpgsql as $$
 declare
   id bytea;
   j mtaio.job;
@@ -68,7 +68,7 @@ begin
 end $$;
 
 -- Replies with a page of jobs, and with the position `next` if there may be more. A position is [at, number].
-create function mtaio._list(q mtaio.queue_state, request jsonb) returns json language plpgsql as $$
+create or replace function mtaio._list(q mtaio.queue_state, request jsonb) returns json language plpgsql as $$
 declare
   in_group constant bytea := request->>'group_name';
   in_state constant mtaio.job_state := request->>'state';
@@ -118,7 +118,7 @@ begin
   return json_build_object('jobs', records, 'next', case when has_more then last end);
 end $$;
 
-create function mtaio._list_groups(q mtaio.queue_state, request jsonb) returns json language plpgsql as $$
+create or replace function mtaio._list_groups(q mtaio.queue_state, request jsonb) returns json language plpgsql as $$
 declare
   wanted constant int := request->'limit';
   groups mtaio.job_group[];
@@ -145,7 +145,7 @@ begin
 end $$;
 
 -- Returns what every reply says about the queue.
-create function mtaio._summarize(inout q mtaio.queue_state, out summary json) language plpgsql as $$
+create or replace function mtaio._summarize(inout q mtaio.queue_state, out summary json) language plpgsql as $$
 declare
   g mtaio.job_group;
   ready_since bigint;
@@ -176,4 +176,12 @@ begin
       when ready_since is not null and not q.is_paused and (q.running >= q.max_running) is not true then 0
       when next_timer is not null then greatest(next_timer - q.now, 1000)
     end);
+end $$;
+
+-- Returns bytes as text, or in the hex format if they are not valid text.
+create or replace function mtaio._readable(bytes bytea) returns text language plpgsql stable strict as $$
+begin
+  return convert_from(bytes, 'UTF8');
+exception when character_not_in_repertoire or untranslatable_character then
+  return '\x' || encode(bytes, 'hex');
 end $$;

@@ -1,8 +1,8 @@
--- What leases and cache entries share. Each of their calls is one procedure that commits by itself, so a client that
--- stalls holds no lock, and nothing depends on the session.
+-- What leases and cache entries share. Each of their calls is one statement, so a client that stalls holds no lock,
+-- and nothing depends on the session. None of them ends with a `commit`: see `_flush`.
 
 -- Commits, and starts a transaction that doesn't depend on the database's defaults.
-create procedure mtaio.node_begin(version bigint, timeout_ms bigint) language plpgsql as $$
+create or replace procedure mtaio.node_begin(version bigint, timeout_ms bigint) language plpgsql as $$
 begin
   commit;
   set transaction isolation level read committed;
@@ -19,6 +19,6 @@ end $$;
 
 -- How many expired rows a client's call deletes, by the call's number. A call adds at most one row, so this keeps up.
 -- Deleting comes last in a call and skips locked rows, so it can't deadlock.
-create function mtaio.node_cleanup_size(number bigint) returns int language sql immutable as $$
+create or replace function mtaio.node_cleanup_size(number bigint) returns int language sql immutable as $$
   select case when number % 16 = 1 then 64 else 0 end
 $$;

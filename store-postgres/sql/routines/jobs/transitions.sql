@@ -1,11 +1,18 @@
 -- The state transitions of jobs. They work on arrays, because a statement costs several times as much as a row.
 
 -- How many jobs or groups one call moves for each reason, so that a backlog doesn't hold the lock for long.
-create function mtaio._batch_size() returns int language sql immutable as 'select 1024';
+--
+-- A call that `statement_timeout` cancels leaves the same work to the next one. So there is a job for every 2 ms of it.
+create or replace function mtaio._batch_size() returns int language sql stable as $$
+  select greatest(least(nullif(date_part('epoch', current_setting('statement_timeout')::interval), 0) * 500, 1024), 16)::int
+$$;
+
+-- How many jobs of a batch take as long as a step that needs statements of its own.
+create or replace function mtaio._slow_step_cost() returns int language sql immutable as 'select 16';
 
 -- Stores jobs in place of those with the same ids, and updates the counts and bounds of the queue and the groups.
 -- Every change of a job's state goes through here.
-create function mtaio._put_jobs(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
+create or replace function mtaio._put_jobs(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
 declare
   previous mtaio.job[];
   change record;
@@ -81,7 +88,7 @@ begin
 end $$;
 
 -- Makes jobs wait, in this order. A job without a place joins the end of its key's queue; one with a place is the head.
-create function mtaio._enqueue(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
+create or replace function mtaio._enqueue(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
 declare
   entry record;
   j mtaio.job;
@@ -112,7 +119,7 @@ end $$;
 -- becomes ready, an ended job loses its body, and a successor takes over the id.
 --
 -- A job that ends behind the head of its key must have no place, and must not be passed together with that head.
-create function mtaio._move(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
+create or replace function mtaio._move(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
 declare
   entry record;
   j mtaio.job;
@@ -178,7 +185,7 @@ begin
 end $$;
 
 -- Ends jobs that are not running, and have no successors, as cancelled.
-create function mtaio._cancel_jobs(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
+create or replace function mtaio._cancel_jobs(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
 declare
   j mtaio.job;
   heads mtaio.job[] := '{}';

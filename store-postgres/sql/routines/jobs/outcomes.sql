@@ -5,7 +5,7 @@
 -- An attempt ends by deleting its row in `job_attempt`, and `finish_in` needs that row. So the job either has succeeded
 -- in the user's transaction, whatever the outcome says, or can no longer do so. While that transaction is open, nobody
 -- knows which: the job stays running and keeps its key, and its outcome is tried again shortly.
-create function mtaio._end_attempts(inout q mtaio.queue_state, outcomes mtaio.job_outcome[]) language plpgsql as $$
+create or replace function mtaio._end_attempts(inout q mtaio.queue_state, outcomes mtaio.job_outcome[]) language plpgsql as $$
 declare
   retry_at constant bigint := q.now + 100000;
   entry record;
@@ -66,7 +66,7 @@ begin
 end $$;
 
 -- The call `update`. Replies with "held", "cancelled" or "lost" for each attempt.
-create function mtaio._update(inout q mtaio.queue_state, updates jsonb, out reply json) language plpgsql as $$
+create or replace function mtaio._update(inout q mtaio.queue_state, updates jsonb, out reply json) language plpgsql as $$
 declare
   u record;
   step record;
