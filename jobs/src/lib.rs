@@ -36,6 +36,8 @@ pub mod store;
 mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
+#[doc(hidden)]
+pub mod transactional;
 mod validate;
 
 #[doc(inline)]

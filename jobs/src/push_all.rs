@@ -83,60 +83,57 @@ impl<T: 'static> JobQueue<T> {
         I: IntoIterator<Item = Push<'a, T>>,
         I::IntoIter: Send + 'a,
     {
-        // The iterator's type is erased because the compiler can't prove that a future is `Send` if it holds a closure whose
-        // argument is a reference.
+        let chunks = self.encode_chunks(pushes.into_iter(), "the queue of `push_all`");
+        Box::pin(self.shared.push_all(chunks))
+    }
+
+    /// Encodes pushes lazily. A push for another queue is an error, which names the `expected` one.
+    pub(crate) fn encode_chunks<'a>(
+        &'a self,
+        pushes: impl Iterator<Item = Push<'a, T>> + Send + 'a,
+        expected: &'static str,
+    ) -> Chunks<'a> {
         let shared = &self.shared;
-        let jobs = pushes.into_iter().map(move |push| {
+        let mut jobs = pushes.fuse().map(move |push| {
             if !Arc::ptr_eq(&push.queue.shared, shared) {
                 let other = format!("{:?}", push.queue.name());
-                return Err(ConfigError::new("queue", other, "the queue of `push_all`").into());
+                return Err(ConfigError::new("queue", other, expected).into());
             }
             push.into_new_job().map(|(_, job)| job)
         });
-        Box::pin(shared.push_all(Box::new(jobs)))
-    }
-}
-
-type Jobs<'a> = Box<dyn Iterator<Item = Result<NewJob, PushError>> + Send + 'a>;
-
-/// Why a chunk ended.
-enum ChunkEnd {
-    Full,
-    Exhausted,
-    Invalid(PushError),
-}
-
-fn next_chunk(jobs: &mut Jobs<'_>) -> (Vec<NewJob>, ChunkEnd) {
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
-    while chunk.len() < CHUNK_JOBS && bytes < CHUNK_BYTES {
-        match jobs.next() {
-            Some(Ok(job)) => {
-                bytes += job.payload.len() + job.attributes.len();
-                chunk.push(job);
-            }
-            Some(Err(error)) => return (chunk, ChunkEnd::Invalid(error)),
-            None => return (chunk, ChunkEnd::Exhausted),
-        }
-    }
-    (chunk, ChunkEnd::Full)
-}
-
-impl Shared {
-    async fn push_all(&self, mut jobs: Jobs<'_>) -> Result<PushSummary, PushAllError> {
-        let mut confirmed = PushSummary::default();
-        loop {
-            let (chunk, end) = next_chunk(&mut jobs);
-            if !chunk.is_empty() {
-                confirmed = self.push_chunk(chunk, confirmed).await?;
-            }
-            match end {
-                ChunkEnd::Full => {}
-                ChunkEnd::Exhausted => return Ok(confirmed),
-                ChunkEnd::Invalid(source) => {
-                    return Err(PushAllError { confirmed, in_doubt: Vec::new(), source });
+        let mut invalid = None;
+        Box::new(std::iter::from_fn(move || {
+            let (mut chunk, mut bytes) = (Vec::new(), 0);
+            while invalid.is_none() && chunk.len() < CHUNK_JOBS && bytes < CHUNK_BYTES {
+                match jobs.next() {
+                    Some(Ok(job)) => {
+                        bytes += job.payload.len() + job.attributes.len();
+                        chunk.push(job);
+                    }
+                    Some(Err(error)) => invalid = Some(error),
+                    None => break,
                 }
             }
+            if chunk.is_empty() { invalid.take().map(Err) } else { Some(Ok(chunk)) }
+        }))
+    }
+}
+
+/// Chunks of jobs, none of them empty. An invalid push ends its chunk, and is the next item.
+///
+/// The iterator's type is erased because the compiler can't prove that a future is `Send` if it holds a closure whose
+/// argument is a reference.
+pub(crate) type Chunks<'a> = Box<dyn Iterator<Item = Result<Vec<NewJob>, PushError>> + Send + 'a>;
+
+impl Shared {
+    async fn push_all(&self, chunks: Chunks<'_>) -> Result<PushSummary, PushAllError> {
+        let mut confirmed = PushSummary::default();
+        for chunk in chunks {
+            let chunk =
+                chunk.map_err(|source| PushAllError { confirmed, in_doubt: Vec::new(), source })?;
+            confirmed = self.push_chunk(chunk, confirmed).await?;
         }
+        Ok(confirmed)
     }
 
     /// Stores a chunk, and adds its jobs to `confirmed`.

@@ -13,7 +13,7 @@ pub(super) enum CallKind {
 /// the store's `call` and `signals` methods. This is a macro because a ledger's rows borrow from the store's
 /// transaction.
 macro_rules! job_store_by_ledger {
-    ($store:ty) => {
+    ($store:ty, $location:literal) => {
         const _: () = {
             use std::pin::Pin;
 
@@ -23,6 +23,10 @@ macro_rules! job_store_by_ledger {
             };
 
             impl JobStore for $store {
+                fn storage_location(&self) -> Option<String> {
+                    Some($location.to_owned())
+                }
+
                 fn push<'a>(
                     &'a self,
                     queue: &'a QueueInfo,

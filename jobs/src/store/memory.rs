@@ -120,7 +120,7 @@ fn random_up_to<R: Runtime>(rt: &R, max: Duration) -> Duration {
     max.mul_f64(rt.entropy() as f64 / u64::MAX as f64)
 }
 
-job_store_by_ledger!(MemoryStore);
+job_store_by_ledger!(MemoryStore, "memory");
 
 impl fmt::Debug for MemoryStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -220,6 +220,13 @@ pub trait JobStore: Send + Sync + 'static {
         let _ = (queue, query);
         unsupported(Feature::Groups)
     }
+
+    /// Says where the jobs are, such as `Redis`, so that a database store can reject another store's queue in a user's
+    /// transaction. `None` means unknown, as for a user's wrapper, and is never rejected.
+    #[doc(hidden)]
+    fn storage_location(&self) -> Option<String> {
+        None
+    }
 }
 
 fn unsupported<'a, T: Send + 'a>(feature: Feature) -> StoreFuture<'a, T> {
@@ -322,5 +329,9 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
         query: GroupQuery,
     ) -> StoreFuture<'a, Vec<GroupStatus>> {
         (**self).groups(queue, query)
+    }
+
+    fn storage_location(&self) -> Option<String> {
+        (**self).storage_location()
     }
 }

@@ -32,6 +32,10 @@ impl JobStore for PostgresJobs {
         matches!(feature, Feature::Control | Feature::Groups | Feature::Steps)
     }
 
+    fn storage_location(&self) -> Option<String> {
+        Some(format!("the PostgreSQL schema {:?}", self.client.database.schema.name()))
+    }
+
     fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
         Box::pin(async move {
             let result = pushes::push_all(&self.client, queue, vec![job]).await?.pop();

@@ -3,9 +3,12 @@
 use std::error::Error;
 use std::fmt;
 
-use mtaio_core::{Retryable, provide_verdict};
+use futures_util::future::BoxFuture;
+use mtaio_core::{ConfigError, Retryable, provide_verdict};
 use mtaio_jobs::store::{End, Ended, NewJob, QueueInfo, StoreError};
-use mtaio_jobs::{Job, JobExt, JobQueue, Push, PushError};
+use mtaio_jobs::{Job, JobExt, JobQueue, Push, PushAllError, PushError, transactional};
+use serde::Deserialize;
+use serde_json::Value;
 
 use super::client::CLIENT_VERSION;
 use super::reply::{self, Full};
@@ -14,7 +17,7 @@ use super::{PostgresJobs, request};
 use crate::driver::{Connection, Param};
 use crate::error::PostgresError;
 
-/// The SQLSTATE code that `finish_in` in `sql/v1/jobs/transactions.sql` raises.
+/// The SQLSTATE code that `finish_in` in `sql/routines/jobs/transactions.sql` raises.
 const JOB_LOST: &str = "MT003";
 
 impl PostgresJobs {
@@ -29,8 +32,8 @@ impl PostgresJobs {
     ///
     /// # Errors
     ///
-    /// If the job is invalid or the queue [is full](PushError::is_full), the transaction stays usable. After an error from
-    /// PostgreSQL, it has to be rolled back.
+    /// If the job is invalid, the queue belongs to another store or schema, or it [is full](PushError::is_full), the
+    /// transaction stays usable. After an error from PostgreSQL, it has to be rolled back.
     ///
     /// # Cancel safety
     ///
@@ -41,22 +44,114 @@ impl PostgresJobs {
         transaction: &mut impl Connection,
         push: Push<'_, T>,
     ) -> Result<String, PushError> {
-        let (queue, job) = push.into_new_job()?;
-        match self.append(transaction, queue, &job).await {
+        let queue = transactional::queue_of(&push);
+        let info = transactional::settings_in(queue, self)?;
+        let (_, job) = push.into_new_job()?;
+        match self.append(transaction, info, std::slice::from_ref(&job)).await {
             Ok(()) => Ok(job.id),
-            Err(source) => Err(PushError::Store { id: job.id, source }),
+            Err(stop) => Err(transactional::push_failed(queue, job.id, stop.error)),
         }
     }
 
+    /// Pushes many jobs of one queue inside your transaction, in order, and returns how many there were.
+    ///
+    /// It is much faster than calling [`push_in`](Self::push_in) for each, and follows the same rules: the count includes
+    /// duplicates, which are dropped after the commit. Like [`JobQueue::push_all`], it encodes and sends one chunk of up to
+    /// 1,000 jobs or about 1 MiB at a time.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio_jobs::JobQueue;
+    /// use mtaio_postgres::PostgresJobs;
+    /// use mtaio_postgres::driver::Connection;
+    ///
+    /// async fn invite(
+    ///     store: &PostgresJobs,
+    ///     tx: &mut impl Connection,
+    ///     mails: &JobQueue<String>,
+    ///     to: &[String],
+    /// ) -> anyhow::Result<()> {
+    ///     store.push_all_in(tx, to.iter().map(|to| mails.push(to).key(to))).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`PushAllError`] at the first push that fails. If that job is invalid or the queue is full, the transaction stays
+    /// usable, and has the first `confirmed.total()` jobs: commit it to keep them. After an error from PostgreSQL, it has
+    /// to be rolled back, so no job is in doubt.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the first jobs may be part of the transaction.
+    #[must_use = "nothing is pushed until it is awaited"]
+    #[doc(alias = "bulk")]
+    pub fn push_all_in<'a, T, I>(
+        &'a self,
+        transaction: &'a mut impl Connection,
+        pushes: I,
+    ) -> BoxFuture<'a, Result<usize, PushAllError>>
+    where
+        T: Sync + 'static,
+        I: IntoIterator<Item = Push<'a, T>>,
+        I::IntoIter: Send + 'a,
+    {
+        let mut pushes = pushes.into_iter().peekable();
+        let Some(queue) = pushes.peek().map(transactional::queue_of) else {
+            return Box::pin(async { Ok(0) });
+        };
+        let chunks = transactional::chunks(queue, pushes);
+        Box::pin(async move {
+            let failed = transactional::push_all_failed;
+            let info = transactional::settings_in(queue, self).map_err(|e| failed(0, e.into()))?;
+            let mut appended = 0;
+            for chunk in chunks {
+                let chunk = chunk.map_err(|error| failed(appended, error))?;
+                if let Err(stop) = self.append(transaction, info, &chunk).await {
+                    let id = chunk.get(stop.appended).map(|job| job.id.clone()).unwrap_or_default();
+                    let error = transactional::push_failed(queue, id, stop.error);
+                    return Err(failed(appended + stop.appended, error));
+                }
+                appended += chunk.len();
+            }
+            Ok(appended)
+        })
+    }
+
+    /// Appends jobs in order, up to the first one that is too large or that a limit rejects.
     async fn append(
         &self,
         transaction: &mut impl Connection,
         queue: &QueueInfo,
-        job: &NewJob,
-    ) -> Result<(), StoreError> {
-        request::check_size(job)?;
+        jobs: &[NewJob],
+    ) -> Result<(), Stop> {
+        let too_large = jobs.iter().enumerate().find_map(|(appended, job)| {
+            request::check_size(job).err().map(|error| Stop { appended, error })
+        });
+        let jobs = too_large.as_ref().map_or(jobs, |stop| &jobs[..stop.appended]);
+        if !jobs.is_empty() {
+            let rejected = self.send(transaction, queue, jobs).await;
+            let rejected = rejected.map_err(|error| Stop { appended: 0, error })?;
+            if let Some(Rejected { full, appended }) = rejected {
+                return Err(Stop { appended, error: full.into() });
+            }
+        }
+        too_large.map_or(Ok(()), Err)
+    }
+
+    async fn send(
+        &self,
+        transaction: &mut impl Connection,
+        queue: &QueueInfo,
+        jobs: &[NewJob],
+    ) -> Result<Option<Rejected>, StoreError> {
         let mut request = request::queue(queue);
-        request["job"] = request::new_job(job);
+        match jobs {
+            [job] => request["job"] = request::new_job(job),
+            _ => request["jobs"] = Value::from_iter(jobs.iter().map(request::new_job)),
+        }
         let request = request.to_string();
         let schema = &self.client.database.schema;
         let sql = schema.qualify("select mtaio.push_in($1, $2)");
@@ -65,7 +160,7 @@ impl PostgresJobs {
         let reply = reply.map_err(|error| PostgresError::new(error, schema))?;
         self.client.watch.record_activity();
         Upkeep::expect_commit(&self.client, queue);
-        reply::decode::<Option<Full>>(reply.as_deref())?.map_or(Ok(()), |full| Err(full.into()))
+        reply::decode(reply.as_deref())
     }
 
     /// Marks a running job as succeeded inside your transaction, so that the transaction's writes happen exactly once.
@@ -76,7 +171,8 @@ impl PostgresJobs {
     ///
     /// # Errors
     ///
-    /// [`FinishError::Lost`] if this attempt no longer holds the job. After any error, the transaction can't commit.
+    /// [`FinishError::Lost`] if this attempt no longer holds the job, and [`FinishError::Invalid`] if the queue belongs to
+    /// another store or schema. After any error, the transaction can't commit.
     ///
     /// # Cancel safety
     ///
@@ -88,6 +184,9 @@ impl PostgresJobs {
         job: &Job<T>,
     ) -> Result<(), FinishError> {
         let Ended { start, end } = job.outcome_on_success();
+        // With another store's queue, the statement gets no fencing token, so that it fails and aborts the transaction.
+        let wrong_store = transactional::settings_in(queue, self).err();
+        let fence = i64::try_from(start.fence).ok().filter(|_| wrong_store.is_none());
         let result = if let End::Succeeded { result, .. } = end { Some(result) } else { None };
         let schema = &self.client.database.schema;
         let sql = schema.qualify("select mtaio.finish_in($1, $2, $3, $4, $5)");
@@ -95,10 +194,14 @@ impl PostgresJobs {
             CLIENT_VERSION,
             Param::Bytes(Some(queue.name().as_bytes())),
             Param::Bytes(Some(start.id.as_bytes())),
-            Param::Int(i64::try_from(start.fence).ok()),
+            Param::Int(fence),
             Param::Bytes(result.as_deref()),
         ];
-        match transaction.query(&sql, &params).await {
+        let result = transaction.query(&sql, &params).await;
+        if let Some(error) = wrong_store {
+            return Err(FinishError::Invalid(error));
+        }
+        match result {
             Ok(_) => Ok(()),
             Err(error) if error.sqlstate() == Some(JOB_LOST) => Err(FinishError::Lost),
             Err(error) => Err(FinishError::Postgres(PostgresError::new(error, schema))),
@@ -115,20 +218,27 @@ pub enum FinishError {
     /// The statement failed. Under `REPEATABLE READ` and `SERIALIZABLE`, a lost job can also appear as a serialization
     /// failure.
     Postgres(PostgresError),
+    /// The queue was built on another store, or on another schema.
+    Invalid(ConfigError),
 }
 
 impl fmt::Display for FinishError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Lost => "can't finish the job: this attempt no longer holds it",
-            Self::Postgres(_) => "can't finish the job in the transaction",
+            Self::Postgres(_) | Self::Invalid(_) => "can't finish the job in the transaction",
         })
     }
 }
 
 impl Error for FinishError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        provide_verdict(self, if let Self::Postgres(error) = self { Some(error) } else { None })
+        let source: Option<&(dyn Error + 'static)> = match self {
+            Self::Lost => None,
+            Self::Postgres(error) => Some(error),
+            Self::Invalid(error) => Some(error),
+        };
+        provide_verdict(self, source)
     }
 }
 
@@ -137,4 +247,19 @@ impl Retryable for FinishError {
     fn is_retryable(&self) -> bool {
         true
     }
+}
+
+/// Why a job wasn't appended, and how many were appended before it.
+struct Stop {
+    appended: usize,
+    error: StoreError,
+}
+
+/// The reply of `mtaio.push_in` when a limit rejects a job.
+#[derive(Deserialize)]
+struct Rejected {
+    #[serde(flatten)]
+    full: Full,
+    #[serde(default)]
+    appended: usize,
 }

@@ -126,6 +126,10 @@ impl RedisJobs {
 }
 
 impl JobStore for RedisJobs {
+    fn storage_location(&self) -> Option<String> {
+        Some("Redis".to_owned())
+    }
+
     fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
         Box::pin(self.push_job(queue, job))
     }

@@ -152,7 +152,7 @@ impl FileStore {
     }
 }
 
-job_store_by_ledger!(FileStore);
+job_store_by_ledger!(FileStore, "a file");
 
 impl fmt::Debug for FileStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,0 +1,45 @@
+//! What `mtaio-postgres` needs to push and finish jobs inside a user's transaction, past the queue's [`JobStore`].
+
+use mtaio_core::ConfigError;
+
+use crate::push_all::Chunks;
+use crate::store::{JobStore, QueueInfo, StoreError};
+use crate::{JobQueue, Push, PushAllError, PushError, PushSummary};
+
+/// Returns the queue that a push is for.
+pub const fn queue_of<'a, T>(push: &Push<'a, T>) -> &'a JobQueue<T> {
+    push.queue
+}
+
+/// Returns a queue's settings, unless it is known to keep its jobs somewhere other than `store` does.
+pub fn settings_in<'a, T>(
+    queue: &'a JobQueue<T>,
+    store: &impl JobStore,
+) -> Result<&'a QueueInfo, ConfigError> {
+    match queue.shared.store.storage_location() {
+        Some(found) if store.storage_location().is_some_and(|expected| expected != found) => {
+            let value = format!("{:?} in {found}", queue.name());
+            Err(ConfigError::new("queue", value, "a queue in this store's schema"))
+        }
+        _ => Ok(&queue.shared.info),
+    }
+}
+
+/// Encodes pushes in the chunks of [`JobQueue::push_all`].
+pub fn chunks<'a, T: 'static>(
+    queue: &'a JobQueue<T>,
+    pushes: impl Iterator<Item = Push<'a, T>> + Send + 'a,
+) -> Chunks<'a> {
+    queue.encode_chunks(pushes, "the queue of the first push")
+}
+
+/// Counts a rejected push in the queue's statistics, and returns its error.
+pub fn push_failed<T>(queue: &JobQueue<T>, id: String, source: StoreError) -> PushError {
+    queue.shared.push_failed(id, source)
+}
+
+/// Returns the error for a push that failed after `appended` others, with no job in doubt.
+pub const fn push_all_failed(appended: usize, source: PushError) -> PushAllError {
+    let confirmed = PushSummary { new: appended, duplicates: 0 };
+    PushAllError { confirmed, in_doubt: Vec::new(), source }
+}
