@@ -5,9 +5,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 
+use crate::abandoned::{COUNT_RUNNING, Calls};
 use crate::driver::{Connection, DriverError, Param, Pool};
 use crate::error::{PostgresError, needs_new_connection};
 use crate::schema::Schema;
@@ -18,6 +20,9 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a migration may take, including the wait for another instance's.
 const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How often a call that waits for abandoned calls to end counts them again.
+const RECOUNT_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The first column of a statement's first row.
 pub(crate) type Reply = Option<Vec<u8>>;
 
@@ -27,6 +32,7 @@ pub(crate) struct Database {
     pub(crate) schema: Schema,
     pub(crate) timeout: Duration,
     pool: Arc<dyn DynPool>,
+    calls: Arc<Calls>,
 }
 
 impl Database {
@@ -36,6 +42,7 @@ impl Database {
             schema: Schema::default(),
             timeout: DEFAULT_TIMEOUT,
             pool: Arc::new(pool),
+            calls: Arc::new(Calls::new(rt.entropy())),
         }
     }
 
@@ -66,14 +73,69 @@ impl Database {
         };
         let mut in_flight = InFlight(None);
         let connection = in_flight.0.insert(acquired.map_err(classify)?);
-        let Either::Left((result, _)) = select(connection.query(sql, params), timer).await else {
-            return Err(PostgresError::TimedOut { timeout, had_connection: true });
+        let mut stalled = None;
+        let result = {
+            let run = pin!(self.run(&mut **connection, sql, params, &mut stalled));
+            match select(run, timer).await {
+                Either::Left((result, _)) => Some(result),
+                Either::Right(_) => None,
+            }
+        };
+        let Some(result) = result else {
+            let timed_out = PostgresError::TimedOut { timeout, had_connection: true };
+            return Err(stalled.map_or(timed_out, PostgresError::stalled));
         };
         if !result.as_ref().is_err_and(needs_new_connection) {
-            // Return the connection to the pool.
-            drop(in_flight.0.take());
+            self.release(in_flight);
         }
         result.map_err(classify)
+    }
+
+    /// Runs `sql` as soon as few enough abandoned calls are running. Until then, `stalled` has their number.
+    async fn run(
+        &self,
+        connection: &mut dyn DynConnection,
+        sql: &str,
+        params: &[Param<'_>],
+        stalled: &mut Option<u64>,
+    ) -> Result<Reply, DriverError> {
+        loop {
+            *stalled = self.count_stalled(connection).await?;
+            if stalled.is_none() {
+                break;
+            }
+            self.rt.sleep(RECOUNT_INTERVAL).await;
+        }
+        let call = self.calls.start();
+        let result = connection.query(&self.calls.tagged(sql), params).await;
+        // Without a reply from the server, the statement may still be running.
+        if !result.as_ref().is_err_and(|error| error.sqlstate().is_none()) {
+            call.complete();
+        }
+        result
+    }
+
+    /// Returns how many abandoned calls are still running, if there are too many. It rarely has to ask the server.
+    async fn count_stalled(
+        &self,
+        connection: &mut dyn DynConnection,
+    ) -> Result<Option<u64>, DriverError> {
+        let Some(before) = self.calls.needs_count() else { return Ok(None) };
+        let running = match connection.query(COUNT_RUNNING, &[self.calls.tag()]).await {
+            Ok(reply) => reply.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes),
+            Err(error) if needs_new_connection(&error) => return Err(error),
+            // A role that can't read `pg_stat_activity` still has to get its work done.
+            Err(_) => None,
+        };
+        Ok(self.calls.record_count(before, running.unwrap_or(0)))
+    }
+
+    /// Returns the connection to the pool. If the pool checks it first, a silent connection is closed after the timeout.
+    fn release(&self, mut in_flight: InFlight) {
+        if let Some(release) = in_flight.0.take().and_then(DynConnection::begin_release) {
+            let timer = Box::pin(self.rt.sleep(self.timeout.min(DEFAULT_TIMEOUT)));
+            self.rt.spawn_detached("postgres release".into(), select(release, timer).map(drop));
+        }
     }
 }
 
@@ -116,6 +178,8 @@ trait DynConnection: Send {
     ) -> BoxFuture<'a, Result<Reply, DriverError>>;
 
     fn discard(self: Box<Self>);
+
+    fn begin_release(self: Box<Self>) -> Option<BoxFuture<'static, ()>>;
 }
 
 struct Pooled<P: Pool>(P::Connection);
@@ -131,5 +195,9 @@ impl<P: Pool> DynConnection for Pooled<P> {
 
     fn discard(self: Box<Self>) {
         P::discard(self.0);
+    }
+
+    fn begin_release(self: Box<Self>) -> Option<BoxFuture<'static, ()>> {
+        P::begin_release(self.0)
     }
 }

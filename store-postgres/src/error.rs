@@ -20,7 +20,7 @@ pub enum PostgresError {
         /// The name of the schema.
         schema: Box<str>,
     },
-    /// A newer release has migrated the schema.
+    /// A newer release has migrated the schema, which no longer serves this one.
     #[non_exhaustive]
     Newer {
         /// The version of the schema.
@@ -28,8 +28,8 @@ pub enum PostgresError {
         /// The version that this release uses.
         supported: u32,
     },
-    /// The server can't be reached, is not the primary, is overloaded or has cancelled the statement. The call may or may not
-    /// have taken effect.
+    /// The server can't be reached, is not the primary, is overloaded, has cancelled the statement or is still running
+    /// several calls that timed out. The call may or may not have taken effect.
     #[non_exhaustive]
     Unavailable {
         /// The cause.
@@ -53,7 +53,7 @@ pub enum PostgresError {
     },
 }
 
-/// The SQLSTATE codes that `require_version` in `sql/migrate.sql` raises.
+/// The SQLSTATE codes that `require_version` in `sql/routines/common.sql` raises.
 const OLDER_SCHEMA: &str = "MT001";
 const NEWER_SCHEMA: &str = "MT002";
 
@@ -85,6 +85,14 @@ impl PostgresError {
             }
             Some(_) => Self::Refused { source },
         }
+    }
+
+    /// The error of a call that was held back until its timeout, because `count` abandoned calls were still running.
+    pub(crate) fn stalled(count: u64) -> Self {
+        let source = DriverError::other(format!(
+            "the call was not sent, because PostgreSQL is still running {count} earlier calls that timed out or were cancelled: look in `pg_stat_activity` for a wait on a lock, the disk or a synchronous standby"
+        ));
+        Self::Unavailable { source }
     }
 }
 

@@ -12,6 +12,7 @@
 //! The logic lives in SQL functions, and your driver does the connecting, TLS, login and pooling. Enable the feature that
 //! names your driver's version, or implement the traits in [`driver`].
 
+mod abandoned;
 mod database;
 pub mod driver;
 mod error;
@@ -24,10 +25,10 @@ pub use self::jobs::{FinishError, PostgresJobs, PostgresJobsBuilder};
 pub use self::node::{PostgresNode, PostgresNodeBuilder};
 pub use self::schema::Schema;
 
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "_tests"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "_tests"))]
 #[doc = include_str!("../../docs/postgres.md")]
 struct Guide;

@@ -2,15 +2,19 @@
 //!
 //! | feature | [`Pool`] | [`Connection`] |
 //! | --- | --- | --- |
-//! | `sqlx-0_9` | `PgPool` | `PgConnection`, `PoolConnection`, `Transaction` |
+//! | `sqlx-0_8`, `sqlx-0_9` | `PgPool` | `PgConnection`, `PoolConnection`, `Transaction` |
 //! | `tokio-postgres-0_7` | | `Client`, `Transaction` |
 //! | `deadpool-postgres-0_15` | `Pool` | `Client`, `Transaction`, and tokio-postgres' types |
+//! | `diesel-async-0_10` | `deadpool::Pool<AsyncPgConnection>` | `AsyncPgConnection`, `deadpool::Object` |
 //!
-//! For another driver or an ORM, implement [`Connection`] on a wrapper type.
+//! For another driver or an ORM, implement [`Connection`] on a wrapper type. For another pool, implement [`Pool`] too. The
+//! guide, `mtaio::guide::postgres`, has an example of each.
 
 #[cfg(feature = "deadpool-postgres-0_15")]
 mod deadpool_postgres;
-#[cfg(feature = "sqlx-0_9")]
+#[cfg(feature = "diesel-async-0_10")]
+mod diesel_async;
+#[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
 mod sqlx;
 #[cfg(feature = "tokio-postgres-0_7")]
 mod tokio_postgres;
@@ -19,13 +23,16 @@ use std::error::Error;
 use std::fmt;
 use std::future::Future;
 
+use futures_util::future::BoxFuture;
+
 /// A connection or an open transaction.
 pub trait Connection: Send {
     /// Runs one statement, whose placeholders `$1`, `$2`, … stand for `params`, and returns the first column of its first
     /// row. That column is a `bytea`. The result is `None` if it is null or there is no row.
     ///
     /// The implementation must not open a transaction of its own, and must wait until the server has completed the whole
-    /// statement.
+    /// statement, not just until the first row: the commit follows the row, and can still fail. Report the server's errors
+    /// with [`DriverError::server`], since the stores act on their SQLSTATE codes.
     fn query(
         &mut self,
         sql: &str,
@@ -43,6 +50,14 @@ pub trait Pool: Send + Sync + 'static {
 
     /// Closes a connection instead of returning it to the pool, because its server didn't reply or is not the primary.
     fn discard(connection: Self::Connection);
+
+    /// Returns a connection to the pool. If that involves the server, it returns the rest as a future, which the store runs
+    /// in the background. Dropping the future must close the connection and free its slot.
+    #[doc(hidden)]
+    fn begin_release(connection: Self::Connection) -> Option<BoxFuture<'static, ()>> {
+        drop(connection);
+        None
+    }
 }
 
 /// A parameter of a statement. `None` is SQL's null.

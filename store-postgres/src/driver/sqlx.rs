@@ -1,64 +1,87 @@
-//! The adapter for sqlx.
+//! The adapters for sqlx.
 
-use sqlx::pool::PoolConnection;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Postgres, Row, Transaction};
+/// Implements the traits for one version of sqlx. `$statement` turns a `&str` into the argument of its `query` function.
+macro_rules! adapter {
+    ($sqlx:ident, $statement:path) => {
+        use futures_util::future::BoxFuture;
+        use $sqlx::pool::PoolConnection;
+        use $sqlx::{PgConnection, PgPool, Postgres, Row, Transaction};
 
-use super::{Connection, DriverError, Param, Pool};
+        use crate::driver::{Connection, DriverError, Param, Pool};
 
-impl Connection for PgConnection {
-    async fn query(
-        &mut self,
-        sql: &str,
-        params: &[Param<'_>],
-    ) -> Result<Option<Vec<u8>>, DriverError> {
-        // The only part of a statement that varies is the schema name, which is validated.
-        let mut query = sqlx::query(AssertSqlSafe(sql));
-        for param in params {
-            query = match *param {
-                Param::Int(value) => query.bind(value),
-                Param::Bytes(value) => query.bind(value),
-            };
+        impl Connection for PgConnection {
+            async fn query(
+                &mut self,
+                sql: &str,
+                params: &[Param<'_>],
+            ) -> Result<Option<Vec<u8>>, DriverError> {
+                let mut query = $sqlx::query($statement(sql));
+                for param in params {
+                    query = match *param {
+                        Param::Int(value) => query.bind(value),
+                        Param::Bytes(value) => query.bind(value),
+                    };
+                }
+                // `fetch_optional` may return before the commit, which follows the row.
+                let rows = query.fetch_all(self).await.map_err(convert)?;
+                rows.first().map_or(Ok(None), |row| row.try_get(0)).map_err(convert)
+            }
         }
-        let rows = query.fetch_all(self).await.map_err(convert)?;
-        rows.first().map_or(Ok(None), |row| row.try_get(0)).map_err(convert)
-    }
+
+        impl Connection for PoolConnection<Postgres> {
+            async fn query(
+                &mut self,
+                sql: &str,
+                params: &[Param<'_>],
+            ) -> Result<Option<Vec<u8>>, DriverError> {
+                PgConnection::query(self, sql, params).await
+            }
+        }
+
+        impl Connection for Transaction<'_, Postgres> {
+            async fn query(
+                &mut self,
+                sql: &str,
+                params: &[Param<'_>],
+            ) -> Result<Option<Vec<u8>>, DriverError> {
+                PgConnection::query(self, sql, params).await
+            }
+        }
+
+        impl Pool for PgPool {
+            type Connection = PoolConnection<Postgres>;
+
+            async fn acquire(&self) -> Result<Self::Connection, DriverError> {
+                Self::acquire(self).await.map_err(convert)
+            }
+
+            fn discard(connection: Self::Connection) {
+                drop(connection.detach());
+            }
+
+            /// Dropping the connection would spawn the same future, which pings the server without a timeout. sqlx hides
+            /// the method from its documentation, but has no other way to limit that ping.
+            fn begin_release(mut connection: Self::Connection) -> Option<BoxFuture<'static, ()>> {
+                Some(Box::pin(connection.return_to_pool()))
+            }
+        }
+
+        fn convert(error: $sqlx::Error) -> DriverError {
+            let reported = error.as_database_error().and_then(|error| {
+                error.code().map(|sqlstate| DriverError::server(&sqlstate, error.message()))
+            });
+            reported.unwrap_or_else(|| DriverError::other(error))
+        }
+    };
 }
 
-impl Connection for PoolConnection<Postgres> {
-    async fn query(
-        &mut self,
-        sql: &str,
-        params: &[Param<'_>],
-    ) -> Result<Option<Vec<u8>>, DriverError> {
-        PgConnection::query(self, sql, params).await
-    }
+#[cfg(feature = "sqlx-0_8")]
+mod v0_8 {
+    adapter!(sqlx_0_8, std::convert::identity);
 }
 
-impl Connection for Transaction<'_, Postgres> {
-    async fn query(
-        &mut self,
-        sql: &str,
-        params: &[Param<'_>],
-    ) -> Result<Option<Vec<u8>>, DriverError> {
-        PgConnection::query(self, sql, params).await
-    }
-}
-
-impl Pool for PgPool {
-    type Connection = PoolConnection<Postgres>;
-
-    async fn acquire(&self) -> Result<Self::Connection, DriverError> {
-        Self::acquire(self).await.map_err(convert)
-    }
-
-    fn discard(connection: Self::Connection) {
-        drop(connection.detach());
-    }
-}
-
-fn convert(error: sqlx::Error) -> DriverError {
-    let reported = error.as_database_error().and_then(|error| {
-        error.code().map(|sqlstate| DriverError::server(&sqlstate, error.message()))
-    });
-    reported.unwrap_or_else(|| DriverError::other(error))
+#[cfg(feature = "sqlx-0_9")]
+mod v0_9 {
+    // The only input in a statement is the schema name, which is validated.
+    adapter!(sqlx, sqlx::AssertSqlSafe);
 }

@@ -32,6 +32,7 @@ use crate::error::PostgresError;
 /// # Examples
 ///
 /// ```
+/// # #[cfg(feature = "sqlx-0_9")] {
 /// use mtaio_jobs::JobQueue;
 /// use mtaio_postgres::PostgresJobs;
 /// use sqlx::postgres::{PgPool, PgPoolOptions};
@@ -47,6 +48,7 @@ use crate::error::PostgresError;
 ///     tx.commit().await?;
 ///     Ok(())
 /// }
+/// # }
 /// ```
 #[derive(Clone)]
 pub struct PostgresJobs {
