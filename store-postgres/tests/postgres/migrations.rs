@@ -1,9 +1,61 @@
 //! Schema names and migrations.
 
-use futures_util::future::try_join_all;
-use mtaio_postgres::{PostgresError, Schema};
+use std::time::Duration;
+
+use futures_util::future::{join, try_join_all};
+use mtaio::RuntimeExt;
+use mtaio::lease::Once;
+use mtaio_jobs::JobQueue;
+use mtaio_postgres::{PostgresError, PostgresJobs, PostgresNode, Schema};
+use mtaio_tokio::Tokio;
 
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
+
+/// A timeout that even an overloaded machine does not reach.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The migration of a release that replaces the routines, and serves clients down to `oldest_client`.
+pub(crate) fn later_release(schema: &Schema, version: u32, oldest_client: u32) -> String {
+    let mut script = schema.migration_sql();
+    for (text, today, later) in [
+        ("installed >= ", 2, version),
+        ("require_version(", 2, version),
+        ("stable as 'select ", 2, version),
+        ("oldest_client constant int := ", 1, oldest_client),
+    ] {
+        assert_eq!(script.matches(&format!("{text}{today}")).count(), 1, "{text}");
+        script = script.replace(&format!("{text}{today}"), &format!("{text}{later}"));
+    }
+    script
+}
+
+/// Starts a server with a schema of version 1 and some jobs.
+fn version_1() -> Server {
+    let server = Server::start();
+    server.restore(include_str!("../data/schema_1.sql"));
+    server
+}
+
+async fn until(server: &Server, condition: &str) -> anyhow::Result<()> {
+    let rt = Tokio::current()?;
+    let wait = async {
+        while server.sql(&format!("select {condition}")) != "t" {
+            rt.sleep(Duration::from_millis(10)).await;
+        }
+    };
+    Ok(mtaio::time::timeout(&rt, PATIENCE, wait).await?)
+}
+
+/// A database that has a version never gets other SQL under the same number.
+#[test]
+fn a_change_to_the_sql_raises_the_version() {
+    let script = Schema::default().migration_sql();
+    let code =
+        script.lines().flat_map(|line| line.split("--").next()).flat_map(str::split_whitespace);
+    let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = code.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fnv);
+    assert_eq!(hash, 0x690b_cbf7_af58_98d5, "raise `VERSION` in schema.rs, and update this hash");
+}
 
 #[test]
 fn a_schema_name_is_a_plain_identifier() {
@@ -31,26 +83,175 @@ async fn instances_migrate_concurrently_at_every_isolation_level() -> anyhow::Re
             client.batch_execute(&format!("set default_transaction_isolation = '{level}'")).await?;
         }
         try_join_all(clients.iter_mut().map(|client| schema.migrate(client))).await?;
-        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "1");
+        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "2");
     }
     Ok(())
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn the_script_runs_in_psql_and_a_newer_schema_is_rejected() -> anyhow::Result<()> {
+async fn the_script_runs_in_psql_and_a_schema_that_no_longer_serves_us_is_rejected()
+-> anyhow::Result<()> {
     let server = Server::shared();
     let schema = Schema::new("user")?;
     server.sql(&schema.migration_sql());
     let mut connection = sqlx_pool(&server.url(), 1).acquire().await?;
     schema.migrate(&mut connection).await?;
 
-    server.sql(r#"create or replace function "user".schema_version() returns int language sql as 'select 7'"#);
+    server.sql(&later_release(&schema, 7, 3));
     let error = schema.migrate(&mut connection).await.expect_err("the schema is newer");
-    assert!(matches!(error, PostgresError::Newer { found: 7, supported: 1, .. }), "{error:?}");
+    assert!(matches!(error, PostgresError::Newer { found: 7, supported: 2, .. }), "{error:?}");
     assert_eq!(
         error.to_string(),
-        "the PostgreSQL schema has version 7, expected 1: use a newer release"
+        "the PostgreSQL schema has version 7, expected 2: use a newer release"
     );
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_later_release_replaces_the_routines_and_we_keep_working() -> anyhow::Result<()> {
+    let (rt, server, schema) = (Tokio::current()?, Server::shared(), unique_schema());
+    let pool = deadpool(&server.url(), 2);
+    let store = PostgresJobs::builder(pool.clone()).schema(schema.clone()).timeout(PATIENCE);
+    let store = store.build(&rt)?;
+    store.migrate().await?;
+    let mut client = pool.get().await?;
+    let later = later_release(&schema, 3, 2).replace("'the queue is full:", "'fixed:");
+    // An open transaction that has pushed doesn't hold up a change to the routines.
+    let queue = JobQueue::<u32>::builder("jobs").max_jobs(3).build(&rt, store.clone())?;
+    let mut tx = client.transaction().await?;
+    store.push_in(&mut tx, queue.push(&1)).await?;
+    server.sql(&later);
+    store.push_in(&mut tx, queue.push(&2)).await?;
+    tx.commit().await?;
+
+    store.migrate().await?;
+    queue.push(&3).await?;
+    assert_eq!(queue.counts().await?.waiting, 3);
+    let name = schema.name();
+    let error = client.batch_execute(&format!("select {name}.push('jobs', '4')")).await;
+    assert!(format!("{error:?}").contains("fixed: 3 jobs"), "{error:?}");
+
+    let node = PostgresNode::builder(pool).schema(schema).timeout(PATIENCE).build(&rt)?;
+    let once = Once::builder(&node, "reports").timeout(PATIENCE).build(&rt)?;
+    assert!(once.claim("a").await?.is_some());
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_migrated_schema_equals_a_new_one_and_keeps_its_owner() -> anyhow::Result<()> {
+    let (rt, server) = (Tokio::current()?, Server::start());
+    server.sql("create role app login; grant create on database postgres to app");
+    let dump = include_str!("../data/schema_1.sql");
+    server.restore(&format!("set role app;\n{dump}"));
+    let store = PostgresJobs::builder(deadpool(&server.url_as("app"), 1)).timeout(PATIENCE);
+    let queue = JobQueue::<u32>::builder("jobs").build(&rt, store.build(&rt)?)?;
+    let error = queue.counts().await.expect_err("the schema is old").to_string();
+    assert!(error.contains("is missing or older than version 2: call `migrate`"), "{error}");
+
+    // A superuser's migration tool runs it, and gets its settings back.
+    let script = Schema::default().migration_sql();
+    let settings = "select current_user, current_setting('lock_timeout')";
+    assert_eq!(server.sql(&format!("{script}{settings}")), "postgres|0");
+    queue.push(&1).await?;
+
+    server.sql("drop sequence mtaio.queue_gauge_1");
+    let definitions = || {
+        let dump = server.dump(&["--schema-only"]);
+        // The lines with a backslash have a random key.
+        Vec::from_iter(dump.lines().filter(|line| !line.starts_with('\\')).map(str::to_owned))
+    };
+    let migrated = definitions();
+    server.sql(&format!("drop schema mtaio cascade; set role app;\n{script}"));
+    assert_eq!(migrated, definitions());
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn calls_of_version_1_that_wait_for_the_migration_go_on_after_it() -> anyhow::Result<()> {
+    let server = version_1();
+    let pool = deadpool(&server.url(), 3);
+    let (mut migrator, worker, user) = (pool.get().await?, pool.get().await?, pool.get().await?);
+    // The call mustn't give up on an overloaded machine.
+    server.sql("alter function mtaio._run_call set lock_timeout = 0");
+    let call = r#"call mtaio.call(1, '{"op": "counts", "is_write": false, "queue": "jobs", "settings": {}}', null)"#;
+    let push = |id| {
+        format!(
+            "begin isolation level repeatable read; select mtaio.push('jobs', '1', id => '{id}'); commit"
+        )
+    };
+    // Both sessions have compiled the old routines.
+    worker.batch_execute(call).await?;
+    user.batch_execute(&push("before")).await?;
+
+    let mut tx = migrator.transaction().await?;
+    Schema::default().migrate(&mut tx).await?;
+    let commit = async {
+        until(&server, "count(*) = 2 from pg_locks where not granted").await?;
+        anyhow::Ok(tx.commit().await?)
+    };
+    let during = push("during");
+    let old = join(worker.batch_execute(call), user.batch_execute(&during));
+    let ((called, pushed), committed) = join(old, commit).await;
+    committed?;
+    called?;
+    pushed?;
+
+    user.batch_execute(&push("after")).await?;
+    worker.batch_execute(call).await?;
+    let admitted = "select count(*) from mtaio.job where id in ('before', 'during', 'after')";
+    assert_eq!(server.sql(admitted), "3");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_migration_lets_others_pass_while_it_waits_for_a_long_transaction() -> anyhow::Result<()>
+{
+    let server = version_1();
+    let pool = deadpool(&server.url(), 3);
+    let (mut migrator, long, other) = (pool.get().await?, pool.get().await?, pool.get().await?);
+    long.batch_execute("begin; select mtaio.push('jobs', '1', id => 'long')").await?;
+
+    let pass = async {
+        until(&server, "count(*) = 1 from pg_stat_activity where wait_event = 'PgSleep'").await?;
+        for _ in 0..20 {
+            other
+                .batch_execute("select pg_sleep(0.02), mtaio.push('jobs', '2', key => 'other')")
+                .await?;
+        }
+        assert_eq!(server.sql("select mtaio.schema_version()"), "1");
+        anyhow::Ok(long.batch_execute("commit").await?)
+    };
+    let schema = Schema::default();
+    let (migrated, passed) = join(schema.migrate(&mut migrator), pass).await;
+    passed?;
+    migrated?;
+    assert_eq!(
+        server.sql("select count(*) from mtaio.jobs where id = 'long' or key = 'other'"),
+        "21"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_migration_that_never_gets_its_locks_fails_and_changes_nothing() -> anyhow::Result<()> {
+    let server = version_1();
+    let pool = deadpool(&server.url(), 2);
+    let (migrator, long) = (pool.get().await?, pool.get().await?);
+    long.batch_execute("begin; select mtaio.push('jobs', '1')").await?;
+    let impatient = Schema::default().migration_sql().replace("+ '30s'", "+ '300ms'");
+    let error = migrator.batch_execute(&impatient).await.expect_err("the tables are in use");
+    assert_eq!(
+        error.as_db_error().map(|error| error.message()),
+        Some(
+            r#"can't migrate the schema "mtaio": other transactions have kept its tables in use for 30 s"#
+        )
+    );
+    assert_eq!(server.sql("select mtaio.schema_version()"), "1");
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use mtaio_jobs::{JobQueue, JobState, Priority};
 
-use super::{Setup, builder, run_all};
+use super::{Setup, builder, run_all, until};
 
 impl Setup<'_> {
     /// Returns the SQLSTATE and the message with which a statement fails.
@@ -29,7 +29,8 @@ async fn a_trigger_commits_its_row_and_its_job_or_neither() -> anyhow::Result<()
          insert into mtaio.orders values (1), (2), (1)",
     );
     let queue = setup.build(builder().max_jobs(2));
-    assert_eq!(queue.counts().await?.waiting, 2);
+    // A push stores the queue's limits, even if it is rejected.
+    assert!(queue.push(&3).await.is_err_and(|error| error.is_full()));
 
     assert_eq!(
         setup.error_of("insert into mtaio.orders values (3)").await,
@@ -111,5 +112,20 @@ async fn the_view_shows_jobs_as_text() -> anyhow::Result<()> {
          jobs|\\x00|waiting|t|g|high|0||2\n\
          jobs|in the inbox|delayed|||normal|0|t|3"
     );
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_view_hides_the_state_of_schedules() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let queue = setup.queue();
+    let _schedule = queue.schedule("0 0 1 1 *", "yearly", |_| 1).start()?;
+    until(&setup.rt, "the schedule is registered", async || setup.rows("job") == 1).await;
+    // The marker that `Overlap::Skip` keeps for a run.
+    setup.push_raw("jobs (runs of yearly)", "yearly 2027-01-01T00:00:00Z", 100);
+    assert_eq!(setup.rows("job"), 2);
+    setup.build(JobQueue::builder("mine (runs of today)")).push(&1).await?;
+    assert_eq!(setup.sql("select queue from mtaio.jobs"), "mine (runs of today)");
     Ok(())
 }

@@ -17,6 +17,7 @@ const SETTINGS: &str = "
     fsync = off
     shared_buffers = 32MB
     max_connections = 200
+    wal_level = logical
 ";
 
 /// A cluster in a temporary folder, whose superuser `postgres` needs no password. It is stopped and deleted when the handle
@@ -126,6 +127,21 @@ impl Server {
     pub(crate) fn sql(&self, statements: &str) -> String {
         let options = ["--no-psqlrc", "--quiet", "--no-align", "--tuples-only"];
         run(self.command("psql").args(options).arg(self.url()).args(["-c", statements]))
+    }
+
+    /// Returns what `pg_dump` prints with these options.
+    #[allow(dead_code, reason = "the webhook example doesn't use it")]
+    pub(crate) fn dump(&self, options: &[&str]) -> String {
+        run(self.command("pg_dump").args(options).arg(self.url()))
+    }
+
+    /// Runs a script such as a dump, in which each statement commits by itself.
+    #[allow(dead_code, reason = "the webhook example doesn't use it")]
+    pub(crate) fn restore(&self, script: &str) {
+        let file = self.folder.join(unique_name("script"));
+        fs::write(&file, script).expect("the script can be written");
+        let options = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--file"];
+        run(self.command("psql").args(options).arg(file).arg(self.url()));
     }
 
     fn command(&self, name: &str) -> Command {
