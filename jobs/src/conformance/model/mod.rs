@@ -239,8 +239,18 @@ impl Model {
         }
     }
 
+    /// A store may push a successor only after the remaining outcomes of the call, so those belong to the same event.
+    fn all_ended(&mut self, outcomes: &[Ended], span: Span) {
+        let mut has_successor = false;
+        for ended in outcomes {
+            self.turn += u64::from(!has_successor);
+            let job = self.jobs.get(&ended.start.id);
+            has_successor |= job.is_some_and(|job| job.successor.is_some());
+            self.ended(ended, span);
+        }
+    }
+
     fn ended(&mut self, Ended { start, end }: &Ended, span: Span) {
-        self.turn += 1;
         let Some(job) = self.jobs.get_mut(&start.id) else { return };
         if !matches!(job.place, Place::Running { fence, .. } if fence == start.fence) {
             return;

@@ -16,7 +16,7 @@ impl Model {
         limit: usize,
         span: Span,
     ) -> Checked {
-        ended.iter().for_each(|ended| self.ended(ended, span));
+        self.all_ended(ended, span);
         check(taken.len() <= limit, || format!("{} jobs exceed the limit", taken.len()))?;
         for job in taken {
             self.started(job, span).map_err(|message| format!("job {}: {message}", job.id))?;
