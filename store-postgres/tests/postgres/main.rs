@@ -5,4 +5,8 @@
 mod jobs;
 mod migrations;
 mod node;
+mod old_release;
+mod process;
+mod proxy;
 mod server;
+mod stalls;
