@@ -210,12 +210,18 @@ impl Explore {
         seed: u64,
         f: impl FnOnce(Sim) -> F,
     ) -> (Report, Result<F::Output, Failure>) {
+        let (ran, output) = self.once(seed).run(self.settings, root_name(), f);
+        let report = ran.report.clone();
+        match output {
+            Ok(output) => (report, Ok(output)),
+            Err(finding) => (report, Err(Failure::new(Some(seed), finding, ran.report))),
+        }
+    }
+
+    fn once(&self, seed: u64) -> Once {
         let choices = Choices::from_seed(seed);
         let choices = if self.record { choices.recorded() } else { choices };
-        let once = Once { choices, cancel: None, records_steps: false };
-        let (ran, output) = once.run(self.settings, root_name(), f);
-        let report = ran.report.clone();
-        (report, output.map_err(|finding| Failure::new(Some(seed), finding, ran.report)))
+        Once { choices, cancel: None, records_steps: false }
     }
 
     /// Runs the schedule that `replay` describes, with these settings. They must match the settings under which the

@@ -4,8 +4,7 @@
 //! and its cooperative budget is never refilled. A scenario that uses none of these works there, so it isn't rejected.
 
 use std::backtrace::Backtrace;
-use std::cell::{Cell, RefCell};
-use std::io::{self, Write};
+use std::cell::RefCell;
 
 use mtaio_runtime::TaskName;
 
@@ -17,33 +16,34 @@ pub(crate) const NEEDS_TOKIO: &str = "`tokio::spawn`, `tokio::time` and `tokio::
     can't run in a simulation. Use `rt.spawn`, `rt.sleep`, `mtaio::time::timeout` and `mtaio_sim::net` instead, or \
     test this code with `#[tokio::test(start_paused = true)]` and no simulation";
 
+/// The modules in which tokio polls futures. The thread of a `spawn_blocking` call has none of them on its stack, and
+/// blocks no runtime.
+const POLLING_MODULES: [&str; 4] = [
+    "tokio::runtime::context::",
+    "tokio::runtime::park::",
+    "tokio::runtime::runtime::",
+    "tokio::runtime::scheduler::",
+];
+
 /// Whether this is tokio's panic message for a missing runtime.
 pub(crate) fn needs_tokio(message: &str) -> bool {
     message.contains("context of a Tokio 1.x runtime")
 }
 
-/// Whether the simulation whose root task is named `root` was started from inside a tokio runtime.
+/// Whether the simulation whose root task is named `root` blocks a tokio runtime. Call it only to explain a failure.
 ///
 /// This crate links no runtime, so it can't ask tokio and looks at the call stack instead. That is slow, so the answer
-/// is cached for all runs from one call site. The check finds nothing in a stripped binary, but it only affects what is
-/// printed.
+/// is cached for all runs from one call site, such as those that shrink a schedule. The check finds nothing in a
+/// stripped binary, but it only affects what is printed.
 pub(crate) fn is_inside_tokio(root: &TaskName) -> bool {
     thread_local!(static LAST: RefCell<Option<(TaskName, bool)>> = const { RefCell::new(None) });
     LAST.with_borrow_mut(|last| match last {
         Some((name, is_inside)) if name == root => *is_inside,
         _ => {
-            let is_inside = Backtrace::force_capture().to_string().contains("tokio::runtime::");
+            let stack = Backtrace::force_capture().to_string();
+            let is_inside = POLLING_MODULES.iter().any(|module| stack.contains(module));
             *last = Some((root.clone(), is_inside));
             is_inside
         }
     })
-}
-
-/// Warns once per test, because a run may pass merely because a tokio timeout never fired.
-pub(crate) fn warn_if_inside_tokio(test: &str, root: &TaskName) {
-    thread_local!(static HAS_WARNED: Cell<bool> = const { Cell::new(false) });
-    if is_inside_tokio(root) && !HAS_WARNED.replace(true) {
-        // Write to stderr directly, because the test harness hides `eprintln!` output from passing tests.
-        let _ = writeln!(io::stderr(), "mtaio-sim: warning in `{test}`: {INSIDE_TOKIO}");
-    }
 }

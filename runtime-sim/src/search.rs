@@ -10,7 +10,7 @@ use crate::choice::Choices;
 use crate::driver::{self, Ran};
 use crate::environment::{self, Plan};
 use crate::failure::{Diagnosis, Failure, Finding, Shortest};
-use crate::inside_tokio::{is_inside_tokio, warn_if_inside_tokio};
+use crate::inside_tokio::is_inside_tokio;
 use crate::panic_hook::without_output;
 use crate::settings::Settings;
 use crate::shared::Shared;
@@ -33,34 +33,37 @@ impl Once {
         name: TaskName,
         f: impl FnOnce(Sim) -> F,
     ) -> (Ran, Result<F::Output, Finding>) {
+        let mut output = None;
+        let slot = &mut output;
+        let root = Box::new(|sim| -> Root<'_> { Box::pin(async { *slot = Some(f(sim).await) }) });
+        let (ran, verdict) = self.run_erased(settings, name, root);
+        match (verdict, output) {
+            (Err(finding), _) => (ran, Err(finding)),
+            (Ok(()), Some(output)) => (ran, Ok(output)),
+            (Ok(()), None) => unreachable!("a run without a finding ends by its output"),
+        }
+    }
+
+    /// Not generic, so that it is compiled only once however many simulations a program has.
+    fn run_erased<'a>(
+        self,
+        settings: Settings,
+        name: TaskName,
+        root: Box<dyn FnOnce(Sim) -> Root<'a> + 'a>,
+    ) -> (Ran, Result<(), Finding>) {
         let cancel = self.cancel.map(|(cancel, at)| CancelPlan::new(cancel, at));
         let shared = Arc::new(Shared::new(settings, self.choices, cancel, self.records_steps));
-        let mut output = None;
-        let scenario = async { output = Some(f(Sim::new(&shared)).await) };
-        let (ran, verdict) = driver::run(&shared, Box::pin(scenario), name.clone());
-        let verdict = check_for_tokio(&name, &ran, verdict);
-        let output = verdict.map(|()| {
-            output.unwrap_or_else(|| unreachable!("a run without a finding ends by its output"))
-        });
-        (ran, output)
+        let (ran, verdict) = driver::run(&shared, root(Sim::new(&shared)), name.clone());
+        let explain = |finding| Finding { is_inside_tokio: is_inside_tokio(&name), ..finding };
+        (ran, verdict.map_err(explain))
     }
-}
-
-/// Mentions a surrounding tokio runtime in the failure, or warns about it if a tokio timer could have fired.
-fn check_for_tokio(
-    root: &TaskName,
-    ran: &Ran,
-    verdict: Result<(), Finding>,
-) -> Result<(), Finding> {
-    verdict.map_err(|finding| Finding { is_inside_tokio: is_inside_tokio(root), ..finding })?;
-    if let Some(test) = test_name().filter(|_| ran.report.at > Instant::ZERO) {
-        warn_if_inside_tokio(&test, root);
-    }
-    Ok(())
 }
 
 /// A type-erased scenario, so that the search is compiled only once however many scenarios a program explores.
-pub(crate) type Scenario<'a> = dyn Fn(Sim) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a;
+pub(crate) type Scenario<'a> = dyn Fn(Sim) -> Root<'a> + 'a;
+
+/// The future of a run's root task.
+type Root<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 /// The search for a failure, over all runs of an exploration.
 pub(crate) struct Search<'a> {

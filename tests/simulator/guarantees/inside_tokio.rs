@@ -1,10 +1,8 @@
 //! Mixing a simulation with tokio gives a message that names the cause and the fix.
 
-use std::env;
-use std::process::Command;
+use std::future::pending;
 use std::time::Duration;
 
-use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 
 const INSIDE: &str = "Start the simulation from a plain `#[test]`";
@@ -27,6 +25,17 @@ async fn a_stall_inside_tokio_names_the_runtime() {
     assert!(report.contains(INSIDE), "{report}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_runtime_is_named_only_if_the_simulation_blocks_it() {
+    let deadlock = || Sim::try_run(0, |_rt| pending::<()>()).unwrap_err().to_string();
+    let in_block_on = deadlock();
+    assert!(in_block_on.contains(INSIDE), "{in_block_on}");
+    let in_task = tokio::spawn(async move { deadlock() }).await.unwrap();
+    assert!(in_task.contains(INSIDE), "{in_task}");
+    let in_blocking_pool = tokio::task::spawn_blocking(deadlock).await.unwrap();
+    assert!(!in_blocking_pool.contains(INSIDE), "{in_blocking_pool}");
+}
+
 #[test]
 fn tokio_spawn_and_timers_name_their_replacements() {
     let calls: [fn(); 2] =
@@ -36,27 +45,4 @@ fn tokio_spawn_and_timers_name_their_replacements() {
         assert!(report.contains("Use `rt.spawn`, `rt.sleep`"), "{report}");
         assert!(!report.contains(INSIDE), "{report}");
     }
-}
-
-#[tokio::test]
-#[ignore = "run by `a_run_that_passes_inside_tokio_prints_a_warning`"]
-async fn tokio_timeout_around_a_simulated_sleep() {
-    for seed in 0..3 {
-        let _ = Sim::run(seed, |rt| {
-            tokio::time::timeout(Duration::from_secs(1), rt.sleep(Duration::from_secs(60)))
-        });
-    }
-}
-
-#[test]
-fn a_run_that_passes_inside_tokio_prints_a_warning() {
-    let warnings = |test: &str| {
-        let mut command = Command::new(env::current_exe().unwrap());
-        let output = command.args([test, "--include-ignored"]).output().unwrap();
-        let (stdout, stderr) = (output.stdout.escape_ascii(), output.stderr.escape_ascii());
-        assert!(stdout.to_string().contains(" 1 passed"), "{stdout}");
-        stderr.to_string().matches(INSIDE).count()
-    };
-    assert_eq!(warnings("tokio_timeout_around_a_simulated_sleep"), 1);
-    assert_eq!(warnings("a_panic_that_was_handled_is_listed_in_a_later_failure"), 0);
 }
