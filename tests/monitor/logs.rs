@@ -21,10 +21,10 @@ use mtaio_runtime::Instant;
 use mtaio_sim::Sim;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::with_default;
 use tracing::{Event, Metadata, Subscriber};
 
 use crate::common::ms;
+use crate::subscriber::set_subscriber;
 
 /// Keeps each event as a line: its level, the spans around it, its message and its fields.
 #[derive(Clone, Default)]
@@ -91,12 +91,8 @@ impl Subscriber for Log {
 /// Runs a scenario, and returns the lines and the spans.
 fn logged<F: Future<Output = ()>>(scenario: impl FnOnce(Sim) -> F) -> (Vec<String>, Vec<String>) {
     let log = Log::default();
-    with_default(log.clone(), || {
-        // Tests without a subscriber run concurrently with this one, and may have disabled the
-        // callsites.
-        tracing::callsite::rebuild_interest_cache();
-        Sim::run(0, scenario);
-    });
+    let _guard = set_subscriber(log.clone());
+    Sim::run(0, scenario);
     let state = std::mem::take(&mut *log.0.lock().unwrap());
     (state.lines, state.spans)
 }

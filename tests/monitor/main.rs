@@ -33,6 +33,9 @@ mod reference;
 mod registry;
 mod signals;
 mod stats;
+#[cfg(feature = "tracing")]
+#[path = "../common/subscriber.rs"]
+mod subscriber;
 mod system;
 mod threads;
 mod traces;

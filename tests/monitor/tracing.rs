@@ -8,8 +8,9 @@ use mtaio::monitor::{Collection, Monitor, Profiler, Registry, Severity};
 use mtaio_sim::Sim;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::with_default;
 use tracing::{Event, Metadata, Subscriber};
+
+use crate::subscriber::set_subscriber;
 
 /// A subscriber that records everything as text.
 #[derive(Clone, Default)]
@@ -73,7 +74,8 @@ fn a_panic_of_a_collector_is_an_event() {
         assert_eq!(calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed), 0, "on purpose");
     };
     registry.register(collector).expect("it does not panic yet");
-    with_default(told.clone(), || registry.gather());
+    let _guard = set_subscriber(told.clone());
+    registry.gather();
     let lines = told.lines();
     assert!(
         lines.len() == 1 && lines[0].starts_with("ERROR event message=a collector panicked"),
@@ -84,16 +86,12 @@ fn a_panic_of_a_collector_is_an_event() {
 #[test]
 fn an_alert_is_an_event_with_a_level_by_severity() {
     let told = Told::default();
-    with_default(told.clone(), || {
-        // Tests without a subscriber run concurrently with this one, and may have disabled the
-        // callsites.
-        tracing::callsite::rebuild_interest_cache();
-        Sim::run(0, |rt| async move {
-            let monitor = Monitor::builder(&rt).without_system().build().expect("it makes sense");
-            for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
-                monitor.alert(severity, "too \"many\" errors");
-            }
-        });
+    let _guard = set_subscriber(told.clone());
+    Sim::run(0, |rt| async move {
+        let monitor = Monitor::builder(&rt).without_system().build().expect("it makes sense");
+        for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
+            monitor.alert(severity, "too \"many\" errors");
+        }
     });
     let lines: Vec<_> = told.lines().into_iter().filter(|line| line.contains("many")).collect();
     assert_eq!(lines.len(), 3, "{lines:?}");
@@ -107,16 +105,15 @@ fn an_alert_is_an_event_with_a_level_by_severity() {
 #[test]
 fn a_span_is_entered_for_each_poll() {
     let told = Told::default();
-    with_default(told.clone(), || {
-        Sim::run(0, |rt| async move {
-            let profiler = Profiler::new(&rt);
-            let inner = profiler.clone();
-            let work = async {
-                rt.yield_now().await;
-                inner.span("inner").run(|| ());
-            };
-            profiler.span("outer").trace(work).await;
-        });
+    let _guard = set_subscriber(told.clone());
+    Sim::run(0, |rt| async move {
+        let profiler = Profiler::new(&rt);
+        let inner = profiler.clone();
+        let work = async {
+            rt.yield_now().await;
+            inner.span("inner").run(|| ());
+        };
+        profiler.span("outer").trace(work).await;
     });
     let lines: Vec<_> = told.lines().into_iter().map(|line| named(&line)).collect();
     let expected =

@@ -13,6 +13,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
 use crate::common::{Body, get};
+use crate::subscriber::set_subscriber;
 
 /// The fields of the spans of requests.
 #[derive(Clone, Default)]
@@ -50,16 +51,15 @@ impl Visit for Spans {
 #[test]
 fn the_span_of_a_request_names_its_host_and_its_key() {
     let spans = Spans::default();
-    tracing::subscriber::with_default(spans.clone(), || {
-        Sim::run(0, |rt| async move {
-            let http = service_fn(async |_: Request<Body>| {
-                Ok::<_, std::io::Error>(http::Response::new(Body::default()))
-            });
-            let layer = ClientLayer::new(&rt).unwrap();
-            layer.wrap(http).send(get()).await.unwrap();
-            let keyed = layer.key_by(|_: &Parts| "customer 7".to_owned());
-            keyed.wrap(http).send(get()).await.unwrap();
+    let _guard = set_subscriber(spans.clone());
+    Sim::run(0, |rt| async move {
+        let http = service_fn(async |_: Request<Body>| {
+            Ok::<_, std::io::Error>(http::Response::new(Body::default()))
         });
+        let layer = ClientLayer::new(&rt).unwrap();
+        layer.wrap(http).send(get()).await.unwrap();
+        let keyed = layer.key_by(|_: &Parts| "customer 7".to_owned());
+        keyed.wrap(http).send(get()).await.unwrap();
     });
     let fields = spans.0.lock().unwrap().join(" ");
     assert_eq!(fields, r#"host="a.test" host="a.test" key="customer 7""#);

@@ -12,3 +12,6 @@ mod idempotency;
 #[cfg(feature = "tracing")]
 mod log;
 mod server;
+#[cfg(feature = "tracing")]
+#[path = "../../../tests/common/subscriber.rs"]
+mod subscriber;

@@ -48,6 +48,8 @@ mod simulated;
 mod spans;
 mod steps;
 mod stores;
+#[path = "../../../tests/common/subscriber.rs"]
+mod subscriber;
 mod upgrades;
 #[allow(dead_code, reason = "the Redis tests use the rest")]
 mod witness;

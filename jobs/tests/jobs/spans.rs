@@ -10,10 +10,11 @@ use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
-use tracing::{Dispatch, Event, Metadata, Subscriber};
+use tracing::{Event, Metadata, Subscriber};
 
 use crate::proxy::Proxy;
 use crate::stores::{Notes, builder};
+use crate::subscriber::set_subscriber;
 
 /// Records the job spans that are created, entered and left, and the messages of events.
 struct Spans(Notes);
@@ -54,9 +55,7 @@ impl Subscriber for Spans {
 #[test]
 fn each_attempt_has_a_span_that_contains_its_handler() {
     let notes = Notes::default();
-    // With a single subscriber, `tracing` lets another test's thread disable the span for all threads.
-    let _second = Dispatch::new(Spans(Notes::default()));
-    let _guard = tracing::subscriber::set_default(Spans(notes.clone()));
+    let _guard = set_subscriber(Spans(notes.clone()));
     let name = Sim::run(0, async |sim| {
         let queue = builder("tests").max_attempts(2).build(&sim, MemoryStore::new()).unwrap();
         queue.push(&0).id("a").await.unwrap();
@@ -79,8 +78,7 @@ fn each_attempt_has_a_span_that_contains_its_handler() {
 #[test]
 fn an_unconfirmed_outcome_and_the_takeover_of_its_job_are_logged() {
     let notes = Notes::default();
-    let _second = Dispatch::new(Spans(Notes::default()));
-    let _guard = tracing::subscriber::set_default(Spans(notes.clone()));
+    let _guard = set_subscriber(Spans(notes.clone()));
     let count = |text: &str| notes.all().iter().filter(|note| note.starts_with(text)).count();
     Sim::run(0, async |sim| {
         let store = Proxy::new(MemoryStore::new());

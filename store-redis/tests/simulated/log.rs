@@ -17,6 +17,7 @@ use tracing::{Event, Metadata, Subscriber};
 
 use super::limit_client::{Client, Condition};
 use crate::common::ms;
+use crate::subscriber::set_subscriber;
 
 /// The fields of all events.
 #[derive(Clone, Default)]
@@ -55,22 +56,21 @@ impl Visit for Log {
 fn a_server_that_evicts_keys_is_reported_once() {
     for (policy, warning) in [(0, None), (1, Some("may evict")), (2, Some("allow `INFO`"))] {
         let log = Log::default();
-        tracing::subscriber::with_default(log.clone(), || {
-            Sim::run(0, |rt| async move {
-                let client = Client::new(&rt);
-                let (text, sha1) = (include_str!("../../src/may_evict.lua"), "any hash");
-                let answer = Reply::Array(vec![Reply::Integer(policy)]);
-                client.redis.script(text, sha1, move |_| answer.clone());
-                let rate = Rate::per_second(10).expect("a good rate");
-                let limiter = SharedRateLimiter::builder(&client, "calls", rate, 10).build(&rt);
-                let limiter = limiter.expect("good settings");
-                let once = Once::builder(&client, "reports").build(&rt).expect("good settings");
-                for id in ["monday", "tuesday"] {
-                    limiter.acquire().await.expect("it is admitted");
-                    drop(once.claim(id).await.expect("an answer"));
-                }
-                assert_eq!(limiter.stats().may_be_evicted, policy == 1);
-            });
+        let _guard = set_subscriber(log.clone());
+        Sim::run(0, |rt| async move {
+            let client = Client::new(&rt);
+            let (text, sha1) = (include_str!("../../src/may_evict.lua"), "any hash");
+            let answer = Reply::Array(vec![Reply::Integer(policy)]);
+            client.redis.script(text, sha1, move |_| answer.clone());
+            let rate = Rate::per_second(10).expect("a good rate");
+            let limiter = SharedRateLimiter::builder(&client, "calls", rate, 10).build(&rt);
+            let limiter = limiter.expect("good settings");
+            let once = Once::builder(&client, "reports").build(&rt).expect("good settings");
+            for id in ["monday", "tuesday"] {
+                limiter.acquire().await.expect("it is admitted");
+                drop(once.claim(id).await.expect("an answer"));
+            }
+            assert_eq!(limiter.stats().may_be_evicted, policy == 1);
         });
         let log = log.0.lock().expect("nothing panics in it");
         let expected = usize::from(warning.is_some());
@@ -85,20 +85,19 @@ fn a_server_that_evicts_keys_is_reported_once() {
 #[test]
 fn each_outage_of_a_lease_is_logged_once() {
     let log = Log::default();
-    tracing::subscriber::with_default(log.clone(), || {
-        Sim::run(0, |rt| async move {
-            let client = Client::new(&rt);
-            let lease = Lease::builder(&client, "work").build(&rt).expect("good settings");
-            for condition in [Condition::Refused, Condition::Well, Condition::Refused] {
-                client.set(condition);
-                for _ in 0..5 {
-                    let answer = lease.try_acquire().await;
-                    assert_eq!(answer.is_ok(), condition == Condition::Well);
-                    drop(answer);
-                    rt.sleep(ms(50)).await;
-                }
+    let _guard = set_subscriber(log.clone());
+    Sim::run(0, |rt| async move {
+        let client = Client::new(&rt);
+        let lease = Lease::builder(&client, "work").build(&rt).expect("good settings");
+        for condition in [Condition::Refused, Condition::Well, Condition::Refused] {
+            client.set(condition);
+            for _ in 0..5 {
+                let answer = lease.try_acquire().await;
+                assert_eq!(answer.is_ok(), condition == Condition::Well);
+                drop(answer);
+                rt.sleep(ms(50)).await;
             }
-        });
+        }
     });
     let log = log.0.lock().expect("nothing panics in it");
     assert_eq!(log.matches("NOPERM").count(), 2, "{log}");
@@ -113,27 +112,23 @@ fn outages_recoveries_and_pauses_of_shared_limits_are_logged_once() {
         (Fallback::Refuse, Fallback::Refuse),
     ] {
         let log = Log::default();
-        tracing::subscriber::with_default(log.clone(), || {
-            // Tests without a subscriber run concurrently with this one, and may have disabled the
-            // callsites.
-            tracing::callsite::rebuild_interest_cache();
-            Sim::run(0, |rt| async move {
-                let client = Client::new(&rt);
-                let calls = SharedRateLimiter::builder(&client, "calls", rate, 10);
-                let calls = calls.fallback(rate_fallback).build(&rt).expect("good settings");
-                let calls = calls.for_key("secret").expect("a short key");
-                let permits = SharedConcurrencyLimiter::builder(&client, "permits", 2);
-                let permits = permits.fallback(permits_fallback).build(&rt).expect("good settings");
-                for condition in [Condition::Refused, Condition::Well, Condition::Refused] {
-                    client.set(condition);
-                    for _ in 0..5 {
-                        rt.sleep(ms(2_000)).await;
-                        let _ = calls.acquire().await;
-                        drop(permits.acquire().await);
-                    }
+        let _guard = set_subscriber(log.clone());
+        Sim::run(0, |rt| async move {
+            let client = Client::new(&rt);
+            let calls = SharedRateLimiter::builder(&client, "calls", rate, 10);
+            let calls = calls.fallback(rate_fallback).build(&rt).expect("good settings");
+            let calls = calls.for_key("secret").expect("a short key");
+            let permits = SharedConcurrencyLimiter::builder(&client, "permits", 2);
+            let permits = permits.fallback(permits_fallback).build(&rt).expect("good settings");
+            for condition in [Condition::Refused, Condition::Well, Condition::Refused] {
+                client.set(condition);
+                for _ in 0..5 {
+                    rt.sleep(ms(2_000)).await;
+                    let _ = calls.acquire().await;
+                    drop(permits.acquire().await);
                 }
-                calls.pause_for(ms(3_000));
-            });
+            }
+            calls.pause_for(ms(3_000));
         });
         let log = log.0.lock().expect("nothing panics in it");
         for name in ["calls", "permits"] {

@@ -50,6 +50,9 @@ mod stream_faults;
 mod stream_settings;
 #[cfg(feature = "streams")]
 mod streams;
+#[cfg(feature = "tracing")]
+#[path = "../../../tests/common/subscriber.rs"]
+mod subscriber;
 mod watched;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/witness.rs"]

@@ -12,6 +12,8 @@ mod grpc;
 mod idempotency;
 mod rejections;
 mod server;
+#[path = "../../../../tests/common/subscriber.rs"]
+mod subscriber;
 
 use std::fmt::Debug;
 use std::io::{self, Write};
@@ -272,13 +274,10 @@ impl Write for Log {
 
 #[test]
 fn what_a_server_sends_is_not_logged() {
-    // With only one subscriber, `tracing` lets a thread without one disable callsites for the whole
-    // process.
-    let _other = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
-    let _logged = tracing::subscriber::set_default(subscriber);
+    let _guard = subscriber::set_subscriber(subscriber);
     mtaio_tokio::block_on(async |rt| {
         let evil = service_fn(async |_: Request<Bytes>| {
             let response = Response::builder().status(503).header("retry-after", "\"evil\" x=1");
