@@ -1,6 +1,7 @@
 //! Smol passes the conformance suite, on its global executor and on an executor of the test.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::thread;
 
@@ -21,7 +22,7 @@ impl Host for Global {
     type Runtime = Smol;
 
     fn run<F: Future>(&self, body: impl FnOnce(Smol) -> F) -> F::Output {
-        smol::block_on(body((self.handle)(Smol::global())))
+        block_on(Box::pin(body((self.handle)(Smol::global()))))
     }
 
     fn lacks(&self, capability: Capability) -> Option<&'static str> {
@@ -44,16 +45,25 @@ impl Host for Owner {
     fn run<F: Future>(&self, body: impl FnOnce(Smol) -> F) -> F::Output {
         let executor = Arc::new(Executor::new());
         let rt = (self.handle)(Smol::new(&executor));
-        let (running, stopped) = channel::bounded::<()>(1);
-        thread::scope(|scope| {
-            // Dropped even if the body panics, which stops the threads and ends the scope.
-            let _running = running;
-            for _ in 0..2 {
-                scope.spawn(|| smol::block_on(executor.run(stopped.recv())));
-            }
-            smol::block_on(body(rt))
-        })
+        drive(&executor, Box::pin(body(rt)))
     }
+}
+
+/// The future's type is erased, so that this isn't compiled again for each check.
+fn block_on<T>(future: Pin<Box<dyn Future<Output = T> + '_>>) -> T {
+    smol::block_on(future)
+}
+
+fn drive<T>(executor: &Executor<'static>, future: Pin<Box<dyn Future<Output = T> + '_>>) -> T {
+    let (running, stopped) = channel::bounded::<()>(1);
+    thread::scope(|scope| {
+        // Dropped even if the body panics, which stops the threads and ends the scope.
+        let _running = running;
+        for _ in 0..2 {
+            scope.spawn(|| smol::block_on(executor.run(stopped.recv())));
+        }
+        block_on(future)
+    })
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 use std::future::Future;
+use std::pin::Pin;
 
 use mtaio_runtime::conformance::{Capability, Erased, Host, Suite};
 use mtaio_tokio::{CurrentTokio, Tokio};
@@ -26,7 +27,7 @@ impl Host for Owner {
         let runtime = (self.builder)().worker_threads(2).enable_all().build();
         let runtime = runtime.expect("the system has threads for tokio");
         let rt = Tokio::new(runtime.handle().clone()).expect("it was built with timers");
-        runtime.block_on(body((self.handle)(rt)))
+        block_on(&runtime, body((self.handle)(rt)))
     }
 }
 
@@ -38,14 +39,19 @@ impl Host for Current {
 
     fn run<F: Future>(&self, body: impl FnOnce(CurrentTokio) -> F) -> F::Output {
         let runtime = (self.0)().worker_threads(2).enable_all().build();
-        runtime
-            .expect("the system has threads for tokio")
-            .block_on(async { body(CurrentTokio).await })
+        let runtime = runtime.expect("the system has threads for tokio");
+        block_on(&runtime, async { body(CurrentTokio).await })
     }
 
     fn lacks(&self, capability: Capability) -> Option<&'static str> {
         (capability == Capability::ForeignCalls).then_some("it finds no runtime on other threads")
     }
+}
+
+/// Erases the future's type, so that tokio's schedulers aren't compiled again for each check.
+fn block_on<T>(runtime: &tokio::runtime::Runtime, future: impl Future<Output = T>) -> T {
+    let future: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(future);
+    runtime.block_on(future)
 }
 
 #[test]

@@ -89,7 +89,12 @@ impl Host for TokioPaused {
 fn on_tokio<F: Future>(builder: &mut Builder, body: impl FnOnce(Tokio) -> F) -> F::Output {
     let runtime = builder.enable_time().build().expect("the system has threads for tokio");
     let rt = Tokio::new(runtime.handle().clone()).expect("it was built with timers");
-    runtime.block_on(body(rt))
+    runtime.block_on(erased(body(rt)))
+}
+
+/// Erases a future's type, so that a runtime's scheduler isn't compiled again for each test.
+fn erased<'a, F: Future + 'a>(future: F) -> Pin<Box<dyn Future<Output = F::Output> + 'a>> {
+    Box::pin(future)
 }
 
 /// Smol's global executor.
@@ -100,7 +105,7 @@ impl Host for SmolGlobal {
     type Rt = Smol;
 
     fn run<F: Future>(body: impl FnOnce(Smol) -> F) -> F::Output {
-        smol::block_on(body(Smol::global()))
+        smol::block_on(erased(body(Smol::global())))
     }
 }
 

@@ -39,19 +39,16 @@ pub fn is_soak() -> bool {
     std::env::var_os("MTAIO_SOAK").is_some_and(|value| value == "1")
 }
 
-/// Creates a `#[test]` for each scenario on each runtime: `tokio_current_thread::scenario`,
-/// `sim::scenario` and so on. Simulations run it with 100 seeds by default;
+/// Creates a `#[test]` for each scenario on each runtime: `sim::scenario` and those of
+/// [`on_every_real_runtime`]. Simulations run it with 100 seeds by default;
 /// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number.
 ///
 /// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is compiled once rather
-/// than four times. [`on_every_type`] is for components that are generic over the runtime's types.
+/// than for each runtime. [`on_every_type`] is for components that are generic over the runtime's types.
 macro_rules! on_every_runtime {
     (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
+        $crate::common::on_every_real_runtime! { $($scenario),+ }
         $crate::common::on_hosts! { $seeds; [$($scenario)+]
-            tokio_current_thread: $crate::common::Dyn<$crate::common::TokioCurrentThread>,
-            tokio_multi_thread: $crate::common::Dyn<$crate::common::TokioMultiThread>,
-            smol_global: $crate::common::Dyn<$crate::common::SmolGlobal>,
-            smol_own: $crate::common::Dyn<$crate::common::SmolOwn>,
             sim: $crate::common::Dyn<$crate::common::Sim>,
         }
     };
@@ -79,12 +76,17 @@ macro_rules! on_every_type {
 
 /// Like [`on_every_runtime`], without simulations: for scenarios that don't work there, such as a thread
 /// that waits for the clock.
+///
+/// By default it uses each runtime's usual configuration. `--cfg mtaio_all_hosts`, which `.ci/soak` sets, adds the others.
 macro_rules! on_every_real_runtime {
     ($($scenario:ident),+ $(,)?) => {
         $crate::common::on_hosts! { 1; [$($scenario)+]
-            tokio_current_thread: $crate::common::Dyn<$crate::common::TokioCurrentThread>,
             tokio_multi_thread: $crate::common::Dyn<$crate::common::TokioMultiThread>,
             smol_global: $crate::common::Dyn<$crate::common::SmolGlobal>,
+        }
+        #[cfg(mtaio_all_hosts)]
+        $crate::common::on_hosts! { 1; [$($scenario)+]
+            tokio_current_thread: $crate::common::Dyn<$crate::common::TokioCurrentThread>,
             smol_own: $crate::common::Dyn<$crate::common::SmolOwn>,
         }
     };
