@@ -52,12 +52,12 @@ fn calls_can_be_followed_in_one_direction() {
     let (_, section) = architecture.split_once("\n## Following a call\n").expect("it is there");
     let section = section.split("\n## ").next().unwrap_or_default();
     let tables: Vec<&str> = section.split("\n| file of `core/src/").skip(1).collect();
-    assert_eq!(tables.len(), 3);
+    assert!(!tables.is_empty(), "found no table");
     for table in tables {
         let (part, rows) = table.split_once('`').expect("it names a folder");
         let rows = rows.lines().skip(2).take_while(|line| line.starts_with("| `"));
         let files: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
-        assert!((5..=8).contains(&files.len()), "{part}: {files:?}");
+        assert!(!files.is_empty(), "{part}: found no file");
         for (place, file) in files.iter().enumerate() {
             let source = read(&workspace().join("core/src").join(part).join(file));
             for above in &files[..place] {

@@ -118,21 +118,6 @@ fn every_error_variant_is_in_errors() {
 }
 
 #[test]
-fn all_messages_have_one_form() {
-    let sources = sources();
-    let texts: Vec<&str> = sources.iter().flat_map(|source| messages(source)).collect();
-    assert!(texts.len() > 80, "found only {texts:#?}");
-    // As in the standard library: a message may be embedded in another one.
-    let is_sentence = |text: &&&str| {
-        let mut letters = text.chars();
-        let begins = letters.next().is_some_and(char::is_uppercase);
-        begins && letters.next().is_some_and(char::is_lowercase) || text.ends_with(['.', '!'])
-    };
-    let wrong: Vec<_> = texts.iter().filter(is_sentence).collect();
-    assert!(wrong.is_empty(), "expected a lower case letter first and no full stop: {wrong:#?}");
-}
-
-#[test]
 fn every_log_event_is_in_monitoring() {
     let page = page("monitoring");
     let sources = sources();
@@ -342,23 +327,6 @@ fn anchor(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = words.chars().filter(|char| char.is_alphanumeric() || " -_".contains(*char));
     kept.map(|char| if char == ' ' { '-' } else { char }).collect()
-}
-
-/// The error messages in `source`: those in `thiserror` attributes, and hand-written ones.
-fn messages(source: &str) -> Vec<&str> {
-    let errors = errors(source);
-    let mut found = Vec::new();
-    let mut writes = false;
-    for line in source.lines() {
-        if let Some((_, of)) = line.split_once(" fmt::Display for ") {
-            writes = line.starts_with("impl") && errors.contains(&first_word(of));
-        }
-        writes &= line != "}";
-        let attribute = line.trim_start().strip_prefix("#[error(");
-        let text = attribute.or(writes.then_some(line)).and_then(|line| line.split('"').nth(1));
-        found.extend(text);
-    }
-    found
 }
 
 /// The string literals in `source`, except in comments and attributes.

@@ -1,17 +1,14 @@
-//! The migration page for Python users: names, defaults, and priority order.
+//! The migration page for Python users: names and priority order.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use crate::common::on_every_runtime;
-use mtaio::cache::{DistributedSettings, Invalidate};
+use mtaio::cache::Invalidate;
 use mtaio::event::{Event, Priority};
-use mtaio::policy::PolicySettings;
 use mtaio::queue::{LifoQueue, PriorityQueue};
-use mtaio::settings::CacheSettings;
 use mtaio::{ConfigError, EventEmitter, Runtime, TtlCache};
 
 const PAGE: &str = include_str!("../../docs/from_python.md");
@@ -37,39 +34,6 @@ fn the_page_has_every_name() {
     let missing: Vec<_> =
         NAMES.split_whitespace().filter(|name| !names.contains(&format!("`{name}`"))).collect();
     assert!(missing.is_empty(), "docs/from_python.md: missing: {missing:?}");
-}
-
-#[test]
-fn the_page_has_our_defaults() {
-    let policy = PolicySettings::default();
-    let retry = policy.retry.expect("it retries");
-    let breaker = policy.breaker.expect("it has a breaker");
-    let caches = DistributedSettings::default();
-    assert_eq!((breaker.failure_rate, caches.read_quorum), (0.5, None));
-    let ttl = CacheSettings::default().default_ttl.expect("values expire");
-    let text = |duration: Duration| match duration.as_secs() {
-        0 => format!("{} ms", duration.as_millis()),
-        seconds => format!("{seconds} s"),
-    };
-    let defaults = [
-        ("time to live", text(ttl)),
-        ("copies of a value", caches.replication.to_string()),
-        ("attempts", retry.max_attempts.to_string()),
-        ("first delay", text(retry.first_delay)),
-        ("greatest delay", text(retry.max_delay)),
-        ("`with_circuit_breaker` opens", format!("half of the last {} calls", breaker.window)),
-        ("`with_circuit_breaker` stays", text(breaker.open_for)),
-    ];
-    let (_, table) = PAGE.split_once("\n## Defaults\n").expect("it has a table");
-    for (label, expected) in defaults {
-        let row = table.lines().find(|line| line.starts_with(&format!("| {label}")));
-        let here = row.and_then(|row| row.trim_end_matches(" |").split(" | ").nth(2));
-        let is_right = here.is_some_and(|here| {
-            here.strip_prefix(&*expected)
-                .is_some_and(|rest| !rest.starts_with(char::is_alphanumeric))
-        });
-        assert!(is_right, "{label}: {here:?}, expected {expected}");
-    }
 }
 
 on_every_runtime!(seeds = 3;

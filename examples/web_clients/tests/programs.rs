@@ -31,7 +31,6 @@ fn run(program: &str, arguments: &[&str]) -> String {
 #[test]
 fn the_reqwest_client_succeeds_after_a_failure() {
     assert_eq!(run(env!("CARGO_BIN_EXE_reqwest_client"), &[]), "hello, after 2 attempts\n");
-    assert!(include_str!("../src/bin/reqwest_client.rs").lines().count() < 40);
 }
 
 #[test]

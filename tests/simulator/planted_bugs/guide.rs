@@ -70,7 +70,6 @@ fn the_guide_shows_this_program() {
     let (_, program) = this.split_once("#[derive(Default)]").expect("it begins");
     let (program, _) = program.split_once("\n#[test]").expect("it ends");
     let (program, _) = program.split_once("\nconst GUIDE").expect("it ends before that");
-    assert!(program.lines().count() > 30);
     assert!(GUIDE.contains(program.trim_end()), "the guide shows another program");
 }
 

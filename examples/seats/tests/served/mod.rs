@@ -6,6 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
+use crate::PROGRAM;
+
 /// Long enough for the service to react.
 const SOON: Duration = Duration::from_millis(50);
 
@@ -81,8 +83,9 @@ fn read_response(stream: &mut TcpStream) -> String {
 }
 
 /// Tests the forms of requests that clients and proxies send.
-pub fn answers_ordinary_requests(program: &str) {
-    let service = Served::start(program, 256);
+#[test]
+fn ordinary_requests_are_answered() {
+    let service = Served::start(PROGRAM, 256);
     let ask = |line: &str, rest: &str| {
         service.ask(&format!("{line} HTTP/1.1\r\nhost: seats\r\nconnection: close\r\n{rest}"))
     };
@@ -103,8 +106,9 @@ pub fn answers_ordinary_requests(program: &str) {
 
 /// After a signal, requests in flight on persistent connections are answered, and the responses
 /// announce that the connection closes.
-pub fn finishes_requests_in_flight(program: &str) {
-    let service = Served::start(program, 1024);
+#[test]
+fn requests_in_flight_are_answered_after_a_signal() {
+    let service = Served::start(PROGRAM, 1024);
     let mut kept: Vec<_> = (0..20).map(|_| service.connect()).collect();
     for stream in &mut kept {
         stream.write_all(b"GET /seats/N102UW HTTP/1.1\r\nhost: seats\r\n\r\n").unwrap();
@@ -130,8 +134,9 @@ pub fn finishes_requests_in_flight(program: &str) {
 
 /// The first signal starts the graceful shutdown, including its delay. The second one ends the
 /// process.
-pub fn ends_at_once_after_a_second_signal(program: &str) {
-    let mut service = Served::start(&format!("{program} --pause 60"), 256);
+#[test]
+fn a_second_signal_ends_it_at_once() {
+    let mut service = Served::start(&format!("{PROGRAM} --pause 60"), 256);
     let ready = "GET /ready HTTP/1.1\r\nhost: seats\r\nconnection: close\r\n\r\n";
     service.terminate();
     while !service.ask(ready).starts_with("HTTP/1.1 503") {
@@ -142,8 +147,9 @@ pub fn ends_at_once_after_a_second_signal(program: &str) {
 }
 
 /// If the server stops, the process exits.
-pub fn ends_with_its_server(program: &str) {
-    let mut command = Command::new(program);
+#[test]
+fn it_ends_with_its_server() {
+    let mut command = Command::new(PROGRAM);
     let ended = command.args(["--serve", "127.0.0.1:0", "--end-server"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(1));
     let errors = String::from_utf8(ended.stderr).unwrap();
@@ -151,8 +157,9 @@ pub fn ends_with_its_server(program: &str) {
 }
 
 /// A service that ran out of file descriptors accepts again when some are free.
-pub fn accepts_again_after_running_out_of_files(program: &str) {
-    let service = Served::start(program, 40);
+#[test]
+fn it_accepts_again_after_running_out_of_files() {
+    let service = Served::start(PROGRAM, 40);
     let many: Vec<_> = (0..60).map(|_| service.connect()).collect();
     sleep(SOON);
     drop(many);
