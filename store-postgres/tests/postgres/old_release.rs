@@ -45,7 +45,7 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
     server.sql("create table orders (id bigint); create table effects (id bigint)");
     let mut old = Old::start(&rt, &server, FIRST_OLD_ID).await?;
     old.makes_progress().await;
-    let (new, old_routines) = (New::new(&rt, &server)?, server.sql(ROUTINES));
+    let (new, old_routines) = (New::connect(&rt, &server)?, server.sql(ROUTINES));
 
     // Opening the connections makes the first transactions slow, so measure from here on.
     old.longest_transaction();
@@ -182,7 +182,7 @@ struct New {
 }
 
 impl New {
-    fn new(rt: &Tokio, server: &Server) -> Result<Self> {
+    fn connect(rt: &Tokio, server: &Server) -> Result<Self> {
         let pool = |size| deadpool(&server.url(), size);
         let store = PostgresJobs::builder(pool(2)).timeout(PATIENCE).build(rt)?;
         let queue = JobQueue::builder("jobs").lease(PATIENCE).build(rt, store.clone())?;
