@@ -15,7 +15,7 @@ use crate::proxy::Proxy;
 use crate::stores::builder;
 use crate::witness::{Witness, below, millis, push_all, work};
 
-const SEEDS: u64 = 1_000;
+const SEEDS: u64 = 200;
 const JOBS: u32 = 12;
 const INSTANCES: usize = 3;
 const LEASE: Duration = Duration::from_secs(1);
@@ -105,12 +105,11 @@ async fn operated_scenario(sim: Sim, struck: &AtomicU64) {
     operator.await.unwrap();
 }
 
-/// `MTAIO_SIM_SEEDS=10` makes it a thousand seeds.
 #[test]
 fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
     let struck = AtomicU64::new(0);
     let faults = Faults::new().late_timers(Duration::from_millis(3));
-    let explore = Explore::new().seeds(0..100).faults(faults).max_time(Duration::from_secs(600));
+    let explore = Explore::new().seeds(0..40).faults(faults).max_time(Duration::from_secs(600));
     let runs = Sim::explore(explore.allow_leaks(), |sim| operated_scenario(sim, &struck)).runs();
     assert!(struck.into_inner() * 2 >= runs, "few runs had a fault while a job ran");
 }

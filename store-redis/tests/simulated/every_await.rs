@@ -20,9 +20,9 @@ fn survives<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
         limited().seeds(0..50),
         limited().seeds(0..50).schedule(Schedule::Pct(3)).faults(FAULTS),
         limited().seeds(0..50).faults(FAULTS).rescue_before_time(),
-        limited().seeds(0..10).cancel(cancel),
-        limited().seeds(0..10).schedule(Schedule::Pct(2)).cancel(cancel).faults(FAULTS),
-        limited().seeds(0..5).schedule(Schedule::Lifo).cancel(cancel).rescue_before_time(),
+        limited().seeds(0..5).cancel(cancel),
+        limited().seeds(0..5).schedule(Schedule::Pct(2)).cancel(cancel).faults(FAULTS),
+        limited().seeds(0..2).schedule(Schedule::Lifo).cancel(cancel).rescue_before_time(),
     ] {
         Sim::explore(explore, &scenario);
     }

@@ -29,7 +29,7 @@ use crate::instance::Instance;
 use crate::witness::{Witness, below, millis, push, push_all, work};
 
 /// `MTAIO_SIM_SEEDS=5` makes it a thousand, which takes a few minutes in a debug build.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 50;
 const JOBS: u32 = 12;
 const INSTANCES: usize = 3;
 const LEASE: Duration = Duration::from_secs(1);

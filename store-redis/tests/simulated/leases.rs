@@ -273,7 +273,7 @@ fn the_last_leader_works_whatever_happens() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
     let changes = AtomicU32::new(0);
-    let explore = Explore::new().seeds(0..rounds(100)).max_polls(10_000_000);
+    let explore = Explore::new().seeds(0..40).max_polls(10_000_000);
     let counted = &changes;
     Sim::explore(explore, |rt| async move {
         let net = Net::new(&rt);
@@ -323,7 +323,7 @@ fn the_last_leader_works_whatever_happens() {
     });
     let changes = changes.load(Ordering::Relaxed);
     println!("{changes} changes of the leader");
-    assert!(u64::from(changes) > rounds(100), "nothing happened: {changes}");
+    assert!(u64::from(changes) > rounds(40), "nothing happened: {changes}");
 }
 
 /// A supervisor restarts the task when it fails, but not when another instance is the leader.

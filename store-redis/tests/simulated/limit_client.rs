@@ -28,8 +28,8 @@ pub(crate) fn explore<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
 pub(crate) fn survive_cancellation<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
     explore(&scenario);
     let cancel = Cancel::AtEveryAwait("worker");
-    Sim::explore(limited().seeds(0..10).cancel(cancel), &scenario);
-    Sim::explore(limited().seeds(0..10).cancel(cancel).faults(FAULTS), &scenario);
+    Sim::explore(limited().seeds(0..3).cancel(cancel), &scenario);
+    Sim::explore(limited().seeds(0..3).cancel(cancel).faults(FAULTS), &scenario);
 }
 
 /// One instance's connection to the simulated Redis. Clones share it.

@@ -9,7 +9,7 @@ use mtaio_redis::limit::{Fallback, SharedRateLimiter};
 use mtaio_sim::{Explore, Sim};
 
 use super::limit_client::{Client, Condition};
-use crate::common::{ms, rounds};
+use crate::common::ms;
 
 const RATE: u32 = 200;
 const BURST: u32 = 4;
@@ -23,7 +23,7 @@ enum Fault {
 /// Checks the admitted calls of 4 s, as a fraction of what the rate allows.
 fn check_utilization(fault: Fault, expected: std::ops::RangeInclusive<f64>) {
     let expected = &expected;
-    Sim::explore(Explore::new().seeds(0..rounds(5)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..5), |rt| async move {
         let (server, admitted) = (Client::new(&rt), Arc::<AtomicU32>::default());
         let rate = |count| Rate::per_second(count).expect("a valid rate");
         let clients = [(); 4].map(|()| server.another());

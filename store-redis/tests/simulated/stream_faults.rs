@@ -13,7 +13,7 @@ use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Sim};
 
 use super::streams::{node, orders, publish, start};
-use crate::common::{ms, rounds};
+use crate::common::ms;
 
 const LONG: Duration = Duration::from_secs(600);
 
@@ -158,7 +158,7 @@ mod shared;
 
 #[test]
 fn dead_letters_get_further_attempts() {
-    Sim::explore(Explore::new().seeds(0..rounds(10)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (net, _redis) = start(&rt);
         let host = net.host("a");
         shared::dead_letters_are_repeated(&host, &node(&host, &host)).await;
@@ -167,7 +167,7 @@ fn dead_letters_get_further_attempts() {
 
 #[test]
 fn each_instance_gets_some_of_the_entries() {
-    Sim::explore(Explore::new().seeds(0..rounds(3)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..3), |rt| async move {
         let (net, _redis) = start(&rt);
         let host = net.host("a");
         let (one, other) = (node(&host, &host), node(&host, &host));

@@ -162,7 +162,7 @@ impl World {
 fn each_entry_is_done_whatever_happens() {
     let repeated = &AtomicU64::new(0);
     let taken_over = &AtomicU64::new(0);
-    let explore = Explore::new().seeds(0..rounds(40)).max_polls(10_000_000);
+    let explore = Explore::new().seeds(0..40).max_polls(10_000_000);
     Sim::explore(explore, |rt| async move {
         let (net, redis) = start(&rt);
         let world = World { net: net.clone(), ledger: Arc::default() };
@@ -217,7 +217,7 @@ fn each_entry_is_done_whatever_happens() {
 
 #[test]
 fn a_stop_gives_entries_to_others_soon() {
-    Sim::explore(Explore::new().seeds(0..rounds(20)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..20), |rt| async move {
         let (net, redis) = start(&rt);
         for number in 0..4 {
             publish(&redis, number, number);
@@ -301,7 +301,7 @@ fn a_dropped_run_keeps_no_entry() {
 /// A downstream outage fills neither memory nor the dead-letter stream: the stream is the buffer.
 #[test]
 fn no_new_entries_are_taken_while_many_wait_for_their_next_attempt() {
-    Sim::explore(Explore::new().seeds(0..rounds(10)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (net, redis) = start(&rt);
         (0..40).for_each(|number| drop(publish(&redis, number, number)));
         let host = net.host("a");

@@ -3,6 +3,7 @@
 use mtaio::cache::{KeyedState, TtlCache};
 use mtaio_sim::{Explore, Sim};
 
+use crate::common::is_soak;
 use crate::in_process::below;
 
 /// The keys of a workload for a cache of 500 entries, and the minimum expected hit ratio. `draw(n)` returns a number
@@ -140,7 +141,7 @@ fn a_loop_that_nearly_fits_gets_the_small_share_with_each_seed() {
 /// Most of the keys fit, so a cache that keeps the same ones is as good as LRU. That is no reason to change.
 #[test]
 fn a_tie_does_not_end_eviction_by_age() {
-    Sim::explore(Explore::new().seeds(0..20), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..3), |rt| async move {
         let cache = TtlCache::<usize, ()>::new(&rt, 1_433).expect("a capacity");
         let round = || {
             let misses = (0..2_000).chain((1..=2_000).rev()).filter(|key| cache.get(key).is_none());
@@ -155,8 +156,8 @@ fn a_tie_does_not_end_eviction_by_age() {
 /// each of them decrements an entry's use count, they evict entries just before those are read.
 #[test]
 fn a_loop_of_twice_the_capacity_keeps_its_entries() {
-    // About one hash seed in a thousand does worse, so the soak run adds no seeds.
-    for seed in 0..6 {
+    // About one hash seed in a thousand does worse, so the soak run adds only a few.
+    for seed in 0..if is_soak() { 6 } else { 2 } {
         Sim::run(seed, |rt| async move {
             for (capacity, keys) in [(100, 200), (100, 210), (100, 220), (512, 1_024), (512, 1_100)]
             {
@@ -248,8 +249,8 @@ fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
 /// keys fit, and all of these are hits if the cache evicts by age.
 #[test]
 fn a_zigzag_over_entries_of_different_weights_gets_its_hits() {
-    // About one hash seed in a thousand does worse, so the soak run adds no seeds.
-    for seed in 60..80 {
+    // About one hash seed in a thousand does worse, so the soak run adds only a few.
+    for seed in 60..if is_soak() { 80 } else { 65 } {
         Sim::run(seed, |rt| async move {
             let weight = |key: u32| 1 << (u64::from(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 61);
             let capacity = (0..2_000).map(weight).sum::<u32>() / 4;

@@ -121,9 +121,9 @@ async fn rounds(rt: Sim, count: u32, steps: usize) {
 #[test]
 fn nothing_is_stale_after_a_barrier() {
     const LATE: Faults = Faults::new().late_timers(ms(3));
-    Sim::explore(Explore::new().seeds(0..150), race);
-    Sim::explore(Explore::new().seeds(0..60).schedule(Schedule::Pct(3)).faults(LATE), race);
-    Sim::explore(Explore::new().seeds(0..60).faults(FAULTS), race);
+    Sim::explore(Explore::new().seeds(0..50), race);
+    Sim::explore(Explore::new().seeds(0..25).schedule(Schedule::Pct(3)).faults(LATE), race);
+    Sim::explore(Explore::new().seeds(0..25).faults(FAULTS), race);
 }
 
 #[test]

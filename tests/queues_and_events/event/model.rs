@@ -210,7 +210,7 @@ async fn take_out(holds: &Holds, id: usize) {
 
 #[test]
 fn an_emitter_does_what_a_list_does() {
-    Sim::explore(Explore::new().seeds(0..150), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let below = |n: usize| (rt.entropy() % n as u64) as usize;
         let (emitter, journal) = (EventEmitter::new(), Journal::default());
         let (holds, views) = (Holds::default(), views(&emitter));

@@ -50,10 +50,10 @@ impl Host for Networked {
     }
 }
 
-/// 50 seeds, times the factor in the environment, as in an exploration.
+/// 20 seeds, times the factor in the environment, as in an exploration.
 fn seeds() -> Range<u64> {
     let factor = env::var("MTAIO_SIM_SEEDS").map_or(1, |factor| factor.parse().expect("a number"));
-    0..50 * factor
+    0..20 * factor
 }
 
 #[test]

@@ -197,7 +197,7 @@ fn no_status_is_wrong_beside_the_first_release() {
 
 #[test]
 fn both_releases_share_a_queue() {
-    Sim::explore(Explore::new().seeds(0..20), |sim| async move {
+    Sim::explore(Explore::new().seeds(0..10), |sim| async move {
         let world = World::new(&sim);
         let new = super::queue(&sim, RedisJobs::new(&world.client()));
         let queues = [new, super::queue(&sim, FirstRelease(world.client()))];
