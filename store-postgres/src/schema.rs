@@ -36,7 +36,7 @@ const ROUTINES: &[&str] = &[
 struct Step {
     /// The schema version that introduced it.
     version: u32,
-    /// Creates new objects, before the routines. It must not lock an existing table.
+    /// Creates new objects, before the routines. It must not block any query.
     create: &'static [&'static str],
     /// Changes existing objects, after the routines. It is retried if a lock isn't available.
     alter: &'static str,

@@ -1,8 +1,9 @@
 //! Schema names and migrations.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use futures_util::future::{join, try_join_all};
+use futures_util::future::{join, try_join, try_join_all};
 use mtaio::RuntimeExt;
 use mtaio::lease::Once;
 use mtaio_jobs::JobQueue;
@@ -54,7 +55,7 @@ fn a_change_to_the_sql_raises_the_version() {
         script.lines().flat_map(|line| line.split("--").next()).flat_map(str::split_whitespace);
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let hash = code.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fnv);
-    assert_eq!(hash, 0x690b_cbf7_af58_98d5, "raise `VERSION` in schema.rs, and update this hash");
+    assert_eq!(hash, 0xce0f_a3e1_7b5b_d721, "raise `VERSION` in schema.rs, and update this hash");
 }
 
 #[test]
@@ -253,5 +254,30 @@ async fn a_migration_that_never_gets_its_locks_fails_and_changes_nothing() -> an
         )
     );
     assert_eq!(server.sql("select mtaio.schema_version()"), "1");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_migration_gets_through_transactions_that_always_overlap() -> anyhow::Result<()> {
+    let server = version_1();
+    let pool = deadpool(&server.url(), 5);
+    let is_migrated = Cell::new(false);
+    let user = async |number: u32| {
+        let client = pool.get().await?;
+        let sleep = 0.15 + f64::from(number) * 0.04;
+        let push = format!("select mtaio.push('jobs', '1'), pg_sleep({sleep})");
+        while !is_migrated.get() {
+            client.batch_execute(&push).await?;
+        }
+        anyhow::Ok(())
+    };
+    let migrate = async {
+        until(&server, "count(*) = 4 from pg_stat_activity where wait_event = 'PgSleep'").await?;
+        let migrated = Schema::default().migrate(&mut pool.get().await?).await;
+        is_migrated.set(true);
+        anyhow::Ok(migrated?)
+    };
+    try_join(try_join_all((0..4).map(user)), migrate).await?;
     Ok(())
 }

@@ -15,23 +15,24 @@ create or replace function mtaio._epoch() returns bigint language sql as $$
   end
 $$;
 
--- Returns the current epoch, and begins one after a restart, a failover, a restore or a move.
+-- Returns the current epoch, and begins one after a restart, a failover, a restore or a move. `known` is the epoch
+-- that a queue has stored: a later one shows that another server has been the primary since this one's epoch began.
 --
 -- The counters jump to the time in microseconds. That exceeds every number that another server has issued, and needs no
 -- look at the tables, which could fail a SERIALIZABLE transaction.
-create or replace function mtaio._ensure_epoch() returns bigint language plpgsql as $$
+create or replace function mtaio._ensure_epoch(known bigint) returns bigint language plpgsql as $$
 declare
   epoch bigint;
 begin
   loop
     epoch := mtaio._epoch();
-    exit when epoch is not null;
+    exit when epoch >= coalesce(known, 0);
     begin
       if not pg_try_advisory_xact_lock('mtaio.job_epoch'::regclass::oid::int, 0) then
         perform pg_sleep(0.001);
-      elsif mtaio._epoch() is null then
+      elsif mtaio._epoch() is not distinct from epoch then
         epoch := 1 + greatest(
-          mtaio.now_micros(),
+          mtaio.now_micros(), known,
           pg_sequence_last_value('mtaio.job_body_number'), pg_sequence_last_value('mtaio.job_inbox_number'));
         perform setval('mtaio.job_body_number', epoch), setval('mtaio.job_inbox_number', epoch), setval('mtaio.job_epoch', epoch);
         perform setval('mtaio.job_server', mtaio._server_id());

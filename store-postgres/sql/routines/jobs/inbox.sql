@@ -20,7 +20,7 @@ create or replace function mtaio._max_counted() returns int language sql stable 
 -- Admits a batch of committed pushes, and in any case some with the ids that the call is about.
 create or replace function mtaio._drain_inbox(inout q mtaio.queue_state, ids bytea[]) language plpgsql as $$
 declare
-  epoch constant bigint := mtaio._ensure_epoch();
+  epoch constant bigint := mtaio._ensure_epoch(q.inbox_epoch);
   batch_size constant int := mtaio._batch_size();
   max_counted constant int := mtaio._max_counted();
   front record;
@@ -137,7 +137,8 @@ begin
     from (select unnest(ids), 0, rows_per_id union all select unnest(lanes.ids), 1, 1) wanted(id, first_rank, max_rows),
       lateral (
         select ctid as row, push, number, row_number() over (order by number) as nth from mtaio.job_inbox
-        where queue = q.name and (push).id = wanted.id order by number limit wanted.max_rows) early
+        where queue = q.name and (push).id = wanted.id and number >= q.first_inbox
+        order by number limit wanted.max_rows) early
     where number <= newest
     order by early.row, rank
   ) ranked;
@@ -156,7 +157,7 @@ declare
 begin
   foreach wanted in array ids loop
     continue when not is_write and mtaio._is_known(mtaio._job(q, wanted), q.now);
-    if exists(select from mtaio.job_inbox where queue = q.name and (push).id = wanted) then
+    if exists(select from mtaio.job_inbox where queue = q.name and (push).id = wanted and number >= q.first_inbox) then
       return true;
     end if;
   end loop;
@@ -174,7 +175,7 @@ begin
   for i in 1 .. max_lanes loop
     lane := (
       select push from mtaio.job_inbox
-      where queue = q.name and (push).group_name is not null
+      where queue = q.name and (push).group_name is not null and number >= q.first_inbox
         and ((push).group_name, (push).priority) >= (q.inbox_group, q.inbox_priority + 1)
       order by (push).group_name, (push).priority limit 1);
     q.inbox_group := coalesce(lane.group_name, '');
@@ -182,7 +183,7 @@ begin
     exit when lane.id is null;
     ids := ids || array(
       select (push).id from mtaio.job_inbox
-      where queue = q.name and (push).group_name = lane.group_name and (push).priority = lane.priority
+      where queue = q.name and (push).group_name = lane.group_name and (push).priority = lane.priority and number >= q.first_inbox
       order by number limit ids_per_lane);
   end loop;
 end $$;

@@ -65,7 +65,7 @@ begin
   if q.first_due <= j.at then
     if j.at >= (
       select at from mtaio.job
-      where queue = q.queue and state = 'delayed' and place is null and key = j.key order by at limit 1)
+      where queue = q.queue and state = 'delayed' and place is null and key = j.key and at >= q.first_due order by at limit 1)
     then
       return true;
     end if;
@@ -75,7 +75,9 @@ begin
     return false;
   end if;
   return exists(
-    select from (select number from mtaio.job_inbox where queue = q.name and (push).key = j.key order by number limit 1) first
+    select from (
+      select number from mtaio.job_inbox
+      where queue = q.name and (push).key = j.key and number >= q.first_inbox order by number limit 1) first
     where inbox_number is null or first.number < inbox_number);
 end $$;
 
@@ -121,7 +123,8 @@ begin
   if has_started then
     delete from mtaio.job_body where number = (j.successor).body;
     update mtaio.job set successor = n where queue = q.queue and id = j.id;
-  elsif j.state = 'waiting' and n.due_at <= q.now
+  -- A job that is due has its position in its key, even if it is still parked behind a backlog.
+  elsif (j.state = 'waiting' or j.at <= q.now) and n.due_at <= q.now
     and (j.key, j.group_name, j.priority) is not distinct from (n.key, n.group_name, n.priority)
   then
     delete from mtaio.job_body where number = j.body;
@@ -174,10 +177,15 @@ begin
     end if;
     earlier := case when entry.is_repeated then accepted[array_position(accepted_ids, n.id)] end;
 
-    if n.inbox_number is not null and n.body in (earlier.body, holder.body, (holder.successor).body) then
-      -- A restore under version 1 has put this push into the inbox again.
-      continue;
-    elsif earlier.id is not null or not n.replaces and mtaio._is_known(holder, q.now) then
+    -- A restore under version 1 has put this push into the inbox again. Its first copy is stored, or has been replaced.
+    if n.inbox_number is not null then
+      continue when n.body in (earlier.body, holder.body, (holder.successor).body);
+      if n.replaces and holder.id is not null then
+        continue when not exists(select from mtaio.job_body where number = n.body);
+      end if;
+    end if;
+
+    if earlier.id is not null or not n.replaces and mtaio._is_known(holder, q.now) then
       results := results || json_build_object('is_new', false, 'state', case
         when earlier.id is null then mtaio._shown_state(holder)
         when earlier.due_at > q.now then 'delayed' else 'waiting'

@@ -33,8 +33,8 @@ end $$;
 -- Starts attempts for up to `wanted` jobs, and returns them.
 create or replace function mtaio._take(inout q mtaio.queue_state, wanted bigint, out reply json) language plpgsql as $$
 declare
-  -- A reply must arrive long before the client's timeout.
-  bytes_left bigint := 16 * 1024 * 1024;
+  -- A reply must be complete long before any timeout.
+  bytes_left bigint := 4096 * mtaio._batch_size();
   rounds_left int := mtaio._batch_size() / mtaio._slow_step_cost();
   groups mtaio.job_group[];
   candidates int;

@@ -7,8 +7,9 @@ $$;
 -- Gives a push the next number in the inbox.
 create or replace function mtaio._put_in_inbox(queue_name bytea, n mtaio.new_job) returns void language plpgsql as $$
 begin
-  n.inbox_number := nextval('mtaio.job_inbox_number');
+  -- In this order, the time is earlier than that of any push that follows the commit of a higher number.
   n.arrived_at := mtaio.now_micros();
+  n.inbox_number := nextval('mtaio.job_inbox_number');
   insert into mtaio.job_inbox values (queue_name, n.inbox_number, pg_current_xact_id(), n);
 end $$;
 
@@ -49,6 +50,10 @@ begin
     end if;
   end if;
 
+  perform mtaio._ensure_epoch(q.inbox_epoch);
+  n.body := nextval('mtaio.job_body_number');
+  -- The insert takes this lock anyway. It keeps the trigger from being disabled after the check.
+  lock table mtaio.job_body in row exclusive mode;
   if current_setting('session_replication_role') <> 'replica' and exists(
     select from pg_trigger where tgrelid = 'mtaio.job_body'::regclass and tgname = 'enter_inbox' and tgenabled in ('O', 'A'))
   then
@@ -71,7 +76,7 @@ declare
   job jsonb;
   reached json;
 begin
-  perform mtaio.require_version(client_version), mtaio._ensure_epoch();
+  perform mtaio.require_version(client_version);
   for appended in 0 .. jsonb_array_length(jobs) - 1 loop
     job := jobs->appended;
     reached := mtaio._append(
@@ -142,8 +147,6 @@ begin
   n.id := mtaio._checked_name('id', id);
   n.key := mtaio._checked_name('key', key);
   n.group_name := coalesce(mtaio._checked_name('group_name', group_name), '');
-  perform mtaio._ensure_epoch();
-  n.body := nextval('mtaio.job_body_number');
   n.size := length(bytes);
   n.remember := date_part('epoch', remember) * 1e6;
   n.replaces := false;

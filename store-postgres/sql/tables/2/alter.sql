@@ -5,7 +5,6 @@
 create unique index job_identity on mtaio.job (body, pushed_at);
 
 -- Users' transactions read `queue` first, so none of them holds a later table while it waits for this one.
-set local lock_timeout = '50ms';
 lock table mtaio.queue, mtaio.queue_state, mtaio.job_group, mtaio.job_inbox, mtaio.job;
 
 alter table mtaio.job replica identity using index job_identity;

@@ -55,9 +55,14 @@ async fn a_push_that_is_in_the_inbox_twice_keeps_its_payload() -> anyhow::Result
     setup.push_series(1, 2);
     queue.counts().await?;
     setup.push_series(3, 4);
+    let mut tx = setup.pool.begin().await?;
+    for value in [9, 5] {
+        setup.store.push_in(&mut tx, queue.push(&value).id("a").key("k").replace()).await?;
+    }
+    tx.commit().await?;
     // This is what the trigger of version 1 did during a restore.
     setup.sql("select mtaio._put_in_inbox(queue, push) from mtaio.job_body");
-    assert_eq!(run_all(&queue).await?, [1, 2, 3, 4]);
+    assert_eq!(run_all(&queue).await?, [1, 2, 3, 4, 5]);
     Ok(())
 }
 
@@ -126,6 +131,26 @@ async fn counters_that_were_left_behind_catch_up() -> anyhow::Result<()> {
     }
     setup.sql("alter table mtaio.queue alter id restart");
     setup.build(JobQueue::builder("another")).push(&1).await?;
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn switching_back_to_a_server_that_kept_running_keeps_the_order() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let queue = setup.queue();
+    queue.push(&1).key("k").await?;
+    let dump = setup.dump(&["--data-only"]);
+    let own_counters = Vec::from_iter(dump.lines().filter(|line| line.contains("setval")));
+
+    // Another server becomes the primary, and replicates its rows back, but not its counters.
+    setup.sql("select setval('mtaio.job_server', 1)");
+    queue.counts().await?;
+    setup.push_series(2, 2);
+    setup.server.sql(&own_counters.join("\n"));
+
+    setup.push_series(3, 3);
+    assert_eq!(run_all(&queue).await?, [1, 2, 3]);
     Ok(())
 }
 

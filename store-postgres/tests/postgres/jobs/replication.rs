@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join4, select};
+use futures_util::future::{join4, select, try_join};
 use mtaio::RuntimeExt;
 use mtaio::cache::CacheNode;
 use mtaio::lease::Once;
@@ -73,6 +73,25 @@ async fn a_push_is_stored_even_if_triggers_are_off() -> anyhow::Result<()> {
     );
     setup.sql("alter table mtaio.job_body disable trigger all; select mtaio.push('jobs', '2')");
     assert_eq!(run_all(&setup.queue()).await?, [1, 2]);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_push_is_stored_while_the_trigger_is_being_disabled() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let pool = deadpool(&setup.server.url(), 2);
+    let (admin, user) = (pool.get().await?, pool.get().await?);
+    admin
+        .batch_execute(&setup.qualify("begin; alter table mtaio.job_body disable trigger all"))
+        .await?;
+    let commit = async {
+        let waiting = "select count(*) from pg_locks where relation = 'mtaio.job_body'::regclass and not granted";
+        until(&setup.rt, "the push waits", async || setup.sql(waiting) == "1").await;
+        admin.batch_execute("commit").await
+    };
+    try_join(user.batch_execute(&setup.qualify("select mtaio.push('jobs', '1')")), commit).await?;
+    assert_eq!(run_all(&setup.queue()).await?, [1]);
     Ok(())
 }
 
