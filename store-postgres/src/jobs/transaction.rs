@@ -2,8 +2,8 @@
 
 use std::error::Error;
 use std::fmt;
+use std::pin::Pin;
 
-use futures_util::future::BoxFuture;
 use mtaio_core::{ConfigError, Retryable, provide_verdict};
 use mtaio_jobs::store::{End, Ended, NewJob, QueueInfo, StoreError};
 use mtaio_jobs::{Job, JobExt, JobQueue, Push, PushAllError, PushError, transactional};
@@ -92,7 +92,7 @@ impl PostgresJobs {
         &'a self,
         transaction: &'a mut impl Connection,
         pushes: I,
-    ) -> BoxFuture<'a, Result<usize, PushAllError>>
+    ) -> Pin<Box<dyn Future<Output = Result<usize, PushAllError>> + Send + 'a>>
     where
         T: Sync + 'static,
         I: IntoIterator<Item = Push<'a, T>>,
