@@ -1,10 +1,16 @@
 //! `PostgresJobs`.
 
+mod backups;
 mod calls;
 mod conformance;
+mod drivers;
 mod finish_in;
+mod inbox;
+mod limits;
 mod operations;
+mod push_all_in;
 mod push_in;
+mod replication;
 mod sql;
 mod stress;
 
@@ -48,8 +54,14 @@ impl<'a> Setup<'a> {
     }
 
     fn on(server: &'a Server) -> Self {
-        let (rt, schema) = (Tokio::current().expect("tokio runs"), unique_schema());
+        let schema = unique_schema();
         server.sql(&schema.migration_sql());
+        Self::of(server, schema)
+    }
+
+    /// Uses a schema that exists already.
+    fn of(server: &'a Server, schema: Schema) -> Self {
+        let rt = Tokio::current().expect("tokio runs");
         let store = store(&rt, &schema, deadpool(&server.url(), 4));
         Self { rt, server, schema, store, pool: sqlx_pool(&server.url(), 8) }
     }
@@ -69,6 +81,19 @@ impl<'a> Setup<'a> {
 
     fn sql(&self, statements: &str) -> String {
         self.server.sql(&self.qualify(statements))
+    }
+
+    /// Pushes an empty job as a client of version 1 does for a schedule, and returns the reply.
+    fn push_raw(&self, queue: &str, id: &str, max_jobs: u32) -> String {
+        let reply = self.sql(&format!(
+            "call mtaio.call(1, convert_to(json_build_object(
+               'op', 'push', 'is_write', true, 'queue', '{queue}', 'ids', array['{id}'],
+               'settings', json_build_object('max_jobs', {max_jobs}),
+               'jobs', array[json_build_object(
+                 'id', '{id}', 'group_name', '', 'priority', 2, 'size', 0, 'remember', 0, 'replaces', false,
+                 'delay', 0, 'payload', '', 'attributes', '', 'caller', 0)])::text, 'UTF8'), null)"
+        ));
+        self.sql(&format!("select convert_from('{reply}', 'UTF8')::jsonb->'value'"))
     }
 
     fn rows(&self, table: &str) -> u32 {
