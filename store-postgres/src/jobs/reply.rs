@@ -1,4 +1,4 @@
-//! The replies that `sql/v1/jobs` writes.
+//! The replies that `sql/routines/jobs` writes.
 
 use std::time::{Duration, SystemTime};
 

@@ -15,6 +15,7 @@ use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 
 use super::{PATIENCE, Setup, builder, ms, run_all, store, until};
+use crate::migrations::later_release;
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A pool or a connection that logs its statements. It is also a driver that the crate doesn't know.
@@ -156,7 +157,7 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
     let store = store(&rt, &schema, pool.clone());
     let queue = builder().build(&rt, store.clone())?;
     let missing = format!(
-        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 1: call `migrate`, or run the script from `Schema::migration_sql`"
+        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 2: call `migrate`, or run the script from `Schema::migration_sql`"
     );
     assert_eq!(queue.counts().await.expect_err("there is no schema").to_string(), missing);
     server.sql(&format!("create schema {name}"));
@@ -166,12 +167,10 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
 
     store.migrate().await?;
     queue.push(&1).await?;
-    server.sql(&format!(
-        "create or replace function {name}.schema_version() returns int language sql as 'select 2'"
-    ));
+    server.sql(&later_release(&schema, 3, 3));
     let pushed = queue.push(&2).await;
     let is_newer =
-        |error: &StoreError| matches!(error, StoreError::Newer { found: 2, supported: 1 });
+        |error: &StoreError| matches!(error, StoreError::Newer { found: 3, supported: 2 });
     assert!(
         matches!(&pushed, Err(PushError::Store { source, .. }) if is_newer(source)),
         "{pushed:?}"
