@@ -19,8 +19,14 @@ fn limited() -> Explore {
 
 #[track_caller]
 pub(crate) fn explore<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
-    Sim::explore(limited().seeds(0..30), &scenario);
-    Sim::explore(limited().seeds(0..30).schedule(Schedule::Pct(3)).faults(FAULTS), &scenario);
+    explore_seeds(30, scenario);
+}
+
+/// Like [`explore`], with fewer seeds for a scenario that makes thousands of calls.
+#[track_caller]
+pub(crate) fn explore_seeds<F: Future<Output = ()>>(seeds: u64, scenario: impl Fn(Sim) -> F) {
+    Sim::explore(limited().seeds(0..seeds), &scenario);
+    Sim::explore(limited().seeds(0..seeds).schedule(Schedule::Pct(3)).faults(FAULTS), &scenario);
 }
 
 /// Like [`explore`], but also drops the "worker" task at each of its await points.

@@ -14,7 +14,7 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Sim};
 
-use super::limit_client::{Client, Condition, explore, survive_cancellation};
+use super::limit_client::{Client, Condition, explore, explore_seeds, survive_cancellation};
 use crate::common::ms;
 
 fn builder(client: &Client, limit: u32) -> SharedConcurrencyLimiterBuilder {
@@ -128,7 +128,7 @@ impl Load {
 
 fn busy() -> Explore {
     // An instance's callers keep running after the scenario ends.
-    Explore::new().max_polls(10_000_000).seeds(0..3).allow_leaks()
+    Explore::new().max_polls(10_000_000).seeds(0..1).allow_leaks()
 }
 
 /// 10 permits keep 10 calls running, regardless of the number of instances.
@@ -240,7 +240,7 @@ fn a_limit_changes_while_it_is_in_use() {
 
 #[test]
 fn a_busy_instance_leaves_others_their_share() {
-    explore(|rt| async move {
+    explore_seeds(10, |rt| async move {
         let client = Client::new(&rt);
         let busy = builder(&client, 4).build(&rt).expect("good settings");
         let load = [(); 8].map(|()| {

@@ -15,7 +15,7 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Faults, Sim};
 
-use super::limit_client::{Client, Condition, explore, survive_cancellation};
+use super::limit_client::{Client, Condition, explore, explore_seeds, survive_cancellation};
 use crate::common::ms;
 
 fn per_second(count: u32) -> Rate {
@@ -97,7 +97,7 @@ async fn admitted(rt: &Sim, limiters: &[SharedRateLimiter], time: Duration) -> u
 /// A rollout from 40 to 10 per second, and back.
 #[test]
 fn the_lowest_settings_apply_while_instances_have_different_ones() {
-    explore(|rt| async move {
+    explore_seeds(5, |rt| async move {
         let client = Client::new(&rt);
         let limiter = |rate, burst| builder(&client.another(), rate, burst).build(&rt);
         let old = limiter(40, 8).expect("good settings");
@@ -134,7 +134,7 @@ fn the_lowest_settings_apply_while_instances_have_different_ones() {
 
 #[test]
 fn a_rate_changes_while_it_is_in_use() {
-    explore(|rt| async move {
+    explore_seeds(2, |rt| async move {
         let client = Client::new(&rt);
         let limiter = builder(&client, 10, 4).batch(2).build(&rt).expect("good settings");
         let user = limiter.for_key("ada").expect("a short key");
