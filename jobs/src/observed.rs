@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task};
 
-use crate::JobStats;
 use crate::queue::Shared;
 use crate::run::Leases;
-use crate::store::{Counts, JobStore, QueueInfo};
+use crate::store::{Counts, JobStore, QueueInfo, StoreError};
 use crate::sync::lock;
+use crate::{JobStats, log};
 
 /// While the statistics are watched, counts older than this are read from the store again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -21,11 +21,15 @@ const WATCH_TIME: Duration = Duration::from_secs(15 * 60);
 /// call.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 
+/// A full queue rejects every push, so its warnings are at least this far apart.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
 pub(crate) struct Observed(Mutex<State>);
 
 struct State {
     stats: JobStats,
     counted_at: Instant,
+    rejection_logged_at: Option<Instant>,
     /// The attempts of each run in this process.
     runs: Vec<Weak<Leases>>,
     /// `None` while no refresher runs.
@@ -40,6 +44,7 @@ impl Observed {
         Self(Mutex::new(State {
             stats,
             counted_at: now,
+            rejection_logged_at: None,
             runs: Vec::new(),
             watched_until: None,
             refresher: None,
@@ -54,6 +59,19 @@ impl Shared {
         let mut state = lock(&self.observed.0);
         state.stats.counts = counts;
         state.counted_at = now;
+    }
+
+    /// Counts a push that a full queue or disk has rejected, and logs it unless another was logged recently.
+    pub(crate) fn record_rejection(&self, error: &StoreError) {
+        let now = self.info.rt.now();
+        let mut state = lock(&self.observed.0);
+        state.stats.refused += 1;
+        let is_recent = |at| now.saturating_duration_since(at) < REJECTION_LOG_INTERVAL;
+        if !state.rejection_logged_at.is_some_and(is_recent) {
+            state.rejection_logged_at = Some(now);
+            drop(state);
+            log::push_rejected(self.info.name(), error);
+        }
     }
 
     /// Increments one of the counters.

@@ -234,10 +234,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Counts a rejected push, and returns its error.
+    /// Records a rejected push, and returns its error.
     pub(crate) fn push_failed(&self, id: String, source: StoreError) -> PushError {
         if source.is_full() {
-            self.increment(|stats| &mut stats.refused);
+            self.record_rejection(&source);
         }
         PushError::Store { id, source }
     }

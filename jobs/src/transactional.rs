@@ -33,7 +33,7 @@ pub fn chunks<'a, T: 'static>(
     queue.encode_chunks(pushes, "the queue of the first push")
 }
 
-/// Counts a rejected push in the queue's statistics, and returns its error.
+/// Counts and logs a rejected push, and returns its error.
 pub fn push_failed<T>(queue: &JobQueue<T>, id: String, source: StoreError) -> PushError {
     queue.shared.push_failed(id, source)
 }

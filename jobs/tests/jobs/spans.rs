@@ -101,3 +101,20 @@ fn an_unconfirmed_outcome_and_the_takeover_of_its_job_are_logged() {
         assert_eq!(count("WARN a job is starting again"), 1);
     });
 }
+
+#[test]
+fn rejected_pushes_are_all_counted_and_rarely_logged() {
+    let notes = Notes::default();
+    let _guard = set_subscriber(Spans(notes.clone()));
+    let refused = Sim::run(0, async |sim| {
+        let queue = builder("tests").max_jobs(1).build(&sim, MemoryStore::new()).unwrap();
+        queue.push(&0).await.unwrap();
+        for _ in 0..15 {
+            assert!(queue.push(&1).await.unwrap_err().is_full());
+            sim.sleep(Duration::from_secs(1)).await;
+        }
+        queue.stats().refused
+    });
+    assert_eq!(refused, 15);
+    assert_eq!(notes.all(), ["WARN a push was rejected because the queue or the disk is full"; 2]);
+}
