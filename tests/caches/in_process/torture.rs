@@ -46,7 +46,11 @@ fn a_shard_may_be_locked_for_long() {
             scope.spawn(|| {
                 cache.update(&1, |count| {
                     locked.store(1, Ordering::SeqCst);
-                    (0..50_000).for_each(|_| thread::yield_now());
+                    #[expect(
+                        clippy::disallowed_methods,
+                        reason = "it blocks its thread on purpose"
+                    )]
+                    thread::sleep(Duration::from_millis(50));
                     free.store(1, Ordering::SeqCst);
                     *count += 1;
                 })

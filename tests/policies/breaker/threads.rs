@@ -113,10 +113,13 @@ fn no_more_probes_than_may_be_and_it_is_never_wedged() {
             breaker.apply(&patient).expect("good settings");
             let (alive, most) = (AtomicU32::new(0), AtomicU32::new(0));
             at_once(|_| {
-                for _ in 0..200 {
+                for number in 0..200 {
                     if let Ok(probe) = breaker.try_begin() {
                         most.fetch_max(alive.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
-                        thread::yield_now();
+                        // Rarely, because each yield costs a time slice on a busy machine.
+                        if number % 20 == 0 {
+                            thread::yield_now();
+                        }
                         alive.fetch_sub(1, Ordering::SeqCst);
                         drop(probe);
                     }

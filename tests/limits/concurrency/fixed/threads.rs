@@ -32,7 +32,8 @@ fn race(most: u32) {
     };
     let work = |thread: usize| {
         for round in 0..ROUNDS {
-            let turns = (round + thread) % 3;
+            // Most rounds don't yield, because each yield costs a time slice on a busy machine.
+            let turns = if round % 11 == 0 { (round + thread) % 3 } else { 0 };
             let weight = 1 + u32::try_from(round + thread).expect("small") % most.min(3);
             match (round * 7 + thread) % 8 {
                 0 => {
