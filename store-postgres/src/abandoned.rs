@@ -11,11 +11,11 @@ use crate::driver::Param;
 /// New calls wait while the server still runs this many abandoned ones.
 const MAX_RUNNING: u64 = 4;
 
-/// Counts the statements that start with the tag `$1`. A backend that waits for its client doesn't count: its connection is
+/// Counts the statements that have the tag `$1`. A backend that waits for its client doesn't count: its connection is
 /// dead, and it can stay for hours without saying anything about the server's health.
 pub(crate) const COUNT_RUNNING: &str = "select pg_catalog.int8send(count(*)) from pg_catalog.pg_stat_activity \
     where state = 'active' and wait_event_type is distinct from 'Client' \
-    and pg_catalog.starts_with(query, pg_catalog.convert_from($1, 'UTF8'))";
+    and pg_catalog.strpos(query, pg_catalog.convert_from($1, 'UTF8')) > 0";
 
 /// The calls of one store.
 pub(crate) struct Calls {
@@ -35,11 +35,11 @@ pub(crate) struct Totals {
 
 impl Calls {
     pub(crate) fn new(id: u64) -> Self {
-        Self { tag: format!("/* mtaio {id:016x} */ "), totals: Mutex::default() }
+        Self { tag: format!(" /* mtaio {id:016x} */"), totals: Mutex::default() }
     }
 
     pub(crate) fn tagged(&self, sql: &str) -> String {
-        [&self.tag, sql].concat()
+        [sql, &self.tag].concat()
     }
 
     /// Returns the parameter of [`COUNT_RUNNING`].
