@@ -112,6 +112,22 @@ impl<T, C> JobQueueBuilder<T, C> {
         self
     }
 
+    /// Runs a cancelled job again if it has [steps](crate::JobExt::step), so that it can undo them. By default, such a job
+    /// ends and its steps are deleted.
+    ///
+    /// That run sees the cancellation from its start, and has the queue's timeout and retries. The job ends as cancelled
+    /// once the handler returns `Ok` or [`JobError::Cancelled`](crate::JobError::Cancelled), and becomes a dead job if it
+    /// keeps failing. The setting is stored with a job's steps, so it applies whichever instance cancels the job.
+    /// [`remove`](JobQueue::remove) never runs anything.
+    ///
+    /// Upgrade all workers before you set this. Those of an earlier release run a cancelled job as if it were not.
+    #[doc(alias = "saga")]
+    #[doc(alias = "rollback")]
+    pub const fn compensate_on_cancel(mut self) -> Self {
+        self.settings.compensate_on_cancel = true;
+        self
+    }
+
     /// Limits how long an attempt may run. A job can [override](crate::Push::timeout) it. Default: no limit.
     ///
     /// The limit is the handler's [deadline](mtaio_core::time::Deadline), so timeouts and policies inside it respect it. At the
@@ -269,6 +285,7 @@ impl<T, C> JobQueueBuilder<T, C> {
             max_remembered: settings.max_remembered,
             max_result_bytes: settings.max_result_bytes,
             group_limits: settings.group_limits(),
+            compensates: settings.compensate_on_cancel,
             ..QueueInfo::new(name, DynRuntime::new(rt))
         };
         let shared = Shared {

@@ -13,7 +13,7 @@ use crate::store::{JobState, StoreError};
 
 /// An error with a job's steps, cursor or result.
 ///
-/// If a handler returns it, the attempt fails like after any other error.
+/// If a handler returns it, the attempt fails like after any other error, except for [`Cancelled`](Self::Cancelled).
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum JobError {
@@ -87,6 +87,10 @@ pub enum JobError {
         /// The error of the last attempt that failed.
         last_error: Option<String>,
     },
+    /// The job was [cancelled](crate::JobQueue::cancel), so the step, sleep or checkpoint did not take place. Steps that begin
+    /// after this error run as usual, so that the handler can compensate. Returning it ends the job as cancelled.
+    #[error("the job was cancelled")]
+    Cancelled,
     /// The attempt has ended or lost its lease, so it can't store anything.
     #[error("the job's attempt has ended or lost its lease")]
     AttemptOver,

@@ -57,9 +57,9 @@ pub use run::{Receipt, Run, RunReport, RunSummary, Step, WorkerError};
 pub use schedule::{Overlap, Schedule, ScheduleBuilder};
 pub use stats::JobStats;
 pub use status::{JobStatus, StepStatus, SucceededJob};
+pub use store::{DelayReason, GroupStatus, JobState, MemoryStore, Priority};
 #[cfg(feature = "file")]
 pub use store::{FileStore, MemoryDisk};
-pub use store::{GroupStatus, JobState, MemoryStore, Priority};
 
 /// A short name for [`JobState`], as in `queue.list(State::Waiting)`.
 pub type State = JobState;

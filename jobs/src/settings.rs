@@ -21,6 +21,7 @@ pub(crate) struct Settings {
     pub(crate) max_age: Option<Duration>,
     pub(crate) snooze_when_rejected: bool,
     pub(crate) cancel_grace: Duration,
+    pub(crate) compensate_on_cancel: bool,
     pub(crate) max_jobs: u64,
     pub(crate) max_dead: u64,
     pub(crate) max_size: usize,
@@ -47,6 +48,7 @@ impl Default for Settings {
             max_age: None,
             snooze_when_rejected: false,
             cancel_grace: Duration::from_secs(5),
+            compensate_on_cancel: false,
             max_jobs: 1_000_000,
             max_dead: 10_000,
             max_size: 256 << 10,
@@ -134,6 +136,11 @@ impl Settings {
             (&groups, features.groups, no_groups),
             (&caps, features.groups, no_groups),
             (&steps, features.steps, "a store that supports durable steps"),
+            (
+                &[("compensate_on_cancel", self.compensate_on_cancel)],
+                features.steps && features.lifecycle,
+                "a store that supports durable steps and compensation",
+            ),
         ] {
             if let Some((field, _)) = fields.iter().find(|(_, is_set)| *is_set && !is_supported) {
                 return Err(ConfigError::new(field, "set for a store that lacks it", expected));
@@ -163,13 +170,18 @@ pub(crate) struct Features {
     pub(crate) control: bool,
     pub(crate) groups: bool,
     pub(crate) steps: bool,
+    pub(crate) lifecycle: bool,
+    pub(crate) repair: bool,
 }
 
 impl Features {
     pub(crate) fn of(store: &dyn JobStore) -> Self {
         let control = store.supports(Feature::Control);
         let groups = control && store.supports(Feature::Groups);
-        Self { control, groups, steps: control && store.supports(Feature::Steps) }
+        let steps = control && store.supports(Feature::Steps);
+        let lifecycle = control && store.supports(Feature::Lifecycle);
+        let repair = lifecycle && store.supports(Feature::Repair);
+        Self { control, groups, steps, lifecycle, repair }
     }
 
     pub(crate) const fn require(self, feature: Feature) -> Result<(), StoreError> {
@@ -177,6 +189,8 @@ impl Features {
             Feature::Control => self.control,
             Feature::Groups => self.groups,
             Feature::Steps => self.steps,
+            Feature::Lifecycle => self.lifecycle,
+            Feature::Repair => self.repair,
         };
         if is_supported { Ok(()) } else { Err(StoreError::Unsupported { feature }) }
     }

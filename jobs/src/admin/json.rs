@@ -40,7 +40,7 @@ fn seconds(time: Option<Duration>) -> Option<f64> {
 }
 
 pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
-    let Features { control, groups, steps } = queue.features;
+    let Features { control, groups, steps, .. } = queue.features;
     let error = counts.as_ref().err().map(|failure| &failure.message);
     let counts = counts.as_ref().ok();
     let by_state = counts.map(|Counts { waiting, running, delayed, dead, .. }| {

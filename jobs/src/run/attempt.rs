@@ -148,7 +148,7 @@ impl Attempt {
             _ => truncate(with_earlier_error(INTERRUPTED, last_error)),
         };
         log::postponed(&info.name, self.id(), self.number, delay);
-        self.ended(Some(End::Postponed { delay, reason }), None)
+        self.ended(Some(End::postponed(reason, delay)), None)
     }
 
     pub(super) fn succeeded(&self) -> Outcome {
@@ -207,7 +207,7 @@ impl Attempt {
         }
         let (error, retry_after) = (truncate(error), self.backoff(min_delay));
         log::failed(&self.shared.info.name, self.id(), self.number, retry_after, &error);
-        self.ended(Some(End::Failed { retry_after, error }), Some(Tally::Failed))
+        self.ended(Some(End::failed(error, retry_after)), Some(Tally::Failed))
     }
 
     fn backoff(&self, min_delay: Option<Duration>) -> Duration {
@@ -220,7 +220,7 @@ impl Attempt {
             return self.cancelled();
         }
         log::snoozed(&self.shared.info.name, self.id(), self.number, delay, reason);
-        self.ended(Some(End::Snoozed { delay }), Some(Tally::Snoozed))
+        self.ended(Some(End::snoozed(delay)), Some(Tally::Snoozed))
     }
 
     /// The store cancels a marked job after any outcome but success.
@@ -244,7 +244,7 @@ impl Attempt {
         }
         let error = truncate(error);
         log::dead(&self.shared.info.name, self.id(), self.number, &error);
-        self.ended(Some(End::GivenUp { error }), Some(Tally::Dead))
+        self.ended(Some(End::given_up(error)), Some(Tally::Dead))
     }
 
     pub(super) fn released(&self) -> Outcome {
@@ -257,7 +257,7 @@ impl Attempt {
 
     /// Returns the call of the hook that has to precede this outcome, if there is one. The call never fails or hangs.
     pub(super) fn hook_before(&self, outcome: &Outcome) -> Option<BoxFuture<'static, ()>> {
-        let Some(End::GivenUp { error }) = &outcome.end else { return None };
+        let Some(End::GivenUp { error, .. }) = &outcome.end else { return None };
         let (hook, error) = (Arc::clone(self.on_dead.as_ref()?), error.clone());
         let (info, id) = (self.shared.info.clone(), self.id().to_owned());
         let call = async move {

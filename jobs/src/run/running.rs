@@ -220,7 +220,7 @@ impl Running {
             }
         }
         match hold {
-            Hold::Held => {}
+            Hold::Held | Hold::Finished | Hold::Finishing => {}
             Hold::Cancelled => self.change(|state| _ = state.cancelled_at.get_or_insert(now)),
             Hold::Lost => self.change(|state| state.is_revoked = true),
         }

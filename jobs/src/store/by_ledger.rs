@@ -90,7 +90,14 @@ macro_rules! job_store_by_ledger {
                 }
 
                 fn supports(&self, feature: Feature) -> bool {
-                    matches!(feature, Feature::Control | Feature::Groups | Feature::Steps)
+                    matches!(
+                        feature,
+                        Feature::Control
+                            | Feature::Groups
+                            | Feature::Steps
+                            | Feature::Lifecycle
+                            | Feature::Repair
+                    )
                 }
 
                 fn push_all<'a>(

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::DelayReason;
+
 /// A set of operations that a store may lack. See [`JobStore::supports`](super::JobStore::supports).
 ///
 /// A queue never passes a store anything that belongs to a feature it lacks. The caller gets
@@ -16,6 +18,21 @@ pub enum Feature {
     Groups,
     /// Durable steps. It requires [`Control`](Self::Control).
     Steps,
+    /// The rules that make the other features work together. It requires [`Control`](Self::Control).
+    ///
+    /// - A delayed job has a [reason](DelayReason), and workers learn whether it was
+    ///   [postponed](super::Started::was_postponed).
+    /// - A replacement is a new job, and a successor takes over early and keeps its place: see [`Replace`].
+    /// - With [`Steps`](Self::Steps), a cancelled job can run again to compensate: see [`Command::Cancel`].
+    /// - With [`Groups`](Self::Groups), a take respects the [quotas](super::QueueInfo::overdue_quota) of priorities.
+    /// - A take reports the outcomes that it has [overruled](super::Taken::overruled).
+    /// - Only pushes, takes and updates apply their caller's limits, and only takes evict results. Other calls still do
+    ///   the upkeep that is due.
+    /// - The store knows [`Command::Displace`] and [`Command::RemoveDead`].
+    Lifecycle,
+    /// [`Command::RunNow`], the [history](super::End::history) of a job, and its
+    /// [time of death](super::JobRecord::dead_for). It requires [`Lifecycle`](Self::Lifecycle).
+    Repair,
 }
 
 impl fmt::Display for Feature {
@@ -24,6 +41,8 @@ impl fmt::Display for Feature {
             Self::Control => "job status and control",
             Self::Groups => "groups, priorities and caps",
             Self::Steps => "durable steps",
+            Self::Lifecycle => "reasons for delays, displaced runs and compensation",
+            Self::Repair => "running delayed jobs now, the history of attempts and times of death",
         })
     }
 }
@@ -43,6 +62,19 @@ pub enum Command {
     /// A waiting, delayed or dead job ends immediately. A running job is only marked, and keeps its key and its slot:
     /// [`update`](super::JobStore::update) reports [`Hold::Cancelled`](super::Hold::Cancelled). If that attempt succeeds,
     /// the job has succeeded. After any other outcome, or when the lease expires, the job is cancelled.
+    ///
+    /// # Compensation
+    ///
+    /// With [`Feature::Lifecycle`], a job is flagged for good when an update stores a step for it, or this command cancels
+    /// it, and the caller [compensates](super::QueueInfo::compensates). A flagged job that has steps starts to *compensate*
+    /// where it would have ended as cancelled, unless it was [removed](super::JobStore::remove):
+    ///
+    /// - It waits with a fresh set of attempts, and keeps its place in its key. A dead job joins the end of its key.
+    /// - Earlier attempts have lost it, and it is no longer displaced or woken.
+    /// - It stays [marked](super::JobRecord::is_cancelling), also if it dies and is requeued. Cancelling it again only drops
+    ///   its successor.
+    /// - Its attempts have [`Started::is_cancelled`](super::Started::is_cancelled) set. Outcomes and expired leases have
+    ///   their usual effects, except that success ends the job as cancelled, without a result.
     Cancel(Vec<String>),
     /// Like [`repeat`](super::JobStore::repeat), but first deletes the steps and the progress of these dead jobs.
     Restart(Vec<String>),
@@ -53,6 +85,21 @@ pub enum Command {
     DelayGroup(String, Duration),
     /// Ends this group's pause, and moves a future "not before" time to now. Returns 1 if the group was blocked by either.
     ResumeGroup(String),
+    /// Makes those of these jobs ready that are [awaiting a retry](DelayReason::AwaitingRetry) and don't compensate, and
+    /// marks them as [displaced](super::Started::is_displaced). Returns how many there were. It belongs to
+    /// [`Feature::Lifecycle`].
+    ///
+    /// The mark stays when the job dies. It is cleared when the job fails, is snoozed or is requeued.
+    Displace(Vec<String>),
+    /// Like [`remove`](super::JobStore::remove), but only for jobs that are dead. It belongs to [`Feature::Lifecycle`].
+    RemoveDead(Vec<String>),
+    /// Makes those of these jobs due, in this order, that are delayed for this reason, or for any reason if it is `None`.
+    /// Returns how many there were. It belongs to [`Feature::Repair`].
+    ///
+    /// A job keeps its attempts, its steps and its place in its key. One that was pushed with a delay joins its key now.
+    /// A job that sleeps, or has steps and an unknown reason, is marked as [woken](super::Started::is_woken) until it
+    /// stores a step or is snoozed.
+    RunNow(Vec<String>, Option<DelayReason>),
 }
 
 /// Makes a [new job](super::NewJob::replace) replace the job that holds its id. [`Pushed::is_new`](super::Pushed::is_new)
@@ -62,8 +109,10 @@ pub enum Command {
 /// | --- | --- |
 /// | none, or it has ended | is pushed as usual |
 /// | is dead | is pushed as usual; the dead job is deleted unless the push is rejected |
-/// | has not started | takes its place and its push time |
-/// | has started | becomes its only successor; if it replaces an earlier successor, it takes that one's push time |
+/// | has not started | takes its place and its anchor |
+/// | has started | becomes its only successor; if it replaces an earlier successor, it takes that one's anchor |
+///
+/// A job's *anchor* is its push time, unless it has inherited one. A successor keeps its anchor when it takes over.
 ///
 /// A job *has started* if it is running, has used an attempt, has steps or has a successor. No limit rejects a job in the
 /// last two cases. A job that was [removed](super::JobStore::remove) may count as running until its attempt has ended.
@@ -73,9 +122,19 @@ pub enum Command {
 ///
 /// A successor is not counted or listed. When its predecessor succeeds, dies or is cancelled, the successor is pushed in
 /// the same step, regardless of limits, and nothing remains of the predecessor.
+///
+/// # With [`Feature::Lifecycle`]
+///
+/// - Every replacement has its own [push time](super::Started::pushed_at) and age. Without the feature, they may be those
+///   of its anchor.
+/// - A successor also takes over as soon as its predecessor is not running and has no steps: when it is pushed, after any
+///   outcome, or when the lease expires.
+/// - A successor with its predecessor's key gets its place in that key when it is pushed, or if it is delayed, when it is
+///   due. It passes the place on to a successor that replaces it, under the same conditions as a waiting job. Any other
+///   successor joins its key when it takes over, and so may a delayed one whose predecessor was not the key's head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replace {
-    /// If the job inherits a push time, it is due at most this long after that time.
+    /// If the job inherits an anchor, it is due at most this long after that time.
     pub max_postponement: Option<Duration>,
 }

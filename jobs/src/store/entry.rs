@@ -1,7 +1,8 @@
 //! The rows that describe a job, as documented in `docs/formats.md`. Any change here is a format change.
 
 use super::fields::{Fields, put_numbers, put_text, rank, unknown};
-use super::{Priority, StoreError};
+use super::marks::Marks;
+use super::{DelayReason, Priority, StoreError};
 
 /// The metadata of a job. Its payload, attributes, steps, result and successor have rows of their own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,10 +28,11 @@ pub(super) struct Entry {
     /// How many steps are stored.
     pub(super) steps: u64,
     pub(super) outcome: Outcome,
-    /// The job is running, and was cancelled.
+    /// The job was cancelled, and is running or compensates.
     pub(super) is_cancelling: bool,
     pub(super) has_attributes: bool,
     pub(super) has_successor: bool,
+    pub(super) marks: Marks,
     /// Fields written by a newer release, preserved as is.
     pub(super) more: Vec<u8>,
 }
@@ -71,6 +73,17 @@ impl Place {
     /// Whether a job in this state has a payload and belongs to its group.
     pub(super) const fn is_live(self) -> bool {
         !matches!(self, Self::Absent | Self::Ended { .. })
+    }
+
+    const fn encode(self) -> [u64; 3] {
+        match self {
+            Self::Ready { turn } => [0, turn, 0],
+            Self::InLine | Self::Absent => [1, 0, 0],
+            Self::Delayed { due } => [2, due, 0],
+            Self::Running { session, lease } => [3, session, lease],
+            Self::Dead { number } => [4, number, 0],
+            Self::Ended { forget } => [5, forget, 0],
+        }
     }
 }
 
@@ -116,25 +129,23 @@ pub(super) enum Holder {
     /// The attempt with this fencing token. If the job is not running, the lease has expired, but an outcome still counts
     /// until the job is taken again.
     Attempt(u64),
-    /// The job was removed during the attempt with this fencing token (`None` if written by an older release). The job
+    /// The job was removed during the attempt with this fencing token (0 if an older release removed it). The job
     /// holds its key until the attempt ends or its lease expires.
-    Removed(Option<u64>),
+    Removed(u64),
 }
 
 impl Entry {
     pub(super) fn holder(&self) -> Holder {
         match (self.fence, self.place) {
-            (0, Place::Running { .. }) => {
-                Holder::Removed(self.error.as_ref().and_then(|fence| fence.parse().ok()))
-            }
+            (0, Place::Running { .. }) => Holder::Removed(self.marks.current.removed_fence),
             (0, _) => Holder::Nobody,
             (fence, _) => Holder::Attempt(fence),
         }
     }
 
-    /// Marks a running job as removed. Its fencing token moves to the error field, which a removed job doesn't need.
+    /// Marks a running job as removed.
     pub(super) fn mark_removed(&mut self) {
-        self.error = Some(std::mem::take(&mut self.fence).to_string());
+        self.marks.current.removed_fence = std::mem::take(&mut self.fence);
     }
 
     pub(super) fn is_removed(&self) -> bool {
@@ -146,6 +157,21 @@ impl Entry {
         self.place.is_running() || self.attempts > 0 || self.steps > 0 || self.has_successor
     }
 
+    /// The [anchor](super::Replace), in milliseconds since 1970.
+    pub(super) const fn anchor(&self) -> u64 {
+        if self.marks.anchor > 0 { self.marks.anchor } else { self.pushed.millis }
+    }
+
+    /// Whether the job ends as cancelled, or starts to compensate, when its attempt ends without success.
+    pub(super) const fn has_pending_cancellation(&self) -> bool {
+        self.is_cancelling && !self.marks.is_compensating
+    }
+
+    /// Why the job is delayed, if it is.
+    pub(super) const fn delay_reason(&self) -> Option<DelayReason> {
+        if self.order == 0 { Some(DelayReason::Scheduled) } else { self.marks.current.delay_reason }
+    }
+
     /// Whether a release that only knows format 1 would treat this job wrongly.
     pub(super) fn needs_format_2(&self) -> bool {
         self.group.is_some() || self.priority != Priority::Normal || self.is_cancelling
@@ -153,14 +179,7 @@ impl Entry {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         debug_assert_ne!(self.place, Place::Absent, "such a job has no row");
-        let place = match self.place {
-            Place::Ready { turn } => [0, turn, 0],
-            Place::InLine | Place::Absent => [1, 0, 0],
-            Place::Delayed { due } => [2, due, 0],
-            Place::Running { session, lease } => [3, session, lease],
-            Place::Dead { number } => [4, number, 0],
-            Place::Ended { forget } => [5, forget, 0],
-        };
+        let place = self.place.encode();
         let mut bytes = Vec::with_capacity(80);
         put_numbers(&mut bytes, &place);
         put_numbers(&mut bytes, &[self.number, self.order, self.attempts.into(), self.fence]);
@@ -175,6 +194,7 @@ impl Entry {
         put_numbers(&mut bytes, &[self.pushed.micros, self.started, progress, self.steps]);
         put_numbers(&mut bytes, &[flags, self.outcome as u64, rank(self.priority) as u64]);
         put_text(&mut bytes, self.group.as_deref());
+        self.marks.encode(&mut bytes, place);
         bytes.extend(&self.more);
         bytes
     }
@@ -229,6 +249,7 @@ impl Entry {
         };
         self.priority = fields.priority()?;
         self.group = fields.text()?.map(str::to_owned);
+        self.marks = Marks::decode(&mut fields, self.place.encode())?;
         self.more = fields.0.to_vec();
         Ok(())
     }

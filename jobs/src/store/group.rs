@@ -29,7 +29,8 @@ pub enum Priority {
 ///    turns: a group that was served, or has just become eligible, goes behind the others. Within a group, the job that
 ///    became ready first is next.
 /// 3. The candidates are the highest priority that has a next job, and each lower one whose next job has been ready for
-///    [`max_priority_wait`](Self::max_priority_wait). The candidate that was served least recently wins; among those never
+///    [`max_priority_wait`](Self::max_priority_wait) and that has not used up its
+///    [quota](super::QueueInfo::overdue_quota). The candidate that was served least recently wins; among those never
 ///    served, the highest. So a backlog at one priority starves no other.
 ///
 /// The cost of a take must not grow with the jobs of groups that are not eligible. A group without jobs takes no space,
@@ -51,7 +52,7 @@ pub struct GroupLimits {
     pub max_dead_per_group: Option<u64>,
     /// How often the attempts of one group may start.
     pub rate_per_group: Option<GroupRate>,
-    /// How long the next job of a lower priority waits before it takes turns with higher ones.
+    /// How long the next job of a lower priority waits before it competes with higher ones.
     pub max_priority_wait: Duration,
 }
 

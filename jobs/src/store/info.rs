@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use mtaio_runtime::DynRuntime;
 
-use super::GroupLimits;
+use super::fields::rank;
+use super::{GroupLimits, Priority};
 
 /// The queue settings that a store needs.
 #[derive(Clone, Debug)]
@@ -16,6 +17,9 @@ pub struct QueueInfo {
     pub(crate) max_remembered: u64,
     pub(crate) max_result_bytes: u64,
     pub(crate) group_limits: GroupLimits,
+    pub(crate) compensates: bool,
+    /// By the [`rank`] of the priority.
+    pub(crate) overdue_quotas: [Option<u64>; 3],
 }
 
 impl QueueInfo {
@@ -30,6 +34,8 @@ impl QueueInfo {
             max_remembered: 1_000_000,
             max_result_bytes: 64 << 20,
             group_limits: GroupLimits::default(),
+            compensates: false,
+            overdue_quotas: [None; 3],
         }
     }
 
@@ -74,5 +80,21 @@ impl QueueInfo {
     /// Returns the caps and limits of groups.
     pub const fn group_limits(&self) -> &GroupLimits {
         &self.group_limits
+    }
+
+    /// Returns whether cancelled jobs that have steps run again, to [compensate](super::Command::Cancel).
+    pub const fn compensates(&self) -> bool {
+        self.compensates
+    }
+
+    /// Returns how many jobs of this priority one take may start while a higher priority has a
+    /// [next job](GroupLimits#which-job-is-taken-next), or `None` if there is no limit. Workers set it for each take, from
+    /// the jobs that they are running.
+    pub const fn overdue_quota(&self, priority: Priority) -> Option<u64> {
+        self.overdue_quotas[rank(priority)]
+    }
+
+    pub(crate) const fn set_overdue_quota(&mut self, priority: Priority, quota: u64) {
+        self.overdue_quotas[rank(priority)] = Some(quota);
     }
 }

@@ -1,10 +1,10 @@
-//! A job on its way through a store: pushed, taken and ended.
+//! A job on its way through a store: pushed, taken, dead and counted.
 
 use std::time::{Duration, SystemTime};
 
 #[cfg(doc)]
-use super::{Feature, JobStore};
-use super::{Priority, Replace, StoredStep};
+use super::{End, Feature, JobStore};
+use super::{Hold, Priority, Replace, StoredStep};
 
 /// A job for [`JobStore::push`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +101,20 @@ impl JobState {
     }
 }
 
+/// Why a job is [delayed](JobState::Delayed).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum DelayReason {
+    /// It was pushed with a delay or a due time, and has never run.
+    Scheduled,
+    /// Its last attempt failed or was interrupted.
+    AwaitingRetry,
+    /// It was [snoozed](crate::JobExt::snooze).
+    Snoozed,
+    /// It [sleeps](crate::JobExt::sleep).
+    Sleeping,
+}
+
 /// The result of [`JobStore::take`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -114,12 +128,21 @@ pub struct Taken {
     pub version: u64,
     /// The counts after this call.
     pub counts: Counts,
+    /// The fencing tokens of the outcomes that did not take effect as reported, each with the reason. It belongs to
+    /// [`Feature::Lifecycle`].
+    ///
+    /// | reason | meaning |
+    /// | --- | --- |
+    /// | [`Hold::Cancelled`] | the job has ended as cancelled, or has started to compensate |
+    /// | [`Hold::Finished`] | the outcome is not a success, but the attempt had already finished its job |
+    /// | [`Hold::Lost`] | the outcome was ignored |
+    pub overruled: Vec<(u64, Hold)>,
 }
 
 impl Taken {
     /// Creates a result containing `jobs`, with [`version`](Self::version) 0 and no [`next_due`](Self::next_due).
     pub const fn new(jobs: Vec<Started>, counts: Counts) -> Self {
-        Self { jobs, next_due: None, version: 0, counts }
+        Self { jobs, next_due: None, version: 0, counts, overruled: Vec::new() }
     }
 }
 
@@ -157,6 +180,17 @@ pub struct Started {
     pub priority: Priority,
     /// The steps that earlier attempts have stored, in any order.
     pub steps: Vec<StoredStep>,
+    /// Whether [`last_error`](Self::last_error) is the reason of an [`End::Postponed`]. `None` if there is no error, or the
+    /// store doesn't know.
+    pub was_postponed: Option<bool>,
+    /// Whether the job was cancelled, and runs to [compensate](super::Command::Cancel).
+    pub is_cancelled: bool,
+    /// Whether the job was [displaced](super::Command::Displace), so that the worker makes it a dead job.
+    pub is_displaced: bool,
+    /// Whether [`RunNow`](super::Command::RunNow) has ended the job's sleep.
+    pub is_woken: bool,
+    /// The latest [history](End::history) that an outcome has stored.
+    pub history: Vec<u8>,
 }
 
 impl Started {
@@ -176,97 +210,12 @@ impl Started {
             group: None,
             priority: Priority::Normal,
             steps: Vec::new(),
+            was_postponed: None,
+            is_cancelled: false,
+            is_displaced: false,
+            is_woken: false,
+            history: Vec::new(),
         }
-    }
-}
-
-/// Identifies an attempt.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Start {
-    /// The id of the job.
-    pub id: String,
-    /// The fencing token.
-    pub fence: u64,
-}
-
-/// An attempt and its outcome.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
-    /// The attempt.
-    pub start: Start,
-    /// How it ended.
-    pub end: End,
-}
-
-/// The outcome of an attempt. A store returns an error for an outcome that it doesn't support.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum End {
-    /// The job succeeded.
-    Finished,
-    /// The attempt failed, and the job is due again after a delay. The job holds its key until then.
-    #[non_exhaustive]
-    Failed {
-        /// The delay, by the store's wall clock.
-        retry_after: Duration,
-        /// The error.
-        error: String,
-    },
-    /// The job becomes a dead job and releases its key.
-    #[non_exhaustive]
-    GivenUp {
-        /// The error.
-        error: String,
-    },
-    /// The job is released: it is due again immediately, and the attempt doesn't count.
-    GivenBack,
-    /// Like [`Failed`](Self::Failed), but the attempt doesn't count. Workers report it only to stores that set
-    /// [`Started::was_interrupted`] or support [`Feature::Control`].
-    #[non_exhaustive]
-    Postponed {
-        /// The delay, by the store's wall clock.
-        delay: Duration,
-        /// The reason, which is stored as the job's last error.
-        reason: String,
-    },
-    /// Like [`Postponed`](Self::Postponed), but the job's last error stays. It needs [`Feature::Control`].
-    #[non_exhaustive]
-    Snoozed {
-        /// The delay, by the store's wall clock.
-        delay: Duration,
-    },
-    /// Like [`Finished`](Self::Finished), with a result that is kept as long as the id. It needs [`Feature::Control`].
-    #[non_exhaustive]
-    Succeeded {
-        /// The encoded result, which may be empty.
-        result: Vec<u8>,
-    },
-}
-
-impl End {
-    /// Creates an [`End::Failed`].
-    pub fn failed(error: impl Into<String>, retry_after: Duration) -> Self {
-        Self::Failed { retry_after, error: error.into() }
-    }
-
-    /// Creates an [`End::GivenUp`].
-    pub fn given_up(error: impl Into<String>) -> Self {
-        Self::GivenUp { error: error.into() }
-    }
-
-    /// Creates an [`End::Postponed`].
-    pub fn postponed(reason: impl Into<String>, delay: Duration) -> Self {
-        Self::Postponed { delay, reason: reason.into() }
-    }
-
-    /// Creates an [`End::Snoozed`].
-    pub const fn snoozed(delay: Duration) -> Self {
-        Self::Snoozed { delay }
-    }
-
-    /// Creates an [`End::Succeeded`].
-    pub fn succeeded(result: impl Into<Vec<u8>>) -> Self {
-        Self::Succeeded { result: result.into() }
     }
 }
 

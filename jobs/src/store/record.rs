@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::{JobState, Priority, StoredStep};
+use super::{DelayReason, JobState, Priority, StoredStep};
 
 /// How much of a [`JobRecord`] the caller needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Without the payload, attributes, steps and result.
+    /// Without the payload, attributes, steps, history and result.
     Summary,
     /// Everything.
     Full,
@@ -35,14 +35,21 @@ pub struct JobRecord {
     pub age: Option<Duration>,
     /// For a delayed job, the time until it is due.
     pub due_in: Option<Duration>,
+    /// For a delayed job, why it is delayed. It may be unknown if an older release delayed it.
+    pub delay_reason: Option<DelayReason>,
+    /// For a dead job, the time since it died. If an older release made it one, this may count from its last attempt's
+    /// start or from its push. It belongs to [`Feature::Repair`](super::Feature::Repair).
+    pub dead_for: Option<Duration>,
     /// For a running job, the time since its attempt started.
     pub running_for: Option<Duration>,
     /// The progress in millionths.
     pub progress: Option<u32>,
     /// The error of the last attempt that failed.
     pub last_error: Option<String>,
-    /// Whether the job is running and was [cancelled](super::Command::Cancel).
+    /// Whether the job was [cancelled](super::Command::Cancel), and is running or compensates.
     pub is_cancelling: bool,
+    /// Whether the job was [displaced](super::Command::Displace).
+    pub is_displaced: bool,
     /// Whether the job has a [successor](super::Replace).
     pub has_successor: bool,
     /// The encoded job.
@@ -51,6 +58,8 @@ pub struct JobRecord {
     pub attributes: Vec<u8>,
     /// The steps, in any order.
     pub steps: Vec<StoredStep>,
+    /// The [history](super::End::history).
+    pub history: Vec<u8>,
     /// The [result](super::End::Succeeded).
     pub result: Option<Vec<u8>>,
     /// Whether the job had a result that was evicted because of
@@ -70,14 +79,18 @@ impl JobRecord {
             attempts: 0,
             age: None,
             due_in: None,
+            delay_reason: None,
+            dead_for: None,
             running_for: None,
             progress: None,
             last_error: None,
             is_cancelling: false,
+            is_displaced: false,
             has_successor: false,
             payload: None,
             attributes: Vec::new(),
             steps: Vec::new(),
+            history: Vec::new(),
             result: None,
             is_result_evicted: false,
         }

@@ -21,12 +21,17 @@ pub struct Update {
     /// The cost must not depend on how many steps the job already has. Steps are deleted when the job ends, but a dead job
     /// keeps them.
     pub steps: Vec<StoredStep>,
+    /// Whether the handler has ended, and the worker asks whether the job is about to die. Such an update doesn't renew.
+    ///
+    /// It only matters to a store that has [its own way](crate::JobExt::outcome_on_success) to finish a job. That store
+    /// replies with [`Hold::Finished`] or [`Hold::Finishing`], or else no longer lets this attempt finish the job that way.
+    pub is_last: bool,
 }
 
 impl Update {
     /// Creates an update that only renews the lease.
     pub const fn new(start: Start) -> Self {
-        Self { start, renews: true, progress: None, steps: Vec::new() }
+        Self { start, renews: true, progress: None, steps: Vec::new(), is_last: false }
     }
 }
 
@@ -40,6 +45,10 @@ pub enum Hold {
     Cancelled,
     /// The attempt has lost its job, as when [`renew`](super::JobStore::renew) returns `false`.
     Lost,
+    /// The attempt has already finished its job, in a transaction of the user's. See [`Update::is_last`].
+    Finished,
+    /// A transaction of the user's that would finish the job is still open. See [`Update::is_last`].
+    Finishing,
 }
 
 /// A completed step of a job. The queue limits how many steps a job has, and their size.

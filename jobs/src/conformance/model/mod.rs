@@ -256,7 +256,7 @@ impl Model {
             return;
         }
         if let End::Failed { error, .. }
-        | End::GivenUp { error }
+        | End::GivenUp { error, .. }
         | End::Postponed { reason: error, .. } = end
         {
             job.error = Some(error.clone());
@@ -275,7 +275,7 @@ impl Model {
             End::GivenBack => job.place = Place::Waiting { turn: self.turn },
             End::Failed { retry_after: delay, .. }
             | End::Postponed { delay, .. }
-            | End::Snoozed { delay } => job.place = Place::Delayed(span.after(*delay)),
+            | End::Snoozed { delay, .. } => job.place = Place::Delayed(span.after(*delay)),
         }
     }
 
@@ -338,6 +338,7 @@ impl Model {
     /// Records a command, and returns how many things it should have changed.
     pub(super) fn commanded(&mut self, command: &Command, span: Span) -> usize {
         match command {
+            Command::Displace(_) | Command::RemoveDead(_) | Command::RunNow(..) => return 0,
             Command::Pause => (!std::mem::replace(&mut self.is_paused, true)).into(),
             Command::Resume => std::mem::take(&mut self.is_paused).into(),
             Command::PauseGroup(name) => self.paused_groups.insert(name.clone()).into(),

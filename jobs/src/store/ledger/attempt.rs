@@ -3,9 +3,11 @@
 use std::time::{Duration, SystemTime};
 
 use super::Ledger;
+use super::due::MAX_MOVED;
 use crate::store::entry::{Entry, Holder, Place};
+use crate::store::fields::rank;
 use crate::store::rows::Rows;
-use crate::store::{End, Ended, Hold, Start, Started, StoreError, Taken, Update};
+use crate::store::{DelayReason, End, Ended, Hold, Start, Started, StoreError, Taken, Update};
 
 impl<R: Rows> Ledger<'_, R> {
     pub(in crate::store) fn take(
@@ -13,17 +15,23 @@ impl<R: Rows> Ledger<'_, R> {
         ended: &[Ended],
         limit: usize,
     ) -> Result<Taken, StoreError> {
+        self.apply_limits()?;
+        self.evict_results(self.info.max_result_bytes, MAX_MOVED)?;
+        let mut overruled = Vec::new();
         for Ended { start, end } in ended {
-            self.end(start, end)?;
+            overruled.extend(self.end(start, end)?.map(|reason| (start.fence, reason)));
         }
-        let mut jobs = Vec::new();
+        let (mut jobs, mut quotas) = (Vec::new(), self.info.overdue_quotas);
         while jobs.len() < limit && self.may_start_jobs() {
-            let Some(next) = self.next_job()? else { break };
+            let Some(next) = self.next_job(quotas)? else { break };
             let (id, entry) = self.linked(&next.id)?;
+            if let Some(quota) = &mut quotas[rank(entry.priority)] {
+                *quota -= u64::from(next.overtakes);
+            }
             jobs.push(self.start(id, entry)?);
         }
-        let next_due = self.next_due()?;
-        Ok(Taken { jobs, next_due, version: self.counters.last, counts: self.counts()? })
+        let (next_due, version) = (self.next_due()?, self.counters.last);
+        Ok(Taken { jobs, next_due, version, counts: self.counts()?, overruled })
     }
 
     fn start(&mut self, id: String, mut entry: Entry) -> Result<Started, StoreError> {
@@ -47,6 +55,11 @@ impl<R: Rows> Ledger<'_, R> {
             pushed_at: SystemTime::UNIX_EPOCH
                 .checked_add(Duration::from_micros(entry.pushed.exact())),
             was_interrupted,
+            was_postponed: entry.marks.current.was_postponed,
+            is_cancelled: entry.marks.is_compensating,
+            is_displaced: entry.marks.current.is_displaced,
+            is_woken: entry.marks.current.is_woken,
+            history: entry.marks.history,
             key: entry.key,
             group: entry.group,
             priority: entry.priority,
@@ -61,51 +74,50 @@ impl<R: Rows> Ledger<'_, R> {
         self.move_to(id, entry, Place::Running { session: self.now.session, lease })
     }
 
-    fn end(&mut self, Start { id, fence }: &Start, end: &End) -> Result<(), StoreError> {
-        let Some(mut entry) = self.entry(id)? else { return Ok(()) };
+    /// Applies an outcome. If it is overruled, this returns why.
+    fn end(&mut self, Start { id, fence }: &Start, end: &End) -> Result<Option<Hold>, StoreError> {
+        let Some(mut entry) = self.entry(id)? else { return Ok(Some(Hold::Lost)) };
         let entry = &mut entry;
+        let cancelled = |()| Some(Hold::Cancelled);
         match entry.holder() {
             // From here on, a duplicate of this outcome is ignored. Duplicates occur when a reply is lost.
             Holder::Attempt(holder) if holder == *fence => entry.fence = 0,
-            Holder::Removed(Some(holder)) if holder == *fence => {
-                return self.end_as_cancelled(id, entry);
+            Holder::Removed(holder) if holder == *fence => {
+                return self.end_as_cancelled(id, entry).map(cancelled);
             }
-            _ => return Ok(()),
+            _ => return Ok(Some(Hold::Lost)),
         }
+        record_outcome(entry, end);
         match end {
+            End::Finished | End::Succeeded { .. } if entry.marks.is_compensating => {
+                return self.end_as_cancelled(id, entry).map(cancelled);
+            }
             End::Finished => self.end_as_succeeded(id, entry, None),
             End::Succeeded { result } => self.end_as_succeeded(id, entry, Some(result)),
-            _ if entry.is_cancelling => self.end_as_cancelled(id, entry),
-            End::Failed { retry_after, error } => {
-                entry.error = Some(error.clone());
-                self.delay(id, entry, *retry_after)
+            _ if entry.has_pending_cancellation() => {
+                return self.end_or_compensate(id, entry).map(cancelled);
             }
-            End::GivenUp { error } => {
-                entry.error = Some(error.clone());
-                self.end_as_dead(id, entry)
+            End::GivenUp { .. } => self.end_as_dead(id, entry),
+            End::Failed { retry_after: delay, .. } | End::Postponed { delay, .. } => {
+                self.requeue(id, entry, Some((*delay, DelayReason::AwaitingRetry)))
             }
-            End::Postponed { delay, reason } => {
-                entry.attempts = entry.attempts.saturating_sub(1);
-                entry.error = Some(reason.clone());
-                self.delay(id, entry, *delay)
+            End::Snoozed { delay, is_sleep, .. } => {
+                let reason = if *is_sleep { DelayReason::Sleeping } else { DelayReason::Snoozed };
+                self.requeue(id, entry, Some((*delay, reason)))
             }
-            End::Snoozed { delay } => {
-                entry.attempts = entry.attempts.saturating_sub(1);
-                self.delay(id, entry, *delay)
-            }
-            End::GivenBack => {
-                entry.attempts = entry.attempts.saturating_sub(1);
-                self.make_ready(id, entry)
-            }
-        }
+            End::GivenBack => self.requeue(id, entry, None),
+        }?;
+        Ok(None)
     }
 
     pub(in crate::store) fn renew(&mut self, starts: &[Start]) -> Result<Vec<bool>, StoreError> {
+        self.apply_limits()?;
         let renew = |start: &Start| Ok(self.apply(&Update::new(start.clone()))? != Hold::Lost);
         starts.iter().map(renew).collect()
     }
 
     pub(in crate::store) fn update(&mut self, updates: &[Update]) -> Result<Vec<Hold>, StoreError> {
+        self.apply_limits()?;
         updates.iter().map(|update| self.apply(update)).collect()
     }
 
@@ -122,9 +134,31 @@ impl<R: Rows> Ledger<'_, R> {
             for step in &update.steps {
                 self.put_step(&mut entry, step)?;
                 entry.attempts = 1;
+                entry.marks.compensates |= self.info.compensates;
+                entry.marks.current.is_woken = false;
             }
             self.lease(id, &mut entry)?;
         }
         Ok(if entry.is_cancelling { Hold::Cancelled } else { Hold::Held })
     }
+}
+
+/// Updates the attempts, the error and the marks of a job.
+fn record_outcome(entry: &mut Entry, end: &End) {
+    if !end.history().is_empty() {
+        entry.marks.history = end.history().to_vec();
+    }
+    if matches!(end, End::Postponed { .. } | End::Snoozed { .. } | End::GivenBack) {
+        entry.attempts = entry.attempts.saturating_sub(1);
+    }
+    let marks = &mut entry.marks.current;
+    if let End::Failed { error, .. }
+    | End::GivenUp { error, .. }
+    | End::Postponed { reason: error, .. } = end
+    {
+        entry.error = Some(error.clone());
+        marks.was_postponed = Some(matches!(end, End::Postponed { .. }));
+    }
+    marks.is_displaced &= !matches!(end, End::Failed { .. } | End::Snoozed { .. });
+    marks.is_woken &= !matches!(end, End::Snoozed { .. });
 }

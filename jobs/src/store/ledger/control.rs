@@ -8,13 +8,10 @@ use crate::store::counters::GroupState;
 use crate::store::entry::{Entry, Place};
 use crate::store::now::micros;
 use crate::store::rows::Rows;
-use crate::store::{Command, StoreError};
+use crate::store::{Command, DelayReason, JobState, StoreError};
 
 /// A longer delay of a group is shortened to this, so that it can't be mistaken for a pause.
 const MAX_GROUP_DELAY: Duration = Duration::from_secs(36_525 * 24 * 60 * 60);
-
-/// An operation on one job. It returns whether the job counts as changed.
-type Operation<L> = fn(&mut L, &str, Entry) -> Result<bool, StoreError>;
 
 impl<R: Rows> Ledger<'_, R> {
     pub(in crate::store) fn repeat(&mut self, ids: &[String]) -> Result<usize, StoreError> {
@@ -30,6 +27,11 @@ impl<R: Rows> Ledger<'_, R> {
         let has_changed = match command {
             Command::Cancel(ids) => return self.for_each(ids, Self::cancel_job),
             Command::Restart(ids) => return self.for_each(ids, Self::restart_job),
+            Command::Displace(ids) => return self.for_each(ids, Self::displace_job),
+            Command::RemoveDead(ids) => return self.for_each(ids, Self::remove_dead_job),
+            Command::RunNow(ids, reason) => {
+                return self.for_each(ids, |ledger, id, entry| ledger.run_now(id, entry, *reason));
+            }
             Command::Pause => !replace(&mut self.counters.is_paused, true),
             Command::Resume => {
                 let was_paused = replace(&mut self.counters.is_paused, false);
@@ -58,7 +60,12 @@ impl<R: Rows> Ledger<'_, R> {
         Ok(has_changed.into())
     }
 
-    fn for_each(&mut self, ids: &[String], apply: Operation<Self>) -> Result<usize, StoreError> {
+    /// Calls `apply` for each job, which returns whether the job counts as changed.
+    fn for_each(
+        &mut self,
+        ids: &[String],
+        apply: impl Fn(&mut Self, &str, Entry) -> Result<bool, StoreError>,
+    ) -> Result<usize, StoreError> {
         let mut changed = 0;
         for id in ids {
             if let Some(entry) = self.entry(id)? {
@@ -72,6 +79,7 @@ impl<R: Rows> Ledger<'_, R> {
         let is_dead = matches!(entry.place, Place::Dead { .. });
         if is_dead {
             entry.attempts = 0;
+            entry.marks.current.is_displaced = false;
             self.enqueue(id, &mut entry)?;
         }
         Ok(is_dead)
@@ -102,13 +110,43 @@ impl<R: Rows> Ledger<'_, R> {
         Ok(true)
     }
 
+    fn remove_dead_job(&mut self, id: &str, entry: Entry) -> Result<bool, StoreError> {
+        Ok(matches!(entry.place, Place::Dead { .. }) && self.remove_job(id, entry)?)
+    }
+
     fn cancel_job(&mut self, id: &str, mut entry: Entry) -> Result<bool, StoreError> {
-        if !entry.place.is_running() || entry.is_removed() {
+        if entry.place.has_ended() || entry.is_removed() {
             return self.remove_job(id, entry);
         }
-        let was_marked = replace(&mut entry.is_cancelling, true);
         self.delete_successor(&mut entry)?;
-        self.save(id, &entry)?;
+        entry.marks.compensates |= self.info.compensates;
+        let was_marked = replace(&mut entry.is_cancelling, true);
+        if was_marked || entry.place.is_running() {
+            self.save(id, &entry)?;
+        } else {
+            self.end_or_compensate(id, &mut entry)?;
+        }
         Ok(!was_marked)
+    }
+
+    fn displace_job(&mut self, id: &str, mut entry: Entry) -> Result<bool, StoreError> {
+        entry.marks.current.is_displaced = true;
+        Ok(!entry.is_cancelling && self.run_now(id, entry, Some(DelayReason::AwaitingRetry))?)
+    }
+
+    fn run_now(
+        &mut self,
+        id: &str,
+        mut entry: Entry,
+        only: Option<DelayReason>,
+    ) -> Result<bool, StoreError> {
+        let reason = entry.delay_reason();
+        if self.state(&entry) != JobState::Delayed || (only.is_some() && only != reason) {
+            return Ok(false);
+        }
+        let sleeps = reason.map_or(entry.steps > 0, |reason| reason == DelayReason::Sleeping);
+        entry.marks.current.is_woken |= sleeps;
+        self.make_due(id, &mut entry)?;
+        Ok(true)
     }
 }

@@ -40,8 +40,18 @@ impl<R: Rows> Ledger<'_, R> {
         self.expire_leases()?;
         self.promote_due_jobs()?;
         self.unblock_groups()?;
-        self.forget_ids()?;
-        self.evict_results(self.info.max_result_bytes, MAX_MOVED)
+        self.forget_ids(u64::MAX)
+    }
+
+    /// Deletes what the caller's limits don't allow for. Reads and commands never do, since their caller may be an admin
+    /// service with default settings.
+    pub(super) fn apply_limits(&mut self) -> Result<(), StoreError> {
+        self.applies_limits = true;
+        self.delete_idle_groups()?;
+        if self.counters.remembered > self.info.max_remembered {
+            self.forget_ids(self.info.max_remembered)?;
+        }
+        Ok(())
     }
 
     fn expire_leases(&mut self) -> Result<(), StoreError> {
@@ -51,10 +61,12 @@ impl<R: Rows> Ledger<'_, R> {
                 break;
             }
             let (id, mut entry) = self.linked(&id)?;
-            if entry.is_removed() || entry.is_cancelling {
+            if entry.is_removed() {
                 self.end_as_cancelled(&id, &mut entry)?;
+            } else if entry.has_pending_cancellation() {
+                self.end_or_compensate(&id, &mut entry)?;
             } else {
-                self.make_ready(&id, &mut entry)?;
+                self.requeue(&id, &mut entry, None)?;
             }
         }
         Ok(())
@@ -79,13 +91,7 @@ impl<R: Rows> Ledger<'_, R> {
             }
             moved += 1;
             let (id, mut entry) = self.linked(&id)?;
-            // A job that was waiting for a retry is still the head of its per-key queue.
-            let has_joined = entry.order != 0;
-            if has_joined {
-                self.make_ready(&id, &mut entry)?;
-            } else {
-                self.enqueue(&id, &mut entry)?;
-            }
+            self.make_due(&id, &mut entry)?;
         }
         self.backlog = None;
         Ok(())
@@ -111,11 +117,11 @@ impl<R: Rows> Ledger<'_, R> {
         Ok(())
     }
 
-    fn forget_ids(&mut self) -> Result<(), StoreError> {
+    fn forget_ids(&mut self, max_remembered: u64) -> Result<(), StoreError> {
         for _ in 0..MAX_MOVED {
             let Some((key, id)) = self.first(Table::Remembered)? else { break };
             let has_expired = number_at(&key, 0).unwrap_or(0) <= self.now.millis();
-            if !has_expired && self.counters.remembered <= self.info.max_remembered {
+            if !has_expired && self.counters.remembered <= max_remembered {
                 break;
             }
             let (id, mut entry) = self.linked(&id)?;
@@ -169,7 +175,7 @@ impl<R: Rows> Ledger<'_, R> {
             // A resumption or a free slot wakes the workers.
             return lease();
         }
-        if self.next_job()?.is_some() {
+        if self.next_job([Some(0); 3])?.is_some() {
             return Ok(Some(Duration::ZERO));
         }
         let due = self.first_due()?;

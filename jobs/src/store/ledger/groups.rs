@@ -60,6 +60,10 @@ impl<R: Rows> Ledger<'_, R> {
             GroupState::Paused => GroupState::Paused,
             _ if group.not_before > self.now.wall => GroupState::Delayed,
             _ if group.jobs.total() > 0 => GroupState::Open,
+            // The caller may not know the rate, so the next push or take decides.
+            _ if group.not_before > 0 && !self.applies_limits => {
+                GroupState::Idle { until: group.not_before }
+            }
             _ if group.not_before > 0 && until > self.now.wall => GroupState::Idle { until },
             _ => return *group = Group::default(),
         };
@@ -112,20 +116,23 @@ impl<R: Rows> Ledger<'_, R> {
         keys
     }
 
-    /// Opens the groups whose "not before" time has come, and deletes those that no longer matter, up to a limit.
+    /// Opens the groups whose "not before" time has come, up to a limit.
     pub(super) fn unblock_groups(&mut self) -> Result<(), StoreError> {
-        let tables = [
-            (Table::Blocked, self.counters.blocked_groups),
-            (Table::IdleGroups, self.counters.idle_groups),
-        ];
-        for (table, groups) in tables {
-            for _ in 0..groups.min(MAX_MOVED as u64) {
-                let Some((key, name)) = self.first(table)? else { break };
-                if number_at(&key, 0).unwrap_or(0) > self.now.wall {
-                    break;
-                }
-                self.change_group(utf8(&name)?, |_| ())?;
+        self.settle_due_groups(Table::Blocked, self.counters.blocked_groups)
+    }
+
+    /// Deletes the groups that no longer matter to the caller's rate, up to a limit.
+    pub(super) fn delete_idle_groups(&mut self) -> Result<(), StoreError> {
+        self.settle_due_groups(Table::IdleGroups, self.counters.idle_groups)
+    }
+
+    fn settle_due_groups(&mut self, table: Table, rows: u64) -> Result<(), StoreError> {
+        for _ in 0..rows.min(MAX_MOVED as u64) {
+            let Some((key, name)) = self.first(table)? else { break };
+            if number_at(&key, 0).unwrap_or(0) > self.now.wall {
+                break;
             }
+            self.change_group(utf8(&name)?, |_| ())?;
         }
         Ok(())
     }

@@ -2,9 +2,10 @@
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `push` | new jobs, limits, replacements and successors |
+//! | `push` | new jobs, limits and replacements |
+//! | `successor` | replacements that wait for a job that has started |
 //! | `attempt` | takes, renewals, steps and outcomes |
-//! | `control` | retries, removals, cancellations and pauses |
+//! | `control` | retries, removals, cancellations, early starts and pauses |
 //! | `read`, `list` | counts, records and pages |
 //! | `due` | the transitions that depend on time |
 //! | `order` | which job is taken next |
@@ -25,6 +26,7 @@ mod push;
 mod read;
 #[cfg(feature = "file")]
 mod restore;
+mod successor;
 
 use self::due::Backlog;
 #[cfg(feature = "file")]
@@ -58,12 +60,15 @@ use super::table::{
 /// | `Running` | failed permanently | `Dead` |
 /// | `Running` | succeeded | `Ended` |
 /// | `Running` | remove or cancel | `Running` with a mark, then `Ended` on any outcome or when the lease expires |
+/// | `Delayed` | run now, displace | as if it were due |
+/// | any that has steps and compensates | it would end as cancelled | `Ready` or `InLine`, with a mark |
 /// | `Dead` | retry | `Ready` or `InLine` |
 /// | any other | remove or cancel | `Ended` |
 /// | `Ended` | the deduplication window closes | `Absent` |
 /// | any, if it is dead, has ended or has not started | replace | `Absent`, unless the new job takes over its entry |
 ///
-/// A job that has a successor becomes `Absent` instead of `Dead` or `Ended`, and the successor is pushed.
+/// A job that has a successor becomes `Absent` instead of `Dead` or `Ended`, and the successor is pushed. If it
+/// has no steps, that happens as soon as it is not running.
 ///
 /// # Invariants
 ///
@@ -92,6 +97,8 @@ pub(super) struct Ledger<'a, R> {
     backlog: Option<Backlog>,
     stored_backlog: Option<Backlog>,
     needs_format_2: bool,
+    /// Whether this is a push, a take or an update, rather than a read or a command.
+    applies_limits: bool,
 }
 
 /// The state of the store when a transaction runs.
@@ -156,6 +163,7 @@ impl<'a, R: Rows> Ledger<'a, R> {
             backlog,
             stored_backlog: backlog,
             needs_format_2: false,
+            applies_limits: false,
         };
         ledger.advance()?;
         Ok(ledger)

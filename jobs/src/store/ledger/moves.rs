@@ -7,19 +7,51 @@ use super::Ledger;
 use crate::store::counters::shift;
 use crate::store::entry::{Entry, Outcome, Place};
 use crate::store::fields::{put_number, rank};
+use crate::store::marks::Marks;
 use crate::store::rows::Rows;
 use crate::store::table::Table;
-use crate::store::{Priority, StoreError};
+use crate::store::{DelayReason, Priority, StoreError};
 
 impl<R: Rows> Ledger<'_, R> {
     /// Puts a job at the end of its per-key queue.
     pub(super) fn enqueue(&mut self, id: &str, entry: &mut Entry) -> Result<(), StoreError> {
+        let line = entry.key.as_ref().map(|key| self.keys.line(key));
+        let head = line.as_ref().map_or(Ok(None), |line| self.first_with(line))?;
+        if let Some((_, head)) = &head {
+            self.place_successor_before(head, entry)?;
+        }
         entry.order = self.next_number();
-        let Some(key) = &entry.key else { return self.make_ready(id, entry) };
-        let line = self.keys.line(key);
-        let is_first = self.first_with(&line)?.is_none();
-        self.put(&key_queue_row(line, entry.order), id.as_bytes())?;
-        if is_first { self.make_ready(id, entry) } else { self.move_to(id, entry, Place::InLine) }
+        if let Some(line) = line {
+            self.put(&key_queue_row(line, entry.order), id.as_bytes())?;
+        }
+        if head.is_some() {
+            self.move_to(id, entry, Place::InLine)
+        } else {
+            self.make_ready(id, entry)
+        }
+    }
+
+    /// Ends the delay of a job. One that has run before is still the head of its per-key queue.
+    pub(super) fn make_due(&mut self, id: &str, entry: &mut Entry) -> Result<(), StoreError> {
+        let has_joined = entry.order != 0;
+        if has_joined { self.make_ready(id, entry) } else { self.enqueue(id, entry) }
+    }
+
+    /// Lets a job run again after its attempt, immediately or after a delay, unless its successor takes over.
+    pub(super) fn requeue(
+        &mut self,
+        id: &str,
+        entry: &mut Entry,
+        delay: Option<(Duration, DelayReason)>,
+    ) -> Result<(), StoreError> {
+        if entry.has_successor && entry.steps == 0 {
+            return self.push_successor(id, entry);
+        }
+        let Some((delay, reason)) = delay else { return self.make_ready(id, entry) };
+        entry.marks.current.delay_reason = Some(reason);
+        // Workers would otherwise sleep past the new due time.
+        self.wake_workers();
+        self.move_to(id, entry, Place::Delayed { due: self.now.after(delay) })
     }
 
     /// Takes a job out of its per-key queue. If it was the head, the next job becomes ready.
@@ -38,25 +70,32 @@ impl<R: Rows> Ledger<'_, R> {
         self.move_to(id, entry, Place::Ready { turn })
     }
 
-    /// Schedules the next attempt. The job keeps its key until then.
-    pub(super) fn delay(
-        &mut self,
-        id: &str,
-        entry: &mut Entry,
-        delay: Duration,
-    ) -> Result<(), StoreError> {
-        // Workers would otherwise sleep past the new due time.
-        self.wake_workers();
-        self.move_to(id, entry, Place::Delayed { due: self.now.after(delay) })
-    }
-
     pub(super) fn end_as_dead(&mut self, id: &str, entry: &mut Entry) -> Result<(), StoreError> {
         if entry.has_successor {
             return self.push_successor(id, entry);
         }
         let number = self.next_number();
         self.release_key(entry)?;
+        entry.marks.current.died = self.now.millis();
         self.move_to(id, entry, Place::Dead { number })
+    }
+
+    /// Cancels a job that is not running, or whose attempt is over. It either ends or starts to compensate.
+    pub(super) fn end_or_compensate(
+        &mut self,
+        id: &str,
+        entry: &mut Entry,
+    ) -> Result<(), StoreError> {
+        if !entry.marks.compensates || entry.steps == 0 {
+            return self.end_as_cancelled(id, entry);
+        }
+        (entry.is_cancelling, entry.marks.is_compensating) = (true, true);
+        (entry.attempts, entry.fence) = (0, 0);
+        (entry.marks.current.is_displaced, entry.marks.current.is_woken) = (false, false);
+        match entry.place {
+            Place::Ready { .. } | Place::InLine => self.save(id, entry),
+            _ => self.make_due(id, entry),
+        }
     }
 
     pub(super) fn end_as_cancelled(
@@ -92,7 +131,7 @@ impl<R: Rows> Ledger<'_, R> {
         self.delete_parts(id, entry)?;
         (entry.error, entry.progress) = (None, None);
         (entry.fence, entry.started, entry.is_cancelling) = (0, 0, false);
-        entry.outcome = outcome;
+        (entry.outcome, entry.marks) = (outcome, Marks::default());
         let forget = self.now.after(Duration::from_millis(entry.remember));
         self.move_to(id, entry, Place::Ended { forget })?;
         result.map_or(Ok(()), |result| self.put_result(id, entry, result))
@@ -190,7 +229,7 @@ impl<R: Rows> Ledger<'_, R> {
     }
 }
 
-fn key_queue_row(mut line: Vec<u8>, order: u64) -> Vec<u8> {
+pub(super) fn key_queue_row(mut line: Vec<u8>, order: u64) -> Vec<u8> {
     line.extend(order.to_be_bytes());
     line
 }

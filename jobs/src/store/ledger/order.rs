@@ -20,6 +20,8 @@ pub(super) struct Head {
     /// How long it has been ready.
     waited: Duration,
     turn: u64,
+    /// Whether it was chosen over the next job of a higher priority.
+    pub(super) overtakes: bool,
 }
 
 impl<R: Rows> Ledger<'_, R> {
@@ -36,15 +38,17 @@ impl<R: Rows> Ledger<'_, R> {
             && is_below(self.jobs_of(group)?.running, limits.max_running_per_group))
     }
 
-    /// The job that is taken next, if the queue [may start jobs](Self::may_start_jobs).
-    pub(super) fn next_job(&self) -> Result<Option<Head>, StoreError> {
+    /// The job that is taken next, if the queue [may start jobs](Self::may_start_jobs). `quotas` is what is left of the
+    /// [quota](crate::store::QueueInfo::overdue_quota) of each priority.
+    pub(super) fn next_job(&self, quotas: [Option<u64>; 3]) -> Result<Option<Head>, StoreError> {
         let mut winner: Option<(u64, Head)> = None;
         for priority in PRIORITIES {
             let Some(head) = self.next_job_at(priority)? else { continue };
             let served = self.counters.served[rank(priority)];
-            let is_overdue = head.waited >= self.info.group_limits.max_priority_wait;
-            if winner.as_ref().is_none_or(|(higher, _)| is_overdue && served < *higher) {
-                winner = Some((served, head));
+            let may_overtake = head.waited >= self.info.group_limits.max_priority_wait
+                && quotas[rank(priority)] != Some(0);
+            if winner.as_ref().is_none_or(|(higher, _)| may_overtake && served < *higher) {
+                winner = Some((served, Head { overtakes: winner.is_some(), ..head }));
             }
         }
         Ok(winner.map(|(_, head)| head))
@@ -90,7 +94,8 @@ impl<R: Rows> Ledger<'_, R> {
         };
         let mut fields = Fields(&row);
         let waited = self.now.since(fields.number()?);
-        Ok(Some(Head { id: fields.0.to_vec(), waited, turn: last_number(&key).unwrap_or(0) }))
+        let turn = last_number(&key).unwrap_or(0);
+        Ok(Some(Head { id: fields.0.to_vec(), waited, turn, overtakes: false }))
     }
 
     /// Sends the priority and the group of a job that was taken behind the others, and charges the group's rate.

@@ -131,7 +131,7 @@ impl<R: Rows> Ledger<'_, R> {
     ) -> Result<(), StoreError> {
         let Some(key) = self.result_key(id, entry) else { return Ok(()) };
         self.put(&key, result)?;
-        // If the limit was lowered, the earlier excess is evicted gradually, by `advance`.
+        // If the limit was lowered, the earlier excess is evicted gradually, by `take`.
         let limit = self.info.max_result_bytes.max(self.counters.result_bytes);
         self.counters.result_bytes += result.len() as u64;
         self.evict_results(limit, usize::MAX)

@@ -1,13 +1,15 @@
-//! New jobs: deduplication, limits, replacements and successors.
+//! New jobs: deduplication, limits and replacements.
 
 use super::Ledger;
 use crate::store::entry::{Draft, Entry, Place, PushTime};
+use crate::store::marks::Marks;
 use crate::store::now::{micros, unix_micros};
 use crate::store::rows::Rows;
 use crate::store::{Counts, JobState, NewJob, Pushed, StoreError};
 
 impl<R: Rows> Ledger<'_, R> {
     pub(in crate::store) fn push(&mut self, job: &NewJob) -> Result<Pushed, StoreError> {
+        self.apply_limits()?;
         let pushed = self.push_without_counts(job)?;
         Ok(Pushed { counts: self.counts()?, ..pushed })
     }
@@ -16,6 +18,7 @@ impl<R: Rows> Ledger<'_, R> {
         &mut self,
         jobs: &[NewJob],
     ) -> Result<Vec<Result<Pushed, StoreError>>, StoreError> {
+        self.apply_limits()?;
         let mut results = Vec::with_capacity(jobs.len());
         for job in jobs {
             match self.push_without_counts(job) {
@@ -53,7 +56,7 @@ impl<R: Rows> Ledger<'_, R> {
                     self.delete(&job.id, &mut old)?;
                 }
                 let draft = self.draft(job, None);
-                self.insert(&job.id, &draft)?
+                self.insert(&job.id, &draft, 0)?
             }
         };
         pushed(true, self.state(&entry))
@@ -79,19 +82,19 @@ impl<R: Rows> Ledger<'_, R> {
         self.no_space.map_or(Ok(()), |reason| Err(StoreError::NoSpace { reason: reason.into() }))
     }
 
-    /// Fixes the push time and the due time of a job, which may inherit the push time of the job that it replaces.
-    fn draft<'j>(&mut self, job: &'j NewJob, inherited: Option<PushTime>) -> Draft<'j> {
+    /// Fixes the push time and the due time of a job. `anchor` is what it inherits from the job that it replaces.
+    pub(super) fn draft<'j>(&mut self, job: &'j NewJob, anchor: Option<u64>) -> Draft<'j> {
         let mut due = match job.at {
             Some(at) => unix_micros(at),
             None if job.delay.is_zero() => 0,
             None => self.now.wall.saturating_add(micros(job.delay)),
         };
         let max_postponement = job.replace.and_then(|replace| replace.max_postponement);
-        if let Some((pushed, postponement)) = inherited.zip(max_postponement) {
-            due = due.min(pushed.millis.saturating_mul(1_000).saturating_add(micros(postponement)));
+        if let Some((anchor, postponement)) = anchor.zip(max_postponement) {
+            due = due.min(anchor.saturating_mul(1_000).saturating_add(micros(postponement)));
         }
         Draft {
-            pushed: inherited.unwrap_or_else(|| self.next_push_time()),
+            pushed: self.next_push_time(),
             due,
             remember: u64::try_from(job.remember.as_millis()).unwrap_or(u64::MAX),
             priority: job.priority,
@@ -109,18 +112,14 @@ impl<R: Rows> Ledger<'_, R> {
         PushTime { millis, micros: self.counters.last_push - millis * 1_000 }
     }
 
-    /// Stores a job under an id that is free.
-    fn insert(&mut self, id: &str, job: &Draft<'_>) -> Result<Entry, StoreError> {
-        let mut entry = Entry {
-            number: self.next_number(),
-            pushed: job.pushed,
-            remember: job.remember,
-            key: job.key.map(str::to_owned),
-            group: job.group.map(str::to_owned),
-            priority: job.priority,
-            ..Entry::default()
-        };
-        self.put_content(&mut entry, job.payload, job.attributes)?;
+    /// Stores a job under an id that is free. `anchor` is the one that it has inherited, or 0.
+    pub(super) fn insert(
+        &mut self,
+        id: &str,
+        job: &Draft<'_>,
+        anchor: u64,
+    ) -> Result<Entry, StoreError> {
+        let mut entry = self.new_entry(job, anchor)?;
         match self.delayed_until(job)? {
             Some(due) => self.move_to(id, &mut entry, Place::Delayed { due })?,
             None => self.enqueue(id, &mut entry)?,
@@ -128,39 +127,44 @@ impl<R: Rows> Ledger<'_, R> {
         Ok(entry)
     }
 
+    /// Stores the content of a job, and returns its entry, which has no place yet.
+    pub(super) fn new_entry(&mut self, job: &Draft<'_>, anchor: u64) -> Result<Entry, StoreError> {
+        let mut entry = Entry {
+            number: self.next_number(),
+            pushed: job.pushed,
+            remember: job.remember,
+            key: job.key.map(str::to_owned),
+            group: job.group.map(str::to_owned),
+            priority: job.priority,
+            marks: Marks { anchor, ..Marks::default() },
+            ..Entry::default()
+        };
+        self.put_content(&mut entry, job.payload, job.attributes)?;
+        Ok(entry)
+    }
+
     /// Replaces a job that has not started.
     fn replace(&mut self, mut old: Entry, job: &NewJob) -> Result<Entry, StoreError> {
-        let draft = self.draft(job, Some(old.pushed));
+        let anchor = old.anchor();
+        let draft = self.draft(job, Some(anchor));
         let keeps_position = self.state(&old) == JobState::Waiting
             && draft.due <= self.now.wall
             && (&old.key, &old.group, old.priority) == (&job.key, &job.group, job.priority);
         if !keeps_position {
             self.delete(&job.id, &mut old)?;
-            return self.insert(&job.id, &draft);
+            return self.insert(&job.id, &draft, anchor);
         }
-        let mut entry = Entry { remember: draft.remember, error: None, progress: None, ..old };
+        let mut entry = Entry {
+            pushed: draft.pushed,
+            remember: draft.remember,
+            error: None,
+            progress: None,
+            marks: Marks { anchor, ..Marks::default() },
+            ..old
+        };
         self.put_content(&mut entry, draft.payload, draft.attributes)?;
         self.save(&job.id, &entry)?;
         Ok(entry)
-    }
-
-    /// Makes a job the only successor of one that has started.
-    fn set_successor(&mut self, mut old: Entry, job: &NewJob) -> Result<Entry, StoreError> {
-        let mut inherited = None;
-        if old.has_successor {
-            inherited = Some(Draft::decode(&self.successor(&old)?)?.pushed);
-        }
-        let draft = self.draft(job, inherited);
-        self.put_successor(&mut old, &draft)?;
-        self.save(&job.id, &old)?;
-        Ok(old)
-    }
-
-    /// Deletes a job that is over, and pushes its successor.
-    pub(super) fn push_successor(&mut self, id: &str, old: &mut Entry) -> Result<(), StoreError> {
-        let successor = self.successor(old)?;
-        self.delete(id, old)?;
-        self.insert(id, &Draft::decode(&successor)?).map(drop)
     }
 }
 

@@ -86,12 +86,21 @@ impl<R: Rows> Ledger<'_, R> {
             attempts: entry.attempts,
             age: Some(self.now.since(entry.pushed.millis)),
             due_in,
+            delay_reason: due_in.and_then(|_| entry.delay_reason()),
+            // An older release doesn't record the time of death.
+            dead_for: (state == JobState::Dead).then(|| {
+                let known =
+                    [entry.marks.current.died, entry.started].into_iter().find(|time| *time > 0);
+                self.now.since(known.unwrap_or(entry.pushed.millis))
+            }),
             // An older release doesn't record the start.
             running_for: (is_running && entry.started > 0).then(|| self.now.since(entry.started)),
             progress: entry.progress,
-            // A removed job keeps a fencing token in that field.
+            // An older release keeps the fencing token of a removed job in that field.
             last_error: entry.error.clone().filter(|_| !entry.is_removed()),
-            is_cancelling: is_running && (entry.is_cancelling || entry.is_removed()),
+            is_cancelling: state != JobState::Cancelled
+                && (entry.is_cancelling || entry.is_removed()),
+            is_displaced: entry.marks.current.is_displaced,
             has_successor: entry.has_successor,
             is_result_evicted: entry.outcome == Outcome::ResultEvicted,
             ..JobRecord::new(id, state)
@@ -106,6 +115,7 @@ impl<R: Rows> Ledger<'_, R> {
             record.payload = Some(self.payload(entry)?);
             record.attributes = self.attributes(entry)?;
             record.steps = self.steps(entry)?;
+            record.history.clone_from(&entry.marks.history);
         }
         Ok(record)
     }

@@ -37,6 +37,8 @@ impl<R: Rows> Ledger<'_, R> {
             has_successor: false,
             ..old.clone()
         };
+        // The positions in per-key queues are assigned anew, so the successor joins its key when it takes over.
+        (new.marks.successor.order, new.marks.successor.joins_at) = (0, 0);
         if old.place.has_ended() {
             if old.outcome == Outcome::ResultStored && parts.result.is_none() {
                 new.outcome = Outcome::ResultEvicted;
@@ -47,12 +49,13 @@ impl<R: Rows> Ledger<'_, R> {
         if let Some(successor) = &parts.successor {
             self.put_successor(new, &Draft::decode(successor)?)?;
         }
-        if old.is_removed() || old.is_cancelling {
+        if old.is_removed() {
             return self.end_as_cancelled(id, new);
         }
         self.put_content(new, &parts.payload, &parts.attributes)?;
         parts.steps.iter().try_for_each(|step| self.put_step(new, step))?;
         match old.place {
+            _ if old.has_pending_cancellation() => self.end_or_compensate(id, new),
             Place::Dead { .. } => self.move_to(id, new, Place::Dead { number }),
             Place::Delayed { .. } if old.order == 0 => self.move_to(id, new, old.place),
             _ => {
