@@ -1,4 +1,4 @@
-//! The headers and the timeout of a job, and their encoding. See docs/formats.md.
+//! The headers, the timeout and the delay of a job, and their encoding. See docs/formats.md.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,7 @@ const VERSION: u8 = 1;
 /// The tags of the fields.
 const TIMEOUT: u8 = 1;
 const HEADER: u8 = 2;
+const DELAY: u8 = 3;
 
 const MAX_HEADERS: usize = 32;
 const MAX_HEADER_BYTES: usize = 8 << 10;
@@ -20,11 +21,13 @@ const MAX_HEADER_BYTES: usize = 8 << 10;
 pub(crate) struct Attributes {
     pub(crate) timeout: Option<Duration>,
     pub(crate) headers: BTreeMap<String, String>,
+    /// The delay that the job was pushed with, if its queue lets jobs expire.
+    pub(crate) delay: Option<Duration>,
 }
 
 impl Attributes {
     pub(crate) const fn new() -> Self {
-        Self { timeout: None, headers: BTreeMap::new() }
+        Self { timeout: None, headers: BTreeMap::new(), delay: None }
     }
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
@@ -51,8 +54,10 @@ impl Attributes {
             bytes.extend((field.len() as u16).to_be_bytes());
             bytes.extend(field);
         };
-        if let Some(timeout) = self.timeout {
-            add(TIMEOUT, &u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX).to_be_bytes());
+        for (tag, time) in [(TIMEOUT, self.timeout), (DELAY, self.delay)] {
+            if let Some(time) = time {
+                add(tag, &u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).to_be_bytes());
+            }
         }
         for (name, value) in &self.headers {
             add(HEADER, &[&[name.len() as u8], name.as_bytes(), value.as_bytes()].concat());
@@ -69,10 +74,8 @@ impl Attributes {
             let (field, tail) = tail.split_at_checked(u16::from_be_bytes([high, low]).into())?;
             rest = tail;
             match tag {
-                TIMEOUT => {
-                    let nanos = u64::from_be_bytes(field.try_into().ok()?);
-                    attributes.timeout = Some(Duration::from_nanos(nanos));
-                }
+                TIMEOUT => attributes.timeout = Some(decode_duration(field)?),
+                DELAY => attributes.delay = Some(decode_duration(field)?),
                 HEADER => {
                     let (&length, field) = field.split_first()?;
                     let (name, value) = field.split_at_checked(length.into())?;
@@ -84,4 +87,8 @@ impl Attributes {
         }
         Some(attributes)
     }
+}
+
+fn decode_duration(field: &[u8]) -> Option<Duration> {
+    Some(Duration::from_nanos(u64::from_be_bytes(field.try_into().ok()?)))
 }

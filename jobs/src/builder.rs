@@ -146,6 +146,24 @@ impl<T, C> JobQueueBuilder<T, C> {
         self
     }
 
+    /// Makes a job a dead job, without running it, if an attempt would start more than this long after the job was first due.
+    /// Default: no limit.
+    ///
+    /// Use it for work that is useless when it is late, such as mailing a sign-in link. It also applies to retries, but not
+    /// to a job that has stored a [step](crate::JobExt::step). Set it where jobs are pushed too, or the time counts from the
+    /// push instead of from the end of its delay.
+    #[doc(alias = "ttl")]
+    pub const fn expire_after(mut self, time: Duration) -> Self {
+        self.settings.expire_after = Some(time);
+        self
+    }
+
+    /// Caps the delay that an error can request, as with [`RetryAfter`](crate::RetryAfter). Default: 1 h.
+    pub const fn max_retry_after(mut self, delay: Duration) -> Self {
+        self.settings.max_retry_after = delay;
+        self
+    }
+
     /// [Snoozes](crate::JobExt::snooze) a job that fails because one of mtaio's circuit breakers or limiters rejected a call, so
     /// that the rejection costs no attempt. Default: off.
     ///
@@ -238,7 +256,8 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Calls `hook` when a job is about to become a dead job, including one whose last attempt was ended by a crash.
     ///
-    /// The hook runs in the worker's process, before the outcome is stored, so it is called at least once. It gets 30 s. If
+    /// The hook runs in the worker's process, before the outcome is stored, so it is called at least once. It is not
+    /// called for a job that was cancelled, or that the handler has already finished in a transaction. It gets 30 s. If
     /// it fails, panics or times out, that is logged and the job dies anyway. If the process keeps crashing during the hook,
     /// the hook is eventually skipped.
     ///
@@ -296,6 +315,7 @@ impl<T, C> JobQueueBuilder<T, C> {
             observed: Observed::new(rt.now()),
             has_suspect: AtomicBool::new(false),
             session: Mutex::default(),
+            poller: Mutex::default(),
             schedules: Mutex::default(),
         };
         Ok(JobQueue { shared: Arc::new(shared), codec: Arc::new(codec), on_dead })

@@ -2,24 +2,13 @@
 //!
 //! The operations are implemented on [`Shared`], so that they work for queues of any payload type.
 
-use std::time::Duration;
-
-use mtaio_core::Retryable;
 use mtaio_core::time::until_deadline;
-use mtaio_runtime::{Runtime, RuntimeExt};
 use serde::de::DeserializeOwned;
 
 use crate::queue::Shared;
 use crate::store::{Command, Detail, Feature, JobRecord, JobState, StoreError};
 use crate::validate::check_name;
 use crate::{JobError, JobQueue, JobStatus, WaitError};
-
-/// The interval at which `wait` polls the store starts at the minimum, and doubles up to the maximum.
-const MIN_WAIT_INTERVAL: Duration = Duration::from_millis(5);
-const MAX_WAIT_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How long a wait tolerates an unreachable store.
-const MAX_OUTAGE: Duration = Duration::from_secs(30);
 
 impl<T> JobQueue<T> {
     /// Returns the status of a job. Its state is [`Unknown`](JobState::Unknown) if there is no such job.
@@ -57,7 +46,8 @@ impl<T> JobQueue<T> {
     /// Waits until a job has succeeded, is dead, was cancelled or is unknown, and returns its status. Check its
     /// [`state`](JobStatus::state) to see which, or call [`into_result`](JobStatus::into_result).
     ///
-    /// This polls the store, at first quickly and then twice a second. If the job has a
+    /// It returns immediately when this queue or a clone of it ends the job. Otherwise it polls the store, at first quickly
+    /// and then twice a second. All waiters share those polls, which slow down if they burden the store. If the job has a
     /// [successor](crate::Push::replace), it waits for that as well.
     ///
     /// # Examples
@@ -88,7 +78,9 @@ impl<T> JobQueue<T> {
     ///
     /// A job that is not running ends immediately. A running one is [notified](crate::JobExt::cancelled) within about a
     /// second, whichever process runs it, and dropped after a [grace period](crate::JobQueueBuilder::cancel_grace). If it
-    /// succeeds before that, it has succeeded.
+    /// succeeds before that, it has succeeded. Its next new [step](crate::JobExt::step) fails instead of running.
+    ///
+    /// With [`compensate_on_cancel`](crate::JobQueueBuilder::compensate_on_cancel), a job that has steps first runs again.
     ///
     /// # Errors
     ///
@@ -160,35 +152,11 @@ impl Shared {
         Ok(found.flatten().unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)))
     }
 
-    async fn wait(&self, id: &str) -> Result<JobStatus, StoreError> {
-        let rt = &self.info.rt;
-        let mut interval = MIN_WAIT_INTERVAL;
-        let mut reached_at = rt.now();
-        loop {
-            match self.final_status(id).await {
-                Ok(Some(status)) => return Ok(status),
-                Ok(None) => reached_at = rt.now(),
-                Err(error) if error.is_retryable() && rt.now() - reached_at < MAX_OUTAGE => {}
-                Err(error) => return Err(error),
-            }
-            rt.sleep(interval).await;
-            interval = (interval * 2).min(MAX_WAIT_INTERVAL);
-        }
-    }
-
-    /// Returns `None` while the job has not ended, without reading its payload and steps.
-    async fn final_status(&self, id: &str) -> Result<Option<JobStatus>, StoreError> {
-        if !self.find(id, Detail::Summary).await?.state.is_final() {
-            return Ok(None);
-        }
-        // The job may have been retried or replaced in between.
-        Ok(Some(self.status(id).await?).filter(|status| status.state.is_final()))
-    }
-
     /// Cancels up to 1,000 jobs, and returns how many that affected.
     pub(crate) async fn cancel(&self, mut ids: Vec<String>) -> Result<usize, StoreError> {
         ids.retain(|id| check_name("id", id).is_ok());
-        let cancelled = self.control(Command::Cancel(ids)).await?;
+        let cancelled = self.control(Command::Cancel(ids.clone())).await?;
+        self.wake_waiters(ids.iter().map(String::as_str));
         self.add(cancelled as u64, |stats| &mut stats.cancelled);
         Ok(cancelled)
     }

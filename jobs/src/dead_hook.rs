@@ -1,5 +1,6 @@
 //! The hook for jobs that become dead.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,8 +11,10 @@ use futures_util::future::BoxFuture;
 use mtaio_core::cache::Codec;
 use mtaio_core::callback::Callback;
 use mtaio_core::with_causes;
+use serde::de::DeserializeOwned;
 
 use crate::store::Started;
+use crate::{JobError, step_value};
 
 /// A job that is about to become a dead job. See [`JobQueueBuilder::on_dead`](crate::JobQueueBuilder::on_dead).
 #[derive(Clone, Debug)]
@@ -27,13 +30,28 @@ pub struct FailedJob<T> {
     pub value: Option<T>,
     /// The error that the dead job will have.
     pub error: String,
+    steps: StepValues,
+}
+
+/// The encoded values of a job's steps, by name.
+pub(crate) type StepValues = BTreeMap<String, Vec<u8>>;
+
+impl<T> FailedJob<T> {
+    /// Returns the value of a [step](crate::JobExt::step), or `None` if the job has not stored it.
+    ///
+    /// # Errors
+    ///
+    /// [`JobError::Decode`] if the value is not a `V`.
+    pub fn step<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError> {
+        self.steps.get(name).map(|value| step_value::decode(name, value)).transpose()
+    }
 }
 
 /// A call of the hook. It fails with the text of the hook's error.
 pub(crate) type HookCall = BoxFuture<'static, Result<(), String>>;
 
-/// The hook for one job, which takes the job's error.
-pub(crate) type BoundHook = Arc<dyn Fn(String) -> HookCall + Send + Sync>;
+/// The hook for one job, which takes the job's error and steps.
+pub(crate) type BoundHook = Arc<dyn Fn(String, StepValues) -> HookCall + Send + Sync>;
 
 type Hook<T> = dyn Fn(FailedJob<T>) -> HookCall + Send + Sync;
 
@@ -58,10 +76,17 @@ impl<T: 'static> DeadHook<T> {
         let (hook, codec) = (Arc::clone(&self.0), Arc::clone(codec));
         let (id, key, group) = (job.id.clone(), job.key.clone(), job.group.clone());
         let payload = job.payload.clone();
-        Arc::new(move |error| {
+        Arc::new(move |error, steps| {
             let value = catch_unwind(AssertUnwindSafe(|| codec.decode(&payload).ok()));
             let value = value.unwrap_or_default();
-            hook(FailedJob { id: id.clone(), key: key.clone(), group: group.clone(), value, error })
+            hook(FailedJob {
+                id: id.clone(),
+                key: key.clone(),
+                group: group.clone(),
+                value,
+                error,
+                steps,
+            })
         })
     }
 }

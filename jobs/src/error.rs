@@ -14,12 +14,11 @@ use crate::store::{JobState, StoreError};
 /// An error with a job's steps, cursor or result.
 ///
 /// If a handler returns it, the attempt fails like after any other error, except for [`Cancelled`](Self::Cancelled).
-#[derive(Debug, Error)]
+#[derive(Debug)]
 #[non_exhaustive]
 pub enum JobError {
     /// The function of a step failed. A [`GiveUp`](crate::GiveUp), [`RetryAfter`](crate::RetryAfter) or [`Snooze`] in it keeps
     /// its effect.
-    #[error("the step {name:?} failed")]
     #[non_exhaustive]
     Step {
         /// The name of the step.
@@ -28,24 +27,20 @@ pub enum JobError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// The name of a step has an invalid length.
-    #[error(transparent)]
-    Invalid(#[from] ConfigError),
+    Invalid(ConfigError),
     /// This attempt has already used the name for a step or a sleep.
-    #[error("the step name {name:?} was used twice in one attempt")]
     #[non_exhaustive]
     DuplicateStep {
         /// The name.
         name: String,
     },
     /// The job has [`max_steps`](crate::JobQueueBuilder::max_steps) steps, so the new one did not run.
-    #[error("the job already has {limit} steps: use a cursor for loops, or raise `max_steps`")]
     #[non_exhaustive]
     TooManySteps {
         /// The limit.
         limit: usize,
     },
     /// The result is too large, or the job's steps and cursor are too large together.
-    #[error("can't store {what}: it takes at least {size} bytes, expected {limit} or fewer")]
     #[non_exhaustive]
     TooLarge {
         /// A description of the value, such as `the result`.
@@ -56,7 +51,6 @@ pub enum JobError {
         limit: usize,
     },
     /// A value can't be encoded as JSON.
-    #[error("can't encode {what}")]
     #[non_exhaustive]
     Encode {
         /// A description of the value, such as `the result`.
@@ -65,7 +59,6 @@ pub enum JobError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// A stored value doesn't have the requested type.
-    #[error("can't decode {what}")]
     #[non_exhaustive]
     Decode {
         /// A description of the value, such as `the result`.
@@ -74,10 +67,8 @@ pub enum JobError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// The job's result was evicted because of [`max_result_bytes`](crate::JobQueueBuilder::max_result_bytes).
-    #[error("the result was evicted: read it sooner, or raise `max_result_bytes`")]
     ResultEvicted,
     /// The job is dead, cancelled, unknown or not finished. See [`JobStatus::into_result`](crate::JobStatus::into_result).
-    #[error("the job {id:?} has not succeeded: its state is {state:?}{}", suffix(last_error.as_deref()))]
     #[non_exhaustive]
     NotSucceeded {
         /// The id.
@@ -89,18 +80,77 @@ pub enum JobError {
     },
     /// The job was [cancelled](crate::JobQueue::cancel), so the step, sleep or checkpoint did not take place. Steps that begin
     /// after this error run as usual, so that the handler can compensate. Returning it ends the job as cancelled.
-    #[error("the job was cancelled")]
     Cancelled,
     /// The attempt has ended or lost its lease, so it can't store anything.
-    #[error("the job's attempt has ended or lost its lease")]
     AttemptOver,
     /// The store failed, or lacks the feature. The error is shared because several steps can fail with one write.
-    #[error(transparent)]
     Store(Arc<StoreError>),
 }
 
-fn suffix(last_error: Option<&str>) -> String {
-    last_error.map(|error| format!("; its last error: {error}")).unwrap_or_default()
+impl fmt::Display for JobError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Step { name, .. } => write!(f, "the step {name:?} failed"),
+            Self::Invalid(error) => error.fmt(f),
+            Self::DuplicateStep { name } => {
+                write!(f, "the step name {name:?} was used twice in one attempt")
+            }
+            Self::TooManySteps { limit } => write!(
+                f,
+                "the job already has {limit} steps: use a cursor for loops, or raise `max_steps`"
+            ),
+            Self::TooLarge { what, size, limit } => write!(
+                f,
+                "can't store {what}: it takes at least {size} bytes, expected {limit} or fewer"
+            ),
+            Self::Encode { what, .. } => write!(f, "can't encode {what}"),
+            Self::Decode { what, .. } => write!(f, "can't decode {what}"),
+            Self::ResultEvicted => {
+                f.write_str("the result was evicted: read it sooner, or raise `max_result_bytes`")
+            }
+            Self::NotSucceeded { id, state, last_error } => {
+                write!(f, "the job {id:?} has not succeeded: its state is {state:?}")?;
+                last_error.iter().try_for_each(|error| write!(f, "; its last error: {error}"))
+            }
+            Self::Cancelled => f.write_str("the job was cancelled"),
+            Self::AttemptOver => f.write_str("the job's attempt has ended or lost its lease"),
+            Self::Store(error) => error.fmt(f),
+        }
+    }
+}
+
+impl Error for JobError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Step { source, .. }
+            | Self::Encode { source, .. }
+            | Self::Decode { source, .. } => Some(&**source),
+            Self::Invalid(error) => error.source(),
+            Self::Store(error) => error.source(),
+            // This lets the worker recognize the error however it is wrapped.
+            Self::Cancelled => Deferral::provide(Some(Deferral::Cancellation), &Cancellation, None),
+            _ => None,
+        }
+    }
+}
+
+/// The retry verdict of [`JobError::Cancelled`].
+struct Cancellation;
+
+impl Retryable for Cancellation {
+    fn is_retryable(&self) -> bool {
+        false
+    }
+
+    fn is_outage(&self) -> bool {
+        false
+    }
+}
+
+impl From<ConfigError> for JobError {
+    fn from(error: ConfigError) -> Self {
+        Self::Invalid(error)
+    }
 }
 
 impl From<StoreError> for JobError {

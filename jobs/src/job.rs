@@ -140,11 +140,15 @@ pub trait JobExt: sealed::Sealed {
     /// Waits until the job is [cancelled](crate::JobQueue::cancel), or this attempt is over for another reason.
     ///
     /// After a cancellation, the handler has a [grace period](crate::JobQueueBuilder::cancel_grace) to clean up and return
-    /// any error. If it returns `Ok`, the job has succeeded.
+    /// any error. If it returns `Ok`, the job has succeeded, unless the queue
+    /// [compensates](crate::JobQueueBuilder::compensate_on_cancel) and the job has steps.
+    ///
+    /// Once the handler has seen the cancellation here, steps no longer fail with [`JobError::Cancelled`].
     #[must_use = "futures do nothing unless awaited"]
     fn cancelled(&self) -> BoxFuture<'static, ()>;
 
-    /// Returns whether [`cancelled`](Self::cancelled) would complete immediately.
+    /// Returns whether [`cancelled`](Self::cancelled) would complete immediately. If so, the handler has seen the
+    /// cancellation.
     fn is_cancelled(&self) -> bool;
 
     /// Returns an error that makes the job run again after `delay`. It costs no attempt, and the job keeps its key.
@@ -194,6 +198,9 @@ pub trait JobExt: sealed::Sealed {
     /// [`JobError::Step`] if `work` fails; nothing is stored then. [`JobError::Decode`] if the stored value is not a `V`; the
     /// step does not run again. Another [`JobError`] if the name is reused, a limit is exceeded or the write fails.
     ///
+    /// [`JobError::Cancelled`] instead of running `work`, if the job was cancelled and the handler has not
+    /// [seen](Self::is_cancelled) that yet. Steps that begin concurrently fail too, once those in progress have finished.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the step may or may not have been stored.
@@ -209,13 +216,15 @@ pub trait JobExt: sealed::Sealed {
     /// Sleeps for `time` without holding a worker. The job keeps its key.
     ///
     /// The first call stores the wake time as a [step](Self::step) and stays pending. Once the steps in progress have
-    /// finished, the handler is dropped. At the wake time it starts again from the top, and this call returns immediately.
+    /// finished, the handler is dropped. At the wake time it starts again from the top, and this call returns without waiting. If it races
+    /// against a stored step or an earlier sleep, it loses.
     ///
     /// While a step is running the job keeps its worker, so inside a step this is an ordinary sleep.
     ///
     /// # Errors
     ///
-    /// [`JobError`] if the name is reused, a limit is exceeded or the write fails.
+    /// [`JobError`] if the name is reused, a limit is exceeded or the write fails. A cancellation ends an unfinished sleep with
+    /// [`JobError::Cancelled`], as for a step.
     ///
     /// # Cancel safety
     ///
@@ -229,7 +238,8 @@ pub trait JobExt: sealed::Sealed {
     ///
     /// # Errors
     ///
-    /// [`JobError`] if the cursor can't be encoded or is too large, or if the write fails.
+    /// [`JobError`] if the cursor can't be encoded or is too large, or if the write fails. [`JobError::Cancelled`] as for a
+    /// step.
     ///
     /// # Cancel safety
     ///
@@ -283,11 +293,11 @@ impl<T> JobExt for Job<T> {
 
     fn cancelled(&self) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.running);
-        Box::pin(async move { running.wait_until(Running::should_stop).await })
+        Box::pin(async move { running.wait_until(Running::observe_cancellation).await })
     }
 
     fn is_cancelled(&self) -> bool {
-        self.running.should_stop()
+        self.running.observe_cancellation()
     }
 
     fn snooze(&self, delay: Duration) -> Snooze {
@@ -323,6 +333,7 @@ impl<T> JobExt for Job<T> {
     }
 
     fn outcome_on_success(&self) -> Ended {
+        self.running.expect_own_finish();
         Ended { start: self.running.start.clone(), end: self.running.success() }
     }
 }

@@ -16,6 +16,7 @@ mod control;
 mod dead_hook;
 mod error;
 mod group;
+mod history;
 mod idempotency_key;
 mod job;
 mod json;
@@ -39,6 +40,7 @@ pub mod testing;
 #[doc(hidden)]
 pub mod transactional;
 mod validate;
+mod waiters;
 
 #[doc(inline)]
 pub use mtaio_core::{GiveUp, RetryAfter};
@@ -47,6 +49,7 @@ pub use builder::JobQueueBuilder;
 pub use dead_hook::FailedJob;
 pub use error::{JobError, Snooze, WaitError};
 pub use group::Group;
+pub use history::{AttemptOutcome, PastAttempt};
 pub use job::{Job, JobExt};
 pub use list::{JobPage, List};
 pub use push::{Push, PushError, PushReceipt};

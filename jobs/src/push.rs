@@ -135,8 +135,9 @@ impl<'a, T: 'static> Push<'a, T> {
     /// Replaces the job with the same [id](Self::id), instead of being deduplicated. With a [delay](Self::delay), this
     /// debounces.
     ///
-    /// If that job has already started, the new one becomes its successor and runs after it has ended. Only the latest
-    /// successor is kept. See [`Replace`] for the details.
+    /// The replacement is a new job, with its own age and [step keys](crate::Step::idempotency_key). If the old one is
+    /// running, the new one becomes its successor and takes over when that attempt ends. If the old one has stored steps, it
+    /// runs to its end first. Only the latest successor is kept. See [`Replace`] for the details.
     #[doc(alias = "debounce")]
     pub fn replace(mut self) -> Self {
         self.replace.get_or_insert_default();
@@ -184,7 +185,8 @@ impl<'a, T: 'static> Push<'a, T> {
             Due::At(time) => (time.duration_since(rt.wall_clock()).unwrap_or_default(), Some(time)),
         };
         let Self { key, group, priority, replace, .. } = self;
-        let attributes = self.attributes.encode();
+        let expires = shared.settings.expire_after.is_some() && !delay.is_zero();
+        let attributes = Attributes { delay: expires.then_some(delay), ..self.attributes }.encode();
         let job =
             NewJob { id, key, payload, delay, at, remember, attributes, replace, group, priority };
         match shared.check_support(&job) {

@@ -11,6 +11,7 @@ use crate::observed::Observed;
 use crate::run::Session;
 use crate::settings::{Features, Settings};
 use crate::store::{Counts, DeadJob, JobStore, QueueInfo, StoreError};
+use crate::waiters::Poller;
 use crate::{JobQueueBuilder, JobStats, Push, Run};
 
 /// A durable queue of jobs of type `T`. Clones refer to the same queue.
@@ -36,13 +37,12 @@ pub(crate) struct Shared {
     pub(crate) has_suspect: AtomicBool,
     /// Shared by all pipelines that serve the queue.
     pub(crate) session: Mutex<Weak<Session>>,
+    /// Shared by all calls to [`JobQueue::wait`].
+    pub(crate) poller: Mutex<Weak<Poller>>,
     /// The names of the schedules that run in this process.
     #[cfg_attr(not(feature = "schedule"), expect(dead_code, reason = "there are none"))]
     pub(crate) schedules: Mutex<BTreeSet<String>>,
 }
-
-/// The longest delay that an error can request.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 
 impl<T: 'static> JobQueue<T> {
     /// Returns a builder for the queue with this name, which has 1 to 200 bytes.
@@ -179,7 +179,7 @@ impl<T> JobQueue<T> {
     /// had succeeded.
     ///
     /// A running job is dropped within a few seconds, whichever process runs it. Unlike [`cancel`](Self::cancel), this gives
-    /// it no grace period. The next job with the same key can start as soon as the removed job has stopped.
+    /// it no grace period, and it never compensates. The next job with the same key can start as soon as the removed job has stopped.
     ///
     /// # Errors
     ///
@@ -189,7 +189,9 @@ impl<T> JobQueue<T> {
     ///
     /// If the future is dropped, the job may or may not have been removed.
     pub async fn remove(&self, id: &str) -> Result<bool, StoreError> {
-        Ok(self.shared.store.remove(&self.shared.info, vec![id.to_owned()]).await? > 0)
+        let removed = self.shared.store.remove(&self.shared.info, vec![id.to_owned()]).await?;
+        self.shared.wake_waiters([id]);
+        Ok(removed > 0)
     }
 
     /// Removes all jobs that are currently dead. Returns how many there were.
@@ -245,7 +247,7 @@ impl Shared {
         let index = attempt.clamp(1, 100) as usize - 1;
         let delays = self.settings.backoff.delays(&self.info.rt);
         let delay = delays.ok().and_then(|mut delays| delays.nth(index)).unwrap_or_default();
-        delay.max(requested.unwrap_or_default().min(MAX_RETRY_AFTER))
+        delay.max(requested.unwrap_or_default().min(self.settings.max_retry_after))
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     pub(crate) lease: Duration,
     pub(crate) timeout: Option<Duration>,
     pub(crate) max_age: Option<Duration>,
+    pub(crate) expire_after: Option<Duration>,
+    pub(crate) max_retry_after: Duration,
     pub(crate) snooze_when_rejected: bool,
     pub(crate) cancel_grace: Duration,
     pub(crate) compensate_on_cancel: bool,
@@ -46,6 +48,8 @@ impl Default for Settings {
             lease: Duration::from_secs(30),
             timeout: None,
             max_age: None,
+            expire_after: None,
+            max_retry_after: HOUR,
             snooze_when_rejected: false,
             cancel_grace: Duration::from_secs(5),
             compensate_on_cancel: false,
@@ -88,6 +92,7 @@ impl Settings {
         }
         check_not_zero("timeout", self.timeout)?;
         check_not_zero("max_age", self.max_age)?;
+        check_not_zero("expire_after", self.expire_after)?;
         if self.max_result_bytes < self.max_result_size as u64 {
             let value = self.max_result_bytes.to_string();
             return Err(ConfigError::new("max_result_bytes", value, "`max_result_size` or more"));
@@ -113,6 +118,7 @@ impl Settings {
     pub(crate) fn check_support(&self, features: Features) -> Result<(), ConfigError> {
         let default = Self::default();
         let control = [
+            ("expire_after", self.expire_after.is_some()),
             ("snooze_when_rejected", self.snooze_when_rejected),
             ("cancel_grace", self.cancel_grace != default.cancel_grace),
             ("max_result_size", self.max_result_size != default.max_result_size),

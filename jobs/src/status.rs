@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use serde::de::DeserializeOwned;
 
 use crate::attributes::Attributes;
-use crate::store::{JobRecord, JobState, Priority, StoredStep};
-use crate::{JobError, json, step_value};
+use crate::store::{DelayReason, JobRecord, JobState, Priority, StoredStep};
+use crate::{JobError, PastAttempt, history, json, step_value};
 
 /// A store keeps progress in millionths.
 pub(crate) const FULL_PROGRESS: f64 = 1e6;
@@ -57,14 +57,21 @@ pub struct JobStatus {
     pub age: Option<Duration>,
     /// For a delayed job, the time until it is due.
     pub due_in: Option<Duration>,
+    /// For a delayed job, why it is delayed. It may be unknown if an older release delayed it.
+    pub delay_reason: Option<DelayReason>,
+    /// For a dead job, the time since it died.
+    pub dead_for: Option<Duration>,
     /// For a running job, the time since its attempt started.
     pub running_for: Option<Duration>,
     /// The latest [progress](crate::JobExt::set_progress), from 0 to 1.
     pub progress: Option<f64>,
     /// The error of the last attempt that failed.
     pub last_error: Option<String>,
-    /// Whether the job was cancelled and is still running.
+    /// Whether the job was cancelled, and is still running or has yet to
+    /// [compensate](crate::JobQueueBuilder::compensate_on_cancel).
     pub is_cancelling: bool,
+    /// Whether the job is a failed run of a schedule that the next run has displaced.
+    pub is_displaced: bool,
     /// Whether a [replacement](crate::Push::replace) waits for this job to end.
     pub has_successor: bool,
     /// Whether the job had a result that was [evicted](crate::JobQueueBuilder::max_result_bytes).
@@ -79,6 +86,9 @@ pub struct JobStatus {
     pub steps: Vec<StepStatus>,
     /// The cursor, as JSON.
     pub cursor_json: Option<String>,
+    /// The last 10 attempts that have ended, oldest first, or fewer if their errors are long. Attempts that a shutdown
+    /// released are left out. A dead job keeps its history, even when it is retried, and a job that has ended has none.
+    pub history: Vec<PastAttempt>,
     /// The result, as JSON. [`result`](Self::result) decodes it.
     pub result_json: Option<String>,
 }
@@ -134,7 +144,7 @@ impl JobStatus {
     }
 
     pub(crate) fn new(record: JobRecord) -> Self {
-        let Attributes { timeout, headers } =
+        let Attributes { timeout, headers, .. } =
             Attributes::decode(&record.attributes).unwrap_or_default();
         let mut steps: Vec<_> = record.steps.into_iter().map(StepStatus::new).collect();
         steps.sort_by(|a, b| a.name.cmp(&b.name));
@@ -149,10 +159,13 @@ impl JobStatus {
             attempts: record.attempts,
             age: record.age,
             due_in: record.due_in,
+            delay_reason: record.delay_reason,
+            dead_for: record.dead_for,
             running_for: record.running_for,
             progress: record.progress.map(|millionths| f64::from(millionths) / FULL_PROGRESS),
             last_error: record.last_error,
             is_cancelling: record.is_cancelling,
+            is_displaced: record.is_displaced,
             has_successor: record.has_successor,
             is_result_evicted: record.is_result_evicted,
             payload: record.payload,
@@ -160,6 +173,7 @@ impl JobStatus {
             timeout,
             steps,
             cursor_json,
+            history: history::decode(&record.history),
             result_json: record.result.as_deref().map(text),
         }
     }

@@ -64,6 +64,8 @@ pub enum Deferral {
     Snooze(Duration),
     /// A circuit breaker or a limiter rejected a call.
     Rejection,
+    /// The job was cancelled.
+    Cancellation,
 }
 
 impl Deferral {

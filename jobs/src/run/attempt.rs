@@ -11,17 +11,15 @@
 //!    crash reaches its last attempt together with the culprit, and this rule keeps the two apart.
 
 use std::any::Any;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use mtaio_core::Deferral;
-use mtaio_core::time::Deadline;
 use mtaio_runtime::{Ambient, Panic, Runtime};
 
+use super::dying::Dying;
 use super::link::Outcome;
 use super::report::Tally;
 use super::running::Running;
@@ -30,7 +28,7 @@ use crate::attributes::Attributes;
 use crate::dead_hook::BoundHook;
 use crate::queue::Shared;
 use crate::store::{End, Feature, Started};
-use crate::{Job, JobQueue, log};
+use crate::{AttemptOutcome, Job, JobQueue, PastAttempt, history, log};
 
 pub(super) struct Attempt {
     shared: Arc<Shared>,
@@ -41,9 +39,19 @@ pub(super) struct Attempt {
     on_dead: Option<BoundHook>,
     /// Whether this attempt has set [`Shared::has_suspect`].
     is_suspect: bool,
+    /// The encoded history of the earlier attempts.
+    history: Vec<u8>,
+    was_interrupted: bool,
+    /// Whether the job was allowed to run.
+    has_begun: bool,
 }
 
-const HOOK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The final outcome of an attempt.
+pub(super) enum Conclusion {
+    Ready(Outcome),
+    /// The job is about to die. The future never fails or hangs.
+    Pending(BoxFuture<'static, Outcome>),
+}
 
 /// A crash during the hook makes the job come back with one attempt too many. The hook is skipped after this many of those.
 const MAX_HOOK_CRASHES: u32 = 3;
@@ -51,7 +59,8 @@ const MAX_HOOK_CRASHES: u32 = 3;
 /// How many bytes of an error message are stored.
 const MAX_ERROR_LENGTH: usize = 1_000;
 
-/// The beginning of the last error of a job that was postponed after an interruption. It marks the job as a suspect.
+/// The beginning of the last error of a job that was postponed after an interruption. Older releases recognize a
+/// suspect by it, so it must not change.
 const INTERRUPTED: &str = "the attempt was interrupted: its process died or lost the lease";
 
 /// The minimum range of the random delay before a suspect's last attempt. Suspects should be taken rarely while they
@@ -62,8 +71,17 @@ const MAX_POSTPONEMENT: Duration = Duration::from_secs(60 * 60);
 
 impl Attempt {
     pub(super) fn new(shared: &Arc<Shared>, started: &Started, running: Arc<Running>) -> Self {
-        let (shared, number) = (Arc::clone(shared), started.attempt);
-        Self { shared, running, number, timeout: None, on_dead: None, is_suspect: false }
+        Self {
+            shared: Arc::clone(shared),
+            running,
+            number: started.attempt,
+            timeout: None,
+            on_dead: None,
+            is_suspect: false,
+            history: started.history.clone(),
+            was_interrupted: started.was_interrupted,
+            has_begun: false,
+        }
     }
 
     fn id(&self) -> &str {
@@ -79,19 +97,29 @@ impl Attempt {
         let last_error = started.last_error.as_deref();
         let hook = queue.on_dead.as_ref().filter(|_| !self.hook_keeps_crashing(&started));
         self.on_dead = hook.map(|hook| hook.bind(&queue.codec, &started));
+        if started.is_displaced {
+            let text = "the next run of its schedule was due";
+            return Err(self.dead(with_earlier_error(text, last_error)));
+        }
         if self.number > self.shared.settings.max_attempts {
             // The process may have died, or the limit was lowered.
             let text = "no attempt is left, and the last one has no result";
             return Err(self.dead(with_earlier_error(text, last_error)));
         }
         if self.must_wait(&started) {
-            return Err(self.postponed(last_error));
+            return Err(self.postponed(&started));
         }
         if started.was_interrupted {
             log::taken_over(&self.shared.info.name, self.id(), self.number);
         }
+        let attributes = Attributes::decode(&started.attributes);
+        if let Some(limit) = self.missed_expiry(&started, attributes.as_ref()) {
+            let text = format!("the job has expired: it did not start within {limit:?}");
+            return Err(self.dead(with_earlier_error(&text, last_error)));
+        }
+        self.has_begun = true;
         // After either error, another instance may have a newer release that can decode the job.
-        let Some(Attributes { timeout, headers }) = Attributes::decode(&started.attributes) else {
+        let Some(Attributes { timeout, headers, .. }) = attributes else {
             return Err(self.failed("can't decode the job's headers and timeout".to_owned(), None));
         };
         let value = queue.codec.decode(&started.payload);
@@ -103,6 +131,17 @@ impl Attempt {
             self.running.state().deadline = Some(deadline);
         }
         Ok(Job::new(value, started, headers, Arc::clone(&self.running)))
+    }
+
+    /// Returns the queue's `expire_after` if the job is too late to start.
+    fn missed_expiry(
+        &self,
+        started: &Started,
+        attributes: Option<&Attributes>,
+    ) -> Option<Duration> {
+        let limit = self.shared.settings.expire_after?;
+        let late = started.age.saturating_sub(attributes?.delay.unwrap_or_default());
+        (late > limit && self.running.state().steps.is_empty()).then_some(limit)
     }
 
     fn hook_keeps_crashing(&self, started: &Started) -> bool {
@@ -122,7 +161,7 @@ impl Attempt {
         if started.was_interrupted {
             return self.number > 2 || self.is_last();
         }
-        if self.is_last() && started.last_error.as_deref().is_some_and(is_interruption) {
+        if self.is_last() && was_postponed(started) {
             self.is_suspect = !self.shared.has_suspect.swap(true, Ordering::AcqRel);
             return !self.is_suspect;
         }
@@ -133,7 +172,7 @@ impl Attempt {
         self.running.has_no_attempts_left()
     }
 
-    fn postponed(&self, last_error: Option<&str>) -> Outcome {
+    fn postponed(&self, started: &Started) -> Outcome {
         let info = &self.shared.info;
         // Scale the delay with the lease, which determines how long crash recovery takes. With the default lease, the
         // third attempt waits for up to 2 s.
@@ -143,15 +182,18 @@ impl Attempt {
         }
         let chance = info.rt.entropy() as f64 / u64::MAX as f64;
         let delay = window.min(MAX_POSTPONEMENT).mul_f64(chance);
-        let reason = match last_error {
-            Some(error) if is_interruption(error) => error.to_owned(),
-            _ => truncate(with_earlier_error(INTERRUPTED, last_error)),
+        let reason = match started.last_error.as_deref() {
+            Some(error) if was_postponed(started) => error.to_owned(),
+            error => truncate(with_earlier_error(INTERRUPTED, error), MAX_ERROR_LENGTH),
         };
         log::postponed(&info.name, self.id(), self.number, delay);
         self.ended(Some(End::postponed(reason, delay)), None)
     }
 
     pub(super) fn succeeded(&self) -> Outcome {
+        if self.running.is_compensating || self.running.may_have_compensated() {
+            return self.cancelled();
+        }
         log::succeeded(&self.shared.info.name, self.id(), self.number);
         self.ended(Some(self.running.success()), Some(Tally::Succeeded))
     }
@@ -168,15 +210,18 @@ impl Attempt {
             Some(Deferral::Rejection) if self.shared.settings.snooze_when_rejected => {
                 self.backoff(min_delay)
             }
+            Some(Deferral::Cancellation) if self.running.is_compensating => {
+                return self.cancelled();
+            }
             _ => return self.failed(error, min_delay),
         };
         if let Err(unsupported) = self.shared.features.require(Feature::Control) {
             return self.failed(format!("can't snooze: {unsupported}"), min_delay);
         }
-        if self.running.is_too_old() {
+        if self.running.has_reached_max_age() {
             return self.too_old(&error);
         }
-        self.snoozed(delay, &error)
+        self.snoozed(End::snoozed, delay, &error)
     }
 
     /// The handler was dropped.
@@ -187,7 +232,9 @@ impl Attempt {
                 self.ended(None, Some(Tally::Lost))
             }
             Stop::Cancelled => self.cancelled(),
-            Stop::Asleep(wake_at) => self.snoozed(wake_at - self.running.now(), "it sleeps"),
+            Stop::Asleep(wake_at) => {
+                self.snoozed(End::sleeping, wake_at - self.running.now(), "it sleeps")
+            }
             Stop::TimedOut => {
                 let timeout = self.timeout.unwrap_or_default();
                 self.failed(format!("the attempt timed out after {timeout:?}"), None)
@@ -205,7 +252,7 @@ impl Attempt {
         if self.running.is_too_old() {
             return self.too_old(&error);
         }
-        let (error, retry_after) = (truncate(error), self.backoff(min_delay));
+        let (error, retry_after) = (truncate(error, MAX_ERROR_LENGTH), self.backoff(min_delay));
         log::failed(&self.shared.info.name, self.id(), self.number, retry_after, &error);
         self.ended(Some(End::failed(error, retry_after)), Some(Tally::Failed))
     }
@@ -215,18 +262,19 @@ impl Attempt {
         self.shared.delay_after(attempt, min_delay)
     }
 
-    fn snoozed(&self, delay: Duration, reason: &str) -> Outcome {
+    fn snoozed(&self, end: fn(Duration) -> End, delay: Duration, reason: &str) -> Outcome {
         if self.running.is_cancelled() {
             return self.cancelled();
         }
         log::snoozed(&self.shared.info.name, self.id(), self.number, delay, reason);
-        self.ended(Some(End::snoozed(delay)), Some(Tally::Snoozed))
+        self.ended(Some(end(delay)), Some(Tally::Snoozed))
     }
 
-    /// The store cancels a marked job after any outcome but success.
+    /// After any outcome but success, the store cancels a marked job or lets it compensate. Success ends a compensation.
     fn cancelled(&self) -> Outcome {
         log::cancelled(&self.shared.info.name, self.id(), self.number);
-        self.ended(Some(End::GivenBack), Some(Tally::Cancelled))
+        let end = if self.running.is_compensating { End::Finished } else { End::GivenBack };
+        self.ended(Some(end), Some(Tally::Cancelled))
     }
 
     pub(super) fn panicked(&self, panic: Box<dyn Any + Send>) -> Outcome {
@@ -242,8 +290,7 @@ impl Attempt {
         if self.running.is_cancelled() {
             return self.cancelled();
         }
-        let error = truncate(error);
-        log::dead(&self.shared.info.name, self.id(), self.number, &error);
+        let error = truncate(error, MAX_ERROR_LENGTH);
         self.ended(Some(End::given_up(error)), Some(Tally::Dead))
     }
 
@@ -255,23 +302,49 @@ impl Attempt {
         Outcome { fence: self.running.start.fence, end, tally }
     }
 
-    /// Returns the call of the hook that has to precede this outcome, if there is one. The call never fails or hangs.
-    pub(super) fn hook_before(&self, outcome: &Outcome) -> Option<BoxFuture<'static, ()>> {
-        let Some(End::GivenUp { error, .. }) = &outcome.end else { return None };
-        let (hook, error) = (Arc::clone(self.on_dead.as_ref()?), error.clone());
-        let (info, id) = (self.shared.info.clone(), self.id().to_owned());
-        let call = async move {
-            let limited = Deadline::after(&info.rt, HOOK_TIMEOUT);
-            let call = limited.run(&info.rt, async move { hook(error).await });
-            let error = match AssertUnwindSafe(call).catch_unwind().await {
-                Ok(Ok(Ok(()))) => return,
-                Ok(Ok(Err(error))) => error,
-                Ok(Err(elapsed)) => elapsed.to_string(),
-                Err(panic) => format!("panicked: {}", Panic::new(panic)),
-            };
-            log::hook_failed(&info.name, &id, &error);
+    /// Completes an outcome before it is reported: adds the job's history, and calls the hook if the job dies.
+    pub(super) fn conclude(&self, mut outcome: Outcome) -> Conclusion {
+        outcome.end = outcome.end.map(|end| self.with_history(end));
+        let Some(End::GivenUp { error, .. }) = &outcome.end else {
+            return Conclusion::Ready(outcome);
         };
-        Some(Box::pin(Ambient::current().without_deadline().attach(call)))
+        if self.on_dead.is_none() && !self.running.state().may_have_finished {
+            log::dead(&self.shared.info.name, self.id(), self.number, error);
+            return Conclusion::Ready(outcome);
+        }
+        let dying = Dying {
+            queue: Arc::clone(&self.shared),
+            running: Arc::clone(&self.running),
+            hook: self.on_dead.clone(),
+            attempt: self.number,
+            error: error.clone(),
+        };
+        Conclusion::Pending(Box::pin(
+            Ambient::current().without_deadline().attach(dying.conclude(outcome)),
+        ))
+    }
+
+    fn with_history(&self, end: End) -> End {
+        let (outcome, error) = match &end {
+            End::Failed { error, .. }
+            | End::GivenUp { error, .. }
+            | End::Postponed { reason: error, .. } => {
+                (AttemptOutcome::Failed, Some(truncate(error.clone(), history::MAX_ERROR_LENGTH)))
+            }
+            End::Snoozed { is_sleep: true, .. } => (AttemptOutcome::Slept, None),
+            End::Snoozed { .. } => (AttemptOutcome::Snoozed, None),
+            End::Finished | End::Succeeded { .. } | End::GivenBack => return end,
+        };
+        if !self.shared.features.repair {
+            return end;
+        }
+        let duration = Some(self.running.now() - self.running.taken_at);
+        let this = PastAttempt { started_at: self.running.started_at(), duration, outcome, error };
+        let attempts = [
+            self.was_interrupted.then_some(PastAttempt::INTERRUPTED),
+            self.has_begun.then_some(this),
+        ];
+        end.with_history(history::append(&self.history, attempts.into_iter().flatten()))
     }
 }
 
@@ -284,17 +357,20 @@ impl Drop for Attempt {
     }
 }
 
-fn is_interruption(error: &str) -> bool {
-    error.starts_with(INTERRUPTED)
+/// Whether the job was postponed after an interruption, and has not failed since.
+fn was_postponed(job: &Started) -> bool {
+    // Older stores and releases record that only in the error.
+    let by_error = || job.last_error.as_ref().is_some_and(|error| error.starts_with(INTERRUPTED));
+    job.was_postponed.unwrap_or_else(by_error)
 }
 
 fn with_earlier_error(text: &str, earlier: Option<&str>) -> String {
     earlier.map_or_else(|| text.to_owned(), |error| format!("{text}; an earlier error: {error}"))
 }
 
-fn truncate(mut text: String) -> String {
-    if text.len() > MAX_ERROR_LENGTH {
-        let end = (0..=MAX_ERROR_LENGTH).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+fn truncate(mut text: String, max_bytes: usize) -> String {
+    if text.len() > max_bytes {
+        let end = (0..=max_bytes).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
         text.truncate(end);
         text.push('…');
     }

@@ -9,13 +9,15 @@ use mtaio_core::time::timeout;
 use mtaio_runtime::{Instant, Runtime};
 
 use super::link::{Link, Message, Outcome};
+use super::outbox::Outbox;
+use super::priorities::Shares;
 use super::renewal::Leases;
 use super::report::RunReport;
 use super::running::{Context, Running};
 use super::step_writer::keep_writing;
 use crate::log;
 use crate::queue::Shared;
-use crate::store::{End, Ended, Started, StoreError, Taken};
+use crate::store::{End, Started, StoreError, Taken};
 use crate::sync::lock;
 
 /// The task that talks to the store on behalf of one run. It takes jobs, renews their leases, and stores their steps
@@ -49,8 +51,9 @@ pub(super) struct Keeper {
     /// Jobs that were handed over for requests that have since been withdrawn.
     surplus: usize,
     leases: Arc<Leases>,
+    shares: Shares,
     /// Outcomes that the store has not confirmed.
-    outcomes: Vec<Ended>,
+    outcomes: Outbox,
     /// The callers waiting for the store to confirm those outcomes.
     waiters: Vec<oneshot::Sender<()>>,
     /// When to poll the store next, because a job may become ready without a notification.
@@ -114,7 +117,8 @@ impl Keeper {
             demand: 0,
             surplus: 0,
             leases,
-            outcomes: Vec::new(),
+            shares: Shares::new(),
+            outcomes: Outbox::default(),
             waiters: Vec::new(),
             poll_at: now,
             version: 0,
@@ -216,14 +220,21 @@ impl Keeper {
     /// Ends an attempt, and queues its outcome for the store.
     fn record(&mut self, outcome: Outcome) {
         let Some(running) = self.leases.remove(outcome.fence) else { return };
-        if let Some(tally) = outcome.tally {
-            *tally.in_report(&mut self.report) += 1;
-            tally.count_in(&self.queue);
-        }
+        let (now, busy) = (running.now(), self.busy() + 1);
+        self.shares.ended(&self.queue.info, running.priority, now - running.taken_at, busy, now);
         // A revoked lease may mean that the job was removed. If so, reporting any outcome frees the job's key. If not,
         // the store ignores the outcome.
         let end = outcome.end.or_else(|| running.state().is_revoked.then_some(End::GivenBack));
-        self.outcomes.extend(end.map(|end| Ended { start: running.start.clone(), end }));
+        match (end, outcome.tally) {
+            (Some(end), tally) => self.outcomes.add(running, end, tally),
+            (None, Some(tally)) => tally.count(&self.queue, &mut self.report),
+            (None, None) => {}
+        }
+    }
+
+    /// How many jobs are running, as far as the store knows.
+    fn busy(&self) -> usize {
+        self.leases.len() + self.outcomes.len()
     }
 
     fn notify_waiters(&mut self) {
@@ -237,9 +248,9 @@ impl Keeper {
     async fn take(&mut self, limit: usize) -> Result<(), StoreError> {
         let queue = Arc::clone(&self.queue);
         let sent_at = queue.info.rt.now();
-        let taken = queue.store.take(&queue.info, self.outcomes.clone(), limit).await?;
+        let info = self.shares.with_quotas(&queue.info, self.busy(), sent_at);
+        let taken = self.outcomes.exchange(&queue, &info, limit, &mut self.report).await?;
         self.consecutive_failures = 0;
-        self.outcomes.clear();
         self.notify_waiters();
         self.version = taken.version;
         queue.record_counts(taken.counts);
@@ -281,6 +292,7 @@ impl Keeper {
             let fence = job.fence;
             let running = Arc::new(Running::new(&self.context, &mut job, sent_at, now));
             self.leases.insert(Arc::clone(&running));
+            self.shares.started(running.priority);
             self.demand = self.demand.saturating_sub(1);
             if link.jobs.try_put((job, running)).is_err() {
                 // The run began to shut down during the call.
@@ -322,5 +334,6 @@ impl Keeper {
         if !self.outcomes.is_empty() {
             log::unconfirmed(&self.queue.info.name, self.outcomes.len());
         }
+        self.outcomes.count(&self.queue, &mut self.report);
     }
 }

@@ -1,12 +1,17 @@
 //! Workers: take jobs, run a function for each, and report how it ended.
 
 mod attempt;
+mod cancellation;
+mod dying;
 mod keeper;
 mod link;
+mod outbox;
+mod priorities;
 mod renewal;
 mod report;
 mod running;
 mod session;
+mod sleep;
 mod source;
 mod step_writer;
 mod steps;

@@ -53,6 +53,10 @@ impl Leases {
         lock(&self.attempts).keys().copied().collect()
     }
 
+    pub(super) fn len(&self) -> usize {
+        lock(&self.attempts).len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         lock(&self.attempts).is_empty()
     }

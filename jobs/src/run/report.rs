@@ -7,6 +7,8 @@ use crate::JobStats;
 use crate::queue::Shared;
 
 /// The result of a [run](crate::JobQueue::run). It counts attempts, so one job may appear in several fields.
+///
+/// An attempt counts as what the store made of it. For example, one that fails after its job was cancelled counts as cancelled.
 #[derive(Debug, Default)]
 #[must_use = "it may hold the error that ended the run: call `into_result`"]
 #[non_exhaustive]
@@ -80,7 +82,13 @@ pub(super) enum Tally {
 }
 
 impl Tally {
-    pub(super) const fn in_report(self, report: &mut RunReport) -> &mut u64 {
+    /// Adds one to the run's report and to the queue's statistics.
+    pub(super) fn count(self, queue: &Shared, report: &mut RunReport) {
+        *self.in_report(report) += 1;
+        self.count_in(queue);
+    }
+
+    const fn in_report(self, report: &mut RunReport) -> &mut u64 {
         match self {
             Self::Succeeded => &mut report.succeeded,
             Self::Failed => &mut report.failed,
@@ -92,7 +100,7 @@ impl Tally {
         }
     }
 
-    pub(super) fn count_in(self, queue: &Shared) {
+    fn count_in(self, queue: &Shared) {
         let counter: fn(&mut JobStats) -> &mut u64 = match self {
             Self::Succeeded => |stats| &mut stats.succeeded,
             Self::Failed => |stats| &mut stats.failed,

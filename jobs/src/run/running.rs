@@ -19,7 +19,7 @@ use super::steps::Steps;
 use crate::queue::Shared;
 use crate::settings::{Features, Settings};
 use crate::status::FULL_PROGRESS;
-use crate::store::{End, Feature, Hold, QueueInfo, Start, Started, Update};
+use crate::store::{End, Feature, Hold, Priority, QueueInfo, Start, Started, Update};
 use crate::sync::lock;
 use crate::{JobError, json, log};
 
@@ -52,6 +52,9 @@ pub(crate) struct Running {
     /// When the store's reply arrived.
     pub(super) taken_at: Instant,
     age_when_taken: Duration,
+    pub(super) priority: Priority,
+    /// Whether the job was cancelled before this attempt, which is its chance to compensate.
+    pub(super) is_compensating: bool,
     state: Mutex<State>,
     /// Notified of each change that may end the attempt.
     pub(super) changed: Event,
@@ -65,6 +68,9 @@ pub(super) struct State {
     /// Whether the handler has ended or was dropped.
     pub(super) is_over: bool,
     pub(super) cancelled_at: Option<Instant>,
+    pub(super) has_seen_cancellation: bool,
+    /// Whether the handler may have finished the job in a transaction of its own.
+    pub(super) may_have_finished: bool,
     pub(super) deadline: Option<Instant>,
     /// The store's attempt count, which a step resets.
     pub(super) attempt: u32,
@@ -91,12 +97,14 @@ impl Running {
             is_revoked: false,
             is_over: false,
             cancelled_at: None,
+            has_seen_cancellation: false,
+            may_have_finished: false,
             deadline: None,
             attempt: job.attempt,
             progress: None,
             stored_progress: None,
             result: None,
-            steps: Steps::new(std::mem::take(&mut job.steps)),
+            steps: Steps::new(std::mem::take(&mut job.steps), job.is_woken),
         };
         Self {
             context: Arc::clone(context),
@@ -104,6 +112,8 @@ impl Running {
             pushed_at: job.pushed_at,
             taken_at,
             age_when_taken: job.age,
+            priority: job.priority,
+            is_compensating: job.is_cancelled,
             state: Mutex::new(state),
             changed: Event::new(),
         }
@@ -154,21 +164,23 @@ impl Running {
         state.is_over || state.is_revoked
     }
 
-    pub(super) fn is_cancelled(&self) -> bool {
-        self.state().cancelled_at.is_some()
-    }
-
-    pub(crate) fn should_stop(&self) -> bool {
-        self.is_cancelled() || self.is_over()
-    }
-
     /// How long ago the job was pushed. It depends on the store's wall clock, not on this machine's.
     pub(super) fn age(&self) -> Duration {
         self.age_when_taken.saturating_add(self.now() - self.taken_at)
     }
 
-    pub(crate) fn is_too_old(&self) -> bool {
+    /// When the attempt started, by the store's wall clock.
+    pub(super) fn started_at(&self) -> Option<SystemTime> {
+        self.pushed_at?.checked_add(self.age_when_taken)
+    }
+
+    pub(super) fn has_reached_max_age(&self) -> bool {
         self.context.settings.max_age.is_some_and(|max_age| self.age() >= max_age)
+    }
+
+    /// Whether a failure is final because of the job's age. A compensation gets its retries however old the job is.
+    pub(crate) fn is_too_old(&self) -> bool {
+        !self.is_compensating && self.has_reached_max_age()
     }
 
     pub(crate) fn has_no_attempts_left(&self) -> bool {
@@ -199,6 +211,11 @@ impl Running {
         self.state().result.clone().map_or(End::Finished, End::succeeded)
     }
 
+    /// Records that the handler is about to finish the job in a transaction of its own.
+    pub(crate) fn expect_own_finish(&self) {
+        self.state().may_have_finished = true;
+    }
+
     /// An update that renews the lease, with any progress that the store doesn't have yet.
     pub(super) fn update(&self) -> Update {
         let state = self.state();
@@ -221,6 +238,7 @@ impl Running {
         }
         match hold {
             Hold::Held | Hold::Finished | Hold::Finishing => {}
+            Hold::Cancelled if self.is_compensating => {}
             Hold::Cancelled => self.change(|state| _ = state.cancelled_at.get_or_insert(now)),
             Hold::Lost => self.change(|state| state.is_revoked = true),
         }

@@ -8,7 +8,7 @@ use futures_channel::oneshot;
 use mtaio_core::pipeline::{Outcome, Source};
 use mtaio_runtime::RuntimeExt;
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Conclusion};
 use super::keeper::Until;
 use super::link::{self, Handed, Message};
 use super::session::{Detached, Session};
@@ -143,14 +143,16 @@ impl Session {
         outcome: link::Outcome,
         waiter: Option<oneshot::Sender<()>>,
     ) -> Option<HookTask> {
-        let Some(hook) = attempt.hook_before(&outcome) else {
-            self.0.send(Message::Ended(outcome, waiter));
-            return None;
+        let outcome = match attempt.conclude(outcome) {
+            Conclusion::Pending(outcome) => outcome,
+            Conclusion::Ready(outcome) => {
+                self.0.send(Message::Ended(outcome, waiter));
+                return None;
+            }
         };
         let session = Arc::clone(self);
         let task = attempt.running.context.info.rt.spawn_named("dead job hook", async move {
-            hook.await;
-            session.0.send(Message::Ended(outcome, waiter));
+            session.0.send(Message::Ended(outcome.await, waiter));
         });
         Some(Detached(Some(task)))
     }

@@ -1,19 +1,20 @@
-//! Durable steps, sleeps and the cursor of a running job.
+//! Durable steps and the cursor of a running job.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::error::Error;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
 use mtaio_runtime::{Coop, Instant, RuntimeExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::running::Running;
 use super::step_writer::Write;
+use crate::dead_hook::StepValues;
 use crate::step_value::{self, CURSOR};
 use crate::store::{Feature, StoreError, StoredStep};
 use crate::validate::check_name;
@@ -38,10 +39,12 @@ impl Step {
 /// The steps of one attempt.
 #[derive(Default)]
 pub(super) struct Steps {
-    /// The steps of earlier attempts that this one has not reached yet.
-    stored: BTreeMap<String, Vec<u8>>,
+    /// The steps that the store has, without the cursor.
+    stored: StepValues,
     /// The names that this attempt has used.
     used: BTreeSet<String>,
+    /// How many names are stored or used.
+    count: usize,
     /// The size of the names and values of all steps, including those being written, but without the cursor.
     bytes: usize,
     cursor: Option<Vec<u8>>,
@@ -50,12 +53,18 @@ pub(super) struct Steps {
     /// Steps and checkpoints that are running or being written.
     in_progress: usize,
     /// The wake times of the sleeps that are pending.
-    wake_times: Vec<Instant>,
+    pub(super) wake_times: Vec<Instant>,
+    /// The stored wake times of the sleeps that are over, and are about to return.
+    pub(super) elapsed: Vec<u64>,
+    /// How many steps are in the middle of polling their work.
+    polling: usize,
+    /// Whether an operator has ended the sleep that the job was in.
+    pub(super) is_woken: bool,
 }
 
 impl Steps {
-    pub(super) fn new(stored: Vec<StoredStep>) -> Self {
-        let mut steps = Self::default();
+    pub(super) fn new(stored: Vec<StoredStep>, is_woken: bool) -> Self {
+        let mut steps = Self { is_woken, ..Self::default() };
         for StoredStep { name, value } in stored {
             if name == CURSOR {
                 steps.cursor = Some(value);
@@ -64,12 +73,30 @@ impl Steps {
                 steps.stored.insert(name, value);
             }
         }
+        steps.count = steps.stored.len();
         steps
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.stored.is_empty() && self.cursor.is_none()
+    }
+
+    pub(super) const fn is_idle(&self) -> bool {
+        self.in_progress == 0
+    }
+
+    /// Whether the caller is inside a step.
+    pub(super) const fn is_being_polled(&self) -> bool {
+        self.polling > 0
+    }
+
+    pub(super) fn values(&self) -> StepValues {
+        self.stored.clone()
     }
 
     /// Returns when the job wakes up, if it is ready to go to sleep.
     pub(super) fn wake_time(&self) -> Option<Instant> {
-        self.wake_times.iter().min().copied().filter(|_| self.in_progress == 0)
+        self.wake_times.iter().min().copied().filter(|_| self.is_idle())
     }
 
     /// Records that the store has confirmed a write.
@@ -77,6 +104,8 @@ impl Steps {
         if step.name == CURSOR {
             self.cursor = Some(step.value);
             self.unconfirmed_cursors -= 1;
+        } else {
+            self.stored.insert(step.name, step.value);
         }
     }
 
@@ -85,10 +114,11 @@ impl Steps {
         if self.used.contains(name) {
             return Err(JobError::DuplicateStep { name: name.to_owned() });
         }
-        let value = self.stored.remove(name);
-        if value.is_none() && self.stored.len() + self.used.len() >= limit {
+        let value = self.stored.get(name).cloned();
+        if value.is_none() && self.count >= limit {
             return Err(JobError::TooManySteps { limit });
         }
+        self.count += usize::from(value.is_none());
         self.used.insert(name.to_owned());
         Ok(value)
     }
@@ -97,7 +127,8 @@ impl Steps {
     fn reserve(&mut self, step: &StoredStep, max_bytes: usize) -> Result<(), JobError> {
         let is_cursor = step.name == CURSOR;
         let cursor = self.cursor.as_ref().filter(|_| !is_cursor).map_or(0, Vec::len);
-        let limit = max_bytes.saturating_sub(self.bytes + cursor);
+        let replaced = self.stored.get(&step.name).map_or(0, |value| step.name.len() + value.len());
+        let limit = max_bytes.saturating_sub(self.bytes - replaced + cursor);
         let size = step.name.len() + step.value.len();
         if size > limit {
             return Err(JobError::TooLarge { what: step_value::describe(&step.name), size, limit });
@@ -105,7 +136,7 @@ impl Steps {
         if is_cursor {
             self.unconfirmed_cursors += 1;
         } else {
-            self.bytes += size;
+            self.bytes = self.bytes - replaced + size;
         }
         Ok(())
     }
@@ -123,13 +154,18 @@ impl Running {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         let pushed_at = self.require_steps()?;
-        if let Some(stored) = self.claim(&name)? {
+        if let Some(stored) = self.claim(&name).await? {
             return step_value::decode(&name, &stored);
         }
         let _in_progress = InProgress::new(&self);
         let idempotency_key =
             idempotency_key::of_step(self.context.info.name(), &self.start.id, pushed_at, &name);
-        let value = match work(Step { idempotency_key }).await {
+        let mut work = pin!(work(Step { idempotency_key }));
+        let polled = poll_fn(|cx| {
+            let _polling = Polling::new(&self);
+            work.as_mut().poll(cx)
+        });
+        let value = match polled.await {
             Ok(value) => value,
             Err(error) => return Err(JobError::Step { name, source: error.into() }),
         };
@@ -138,39 +174,9 @@ impl Running {
         Ok(value)
     }
 
-    pub(crate) async fn sleep(
-        self: Arc<Self>,
-        name: String,
-        time: Duration,
-    ) -> Result<(), JobError> {
-        let pushed_at = self.require_steps()?;
-        // Use the store's clock, since another instance may continue the job.
-        let store_time = || pushed_at.saturating_add(micros(self.age()));
-        let wake_time = match self.claim(&name)? {
-            Some(stored) => step_value::decode_sleep(&name, &stored)?,
-            None => {
-                let _in_progress = InProgress::new(&self);
-                let wake_time = store_time().saturating_add(micros(time));
-                self.write(StoredStep::new(name, step_value::encode_sleep(wake_time))).await?;
-                wake_time
-            }
-        };
-        let left = Duration::from_micros(wake_time.saturating_sub(store_time()));
-        if left.is_zero() {
-            return Ok(());
-        }
-        let _asleep = Asleep::new(&self, self.now().saturating_add(left));
-        // Normally the worker drops the handler now. The timer is for a job that a step keeps awake, and the error is for a
-        // future that was moved out of the handler.
-        let over = pin!(self.wait_until(|running| running.state().is_over));
-        match select(over, self.context.info.rt.sleep(left)).await {
-            Either::Left(_) => Err(JobError::AttemptOver),
-            Either::Right(_) => Ok(()),
-        }
-    }
-
     pub(crate) async fn checkpoint(self: Arc<Self>, value: Vec<u8>) -> Result<(), JobError> {
         self.require_steps()?;
+        self.check_cancellation().await?;
         let _in_progress = InProgress::new(&self);
         let is_unchanged = {
             let steps = &self.state().steps;
@@ -197,15 +203,20 @@ impl Running {
     }
 
     /// Checks that the store supports steps, and returns the job's push time in microseconds since 1970.
-    fn require_steps(&self) -> Result<u64, StoreError> {
+    pub(super) fn require_steps(&self) -> Result<u64, StoreError> {
         self.context.features.require(Feature::Steps)?;
         let pushed_at =
             self.pushed_at.ok_or(StoreError::Unsupported { feature: Feature::Steps })?;
         Ok(micros(pushed_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()))
     }
 
-    fn claim(&self, name: &str) -> Result<Option<Vec<u8>>, JobError> {
+    /// Uses a name, and returns its stored value. A step that a cancellation prevents leaves its name unused.
+    pub(super) async fn claim(&self, name: &str) -> Result<Option<Vec<u8>>, JobError> {
         check_name("step name", name)?;
+        let is_stored = self.state().steps.stored.contains_key(name);
+        if !is_stored && !self.is_over() {
+            self.check_cancellation().await?;
+        }
         if self.is_over() {
             return Err(JobError::AttemptOver);
         }
@@ -213,7 +224,7 @@ impl Running {
     }
 
     /// Has the keeper store a step, and waits for the confirmation.
-    async fn write(self: &Arc<Self>, step: StoredStep) -> Result<(), JobError> {
+    pub(super) async fn write(self: &Arc<Self>, step: StoredStep) -> Result<(), JobError> {
         self.state().steps.reserve(&step, self.context.settings.max_step_bytes)?;
         let (reply, replied) = oneshot::channel();
         // If the run has ended, this drops `reply`.
@@ -227,15 +238,15 @@ impl Running {
     }
 }
 
-fn micros(time: Duration) -> u64 {
+pub(super) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Keeps the job from going to sleep.
-struct InProgress<'a>(&'a Running);
+pub(super) struct InProgress<'a>(&'a Running);
 
 impl<'a> InProgress<'a> {
-    fn new(running: &'a Running) -> Self {
+    pub(super) fn new(running: &'a Running) -> Self {
         running.state().steps.in_progress += 1;
         Self(running)
     }
@@ -247,21 +258,18 @@ impl Drop for InProgress<'_> {
     }
 }
 
-/// Asks the worker to put the job to sleep until this time.
-struct Asleep<'a>(&'a Running, Instant);
+/// Marks the time during which a step polls its work.
+struct Polling<'a>(&'a Running);
 
-impl<'a> Asleep<'a> {
-    fn new(running: &'a Running, wake_at: Instant) -> Self {
-        running.change(|state| state.steps.wake_times.push(wake_at));
-        Self(running, wake_at)
+impl<'a> Polling<'a> {
+    fn new(running: &'a Running) -> Self {
+        running.state().steps.polling += 1;
+        Self(running)
     }
 }
 
-impl Drop for Asleep<'_> {
+impl Drop for Polling<'_> {
     fn drop(&mut self) {
-        let times = &mut self.0.state().steps.wake_times;
-        if let Some(index) = times.iter().position(|time| *time == self.1) {
-            times.swap_remove(index);
-        }
+        self.0.state().steps.polling -= 1;
     }
 }

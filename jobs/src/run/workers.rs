@@ -13,7 +13,7 @@ use mtaio_core::callback::Callback;
 use mtaio_core::{CancellationToken, Deferral, Retryable, with_causes};
 use mtaio_runtime::{Instant, Runtime};
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Conclusion};
 use super::link::{Handed, Link, Message, Outcome};
 use super::watch;
 use crate::store::Started;
@@ -85,10 +85,10 @@ where
         let calling = call_handler(&mut attempt, queue, started, work);
         let ended = AssertUnwindSafe(calling).catch_unwind().await;
         let outcome = ended.unwrap_or_else(|panic| attempt.panicked(panic));
-        if let Some(hook) = attempt.hook_before(&outcome) {
-            hook.await;
+        match attempt.conclude(outcome) {
+            Conclusion::Ready(outcome) => outcome,
+            Conclusion::Pending(outcome) => outcome.await,
         }
-        outcome
     };
     log::in_span(queue.name(), &running.start.id, number, run).await
 }

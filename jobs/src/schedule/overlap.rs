@@ -1,6 +1,7 @@
 //! Applies a schedule's overlap policy, on any store and without a leader.
 //!
-//! An internal queue holds one marker for each run that may still be in the real queue, under the run's id. When a run
+//! An internal queue holds one marker for each run that may still be in the real queue, under the run's id. That
+//! includes a displaced run, until the next one is displaced. When a run
 //! is due, every instance pushes its marker and takes all markers, whose leases serve as a lock. The instance looks up
 //! the runs that the markers refer to, and applies the policy. Then it finishes the markers of runs that are over or
 //! were skipped, and releases the rest. A finished marker's id is remembered, so a skipped run stays skipped after a
@@ -13,28 +14,34 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use super::{INTERNAL_LEASE, POLL_INTERVAL};
 use crate::log;
 use crate::queue::Shared;
-use crate::store::{End, Ended, JobState, NewJob, QueueInfo, Start, StoreError};
+use crate::store::{
+    Command, DelayReason, Detail, End, Ended, Feature, JobRecord, JobState, NewJob, QueueInfo,
+    Start, StoreError,
+};
 
 /// Decides what a [`Schedule`](super::Schedule) does when a run is due while an earlier one is still in the queue.
 ///
-/// Runs of one schedule never execute concurrently, whatever the policy, and dead runs are left alone.
+/// Runs of one schedule never execute concurrently, whatever the policy, and runs that died by themselves are left alone.
 ///
 /// | the earlier run is | `Queue` | `Skip` | `Replace` |
 /// | --- | --- | --- | --- |
-/// | running, or waiting for a worker | the new run waits | the new run is skipped | the earlier run is removed |
-/// | waiting for a retry | the new run waits | the earlier run is removed | the earlier run is removed |
+/// | running, waiting for a worker, snoozed or sleeping | the new run waits | the new run is skipped | the earlier run is removed |
+/// | awaiting a retry | the new run waits | the earlier run is displaced | the earlier run is displaced |
+///
+/// A worker makes a displaced run a dead job, and calls [`on_dead`](crate::JobQueueBuilder::on_dead) instead of the handler.
+/// Only a schedule's latest displaced run is kept. On a store without [`Feature::Lifecycle`], the run is removed instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Overlap {
     /// Every run is pushed, and waits for the earlier ones. Runs pile up while one keeps failing or no worker is running.
     #[default]
     Queue,
-    /// The new run is skipped, unless the earlier one has failed and is waiting for a retry.
+    /// The new run is skipped, unless the earlier one has failed and is awaiting a retry.
     ///
     /// A custom store has to report [job states](crate::store::Pushed::state), or this behaves like `Queue`.
     Skip,
-    /// The earlier run is [removed](crate::JobQueue::remove), which cancels it if it is running. If runs take longer than
-    /// the interval, including their wait for a worker, none of them finishes.
+    /// The earlier run is [removed](crate::JobQueue::remove), even if it is running, unless it is awaiting a retry. If
+    /// runs take longer than the interval, including their wait for a worker, none of them finishes.
     Replace,
 }
 
@@ -79,7 +86,7 @@ impl<'a> Runs<'a> {
         let mut markers = self.lock().await?;
         // Another instance may have skipped or pushed this run already.
         let is_undecided =
-            markers.iter().any(|marker| marker.start.id == id) && self.state(id).await?.is_none();
+            markers.iter().any(|marker| marker.start.id == id) && self.find(id).await?.is_none();
         let is_admitted = is_undecided && self.make_way(overlap, id, &mut markers).await?;
         if is_undecided && !is_admitted {
             log::schedule_overlapped(self.queue.info.name(), self.schedule, id);
@@ -91,8 +98,8 @@ impl<'a> Runs<'a> {
         Ok(is_admitted)
     }
 
-    /// Removes the runs that the run `id` supersedes, and sets the markers of all runs that are over to `Finished`.
-    /// Returns whether no other run is left in the queue.
+    /// Removes or displaces the runs that the run `id` supersedes, and sets the markers that are no longer needed to
+    /// `Finished`. Returns whether no other run is in the way.
     async fn make_way(
         &self,
         overlap: Overlap,
@@ -100,29 +107,67 @@ impl<'a> Runs<'a> {
         markers: &mut [Ended],
     ) -> Result<bool, StoreError> {
         let mut is_clear = true;
+        let mut displaced = Vec::new();
         for marker in markers.iter_mut().filter(|marker| marker.start.id != id) {
             let other = &marker.start.id;
-            // Ids sort by time. A later run comes from an instance whose clock is ahead, and is never removed.
+            // Ids sort by time. A later run comes from an instance whose clock is ahead, and is never superseded.
             let is_earlier = other.as_str() < id;
-            let replaces = is_earlier && overlap == Overlap::Replace;
-            match self.state(other).await? {
+            let run = self.find(other).await?;
+            match &run {
                 // That run is about to be pushed.
                 None if !is_earlier => continue,
-                None
-                | Some(
-                    JobState::Succeeded | JobState::Cancelled | JobState::Ended | JobState::Dead,
-                ) => {}
-                Some(JobState::Delayed) if is_earlier => self.remove(other).await?,
-                Some(_) if replaces => self.remove(other).await?,
-                Some(JobState::Unknown) => {}
-                Some(_) => {
+                Some(run) if run.is_displaced || (is_earlier && self.displace(run).await?) => {
+                    displaced.push((run.state, marker));
+                    continue;
+                }
+                // Removing it would leave its steps half undone, so the new run waits behind it.
+                Some(run) if overlap == Overlap::Replace && run.is_cancelling => continue,
+                Some(run) if is_earlier && self.must_remove(overlap, run) => {
+                    self.remove(other).await?;
+                }
+                Some(run) if !run.state.is_final() => {
                     is_clear = false;
                     continue;
                 }
+                _ => {}
             }
             marker.end = End::Finished;
         }
+        self.keep_only_latest(displaced).await?;
         Ok(is_clear)
+    }
+
+    /// Has a worker make a run a dead job, if it is awaiting a retry. Returns whether it was.
+    async fn displace(&self, run: &JobRecord) -> Result<bool, StoreError> {
+        if !self.queue.features.lifecycle || run.delay_reason != Some(DelayReason::AwaitingRetry) {
+            return Ok(false);
+        }
+        Ok(self.queue.control(Command::Displace(vec![run.id.clone()])).await? > 0)
+    }
+
+    fn must_remove(&self, overlap: Overlap, run: &JobRecord) -> bool {
+        let features = self.queue.features;
+        // Older stores don't say why a job is delayed. But a snooze or a sleep uses no attempt, and needs `Control`.
+        let has_failed = !features.lifecycle
+            && run.state == JobState::Delayed
+            && (run.attempts > 0 || !features.control);
+        let is_replaced = overlap == Overlap::Replace
+            && (!run.state.is_final() || run.state == JobState::Unknown);
+        has_failed || is_replaced
+    }
+
+    /// Removes the displaced runs that are dead, except for the latest one.
+    async fn keep_only_latest(
+        &self,
+        mut runs: Vec<(JobState, &mut Ended)>,
+    ) -> Result<(), StoreError> {
+        runs.sort_by(|(_, one), (_, other)| one.start.id.cmp(&other.start.id));
+        runs.pop();
+        for (_, marker) in runs.into_iter().filter(|(state, _)| *state == JobState::Dead) {
+            self.queue.control(Command::RemoveDead(vec![marker.start.id.clone()])).await?;
+            marker.end = End::Finished;
+        }
+        Ok(())
     }
 
     /// Takes all markers. Reporting the returned outcomes unchanged releases them.
@@ -144,12 +189,19 @@ impl<'a> Runs<'a> {
         }
     }
 
-    /// Looks up the state of a run by pushing its id with `max_jobs` set to 0. Such a push stores nothing, but still
-    /// reports the state of a duplicate.
-    async fn state(&self, id: &str) -> Result<Option<JobState>, StoreError> {
-        let no_room = QueueInfo { max_jobs: 0, ..self.queue.info.clone() };
-        match self.queue.store.push(&no_room, NewJob::new(id, [])).await {
-            Ok(pushed) => Ok(Some(pushed.state)),
+    async fn find(&self, id: &str) -> Result<Option<JobRecord>, StoreError> {
+        let Shared { store, info, features, .. } = self.queue;
+        if features.require(Feature::Control).is_ok() {
+            return Ok(store
+                .find(info, vec![id.to_owned()], Detail::Summary)
+                .await?
+                .pop()
+                .flatten());
+        }
+        // Such a store has no lookup. A push without room stores nothing, but still reports the state of a duplicate.
+        let no_room = QueueInfo { max_jobs: 0, ..info.clone() };
+        match store.push(&no_room, NewJob::new(id, [])).await {
+            Ok(pushed) => Ok(Some(JobRecord::new(id, pushed.state))),
             Err(StoreError::Full { .. }) => Ok(None),
             Err(error) => Err(error),
         }

@@ -1,7 +1,7 @@
 use std::error::Error;
 use std::fmt;
 
-use mtaio_core::{Retryable, provide_verdict};
+use mtaio_core::{Retryable, provide_verdict, with_causes};
 
 use super::Feature;
 
@@ -88,6 +88,25 @@ impl StoreError {
     /// Returns whether the queue or the disk is full.
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::Full { .. } | Self::NoSpace { .. })
+    }
+
+    /// Copies the error for one of several callers that shared a call. A cause is copied as text.
+    pub(crate) fn duplicate(&self) -> Self {
+        match self {
+            &Self::Full { what, found, limit } => Self::Full { what, found, limit },
+            Self::NoSpace { reason } => Self::NoSpace { reason: reason.clone() },
+            Self::Unavailable { source } => Self::unavailable(with_causes(&**source)),
+            Self::Refused { reason } => Self::refused(reason.clone()),
+            Self::Damaged { reason } => Self::damaged(reason.clone()),
+            &Self::Newer { found, supported } => Self::Newer { found, supported },
+            Self::File { path, source } => Self::File {
+                path: path.clone(),
+                source: std::io::Error::new(source.kind(), source.to_string()),
+            },
+            Self::InUse { path } => Self::InUse { path: path.clone() },
+            Self::RuntimeGone => Self::RuntimeGone,
+            &Self::Unsupported { feature } => Self::Unsupported { feature },
+        }
     }
 
     /// Whether the error can never clear while the store is open. A rejected call is not permanent, because passwords,

@@ -1,0 +1,275 @@
+//! The calls to [`JobQueue::wait`](crate::JobQueue::wait). One task looks up the jobs for all of them, in batches.
+//!
+//! The task has two loops, each with at most one call in flight. One serves new waiters and jobs that this process has just
+//! ended, and the other polls for the rest. After each round, a loop rests several times as long as the round took, so
+//! waiters take a small share of the store's time however many there are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use event_listener::Event;
+use futures_channel::oneshot;
+use futures_util::future::{Either, join, select};
+use mtaio_core::Retryable;
+use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime, RuntimeExt, Task};
+
+use crate::JobStatus;
+use crate::queue::Shared;
+use crate::store::{Detail, Feature, JobRecord, JobState, StoreError};
+use crate::sync::lock;
+use crate::validate::check_name;
+
+/// The interval at which a job is polled starts at the minimum, and doubles up to the maximum.
+const MIN_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A loop rests this many times as long as its last round took, up to its maximum.
+const REST_FACTOR: u32 = 9;
+const MAX_URGENT_REST: Duration = Duration::from_millis(100);
+const MAX_POLL_REST: Duration = Duration::from_secs(5);
+
+/// How many jobs one call looks up. A renewal waits for at most one such call per loop.
+const MAX_BATCH: usize = 250;
+
+/// How long a waiter tolerates an unreachable store.
+const MAX_OUTAGE: Duration = Duration::from_secs(30);
+
+/// Keeps the task running. Each waiter holds it.
+pub(crate) struct Poller {
+    waiters: Arc<Waiters>,
+    /// Set right after the poller is published, so that no lock is held while spawning.
+    task: Mutex<Option<Task<()>>>,
+}
+
+struct Waiters {
+    queue: Weak<Shared>,
+    rt: DynRuntime,
+    state: Mutex<State>,
+    has_urgent: Event,
+    has_checked: Event,
+}
+
+/// The id of a job, and a number that identifies its waiter.
+type Ticket = (String, u64);
+
+#[derive(Default)]
+struct State {
+    waiting: BTreeMap<Ticket, Waiter>,
+    urgent: BTreeSet<Ticket>,
+    last_number: u64,
+    /// The task has ended, because the store panicked or the runtime shut down.
+    is_closed: bool,
+}
+
+struct Waiter {
+    reply: oneshot::Sender<Result<JobStatus, StoreError>>,
+    interval: Duration,
+    poll_at: Instant,
+    reached_at: Instant,
+}
+
+impl Shared {
+    pub(crate) async fn wait(self: &Arc<Self>, id: &str) -> Result<JobStatus, StoreError> {
+        self.features.require(Feature::Control)?;
+        if check_name("id", id).is_err() {
+            return self.status(id).await;
+        }
+        let (reply, replied) = oneshot::channel();
+        let poller = self.poller();
+        let _registration = Registration { ticket: poller.waiters.add(id, reply), poller };
+        replied.await.unwrap_or(Err(StoreError::RuntimeGone))
+    }
+
+    /// Has the waiters of these jobs look at them now, because they may have ended.
+    pub(crate) fn wake_waiters<'a>(&self, ids: impl IntoIterator<Item = &'a str>) {
+        let Some(poller) = lock(&self.poller).upgrade() else { return };
+        let mut state = lock(&poller.waiters.state);
+        let State { waiting, urgent, .. } = &mut *state;
+        for id in ids {
+            let of_job = waiting.range((id.to_owned(), 0)..).take_while(|((job, _), _)| job == id);
+            urgent.extend(of_job.map(|(ticket, _)| ticket.clone()));
+        }
+        drop(state);
+        poller.waiters.has_urgent.notify(1);
+    }
+
+    fn poller(self: &Arc<Self>) -> Arc<Poller> {
+        let mut current = lock(&self.poller);
+        if let Some(poller) = current.upgrade() {
+            return poller;
+        }
+        let waiters = Arc::new(Waiters {
+            queue: Arc::downgrade(self),
+            rt: self.info.rt.clone(),
+            state: Mutex::default(),
+            has_urgent: Event::new(),
+            has_checked: Event::new(),
+        });
+        let closing = Closing(Arc::clone(&waiters));
+        let poller = Arc::new(Poller { waiters, task: Mutex::new(None) });
+        *current = Arc::downgrade(&poller);
+        drop(current);
+        let serve = async move {
+            let Closing(waiters) = &closing;
+            join(waiters.serve_urgent(), waiters.keep_polling()).await;
+        };
+        let spawn = || self.info.rt.spawn_named(format!("job waiters {}", self.info.name), serve);
+        let task = Ambient::current().without_deadline().enter(spawn);
+        *lock(&poller.task) = Some(task);
+        poller
+    }
+
+    /// Returns the statuses of those jobs that have ended, without reading the payloads and steps of the others.
+    async fn final_statuses(
+        &self,
+        ids: Vec<String>,
+    ) -> Result<BTreeMap<String, JobStatus>, StoreError> {
+        let ended = self.final_records(ids, Detail::Summary).await?;
+        // A job may have been retried or replaced in between.
+        let ended = self.final_records(ended.into_iter().map(|job| job.id).collect(), Detail::Full);
+        Ok(ended.await?.into_iter().map(|job| (job.id.clone(), JobStatus::new(job))).collect())
+    }
+
+    async fn final_records(
+        &self,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> Result<Vec<JobRecord>, StoreError> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let found = self.store.find(&self.info, ids.clone(), detail).await?;
+        if found.len() != ids.len() {
+            return Err(StoreError::unavailable("the store returned the wrong number of results"));
+        }
+        let records = found.into_iter().zip(ids);
+        let records =
+            records.map(|(job, id)| job.unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)));
+        Ok(records.filter(|job| job.state.is_final()).collect())
+    }
+}
+
+impl Waiters {
+    fn add(&self, id: &str, reply: oneshot::Sender<Result<JobStatus, StoreError>>) -> Ticket {
+        let now = self.rt.now();
+        let mut state = lock(&self.state);
+        state.last_number += 1;
+        let ticket = (id.to_owned(), state.last_number);
+        if !state.is_closed {
+            let waiter =
+                Waiter { reply, interval: Duration::ZERO, poll_at: Instant::MAX, reached_at: now };
+            state.waiting.insert(ticket.clone(), waiter);
+            state.urgent.insert(ticket.clone());
+        }
+        drop(state);
+        self.has_urgent.notify(1);
+        ticket
+    }
+
+    async fn serve_urgent(&self) {
+        loop {
+            let has_urgent = self.has_urgent.listen();
+            let tickets = std::mem::take(&mut lock(&self.state).urgent);
+            if tickets.is_empty() {
+                has_urgent.await;
+                continue;
+            }
+            let rest = self.check(&Vec::from_iter(tickets)).await;
+            self.has_checked.notify(1);
+            self.rt.sleep(rest.min(MAX_URGENT_REST)).await;
+        }
+    }
+
+    async fn keep_polling(&self) {
+        loop {
+            let has_checked = self.has_checked.listen();
+            let next = lock(&self.state).waiting.values().map(|waiter| waiter.poll_at).min();
+            let mut rest = Duration::ZERO;
+            if next.is_some_and(|next| next <= self.rt.now()) {
+                rest = self.check(&self.nearly_due()).await;
+            } else {
+                let timer = pin!(self.rt.sleep_until(next.unwrap_or(Instant::MAX)));
+                if let Either::Left(_) = select(timer, has_checked).await {
+                    continue;
+                }
+            }
+            self.rt.sleep(rest.clamp(MIN_INTERVAL, MAX_POLL_REST)).await;
+        }
+    }
+
+    /// Returns the waiters that are at least halfway to their next poll, so that their polls come to coincide.
+    fn nearly_due(&self) -> Vec<Ticket> {
+        let (now, state) = (self.rt.now(), lock(&self.state));
+        let due = state
+            .waiting
+            .iter()
+            .filter(|(_, waiter)| waiter.poll_at <= now.saturating_add(waiter.interval / 2));
+        due.map(|(ticket, _)| ticket.clone()).collect()
+    }
+
+    /// Looks up the jobs of these waiters, which are sorted by id. Returns how long to rest.
+    async fn check(&self, tickets: &[Ticket]) -> Duration {
+        let began = self.rt.now();
+        let jobs: Vec<_> = tickets.chunk_by(|one, other| one.0 == other.0).collect();
+        for batch in jobs.chunks(MAX_BATCH) {
+            let ids = batch.iter().map(|tickets| tickets[0].0.clone()).collect();
+            // Only a call keeps the store open, so a caller can close it as soon as its wait is over.
+            let result = match self.queue.upgrade() {
+                Some(queue) => queue.final_statuses(ids).await,
+                None => break,
+            };
+            for ticket in batch.iter().copied().flatten() {
+                self.settle(ticket, result.as_ref().map(|ended| ended.get(&ticket.0)));
+            }
+        }
+        (self.rt.now() - began).saturating_mul(REST_FACTOR)
+    }
+
+    /// Replies to a waiter, or schedules its next poll.
+    fn settle(&self, ticket: &Ticket, found: Result<Option<&JobStatus>, &StoreError>) {
+        let now = self.rt.now();
+        let mut state = lock(&self.state);
+        let Some(waiter) = state.waiting.get_mut(ticket) else { return };
+        waiter.interval = (waiter.interval * 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        waiter.poll_at = now.saturating_add(waiter.interval);
+        let result = match found {
+            Ok(None) => return waiter.reached_at = now,
+            Err(error) if error.is_retryable() && now - waiter.reached_at < MAX_OUTAGE => return,
+            Ok(Some(status)) => Ok(status),
+            Err(error) => Err(error),
+        };
+        let waiter = state.waiting.remove(ticket);
+        drop(state);
+        if let Some(waiter) = waiter {
+            // The caller may have stopped waiting.
+            let _ = waiter.reply.send(result.cloned().map_err(StoreError::duplicate));
+        }
+    }
+}
+
+/// Removes a waiter when its call ends or is dropped.
+struct Registration {
+    poller: Arc<Poller>,
+    ticket: Ticket,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut state = lock(&self.poller.waiters.state);
+        state.urgent.remove(&self.ticket);
+        let _waiter = state.waiting.remove(&self.ticket);
+        drop(state);
+    }
+}
+
+/// Fails all waiters if the task ends, so that none hangs.
+struct Closing(Arc<Waiters>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        let closed = State { is_closed: true, ..State::default() };
+        let _waiters = std::mem::replace(&mut *lock(&self.0.state), closed);
+    }
+}
