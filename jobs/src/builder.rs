@@ -46,6 +46,18 @@ impl<T> JobQueueBuilder<T> {
     pub(crate) fn new(name: String) -> Self {
         Self { name, codec: Json, settings: Settings::default(), on_dead: None, value: PhantomData }
     }
+
+    pub(crate) fn with_settings(name: &str, settings: Settings) -> Self {
+        Self { settings, ..Self::new(name.to_owned()) }
+    }
+
+    /// Returns the settings, for queues of any type.
+    pub(crate) fn into_defaults(self) -> Result<Settings, ConfigError> {
+        match self.on_dead {
+            Some(_) => Err(ConfigError::new("on_dead", "a default hook", "a hook for one kind")),
+            None => Ok(self.settings),
+        }
+    }
 }
 
 impl<T, C> JobQueueBuilder<T, C> {
@@ -292,8 +304,21 @@ impl<T, C> JobQueueBuilder<T, C> {
     where
         C: Codec<T>,
     {
+        self.build_shared(&DynRuntime::new(rt), Arc::new(store), Arc::default())
+    }
+
+    /// Builds a queue that may share its store and its [suspect](Shared::has_suspect) with others.
+    pub(crate) fn build_shared(
+        self,
+        rt: &DynRuntime,
+        store: Arc<dyn JobStore>,
+        has_suspect: Arc<AtomicBool>,
+    ) -> Result<JobQueue<T>, ConfigError>
+    where
+        C: Codec<T>,
+    {
         let Self { name, codec, settings, on_dead, .. } = self;
-        let features = Features::of(&store);
+        let features = Features::of(&*store);
         check_name("name", &name)?;
         settings.validate()?;
         settings.check_support(features)?;
@@ -305,15 +330,15 @@ impl<T, C> JobQueueBuilder<T, C> {
             max_result_bytes: settings.max_result_bytes,
             group_limits: settings.group_limits(),
             compensates: settings.compensate_on_cancel,
-            ..QueueInfo::new(name, DynRuntime::new(rt))
+            ..QueueInfo::new(name, rt.clone())
         };
         let shared = Shared {
             info,
-            store: Arc::new(store),
+            store,
             settings,
             features,
             observed: Observed::new(rt.now()),
-            has_suspect: AtomicBool::new(false),
+            has_suspect,
             session: Mutex::default(),
             poller: Mutex::default(),
             schedules: Mutex::default(),

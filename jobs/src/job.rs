@@ -67,6 +67,10 @@ impl<T> Job<T> {
         self.start.age
     }
 
+    pub(crate) const fn waited(&self) -> Option<Duration> {
+        self.start.waited
+    }
+
     /// Returns the error of the previous attempt.
     pub fn last_error(&self) -> Option<&str> {
         self.start.last_error.as_deref()

@@ -4,6 +4,9 @@
 //! until it succeeds, runs out of attempts or is removed. On a single machine, jobs are stored in a file and no server is
 //! needed.
 //!
+//! An application registers its kinds of job with [`Jobs`], and runs them on one pool of workers. A lone [`JobQueue`] is
+//! enough for one kind.
+//!
 //! # Modules
 
 #[cfg(feature = "admin")]
@@ -20,6 +23,7 @@ mod history;
 mod idempotency_key;
 mod job;
 mod json;
+mod kinds;
 mod list;
 mod log;
 mod observed;
@@ -51,6 +55,7 @@ pub use error::{JobError, Snooze, WaitError};
 pub use group::Group;
 pub use history::{AttemptOutcome, PastAttempt};
 pub use job::{Job, JobExt};
+pub use kinds::{HandlerResult, JobKind, Jobs, JobsBuilder, Workers};
 pub use list::{JobPage, List};
 pub use push::{Push, PushError, PushReceipt};
 pub use push_all::{PushAllError, PushSummary};

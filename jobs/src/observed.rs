@@ -14,6 +14,10 @@ use crate::{JobStats, log};
 /// While the statistics are watched, counts older than this are read from the store again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The same for a kind of job, because an application has dozens, and each costs a call. An idle keeper polls more often,
+/// so only the kinds that this process doesn't run need any.
+const KIND_REFRESH_INTERVAL: Duration = Duration::from_secs(15);
+
 /// How long the statistics count as watched after a read. This is far longer than any scrape interval.
 const WATCH_TIME: Duration = Duration::from_secs(15 * 60);
 
@@ -29,6 +33,8 @@ pub(crate) struct Observed(Mutex<State>);
 struct State {
     stats: JobStats,
     counted_at: Instant,
+    /// False before the first count, and after a change that the counts don't reflect.
+    has_valid_counts: bool,
     rejection_logged_at: Option<Instant>,
     /// The attempts of each run in this process.
     runs: Vec<Weak<Leases>>,
@@ -44,6 +50,7 @@ impl Observed {
         Self(Mutex::new(State {
             stats,
             counted_at: now,
+            has_valid_counts: false,
             rejection_logged_at: None,
             runs: Vec::new(),
             watched_until: None,
@@ -59,6 +66,36 @@ impl Shared {
         let mut state = lock(&self.observed.0);
         state.stats.counts = counts;
         state.counted_at = now;
+        state.has_valid_counts = true;
+    }
+
+    /// Returns the counts for a list of queues. Those of a kind are only read from the store if they are stale.
+    #[cfg(feature = "admin")]
+    pub(crate) async fn recent_counts(&self) -> Result<Counts, StoreError> {
+        let now = self.info.rt.now();
+        let recent = {
+            let state = lock(&self.observed.0);
+            let is_recent = state.has_valid_counts && now < self.stale_at(&state);
+            (self.settings.is_kind && is_recent).then_some(state.stats.counts)
+        };
+        match recent {
+            Some(counts) => Ok(counts),
+            None => self.counts().await,
+        }
+    }
+
+    #[cfg(feature = "admin")]
+    pub(crate) fn invalidate_counts(&self) {
+        lock(&self.observed.0).has_valid_counts = false;
+    }
+
+    fn stale_at(&self, state: &State) -> Instant {
+        let is_slow = self.settings.is_kind && state.has_valid_counts;
+        state.counted_at.saturating_add(if is_slow {
+            KIND_REFRESH_INTERVAL
+        } else {
+            REFRESH_INTERVAL
+        })
     }
 
     /// Counts a push that a full queue or disk has rejected, and logs it unless another was logged recently.
@@ -125,7 +162,7 @@ impl Shared {
         let now = self.info.rt.now();
         let mut state = lock(&self.observed.0);
         state.watched_until = state.watched_until.filter(|until| now < *until);
-        state.watched_until.map(|_| state.counted_at.saturating_add(REFRESH_INTERVAL))
+        state.watched_until.map(|_| self.stale_at(&state))
     }
 }
 

@@ -21,7 +21,8 @@ use crate::validate::{check_name, check_not_zero};
 /// If the future is dropped, the job may or may not have been stored.
 #[must_use = "nothing is stored until it is awaited"]
 pub struct Push<'a, T> {
-    pub(crate) queue: &'a JobQueue<T>,
+    /// `None` for a kind that is not registered.
+    queue: Option<&'a JobQueue<T>>,
     value: &'a T,
     id: Option<String>,
     key: Option<String>,
@@ -33,6 +34,10 @@ pub struct Push<'a, T> {
     /// How long the id is remembered beyond the queue's deduplication window.
     remember_more: Duration,
 }
+
+/// Sets the options that follow from a job's value, like [`JobKind::prepare`](crate::JobKind::prepare).
+#[cfg(any(feature = "schedule", feature = "testing"))]
+pub(crate) type Prepare<T> = for<'a> fn(&T, Push<'a, T>) -> Push<'a, T>;
 
 enum Due {
     After(Duration),
@@ -53,8 +58,14 @@ pub struct PushReceipt {
     pub state: JobState,
 }
 
+impl<'a, T> Push<'a, T> {
+    pub(crate) fn queue(&self) -> Result<&'a JobQueue<T>, ConfigError> {
+        self.queue.ok_or_else(crate::kinds::unregistered::<T>)
+    }
+}
+
 impl<'a, T: 'static> Push<'a, T> {
-    pub(crate) const fn new(queue: &'a JobQueue<T>, value: &'a T) -> Self {
+    pub(crate) const fn new(queue: Option<&'a JobQueue<T>>, value: &'a T) -> Self {
         Self {
             queue,
             value,
@@ -151,9 +162,10 @@ impl<'a, T: 'static> Push<'a, T> {
         self
     }
 
+    /// Makes this the run of a schedule. All instances push it, so it must be deduplicated and not replace itself.
     #[cfg(feature = "schedule")]
-    pub(crate) const fn remember_more(mut self, time: Duration) -> Self {
-        self.remember_more = time;
+    pub(crate) fn scheduled(mut self, id: String, remember_more: Duration) -> Self {
+        (self.id, self.replace, self.remember_more) = (Some(id), None, remember_more);
         self
     }
 
@@ -164,12 +176,13 @@ impl<'a, T: 'static> Push<'a, T> {
     ///
     /// [`PushError`] if the job is invalid or too large, or needs a feature that the queue's store lacks.
     pub fn into_new_job(self) -> Result<(&'a QueueInfo, NewJob), PushError> {
-        let shared = &self.queue.shared;
+        let queue = self.queue()?;
+        let shared = &queue.shared;
         self.validate()?;
         let mut payload = Vec::new();
         let limit = shared.settings.max_size;
         let cutoff = limit.saturating_add(MAX_EXCESS);
-        let size = self.queue.codec.encode_up_to(self.value, &mut payload, cutoff);
+        let size = queue.codec.encode_up_to(self.value, &mut payload, cutoff);
         let size = size.map_err(PushError::Encode)?;
         if size > limit {
             return Err(PushError::TooLarge { size, limit });
@@ -212,7 +225,7 @@ impl<'a, T: 'static> Push<'a, T> {
     where
         T: Sync,
     {
-        let shared = &self.queue.shared;
+        let shared = &self.queue()?.shared;
         let (_, job) = self.into_new_job()?;
         let id = job.id.clone();
         match shared.store.push(&shared.info, job).await {

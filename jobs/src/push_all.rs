@@ -95,8 +95,9 @@ impl<T: 'static> JobQueue<T> {
     ) -> Chunks<'a> {
         let shared = &self.shared;
         let mut jobs = pushes.fuse().map(move |push| {
-            if !Arc::ptr_eq(&push.queue.shared, shared) {
-                let other = format!("{:?}", push.queue.name());
+            let queue = push.queue()?;
+            if !Arc::ptr_eq(&queue.shared, shared) {
+                let other = format!("{:?}", queue.name());
                 return Err(ConfigError::new("queue", other, expected).into());
             }
             push.into_new_job().map(|(_, job)| job)

@@ -34,7 +34,7 @@ pub(crate) struct Shared {
     pub(crate) features: Features,
     pub(crate) observed: Observed,
     /// Whether this process is running the last attempt of a job that is suspected of causing a crash.
-    pub(crate) has_suspect: AtomicBool,
+    pub(crate) has_suspect: Arc<AtomicBool>,
     /// Shared by all pipelines that serve the queue.
     pub(crate) session: Mutex<Weak<Session>>,
     /// Shared by all calls to [`JobQueue::wait`].
@@ -59,7 +59,7 @@ impl<T: 'static> JobQueue<T> {
     ///
     /// [`PushError`](crate::PushError) if the queue is full, the job is too large, or the store can't be reached.
     pub const fn push<'a>(&'a self, job: &'a T) -> Push<'a, T> {
-        Push::new(self, job)
+        Push::new(Some(self), job)
     }
 
     /// Runs up to `workers` jobs concurrently by calling `work` for each.

@@ -37,6 +37,8 @@ pub(crate) struct Settings {
     pub(crate) groups: GroupLimits,
     pub(crate) rate_per_group: Option<Rate>,
     pub(crate) burst_per_group: u32,
+    /// Whether the queue is one of the many of a [`Jobs`](crate::Jobs).
+    pub(crate) is_kind: bool,
 }
 
 impl Default for Settings {
@@ -65,6 +67,7 @@ impl Default for Settings {
             groups: GroupLimits::default(),
             rate_per_group: None,
             burst_per_group: 1,
+            is_kind: false,
         }
     }
 }

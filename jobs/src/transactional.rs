@@ -7,8 +7,13 @@ use crate::store::{JobStore, QueueInfo, StoreError};
 use crate::{JobQueue, Push, PushAllError, PushError, PushSummary};
 
 /// Returns the queue that a push is for.
-pub const fn queue_of<'a, T>(push: &Push<'a, T>) -> &'a JobQueue<T> {
-    push.queue
+pub fn queue_of<'a, T>(push: &Push<'a, T>) -> Result<&'a JobQueue<T>, ConfigError> {
+    push.queue()
+}
+
+/// Returns a queue's store, if it is an `S`.
+pub fn store_of<S: JobStore, T>(queue: &JobQueue<T>) -> Option<&S> {
+    queue.shared.store.as_any()?.downcast_ref()
 }
 
 /// Returns a queue's settings, unless it is known to keep its jobs somewhere other than `store` does.

@@ -22,7 +22,7 @@ mod node;
 mod schema;
 
 pub use self::error::PostgresError;
-pub use self::jobs::{FinishError, PostgresJobs, PostgresJobsBuilder};
+pub use self::jobs::{FinishError, JobsInTx, PostgresJobs, PostgresJobsBuilder, PushInTx};
 pub use self::node::{PostgresNode, PostgresNodeBuilder};
 pub use self::schema::Schema;
 

@@ -26,6 +26,7 @@ pub(super) async fn run(queue: &Arc<Shared>, action: Action) -> Result<Value, Fa
         }
         Action::Job(id, JobAction::Cancel) => cancel(queue, &id).await?,
     };
+    queue.invalidate_counts();
     Ok(json!({ "changed": changed }))
 }
 

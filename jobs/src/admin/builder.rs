@@ -39,6 +39,11 @@ impl AdminBuilder {
         self
     }
 
+    pub(crate) fn queues(mut self, queues: impl Iterator<Item = Arc<Shared>>) -> Self {
+        self.queues.extend(queues);
+        self
+    }
+
     /// Sets the title of the page. Default: `Jobs`.
     pub fn title(mut self, title: impl Into<String>) -> Self {
         self.title = title.into();

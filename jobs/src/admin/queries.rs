@@ -20,7 +20,8 @@ const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn all_queues(queues: &[Arc<Shared>]) -> Value {
     let summaries = queues.iter().map(|queue| async move {
-        let counts = within(queue, COUNTS_TIMEOUT, async { Ok(queue.counts().await?) }).await;
+        let counts =
+            within(queue, COUNTS_TIMEOUT, async { Ok(queue.recent_counts().await?) }).await;
         json::queue(queue, counts)
     });
     join_all(summaries).await.into()

@@ -8,7 +8,8 @@
 //! 1. From its third attempt on, and before its last, an interrupted job is postponed by a random, growing delay. That
 //!    separates the healthy jobs from the culprit. A second attempt starts immediately, so a single crash delays nothing.
 //! 2. A queue runs only one interrupted job on its last attempt at a time. A healthy job that was interrupted by every
-//!    crash reaches its last attempt together with the culprit, and this rule keeps the two apart.
+//!    crash reaches its last attempt together with the culprit, and this rule keeps the two apart. The kinds of a
+//!    [`Jobs`](crate::Jobs) count as one queue here.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -278,6 +279,7 @@ impl Attempt {
     }
 
     pub(super) fn panicked(&self, panic: Box<dyn Any + Send>) -> Outcome {
+        self.running.has_panicked.store(true, Ordering::Relaxed);
         self.failed(format!("panicked: {}", Panic::new(panic)), None)
     }
 

@@ -10,6 +10,7 @@ use mtaio_runtime::{Instant, Runtime};
 
 use super::link::{Link, Message, Outcome};
 use super::outbox::Outbox;
+use super::pool::Member;
 use super::priorities::Shares;
 use super::renewal::Leases;
 use super::report::RunReport;
@@ -38,6 +39,7 @@ use crate::sync::lock;
 /// - A job that was taken is in `leases` until its attempt ends. Its outcome is then in `outcomes` until the store has
 ///   confirmed it. So each attempt is counted once, and an outcome survives failed calls.
 /// - The keeper takes no more jobs than the run has requested. At most one of `demand` and `surplus` is positive.
+///   In a [pool](super::pool), it takes no more than it was granted.
 /// - At most one take, one renewal, one check and one write of steps are in flight. They run concurrently, so none can
 ///   starve another.
 /// - A lease expires for its worker before it expires in the store: see [`Running::expiry`].
@@ -69,7 +71,7 @@ pub(super) struct Keeper {
 
 /// When the keeper stops taking jobs by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Until {
+pub(crate) enum Until {
     Stopped,
     /// The run has no job, and none can be taken now.
     Idle,
@@ -94,7 +96,7 @@ impl Drop for Keeper {
         if std::thread::panicking() {
             lock(failure).get_or_insert(StoreError::unavailable("the store panicked"));
         }
-        jobs.close();
+        self.link.stop_taking();
         messages.close();
         drop(jobs.try_get_batch(usize::MAX));
         // This wakes the callers that wait for a confirmation.
@@ -136,7 +138,10 @@ impl Keeper {
         let (leases, context) = (Arc::clone(&self.leases), Arc::clone(&self.context));
         let dispatching = async {
             while !link.messages.is_closed() {
-                self.step().await;
+                match &link.member {
+                    None => self.step().await,
+                    Some(member) => self.step_in_pool(member).await,
+                }
             }
         };
         let upkeep = join3(
@@ -164,6 +169,28 @@ impl Keeper {
         }
         let limit = if wants_jobs { self.demand.min(MAX_BATCH) } else { 0 };
         if let Err(error) = self.take(limit).await {
+            self.back_off(error);
+        }
+    }
+
+    /// Like [`step`](Self::step), but it watches the queue even without a free worker, and takes what the pool grants.
+    async fn step_in_pool(&mut self, member: &Member) {
+        self.receive_messages();
+        let (now, is_open) = (self.queue.info.rt.now(), !self.link.jobs.is_closed());
+        let is_backing_off = now < self.retry_at;
+        if is_backing_off || !is_open {
+            member.withdraw();
+        } else if now >= self.poll_at {
+            member.ask();
+        }
+        let limit = if is_open { member.granted().min(MAX_BATCH) } else { 0 };
+        if is_backing_off || (limit == 0 && self.outcomes.is_empty()) {
+            let is_watching = is_open && !is_backing_off && now < self.poll_at;
+            let poll_at = if is_watching { self.poll_at } else { Instant::MAX };
+            let wake_at = if is_backing_off { self.retry_at } else { poll_at };
+            select(pin!(self.wait(wake_at, is_watching)), pin!(member.wait_for_grant())).await;
+        } else if let Err(error) = self.take(limit).await {
+            self.poll_at = now;
             self.back_off(error);
         }
     }
@@ -220,6 +247,9 @@ impl Keeper {
     /// Ends an attempt, and queues its outcome for the store.
     fn record(&mut self, outcome: Outcome) {
         let Some(running) = self.leases.remove(outcome.fence) else { return };
+        if let Some(member) = &self.link.member {
+            member.ended(&running, outcome.end.as_ref());
+        }
         let (now, busy) = (running.now(), self.busy() + 1);
         self.shares.ended(&self.queue.info, running.priority, now - running.taken_at, busy, now);
         // A revoked lease may mean that the job was removed. If so, reporting any outcome frees the job's key. If not,
@@ -248,6 +278,7 @@ impl Keeper {
     async fn take(&mut self, limit: usize) -> Result<(), StoreError> {
         let queue = Arc::clone(&self.queue);
         let sent_at = queue.info.rt.now();
+        let round = self.link.member.as_ref().map(Member::round);
         let info = self.shares.with_quotas(&queue.info, self.busy(), sent_at);
         let taken = self.outcomes.exchange(&queue, &info, limit, &mut self.report).await?;
         self.consecutive_failures = 0;
@@ -256,14 +287,19 @@ impl Keeper {
         queue.record_counts(taken.counts);
         let next_due = taken.next_due.unwrap_or(MAX_POLL_INTERVAL).min(MAX_POLL_INTERVAL);
         self.poll_at = queue.info.rt.now().saturating_add(next_due);
-        self.stop_if_done(&taken, limit);
+        let is_done = self.is_done(&taken, limit);
+        match self.link.member.as_ref().zip(round) {
+            Some((member, round)) => member.took(&taken, is_done.then_some(round)),
+            None if is_done => _ = self.link.jobs.close(),
+            None => {}
+        }
         self.hand_over(taken.jobs, sent_at);
         Ok(())
     }
 
-    /// Ends a run that has nothing left to do. `limit` is how many jobs the take asked for.
-    fn stop_if_done(&mut self, taken: &Taken, limit: usize) {
-        let is_done = match self.until {
+    /// Returns whether the run has nothing left to do. `limit` is how many jobs the take asked for.
+    fn is_done(&mut self, taken: &Taken, limit: usize) -> bool {
+        match self.until {
             Until::Stopped => false,
             Until::Empty => taken.counts.jobs() == 0,
             // Only a take that asks for jobs shows that there are none.
@@ -276,9 +312,6 @@ impl Keeper {
                     && taken.next_due != Some(Duration::ZERO)
                     && self.leases.is_empty()
             }
-        };
-        if is_done {
-            self.link.jobs.close();
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use mtaio_core::queue::Queue;
 
+use super::pool::Member;
 use super::report::Tally;
 use super::running::Running;
 use crate::log;
@@ -26,6 +27,8 @@ pub(super) struct Link {
     pub(super) messages: Queue<Message>,
     /// The error that closed `jobs`.
     pub(super) failure: Mutex<Option<StoreError>>,
+    /// Set if the run shares its workers with other queues.
+    pub(super) member: Option<Member>,
 }
 
 pub(super) enum Message {
@@ -55,12 +58,13 @@ impl Outcome {
 }
 
 impl Link {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(member: Option<Member>) -> Self {
         Self {
             jobs: Queue::unbounded(),
             handover: Mutex::new(()),
             messages: Queue::unbounded(),
             failure: Mutex::new(None),
+            member,
         }
     }
 
@@ -76,12 +80,22 @@ impl Link {
     /// Logs and counts a failed call. A permanent error ends the run once its jobs in progress have ended.
     pub(super) fn store_failed(&self, queue: &Shared, error: StoreError) {
         queue.increment(|stats| &mut stats.store_errors);
-        if error.is_permanent() {
-            log::workers_stopped(&queue.info.name, &error);
+        let is_permanent = error.is_permanent();
+        if self.member.as_ref().is_none_or(|member| member.pool.should_log_failure(is_permanent)) {
+            let log = if is_permanent { log::workers_stopped } else { log::store_failed };
+            log(&queue.info.name, &error);
+        }
+        if is_permanent {
             lock(&self.failure).get_or_insert(error);
-            self.jobs.close();
-        } else {
-            log::store_failed(&queue.info.name, &error);
+            self.stop_taking();
+        }
+    }
+
+    /// Ends the run once its jobs in progress have ended. This stops its whole pool, which would otherwise hide the error.
+    pub(super) fn stop_taking(&self) {
+        self.jobs.close();
+        if let Some(member) = &self.member {
+            member.pool.stop.cancel();
         }
     }
 }

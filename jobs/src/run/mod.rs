@@ -6,6 +6,7 @@ mod dying;
 mod keeper;
 mod link;
 mod outbox;
+mod pool;
 mod priorities;
 mod renewal;
 mod report;
@@ -30,8 +31,9 @@ use mtaio_core::callback::Callback;
 use mtaio_core::{CancellationToken, ConfigError};
 use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
 
-use self::keeper::Until;
+pub(crate) use self::keeper::Until;
 use self::link::{Handed, Message, Outcome};
+pub(crate) use self::pool::{Member, Observer, Pool};
 pub(crate) use self::renewal::Leases;
 pub use self::report::{RunReport, RunSummary, WorkerError};
 pub(crate) use self::running::Running;
@@ -61,6 +63,7 @@ pub struct Run<'a, T, F> {
     drain: Option<Duration>,
     /// Set by [`spawned`](Self::spawned), where the handler is known to be `'static`.
     spawn: Option<Spawn<T, F>>,
+    member: Option<Member>,
 }
 
 type Spawn<T, F> = fn(&JobQueue<T>, &Arc<Session>, Handed, F) -> Task<Outcome>;
@@ -75,7 +78,15 @@ impl<'a, T, F> Run<'a, T, F> {
             until: Until::Stopped,
             drain: None,
             spawn: None,
+            member: None,
         }
+    }
+
+    /// Gets its workers from a pool, and stops with it.
+    pub(crate) fn in_pool(self, member: Member, drain: Option<Duration>) -> Self {
+        let (workers, stop, until) =
+            (member.pool.size(), member.pool.stop.clone(), member.pool.until);
+        Self { workers, stop, until, drain, member: Some(member), ..self }
     }
 
     /// Stops taking jobs once the token is cancelled, and finishes those in progress.
@@ -160,12 +171,12 @@ impl<'a, T, F> Run<'a, T, F> {
         F::Future: Send + 'a,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let Self { queue, workers, work, stop, until, drain, spawn } = self;
+        let Self { queue, workers, work, stop, until, drain, spawn, member } = self;
         if workers == 0 {
             let error = ConfigError::new("workers", "0", "1 or more");
             return RunReport { error: Some(error.into()), ..RunReport::default() };
         }
-        let (session, keeper) = Session::start(&queue.shared, until);
+        let (session, keeper) = Session::start(&queue.shared, until, member);
         let link = &session.0;
         link.send(Message::Request(workers));
         let shared_session = &session;

@@ -35,6 +35,21 @@ pub struct RunReport {
 }
 
 impl RunReport {
+    /// Adds up the counts, and keeps the first error.
+    pub(crate) fn merge(self, other: Self) -> Self {
+        Self {
+            succeeded: self.succeeded + other.succeeded,
+            failed: self.failed + other.failed,
+            given_up: self.given_up + other.given_up,
+            snoozed: self.snoozed + other.snoozed,
+            cancelled: self.cancelled + other.cancelled,
+            given_back: self.given_back + other.given_back,
+            lost: self.lost + other.lost,
+            unconfirmed: self.unconfirmed + other.unconfirmed,
+            error: self.error.or(other.error),
+        }
+    }
+
     /// Returns the counts, or the error that ended the run.
     ///
     /// # Errors
@@ -50,7 +65,7 @@ impl RunReport {
 
 /// The report of a run that ended without an error, and so is safe to ignore. It dereferences to the [`RunReport`].
 #[derive(Debug)]
-pub struct RunSummary(RunReport);
+pub struct RunSummary(pub(crate) RunReport);
 
 impl Deref for RunSummary {
     type Target = RunReport;

@@ -48,6 +48,7 @@ impl Context {
 pub(crate) struct Running {
     pub(super) context: Arc<Context>,
     pub(crate) start: Start,
+    pub(crate) has_panicked: AtomicBool,
     pub(super) pushed_at: Option<SystemTime>,
     /// When the store's reply arrived.
     pub(super) taken_at: Instant,
@@ -109,6 +110,7 @@ impl Running {
         Self {
             context: Arc::clone(context),
             start: Start { id: job.id.clone(), fence: job.fence },
+            has_panicked: AtomicBool::new(false),
             pushed_at: job.pushed_at,
             taken_at,
             age_when_taken: job.age,

@@ -10,6 +10,7 @@ use mtaio_runtime::{Ambient, RuntimeExt, Task};
 
 use super::keeper::{Keeper, Until};
 use super::link::Link;
+use super::pool::Member;
 use super::report::RunReport;
 use crate::queue::Shared;
 
@@ -17,8 +18,12 @@ use crate::queue::Shared;
 pub(crate) struct Session(pub(super) Arc<Link>);
 
 impl Session {
-    pub(super) fn start(shared: &Arc<Shared>, until: Until) -> (Arc<Self>, Detached<RunReport>) {
-        let link = Arc::new(Link::new());
+    pub(super) fn start(
+        shared: &Arc<Shared>,
+        until: Until,
+        member: Option<Member>,
+    ) -> (Arc<Self>, Detached<RunReport>) {
+        let link = Arc::new(Link::new(member));
         let keeper = Keeper::new(shared, &link, until).run();
         let name = format!("jobs {}", shared.info.name);
         let spawn = || shared.info.rt.spawn_named(name, keeper);

@@ -196,7 +196,7 @@ impl Shared {
         if let Some(session) = current.upgrade().filter(|session| !session.0.jobs.is_closed()) {
             return session;
         }
-        let (session, _keeper) = Session::start(self, Until::Stopped);
+        let (session, _keeper) = Session::start(self, Until::Stopped, None);
         *current = Arc::downgrade(&session);
         session
     }

@@ -6,9 +6,11 @@ use mtaio_core::{CancellationToken, ConfigError};
 use mtaio_runtime::{Ambient, Runtime, RuntimeExt};
 
 use super::calendar::Calendar;
+use super::options::PushOptions;
 use super::task::{Make, ScheduleTask};
 use super::{Name, Overlap, Schedule};
-use crate::JobQueue;
+use crate::push::Prepare;
+use crate::{JobQueue, Priority};
 
 /// The minimum `skip_after`. With a lower value, a single failed store call could cause a run to be skipped.
 const MIN_SKIP_AFTER: Duration = Duration::from_secs(30);
@@ -20,6 +22,7 @@ pub struct ScheduleBuilder<T> {
     expression: String,
     name: String,
     make: Make<T>,
+    options: PushOptions<T>,
     time_zone: Option<String>,
     overlap: Overlap,
     skip_after: Option<Duration>,
@@ -30,7 +33,47 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
     pub(super) fn new(queue: JobQueue<T>, expression: &str, name: &str, make: Make<T>) -> Self {
         let [expression, name] = [expression, name].map(str::to_owned);
         let (overlap, stop) = (Overlap::default(), CancellationToken::new());
-        Self { queue, expression, name, make, time_zone: None, overlap, skip_after: None, stop }
+        let options = PushOptions::new();
+        Self {
+            queue,
+            expression,
+            name,
+            make,
+            options,
+            time_zone: None,
+            overlap,
+            skip_after: None,
+            stop,
+        }
+    }
+
+    pub(crate) fn prepare(mut self, prepare: Prepare<T>) -> Self {
+        self.options.prepare = prepare;
+        self
+    }
+
+    /// Changes the name, which has 1 to 150 bytes. Each schedule of a queue needs its own.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = name.into();
+        self
+    }
+
+    /// Sets the [group](crate::Push::group) of the jobs. Default: none.
+    pub fn group(mut self, group: impl ToString) -> Self {
+        self.options.group = Some(group.to_string());
+        self
+    }
+
+    /// Sets the [priority](crate::Push::priority) of the jobs. Default: [`Priority::Normal`].
+    pub const fn priority(mut self, priority: Priority) -> Self {
+        self.options.priority = Some(priority);
+        self
+    }
+
+    /// Limits how long each attempt may run. Default: the [queue's timeout](crate::JobQueueBuilder::timeout).
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.timeout = Some(timeout);
+        self
     }
 
     /// Sets the time zone by its IANA name, such as `Europe/Berlin`. The expression can also name it, as in
@@ -65,13 +108,18 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
         self
     }
 
+    pub(crate) fn check_expression(&self) -> Result<(), ConfigError> {
+        Calendar::new(&self.expression, None, self.queue.shared.info.rt.wall_clock()).map(drop)
+    }
+
     /// Starts the schedule.
     ///
     /// # Errors
     ///
     /// [`ConfigError`] if the expression or a setting is invalid, or if the queue already has a schedule with this name.
     pub fn start(self) -> Result<Schedule, ConfigError> {
-        let Self { queue, expression, name, make, time_zone, overlap, skip_after, stop } = self;
+        let Self { queue, expression, name, make, options, time_zone, overlap, skip_after, stop } =
+            self;
         let rt = queue.shared.info.rt.clone();
         let calendar = Arc::new(Calendar::new(&expression, time_zone.as_deref(), rt.wall_clock())?);
         if let Some(late) = skip_after.filter(|late| *late < MIN_SKIP_AFTER) {
@@ -82,12 +130,14 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
             let expected = "1 or more for queues with a schedule";
             return Err(ConfigError::new("remember", "0 ids", expected));
         }
+        options.validate(queue.shared.features)?;
         let reserved = Name::reserve(&queue.shared, &name)?;
         let task = ScheduleTask {
             queue,
             name: name.clone(),
             calendar: Arc::clone(&calendar),
             make,
+            options,
             overlap,
             skip_after,
             started: rt.wall_clock(),

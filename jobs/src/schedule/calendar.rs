@@ -13,17 +13,15 @@ pub(super) struct Calendar {
     version: String,
 }
 
-/// The fields of an expression, with the values that each accepts.
-const FIELDS: [(&str, &str); 5] = [
+/// The fields of an expression, with the values that each accepts. The first one is optional.
+const FIELDS: [(&str, &str); 6] = [
+    ("second", "0 to 59, as in 0, 0,30 or */15"),
     ("minute", "0 to 59, as in 5, 10-20, 0,30 or */15"),
     ("hour", "0 to 23, as in 3, 9-17, 6,18 or */2"),
     ("day of the month", "1 to 31, as in 1, 1-7, 1,15 or */2, or L for the last day"),
     ("month", "1 to 12 or JAN to DEC, as in 1, 4-9, JAN,JUL or */3"),
     ("day of the week", "0 to 7 or SUN to SAT, as in 1, MON-FRI or SAT,SUN"),
 ];
-
-/// The indices of the day of the month and the day of the week.
-const DAY_FIELDS: [usize; 2] = [2, 4];
 
 /// The maximum length of an expression in bytes, which leaves room for a list in every field.
 const MAX_LEN: usize = 500;
@@ -42,6 +40,7 @@ impl Calendar {
         let (expression, zone) = split_time_zone(expression, zone)?;
         let version = format!("{expression} {zone}");
         let cron = parse(expression).ok_or_else(|| explain(expression))?;
+        check_unambiguous(expression)?;
         // The system's database is usually newer than the bundled one, but small containers lack all or part of it.
         let found = TimeZone::get(zone).or_else(|_| TimeZoneDatabase::bundled().get(zone));
         let zone = found.map_err(|_| {
@@ -109,11 +108,12 @@ fn split_time_zone<'a>(
 
 fn parse(expression: &str) -> Option<Cron> {
     // As in Vixie cron, a day must match both day fields if one of them starts with `*`, and either field otherwise.
-    let mut fields = expression.split_whitespace().enumerate();
-    let needs_both_days =
-        fields.any(|(index, field)| DAY_FIELDS.contains(&index) && field.starts_with(['*', '?']));
+    let needs_both_days = match expression.split_whitespace().collect::<Vec<_>>()[..] {
+        [.., day, _, weekday] => is_wildcard(day) || is_wildcard(weekday),
+        _ => false,
+    };
     let parser = CronParser::builder()
-        .seconds(Seconds::Disallowed)
+        .seconds(Seconds::Optional)
         .year(Year::Disallowed)
         .dom_and_dow(needs_both_days)
         // Accepts `5/15` for `5-59/15`.
@@ -124,16 +124,45 @@ fn parse(expression: &str) -> Option<Cron> {
     parser.parse(expression).ok()
 }
 
+fn is_wildcard(field: &str) -> bool {
+    field.starts_with(['*', '?'])
+}
+
+/// Rejects a six-field expression whose days depend on the library that it was written for. The `cron` crate and Quartz count
+/// from Sunday as 1, and `croner` and Spring from Monday as 1. The `cron` crate needs both day fields to match, and `croner`
+/// either.
+fn check_unambiguous(expression: &str) -> Result<(), ConfigError> {
+    let [_, _, _, day, _, weekday] = expression.split_whitespace().collect::<Vec<_>>()[..] else {
+        return Ok(());
+    };
+    // The number after `/` or `#` is not a day.
+    let ranges = weekday.split(',').filter_map(|item| item.split(['/', '#']).next());
+    let days = ranges.flat_map(|range| range.split(|char: char| !char.is_ascii_digit()));
+    let numbers: Vec<u8> = days.filter_map(|number| number.parse().ok()).collect();
+    // Only the libraries that count from Monday as 1 have a day 0.
+    if !numbers.is_empty() && !numbers.contains(&0) {
+        let expected = "names such as MON-FRI, because with 6 fields, 1 is Sunday in some \
+                        libraries and Monday in others";
+        return Err(ConfigError::new("day of the week", escaped(weekday), expected));
+    }
+    if !is_wildcard(day) && !is_wildcard(weekday) {
+        let expected = "* or ? in one of the day fields, because with 6 fields, some libraries \
+                        need both to match and others either";
+        return Err(ConfigError::new("expression", escaped(expression), expected));
+    }
+    Ok(())
+}
+
 /// Builds the error for an invalid expression, by parsing each field on its own.
 fn explain(expression: &str) -> ConfigError {
     let fields: Vec<&str> = expression.split_whitespace().collect();
-    if fields.len() != FIELDS.len() {
-        let expected = "5 fields (minute, hour, day of the month, month, day of the week) or \
-                        @hourly, @daily, @weekly, @monthly, @yearly";
+    if !(FIELDS.len() - 1..=FIELDS.len()).contains(&fields.len()) {
+        let expected = "5 fields (minute, hour, day of the month, month, day of the week), 6 \
+                        with the second first, or @hourly, @daily, @weekly, @monthly, @yearly";
         return ConfigError::new("expression", escaped(expression), expected);
     }
-    for (index, (name, expected)) in FIELDS.into_iter().enumerate() {
-        let mut alone = ["*"; FIELDS.len()];
+    for (index, (name, expected)) in FIELDS[FIELDS.len() - fields.len()..].iter().enumerate() {
+        let mut alone = vec!["*"; fields.len()];
         alone[index] = fields[index];
         if parse(&alone.join(" ")).is_none() {
             return ConfigError::new(name, escaped(fields[index]), expected);

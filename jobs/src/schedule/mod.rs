@@ -2,6 +2,7 @@
 
 mod builder;
 mod calendar;
+mod options;
 mod overlap;
 mod task;
 
@@ -31,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<T: Send + Sync + 'static> JobQueue<T> {
     /// Pushes a job whenever a cron expression matches, such as `0 3 * * *` for 03:00 every night.
+    ///
+    /// An expression with six fields starts with the second, as in the `cron` and `tokio-cron-scheduler` crates. Those number
+    /// the days of the week differently, so write them as names there, such as `0 0 9 * * MON-FRI`.
     ///
     /// `make` receives the scheduled time and returns the job. Start the same schedule on every instance of a service:
     /// each run is pushed once, because its id consists of the schedule's name and the time in UTC. The name is also the

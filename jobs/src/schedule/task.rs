@@ -7,6 +7,7 @@ use mtaio_core::with_causes;
 use mtaio_runtime::{Panic, Runtime, RuntimeExt};
 
 use super::calendar::{Calendar, utc};
+use super::options::PushOptions;
 use super::overlap::Runs;
 use super::{INTERNAL_LEASE, Overlap, POLL_INTERVAL};
 use crate::store::{End, Ended, NewJob, QueueInfo, Start, StoreError};
@@ -22,6 +23,7 @@ pub(super) struct ScheduleTask<T> {
     pub(super) name: String,
     pub(super) calendar: Arc<Calendar>,
     pub(super) make: Make<T>,
+    pub(super) options: PushOptions<T>,
     pub(super) overlap: Overlap,
     pub(super) skip_after: Option<Duration>,
     pub(super) started: SystemTime,
@@ -101,9 +103,10 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
         }
         let job = catch_unwind(AssertUnwindSafe(|| (self.make)(due)))
             .map_err(|panic| format!("panicked: {}", Panic::new(panic)))?;
-        let push = self.queue.push(&job).key(&self.name).id(id).remember_more(remember_more);
-        // Encoding the job runs user code too.
-        let pushed = AssertUnwindSafe(push.into_future()).catch_unwind().await;
+        let (push, options) = (self.queue.push(&job).key(&self.name), &self.options);
+        let push = async { options.apply(&job, push).scheduled(id, remember_more).await };
+        // Preparing and encoding the job run user code too.
+        let pushed = AssertUnwindSafe(push).catch_unwind().await;
         let pushed = pushed.map_err(|panic| format!("panicked: {}", Panic::new(panic)))?;
         pushed.map(drop).map_err(|error| with_causes(&error))
     }

@@ -163,6 +163,8 @@ pub struct Started {
     pub payload: Vec<u8>,
     /// How long ago it was pushed, by the store's wall clock.
     pub age: Duration,
+    /// How long it had been ready to be taken, if the store knows. Delays and earlier jobs with its key don't count.
+    pub waited: Option<Duration>,
     /// The error of the last attempt.
     pub last_error: Option<String>,
     /// Whether the previous attempt lost its lease without an outcome, which may mean that the job crashed its process.
@@ -203,6 +205,7 @@ impl Started {
             key: None,
             payload: payload.into(),
             age: Duration::ZERO,
+            waited: None,
             last_error: None,
             was_interrupted: false,
             pushed_at: None,

@@ -33,6 +33,7 @@ mod signal;
 mod table;
 mod update;
 
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -230,6 +231,12 @@ pub trait JobStore: Send + Sync + 'static {
     fn storage_location(&self) -> Option<String> {
         None
     }
+
+    /// Returns the store itself, if it can push and finish jobs inside a user's transaction.
+    #[doc(hidden)]
+    fn as_any(&self) -> Option<&dyn Any> {
+        None
+    }
 }
 
 fn unsupported<'a, T: Send + 'a>(feature: Feature) -> StoreFuture<'a, T> {
@@ -336,5 +343,9 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
 
     fn storage_location(&self) -> Option<String> {
         (**self).storage_location()
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        (**self).as_any()
     }
 }

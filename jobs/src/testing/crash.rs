@@ -17,8 +17,9 @@ use mtaio_sim::{Explore, Sim};
 use super::effects::{Effects, Journal};
 use super::process::Process;
 use super::report::{CRASH, CrashFailure, Finding, Problem};
+use crate::push::Prepare;
 use crate::sync::lock;
-use crate::{Job, JobQueueBuilder, JobState, MemoryStore};
+use crate::{Job, JobKind, JobQueue, JobQueueBuilder, JobState, MemoryStore};
 
 /// How long a write can stay unconfirmed.
 const SYNC_TIME: Duration = Duration::from_millis(2);
@@ -55,6 +56,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 pub struct CrashTest<T, C = Json> {
     builder: JobQueueBuilder<T, C>,
     value: T,
+    prepare: Prepare<T>,
     expected: BTreeSet<String>,
     seeds: Range<u64>,
     /// The only crash point to try.
@@ -68,6 +70,15 @@ struct Ran {
     ended: Result<u64, String>,
 }
 
+impl<K: JobKind> CrashTest<K> {
+    /// Creates a test for a job of a kind, with the kind's own settings and push options. The
+    /// [defaults](crate::JobsBuilder::defaults) of a `Jobs` don't apply.
+    pub fn for_kind(value: K) -> CrashTest<K, impl Codec<K> + Clone> {
+        let queue = K::configure(JobQueue::builder(K::NAME)).codec(K::codec());
+        CrashTest { prepare: K::prepare, ..CrashTest::new(queue, value) }
+    }
+}
+
 impl<T, C> CrashTest<T, C>
 where
     T: Send + Sync + 'static,
@@ -75,7 +86,15 @@ where
 {
     /// Creates a test for the job `value`, in a queue with these settings.
     pub const fn new(queue: JobQueueBuilder<T, C>, value: T) -> Self {
-        Self { builder: queue, value, expected: BTreeSet::new(), seeds: 0..3, replay: None }
+        let prepare: Prepare<T> = |_, push| push;
+        Self {
+            builder: queue,
+            value,
+            prepare,
+            expected: BTreeSet::new(),
+            seeds: 0..3,
+            replay: None,
+        }
     }
 
     /// Requires these effects, in addition to those of the run without a crash.
@@ -122,6 +141,49 @@ where
             Ok(crashes) => crashes,
             Err(failure) => panic!("{failure}"),
         }
+    }
+
+    /// Like [`check`](Self::check), for a handler that takes the context of a [`Jobs`](crate::Jobs).
+    ///
+    /// `context` builds that context around the effects, usually with mocks that record them. It is called for each
+    /// attempt, so that nothing in memory survives a crash.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use mtaio_jobs::testing::{CrashTest, Effects};
+    /// use mtaio_jobs::{Job, JobExt, JobKind};
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Charge { cents: u32 }
+    /// # impl JobKind for Charge { const NAME: &str = "charge"; }
+    ///
+    /// struct App { payments: Effects }
+    ///
+    /// async fn charge(job: Job<Charge>, app: Arc<App>) -> anyhow::Result<()> {
+    ///     app.payments.record_with_key("charge", job.idempotency_key()).await;
+    ///     Ok(())
+    /// }
+    ///
+    /// CrashTest::for_kind(Charge { cents: 900 }).check_with(|payments| Arc::new(App { payments }), charge);
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// If the job is not crash-safe, with the message of the [`CrashFailure`].
+    #[track_caller]
+    pub fn check_with<X, F, Fut, O, E>(
+        self,
+        context: impl FnOnce(Effects) -> X + Clone + Send + 'static,
+        handler: F,
+    ) -> u64
+    where
+        F: FnOnce(Job<T>, X) -> Fut + Clone + Send + 'static,
+        Fut: Future<Output = Result<O, E>> + Send + 'static,
+        O: 'static,
+        E: Into<BoxError> + 'static,
+    {
+        self.check(move |job, effects| handler(job, context(effects)))
     }
 
     /// Like [`check`](Self::check), but returns the failure as a value.
@@ -185,7 +247,7 @@ where
     {
         let store = MemoryStore::with_sync_time(SYNC_TIME);
         let client = self.builder.clone().build(&sim, store.clone())?;
-        let id = client.push(&self.value).await?.id;
+        let id = (self.prepare)(&self.value, client.push(&self.value)).await?.id;
         let mut process = Process::new(Net::new(&sim).host("worker"), crash_at);
         let points = Arc::clone(&process.polls);
         // Workers only run while the job is due, so that a long sleep adds no crash points.

@@ -412,7 +412,7 @@ fn bad_schedules_are_refused() {
             ("*/0 3 * * *", "invalid `minute`: */0, expected 0 to 59, as in "),
             ("0 3\u{1b}[31m * * *", "invalid `hour`: 3\\u{1b}[31m, expected "),
             ("0 3 * *", "invalid `expression`: 0 3 * *, expected 5 fields (minute, hour, "),
-            ("0 0 3 * * *", "invalid `expression`: 0 0 3 * * *, expected 5 fields (minute, hour, "),
+            ("0 0 3 * * * *", "invalid `expression`: 0 0 3 * * * *, expected 5 fields (minute, "),
             ("", "invalid `expression`: , expected 5 fields (minute, hour, "),
             ("@reboot", "invalid `expression`: @reboot, expected 5 fields (minute, hour, "),
             ("0 0 30 2 *", "invalid `expression`: 0 0 30 2 *, expected a day that exists"),

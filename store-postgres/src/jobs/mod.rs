@@ -2,6 +2,7 @@
 
 mod builder;
 mod client;
+mod in_tx;
 mod pushes;
 mod reply;
 mod request;
@@ -17,6 +18,7 @@ use mtaio_runtime::Runtime;
 
 pub use self::builder::PostgresJobsBuilder;
 use self::client::Client;
+pub use self::in_tx::{JobsInTx, PushInTx};
 pub use self::transaction::FinishError;
 use crate::driver::Pool;
 use crate::error::PostgresError;

@@ -1,5 +1,6 @@
 //! The methods of [`JobStore`].
 
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -34,6 +35,10 @@ impl JobStore for PostgresJobs {
 
     fn storage_location(&self) -> Option<String> {
         Some(format!("the PostgreSQL schema {:?}", self.client.database.schema.name()))
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
     }
 
     fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {

@@ -44,7 +44,7 @@ impl PostgresJobs {
         transaction: &mut impl Connection,
         push: Push<'_, T>,
     ) -> Result<String, PushError> {
-        let queue = transactional::queue_of(&push);
+        let queue = transactional::queue_of(&push)?;
         let info = transactional::settings_in(queue, self)?;
         let (_, job) = push.into_new_job()?;
         match self.append(transaction, info, std::slice::from_ref(&job)).await {
@@ -99,12 +99,14 @@ impl PostgresJobs {
         I::IntoIter: Send + 'a,
     {
         let mut pushes = pushes.into_iter().peekable();
-        let Some(queue) = pushes.peek().map(transactional::queue_of) else {
-            return Box::pin(async { Ok(0) });
+        let failed = transactional::push_all_failed;
+        let queue = match pushes.peek().map(transactional::queue_of) {
+            Some(Ok(queue)) => queue,
+            Some(Err(error)) => return Box::pin(async move { Err(failed(0, error.into())) }),
+            None => return Box::pin(async { Ok(0) }),
         };
         let chunks = transactional::chunks(queue, pushes);
         Box::pin(async move {
-            let failed = transactional::push_all_failed;
             let info = transactional::settings_in(queue, self).map_err(|e| failed(0, e.into()))?;
             let mut appended = 0;
             for chunk in chunks {
@@ -218,7 +220,7 @@ pub enum FinishError {
     /// The statement failed. Under `REPEATABLE READ` and `SERIALIZABLE`, a lost job can also appear as a serialization
     /// failure.
     Postgres(PostgresError),
-    /// The queue was built on another store, or on another schema.
+    /// The queue was built on another store or schema, or the job's kind is not registered.
     Invalid(ConfigError),
 }
 

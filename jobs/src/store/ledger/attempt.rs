@@ -28,7 +28,7 @@ impl<R: Rows> Ledger<'_, R> {
             if let Some(quota) = &mut quotas[rank(entry.priority)] {
                 *quota -= u64::from(next.overtakes);
             }
-            jobs.push(self.start(id, entry)?);
+            jobs.push(Started { waited: Some(next.waited), ..self.start(id, entry)? });
         }
         let (next_due, version) = (self.next_due()?, self.counters.last);
         Ok(Taken { jobs, next_due, version, counts: self.counts()?, overruled })
@@ -52,6 +52,7 @@ impl<R: Rows> Ledger<'_, R> {
             attributes: self.attributes(&entry)?,
             steps: self.steps(&entry)?,
             age: self.now.since(entry.pushed.millis),
+            waited: None,
             pushed_at: SystemTime::UNIX_EPOCH
                 .checked_add(Duration::from_micros(entry.pushed.exact())),
             was_interrupted,

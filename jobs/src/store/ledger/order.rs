@@ -18,7 +18,7 @@ use crate::store::{GroupRate, Priority, StoreError};
 pub(super) struct Head {
     pub(super) id: Vec<u8>,
     /// How long it has been ready.
-    waited: Duration,
+    pub(super) waited: Duration,
     turn: u64,
     /// Whether it was chosen over the next job of a higher priority.
     pub(super) overtakes: bool,

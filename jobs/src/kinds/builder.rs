@@ -1,0 +1,204 @@
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use futures_util::FutureExt;
+use mtaio_core::ConfigError;
+use mtaio_runtime::{DynRuntime, Runtime};
+
+use super::kind::sealed::Token;
+use super::metrics::KindMetrics;
+use super::{HandlerResult, JobKind, Jobs, Kind};
+use crate::dead_hook::DeadHook;
+use crate::settings::Settings;
+use crate::store::JobStore;
+use crate::{FailedJob, Job, JobQueueBuilder};
+
+/// Registers the kinds of a [`Jobs`]. The order of the calls only determines the order on the admin page.
+#[must_use = "a builder does nothing until `build`"]
+pub struct JobsBuilder<C> {
+    rt: DynRuntime,
+    store: Arc<dyn JobStore>,
+    defaults: JobQueueBuilder<()>,
+    kinds: Vec<BuildKind<C>>,
+    hooks: Vec<Hook>,
+}
+
+type BuildKind<C> = Box<dyn FnOnce(&mut Setup) -> Result<Kind<C>, ConfigError> + Send>;
+
+/// The name of a kind, and its [`BindHook`].
+type Hook = (&'static str, Box<dyn Any + Send>);
+
+/// Gives an `on_dead` hook its context.
+type BindHook<K, C> = Box<dyn Fn(C) -> DeadHook<K> + Send + Sync>;
+
+/// What the kinds are built from.
+struct Setup {
+    rt: DynRuntime,
+    store: Arc<dyn JobStore>,
+    defaults: Settings,
+    /// A crash interrupts the jobs of all kinds, so suspects of different kinds must be kept apart too.
+    has_suspect: Arc<AtomicBool>,
+    /// The hooks that no kind has claimed yet.
+    hooks: Vec<Hook>,
+}
+
+impl<C: Clone + Send + Sync + 'static> Jobs<C> {
+    /// Returns a builder for jobs in this store.
+    ///
+    /// Name the type of the context, as in `Jobs::<Arc<App>>::builder`. A handler that takes another type is then reported
+    /// where it is registered.
+    pub fn builder(rt: &impl Runtime, store: impl JobStore) -> JobsBuilder<C> {
+        JobsBuilder {
+            rt: DynRuntime::new(rt),
+            store: Arc::new(store),
+            defaults: JobQueueBuilder::new(String::new()),
+            kinds: Vec::new(),
+            hooks: Vec::new(),
+        }
+    }
+}
+
+impl<C: Clone + Send + Sync + 'static> JobsBuilder<C> {
+    /// Changes the settings that each kind starts with, before its own [`configure`](JobKind::configure). Default: those
+    /// of a [`JobQueueBuilder`].
+    ///
+    /// Each kind gets its own limits: `max_running(4)` allows four jobs of every kind.
+    pub fn defaults(
+        mut self,
+        configure: impl FnOnce(JobQueueBuilder<()>) -> JobQueueBuilder<()>,
+    ) -> Self {
+        self.defaults = configure(self.defaults);
+        self
+    }
+
+    /// Adds a kind and its handler, such as `async fn send(job: Job<Mail>, app: Arc<App>) -> anyhow::Result<()>`.
+    ///
+    /// The handler's result means the same as in [`JobQueue::run`](crate::JobQueue::run). A closure has to name the types
+    /// of its arguments, and what it captures is cloned for each attempt.
+    pub fn register<K, F, Fut>(mut self, handler: F) -> Self
+    where
+        K: JobKind,
+        F: FnOnce(Job<K>, C) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output: HandlerResult> + Send + 'static,
+    {
+        self.kinds.push(Box::new(|setup| setup.with_handler(handler)));
+        self
+    }
+
+    /// Adds a kind that this program pushes, schedules or shows, but doesn't run.
+    pub fn declare<K: JobKind>(mut self) -> Self {
+        self.kinds.push(Box::new(|setup| Ok(setup.kind::<K, C>()?.0)));
+        self
+    }
+
+    /// Calls `hook` with the context when a job of a [registered](Self::register) kind is about to become a dead job. See
+    /// [`JobQueueBuilder::on_dead`] for the guarantees. A kind can have one hook.
+    pub fn on_dead<K, F, Fut>(mut self, hook: F) -> Self
+    where
+        K: JobKind,
+        F: FnOnce(FailedJob<K>, C) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output: HandlerResult> + Send + 'static,
+    {
+        let bind: BindHook<K, C> = Box::new(move |context| {
+            let hook = hook.clone();
+            DeadHook::new(move |job| hook(job, context).map(|result| result.into_boxed(Token)))
+        });
+        self.hooks.push((K::NAME, Box::new(bind)));
+        self
+    }
+
+    /// Builds a queue for each kind.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if there is no kind, two kinds have the same name, a hook has no handler to go with, or a setting
+    /// is invalid. The error names the kind.
+    pub fn build(self) -> Result<Jobs<C>, ConfigError> {
+        let Self { rt, store, defaults, kinds: builders, hooks } = self;
+        let defaults = Settings { is_kind: true, ..defaults.into_defaults()? };
+        let mut setup = Setup { rt, store, defaults, has_suspect: Arc::default(), hooks };
+        let mut kinds: Vec<Kind<C>> = Vec::new();
+        for build in builders {
+            let kind = build(&mut setup)?;
+            if kinds.iter().any(|other| other.name == kind.name) {
+                let value = format!("{:?} twice", kind.name);
+                return Err(ConfigError::new("kind", value, "distinct names"));
+            }
+            kinds.push(kind);
+        }
+        if let Some((name, _)) = setup.hooks.first() {
+            return Err(invalid_hook(name));
+        }
+        if kinds.is_empty() {
+            return Err(ConfigError::new("kind", "none", "at least one kind"));
+        }
+        Ok(Jobs { rt: setup.rt, kinds: kinds.into() })
+    }
+}
+
+impl Setup {
+    /// Builds a kind without a handler, and also returns its queue.
+    fn kind<K: JobKind, C>(&self) -> Result<(Kind<C>, crate::JobQueue<K>), ConfigError> {
+        let builder = JobQueueBuilder::with_settings(K::NAME, self.defaults.clone());
+        let builder = K::configure(builder).codec(K::codec());
+        let (store, has_suspect) = (Arc::clone(&self.store), Arc::clone(&self.has_suspect));
+        let queue = builder.build_shared(&self.rt, store, has_suspect).map_err(|error| {
+            let value = format!("{} for the kind {:?}", error.value(), K::NAME);
+            ConfigError::new(error.field(), value, error.allowed())
+        })?;
+        let kind = Kind {
+            name: K::NAME,
+            priority: K::PRIORITY,
+            queue: Box::new(queue.clone()),
+            shared: Arc::clone(&queue.shared),
+            metrics: Arc::new(KindMetrics::new(&self.rt)?),
+            run: None,
+        };
+        Ok((kind, queue))
+    }
+
+    fn with_handler<K, C, F, Fut>(&mut self, handler: F) -> Result<Kind<C>, ConfigError>
+    where
+        K: JobKind,
+        C: Clone + Send + Sync + 'static,
+        F: FnOnce(Job<K>, C) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output: HandlerResult> + Send + 'static,
+    {
+        let (mut kind, queue) = self.kind::<K, C>()?;
+        let hook = self.claim_hook::<K, C>();
+        if hook.is_some() && queue.on_dead.is_some() {
+            return Err(invalid_hook(K::NAME));
+        }
+        let metrics = Arc::clone(&kind.metrics);
+        kind.run = Some(Box::new(move |context, member, drain| {
+            let (mut queue, handler, metrics) = (queue.clone(), handler.clone(), metrics.clone());
+            if let Some(bind) = &hook {
+                queue.on_dead = Some(bind(context.clone()));
+            }
+            let work = move |job: Job<K>| async move {
+                let _timer = metrics.start(&job);
+                handler(job, context).await.into_boxed(Token)
+            };
+            Box::pin(async move { queue.run(1, work).spawned().in_pool(member, drain).await })
+        }));
+        Ok(kind)
+    }
+
+    fn claim_hook<K: JobKind, C: 'static>(&mut self) -> Option<BindHook<K, C>> {
+        let index = self.hooks.iter().position(|(_, hook)| hook.is::<BindHook<K, C>>())?;
+        self.hooks.remove(index).1.downcast().ok().map(|hook| *hook)
+    }
+}
+
+fn invalid_hook(kind: &str) -> ConfigError {
+    let expected = "one hook per kind, and only for kinds that were passed to `register`";
+    ConfigError::new("on_dead", format!("a hook for the kind {kind:?}"), expected)
+}
+
+impl<C> fmt::Debug for JobsBuilder<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JobsBuilder").field("kinds", &self.kinds.len()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,99 @@
+//! The traits that an application's jobs and handlers implement.
+
+use std::error::Error;
+
+use mtaio_core::cache::{Codec, Json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{JobQueueBuilder, Priority, Push};
+
+/// A type of job, which [`Jobs`](crate::Jobs) keeps in a queue of its own. Only the name is required.
+///
+/// **Keys, ids, groups and caps hold within one kind.** Two jobs of different kinds can run concurrently although they have
+/// the same key, and a tenant gets its fair share of each kind separately. Jobs that must share any of these are variants
+/// of one enum.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio_jobs::{JobKind, JobQueueBuilder, Priority, Push};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Reindex { document: u64 }
+///
+/// impl JobKind for Reindex {
+///     const NAME: &str = "reindex";
+///     const PRIORITY: Priority = Priority::High;
+///
+///     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
+///         queue.max_attempts(25)
+///     }
+///
+///     fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+///         push.id(self.document).replace()
+///     }
+/// }
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a kind of job",
+    label = "`JobKind` is not implemented",
+    note = "add `impl JobKind for {Self} {{ const NAME: &str = \"..\"; }}`"
+)]
+pub trait JobKind: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// The name of the kind's queue: 1 to 200 bytes.
+    ///
+    /// Jobs are stored under this name. After a rename, keep a kind with the old name until its queue is empty.
+    const NAME: &'static str;
+
+    /// The kind's [share of the workers](crate::Workers#how-workers-are-shared) while other kinds have jobs too.
+    ///
+    /// [`Push::priority`] orders the jobs within the kind.
+    const PRIORITY: Priority = Priority::Normal;
+
+    /// Sets the kind's attempts, backoff, timeout and limits. The builder starts with the
+    /// [defaults](crate::JobsBuilder::defaults).
+    fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
+        queue
+    }
+
+    /// Sets options that follow from the value, such as an id or a group. The caller can override them.
+    ///
+    /// It applies to [`Jobs::push`](crate::Jobs::push) and to the schedules of `Jobs`, but not to a push on the kind's
+    /// [queue](crate::Jobs::queue).
+    fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+        push
+    }
+
+    /// Returns how values are stored. Default: [`Json`].
+    fn codec() -> impl Codec<Self> + Clone {
+        Json
+    }
+}
+
+/// What a [handler](crate::JobsBuilder::register) returns: a `Result` whose error converts into
+/// `Box<dyn Error + Send + Sync>`, such as `anyhow::Result<()>`. The trait is sealed.
+#[diagnostic::on_unimplemented(
+    message = "a job handler can't return `{Self}`",
+    label = "expected a `Result` with an error type",
+    note = "return `anyhow::Result<()>`, or `Result<(), E>` where `E` is `std::error::Error + Send + Sync`"
+)]
+pub trait HandlerResult: Sized + 'static {
+    #[doc(hidden)]
+    fn into_boxed(self, _: sealed::Token) -> Result<(), Box<dyn Error + Send + Sync>>;
+}
+
+// Without the attribute, a wrong error type is reported as a missing `From` impl for a box.
+#[diagnostic::do_not_recommend]
+impl<O: 'static, E: Into<Box<dyn Error + Send + Sync>> + 'static> HandlerResult for Result<O, E> {
+    fn into_boxed(self, _: sealed::Token) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.map(drop).map_err(Into::into)
+    }
+}
+
+pub(super) mod sealed {
+    #[derive(Debug)]
+    #[expect(unnameable_types, reason = "it seals `HandlerResult`")]
+    pub struct Token;
+}

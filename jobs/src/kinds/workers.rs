@@ -1,0 +1,201 @@
+//! Starts a run for each kind, as the members of one pool.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use mtaio_core::{CancellationToken, ConfigError};
+
+use super::{JobKind, Jobs, Kind};
+use crate::RunReport;
+use crate::job::BoxFuture;
+use crate::run::{Observer, Pool, Until};
+
+/// Starts a schedule, which runs until the result is dropped.
+type StartSchedule = Box<dyn FnOnce() -> Result<Box<dyn Send>, ConfigError> + Send>;
+
+/// A pool of workers for many kinds of job, which can be configured before it is awaited. See [`Jobs::workers`].
+///
+/// Awaiting it runs jobs until the [token](Self::until) is cancelled, and returns one [`RunReport`] for all kinds. An invalid
+/// setting, or a permanent error of the store, ends it early: call [`into_result`](RunReport::into_result) to see that.
+///
+/// # How workers are shared
+///
+/// A job is only taken when a worker is free for it, so its timeout never runs while it waits. A free worker goes to the kind
+/// that has jobs ready and the fewest running. A running job counts 1, 4 or 16 if its kind's
+/// [priority](JobKind::PRIORITY) is high, normal or low. Ties go to the kind that has waited longest, less 0, 30 or 60 s, so
+/// no kind starves, even with one worker.
+///
+/// Running jobs are never interrupted, so slow jobs can fill the pool. [Cap](crate::JobQueueBuilder::max_running) their
+/// kind, or give it [a pool of its own](Self::only).
+///
+/// Each kind makes its own calls to the store. If more kinds have a backlog than there are workers, each call takes one job.
+///
+/// # Cancel safety
+///
+/// Dropping the future drops the jobs in progress. Background tasks release them, and their attempts don't count.
+#[must_use = "nothing runs until it is awaited"]
+pub struct Workers<C> {
+    jobs: Jobs<C>,
+    size: usize,
+    context: C,
+    only: Vec<&'static str>,
+    except: Vec<&'static str>,
+    schedules: Vec<StartSchedule>,
+    stop: CancellationToken,
+    until: Until,
+    drain: Option<Duration>,
+    observer: Option<Observer>,
+}
+
+impl<C: Clone + Send + Sync + 'static> Jobs<C> {
+    /// Runs up to `workers` jobs of all registered kinds concurrently.
+    ///
+    /// Each attempt gets a clone of `context`. It is a task of its own, so jobs use all of the runtime's threads.
+    pub fn workers(&self, workers: usize, context: C) -> Workers<C> {
+        Workers {
+            jobs: self.clone(),
+            size: workers,
+            context,
+            only: Vec::new(),
+            except: Vec::new(),
+            schedules: Vec::new(),
+            stop: CancellationToken::new(),
+            until: Until::Stopped,
+            drain: None,
+            observer: None,
+        }
+    }
+}
+
+impl<C: Clone + Send + Sync + 'static> Workers<C> {
+    /// Runs only this kind, and those of further calls. Default: all registered kinds.
+    pub fn only<K: JobKind>(mut self) -> Self {
+        self.only.push(K::NAME);
+        self
+    }
+
+    /// Leaves this kind to another pool.
+    pub fn except<K: JobKind>(mut self) -> Self {
+        self.except.push(K::NAME);
+        self
+    }
+
+    /// Runs a [schedule](Jobs::schedule) until the pool begins to shut down.
+    #[cfg(feature = "schedule")]
+    pub fn schedule<T: Send + Sync + 'static>(
+        mut self,
+        schedule: crate::ScheduleBuilder<T>,
+    ) -> Self {
+        self.schedules.push(Box::new(move || Ok(Box::new(schedule.start()?))));
+        self
+    }
+
+    /// Stops taking jobs once the token is cancelled, and finishes those in progress.
+    #[doc(alias = "graceful shutdown")]
+    pub fn until(mut self, token: &CancellationToken) -> Self {
+        self.stop = token.clone();
+        self
+    }
+
+    /// Limits how long the jobs in progress may take after the token is cancelled. After that, they are dropped and
+    /// released: they run again later, and the attempt doesn't count. Default: no limit.
+    pub const fn drain_within(mut self, time: Duration) -> Self {
+        self.drain = Some(time);
+        self
+    }
+
+    /// Also ends the run when no job is in progress and no kind has one that can be taken now. This includes the jobs that
+    /// its own jobs push.
+    pub const fn until_idle(mut self) -> Self {
+        self.until = Until::Idle;
+        self
+    }
+
+    /// Also ends the run when its kinds have no jobs left except dead ones. It waits for retries, delays and pauses.
+    pub const fn until_empty(mut self) -> Self {
+        self.until = Until::Empty;
+        self
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn observe(mut self, observer: Observer) -> Self {
+        self.observer = Some(observer);
+        self
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        if self.size == 0 {
+            return Err(ConfigError::new("workers", "0", "1 or more"));
+        }
+        let find = |name: &str| self.jobs.kinds.iter().find(|kind| kind.name == name);
+        let has_handler = |name: &str| find(name).is_some_and(|kind| kind.run.is_some());
+        if let Some(name) = self.only.iter().find(|name| !has_handler(name)) {
+            let expected = "a kind that was passed to `register`";
+            return Err(ConfigError::new("only", format!("{name:?}"), expected));
+        }
+        if let Some(name) = self.except.iter().find(|name| find(name).is_none()) {
+            let expected = "a kind that was passed to `register` or `declare`";
+            return Err(ConfigError::new("except", format!("{name:?}"), expected));
+        }
+        if !self.jobs.kinds.iter().any(|kind| self.runs(kind)) {
+            return Err(ConfigError::new("kind", "none", "at least one kind with a handler"));
+        }
+        Ok(())
+    }
+
+    fn runs(&self, kind: &Kind<C>) -> bool {
+        let is_chosen = self.only.is_empty() || self.only.contains(&kind.name);
+        kind.run.is_some() && is_chosen && !self.except.contains(&kind.name)
+    }
+
+    async fn run(mut self) -> Result<RunReport, ConfigError> {
+        self.validate()?;
+        let schedules = self.schedules.drain(..).map(|start| start());
+        let schedules = schedules.collect::<Result<Vec<_>, _>>()?;
+        let stop = self.stop.child();
+        let runs = self.start(&stop);
+        let scheduling = async move {
+            stop.cancelled().await;
+            drop(schedules);
+        };
+        let (reports, ()) = join(join_all(runs), scheduling).await;
+        Ok(reports.into_iter().fold(RunReport::default(), RunReport::merge))
+    }
+
+    /// Returns the run of each kind. All of them have joined the pool before the first one is polled.
+    fn start(&self, stop: &CancellationToken) -> Vec<BoxFuture<'static, RunReport>> {
+        let pool = Pool::new(&self.jobs.rt, self.size, self.until, stop, self.observer.clone());
+        let pool = Arc::new(pool);
+        let runs = self.jobs.kinds.iter().filter(|kind| self.runs(kind)).filter_map(|kind| {
+            let run = kind.run.as_ref()?;
+            let member = pool.join(kind.name, kind.priority);
+            kind.metrics.joined(&pool);
+            Some(run(self.context.clone(), member, self.drain))
+        });
+        runs.collect()
+    }
+}
+
+impl<C: Clone + Send + Sync + 'static> IntoFuture for Workers<C> {
+    type Output = RunReport;
+    type IntoFuture = BoxFuture<'static, RunReport>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let failed = |error| RunReport { error: Some(Box::new(error)), ..RunReport::default() };
+            self.run().await.unwrap_or_else(failed)
+        })
+    }
+}
+
+impl<C> fmt::Debug for Workers<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Workers")
+            .field("workers", &self.size)
+            .field("only", &self.only)
+            .field("except", &self.except)
+            .finish_non_exhaustive()
+    }
+}
