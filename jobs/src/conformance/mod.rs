@@ -6,6 +6,9 @@
 //! Both test the optional features that the store [supports](crate::store::JobStore::supports). They work in the simulator
 //! and against a real server. In real time they take a few seconds, and a slow machine only makes them check less.
 //!
+//! A store that doesn't declare [`Lifecycle`](crate::store::Feature::Lifecycle) passes whether or not its
+//! [successors](crate::store::Replace) follow the rules of that feature, as long as it is consistent.
+//!
 //! ```
 //! use mtaio_jobs::MemoryStore;
 //! use mtaio_jobs::conformance::Suite;
@@ -24,6 +27,7 @@
 
 mod clock;
 mod model;
+mod probe;
 mod random;
 mod rules;
 

@@ -52,6 +52,8 @@ pub(super) struct Current {
 pub(super) struct SuccessorMarks {
     /// The exact push time of the successor that these marks belong to.
     pub(super) pushed: u64,
+    /// Its due time. An older release passes the push time on to a replacement, which may not be due.
+    pub(super) due: u64,
     /// Its inherited anchor, or 0.
     pub(super) anchor: u64,
     /// Its position in the predecessor's per-key queue, or 0.
@@ -78,10 +80,8 @@ impl Marks {
         bytes.push(TAG);
         put_numbers(bytes, &place);
         put_numbers(bytes, &[flags, reason, current.died, current.removed_fence, self.anchor]);
-        put_numbers(
-            bytes,
-            &[successor.pushed, successor.anchor, successor.order, successor.joins_at],
-        );
+        put_numbers(bytes, &[successor.pushed, successor.due, successor.anchor]);
+        put_numbers(bytes, &[successor.order, successor.joins_at]);
         put_number(bytes, self.history.len() as u64);
         bytes.extend(&self.history);
     }
@@ -92,7 +92,7 @@ impl Marks {
         fields.0 = rest;
         let is_current = fields.numbers()? == place;
         let [flags, reason, died, removed_fence, anchor] = fields.numbers()?;
-        let [pushed, successor_anchor, order, joins_at, history] = fields.numbers()?;
+        let [pushed, due, successor_anchor, order, joins_at, history] = fields.numbers()?;
         let has = |flag| flags & flag != 0;
         let reason = usize::try_from(reason).ok().and_then(|reason| reason.checked_sub(1));
         let current = Current {
@@ -107,7 +107,7 @@ impl Marks {
             anchor,
             compensates: has(COMPENSATES),
             is_compensating: has(IS_COMPENSATING),
-            successor: SuccessorMarks { pushed, anchor: successor_anchor, order, joins_at },
+            successor: SuccessorMarks { pushed, due, anchor: successor_anchor, order, joins_at },
             history: fields.bytes(history)?.to_vec(),
             current: if is_current { current } else { Current::default() },
         })

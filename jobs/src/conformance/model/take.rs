@@ -1,24 +1,33 @@
 //! Which jobs a take may return, and which it must.
 
-use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use mtaio_runtime::Instant;
 
 use super::{Checked, Known, Model, Place, Span, WallClock, check, expect};
-use crate::store::{Ended, Started};
+use crate::store::{Priority, QueueInfo, Started};
 
 impl Model {
-    /// Records a take that reported `ended`, asked for up to `limit` jobs, and returned `taken`.
+    /// Records a take that asked for up to `limit` jobs, and returned `taken`. Its outcomes are recorded already.
     pub(in crate::conformance) fn took(
         &mut self,
-        ended: &[Ended],
         taken: &[Started],
         limit: usize,
+        caller: &QueueInfo,
         span: Span,
     ) -> Checked {
-        self.all_ended(ended, span);
         check(taken.len() <= limit, || format!("{} jobs exceed the limit", taken.len()))?;
+        let mut overtakes = BTreeMap::<Priority, u64>::new();
         for job in taken {
+            let overtaken =
+                self.certainly_eligible(span).find(|other| other.job.priority > job.priority);
+            if let Some(other) = overtaken {
+                // In this test, a priority is only overdue in a take that has a quota for it.
+                let count = overtakes.entry(job.priority).or_default();
+                *count += 1;
+                let is_allowed = caller.overdue_quota(job.priority) >= Some(*count);
+                check(is_allowed, || format!("job {}: it overtook job {}", job.id, other.job.id))?;
+            }
             self.started(job, span).map_err(|message| format!("job {}: {message}", job.id))?;
         }
         self.check_caps(span.end)?;
@@ -67,6 +76,7 @@ impl Model {
         expect("(group, priority)", (&job.group, job.priority), (&pushed.group, pushed.priority))?;
         expect("the attributes", &job.attributes, &pushed.attributes)?;
         check(known.has_steps(&job.steps), || format!("its steps are not {:?}", known.steps))?;
+        self.compare_marks(job, known)?;
 
         self.fence = job.fence;
         if let Some(known) = self.jobs.get_mut(&job.id) {
@@ -76,20 +86,31 @@ impl Model {
         Ok(())
     }
 
-    /// Whether an eligible job certainly has to be taken before `job`. No priority is ever overdue in this test.
-    fn precedes(&self, eligible: &Known, job: &Known, span: Span) -> bool {
-        match eligible.job.priority.cmp(&job.job.priority) {
-            Ordering::Greater => true,
-            Ordering::Less => false,
-            Ordering::Equal if eligible.job.group == job.job.group => matches!(
-                (eligible.place, job.place),
-                (Place::Waiting { turn: earlier }, Place::Waiting { turn }) if earlier < turn
-            ),
-            Ordering::Equal => {
-                count_in_group(self.possibly_running(span.start), eligible)
-                    < count_in_group(self.certainly_running(span.end), job)
-            }
+    fn compare_marks(&self, job: &Started, Known { marks, error, .. }: &Known) -> Checked {
+        if !self.rules.has_lifecycle {
+            return Ok(());
         }
+        let found = (&job.last_error, job.was_postponed);
+        expect("(last_error, was_postponed)", found, (error, marks.was_postponed))?;
+        let found = (job.is_cancelled, job.is_displaced, job.is_woken);
+        let expected = (marks.is_compensating, marks.is_displaced, marks.is_woken);
+        expect("(is_cancelled, is_displaced, is_woken)", found, expected)?;
+        expect("the history", &job.history, &marks.history)
+    }
+
+    /// Whether an eligible job of the same priority certainly has to be taken before `job`.
+    fn precedes(&self, eligible: &Known, job: &Known, span: Span) -> bool {
+        if eligible.job.priority != job.job.priority {
+            return false;
+        }
+        if eligible.job.group != job.job.group {
+            return count_in_group(self.possibly_running(span.start), eligible)
+                < count_in_group(self.certainly_running(span.end), job);
+        }
+        matches!(
+            (eligible.place, job.place),
+            (Place::Waiting { turn: Some(earlier) }, Place::Waiting { turn: Some(turn) }) if earlier < turn
+        )
     }
 
     /// Whether a job heads its per-key queue, and no pause applies to it.

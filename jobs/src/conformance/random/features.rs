@@ -1,7 +1,7 @@
 //! Random calls for the optional features.
 //!
-//! They avoid what the model could not follow: changing a job that a lost call may have taken, and leaving the lease of a
-//! cancelled job to expire at an unknown moment. The rules cover the latter.
+//! They avoid what the model could not follow: changing a job that a lost call may have taken, and leaving a lease to
+//! expire at an unknown moment if that would cancel its job or let a successor take over. The rules cover the latter.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::{Crash, Test, describe_push};
 use crate::conformance::HOUR;
 use crate::conformance::model::{Known, Place, expect};
 use crate::store::{
-    Command, Detail, Feature, Filter, GroupQuery, JobState, QueueInfo, Replace, StoredStep, Update,
+    Command, DelayReason, Detail, Feature, Filter, GroupQuery, JobState, QueueInfo, Replace,
+    StoredStep, Update,
 };
 
 /// More pages than any list of this test has.
@@ -20,7 +21,7 @@ const MAX_PAGES: usize = 10_000;
 impl Test {
     pub(super) async fn feature_step(&mut self) -> Option<Crash> {
         let has_groups = self.store.supports(Feature::Groups);
-        match self.below(20) {
+        match self.below(if self.model.rules.has_lifecycle { 26 } else { 20 }) {
             0..=5 if self.model.is_paused => self.command(Command::Resume).await,
             0..=3 => self.replace().await,
             4..=7 => self.update().await,
@@ -38,6 +39,12 @@ impl Test {
             15 => return Some(Crash::BetweenCalls),
             16 if has_groups => self.compare_group().await,
             16 | 17 => self.compare_state_list().await,
+            20 | 21 => self.update().await,
+            22 => {
+                let id = self.some_id(|job| job.place == Place::Dead);
+                self.command(Command::RemoveDead(vec![id.to_string()])).await;
+            }
+            23..=25 => self.end_delay().await,
             _ => self.compare_records().await,
         }
         None
@@ -54,11 +61,42 @@ impl Test {
     }
 
     async fn command(&mut self, command: Command) {
-        self.note(format!("{command:?}"));
+        self.command_from(self.operator(), command).await;
+    }
+
+    async fn command_from(&mut self, caller: QueueInfo, command: Command) {
+        self.note(format!("{command:?}{}", describe_caller(&caller)));
         let start = self.rt.now();
-        let changed = self.done(self.store.control(&self.info, command.clone()).await);
-        let expected = self.model.commanded(&command, self.since(start));
-        self.check(expect("the result of the command", changed, expected));
+        let changed = self.done(self.store.control(&caller, command.clone()).await);
+        let checked =
+            self.model.commanded(&command, caller.compensates, changed, self.since(start));
+        self.check(checked);
+    }
+
+    /// Whether the next caller compensates.
+    fn compensates(&self) -> bool {
+        self.model.rules.has_lifecycle && self.store.supports(Feature::Steps) && self.one_in(2)
+    }
+
+    /// Displaces a job, or runs it now.
+    async fn end_delay(&mut self) {
+        use DelayReason::{AwaitingRetry, Scheduled, Sleeping, Snoozed};
+        let id = self.some_id(|job| matches!(job.place, Place::Delayed(_))).to_string();
+        let job = self.model.jobs.get(&id);
+        if job.is_some_and(|job| matches!(job.place, Place::MaybeRunning { .. })) {
+            return;
+        }
+        let awaits_retry = job.is_some_and(|job| job.delay_reason == AwaitingRetry);
+        if !self.model.rules.has_repair || self.one_in(if awaits_retry { 2 } else { 5 }) {
+            return self.command(Command::Displace(vec![id])).await;
+        }
+        let reason = [Scheduled, AwaitingRetry, Snoozed, Sleeping].get(self.below(8) as usize);
+        self.command(Command::RunNow(vec![id], reason.copied())).await;
+    }
+
+    /// Whether changing this job could pin a second attempt.
+    fn is_another_pinned(&self, id: &str) -> bool {
+        self.model.pinned().is_some_and(|start| start.id != id)
     }
 
     pub(super) async fn resume_all(&mut self) {
@@ -71,12 +109,20 @@ impl Test {
     }
 
     async fn replace(&mut self) {
-        let id = self.some_id(|job| !job.has_ended());
+        let id =
+            self.some_id(if self.one_in(3) { Known::has_started } else { |job| !job.has_ended() });
         let mut job = self.new_job(id);
         job.replace = Some(Replace::default());
         match self.model.jobs.get(&job.id) {
             Some(Known { place: Place::MaybeRunning { .. }, .. }) => return,
-            Some(old) if old.has_started() => job.delay = Duration::ZERO,
+            Some(old) if old.is_running() && self.is_another_pinned(&job.id) => return,
+            Some(old) if old.has_started() => {
+                job.delay = Duration::ZERO;
+                if self.one_in(2) {
+                    (job.key, job.group) = (old.job.key.clone(), old.job.group.clone());
+                    job.priority = old.job.priority;
+                }
+            }
             // The old job may be due, so a new job that is due might keep its position.
             Some(Known { place: Place::Delayed(_), .. }) => {
                 (job.delay, job.key) = (self.delay, None);
@@ -92,6 +138,7 @@ impl Test {
         let pushed = self.done(self.store.push(&self.info, job.clone()).await);
         let checked = self.model.pushed(job, pushed.is_new, self.since(start));
         self.check(checked);
+        self.settle_pinned().await;
     }
 
     async fn update(&mut self) {
@@ -106,44 +153,54 @@ impl Test {
                 update.steps.push(StoredStep::new(name, self.log.len().to_string()));
             }
         }
-        self.note(format!("{updates:?}"));
+        let caller = QueueInfo { compensates: self.compensates(), ..self.info.clone() };
+        self.note(format!("{updates:?}{}", describe_caller(&caller)));
         let start = self.rt.now();
-        let replies = self.done(self.store.update(&self.info, updates.clone()).await);
-        self.updated(&updates, replies, self.info.lease, start);
+        let replies = self.done(self.store.update(&caller, updates.clone()).await);
+        self.updated(&updates, replies, &caller, start);
     }
 
     async fn cancel_or_remove(&mut self) {
-        let is_running = |job: &Known| matches!(job.place, Place::Running { .. });
-        let id =
-            self.some_id(if self.one_in(2) { is_running } else { Known::is_pending }).to_string();
-        let is_another_cancelling = self.model.cancelling().is_some_and(|start| start.id != id);
-        match self.model.jobs.get(&id).map(|job| job.place) {
-            Some(Place::MaybeRunning { .. }) => {}
-            Some(Place::Running { .. }) if is_another_cancelling => {}
-            Some(Place::Running { .. }) => {
-                self.command(Command::Cancel(vec![id])).await;
-                self.settle_cancellation().await;
+        let is_wanted: fn(&Known) -> bool = match self.below(3) {
+            0 => Known::is_running,
+            1 => Known::is_pending,
+            _ => |job| !job.has_ended() && !job.steps.is_empty(),
+        };
+        let id = self.some_id(is_wanted).to_string();
+        let job = self.model.jobs.get(&id);
+        // Whether a repeated cancellation flags a running job is left open.
+        let compensates = self.compensates() && job.is_none_or(|job| !job.is_cancelling);
+        let caller = QueueInfo { compensates, ..self.operator() };
+        match job {
+            Some(Known { place: Place::MaybeRunning { .. }, .. }) => {}
+            Some(job) if job.is_running() => {
+                // A job that compensates would no longer be pinned, but keep its long lease.
+                let may_unpin = job.marks.is_compensating && self.model.pinned().is_some();
+                if !may_unpin && !self.is_another_pinned(&id) {
+                    self.command_from(caller, Command::Cancel(vec![id])).await;
+                    self.settle_pinned().await;
+                }
             }
-            _ if self.one_in(2) => self.command(Command::Cancel(vec![id])).await,
-            _ => self.remove(vec![id]).await,
+            _ if self.one_in(3) => self.remove(vec![id]).await,
+            _ => self.command_from(caller, Command::Cancel(vec![id])).await,
         }
     }
 
-    /// Finds out whether the lease of the cancelled job has expired. If it hasn't, it is made to last.
-    pub(super) async fn settle_cancellation(&mut self) {
-        let Some(attempt) = self.model.cancelling() else { return };
+    /// Finds out whether the lease of the pinned attempt has expired. If it hasn't, it is made to last.
+    pub(super) async fn settle_pinned(&mut self) {
+        let Some(attempt) = self.model.pinned() else { return };
         self.note(format!("renew {attempt:?} for an hour"));
         let info = QueueInfo { lease: HOUR, ..self.info.clone() };
         let (updates, start) = (vec![Update::new(attempt)], self.rt.now());
         let replies = self.done(self.store.update(&info, updates.clone()).await);
-        self.updated(&updates, replies, HOUR, start);
+        self.updated(&updates, replies, &info, start);
     }
 
     async fn compare_records(&mut self) {
         let ids: Vec<String> =
             (0..8).map(|_| self.some_id(|job| !job.has_ended()).to_string()).collect();
         self.note(format!("find {ids:?}"));
-        let records = self.done(self.store.find(&self.info, ids.clone(), Detail::Full).await);
+        let records = self.done(self.store.find(&self.operator(), ids.clone(), Detail::Full).await);
         self.check(expect("the number of records", records.len(), ids.len()));
         for (id, record) in ids.iter().zip(records) {
             let checked = self.model.compare_record(id, record.as_ref(), self.rt.now());
@@ -154,7 +211,7 @@ impl Test {
     async fn compare_group(&mut self) {
         let name = self.some_group();
         let groups =
-            self.done(self.store.groups(&self.info, GroupQuery::Named(name.clone())).await);
+            self.done(self.store.groups(&self.operator(), GroupQuery::Named(name.clone())).await);
         self.note(format!("{groups:?}"));
         self.check(expect(
             "the groups",
@@ -175,7 +232,8 @@ impl Test {
         let (mut ids, mut after) = (Vec::new(), None);
         let limit = 2 + self.below(8) as usize;
         for _ in 0..MAX_PAGES {
-            let page = self.done(self.store.list(&self.info, filter.clone(), after, limit).await);
+            let page =
+                self.done(self.store.list(&self.operator(), filter.clone(), after, limit).await);
             ids.extend(page.jobs.into_iter().map(|job| job.id));
             after = page.next;
             if after.is_none() {
@@ -185,4 +243,8 @@ impl Test {
         }
         self.fail(&format!("the list {filter:?} doesn't end"));
     }
+}
+
+const fn describe_caller(caller: &QueueInfo) -> &'static str {
+    if caller.compensates { " from a caller that compensates" } else { "" }
 }

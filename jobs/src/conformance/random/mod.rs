@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use mtaio_runtime::{DynRuntime, Instant, Runtime, RuntimeExt};
 
-use super::Suite;
 use super::clock::ShiftedClock;
-use super::model::{Checked, Model, Span, WallClock, expect};
+use super::model::{Checked, Model, Rules, Span, WallClock, expect};
+use super::{Suite, probe};
 use crate::store::{
     End, Ended, Feature, Hold, JobStore, NewJob, Priority, QueueInfo, Start, Started, StoreError,
     StoreFuture, Update,
@@ -26,6 +26,9 @@ pub(super) async fn check<S: JobStore>(
     mut open: impl AsyncFnMut() -> S,
 ) {
     let mut test = Test::new(suite, store);
+    let scratch = suite.queue("random probe", suite.rt.clone());
+    test.model.rules.has_early_successors =
+        test.done(probe::has_early_successors(&*test.store, &scratch).await);
     for _ in 0..suite.steps {
         if let Some(crash) = test.step().await {
             test.store = Arc::new(open().await);
@@ -44,6 +47,8 @@ struct Test {
     model: Model,
     delay: Duration,
     pushed: u64,
+    /// The last attempt that has reported a failure, and so has lost its job.
+    failed: Option<Start>,
     /// The calls so far, for the failure message.
     log: Vec<String>,
 }
@@ -65,8 +70,13 @@ impl Test {
             limits.max_running = (rt.entropy() % 3 == 0).then_some(3);
             limits.max_running_per_group = Some(rt.entropy() % 3).filter(|cap| *cap > 0);
         }
-        let (model, log) = (Model::new(suite.lease, *limits), Vec::new());
-        Self { rt, clock, info, store, model, delay: suite.delay, pushed: 0, log }
+        let rules = Rules {
+            has_early_successors: false,
+            has_lifecycle: store.supports(Feature::Lifecycle),
+            has_repair: store.supports(Feature::Repair),
+        };
+        let (model, log) = (Model::new(suite.lease, *limits, rules), Vec::new());
+        Self { rt, clock, info, store, model, delay: suite.delay, pushed: 0, failed: None, log }
     }
 
     /// A random number below `end`.
@@ -81,6 +91,15 @@ impl Test {
     /// The span of a call that was made at `start` and has just returned.
     fn since(&self, start: Instant) -> Span {
         Span { start, end: self.rt.now() }
+    }
+
+    /// The settings of a caller whose limits must not apply, because it only reads or sends commands.
+    fn operator(&self) -> QueueInfo {
+        let mut info = self.info.clone();
+        if self.model.rules.has_lifecycle {
+            (info.max_remembered, info.max_result_bytes) = (0, 0);
+        }
+        info
     }
 
     async fn step(&mut self) -> Option<Crash> {
@@ -109,8 +128,8 @@ impl Test {
 
     /// Awaits a call, or sometimes drops it halfway so that the store can crash.
     async fn or_crash<T>(&self, call: StoreFuture<'_, T>) -> Option<T> {
-        // A crash may end a cancelled job, and the order of that and the call would be unknown.
-        if !self.one_in(8) || self.model.cancelling().is_some() {
+        // A crash may end the pinned attempt, and the order of that and the call would be unknown.
+        if !self.one_in(8) || self.model.pinned().is_some() {
             return Some(self.done(call.await));
         }
         match select(call, self.rt.sleep(Duration::from_micros(self.below(3) * 500))).await {
@@ -125,7 +144,7 @@ impl Test {
         match crash {
             Crash::BetweenCalls => {
                 self.note("the store crashes");
-                self.settle_cancellation().await;
+                self.settle_pinned().await;
             }
             Crash::DuringPush { job, start } => {
                 self.note("the store crashes during this call");
@@ -137,7 +156,8 @@ impl Test {
             Crash::DuringTake { ended, limit, start } => {
                 self.note("the store crashes during this call");
                 let taken = self.done(self.store.take(&self.info, ended.clone(), 0).await);
-                self.took(&ended, &taken.jobs, 0, start);
+                self.model.all_ended(&ended, self.since(start));
+                self.took(&taken.jobs, 0, &self.info.clone(), start);
                 if limit > 0 {
                     self.model.may_have_taken(self.since(start));
                 }
@@ -187,7 +207,8 @@ impl Test {
 
     /// Random outcomes for some of the known attempts.
     fn outcomes(&self) -> Vec<Ended> {
-        let kinds = if self.store.supports(Feature::Control) { 12 } else { 8 };
+        let Rules { has_lifecycle, has_repair, .. } = self.model.rules;
+        let kinds = if self.store.supports(Feature::Control) { 13 } else { 8 };
         let outcome = |start: Start| {
             let text = format!("of attempt {}", start.fence);
             let end = match self.below(kinds) {
@@ -198,35 +219,64 @@ impl Test {
                 8 => End::succeeded(text),
                 9 if self.one_in(2) => End::snoozed(self.delay),
                 9 => End::postponed(text, self.delay),
+                10 if has_lifecycle => End::sleeping(self.delay),
                 _ => return None,
             };
-            Some(Ended { start, end })
+            let has_history = has_repair && self.one_in(2);
+            let history = if has_history { start.fence.to_string().into() } else { Vec::new() };
+            Some(Ended { start, end: end.with_history(history) })
         };
-        self.model.starts().into_iter().filter_map(outcome).collect()
+        let late = self.failed.clone().filter(|_| has_lifecycle && self.one_in(4));
+        self.model.starts().into_iter().chain(late).filter_map(outcome).collect()
     }
 
     async fn take(&mut self) -> Option<Crash> {
-        let (ended, limit) = (self.outcomes(), self.below(4) as usize);
-        self.note(format!("take {limit} after {ended:?}"));
+        let (ended, limit, worker) = (self.outcomes(), self.below(4) as usize, self.worker());
+        self.note(format!("take {limit} with quotas {:?} after {ended:?}", worker.overdue_quotas));
         let start = self.rt.now();
-        let Some(taken) = self.or_crash(self.store.take(&self.info, ended.clone(), limit)).await
+        let Some(taken) = self.or_crash(self.store.take(&worker, ended.clone(), limit)).await
         else {
             return Some(Crash::DuringTake { ended, limit, start });
         };
-        self.took(&ended, &taken.jobs, limit, start);
+        self.reported(&ended, taken.overruled, start);
+        self.took(&taken.jobs, limit, &worker, start);
         None
     }
 
-    fn took(&mut self, ended: &[Ended], jobs: &[Started], limit: usize, start: Instant) {
+    /// The settings for a take. Sometimes all priorities are overdue, and only quotas hold them back.
+    fn worker(&self) -> QueueInfo {
+        let mut info = self.info.clone();
+        if self.model.rules.has_lifecycle && self.store.supports(Feature::Groups) && self.one_in(3)
+        {
+            info.group_limits.max_priority_wait = Duration::ZERO;
+            info.set_overdue_quota(Priority::Normal, self.below(2));
+            info.set_overdue_quota(Priority::Low, self.below(2));
+        }
+        info
+    }
+
+    fn reported(&mut self, ended: &[Ended], mut overruled: Vec<(u64, Hold)>, start: Instant) {
+        let mut expected = self.model.all_ended(ended, self.since(start));
+        if self.model.rules.has_lifecycle {
+            overruled.sort_by_key(|(fence, _)| *fence);
+            expected.sort_by_key(|(fence, _)| *fence);
+            self.check(expect("the overruled outcomes", overruled, expected));
+        }
+        if let Some(failed) = ended.iter().find(|ended| matches!(ended.end, End::Failed { .. })) {
+            self.failed = Some(failed.start.clone());
+        }
+    }
+
+    fn took(&mut self, jobs: &[Started], limit: usize, caller: &QueueInfo, start: Instant) {
         self.note(format!("  -> {:?}", jobs.iter().map(describe_attempt).collect::<Vec<_>>()));
-        let checked = self.model.took(ended, jobs, limit, self.since(start));
+        let checked = self.model.took(jobs, limit, caller, self.since(start));
         self.check(checked);
     }
 
-    /// Some of the known attempts. A cancelled one is left out, so that it keeps its long lease.
+    /// Some of the known attempts. The pinned one is left out, so that it keeps its long lease.
     fn some_starts(&self) -> Vec<Start> {
-        let (mut starts, cancelling) = (self.model.starts(), self.model.cancelling());
-        starts.retain(|start| Some(start) != cancelling.as_ref() && self.one_in(2));
+        let (mut starts, pinned) = (self.model.starts(), self.model.pinned());
+        starts.retain(|start| Some(start) != pinned.as_ref() && self.one_in(2));
         starts
     }
 
@@ -237,20 +287,26 @@ impl Test {
         let held = self.done(self.store.renew(&self.info, starts.clone()).await);
         let updates: Vec<_> = starts.into_iter().map(Update::new).collect();
         let reply = |is_held| if is_held { Hold::Held } else { Hold::Lost };
-        self.updated(&updates, held.into_iter().map(reply).collect(), self.info.lease, start);
+        self.updated(&updates, held.into_iter().map(reply).collect(), &self.info.clone(), start);
     }
 
-    fn updated(&mut self, updates: &[Update], replies: Vec<Hold>, lease: Duration, start: Instant) {
+    fn updated(
+        &mut self,
+        updates: &[Update],
+        replies: Vec<Hold>,
+        caller: &QueueInfo,
+        start: Instant,
+    ) {
         self.note(format!("  -> {replies:?}"));
         self.check(expect("the number of replies", replies.len(), updates.len()));
         for (update, reply) in updates.iter().zip(replies) {
-            let checked = self.model.updated(update, reply, lease, self.since(start));
+            let checked = self.model.updated(update, reply, caller, self.since(start));
             self.check(checked);
         }
     }
 
     async fn repeat_or_remove(&mut self) {
-        let dead = self.done(self.store.dead(&self.info, 0, 1_000).await);
+        let dead = self.done(self.store.dead(&self.operator(), 0, 1_000).await);
         self.check(self.model.compare_dead(&dead));
         let ids: Vec<String> =
             dead.into_iter().map(|job| job.id).filter(|_| self.one_in(2)).collect();
@@ -258,7 +314,7 @@ impl Test {
             return self.remove(ids).await;
         }
         self.note(format!("repeat {ids:?}"));
-        let requeued = self.done(self.store.repeat(&self.info, ids.clone()).await);
+        let requeued = self.done(self.store.repeat(&self.operator(), ids.clone()).await);
         self.check(expect("the requeued jobs", requeued, ids.len()));
         ids.iter().for_each(|id| self.model.requeued(id));
     }
@@ -267,14 +323,14 @@ impl Test {
     async fn remove(&mut self, ids: Vec<String>) {
         self.note(format!("remove {ids:?}"));
         let start = self.rt.now();
-        let removed = self.done(self.store.remove(&self.info, ids.clone()).await);
+        let removed = self.done(self.store.remove(&self.operator(), ids.clone()).await);
         let span = self.since(start);
-        let expected = ids.iter().filter(|id| self.model.cancelled(id, span)).count();
+        let expected = ids.iter().filter(|id| self.model.removed(id, span)).count();
         self.check(expect("the removed jobs", removed, expected));
     }
 
     async fn compare_counts(&mut self) {
-        let counts = self.done(self.store.counts(&self.info).await);
+        let counts = self.done(self.store.counts(&self.operator()).await);
         self.note(format!("{counts:?}"));
         self.check(self.model.compare_counts(&counts, self.rt.now()));
     }
@@ -287,11 +343,12 @@ impl Test {
         self.note("all delays are over, and all jobs are finished");
         self.rt.sleep(self.info.lease + self.delay * 2).await;
         let finished = |start| Ended { start, end: End::Finished };
-        let mut ended: Vec<_> = self.model.cancelling().into_iter().map(finished).collect();
+        let mut ended: Vec<_> = self.model.pinned().into_iter().map(finished).collect();
         loop {
             let start = self.rt.now();
             let jobs = self.done(self.store.take(&self.info, ended.clone(), 10).await).jobs;
-            self.took(&ended, &jobs, 10, start);
+            self.model.all_ended(&ended, self.since(start));
+            self.took(&jobs, 10, &self.info.clone(), start);
             if jobs.is_empty() && ended.is_empty() {
                 break;
             }

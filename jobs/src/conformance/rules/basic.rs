@@ -105,6 +105,8 @@ async fn excess_ids_are_forgotten(queue: Queue) {
     queue.push_all(vec![NewJob { remember: HOUR, ..job("soon") }, job("later")]).await;
     let [soon, later] = queue.take(["soon", "later"]).await;
     queue.try_take(vec![ended(&later, End::Finished), ended(&soon, End::Finished)], 0).await;
+    // A store may apply the limit before the outcomes, and need not apply it when it is read.
+    queue.take_all([]).await;
     queue.expect("the remembered ids", queue.counts().await.remembered, 1);
     let later = queue.try_push(job("later")).await;
     queue.expect("`is_new` for the id that expires last", later.is_new, false);

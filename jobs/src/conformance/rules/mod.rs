@@ -12,13 +12,17 @@ macro_rules! rules {
 }
 
 mod basic;
+mod compensation;
 mod concurrent;
 mod control;
 mod groups;
+mod lifecycle;
 mod queue;
 mod records;
+mod repair;
 mod replace;
 mod steps;
+mod successors;
 
 use std::sync::Arc;
 
@@ -37,16 +41,42 @@ struct Rule {
     check: fn(Queue) -> BoxFuture<'static, ()>,
 }
 
+/// Scenarios, and the features that they need.
+type Section = (&'static [Feature], &'static [Rule]);
+
 pub(super) async fn check(suite: &Suite, store: &Arc<dyn JobStore>) {
-    let has_control = store.supports(Feature::Control);
-    let mut rules = vec![basic::RULES, concurrent::RULES];
-    if has_control {
-        rules.extend([control::RULES, records::RULES, replace::RULES]);
+    use Feature::{Control, Groups, Lifecycle, Repair, Steps};
+    for (feature, required) in
+        [(Groups, Control), (Steps, Control), (Lifecycle, Control), (Repair, Lifecycle)]
+    {
+        let is_consistent = !store.supports(feature) || store.supports(required);
+        assert!(is_consistent, "{feature:?} requires `Feature::{required:?}`");
     }
-    for (feature, its_rules) in [(Feature::Groups, groups::RULES), (Feature::Steps, steps::RULES)] {
-        if store.supports(feature) {
-            assert!(has_control, "{feature:?} requires `Feature::Control`");
-            rules.push(its_rules);
+    let single_features: &[Section] = &[
+        (&[], basic::RULES),
+        (&[], concurrent::RULES),
+        (&[Control], control::RULES),
+        (&[Control], records::RULES),
+        (&[Control], replace::RULES),
+        (&[Groups], groups::RULES),
+        (&[Steps], steps::RULES),
+    ];
+    check_sections(suite, store, single_features).await;
+    // These build on all of the above, whose failures are easier to understand, so they run afterward.
+    let combinations: &[Section] = &[
+        (&[Lifecycle, Steps], compensation::RULES),
+        (&[Lifecycle], successors::RULES),
+        (&[Lifecycle], lifecycle::RULES),
+        (&[Repair], repair::RULES),
+    ];
+    check_sections(suite, store, combinations).await;
+}
+
+async fn check_sections(suite: &Suite, store: &Arc<dyn JobStore>, sections: &[Section]) {
+    let mut rules = Vec::new();
+    for (features, its_rules) in sections {
+        if features.iter().all(|feature| store.supports(*feature)) {
+            rules.push(*its_rules);
         }
     }
     let mut checks = Vec::new();

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, join, select};
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
-use crate::conformance::ROUNDING;
+use crate::conformance::{HOUR, ROUNDING, probe};
 use crate::store::{
     Command, Counts, Detail, End, Ended, Feature, Filter, GroupLimits, GroupQuery, GroupStatus,
     Hold, JobRecord, JobState, JobStore, NewJob, Pushed, QueueInfo, Replace, Start, Started,
-    StoreError, Taken, Update,
+    StoreError, StoredStep, Taken, Update,
 };
 
 /// How long a `wait` may take after something has happened.
@@ -35,6 +35,22 @@ pub(super) fn job(id: &str) -> NewJob {
 
 pub(super) fn keyed(id: &str) -> NewJob {
     NewJob { key: Some("key".to_owned()), ..job(id) }
+}
+
+pub(super) fn delayed(job: NewJob, delay: Duration) -> NewJob {
+    NewJob { delay, ..job }
+}
+
+/// Every outcome but a success, each with a name.
+pub(super) fn unsuccessful_ends() -> [(&'static str, End); 6] {
+    [
+        ("failed", End::failed("no", HOUR)),
+        ("given up", End::given_up("no")),
+        ("released", End::GivenBack),
+        ("postponed", End::postponed("no", HOUR)),
+        ("snoozed", End::snoozed(HOUR)),
+        ("sleeping", End::sleeping(HOUR)),
+    ]
 }
 
 /// Makes a job replace the one with its id, with another payload.
@@ -86,6 +102,11 @@ impl Queue {
 
     pub(super) fn supports(&self, feature: Feature) -> bool {
         self.store.supports(feature)
+    }
+
+    /// See [`probe::has_early_successors`].
+    pub(super) async fn has_early_successors(&self) -> bool {
+        self.ok(probe::has_early_successors(&*self.store, &self.sibling(" probe").info).await)
     }
 
     pub(super) fn now(&self) -> Instant {
@@ -200,6 +221,18 @@ impl Queue {
         started
     }
 
+    /// Pushes a job, takes it and stores a step.
+    pub(super) async fn begin_with_step(&self, job: NewJob) -> Started {
+        let started = self.begin(job).await;
+        self.store_step(&started, Hold::Held).await;
+        started
+    }
+
+    pub(super) async fn store_step(&self, job: &Started, expected: Hold) {
+        let steps = vec![StoredStep::new("charge", "7")];
+        self.update(Update { steps, ..Update::new(start(job)) }, expected).await;
+    }
+
     /// Pushes a job, takes it and reports an outcome.
     pub(super) async fn run(&self, job: NewJob, end: End) {
         let started = self.begin(job).await;
@@ -208,6 +241,13 @@ impl Queue {
 
     pub(super) async fn end(&self, job: &Started, end: End) {
         self.expect_take(vec![ended(job, end)], 0, &[]).await;
+    }
+
+    /// Reports an outcome, and asserts whether and why it is overruled.
+    pub(super) async fn expect_overruled(&self, job: &Started, end: End, expected: Option<Hold>) {
+        let what = format!("the overruled outcomes after {end:?}");
+        let found = self.try_take(vec![ended(job, end)], 0).await.overruled;
+        self.expect(&what, found, expected.map(|reason| (job.fence, reason)).into_iter().collect());
     }
 
     /// Acts as a single worker, which must get these jobs and no others.

@@ -20,7 +20,7 @@ rules![
 
 impl Queue {
     /// Takes the only job that is ready, which must be the first attempt of a replacement with this payload.
-    async fn expect_replacement(&self, id: &str, payload: &str) {
+    pub(super) async fn expect_replacement(&self, id: &str, payload: &str) {
         let [job] = self.take_all([id]).await;
         let found = (&job.payload[..], job.attempt, job.last_error.as_deref());
         self.expect("(payload, attempt, last_error)", found, (payload.as_bytes(), 1, None));
@@ -59,7 +59,9 @@ async fn a_waiting_job_is_replaced_in_place(queue: Queue) {
     queue.expect_counts([4, 0, 0, 0]).await;
     let [a, _] = queue.take_all(["a", "b"]).await;
     queue.expect("(payload, attributes)", (&a.payload[..], &a.attributes[..]), (b"a2", b""));
-    queue.expect("whether the push time is inherited", a.age >= queue.delay, true);
+    if !queue.has_early_successors().await {
+        queue.expect("whether the push time is inherited", a.age >= queue.delay, true);
+    }
     let c = queue.expect_take(vec![ended(&a, End::Finished)], 2, &["c"]).await.remove(0);
     queue.expect("(payload, attributes)", (&c.payload[..], &c.attributes[..]), (b"c2", b"new"));
 }
@@ -105,7 +107,7 @@ async fn postponement_is_limited(queue: Queue) {
     queue.push(debounced("a", HOUR)).await;
     queue.expect_rest("`due_in` after a replacement", queue.record("a").await.due_in, began, HOUR);
 
-    // A second successor inherits the push time of the first.
+    // A second successor inherits the anchor of the first.
     let b = queue.begin(job("b")).await;
     queue.push(debounced("b", queue.delay)).await;
     queue.outlast(queue.delay).await;
@@ -136,6 +138,7 @@ async fn a_started_job_gets_one_successor(queue: Queue) {
 }
 
 async fn a_successor_is_pushed_when_its_predecessor_is_over(queue: Queue) {
+    let keeps_place = queue.has_early_successors().await;
     for (id, end) in [("succeeded", End::succeeded("old")), ("dead", End::given_up("no"))] {
         let first = queue.begin(NewJob { attributes: b"old".to_vec(), ..keyed(id) }).await;
         queue.update(Update { progress: Some(7), ..Update::new(start(&first)) }, Hold::Held).await;
@@ -152,11 +155,14 @@ async fn a_successor_is_pushed_when_its_predecessor_is_over(queue: Queue) {
         let found = (record.last_error, record.result, record.attributes);
         queue.expect("(last_error, result, attributes)", found, (None, None, Vec::new()));
         queue.expect_counts([2, 0, 0, 0]).await;
-        queue.finish_in_order(&[&behind, id]).await;
+        queue.finish_in_order(&if keeps_place { [id, &behind] } else { [&behind, id] }).await;
     }
 }
 
 async fn a_successor_waits_for_retries(queue: Queue) {
+    if queue.has_early_successors().await {
+        return;
+    }
     queue.run(job("a"), End::failed("no", queue.delay)).await;
     queue.push(replacing(NewJob { delay: HOUR, ..job("a") }, "new")).await;
     queue.outlast(queue.delay).await;

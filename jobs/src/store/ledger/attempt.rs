@@ -21,6 +21,7 @@ impl<R: Rows> Ledger<'_, R> {
         for Ended { start, end } in ended {
             overruled.extend(self.end(start, end)?.map(|reason| (start.fence, reason)));
         }
+        self.forget_excess_ids()?;
         let (mut jobs, mut quotas) = (Vec::new(), self.info.overdue_quotas);
         while jobs.len() < limit && self.may_start_jobs() {
             let Some(next) = self.next_job(quotas)? else { break };
@@ -56,7 +57,8 @@ impl<R: Rows> Ledger<'_, R> {
             pushed_at: SystemTime::UNIX_EPOCH
                 .checked_add(Duration::from_micros(entry.pushed.exact())),
             was_interrupted,
-            was_postponed: entry.marks.current.was_postponed,
+            // An older release may have replaced the job, and kept its marks.
+            was_postponed: entry.marks.current.was_postponed.filter(|_| entry.error.is_some()),
             is_cancelled: entry.marks.is_compensating,
             is_displaced: entry.marks.current.is_displaced,
             is_woken: entry.marks.current.is_woken,

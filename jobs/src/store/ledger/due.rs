@@ -48,6 +48,10 @@ impl<R: Rows> Ledger<'_, R> {
     pub(super) fn apply_limits(&mut self) -> Result<(), StoreError> {
         self.applies_limits = true;
         self.delete_idle_groups()?;
+        self.forget_excess_ids()
+    }
+
+    pub(super) fn forget_excess_ids(&mut self) -> Result<(), StoreError> {
         if self.counters.remembered > self.info.max_remembered {
             self.forget_ids(self.info.max_remembered)?;
         }
@@ -183,7 +187,7 @@ impl<R: Rows> Ledger<'_, R> {
         Ok([due, self.next_unblocking()?, lease()?].into_iter().flatten().min())
     }
 
-    fn first_due(&self) -> Result<Option<u64>, StoreError> {
+    pub(super) fn first_due(&self) -> Result<Option<u64>, StoreError> {
         Ok(self.first(Table::Delayed)?.and_then(|(key, _)| number_at(&key, 0)))
     }
 }

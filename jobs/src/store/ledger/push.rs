@@ -159,6 +159,8 @@ impl<R: Rows> Ledger<'_, R> {
             remember: draft.remember,
             error: None,
             progress: None,
+            // A restart leaves a job that compensates without steps or attempts.
+            is_cancelling: false,
             marks: Marks { anchor, ..Marks::default() },
             ..old
         };

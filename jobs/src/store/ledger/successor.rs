@@ -33,8 +33,8 @@ impl<R: Rows> Ledger<'_, R> {
             self.delete(&job.id, &mut old)?;
             return self.insert(&job.id, &draft, anchor);
         }
-        let mut marks =
-            SuccessorMarks { pushed: draft.pushed.exact(), anchor, order: 0, joins_at: 0 };
+        let (pushed, due) = (draft.pushed.exact(), draft.due);
+        let mut marks = SuccessorMarks { pushed, due, anchor, order: 0, joins_at: 0 };
         if job.key.is_some() && job.key == old.key {
             match self.delayed_until(&draft)? {
                 _ if order > 0 && draft.due <= self.now.wall => marks.order = order,
@@ -73,13 +73,17 @@ impl<R: Rows> Ledger<'_, R> {
     pub(super) fn push_successor(&mut self, id: &str, old: &mut Entry) -> Result<(), StoreError> {
         let row = self.successor(old)?;
         let draft = Draft::decode(&row)?;
-        let SuccessorMarks { anchor, order, .. } = marks_of(old, &draft);
-        let Some(key) = draft.key.filter(|_| order > 0) else {
+        let SuccessorMarks { anchor, order, joins_at, .. } = marks_of(old, &draft);
+        let Some(line) = self.line_with_room(old, order)? else {
             self.delete(id, old)?;
+            // Other jobs are due but have not joined their keys yet, and the successor belongs among them.
+            if joins_at > 0 && self.first_due()?.is_some_and(|due| due <= self.due_by()) {
+                let mut entry = self.new_entry(&draft, anchor)?;
+                return self.move_to(id, &mut entry, Place::Delayed { due: joins_at });
+            }
             return self.insert(id, &draft, anchor).map(drop);
         };
         // The row comes first, so that the key doesn't pass to a job behind it.
-        let line = self.keys.line(key);
         let position = key_queue_row(line.clone(), order);
         self.put(&position, id.as_bytes())?;
         self.delete(id, old)?;
@@ -87,14 +91,23 @@ impl<R: Rows> Ledger<'_, R> {
         let is_head = self.first_with(&line)?.is_some_and(|(head, _)| head == position);
         if is_head { self.make_ready(id, entry) } else { self.move_to(id, entry, Place::InLine) }
     }
+
+    /// Returns the prefix of a job's per-key queue, if this position is behind the job and free. A reserved one is, unless
+    /// an older release has recovered the file, which renumbers the positions.
+    fn line_with_room(&self, job: &Entry, order: u64) -> Result<Option<Vec<u8>>, StoreError> {
+        let is_behind = job.order < order && order <= self.counters.last;
+        let Some(key) = job.key.as_ref().filter(|_| is_behind) else { return Ok(None) };
+        let line = self.keys.line(key);
+        Ok(self.rows.get(&key_queue_row(line.clone(), order))?.is_none().then_some(line))
+    }
 }
 
-/// Returns the marks of a job's successor, unless an older release has replaced that since.
+/// Returns the marks of a job's successor, as far as they apply after an older release may have replaced it.
 fn marks_of(job: &Entry, successor: &Draft<'_>) -> SuccessorMarks {
     let marks = job.marks.successor;
     if marks.pushed != successor.pushed.exact() {
         return SuccessorMarks::default();
     }
-    let has_same_key = successor.key == job.key.as_deref();
-    SuccessorMarks { order: if has_same_key { marks.order } else { 0 }, ..marks }
+    let has_same_place = successor.key == job.key.as_deref() && successor.due == marks.due;
+    if has_same_place { marks } else { SuccessorMarks { order: 0, joins_at: 0, ..marks } }
 }
