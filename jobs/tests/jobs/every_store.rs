@@ -10,12 +10,14 @@ use crate::scenarios::crash_loop;
 
 mod memory {
     crate::scenarios::run_scenarios!(|_| mtaio_jobs::MemoryStore::new());
+    crate::together::run_together!(|_| mtaio_jobs::MemoryStore::new());
 }
 
 mod file {
     use mtaio_jobs::{FileStore, MemoryDisk};
 
     crate::scenarios::run_scenarios!(|_| FileStore::open_on(&MemoryDisk::new()).unwrap());
+    crate::together::run_together!(|_| FileStore::open_on(&MemoryDisk::new()).unwrap());
 }
 
 #[test]

@@ -50,6 +50,7 @@ mod steps;
 mod stores;
 #[path = "../../../tests/common/subscriber.rs"]
 mod subscriber;
+mod together;
 mod upgrades;
 #[allow(dead_code, reason = "the Redis tests use the rest")]
 mod witness;
