@@ -1,6 +1,7 @@
 //! The guarantees hold under crashes, frozen processes, partitions and slow handlers: no job is lost, jobs with the
 //! same key run in order, and two attempts of a job overlap only after a freeze.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -112,4 +113,12 @@ fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
     let explore = Explore::new().seeds(0..40).faults(faults).max_time(Duration::from_secs(600));
     let runs = Sim::explore(explore.allow_leaks(), |sim| operated_scenario(sim, &struck)).runs();
     assert!(struck.into_inner() * 2 >= runs, "few runs had a fault while a job ran");
+}
+
+#[test]
+fn the_promises_hold() {
+    crate::promises::check(40, &|_, _| {
+        let store = MemoryStore::with_sync_time(Duration::from_millis(3));
+        Box::new(move |_| Arc::new(store.clone()))
+    });
 }

@@ -36,6 +36,7 @@ mod payloads;
 mod pipelines;
 mod planted;
 mod power_cuts;
+mod promises;
 mod proxy;
 mod pushes;
 mod recover;

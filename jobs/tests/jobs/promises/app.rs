@@ -1,0 +1,118 @@
+//! The application under test: its queue, and the history that its parts write to.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
+
+use mtaio::time::Backoff;
+use mtaio_jobs::{FailedJob, JobQueueBuilder};
+use mtaio_runtime::{DynRuntime, Instant, Runtime};
+
+use super::generator::{Options, PERIOD, SCHEDULE, Settings, Task, ms, secs};
+use super::history::{At, History, Hook, JobLog, Note};
+
+pub(super) const QUEUE: &str = "tasks";
+pub(super) const LEASE: Duration = secs(4);
+pub(super) const TIMEOUT: Duration = secs(8);
+pub(super) const BACKOFF: Duration = secs(2);
+pub(super) const CANCEL_GRACE: Duration = ms(2_500);
+
+#[derive(Clone)]
+pub(super) struct App(Arc<Shared>);
+
+struct Shared {
+    rt: DynRuntime,
+    settings: Settings,
+    started: SystemTime,
+    points: AtomicU64,
+    history: Mutex<History>,
+}
+
+impl App {
+    pub(super) fn new(rt: &impl Runtime, settings: Settings) -> Self {
+        let history = Mutex::new(History::new(settings.clone()));
+        let (rt, started, points) = (DynRuntime::new(rt), rt.wall_clock(), AtomicU64::new(0));
+        Self(Arc::new(Shared { rt, settings, started, points, history }))
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.0.settings
+    }
+
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.0.history.lock().unwrap()
+    }
+
+    pub(super) fn now(&self) -> At {
+        let number = self.0.points.fetch_add(1, Ordering::Relaxed);
+        At { time: self.0.rt.now() - Instant::ZERO, number }
+    }
+
+    /// Adds a line to the story of an id, or to that of every id.
+    pub(super) fn log(&self, id: Option<&str>, text: String) -> At {
+        let at = self.now();
+        self.history().lines.push((at, id.map(str::to_owned), text));
+        at
+    }
+
+    /// Applies the settings of the workers in this process.
+    pub(super) fn configure(
+        &self,
+        queue: JobQueueBuilder<Task>,
+        process: usize,
+    ) -> JobQueueBuilder<Task> {
+        let (app, settings) = (self.clone(), self.settings());
+        let mut queue = queue
+            .lease(LEASE)
+            .timeout(TIMEOUT)
+            .backoff(Backoff::constant(BACKOFF))
+            .cancel_grace(CANCEL_GRACE)
+            .max_attempts(settings.max_attempts)
+            .on_dead(async move |job: FailedJob<Task>| {
+                app.on_dead(&job, process);
+                anyhow::Ok(())
+            });
+        if let Some(age) = settings.max_age {
+            queue = queue.max_age(age);
+        }
+        if let Some(jobs) = settings.max_running {
+            queue = queue.max_running(jobs);
+        }
+        if let Some(jobs) = settings.max_running_per_group {
+            queue = queue.max_running_per_group(jobs);
+        }
+        if settings.compensates { queue.compensate_on_cancel() } else { queue }
+    }
+
+    fn on_dead(&self, job: &FailedJob<Task>, process: usize) {
+        let token = job.value.as_ref().expect("the value decodes").token;
+        let at = self.log(Some(&job.id), format!("{token:?} on_dead: {}", job.error));
+        let mut history = self.history();
+        let log = history.job(token);
+        let steps = log.notes().filter_map(|(_, note)| match note {
+            Note::StepRuns(name, _) => Some((name.clone(), job.step(name).unwrap()?)),
+            _ => None,
+        });
+        let steps = steps.collect();
+        log.hooks.push(Hook { at, process, steps });
+    }
+
+    /// Creates the schedule's run for this time. Several processes may do so.
+    pub(super) fn make_run(&self, time: SystemTime) -> Task {
+        let period = time.duration_since(self.0.started).unwrap().as_secs() / PERIOD.as_secs();
+        let task = self.settings().scheduled_task(period);
+        if !self.history().jobs.contains_key(&task.token) {
+            let id = id_of_run(period);
+            let at = self.log(Some(&id), format!("the schedule pushes {task:?}"));
+            let options = Options { key: Some(SCHEDULE), ..Options::default() };
+            self.history().jobs.insert(task.token, JobLog::new(id, task.clone(), options, at));
+        }
+        task
+    }
+}
+
+/// A simulation starts at midnight.
+fn id_of_run(period: u64) -> String {
+    let seconds = period * PERIOD.as_secs();
+    format!("{SCHEDULE} 2025-01-01T00:{:02}:{:02}Z", seconds / 60, seconds % 60)
+}
