@@ -19,6 +19,7 @@ mod scale;
 mod store;
 mod table;
 mod throughput;
+mod waiters;
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -99,6 +100,9 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
             _ => scale::backlog(options, kind).boxed_local(),
         };
         add("backlog", kind, backlog);
+    }
+    for kind in [Kind::Redis, Kind::Postgres] {
+        add("waiters", kind, waiters::rate(options, kind).boxed_local());
     }
     add("old transaction", Kind::Postgres, postgres::old_transaction(options).boxed_local());
     add("push_in", Kind::Postgres, postgres::push_in(options).boxed_local());

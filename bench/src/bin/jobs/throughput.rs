@@ -43,7 +43,7 @@ pub(crate) async fn baseline(options: &Options, kind: Kind, folder: &Path) -> Ou
     };
     let [new, old] = options.rounds(round).await?;
     let row = Row::new("jobs per second", new).against("the older commit", old);
-    Ok(vec![row.target(Target::AtLeast(0.8))])
+    Ok(vec![row.target(Target::AtLeast(0.9))])
 }
 
 pub(crate) async fn push_all(options: &Options, kind: Kind) -> Outcome<Vec<Row>> {
