@@ -167,6 +167,11 @@ impl Entry {
         self.is_cancelling && !self.marks.is_compensating
     }
 
+    /// Whether the job would compensate instead of ending as cancelled.
+    pub(super) const fn can_compensate(&self) -> bool {
+        self.marks.compensates && self.steps > 0
+    }
+
     /// Why the job is delayed, if it is.
     pub(super) const fn delay_reason(&self) -> Option<DelayReason> {
         if self.order == 0 { Some(DelayReason::Scheduled) } else { self.marks.current.delay_reason }

@@ -30,6 +30,7 @@ mod kill;
 mod kill_steps;
 mod leases;
 mod limits;
+mod marks;
 mod operated;
 mod overlap;
 mod payloads;

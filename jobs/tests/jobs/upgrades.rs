@@ -12,12 +12,12 @@ use crate::direct::{DECADES, Direct, grouped, ids, job, job_with, replacing};
 use crate::files::Folder;
 use crate::formats::sample;
 
-fn open<R: Runtime>(rt: &R, file: &Path) -> Direct {
+pub(crate) fn open<R: Runtime>(rt: &R, file: &Path) -> Direct {
     Direct::new(rt, FileStore::open(file).unwrap())
 }
 
 /// Returns the format of a closed file, after replacing it if there is a new one.
-fn format(file: &Path, new: Option<u8>) -> u8 {
+pub(crate) fn format(file: &Path, new: Option<u8>) -> u8 {
     const ROWS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("jobs");
     const KEY: &[u8] = b"\0format";
     let database = Database::open(file).unwrap();
@@ -78,15 +78,15 @@ fn jobs_of_format_1_in_every_state_work_with_the_new_methods() {
         queue.step(&taken[0], "charge", b"7").await;
         queue.end(&taken[0], End::succeeded("result")).await;
         assert_eq!(queue.find("free").await.unwrap().result.unwrap(), b"result");
+        // The successor of "running" has taken over, and has no key.
         let expected = [
-            "running",
             "behind removed",
             "due",
             "done",
-            "behind retrying",
-            "dead",
             "behind running",
             "running",
+            "behind retrying",
+            "dead",
         ];
         assert_eq!(ids(&queue.drain(10).await), expected);
         let counts = queue.counts().await;

@@ -166,6 +166,10 @@ impl FoundQueue {
         [checked, unchecked].map(|mut jobs| {
             jobs.sort_by_key(|Job { entry, .. }| match entry.place {
                 Place::Dead { number } => (number, 0),
+                // Its successor takes over, at the position that it has reserved.
+                _ if is_cancelled(entry) && entry.marks.successor.order > 0 => {
+                    (entry.marks.successor.order, 0)
+                }
                 // The job hasn't joined its per-key queue yet, so it goes last.
                 _ if entry.order == 0 || is_cancelled(entry) => (u64::MAX, entry.number),
                 _ => (entry.order, 0),
@@ -175,10 +179,10 @@ impl FoundQueue {
     }
 }
 
-/// Returns whether the job was removed or cancelled while it was running. Recovery ends such a job, but the damaged file's
-/// counters still include it.
+/// Returns whether the job was removed or cancelled while it was running, and won't compensate. Recovery ends such a job,
+/// but the damaged file's counters still include it.
 pub(super) fn is_cancelled(entry: &Entry) -> bool {
-    entry.is_removed() || entry.is_cancelling
+    entry.is_removed() || (entry.has_pending_cancellation() && !entry.can_compensate())
 }
 
 impl Extras {

@@ -40,14 +40,18 @@ impl<R: Rows> Ledger<'_, R> {
         self.expire_leases()?;
         self.promote_due_jobs()?;
         self.unblock_groups()?;
+        if self.knows_rate {
+            self.delete_idle_groups()?;
+        }
         self.forget_ids(u64::MAX)
     }
 
     /// Deletes what the caller's limits don't allow for. Reads and commands never do, since their caller may be an admin
     /// service with default settings.
     pub(super) fn apply_limits(&mut self) -> Result<(), StoreError> {
-        self.applies_limits = true;
-        self.delete_idle_groups()?;
+        if !std::mem::replace(&mut self.knows_rate, true) {
+            self.delete_idle_groups()?;
+        }
         self.forget_excess_ids()
     }
 
@@ -69,6 +73,9 @@ impl<R: Rows> Ledger<'_, R> {
                 self.end_as_cancelled(&id, &mut entry)?;
             } else if entry.has_pending_cancellation() {
                 self.end_or_compensate(&id, &mut entry)?;
+            } else if entry.marks.successor.pushed == 0 {
+                // If it has a successor, an older release stored that, and promised this job another attempt.
+                self.make_ready(&id, &mut entry)?;
             } else {
                 self.requeue(&id, &mut entry, None)?;
             }

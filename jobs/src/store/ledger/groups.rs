@@ -60,8 +60,8 @@ impl<R: Rows> Ledger<'_, R> {
             GroupState::Paused => GroupState::Paused,
             _ if group.not_before > self.now.wall => GroupState::Delayed,
             _ if group.jobs.total() > 0 => GroupState::Open,
-            // The caller may not know the rate, so the next push or take decides.
-            _ if group.not_before > 0 && !self.applies_limits => {
+            // The next caller that knows the rate decides.
+            _ if group.not_before > 0 && !self.knows_rate => {
                 GroupState::Idle { until: group.not_before }
             }
             _ if group.not_before > 0 && until > self.now.wall => GroupState::Idle { until },

@@ -97,8 +97,9 @@ pub(super) struct Ledger<'a, R> {
     backlog: Option<Backlog>,
     stored_backlog: Option<Backlog>,
     needs_format_2: bool,
-    /// Whether this is a push, a take or an update, rather than a read or a command.
-    applies_limits: bool,
+    /// Whether the caller's rate is the queue's. One that has none may be an admin service with default settings, unless it
+    /// pushes, takes or updates.
+    knows_rate: bool,
 }
 
 /// The state of the store when a transaction runs.
@@ -163,7 +164,7 @@ impl<'a, R: Rows> Ledger<'a, R> {
             backlog,
             stored_backlog: backlog,
             needs_format_2: false,
-            applies_limits: false,
+            knows_rate: info.group_limits.rate_per_group.is_some(),
         };
         ledger.advance()?;
         Ok(ledger)

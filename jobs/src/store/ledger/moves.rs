@@ -8,27 +8,37 @@ use crate::store::counters::shift;
 use crate::store::entry::{Entry, Outcome, Place};
 use crate::store::fields::{put_number, rank};
 use crate::store::marks::Marks;
-use crate::store::rows::Rows;
+use crate::store::rows::{Row, Rows};
 use crate::store::table::Table;
 use crate::store::{DelayReason, Priority, StoreError};
 
 impl<R: Rows> Ledger<'_, R> {
     /// Puts a job at the end of its per-key queue.
     pub(super) fn enqueue(&mut self, id: &str, entry: &mut Entry) -> Result<(), StoreError> {
-        let line = entry.key.as_ref().map(|key| self.keys.line(key));
-        let head = line.as_ref().map_or(Ok(None), |line| self.first_with(line))?;
+        let head = self.head_of_key(entry)?;
         if let Some((_, head)) = &head {
             self.place_successor_before(head, entry)?;
         }
         entry.order = self.next_number();
-        if let Some(line) = line {
-            self.put(&key_queue_row(line, entry.order), id.as_bytes())?;
+        self.join_key(id, entry, head.is_none())
+    }
+
+    /// Puts a job at its position in its per-key queue.
+    pub(super) fn join_key(
+        &mut self,
+        id: &str,
+        entry: &mut Entry,
+        is_head: bool,
+    ) -> Result<(), StoreError> {
+        if let Some(key) = &entry.key {
+            self.put(&key_queue_row(self.keys.line(key), entry.order), id.as_bytes())?;
         }
-        if head.is_some() {
-            self.move_to(id, entry, Place::InLine)
-        } else {
-            self.make_ready(id, entry)
-        }
+        if is_head { self.make_ready(id, entry) } else { self.move_to(id, entry, Place::InLine) }
+    }
+
+    /// The first row of a job's per-key queue.
+    pub(super) fn head_of_key(&self, entry: &Entry) -> Result<Option<Row>, StoreError> {
+        entry.key.as_ref().map_or(Ok(None), |key| self.first_with(&self.keys.line(key)))
     }
 
     /// Ends the delay of a job. One that has run before is still the head of its per-key queue.
@@ -86,7 +96,7 @@ impl<R: Rows> Ledger<'_, R> {
         id: &str,
         entry: &mut Entry,
     ) -> Result<(), StoreError> {
-        if !entry.marks.compensates || entry.steps == 0 {
+        if !entry.can_compensate() {
             return self.end_as_cancelled(id, entry);
         }
         (entry.is_cancelling, entry.marks.is_compensating) = (true, true);

@@ -3,6 +3,7 @@
 use super::Ledger;
 use crate::store::entry::{Draft, Entry, Outcome, Place};
 use crate::store::fields::utf8;
+use crate::store::marks::SuccessorMarks;
 use crate::store::rows::Rows;
 use crate::store::table::{Table, name_after};
 use crate::store::{StoreError, StoredStep};
@@ -67,6 +68,7 @@ impl<R: Rows> Ledger<'_, R> {
 
     pub(super) fn delete_successor(&mut self, entry: &mut Entry) -> Result<(), StoreError> {
         if std::mem::take(&mut entry.has_successor) {
+            entry.marks.successor = SuccessorMarks::default();
             self.rows.remove(&self.part_key(Table::Successors, entry))?;
         }
         Ok(())
