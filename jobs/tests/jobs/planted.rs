@@ -64,12 +64,26 @@ enum Bug {
     ConfirmsLostSteps,
     RestartKeepsSteps,
     ReusesPushTimes,
+    // Lifecycle.
+    ForgetsDelayReasons,
+    HidesOverruledOutcomes,
+    SuccessorsLoseTheirPlace,
+    NeverCompensates,
+    HidesCompensation,
+    HidesDisplacement,
+    RemovesLiveJobsAsDead,
+    IgnoresQuotas,
+    ReadsApplyLimits,
+    // Repair.
+    RunsNowForAnyReason,
+    NeverEndsSleeps,
+    DropsHistory,
 }
 
 struct Planted {
     store: MemoryStore,
     bug: Bug,
-    has_features: bool,
+    features: &'static [Feature],
     /// Whether a queue was paused since the last crash.
     has_paused: AtomicBool,
 }
@@ -110,6 +124,14 @@ impl Planted {
             Bug::IgnoresGroupLimits if queue.group_limits().max_jobs_per_group.is_some() => {
                 return self.store.push(&unlimited(queue), job).await;
             }
+            // The detour through another key drops the place of an earlier successor.
+            Bug::SuccessorsLoseTheirPlace
+                if self.state(queue, &job.id).await == Some(JobState::Running) =>
+            {
+                let mut other = job.clone();
+                other.key = None;
+                self.store.push(queue, other).await?;
+            }
             Bug::CutsIdsAtNul => cut_at_nul(&mut job.id),
             Bug::CutsGroupsAtNul => job.group.iter_mut().for_each(cut_at_nul),
             Bug::WrapsHugeDelays => {
@@ -135,6 +157,7 @@ impl Planted {
             match (self.bug, &mut *end) {
                 (Bug::FinishesFailures, End::Failed { .. }) => *end = End::Finished,
                 (Bug::CutsErrorsAtNul, End::GivenUp { error, .. }) => cut_at_nul(error),
+                (Bug::DropsHistory, _) => *end = end.clone().with_history(Vec::new()),
                 (Bug::DropsResults, End::Succeeded { .. }) => *end = End::Finished,
                 (Bug::SnoozesCostAttempts, End::Postponed { delay, reason, .. }) => {
                     *end = End::failed(reason.clone(), *delay);
@@ -158,11 +181,24 @@ impl Planted {
             (Bug::IgnoresCaps, _) if limits.max_running_per_group.is_some() => {
                 info = unlimited(queue);
             }
+            (Bug::IgnoresQuotas, None) if queue.overdue_quota(Priority::Low).is_some() => {
+                let builder = JobQueue::builder(queue.name()).lease(queue.lease());
+                let wait = limits.max_priority_wait.max(Duration::from_millis(1));
+                info = info_of(queue.rt(), builder.max_priority_wait(wait));
+            }
             (Bug::IgnoresRates, _) if limits.rate_per_group.is_some() => info = unlimited(queue),
             _ => {}
         }
         let mut taken = self.store.take(&info, ended, limit).await?;
         match self.bug {
+            Bug::HidesOverruledOutcomes => taken.overruled.clear(),
+            Bug::HidesCompensation => {
+                taken.jobs.iter_mut().for_each(|job| job.is_cancelled = false)
+            }
+            Bug::HidesDisplacement => {
+                taken.jobs.iter_mut().for_each(|job| job.is_displaced = false)
+            }
+            Bug::NeverEndsSleeps => taken.jobs.iter_mut().for_each(|job| job.is_woken = false),
             Bug::TakesInReverse => taken.jobs.reverse(),
             Bug::ReusesFences => taken.jobs.iter_mut().for_each(|job| job.fence = 1),
             Bug::SpinsWhilePaused if taken.counts.is_paused => {
@@ -179,8 +215,8 @@ impl Planted {
 }
 
 impl JobStore for Planted {
-    fn supports(&self, _feature: Feature) -> bool {
-        self.has_features
+    fn supports(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
     }
 
     fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
@@ -261,7 +297,12 @@ impl JobStore for Planted {
     }
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
-        self.store.counts(queue)
+        Box::pin(async move {
+            if self.bug == Bug::ReadsApplyLimits {
+                self.store.take(queue, Vec::new(), 0).await?;
+            }
+            self.store.counts(queue).await
+        })
     }
 
     fn update<'a>(
@@ -295,7 +336,13 @@ impl JobStore for Planted {
         ids: Vec<String>,
         detail: Detail,
     ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
-        self.store.find(queue, ids, detail)
+        Box::pin(async move {
+            let mut records = self.store.find(queue, ids, detail).await?;
+            if self.bug == Bug::ForgetsDelayReasons {
+                records.iter_mut().flatten().for_each(|record| record.delay_reason = None);
+            }
+            Ok(records)
+        })
     }
 
     fn list<'a>(
@@ -324,6 +371,13 @@ impl JobStore for Planted {
             (Bug::CancelsByRemoving, Command::Cancel(ids)) => store.remove(queue, ids),
             (Bug::RestartKeepsSteps, Command::Restart(ids)) => store.repeat(queue, ids),
             (Bug::NeverPausesGroups, Command::PauseGroup(_)) => Box::pin(async { Ok(1) }),
+            (Bug::RemovesLiveJobsAsDead, Command::RemoveDead(ids)) => store.remove(queue, ids),
+            (Bug::RunsNowForAnyReason, Command::RunNow(ids, _)) => {
+                store.control(queue, Command::RunNow(ids, None))
+            }
+            (Bug::NeverCompensates, command) => {
+                Box::pin(async move { store.control(&unlimited(queue), command).await })
+            }
             (_, command) => store.control(queue, command),
         }
     }
@@ -343,27 +397,44 @@ enum Part {
     Basic,
     /// The rules, for a store that declares no features.
     BasicRules,
+    /// The whole suite, for a store that follows the rules of all features but declares only the earlier ones.
+    Undeclared,
+    /// The whole suite, for a store that declares only `Control` and `Lifecycle`.
+    OnlyLifecycle,
     Rules,
     Random,
+}
+
+impl Part {
+    const fn features(self) -> &'static [Feature] {
+        use Feature::{Control, Groups, Lifecycle, Repair, Steps};
+        match self {
+            Self::Basic | Self::BasicRules => &[],
+            Self::Undeclared => &[Control, Groups, Steps],
+            Self::OnlyLifecycle => &[Control, Lifecycle],
+            Self::Rules | Self::Random => &[Control, Groups, Steps, Lifecycle, Repair],
+        }
+    }
 }
 
 /// Returns the message of the first failure.
 fn failure(bug: Bug, part: Part, seeds: u64) -> Option<String> {
     (0..seeds).find_map(|seed| {
         let run = Explore::new().run_seed(seed, async |rt| {
-            let (store, has_features) =
-                (MemoryStore::new(), matches!(part, Part::Rules | Part::Random));
+            let store = MemoryStore::new();
             let open = async || {
                 store.crash();
                 Planted {
                     store: store.clone(),
                     bug,
-                    has_features,
+                    features: part.features(),
                     has_paused: AtomicBool::new(false),
                 }
             };
             match part {
-                Part::Basic => Suite::new(&rt).check(open).await,
+                Part::Basic | Part::Undeclared | Part::OnlyLifecycle => {
+                    Suite::new(&rt).check(open).await
+                }
                 Part::Random => Suite::new(&rt).check_random(open).await,
                 _ => Suite::new(&rt).check_rules(open().await).await,
             }
@@ -391,6 +462,12 @@ fn a_wrapper_without_bugs_passes() {
     {
         assert_eq!(failure(Bug::None, part, seeds), None);
     }
+}
+
+#[test]
+fn a_wrapper_that_declares_fewer_features_passes() {
+    assert_eq!(failure(Bug::None, Part::Undeclared, 8), None);
+    assert_eq!(failure(Bug::None, Part::OnlyLifecycle, 3), None);
 }
 
 #[test]
@@ -479,4 +556,39 @@ fn the_model_finds_bugs_in_each_feature() {
         Bug::DropsSteps,
     ];
     assert_found(Part::Random, 100, &bugs.map(|bug| (bug, "The last calls")));
+}
+
+#[test]
+fn the_rules_find_bugs_in_lifecycle_and_repair() {
+    let bugs = [
+        (Bug::ForgetsDelayReasons, "a_delayed_job_has_a_reason"),
+        (Bug::HidesOverruledOutcomes, "overruled"),
+        (Bug::SuccessorsLoseTheirPlace, "a_successor_passes_its_place_on"),
+        (Bug::NeverCompensates, "compensat"),
+        (Bug::HidesCompensation, "is_cancelled"),
+        (Bug::HidesDisplacement, "`is_displaced` of an attempt"),
+        (Bug::RemovesLiveJobsAsDead, "only_dead_jobs_are_removed_as_dead"),
+        (Bug::IgnoresQuotas, "quotas_"),
+        (Bug::ReadsApplyLimits, "reads_and_commands_apply_no_limits"),
+        (Bug::RunsNowForAnyReason, "jobs_run_now_for_one_reason"),
+        (Bug::NeverEndsSleeps, "is_woken"),
+        (Bug::DropsHistory, "history"),
+    ];
+    assert_found(Part::Rules, 1, &bugs);
+}
+
+#[test]
+fn the_model_finds_bugs_in_lifecycle_and_repair() {
+    let bugs = [
+        Bug::ForgetsDelayReasons,
+        Bug::HidesOverruledOutcomes,
+        Bug::HidesCompensation,
+        Bug::HidesDisplacement,
+        Bug::RemovesLiveJobsAsDead,
+        Bug::ReadsApplyLimits,
+        Bug::RunsNowForAnyReason,
+        Bug::NeverEndsSleeps,
+        Bug::DropsHistory,
+    ];
+    assert_found(Part::Random, 300, &bugs.map(|bug| (bug, "The last calls")));
 }
