@@ -171,6 +171,11 @@ impl Known {
             && (self.attempts.0 > 0 || !self.steps.is_empty() || self.successor.is_some())
     }
 
+    /// The reply to an update from the attempt that holds it.
+    pub(super) const fn hold(&self) -> Hold {
+        if self.is_cancelling || self.marks.is_compensating { Hold::Cancelled } else { Hold::Held }
+    }
+
     /// Updates what an outcome changes besides the job's place.
     fn record_outcome(&mut self, end: &End) {
         if let End::Failed { error, .. }
@@ -414,8 +419,7 @@ impl Model {
             }
             return Ok(());
         }
-        let is_marked = job.is_cancelling || job.marks.is_compensating;
-        expect("the reply", reply, if is_marked { Hold::Cancelled } else { Hold::Held })?;
+        expect("the reply", reply, job.hold())?;
         if update.renews {
             job.place = Place::Running { fence, lease: span.after(caller.lease) };
             job.progress = update.progress.or(job.progress);

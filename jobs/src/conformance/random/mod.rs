@@ -285,9 +285,13 @@ impl Test {
         self.note(format!("renew {starts:?}"));
         let start = self.rt.now();
         let held = self.done(self.store.renew(&self.info, starts.clone()).await);
+        self.check(expect("the number of replies", held.len(), starts.len()));
+        let reply = |(is_held, start): (bool, &Start)| {
+            if is_held { self.model.jobs[&start.id].hold() } else { Hold::Lost }
+        };
+        let replies = held.into_iter().zip(&starts).map(reply).collect();
         let updates: Vec<_> = starts.into_iter().map(Update::new).collect();
-        let reply = |is_held| if is_held { Hold::Held } else { Hold::Lost };
-        self.updated(&updates, held.into_iter().map(reply).collect(), &self.info.clone(), start);
+        self.updated(&updates, replies, &self.info.clone(), start);
     }
 
     fn updated(
