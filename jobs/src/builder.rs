@@ -103,9 +103,27 @@ impl<T, C> JobQueueBuilder<T, C> {
         self
     }
 
-    /// Sets the number of dead jobs at which new jobs are rejected. Dead jobs are never dropped. Default: 10,000.
+    /// Sets the number of dead jobs at which new jobs are rejected. Default: 10,000, or no limit if dead jobs are removed
+    /// [by age](Self::remove_dead_after) or [by number](Self::remove_dead_above).
     pub const fn max_dead(mut self, jobs: u64) -> Self {
-        self.settings.max_dead = jobs;
+        self.settings.max_dead = Some(jobs);
+        self
+    }
+
+    /// [Removes](JobQueue::remove) jobs that have been dead for this long. Default: they stay until you retry or remove them.
+    ///
+    /// Instances that run workers check this every 5 s. Dead jobs then no longer make the queue reject pushes, unless you also
+    /// set [`max_dead`](Self::max_dead) or [`max_dead_per_group`](Self::max_dead_per_group).
+    #[doc(alias("retention", "prune"))]
+    pub const fn remove_dead_after(mut self, time: Duration) -> Self {
+        self.settings.remove_dead_after = Some(time);
+        self
+    }
+
+    /// Keeps this many dead jobs, and removes the oldest of any more. Otherwise like
+    /// [`remove_dead_after`](Self::remove_dead_after), with which it can be combined. Default: all are kept.
+    pub const fn remove_dead_above(mut self, jobs: u64) -> Self {
+        self.settings.remove_dead_above = Some(jobs);
         self
     }
 
@@ -325,7 +343,7 @@ impl<T, C> JobQueueBuilder<T, C> {
         let info = QueueInfo {
             lease: settings.lease,
             max_jobs: settings.max_jobs,
-            max_dead: settings.max_dead,
+            max_dead: settings.dead_limit(),
             max_remembered: settings.max_remembered,
             max_result_bytes: settings.max_result_bytes,
             group_limits: settings.group_limits(),

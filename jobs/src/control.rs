@@ -109,6 +109,23 @@ impl<T> JobQueue<T> {
         Ok(self.shared.control(Command::Restart(vec![id.to_owned()])).await? > 0)
     }
 
+    /// Makes a delayed job due now. Returns `false` if there is no delayed job with this id.
+    ///
+    /// This ends a backoff, a snooze, a [sleep](crate::JobExt::sleep) or the delay of a push. The job keeps its attempts, its
+    /// steps and its place in its key, and pauses and caps still apply. For many jobs, use [`select`](Self::select).
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Repair`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the job may or may not have been made due.
+    #[doc(alias("promote", "wake"))]
+    pub async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
+        self.shared.run_now(id).await
+    }
+
     /// Stops all instances from starting jobs until the queue is [resumed](Self::resume), even across restarts. Running jobs
     /// finish, and pushes are still accepted. Returns `false` if the queue was already paused.
     ///
@@ -159,6 +176,12 @@ impl Shared {
         self.wake_waiters(ids.iter().map(String::as_str));
         self.add(cancelled as u64, |stats| &mut stats.cancelled);
         Ok(cancelled)
+    }
+
+    pub(crate) async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
+        self.features.require(Feature::Repair)?;
+        let is_possible = check_name("id", id).is_ok();
+        Ok(is_possible && self.control(Command::RunNow(vec![id.to_owned()], None)).await? > 0)
     }
 
     pub(crate) async fn control(&self, command: Command) -> Result<usize, StoreError> {

@@ -33,6 +33,7 @@ mod queue;
 mod run;
 #[cfg(feature = "schedule")]
 mod schedule;
+mod select;
 mod settings;
 mod stats;
 mod status;
@@ -63,6 +64,7 @@ pub use queue::JobQueue;
 pub use run::{Receipt, Run, RunReport, RunSummary, Step, WorkerError};
 #[cfg(feature = "schedule")]
 pub use schedule::{Overlap, Schedule, ScheduleBuilder};
+pub use select::{ErrorCount, ErrorSummary, Selection};
 pub use stats::JobStats;
 pub use status::{JobStatus, StepStatus, SucceededJob};
 pub use store::{DelayReason, GroupStatus, JobState, MemoryStore, Priority};

@@ -59,6 +59,8 @@ events! {
         tracing::error!(target: "mtaio::jobs", queue, job, error, "the on_dead hook failed");
     fn progress_unsupported(queue: &str) =>
         tracing::warn!(target: "mtaio::jobs", queue, "progress is discarded because the job store doesn't support it");
+    fn dead_removed(queue: &str, jobs: usize) =>
+        tracing::info!(target: "mtaio::jobs", queue, jobs, "dead jobs were removed because they were too old or too many");
     fn push_rejected(queue: &str, error: &StoreError) =>
         tracing::warn!(target: "mtaio::jobs", queue, error = %error, "a push was rejected because the queue or the disk is full");
     fn store_failed(queue: &str, error: &StoreError) =>

@@ -10,7 +10,7 @@ use crate::dead_hook::DeadHook;
 use crate::observed::Observed;
 use crate::run::Session;
 use crate::settings::{Features, Settings};
-use crate::store::{Counts, DeadJob, JobStore, QueueInfo, StoreError};
+use crate::store::{Command, Counts, DeadJob, JobStore, QueueInfo, StoreError, StoreFuture};
 use crate::waiters::Poller;
 use crate::{JobQueueBuilder, JobStats, Push, Run};
 
@@ -194,7 +194,8 @@ impl<T> JobQueue<T> {
         Ok(removed > 0)
     }
 
-    /// Removes all jobs that are currently dead. Returns how many there were.
+    /// Removes all jobs that are currently dead. Returns how many there were. To remove only some, use
+    /// [`select`](Self::select).
     ///
     /// # Errors
     ///
@@ -204,8 +205,7 @@ impl<T> JobQueue<T> {
     ///
     /// If the future is dropped, some jobs may have been removed.
     pub async fn remove_all_dead(&self) -> Result<usize, StoreError> {
-        let Shared { store, info, .. } = &*self.shared;
-        self.shared.each_dead_page(|ids| store.remove(info, ids)).await
+        self.shared.each_dead_page(|ids| self.shared.remove_dead(ids)).await
     }
 }
 
@@ -220,18 +220,27 @@ impl Shared {
         Ok(self.store.repeat(&self.info, vec![id.to_owned()]).await? > 0)
     }
 
+    /// Removes jobs that were just seen to be dead. If the store can, it spares those that were retried since.
+    pub(crate) fn remove_dead(&self, ids: Vec<String>) -> StoreFuture<'_, usize> {
+        if self.features.lifecycle {
+            self.store.control(&self.info, Command::RemoveDead(ids))
+        } else {
+            self.store.remove(&self.info, ids)
+        }
+    }
+
     /// Calls `change` with the ids of all jobs that are currently dead, one page at a time.
     async fn each_dead_page<'a>(
         &'a self,
-        change: impl Fn(Vec<String>) -> crate::store::StoreFuture<'a, usize>,
+        change: impl Fn(Vec<String>) -> StoreFuture<'a, usize>,
     ) -> Result<usize, StoreError> {
-        const PAGE: usize = 100;
+        const PAGE: u64 = 100;
         let mut changed = 0;
         let mut after = 0;
         // Jobs that die again in the meantime are not included.
         let mut left = self.store.counts(&self.info).await?.dead;
         while left > 0 {
-            let page = self.store.dead(&self.info, after, PAGE).await?;
+            let page = self.store.dead(&self.info, after, left.min(PAGE) as usize).await?;
             let Some(last) = page.last() else { break };
             after = last.number;
             left = left.saturating_sub(page.len() as u64);

@@ -11,6 +11,9 @@ use crate::validate::check_not_zero;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
+/// Out of any queue's reach, and still exact in the arithmetic of every store.
+const NO_LIMIT: u64 = 1_000_000_000_000;
+
 /// The setters of [`JobQueueBuilder`](crate::JobQueueBuilder) document the fields.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -25,7 +28,10 @@ pub(crate) struct Settings {
     pub(crate) cancel_grace: Duration,
     pub(crate) compensate_on_cancel: bool,
     pub(crate) max_jobs: u64,
-    pub(crate) max_dead: u64,
+    /// `None` unless it was set: see [`Self::dead_limit`].
+    pub(crate) max_dead: Option<u64>,
+    pub(crate) remove_dead_after: Option<Duration>,
+    pub(crate) remove_dead_above: Option<u64>,
     pub(crate) max_size: usize,
     pub(crate) max_remembered: u64,
     pub(crate) remember: Duration,
@@ -56,7 +62,9 @@ impl Default for Settings {
             cancel_grace: Duration::from_secs(5),
             compensate_on_cancel: false,
             max_jobs: 1_000_000,
-            max_dead: 10_000,
+            max_dead: None,
+            remove_dead_after: None,
+            remove_dead_above: None,
             max_size: 256 << 10,
             max_remembered: 1_000_000,
             remember: 24 * HOUR,
@@ -79,7 +87,7 @@ impl Settings {
         let counts = [
             ("max_attempts", Some(self.max_attempts.into())),
             ("max_jobs", Some(self.max_jobs)),
-            ("max_dead", Some(self.max_dead)),
+            ("max_dead", self.max_dead),
             ("max_size", Some(self.max_size as u64)),
             ("max_result_size", Some(self.max_result_size as u64)),
             ("max_steps", Some(self.max_steps as u64)),
@@ -100,7 +108,19 @@ impl Settings {
             let value = self.max_result_bytes.to_string();
             return Err(ConfigError::new("max_result_bytes", value, "`max_result_size` or more"));
         }
+        self.validate_retention()?;
         self.validate_rate()
+    }
+
+    fn validate_retention(&self) -> Result<(), ConfigError> {
+        check_not_zero("remove_dead_after", self.remove_dead_after)?;
+        match self.remove_dead_above.zip(self.max_dead) {
+            // The queue would stay full.
+            Some((kept, max_dead)) if kept >= max_dead => {
+                Err(ConfigError::new("remove_dead_above", kept.to_string(), "less than `max_dead`"))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn validate_rate(&self) -> Result<(), ConfigError> {
@@ -139,6 +159,10 @@ impl Settings {
             ("max_steps", self.max_steps != default.max_steps),
             ("max_step_bytes", self.max_step_bytes != default.max_step_bytes),
         ];
+        let retention = [
+            ("remove_dead_after", self.remove_dead_after.is_some()),
+            ("remove_dead_above", self.remove_dead_above.is_some()),
+        ];
         let no_groups = "a store that supports groups, priorities and caps";
         for (fields, is_supported, expected) in [
             (&control[..], features.control, "a store that supports job status and control"),
@@ -150,6 +174,7 @@ impl Settings {
                 features.steps && features.lifecycle,
                 "a store that supports durable steps and compensation",
             ),
+            (&retention, features.repair, "a store that records the times of death of jobs"),
         ] {
             if let Some((field, _)) = fields.iter().find(|(_, is_set)| *is_set && !is_supported) {
                 return Err(ConfigError::new(field, "set for a store that lacks it", expected));
@@ -165,6 +190,15 @@ impl Settings {
             ("max_jobs_per_group", self.groups.max_jobs_per_group),
             ("max_dead_per_group", self.groups.max_dead_per_group),
         ]
+    }
+
+    pub(crate) const fn removes_dead(&self) -> bool {
+        self.remove_dead_after.is_some() || self.remove_dead_above.is_some()
+    }
+
+    /// The number of dead jobs at which pushes are rejected.
+    pub(crate) fn dead_limit(&self) -> u64 {
+        self.max_dead.unwrap_or(if self.removes_dead() { NO_LIMIT } else { 10_000 })
     }
 
     pub(crate) fn group_limits(&self) -> GroupLimits {

@@ -23,6 +23,9 @@ pub struct JobStats {
     pub failed: u64,
     /// Jobs that became dead jobs in this process.
     pub given_up: u64,
+    /// Dead jobs that this process removed because of their [age](crate::JobQueueBuilder::remove_dead_after) or
+    /// [number](crate::JobQueueBuilder::remove_dead_above).
+    pub dead_removed: u64,
     /// Attempts in this process that ended with a snooze or a durable sleep.
     pub snoozed: u64,
     /// Jobs that this process cancelled, wherever they were running.
@@ -82,6 +85,11 @@ impl Stats for JobStats {
                 ("mtaio_jobs_succeeded_total", "Jobs that succeeded.", self.succeeded),
                 ("mtaio_jobs_failed_total", "Attempts that failed and are retried.", self.failed),
                 ("mtaio_jobs_given_up_total", "Jobs that became dead jobs.", self.given_up),
+                (
+                    "mtaio_jobs_dead_removed_total",
+                    "Dead jobs removed by age or number.",
+                    self.dead_removed,
+                ),
                 ("mtaio_jobs_snoozed_total", "Attempts that snoozed or slept.", self.snoozed),
                 ("mtaio_jobs_cancelled_total", "Jobs that were cancelled.", self.cancelled),
                 ("mtaio_jobs_given_back_total", "Jobs released at shutdown.", self.given_back),

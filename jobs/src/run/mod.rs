@@ -10,6 +10,7 @@ mod pool;
 mod priorities;
 mod renewal;
 mod report;
+mod retention;
 mod running;
 mod session;
 mod sleep;

@@ -1,17 +1,19 @@
 //! Starts the keeper of a run or a pipeline, and lets it outlive them.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 use mtaio_runtime::{Ambient, RuntimeExt, Task};
 
 use super::keeper::{Keeper, Until};
 use super::link::Link;
 use super::pool::Member;
 use super::report::RunReport;
+use super::retention::Retention;
 use crate::queue::Shared;
 
 /// Keeps a [`Keeper`] running. Dropping it signals that the run has ended.
@@ -24,12 +26,26 @@ impl Session {
         member: Option<Member>,
     ) -> (Arc<Self>, Detached<RunReport>) {
         let link = Arc::new(Link::new(member));
-        let keeper = Keeper::new(shared, &link, until).run();
+        let keeper = with_retention(Arc::clone(shared), Keeper::new(shared, &link, until), until);
         let name = format!("jobs {}", shared.info.name);
         let spawn = || shared.info.rt.spawn_named(name, keeper);
         let keeper = Ambient::current().without_deadline().enter(spawn);
         (Arc::new(Self(link)), Detached(Some(keeper)))
     }
+}
+
+/// Runs the keeper, and removes dead jobs for as long as it works.
+async fn with_retention(queue: Arc<Shared>, keeper: Keeper, until: Until) -> RunReport {
+    let (mut keeping, mut retention) = (pin!(keeper.run()), Retention::new(&queue));
+    let report = match select(keeping.as_mut(), pin!(retention.keep_removing())).await {
+        Either::Left((report, _)) => report,
+        Either::Right(((), keeping)) => keeping.await,
+    };
+    // A run that ends by itself may always be over before the first check.
+    if until != Until::Stopped {
+        retention.remove_due().await;
+    }
+    report
 }
 
 impl Drop for Session {

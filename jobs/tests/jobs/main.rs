@@ -7,6 +7,7 @@ mod common;
 
 mod admin;
 mod attempts;
+mod bulk;
 mod call_sites;
 mod chaos;
 mod clock;
@@ -42,6 +43,7 @@ mod proxy;
 mod pushes;
 mod recover;
 mod rejected;
+mod retention;
 mod runs;
 mod scenarios;
 mod schedules;

@@ -1,0 +1,102 @@
+//! Groups jobs by their last error.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::scan::Scan;
+use crate::store::{JobRecord, StoreError};
+
+/// How many jobs a summary reads: twice the default `max_dead`.
+const MAX_SCANNED: usize = 20_000;
+
+/// How many patterns a summary has.
+const MAX_PATTERNS: usize = 100;
+
+/// The maximum length of a pattern in bytes. It has to fit in a URL.
+const MAX_PATTERN_LEN: usize = 500;
+
+/// After one of these words, a number from 400 to 599 is a status code.
+const BEFORE_STATUS_CODE: [&str; 8] =
+    ["status", "code", "http", "smtp", "error", "returned", "responded", "replied"];
+
+/// The errors of some jobs. See [`Selection::errors`](super::Selection::errors).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ErrorSummary {
+    /// The 100 most frequent errors, starting with the most frequent.
+    pub errors: Vec<ErrorCount>,
+    /// How many jobs have a rarer error, or none.
+    pub others: usize,
+    /// Whether there were too many jobs to read them all, so that the counts are lower bounds.
+    pub is_truncated: bool,
+}
+
+/// The jobs whose last errors differ only in ids and numbers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ErrorCount {
+    /// The first 500 bytes of the message, with `*` for each word that has a digit or an `@`. Status codes, as in `HTTP 503`,
+    /// are kept. Pass it to [`error_pattern`](super::Selection::error_pattern), but don't store it: later releases may fold
+    /// messages differently.
+    pub pattern: String,
+    /// How many jobs have it.
+    pub count: usize,
+    /// The id of the first of them.
+    pub example_id: String,
+    /// That job's error.
+    pub example: String,
+}
+
+pub(super) async fn summarize(mut scan: Scan<'_>) -> Result<ErrorSummary, StoreError> {
+    let (mut counts, mut total) = (BTreeMap::new(), 0);
+    while scan.scanned < MAX_SCANNED {
+        let Some(jobs) = scan.next_page().await? else { break };
+        total += jobs.len();
+        jobs.into_iter().for_each(|job| count(job, &mut counts));
+    }
+    let mut errors: Vec<ErrorCount> = counts.into_values().collect();
+    errors.sort_by_key(|error| Reverse(error.count));
+    errors.truncate(MAX_PATTERNS);
+    let others = total - errors.iter().map(|error| error.count).sum::<usize>();
+    Ok(ErrorSummary { errors, others, is_truncated: !scan.is_over() })
+}
+
+fn count(job: JobRecord, counts: &mut BTreeMap<String, ErrorCount>) {
+    let Some(example) = job.last_error else { return };
+    let pattern = pattern_of(&example);
+    let entry = counts.entry(pattern.clone());
+    entry.or_insert(ErrorCount { pattern, count: 0, example_id: job.id, example }).count += 1;
+}
+
+/// Folds the parts of a message that differ from job to job.
+pub(super) fn pattern_of(message: &str) -> String {
+    let (mut pattern, mut previous, mut rest) = (String::new(), "", message);
+    while let Some(start) = rest.find(char::is_alphanumeric) {
+        let (gap, tail) = rest.split_at(start);
+        let word = first_word(tail);
+        let varies = word.contains(|char: char| char.is_ascii_digit() || char == '@');
+        pattern.push_str(gap);
+        pattern.push_str(if varies && !is_status_code(previous, word) { "*" } else { word });
+        // Skipping the words that vary lets `HTTP/1.1 503` keep its code.
+        if !varies || is_status_code(previous, word) {
+            previous = word;
+        }
+        rest = &tail[word.len()..];
+    }
+    pattern.push_str(rest);
+    while pattern.len() > MAX_PATTERN_LEN {
+        pattern.pop();
+    }
+    pattern
+}
+
+/// A word may have punctuation inside, as UUIDs, host names and mail addresses do.
+fn first_word(text: &str) -> &str {
+    let end = text.find(|char: char| !char.is_alphanumeric() && !"-_.@+".contains(char));
+    text[..end.unwrap_or(text.len())].trim_end_matches(|char: char| !char.is_alphanumeric())
+}
+
+fn is_status_code(previous: &str, word: &str) -> bool {
+    word.parse().is_ok_and(|code: u16| (400..600).contains(&code))
+        && BEFORE_STATUS_CODE.iter().any(|before| previous.eq_ignore_ascii_case(before))
+}
