@@ -35,6 +35,8 @@ pages! {
     #[cfg(not(doctest))] web "Browsers and Node"
     // The examples on these pages are run by the crates that they describe.
     #[cfg(not(doctest))] jobs "Jobs"
+    #[cfg(not(doctest))] jobs_features "Job features"
+    #[cfg(not(doctest))] jobs_schedules "Job schedules"
     #[cfg(not(doctest))] durable_steps "Durable steps"
     #[cfg(not(doctest))] jobs_admin "Job admin"
     #[cfg(not(doctest))] jobs_operations "Job operations"

@@ -82,6 +82,14 @@ struct Readme;
 #[doc = include_str!("../../docs/jobs.md")]
 struct Guide;
 
+#[cfg(all(doctest, feature = "file"))]
+#[doc = include_str!("../../docs/jobs_features.md")]
+struct FeaturesGuide;
+
+#[cfg(all(doctest, feature = "file", feature = "schedule"))]
+#[doc = include_str!("../../docs/jobs_schedules.md")]
+struct SchedulesGuide;
+
 #[cfg(all(doctest, feature = "testing"))]
 #[doc = include_str!("../../docs/durable_steps.md")]
 struct StepsGuide;
