@@ -57,6 +57,7 @@ $sql$;
       set local lock_timeout = '2s';
       perform pg_advisory_xact_lock('mtaio.queue'::regclass::oid::int, hashtext(encode(name, 'hex'))) from mtaio.queue;
       perform set_config('lock_timeout', wait_ms::text, true);
+{preparations}
 {alterations}
       execute $sql$
 

@@ -10,7 +10,7 @@ use crate::error::PostgresError;
 /// The schema version that this release installs and needs. Any change to the SQL raises it.
 ///
 /// A schema also serves older clients, down to `oldest_client` in `sql/routines/common.sql`.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 /// The current routines, in an order in which they can be created. Each migration replaces all of them.
 const ROUTINES: &[&str] = &[
@@ -22,6 +22,7 @@ const ROUTINES: &[&str] = &[
     include_str!("../sql/routines/jobs/groups.sql"),
     include_str!("../sql/routines/jobs/transitions.sql"),
     include_str!("../sql/routines/jobs/push.sql"),
+    include_str!("../sql/routines/jobs/successors.sql"),
     include_str!("../sql/routines/jobs/inbox.sql"),
     include_str!("../sql/routines/jobs/timers.sql"),
     include_str!("../sql/routines/jobs/take.sql"),
@@ -38,6 +39,9 @@ struct Step {
     version: u32,
     /// Creates new objects, before the routines. It must not block any query.
     create: &'static [&'static str],
+    /// Slow changes to tables that only the stores' calls use. It runs before the `alter` of any step, even an earlier one,
+    /// so that users' transactions don't wait for it. It is retried with them.
+    prepare: &'static str,
     /// Changes existing objects, after the routines. It is retried if a lock isn't available.
     alter: &'static str,
 }
@@ -49,12 +53,20 @@ const STEPS: &[Step] = &[
             include_str!("../sql/tables/1/node.sql"),
             include_str!("../sql/tables/1/jobs.sql"),
         ],
+        prepare: "",
         alter: include_str!("../sql/tables/1/alter.sql"),
     },
     Step {
         version: 2,
         create: &[include_str!("../sql/tables/2/create.sql")],
+        prepare: "",
         alter: include_str!("../sql/tables/2/alter.sql"),
+    },
+    Step {
+        version: 3,
+        create: &[include_str!("../sql/tables/3/create.sql")],
+        prepare: include_str!("../sql/tables/3/prepare.sql"),
+        alter: include_str!("../sql/tables/3/alter.sql"),
     },
 ];
 
@@ -128,6 +140,7 @@ impl Schema {
         let script = include_str!("../sql/migrate.sql")
             .replace("{latest}", &VERSION.to_string())
             .replace("{additions}", &missing_steps(|step| step.create.join("\n")))
+            .replace("{preparations}", &missing_steps(|step| step.prepare.to_owned()))
             .replace("{alterations}", &missing_steps(|step| step.alter.to_owned()))
             .replace("{routines}", &ROUTINES.join("\n"))
             .replace("{view}", include_str!("../sql/view.sql"));
@@ -143,12 +156,9 @@ impl Schema {
 
 /// Returns the PL/pgSQL that runs one part of each step that the database lacks.
 fn missing_steps(part: fn(&Step) -> String) -> String {
-    let guarded = STEPS.iter().map(|step| {
-        format!(
-            "if installed < {} then execute $sql$\n\n{}\n$sql$; end if;\n",
-            step.version,
-            part(step)
-        )
+    let parts = STEPS.iter().map(|step| (step.version, part(step)));
+    let guarded = parts.filter(|(_, sql)| !sql.is_empty()).map(|(version, sql)| {
+        format!("if installed < {version} then execute $sql$\n\n{sql}\n$sql$; end if;\n")
     });
     guarded.collect()
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use mtaio_jobs::store::{
-    self, Counts, DeadJob, GroupStatus, Hold, JobRecord, JobState, Priority, Pushed, StoreError,
-    StoredStep,
+    self, Counts, DeadJob, DelayReason, GroupStatus, Hold, JobRecord, JobState, Priority, Pushed,
+    StoreError, StoredStep,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -95,6 +95,12 @@ impl From<Full> for StoreError {
 }
 
 #[derive(Deserialize)]
+pub(super) struct Take {
+    pub(super) jobs: Vec<Started>,
+    pub(super) overruled: Vec<(u64, HoldReply)>,
+}
+
+#[derive(Deserialize)]
 pub(super) struct Started {
     id: Text,
     fence: u64,
@@ -106,6 +112,11 @@ pub(super) struct Started {
     age: Micros,
     error: Option<Text>,
     was_interrupted: bool,
+    was_postponed: Option<bool>,
+    is_compensating: bool,
+    is_displaced: bool,
+    is_woken: bool,
+    history: Option<Bytes>,
     payload: Bytes,
     attributes: Bytes,
     steps: Option<Vec<Step>>,
@@ -119,6 +130,11 @@ impl From<Started> for store::Started {
         started.age = job.age.into();
         started.last_error = job.error.map(|error| error.0);
         started.was_interrupted = job.was_interrupted;
+        started.was_postponed = job.was_postponed;
+        started.is_cancelled = job.is_compensating;
+        started.is_displaced = job.is_displaced;
+        started.is_woken = job.is_woken;
+        started.history = job.history.unwrap_or_default().0;
         started.pushed_at = SystemTime::UNIX_EPOCH.checked_add(job.pushed_at.into());
         started.attributes = job.attributes.0;
         started.group = group(job.group_name);
@@ -134,6 +150,8 @@ pub(super) enum HoldReply {
     Held,
     Cancelled,
     Lost,
+    Finished,
+    Finishing,
 }
 
 impl From<HoldReply> for Hold {
@@ -142,6 +160,8 @@ impl From<HoldReply> for Hold {
             HoldReply::Held => Self::Held,
             HoldReply::Cancelled => Self::Cancelled,
             HoldReply::Lost => Self::Lost,
+            HoldReply::Finished => Self::Finished,
+            HoldReply::Finishing => Self::Finishing,
         }
     }
 }
@@ -162,16 +182,20 @@ pub(super) struct Record {
     attempts: u64,
     age: Micros,
     due_in: Option<Micros>,
+    delay_reason: Option<Reason>,
+    dead_for: Option<Micros>,
     running_for: Option<Micros>,
     dead_number: Option<u64>,
     progress: Option<u32>,
     error: Option<Text>,
     is_cancelling: bool,
+    is_displaced: bool,
     has_successor: bool,
     is_result_evicted: bool,
     payload: Option<Bytes>,
     attributes: Option<Bytes>,
     steps: Option<Vec<Step>>,
+    history: Option<Bytes>,
     result: Option<Bytes>,
 }
 
@@ -184,14 +208,18 @@ impl From<Record> for JobRecord {
         record.attempts = attempts(job.attempts);
         record.age = Some(job.age.into());
         record.due_in = job.due_in.map(Into::into);
+        record.delay_reason = job.delay_reason.map(Into::into);
+        record.dead_for = job.dead_for.map(Into::into);
         record.running_for = job.running_for.map(Into::into);
         record.progress = job.progress;
         record.last_error = job.error.map(|error| error.0);
         record.is_cancelling = job.is_cancelling;
+        record.is_displaced = job.is_displaced;
         record.has_successor = job.has_successor;
         record.payload = job.payload.map(|payload| payload.0);
         record.attributes = job.attributes.unwrap_or_default().0;
         record.steps = steps(job.steps);
+        record.history = job.history.unwrap_or_default().0;
         record.result = job.result.map(|result| result.0);
         record.is_result_evicted = job.is_result_evicted;
         record
@@ -254,6 +282,26 @@ impl From<State> for JobState {
             State::Dead => Self::Dead,
             State::Succeeded => Self::Succeeded,
             State::Cancelled => Self::Cancelled,
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Reason {
+    Scheduled,
+    AwaitingRetry,
+    Snoozed,
+    Sleeping,
+}
+
+impl From<Reason> for DelayReason {
+    fn from(reason: Reason) -> Self {
+        match reason {
+            Reason::Scheduled => Self::Scheduled,
+            Reason::AwaitingRetry => Self::AwaitingRetry,
+            Reason::Snoozed => Self::Snoozed,
+            Reason::Sleeping => Self::Sleeping,
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use mtaio_jobs::store::{
-    Command, End, Ended, Filter, GroupQuery, JobState, NewJob, Priority, QueueInfo, StoreError,
-    Update,
+    Command, DelayReason, End, Ended, Filter, GroupQuery, JobState, NewJob, Priority, QueueInfo,
+    StoreError, Update,
 };
 use serde_json::{Value, json};
 
@@ -17,7 +17,8 @@ const MAX_NUMBER: u64 = i64::MAX as u64 / 4;
 /// A `jsonb` value has at most 256 MiB, and a byte takes two hex digits.
 const MAX_JOB_SIZE: usize = 64 << 20;
 
-/// The queue's name and settings, which are part of every request.
+/// The queue's name and the settings that the server stores, which are part of every request. Pushes share a call if
+/// these are equal, so a value that holds for one call only belongs to that request.
 pub(super) fn queue(queue: &QueueInfo) -> Value {
     let limits = queue.group_limits();
     let rate = limits.rate_per_group;
@@ -89,13 +90,23 @@ impl Request {
         Self::write("push").with("jobs", Value::from_iter(jobs)).with_ids(ids)
     }
 
-    pub(super) fn take(ended: &[Ended], limit: usize) -> Result<Self, StoreError> {
+    pub(super) fn take(
+        queue: &QueueInfo,
+        ended: &[Ended],
+        limit: usize,
+    ) -> Result<Self, StoreError> {
         let outcomes = ended.iter().map(outcome).collect::<Result<Value, _>>()?;
+        let quotas = [Priority::Low, Priority::Normal, Priority::High]
+            .map(|priority| queue.overdue_quota(priority).map(number));
         let request = if ended.is_empty() { Self::read("take") } else { Self::write("take") };
-        Ok(request.with("outcomes", outcomes).with("limit", page_size(limit)))
+        Ok(request
+            .with("outcomes", outcomes)
+            .with("limit", page_size(limit))
+            .with("overdue_quotas", quotas.as_slice())
+            .with("wants_overruled", true))
     }
 
-    pub(super) fn update(updates: &[Update]) -> Self {
+    pub(super) fn update(queue: &QueueInfo, updates: &[Update]) -> Self {
         let updates = updates.iter().map(|update| {
             let steps = update.steps.iter();
             let steps =
@@ -106,10 +117,13 @@ impl Request {
                 "renews": update.renews,
                 "progress": update.progress.map(|millionths| millionths.min(1_000_000)),
                 "steps": Value::from_iter(steps),
+                "is_last": update.is_last,
             })
         });
         // An update that stores anything writes, even when it is retried.
-        Self::read("update").with("updates", Value::from_iter(updates))
+        Self::read("update")
+            .with("updates", Value::from_iter(updates))
+            .with("compensates", queue.compensates())
     }
 
     pub(super) fn retry(ids: &[String]) -> Self {
@@ -120,18 +134,26 @@ impl Request {
         Self::write("remove").with_ids(ids)
     }
 
-    pub(super) fn control(command: &Command) -> Result<Self, StoreError> {
+    pub(super) fn control(queue: &QueueInfo, command: &Command) -> Result<Self, StoreError> {
         let on_group = |op, name| Self::write(op).with("group_name", hex(name));
         Ok(match command {
             Command::Pause => Self::write("pause"),
             Command::Resume => Self::write("resume"),
-            Command::Cancel(ids) => Self::write("cancel").with_ids(ids),
+            Command::Cancel(ids) => {
+                Self::write("cancel").with_ids(ids).with("compensates", queue.compensates())
+            }
             Command::Restart(ids) => Self::write("restart").with_ids(ids),
             Command::PauseGroup(name) => on_group("pause_group", name),
             Command::DelayGroup(name, delay) => {
                 on_group("delay_group", name).with("delay", micros(*delay))
             }
             Command::ResumeGroup(name) => on_group("resume_group", name),
+            Command::Displace(ids) => Self::write("displace").with_ids(ids),
+            Command::RemoveDead(ids) => Self::write("remove_dead").with_ids(ids),
+            Command::RunNow(ids, reason) => {
+                let reason = reason.map(reason_name).transpose()?;
+                Self::write("run_now").with_ids(ids).with("reason", reason)
+            }
             _ => return Err(unknown("command")),
         })
     }
@@ -213,7 +235,8 @@ fn outcome(Ended { start, end }: &Ended) -> Result<Value, StoreError> {
         End::Succeeded { result, .. } => ("succeeded", None, None, Some(result)),
         End::Failed { retry_after, error, .. } => ("failed", Some(*retry_after), Some(error), None),
         End::Postponed { delay, reason, .. } => ("postponed", Some(*delay), Some(reason), None),
-        End::Snoozed { delay, .. } => ("snoozed", Some(*delay), None, None),
+        End::Snoozed { delay, is_sleep: true, .. } => ("sleeping", Some(*delay), None, None),
+        End::Snoozed { delay, .. } => ("snoozing", Some(*delay), None, None),
         End::GivenUp { error, .. } => ("dead", None, Some(error), None),
         End::GivenBack => ("released", None, None, None),
         _ => return Err(unknown("outcome")),
@@ -225,7 +248,18 @@ fn outcome(Ended { start, end }: &Ended) -> Result<Value, StoreError> {
         "delay": delay.map(micros),
         "error": error.map(hex),
         "result": result.map(hex),
+        "history": Some(end.history()).filter(|history| !history.is_empty()).map(hex),
     }))
+}
+
+fn reason_name(reason: DelayReason) -> Result<&'static str, StoreError> {
+    Ok(match reason {
+        DelayReason::Scheduled => "scheduled",
+        DelayReason::AwaitingRetry => "awaiting_retry",
+        DelayReason::Snoozed => "snoozed",
+        DelayReason::Sleeping => "sleeping",
+        _ => return Err(unknown("reason for a delay")),
+    })
 }
 
 const fn state_name(state: JobState) -> Option<&'static str> {

@@ -11,7 +11,7 @@ use mtaio_jobs::store::{
 };
 use serde::de::DeserializeOwned;
 
-use super::reply::{Group, HoldReply, Page, Record, Started};
+use super::reply::{Group, HoldReply, Page, Record, Take};
 use super::request::Request;
 use super::{PostgresJobs, pushes};
 
@@ -30,7 +30,14 @@ impl PostgresJobs {
 
 impl JobStore for PostgresJobs {
     fn supports(&self, feature: Feature) -> bool {
-        matches!(feature, Feature::Control | Feature::Groups | Feature::Steps)
+        matches!(
+            feature,
+            Feature::Control
+                | Feature::Groups
+                | Feature::Steps
+                | Feature::Lifecycle
+                | Feature::Repair
+        )
     }
 
     fn storage_location(&self) -> Option<String> {
@@ -65,9 +72,11 @@ impl JobStore for PostgresJobs {
         most: usize,
     ) -> StoreFuture<'a, Taken> {
         Box::pin(async move {
-            let request = Request::take(&ended, most)?;
-            let reply = self.client.call::<Vec<Started>>(queue, request).await?;
-            let mut taken = Taken::new(convert(reply.value), reply.summary.counts());
+            let request = Request::take(queue, &ended, most)?;
+            let reply = self.client.call::<Take>(queue, request).await?;
+            let mut taken = Taken::new(convert(reply.value.jobs), reply.summary.counts());
+            let overruled = reply.value.overruled.into_iter();
+            taken.overruled = overruled.map(|(fence, reason)| (fence, reason.into())).collect();
             taken.next_due = reply.summary.next_due();
             taken.version = reply.summary.version;
             Ok(taken)
@@ -95,7 +104,7 @@ impl JobStore for PostgresJobs {
         updates: Vec<Update>,
     ) -> StoreFuture<'a, Vec<Hold>> {
         Box::pin(async move {
-            self.value::<Vec<HoldReply>>(queue, Request::update(&updates)).await.map(convert)
+            self.value::<Vec<HoldReply>>(queue, Request::update(queue, &updates)).await.map(convert)
         })
     }
 
@@ -170,7 +179,7 @@ impl JobStore for PostgresJobs {
     }
 
     fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize> {
-        Box::pin(async move { self.value(queue, Request::control(&command)?).await })
+        Box::pin(async move { self.value(queue, Request::control(queue, &command)?).await })
     }
 
     fn groups<'a>(

@@ -19,9 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) fn later_release(schema: &Schema, version: u32, oldest_client: u32) -> String {
     let mut script = schema.migration_sql();
     for (text, today, later) in [
-        ("installed >= ", 2, version),
-        ("require_version(", 2, version),
-        ("stable as 'select ", 2, version),
+        ("installed >= ", 3, version),
+        ("require_version(", 3, version),
+        ("stable as 'select ", 3, version),
         ("oldest_client constant int := ", 1, oldest_client),
     ] {
         assert_eq!(script.matches(&format!("{text}{today}")).count(), 1, "{text}");
@@ -84,7 +84,7 @@ async fn instances_migrate_concurrently_at_every_isolation_level() -> anyhow::Re
             client.batch_execute(&format!("set default_transaction_isolation = '{level}'")).await?;
         }
         try_join_all(clients.iter_mut().map(|client| schema.migrate(client))).await?;
-        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "2");
+        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "3");
     }
     Ok(())
 }
@@ -99,12 +99,12 @@ async fn the_script_runs_in_psql_and_a_schema_that_no_longer_serves_us_is_reject
     let mut connection = sqlx_pool(&server.url(), 1).acquire().await?;
     schema.migrate(&mut connection).await?;
 
-    server.sql(&later_release(&schema, 7, 3));
+    server.sql(&later_release(&schema, 7, 4));
     let error = schema.migrate(&mut connection).await.expect_err("the schema is newer");
-    assert!(matches!(error, PostgresError::Newer { found: 7, supported: 2, .. }), "{error:?}");
+    assert!(matches!(error, PostgresError::Newer { found: 7, supported: 3, .. }), "{error:?}");
     assert_eq!(
         error.to_string(),
-        "the PostgreSQL schema has version 7, expected 2: use a newer release"
+        "the PostgreSQL schema has version 7, expected 3: use a newer release"
     );
     Ok(())
 }
@@ -118,7 +118,7 @@ async fn a_later_release_replaces_the_routines_and_we_keep_working() -> anyhow::
     let store = store.build(&rt)?;
     store.migrate().await?;
     let mut client = pool.get().await?;
-    let later = later_release(&schema, 3, 2).replace("'the queue is full:", "'fixed:");
+    let later = later_release(&schema, 4, 3).replace("'the queue is full:", "'fixed:");
     // An open transaction that has pushed doesn't hold up a change to the routines.
     let queue = JobQueue::<u32>::builder("jobs").max_jobs(3).build(&rt, store.clone())?;
     let mut tx = client.transaction().await?;
@@ -150,7 +150,7 @@ async fn a_migrated_schema_equals_a_new_one_and_keeps_its_owner() -> anyhow::Res
     let store = PostgresJobs::builder(deadpool(&server.url_as("app"), 1)).timeout(PATIENCE);
     let queue = JobQueue::<u32>::builder("jobs").build(&rt, store.build(&rt)?)?;
     let error = queue.counts().await.expect_err("the schema is old").to_string();
-    assert!(error.contains("is missing or older than version 2: call `migrate`"), "{error}");
+    assert!(error.contains("is missing or older than version 3: call `migrate`"), "{error}");
 
     // A superuser's migration tool runs it, and gets its settings back.
     let script = Schema::default().migration_sql();

@@ -30,23 +30,24 @@ create or replace function mtaio._dispatch(inout q mtaio.queue_state, request js
 language plpgsql as $$
 declare
   op constant text := request->>'op';
+  compensates constant boolean := (request->'compensates')::boolean is true;
   done record;
 begin
   case op
     when 'push' then
       done := mtaio._push(q, request->'jobs');
     when 'take' then
-      if request->'outcomes' <> '[]' then
-        q := mtaio._end_attempts(q, array(
-          select o from jsonb_populate_recordset(null::mtaio.job_outcome, request->'outcomes') o));
-      end if;
-      done := mtaio._take(q, (request->'limit')::bigint);
+      done := mtaio._end_and_take(q, request);
     when 'update' then
-      done := mtaio._update(q, request->'updates');
+      done := mtaio._update(q, request->'updates', compensates);
     when 'retry', 'restart' then
       done := mtaio._retry(q, ids, op = 'restart');
-    when 'cancel', 'remove' then
-      done := mtaio._cancel(q, ids, op = 'remove');
+    when 'cancel', 'remove', 'remove_dead' then
+      done := mtaio._cancel(q, ids, op, compensates);
+    when 'run_now' then
+      done := mtaio._run_now(q, ids, request->>'reason', false);
+    when 'displace' then
+      done := mtaio._run_now(q, ids, 'awaiting_retry', true);
     when 'pause', 'resume' then
       done := mtaio._pause(q, op = 'pause');
     when 'pause_group', 'delay_group', 'resume_group' then

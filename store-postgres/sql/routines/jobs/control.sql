@@ -1,4 +1,4 @@
--- What an operator does: retry, remove, cancel and pause. Each function replies with how many things it changed.
+-- What an operator does: retry, remove, cancel, run now and pause. Each function replies with how many things it changed.
 
 -- Returns the jobs with these ids that have not ended, each once, in the order of the ids.
 create or replace function mtaio._live_jobs(q mtaio.queue_state, ids bytea[]) returns mtaio.job[] language plpgsql as $$
@@ -20,6 +20,7 @@ begin
     continue when j.state <> 'dead';
     j.attempts := 0;
     j.place := null;
+    j.is_displaced := false;
     if starts_over then
       delete from mtaio.job_step where body = j.body;
       j.has_steps := false;
@@ -32,34 +33,68 @@ begin
 end $$;
 
 -- Cancels or removes jobs. A running job is only marked, and keeps its key and its slot until its attempt ends.
-create or replace function mtaio._cancel(inout q mtaio.queue_state, ids bytea[], removes boolean, out reply json)
-language plpgsql as $$
+create or replace function mtaio._cancel(
+  inout q mtaio.queue_state, ids bytea[], op text, caller_compensates boolean, out reply json
+) language plpgsql as $$
 declare
+  removes constant boolean := op <> 'cancel';
   j mtaio.job;
-  jobs mtaio.job[] := '{}';
+  marked mtaio.job[] := '{}';
+  due mtaio.job[] := '{}';
+  ended mtaio.job[] := '{}';
   changed int := 0;
 begin
   foreach j in array mtaio._live_jobs(q, ids) loop
-    continue when mtaio._shown_state(j) = 'cancelled';
-    if (j.successor).id is not null then
-      delete from mtaio.job_body where number = (j.successor).body;
-      j.successor := null;
-    end if;
+    continue when mtaio._shown_state(j) = 'cancelled' or op = 'remove_dead' and j.state <> 'dead';
+    j := mtaio._drop_successor(j);
+    j.compensates := j.compensates or caller_compensates;
     changed := changed + (removes or j.is_removed or not j.is_cancelling)::int;
-    if j.state <> 'running' then
-      jobs := jobs || j;
-      continue;
-    end if;
-    update mtaio.job set successor = null, is_cancelling = true, is_removed = is_removed or removes
-      where queue = q.queue and id = j.id;
-    if removes then
-      update mtaio.job_attempt set status = 'revoked' where ctid = (
-        select ctid from mtaio.job_attempt where queue = q.queue and fence = j.fence and status = 'open'
-        for update skip locked);
+    if j.state = 'running' then
+      j.is_cancelling := true;
+      j.is_removed := j.is_removed or removes;
+      j.turn := null;
+      marked := marked || j;
+      if removes then
+        perform mtaio._revoke(j);
+      end if;
+    elsif j.is_compensating and not removes then
+      marked := marked || j;
+    elsif removes or not (j.compensates and j.has_steps) then
+      ended := ended || j;
+    elsif j.state = 'waiting' then
+      marked := marked || mtaio._compensating(j);
+    else
+      j.place := case when j.state <> 'dead' then j.place end;
+      due := due || mtaio._compensating(j);
     end if;
   end loop;
-  q := mtaio._cancel_jobs(q, jobs);
+  -- Ending a job changes the next one of its key, so the others are stored first.
+  q := mtaio._put_jobs(q, marked);
+  q := mtaio._enqueue(q, due);
+  q := mtaio._cancel_jobs(q, ended);
   reply := to_json(changed);
+end $$;
+
+-- Makes jobs due that are delayed for a reason, or for any if it is null.
+create or replace function mtaio._run_now(
+  inout q mtaio.queue_state, ids bytea[], only_reason text, displaces boolean, out reply json
+) language plpgsql as $$
+declare
+  j mtaio.job;
+  reason text;
+  jobs mtaio.job[] := '{}';
+begin
+  foreach j in array mtaio._live_jobs(q, ids) loop
+    continue when j.state <> 'delayed' or j.at <= q.now or displaces and j.is_compensating;
+    reason := mtaio._delay_reason(j);
+    continue when only_reason is not null and reason is distinct from only_reason;
+    j.at := q.now;
+    j.is_displaced := j.is_displaced or displaces;
+    j.is_woken := j.is_woken or coalesce(reason = 'sleeping', j.has_steps);
+    jobs := jobs || j;
+  end loop;
+  q := mtaio._enqueue_or_park(q, jobs, null);
+  reply := to_json(cardinality(jobs));
 end $$;
 
 create or replace function mtaio._pause(inout q mtaio.queue_state, pauses boolean, out reply json) language plpgsql as $$

@@ -1,38 +1,50 @@
--- New jobs: deduplication, limits, replacements and successors.
+-- New jobs: deduplication and limits.
 
--- Stores jobs under distinct ids that are free, or whose jobs have ended.
-create or replace function mtaio._insert_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[]) language plpgsql as $$
-declare
-  n mtaio.new_job;
-  j mtaio.job;
-  delayed mtaio.job[] := '{}';
-  due mtaio.job[] := '{}';
-  inbox_numbers bigint[] := '{}';
-  parked mtaio.job[] := '{}';
-  ready mtaio.job[] := '{}';
+-- Returns the row of a new job, which has no number yet. It is delayed until the time at which it joins its key.
+create or replace function mtaio._new_row(queue_id int, n mtaio.new_job, anchor bigint, out j mtaio.job) language plpgsql as $$
 begin
-  if cardinality(pushes) = 0 then
-    return;
-  end if;
-  j.queue := q.queue;
+  j.queue := queue_id;
+  j.id := n.id;
   j.state := 'delayed';
+  j.at := greatest(n.due_at, n.arrived_at);
+  j.key := n.key;
+  j.group_name := n.group_name;
+  j.priority := n.priority;
+  j.body := n.body;
+  j.size := n.size;
+  j.pushed_at := n.pushed_at;
+  j.anchor := anchor;
+  j.remember := n.remember;
   j.attempts := 0;
   j.has_steps := false;
   j.is_cancelling := false;
   j.is_removed := false;
   j.is_result_evicted := false;
+  j.compensates := false;
+  j.is_compensating := false;
+  j.is_displaced := false;
+  j.is_woken := false;
+end $$;
+
+-- Stores jobs under distinct ids that are free, or whose jobs have ended. `anchors` are those that they have inherited.
+create or replace function mtaio._insert_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[], anchors bigint[])
+language plpgsql as $$
+declare
+  i int := 0;
+  n mtaio.new_job;
+  j mtaio.job;
+  delayed mtaio.job[] := '{}';
+  due mtaio.job[] := '{}';
+  inbox_numbers bigint[] := '{}';
+begin
+  if cardinality(pushes) = 0 then
+    return;
+  end if;
   foreach n in array pushes loop
+    i := i + 1;
     q.clock := q.clock + 1;
+    j := mtaio._new_row(q.queue, n, anchors[i]);
     j.number := q.clock;
-    j.id := n.id;
-    j.key := n.key;
-    j.group_name := n.group_name;
-    j.priority := n.priority;
-    j.body := n.body;
-    j.size := n.size;
-    j.pushed_at := n.pushed_at;
-    j.remember := n.remember;
-    j.at := greatest(n.due_at, n.arrived_at);
     if n.due_at > n.arrived_at then
       delayed := delayed || j;
     else
@@ -41,13 +53,22 @@ begin
     end if;
   end loop;
   q := mtaio._put_jobs(q, delayed);
+  q := mtaio._enqueue_or_park(q, due, inbox_numbers);
+end $$;
 
-  -- A job must not overtake an earlier one of its key that is still in the inbox, or is due but still delayed. It is
-  -- parked among the delayed jobs instead, which join their keys in the order of their times.
+-- Makes jobs wait that are due. A job must not overtake an earlier one of its key that is still in the inbox, or is due
+-- but still delayed. It is parked among the delayed jobs instead, which join their keys in the order of their times.
+create or replace function mtaio._enqueue_or_park(inout q mtaio.queue_state, due mtaio.job[], inbox_numbers bigint[])
+language plpgsql as $$
+declare
+  j mtaio.job;
+  parked mtaio.job[] := '{}';
+  ready mtaio.job[] := '{}';
+begin
   if q.backlog > 0 or q.first_due <= q.now then
     for i in 1 .. cardinality(due) loop
       j := due[i];
-      if j.key is not null and mtaio._has_earlier_job(q, j, inbox_numbers[i]) then
+      if j.key is not null and j.place is null and mtaio._has_earlier_job(q, j, inbox_numbers[i]) then
         parked := parked || j;
       else
         ready := ready || j;
@@ -110,32 +131,6 @@ begin
   return null;
 end $$;
 
--- Makes `n` replace `j`, which is waiting, delayed or running, or makes it the successor of `j`.
-create or replace function mtaio._replace(inout q mtaio.queue_state, j mtaio.job, n mtaio.new_job) language plpgsql as $$
-declare
-  has_started boolean := j.state = 'running' or j.attempts > 0 or j.has_steps or (j.successor).id is not null;
-  inherited bigint := case when has_started then (j.successor).pushed_at else j.pushed_at end;
-begin
-  if inherited is not null then
-    n.pushed_at := inherited;
-    n.due_at := least(n.due_at, inherited + n.max_postponement);
-  end if;
-  if has_started then
-    delete from mtaio.job_body where number = (j.successor).body;
-    update mtaio.job set successor = n where queue = q.queue and id = j.id;
-  -- A job that is due has its position in its key, even if it is still parked behind a backlog.
-  elsif (j.state = 'waiting' or j.at <= q.now) and n.due_at <= q.now
-    and (j.key, j.group_name, j.priority) is not distinct from (n.key, n.group_name, n.priority)
-  then
-    delete from mtaio.job_body where number = j.body;
-    update mtaio.job set body = n.body, size = n.size, remember = n.remember, error = null, progress = null
-      where queue = q.queue and id = j.id;
-  else
-    q := mtaio._cancel_jobs(q, array[j]);
-    q := mtaio._insert_jobs(q, array[n]);
-  end if;
-end $$;
-
 -- Pushes jobs in order. Returns {"is_new", "state"} or {"full"} for each, or null after a rejected job of the same caller.
 -- Limits don't apply to jobs from the inbox, whose transactions have committed.
 create or replace function mtaio._push_jobs(inout q mtaio.queue_state, pushes mtaio.new_job[], out results json[])
@@ -152,8 +147,14 @@ declare
   accepted_groups bytea[] := '{}';
   has_group_limit boolean := q.max_jobs_per_group is not null;
   earlier mtaio.new_job;
+  -- A later push time shows that the clock was set back. Following it would stop the ages of new jobs.
+  horizon constant bigint := q.now + 1000000;
+  last_push bigint;
 begin
   results := '{}';
+  if q.last_forgotten_push > horizon then
+    q.last_forgotten_push := null;
+  end if;
   for entry in
     select n_, row_number() over (partition by (n_).id order by i) > 1 as is_repeated,
       (select job from mtaio.job where queue = q.queue and id = (n_).id) as holder
@@ -167,7 +168,7 @@ begin
       continue;
     end if;
     if n.replaces and (entry.is_repeated or holder.id is not null) then
-      q := mtaio._insert_jobs(q, accepted);
+      q := mtaio._insert_jobs(q, accepted, null);
       accepted := '{}';
       accepted_ids := '{}';
       accepted_groups := '{}';
@@ -183,6 +184,12 @@ begin
       if n.replaces and holder.id is not null then
         continue when not exists(select from mtaio.job_body where number = n.body);
       end if;
+    end if;
+
+    -- The idempotency keys of steps depend on the push time, so it exceeds those of all earlier jobs with this id.
+    last_push := greatest(holder.pushed_at, (holder.successor).pushed_at, q.last_forgotten_push);
+    if last_push between n.pushed_at and horizon then
+      n.pushed_at := last_push + 1;
     end if;
 
     if earlier.id is not null or not n.replaces and mtaio._is_known(holder, q.now) then
@@ -219,7 +226,7 @@ begin
     accepted := accepted || n;
     accepted_ids := accepted_ids || n.id;
   end loop;
-  q := mtaio._insert_jobs(q, accepted);
+  q := mtaio._insert_jobs(q, accepted, null);
 end $$;
 
 -- Reads a job of a request, whose due time is either `due_at` or `delay` from now, and gives it a body number.

@@ -19,6 +19,12 @@ create or replace function mtaio._shown_state(j mtaio.job) returns mtaio.job_sta
   select case when j.is_removed and (j.successor).id is null then 'cancelled' else j.state end
 $$;
 
+-- Returns why a delayed job is delayed, or null if an older release didn't say. Only a job that has waited has `since`.
+create or replace function mtaio._delay_reason(j mtaio.job) returns text language plpgsql immutable as $$
+begin
+  return case when j.since is null then 'scheduled' else j.delay_reason end;
+end $$;
+
 create or replace function mtaio._steps(body_number bigint) returns json language plpgsql as $$
 begin
   return (select json_agg(step) from (select name, value from mtaio.job_step where body = body_number) step);
@@ -41,16 +47,20 @@ begin
     'attempts', j.attempts,
     'age', q.now - j.pushed_at,
     'due_in', case when state = 'delayed' then j.at - q.now end,
+    'delay_reason', case when state = 'delayed' then mtaio._delay_reason(j) end,
+    'dead_for', case when state = 'dead' then q.now - j.since end,
     'running_for', case when state = 'running' then q.now - j.since end,
     'dead_number', case when state = 'dead' then j.at end,
     'progress', j.progress,
     'error', j.error,
-    'is_cancelling', state = 'running' and j.is_cancelling,
+    'is_cancelling', state <= 'dead' and j.is_cancelling,
+    'is_displaced', state <= 'dead' and j.is_displaced,
     'has_successor', (j.successor).id is not null,
     'is_result_evicted', j.is_result_evicted,
     'payload', content.payload,
     'attributes', content.attributes,
     'steps', case when content.number is not null and j.has_steps then mtaio._steps(j.body) end,
+    'history', case when is_full and state <= 'dead' then j.history end,
     'result', case when is_full then j.result end);
 end $$;
 

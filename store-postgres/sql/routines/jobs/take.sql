@@ -30,8 +30,36 @@ begin
     order by share.running + chosen.k, chosen.k, share.turn);
 end $$;
 
--- Starts attempts for up to `wanted` jobs, and returns them.
-create or replace function mtaio._take(inout q mtaio.queue_state, wanted bigint, out reply json) language plpgsql as $$
+-- The call `take`. Older clients don't ask which outcomes were overruled, and get only the jobs.
+create or replace function mtaio._end_and_take(inout q mtaio.queue_state, request jsonb, out reply json) language plpgsql as $$
+declare
+  quotas constant jsonb := request->'overdue_quotas';
+  outcomes mtaio.job_outcome[];
+  histories bytea[];
+  overruled json[] := '{}';
+  done record;
+begin
+  if request->'outcomes' <> '[]' then
+    select array_agg(jsonb_populate_record(null::mtaio.job_outcome, value)), array_agg((value->>'history')::bytea)
+      into outcomes, histories from jsonb_array_elements(request->'outcomes');
+    done := mtaio._end_attempts(q, outcomes, histories);
+    q := done.q;
+    overruled := done.overruled;
+  end if;
+  if q.result_bytes > q.max_result_bytes then
+    q := mtaio._evict_results(q);
+  end if;
+  done := mtaio._take(q, (request->'limit')::bigint, array[quotas->>0, quotas->>1, quotas->>2]::bigint[]);
+  q := done.q;
+  reply := case
+    when (request->'wants_overruled')::boolean then json_build_object('jobs', done.reply, 'overruled', overruled)
+    else done.reply
+  end;
+end $$;
+
+-- Starts attempts for up to `wanted` jobs, and returns them. `quotas` limit how many of each priority overtake a higher one.
+create or replace function mtaio._take(inout q mtaio.queue_state, wanted bigint, quotas bigint[], out reply json)
+language plpgsql as $$
 declare
   -- A reply must be complete long before any timeout.
   bytes_left bigint := 4096 * mtaio._batch_size();
@@ -39,6 +67,7 @@ declare
   groups mtaio.job_group[];
   candidates int;
   chosen int;
+  overtakes boolean;
   chosen_groups mtaio.job_group[];
   j mtaio.job;
   batch mtaio.job[];
@@ -51,17 +80,21 @@ begin
     rounds_left := rounds_left - 1;
     candidates := 0;
     for p in reverse 3 .. 1 loop
-      continue when q.eligible[p] = 0;
+      continue when q.eligible[p] = 0 or candidates > 0 and quotas[p] = 0;
       groups := mtaio._next_groups(q, p, case when candidates = 0 then wanted else 1 end);
       continue when cardinality(groups) = 0;
       continue when candidates > 0 and q.now - mtaio._ready_since(groups[1], p) < q.max_priority_wait;
       if candidates = 0 or q.served[p] < q.served[chosen] then
         chosen := p;
         chosen_groups := groups;
+        overtakes := candidates > 0;
       end if;
       candidates := candidates + 1;
     end loop;
     exit when candidates = 0;
+    if overtakes then
+      quotas[chosen] := quotas[chosen] - 1;
+    end if;
 
     -- Priorities that compete take turns job by job.
     batch := '{}';
@@ -77,7 +110,7 @@ begin
       j.fence := q.fence;
       j.attempts := j.attempts + 1;
       batch := batch || j;
-      bytes_left := bytes_left - j.size;
+      bytes_left := bytes_left - j.size - coalesce(length(j.history), 0);
       exit when bytes_left <= 0;
     end loop;
     if cardinality(batch) = 0 then
@@ -95,13 +128,14 @@ begin
   into reply, unusable from (
     select id, fence, attempts, key, group_name, priority, pushed_at, q.now - pushed_at as age, error,
       were_interrupted[ordinality] as was_interrupted, content.payload, content.attributes,
+      was_postponed, is_compensating, is_displaced, is_woken, history,
       case when has_steps then mtaio._steps(body) end as steps
     from unnest(taken) with ordinality
     left join lateral (select payload, attributes from mtaio.job_body where job_body.number = body limit 1) content on true
     order by ordinality
   ) started;
   if unusable is not null then
-    q := mtaio._end_attempts(q, unusable);
+    q := (mtaio._end_attempts(q, unusable, null)).q;
   end if;
 end $$;
 
@@ -110,5 +144,6 @@ create or replace function mtaio._start_attempts(inout q mtaio.queue_state, jobs
 begin
   q := mtaio._put_jobs(q, jobs);
   q.first_lease := least(q.first_lease, q.now + q.lease);
-  insert into mtaio.job_attempt (queue, fence, id) select queue, fence, id from unnest(jobs);
+  insert into mtaio.job_attempt (queue, fence, id, status)
+    select queue, fence, id, case when fence = revoked_fence then 'revoked' else 'open' end from unnest(jobs);
 end $$;

@@ -1,4 +1,4 @@
--- What happens with time: leases expire, jobs become due, and ids and results are forgotten. Calls do this on their way.
+-- What happens with time: leases expire, jobs become due, and ids are forgotten. Calls do this on their way.
 
 create or replace function mtaio._advance(inout q mtaio.queue_state) language plpgsql as $$
 declare
@@ -6,10 +6,10 @@ declare
 begin
   q := mtaio._advance_groups(q);
   if q.first_lease <= q.now then
-    q := mtaio._end_attempts(q, array(
+    q := (mtaio._end_attempts(q, array(
       select row(id, fence, 'expired', null, null, null)::mtaio.job_outcome from mtaio.job
       where queue = q.queue and state = 'running' and at between q.first_lease and q.now
-      order by at, number limit mtaio._batch_size()));
+      order by at, number limit mtaio._batch_size()), null)).q;
   end if;
   if q.first_due <= q.now then
     due_until := mtaio._due_until(q);
@@ -28,7 +28,7 @@ begin
   return (select at from mtaio.job where queue = q.queue and state = in_state and at >= bound order by at limit 1);
 end $$;
 
--- Deletes the ended jobs whose time is over, and those closest to it if there are too many. Likewise for results.
+-- Deletes the ended jobs whose time is over, and those closest to it if there are too many.
 create or replace function mtaio._forget(inout q mtaio.queue_state) language plpgsql as $$
 declare
   -- More than a call can end.
@@ -39,10 +39,10 @@ begin
   if q.first_forget <= q.now or q.remembered > q.max_remembered then
     for entry in
       select * from (
-        (select ctid, at, number, length(result) as result_bytes from mtaio.job
+        (select ctid, at, number, pushed_at, length(result) as result_bytes from mtaio.job
           where queue = q.queue and state = 'succeeded' and at >= q.first_forget order by at, number)
         union all
-        (select ctid, at, number, length(result) from mtaio.job
+        (select ctid, at, number, pushed_at, length(result) from mtaio.job
           where queue = q.queue and state = 'cancelled' and at >= q.first_forget order by at, number)
       ) ended order by at, number limit max_rows
     loop
@@ -50,6 +50,7 @@ begin
       exit when entry.at > q.now and q.remembered <= q.max_remembered;
       doomed := doomed || entry.ctid;
       q.remembered := q.remembered - 1;
+      q.last_forgotten_push := greatest(q.last_forgotten_push, entry.pushed_at);
       q.result_bytes := q.result_bytes - coalesce(entry.result_bytes, 0);
     end loop;
     delete from mtaio.job where ctid = any(doomed);
@@ -57,21 +58,25 @@ begin
       q.first_forget := null;
     end if;
   end if;
+end $$;
 
-  if q.result_bytes > q.max_result_bytes then
-    doomed := '{}';
-    for entry in
-      select ctid, at, length(result) as result_bytes from mtaio.job
-      where queue = q.queue and result is not null and at >= greatest(q.first_result, q.first_forget)
-      order by at, number limit max_rows
-    loop
-      q.first_result := entry.at;
-      exit when q.result_bytes <= q.max_result_bytes;
-      doomed := doomed || entry.ctid;
-      q.result_bytes := q.result_bytes - entry.result_bytes;
-    end loop;
-    update mtaio.job set result = null, is_result_evicted = true where ctid = any(doomed);
-  end if;
+-- Deletes the results that are closest to being forgotten, until the others fit.
+create or replace function mtaio._evict_results(inout q mtaio.queue_state) language plpgsql as $$
+declare
+  entry record;
+  doomed tid[] := '{}';
+begin
+  for entry in
+    select ctid, at, length(result) as result_bytes from mtaio.job
+    where queue = q.queue and result is not null and at >= greatest(q.first_result, q.first_forget)
+    order by at, number limit 4 * mtaio._batch_size()
+  loop
+    q.first_result := entry.at;
+    exit when q.result_bytes <= q.max_result_bytes;
+    doomed := doomed || entry.ctid;
+    q.result_bytes := q.result_bytes - entry.result_bytes;
+  end loop;
+  update mtaio.job set result = null, is_result_evicted = true where ctid = any(doomed);
 end $$;
 
 -- Raises the lower bounds to the first live rows, so that the next call needn't look, or needn't look far.

@@ -93,16 +93,34 @@ declare
   entry record;
   j mtaio.job;
   waiting mtaio.job[] := '{}';
+  predecessor bytea;
+  predecessors bytea[] := '{}';
+  places bigint[] := '{}';
 begin
   for entry in
     select j_, case when (j_).key is not null and (j_).place is null then
         row_number() over (partition by (j_).key order by i) > 1 or (
           select state < 'dead' from mtaio.job
           where queue = q.queue and key = (j_).key and place is not null order by place desc limit 1)
-      end as is_key_busy
+      end as is_key_busy,
+      -- The jobs whose successors were due in the key before this one.
+      case when (j_).key is not null and (j_).place is null then nullif(array(
+        select id from mtaio.job
+        where queue = q.queue and key = (j_).key and successor_joins_at <= q.now
+          and (successor_joins_at, (successor).body) < (case when (j_).state = 'delayed' then (j_).at else q.now end, (j_).body)
+        order by successor_joins_at), '{}')
+      end as predecessors
     from (select unnest(jobs) as j_, generate_subscripts(jobs, 1) as i) numbered
     order by i
   loop
+    if entry.predecessors is not null then
+      foreach predecessor in array entry.predecessors loop
+        continue when predecessor = any(predecessors);
+        q.clock := q.clock + 1;
+        predecessors := predecessors || predecessor;
+        places := places || q.clock;
+      end loop;
+    end if;
     j := entry.j_;
     q.clock := q.clock + 1;
     j.state := 'waiting';
@@ -113,6 +131,11 @@ begin
     waiting := waiting || j;
   end loop;
   q := mtaio._put_jobs(q, waiting);
+  -- This comes last, since a predecessor may be one of the jobs.
+  for i in 1 .. cardinality(predecessors) loop
+    update mtaio.job set successor_place = places[i], successor_joins_at = null
+      where queue = q.queue and id = predecessors[i] and (successor).id is not null;
+  end loop;
 end $$;
 
 -- Stores jobs whose `state` was just changed to anything but running, with all that follows: the next job of the key
@@ -126,8 +149,8 @@ declare
   moved mtaio.job[] := '{}';
   bodies bigint[] := '{}';
   with_steps bigint[] := '{}';
-  successor mtaio.new_job;
-  successors mtaio.new_job[] := '{}';
+  predecessors mtaio.job[] := '{}';
+  passes_key boolean;
 begin
   for entry in
     select j_, case when (j_).state >= 'dead' and (j_).place is not null then (
@@ -140,11 +163,12 @@ begin
     q.clock := q.clock + 1;
     j.turn := null;
     j.pending := null;
+    passes_key := (entry.next_of_key).id is not null;
     if j.state >= 'dead' and (j.successor).id is not null then
-      successor := j.successor;
-      successor.arrived_at := q.now;
-      successor.inbox_number := null;
-      successors := successors || successor;
+      if j.successor_place is null then
+        predecessors := predecessors || j;
+        j.successor_joins_at := null;
+      end if;
       j.state := 'cancelled';
     end if;
 
@@ -154,19 +178,25 @@ begin
       j.since := q.now;
     elsif j.state = 'dead' then
       j.at := q.clock;
+      j.since := q.now;
     elsif j.state > 'dead' then
       j.at := q.now + j.remember;
       j.fence := null;
       j.error := null;
       j.progress := null;
+      j.history := null;
       bodies := bodies || j.body;
       if j.has_steps then
         with_steps := with_steps || j.body;
       end if;
+      if j.successor_place is not null then
+        passes_key := passes_key and (entry.next_of_key).place < j.successor_place;
+        j := mtaio._placed_successor(q, j, not passes_key);
+      end if;
     end if;
     moved := moved || j;
 
-    if (entry.next_of_key).id is not null then
+    if passes_key then
       j := entry.next_of_key;
       j.turn := q.clock;
       j.since := q.now;
@@ -181,7 +211,20 @@ begin
   if cardinality(with_steps) > 0 then
     delete from mtaio.job_step where body = any(with_steps);
   end if;
-  q := mtaio._insert_jobs(q, successors);
+  if cardinality(predecessors) > 0 then
+    q := mtaio._push_successors(q, predecessors);
+  end if;
+end $$;
+
+-- Returns a cancelled job as it starts to compensate. The caller has to make it wait.
+create or replace function mtaio._compensating(inout j mtaio.job) language plpgsql as $$
+begin
+  j.is_cancelling := true;
+  j.is_compensating := true;
+  j.is_displaced := false;
+  j.is_woken := false;
+  j.attempts := 0;
+  j.fence := null;
 end $$;
 
 -- Ends jobs that are not running, and have no successors, as cancelled.
