@@ -142,7 +142,7 @@ impl Schema {
             .replace("{additions}", &missing_steps(|step| step.create.join("\n")))
             .replace("{preparations}", &missing_steps(|step| step.prepare.to_owned()))
             .replace("{alterations}", &missing_steps(|step| step.alter.to_owned()))
-            .replace("{routines}", &ROUTINES.join("\n"))
+            .replace("{routines}", &without_comments(&ROUTINES.join("\n")))
             .replace("{view}", include_str!("../sql/view.sql"));
         self.qualify(&script).replace("{name}", &self.name)
     }
@@ -156,9 +156,14 @@ impl Schema {
 
 /// Returns the PL/pgSQL that runs one part of each step that the database lacks.
 fn missing_steps(part: fn(&Step) -> String) -> String {
-    let parts = STEPS.iter().map(|step| (step.version, part(step)));
+    let parts = STEPS.iter().map(|step| (step.version, without_comments(&part(step))));
     let guarded = parts.filter(|(_, sql)| !sql.is_empty()).map(|(version, sql)| {
         format!("if installed < {version} then execute $sql$\n\n{sql}\n$sql$; end if;\n")
     });
     guarded.collect()
+}
+
+/// Drops the comments between statements. That keeps the script within the 128 KiB that Linux allows for `psql -c`.
+fn without_comments(sql: &str) -> String {
+    sql.split_inclusive('\n').filter(|line| !line.starts_with("--")).collect()
 }

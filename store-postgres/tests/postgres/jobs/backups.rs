@@ -162,7 +162,9 @@ async fn a_dump_of_version_1_migrates_and_opens_whole() -> anyhow::Result<()> {
     let setup = Setup::of(&server, Schema::default());
     // A claim lasts at most a year.
     setup.sql("update mtaio.lease set ends_at = mtaio.now_micros() + ttl, delete_at = mtaio.now_micros() + ttl");
-    let everything = "select * from mtaio.jobs where queue = 'jobs' order by id";
+    let everything = "
+        select queue, id, state, key, group_name, priority, attempts, pushed_at, run_at, progress, last_error, payload, result
+        from mtaio.jobs where queue = 'jobs' order by id";
     let before = setup.sql(everything);
     setup.store.migrate().await?;
     assert_eq!(setup.sql(everything), before);

@@ -1,42 +1,26 @@
 //! Finishing a job inside the user's transaction.
 
-use futures_channel::{mpsc, oneshot};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use futures_channel::mpsc;
 use futures_util::StreamExt;
-use mtaio::{GiveUp, RuntimeExt, Task};
-use mtaio_jobs::{Job, JobExt, JobQueue, JobState};
+use mtaio::{GiveUp, RuntimeExt};
+use mtaio_jobs::{DelayReason, FailedJob, Job, JobExt, JobQueue, JobState};
 use mtaio_postgres::{FinishError, PostgresError};
 
-use super::{Setup, ms, until};
+use super::attempts::{Attempts, fail};
+use super::{Setup, builder, ms, until};
 
-/// Workers whose attempts the test carries out by hand.
-struct Attempts {
-    started: mpsc::UnboundedReceiver<(Job<u32>, End)>,
-    _workers: Task<()>,
-}
-
-type End = oneshot::Sender<anyhow::Result<()>>;
-
-impl Attempts {
-    fn start(setup: &Setup<'_>, queue: &JobQueue<u32>) -> Self {
-        let (queue, (sender, started)) = (queue.clone(), mpsc::unbounded());
-        let workers = setup.rt.spawn(async move {
-            let run = queue.run(2, async |job: Job<u32>| {
-                let (end, outcome) = oneshot::channel();
-                sender.unbounded_send((job, end)).expect("the test listens");
-                outcome.await?
-            });
-            drop(run.await);
-        });
-        Self { started, _workers: workers }
-    }
-
-    async fn next(&mut self) -> (Job<u32>, End) {
-        self.started.next().await.expect("the workers run")
-    }
-}
-
-fn fail(end: End, error: anyhow::Error) {
-    end.send(Err(error)).expect("the attempt waits");
+/// Returns a queue, and how often its `on_dead` hook was called.
+fn counting_deaths(setup: &Setup<'_>, max_attempts: u32) -> (JobQueue<u32>, Arc<AtomicU32>) {
+    let deaths = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&deaths);
+    let hook = move |_: FailedJob<u32>| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        async { anyhow::Ok(()) }
+    };
+    (setup.build(builder().max_attempts(max_attempts).on_dead(hook)), deaths)
 }
 
 #[tokio::test]
@@ -73,9 +57,9 @@ async fn an_outcome_waits_for_the_open_transaction() -> anyhow::Result<()> {
         let (job, end) = attempts.next().await;
         let mut tx = setup.pool.begin().await?;
         store.finish_in(&mut tx, &queue, &job).await?;
-        fail(end, GiveUp::new("no").into());
+        fail(end, job.snooze(ms(3_600_000)).into());
 
-        let is_pending = async || setup.rows("job where (pending).kind = 'dead'") == 1;
+        let is_pending = async || setup.rows("job where (pending).kind = 'snoozing'") == 1;
         until(&setup.rt, "the outcome has arrived", is_pending).await;
         setup.rt.sleep(ms(250)).await;
         assert_eq!(queue.status(id).await?.state, JobState::Running);
@@ -86,16 +70,22 @@ async fn an_outcome_waits_for_the_open_transaction() -> anyhow::Result<()> {
         } else {
             tx.rollback().await?;
         }
+        let state = if commits { JobState::Succeeded } else { JobState::Delayed };
+        let has_ended = async || queue.status(id).await.is_ok_and(|status| status.state == state);
+        until(&setup.rt, "the attempt has ended", has_ended).await;
+        if !commits {
+            let status = queue.status(id).await?;
+            assert_eq!(
+                (status.delay_reason, status.history.len()),
+                (Some(DelayReason::Snoozed), 1)
+            );
+            queue.remove(id).await?;
+        }
         let (next, end) = attempts.next().await;
         assert_eq!(*next, 2);
         end.send(Ok(())).expect("the attempt waits");
-        let status = queue.status(id).await?;
-        let expected =
-            if commits { (JobState::Succeeded, None) } else { (JobState::Dead, Some("no")) };
-        assert_eq!((status.state, status.last_error.as_deref()), expected);
         queue.wait(next.id()).await?.into_result()?;
     }
-    queue.remove("rolled back").await?;
     assert_eq!((setup.rows("job_body"), setup.rows("job_attempt")), (0, 0));
     Ok(())
 }
@@ -157,5 +147,96 @@ async fn removing_a_job_after_its_commit_does_not_undo_its_success() -> anyhow::
     let has_ended = async || queue.counts().await.is_ok_and(|counts| counts.running == 0);
     until(&setup.rt, "the attempt has ended", has_ended).await;
     assert_eq!(queue.status("a").await?.state, JobState::Succeeded);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_failure_after_the_commit_counts_as_a_success_and_calls_no_hook() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    for max_attempts in [1, 2] {
+        let (queue, deaths) = counting_deaths(&setup, max_attempts);
+        queue.push(&1).id(max_attempts).await?;
+        let run = queue.run(1, async |job: Job<u32>| {
+            let mut tx = setup.pool.begin().await?;
+            setup.store.finish_in(&mut tx, &queue, &job).await?;
+            tx.commit().await?;
+            Err::<(), _>(anyhow::anyhow!("too late"))
+        });
+        let (report, stats) = (run.until_idle().await.into_result()?, queue.stats());
+        assert_eq!((report.succeeded, report.failed, report.given_up), (1, 0, 0));
+        assert_eq!((stats.succeeded, stats.failed, stats.given_up), (1, 0, 0));
+        assert_eq!(deaths.load(Ordering::Relaxed), 0);
+        assert_eq!(queue.status(max_attempts).await?.state, JobState::Succeeded);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_hook_waits_for_the_open_transaction() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let (queue, deaths) = counting_deaths(&setup, 1);
+    let mut attempts = Attempts::start(&setup, &queue);
+    for (id, state, calls) in [("commit", JobState::Succeeded, 0), ("rollback", JobState::Dead, 1)]
+    {
+        queue.push(&1).id(id).await?;
+        let (job, end) = attempts.next().await;
+        let mut tx = setup.pool.begin().await?;
+        setup.store.finish_in(&mut tx, &queue, &job).await?;
+        fail(end, GiveUp::new("no").into());
+        setup.rt.sleep(ms(250)).await;
+        assert_eq!(deaths.load(Ordering::Relaxed), 0);
+
+        if id == "commit" { tx.commit().await } else { tx.rollback().await }?;
+        assert_eq!((queue.wait(id).await?.state, deaths.load(Ordering::Relaxed)), (state, calls));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_job_cannot_be_finished_once_its_hook_runs() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let (called, mut calls) = mpsc::unbounded();
+    let queue = setup.build(builder().on_dead(move |_: FailedJob<u32>| {
+        called.unbounded_send(()).expect("the test listens");
+        std::future::pending::<anyhow::Result<()>>()
+    }));
+    queue.push(&1).await?;
+    let mut attempts = Attempts::start(&setup, &queue);
+    let (job, end) = attempts.next().await;
+    fail(end, GiveUp::new("no").into());
+    calls.next().await;
+    let late = setup.store.finish_in(&mut setup.pool.begin().await?, &queue, &job).await;
+    assert!(matches!(late, Err(FinishError::Lost)), "{late:?}");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn finishing_a_job_that_compensates_ends_it_as_cancelled() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let queue = setup.build(builder().compensate_on_cancel());
+    queue.push(&1).id("a").await?;
+    let handler = async |job: Job<u32>| {
+        job.step("charge", async |_| anyhow::Ok(7)).await?;
+        if !job.is_cancelled() {
+            job.sleep("cool off", ms(3_600_000)).await?;
+        }
+        job.set_result("refunded")?;
+        let mut tx = setup.pool.begin().await?;
+        setup.store.finish_in(&mut tx, &queue, &job).await?;
+        tx.commit().await?;
+        Err::<(), _>(anyhow::anyhow!("too late"))
+    };
+    queue.run(1, handler).until_idle().await.into_result()?;
+    // The setting is stored with the steps, so an instance without it may cancel.
+    assert!(setup.queue().cancel("a").await?);
+
+    let report = queue.run(1, handler).until_idle().await.into_result()?;
+    assert_eq!((report.cancelled, report.succeeded, report.failed), (1, 0, 0));
+    let status = queue.status("a").await?;
+    assert_eq!((status.state, status.result_json), (JobState::Cancelled, None));
     Ok(())
 }

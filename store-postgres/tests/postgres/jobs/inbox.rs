@@ -6,7 +6,7 @@ use mtaio_jobs::{JobQueue, JobState};
 use super::{Setup, builder, run_all, store, until};
 use crate::server::deadpool;
 
-const SMALL_BATCHES: &str =
+pub(super) const SMALL_BATCHES: &str =
     "create or replace function mtaio._batch_size() returns int language sql as 'select 16'";
 
 /// Makes a call stop after it has looked for new commits, for as long as the test holds an advisory lock.

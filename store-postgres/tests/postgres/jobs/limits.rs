@@ -2,7 +2,7 @@
 
 use mtaio_jobs::{Job, JobExt, JobQueue, JobState};
 
-use super::{Setup, builder};
+use super::{Setup, builder, run_all};
 
 impl Setup<'_> {
     /// Returns how many of these pushes from SQL a queue accepts, in one transaction.
@@ -67,5 +67,22 @@ async fn queues_that_share_a_gauge_keep_their_own_limits() -> anyhow::Result<()>
     assert_eq!(setup.accepted("small", 5), "2");
     large.counts().await?;
     assert_eq!(setup.accepted("large", 5), "4");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_takes_evict_results() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let queue = setup.queue();
+    queue.push(&1).id("done").await?;
+    let run = queue.run(1, async |job: Job<u32>| job.set_result(&"a long result"));
+    run.until_idle().await.into_result()?;
+
+    let strict = setup.build(builder().max_result_size(1).max_result_bytes(1));
+    strict.push(&2).await?;
+    assert!(!strict.status("done").await?.is_result_evicted);
+    run_all(&strict).await?;
+    assert!(strict.status("done").await?.is_result_evicted);
     Ok(())
 }

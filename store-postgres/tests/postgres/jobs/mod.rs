@@ -1,5 +1,6 @@
 //! `PostgresJobs`.
 
+mod attempts;
 mod backups;
 mod calls;
 mod conformance;
@@ -7,9 +8,11 @@ mod drivers;
 mod finish_in;
 mod inbox;
 mod limits;
+mod older_versions;
 mod operations;
 mod push_all_in;
 mod push_in;
+mod replacements;
 mod replication;
 mod sql;
 mod stress;

@@ -1,8 +1,10 @@
 //! The functions and the view for SQL.
 
-use mtaio_jobs::{JobQueue, JobState, Priority};
+use mtaio::GiveUp;
+use mtaio::time::Backoff;
+use mtaio_jobs::{Job, JobExt, JobQueue, JobState, Priority};
 
-use super::{Setup, builder, run_all, until};
+use super::{Setup, builder, ms, run_all, until};
 
 impl Setup<'_> {
     /// Returns the SQLSTATE and the message with which a statement fails.
@@ -111,6 +113,37 @@ async fn the_view_shows_jobs_as_text() -> anyhow::Result<()> {
         "jobs|done|succeeded|||normal|1||\n\
          jobs|\\x00|waiting|t|g|high|0||2\n\
          jobs|in the inbox|delayed|||normal|0|t|3"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_view_says_why_a_job_is_delayed_and_when_it_died() -> anyhow::Result<()> {
+    let (setup, hour) = (Setup::new(), ms(3_600_000));
+    let queue = setup.build(builder().backoff(Backoff::constant(hour)));
+    for value in 1..=4 {
+        queue.push(&value).id(value).await?;
+    }
+    let last_attempt = parking_lot::Mutex::new(String::new());
+    let run = queue.run(1, async |job: Job<u32>| match *job {
+        1 => Err(anyhow::anyhow!("try again")),
+        2 => Err(job.snooze(hour).into()),
+        3 => Ok(job.sleep("nap", hour).await?),
+        _ => {
+            *last_attempt.lock() = setup.sql("select now()");
+            Err(GiveUp::new("no").into())
+        }
+    });
+    run.until_idle().await.into_result()?;
+    queue.push(&5).id(5).delay(hour).await?;
+    setup.sql("select mtaio.push('jobs', '6', id => '6', run_at => now() + '1 day')");
+    let last_attempt = last_attempt.into_inner();
+    assert_eq!(
+        setup.sql(&format!(
+            "select delay_reason, died_at between '{last_attempt}' and now() from mtaio.jobs order by id"
+        )),
+        "awaiting_retry|\nsnoozed|\nsleeping|\n|t\nscheduled|\nscheduled|"
     );
     Ok(())
 }

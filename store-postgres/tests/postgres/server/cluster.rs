@@ -126,14 +126,7 @@ impl Server {
     /// Runs statements as the superuser, and returns their rows, with `|` between the columns.
     pub(crate) fn sql(&self, statements: &str) -> String {
         let options = ["--no-psqlrc", "--quiet", "--no-align", "--tuples-only"];
-        let mut psql = self.command("psql");
-        psql.args(options).arg(self.url());
-        // Linux limits an argument to 128 KiB, which a migration exceeds.
-        if statements.len() < 100_000 {
-            return run(psql.args(["-c", statements]));
-        }
-        let options = ["--single-transaction", "--set=ON_ERROR_STOP=1", "--file"];
-        run(psql.args(options).arg(self.script_file(statements)))
+        run(self.command("psql").args(options).arg(self.url()).args(["-c", statements]))
     }
 
     /// Returns what `pg_dump` prints with these options.
@@ -145,14 +138,10 @@ impl Server {
     /// Runs a script such as a dump, in which each statement commits by itself.
     #[allow(dead_code, reason = "the webhook example doesn't use it")]
     pub(crate) fn restore(&self, script: &str) {
-        let options = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--file"];
-        run(self.command("psql").args(options).arg(self.script_file(script)).arg(self.url()));
-    }
-
-    fn script_file(&self, script: &str) -> PathBuf {
         let file = self.folder.join(unique_name("script"));
         fs::write(&file, script).expect("the script can be written");
-        file
+        let options = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--file"];
+        run(self.command("psql").args(options).arg(file).arg(self.url()));
     }
 
     fn command(&self, name: &str) -> Command {

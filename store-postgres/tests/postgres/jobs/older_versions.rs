@@ -1,0 +1,114 @@
+//! Jobs that older schemas have stored, and the calls of older clients.
+
+use std::time::Duration;
+
+use mtaio_jobs::{DelayReason, JobQueue, JobState};
+use mtaio_postgres::Schema;
+use serde_json::{Value, json};
+
+use super::{Setup, run_all};
+use crate::server::Server;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// The tables of version 2. A migration replaces the routines anyway.
+const VERSION_2: [&str; 3] = [
+    include_str!("../../../sql/tables/2/create.sql"),
+    include_str!("../../../sql/tables/2/alter.sql"),
+    "create or replace function mtaio.schema_version() returns int language sql as 'select 2'",
+];
+
+/// A client of version 1, on the queue `old`.
+struct OldClient<'a>(&'a Setup<'a>);
+
+impl OldClient<'_> {
+    fn call(&self, mut request: Value) -> Value {
+        request["queue"] = "old".into();
+        request["is_write"] = true.into();
+        request["settings"] = json!({ "lease": HOUR.as_micros() as u64 });
+        let reply = self.0.sql(&format!("call mtaio.call(1, '{request}', null)"));
+        let value = self.0.sql(&format!("select convert_from('{reply}', 'UTF8')::json->'value'"));
+        serde_json::from_str(&value).expect("the reply is JSON")
+    }
+
+    fn replace(&self, id: &str, value: u32) {
+        let job = json!({
+            "id": id, "key": id, "group_name": "", "priority": 2, "size": 1, "remember": 0, "replaces": true,
+            "delay": 0, "payload": value.to_string(), "attributes": "", "caller": 0,
+        });
+        self.call(json!({ "op": "push", "ids": [id], "jobs": [job] }));
+    }
+
+    /// Pushes a job, and ends its first attempt with this kind of outcome.
+    fn run(&self, id: &str, kind: &str, error: Option<&str>) {
+        self.replace(id, 1);
+        let taken = self.call(json!({ "op": "take", "outcomes": [], "limit": 1 }));
+        let (fence, delay) = (&taken[0]["fence"], HOUR.as_micros() as u64);
+        let outcome =
+            json!({ "id": id, "fence": fence, "kind": kind, "delay": delay, "error": error });
+        // The duplicate is overruled, which this client doesn't expect to hear.
+        let reply = self.call(json!({ "op": "take", "outcomes": [outcome, outcome], "limit": 0 }));
+        assert_eq!(reply, json!([]));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn delayed_and_dead_jobs_and_successors_of_older_schemas_open_whole() -> anyhow::Result<()> {
+    let server = Server::start();
+    for upgrade in [&[][..], &VERSION_2] {
+        server.sql("drop schema if exists mtaio cascade");
+        server.restore(include_str!("../../data/schema_1.sql"));
+        let setup = Setup::of(&server, Schema::default());
+        let old = OldClient(&setup);
+        old.run("dead", "dead", Some("no such user"));
+        old.run("failed", "failed", Some("try again"));
+        for id in ["replaced", "replaced again"] {
+            old.run(id, "failed", Some("a bad value"));
+            old.replace(id, 2);
+        }
+        server.restore(&upgrade.join("\n"));
+        setup.store.migrate().await?;
+
+        let scheduled = setup.queue().status("delayed").await?;
+        assert_eq!(scheduled.delay_reason, Some(DelayReason::Scheduled));
+        let queue = setup.build(JobQueue::builder("old"));
+        let (dead, failed) = (queue.status("dead").await?, queue.status("failed").await?);
+        assert_eq!(dead.last_error.as_deref(), Some("no such user"));
+        assert!(dead.dead_for.is_some() && dead.dead_for <= dead.age, "{dead:?}");
+        assert_eq!((failed.state, failed.delay_reason), (JobState::Delayed, None));
+        assert_eq!((failed.attempts, failed.last_error.as_deref()), (1, Some("try again")));
+        assert!(queue.status("replaced").await?.has_successor);
+
+        queue.push(&3).id("replaced again").replace().await?;
+        assert_eq!(run_all(&queue).await?, [3]);
+        setup.sql(
+            "update mtaio.job set at = 0 where id = 'replaced';
+             update mtaio.queue_state set first_due = 0 where name = 'old'",
+        );
+        assert_eq!(run_all(&queue).await?, [1, 2]);
+        let orphans = "job_body where queue is null and not exists(
+            select from mtaio.job where job_body.number in (body, (successor).body))";
+        assert_eq!(setup.rows(orphans), 0);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_snooze_of_an_older_client_has_no_reason_since_it_may_be_a_sleep() -> anyhow::Result<()>
+{
+    let setup = Setup::new();
+    let old = OldClient(&setup);
+    old.run("snoozed", "snoozed", None);
+    old.run("failed", "failed", Some("try again"));
+
+    let queue = setup.build(JobQueue::builder("old"));
+    let (snoozed, failed) = (queue.status("snoozed").await?, queue.status("failed").await?);
+    assert_eq!(
+        (snoozed.state, snoozed.attempts, snoozed.delay_reason),
+        (JobState::Delayed, 0, None)
+    );
+    assert_eq!(failed.delay_reason, Some(DelayReason::AwaitingRetry));
+    Ok(())
+}
