@@ -110,6 +110,7 @@ pub(super) struct Started {
     priority: u8,
     pushed_at: Micros,
     age: Micros,
+    waited: Option<Micros>,
     error: Option<Text>,
     was_interrupted: bool,
     was_postponed: Option<bool>,
@@ -128,6 +129,7 @@ impl From<Started> for store::Started {
         started.attempt = attempts(job.attempts);
         started.key = job.key.map(|key| key.0);
         started.age = job.age.into();
+        started.waited = job.waited.map(Into::into);
         started.last_error = job.error.map(|error| error.0);
         started.was_interrupted = job.was_interrupted;
         started.was_postponed = job.was_postponed;

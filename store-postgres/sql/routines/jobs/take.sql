@@ -73,6 +73,7 @@ declare
   batch mtaio.job[];
   taken mtaio.job[] := '{}';
   were_interrupted boolean[] := '{}';
+  waits bigint[] := '{}';
   unusable mtaio.job_outcome[];
 begin
   wanted := case when q.is_paused then 0 else least(wanted, q.max_running - q.running, mtaio._batch_size()) end;
@@ -100,6 +101,7 @@ begin
     batch := '{}';
     foreach j in array mtaio._next_jobs(q, chosen_groups, chosen, case when candidates = 1 then wanted else 1 end) loop
       were_interrupted := were_interrupted || (j.fence is not null);
+      waits := array_append(waits, q.now - j.since);
       -- Based on the time, a token also exceeds those that were lost in a crash or a failover.
       q.fence := greatest(q.fence + 1, q.now);
       q.clock := q.clock + 1;
@@ -128,7 +130,7 @@ begin
   into reply, unusable from (
     select id, fence, attempts, key, group_name, priority, pushed_at, q.now - pushed_at as age, error,
       were_interrupted[ordinality] as was_interrupted, content.payload, content.attributes,
-      was_postponed, is_compensating, is_displaced, is_woken, history,
+      waits[ordinality] as waited, was_postponed, is_compensating, is_displaced, is_woken, history,
       case when has_steps then mtaio._steps(body) end as steps
     from unnest(taken) with ordinality
     left join lateral (select payload, attributes from mtaio.job_body where job_body.number = body limit 1) content on true

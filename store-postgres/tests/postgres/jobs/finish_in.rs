@@ -154,9 +154,9 @@ async fn removing_a_job_after_its_commit_does_not_undo_its_success() -> anyhow::
 #[ignore = "needs PostgreSQL"]
 async fn a_failure_after_the_commit_counts_as_a_success_and_calls_no_hook() -> anyhow::Result<()> {
     let setup = Setup::new();
-    for max_attempts in [1, 2] {
+    for (id, max_attempts) in [("last attempt", 1), ("first attempt", 2)] {
         let (queue, deaths) = counting_deaths(&setup, max_attempts);
-        queue.push(&1).id(max_attempts).await?;
+        queue.push(&1).id(id).await?;
         let run = queue.run(1, async |job: Job<u32>| {
             let mut tx = setup.pool.begin().await?;
             setup.store.finish_in(&mut tx, &queue, &job).await?;
@@ -167,7 +167,7 @@ async fn a_failure_after_the_commit_counts_as_a_success_and_calls_no_hook() -> a
         assert_eq!((report.succeeded, report.failed, report.given_up), (1, 0, 0));
         assert_eq!((stats.succeeded, stats.failed, stats.given_up), (1, 0, 0));
         assert_eq!(deaths.load(Ordering::Relaxed), 0);
-        assert_eq!(queue.status(max_attempts).await?.state, JobState::Succeeded);
+        assert_eq!(queue.status(id).await?.state, JobState::Succeeded);
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ async fn delayed_and_dead_jobs_and_successors_of_older_schemas_open_whole() -> a
             old.run(id, "failed", Some("a bad value"));
             old.replace(id, 2);
         }
-        server.restore(&upgrade.join("\n"));
+        server.sql(&upgrade.join("\n"));
         setup.store.migrate().await?;
 
         let scheduled = setup.queue().status("delayed").await?;

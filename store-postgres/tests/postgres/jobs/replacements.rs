@@ -11,11 +11,11 @@ use super::attempts::{Attempts, fail};
 use super::inbox::SMALL_BATCHES;
 use super::{Setup, builder, run_all};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const MINUTE: Duration = Duration::from_secs(60);
 
-/// Stops the server's clock, this many hours after a fixed time.
-fn set_clock(setup: &Setup<'_>, hours: i64) {
-    let micros = 1_800_000_000_000_000 + hours * 3_600_000_000;
+/// Stops the server's clock, this many minutes after a fixed time.
+fn set_clock(setup: &Setup<'_>, minutes: i64) {
+    let micros = 1_800_000_000_000_000 + minutes * 60_000_000;
     setup.sql(&format!(
         "create or replace function mtaio.now_micros() returns bigint language sql as 'select {micros}'"
     ));
@@ -64,7 +64,7 @@ async fn push_times_follow_a_clock_that_was_set_back() -> anyhow::Result<()> {
     set_clock(&setup, 0);
     queue.push(&2).id("a").await?;
     set_clock(&setup, 1);
-    assert_eq!(queue.status("a").await?.age, Some(HOUR));
+    assert_eq!(queue.status("a").await?.age, Some(MINUTE));
     Ok(())
 }
 
@@ -120,12 +120,12 @@ async fn a_delayed_successor_goes_between_the_commits_before_and_after_its_due_t
 -> anyhow::Result<()> {
     let setup = Setup::new();
     set_clock(&setup, 0);
-    let queue = setup.build(builder().lease(HOUR * 24));
+    let queue = setup.build(builder().lease(MINUTE * 60));
     queue.push(&1).id("a").key("k").await?;
     let mut attempts = Attempts::start(&setup, &queue);
     let (_job, end) = attempts.next().await;
 
-    queue.push(&3).id("a").key("k").delay(HOUR).replace().await?;
+    queue.push(&3).id("a").key("k").delay(MINUTE).replace().await?;
     setup.push_series(2, 2);
     set_clock(&setup, 2);
     setup.push_series(4, 5);
@@ -140,7 +140,7 @@ async fn a_job_that_runs_early_does_not_overtake_a_backlog() -> anyhow::Result<(
     let setup = Setup::new();
     setup.sql(SMALL_BATCHES);
     let queue = setup.queue();
-    queue.push(&51).id("a").key("k").delay(HOUR).await?;
+    queue.push(&51).id("a").key("k").delay(MINUTE * 60).await?;
     assert_eq!(queue.status("a").await?.state, JobState::Delayed);
     setup.push_series(1, 50);
     let info = transactional::settings_in(&queue, &setup.store)?;
