@@ -36,7 +36,8 @@ const fn sha1(message: &[u8]) -> [u32; 5] {
     compress(state, &block)
 }
 
-/// Uses operators instead of `wrapping_add`, because the compiler limits the function calls in a constant.
+/// Uses operators instead of `wrapping_add` and `rotate_left`, because the compiler limits the function calls in a constant.
+#[allow(clippy::manual_rotate, reason = "a call counts towards that limit")]
 const fn compress(state: [u32; 5], block: &[u8; BLOCK]) -> [u32; 5] {
     let [mut a, mut b, mut c, mut d, mut e] = state;
     let mut w = [0_u32; 80];
@@ -45,7 +46,8 @@ const fn compress(state: [u32; 5], block: &[u8; BLOCK]) -> [u32; 5] {
         w[i] = if i < 16 {
             u32::from_be_bytes([block[4 * i], block[4 * i + 1], block[4 * i + 2], block[4 * i + 3]])
         } else {
-            (w[i - 3] ^ w[i - 8] ^ w[i - 14] ^ w[i - 16]).rotate_left(1)
+            let mixed = w[i - 3] ^ w[i - 8] ^ w[i - 14] ^ w[i - 16];
+            mixed << 1 | mixed >> 31
         };
         let (f, k) = match i {
             0..20 => (b & c | !b & d, 0x5a82_7999),
@@ -53,8 +55,8 @@ const fn compress(state: [u32; 5], block: &[u8; BLOCK]) -> [u32; 5] {
             40..60 => (b & c | b & d | c & d, 0x8f1b_bcdc),
             _ => (b ^ c ^ d, 0xca62_c1d6),
         };
-        let sum = a.rotate_left(5) as u64 + f as u64 + e as u64 + k + w[i] as u64;
-        (a, b, c, d, e) = (sum as u32, a, b.rotate_left(30), c, d);
+        let sum = (a << 5 | a >> 27) as u64 + f as u64 + e as u64 + k + w[i] as u64;
+        (a, b, c, d, e) = (sum as u32, a, b << 30 | b >> 2, c, d);
         i += 1;
     }
     [
