@@ -19,12 +19,20 @@ impl RedisJobs {
         ended: Vec<Ended>,
         most: usize,
     ) -> Result<Taken, StoreError> {
-        let mut earlier = batches(&ended, |ended| outcome(&ended.end).map_or(0, |o| o.2.len()));
+        let size = |Ended { end, .. }: &Ended| {
+            end.history().len() + outcome(end).map_or(0, |(_, _, content)| content.len())
+        };
+        let mut earlier = batches(&ended, size);
         let last = earlier.pop().unwrap_or_default();
+        let mut overruled = Vec::new();
         for wave in earlier.chunks(MAX_IN_FLIGHT) {
-            try_join_all(wave.iter().map(|ended| self.take_some(info, ended, 0))).await?;
+            let calls = wave.iter().map(|ended| self.take_some(info, ended, 0));
+            overruled.extend(try_join_all(calls).await?.into_iter().flat_map(|t| t.overruled));
         }
-        self.take_some(info, last, most.min(MAX_BATCH)).await
+        // Only the last call starts jobs, so it has the whole quota.
+        let mut taken = self.take_some(info, last, most.min(MAX_BATCH)).await?;
+        taken.overruled.splice(..0, overruled);
+        Ok(taken)
     }
 
     async fn take_some(
@@ -36,17 +44,20 @@ impl RedisJobs {
         let queue = self.queue(info);
         let before = self.before_take(&queue);
         let mut call = Call::new("take", info);
-        call.count(most).number(MAX_REPLY_BYTES).flag(before.subscribes);
+        call.count(most).number(MAX_REPLY_BYTES).flag(before.subscribes).quotas(info);
         for Ended { start, end } in ended {
             let (how, delay, content) = outcome(end)?;
             call.bytes(&start.id).number(start.fence).bytes(how).duration(delay).bytes(content);
+            call.bytes(end.history());
         }
         let mut reply = self.run(&queue, &call).await.map_err(store_error)?;
         queue.wakeups.on_take(&before, reply.version, info.rt());
         let now = reply.number()?;
+        let overruled = reply.overruled()?;
         let jobs = (0..reply.number()?).map(|_| reply.started(now)).collect::<Result<_, _>>()?;
         let mut taken = Taken::new(jobs, reply.counts()?);
         taken.next_due = reply.maybe_duration()?;
+        taken.overruled = overruled;
         taken.version = reply.version;
         Ok(taken)
     }
@@ -71,6 +82,7 @@ impl RedisJobs {
         updates: &[Update],
     ) -> Result<Vec<Hold>, StoreError> {
         let mut call = Call::new("update", info);
+        call.flag(info.compensates());
         for Update { start, renews, progress, steps, .. } in updates {
             call.bytes(&start.id).number(start.fence).flag(*renews);
             call.bytes(progress.map(|progress| progress.to_string()).unwrap_or_default());
@@ -93,6 +105,7 @@ fn outcome(end: &End) -> Result<(&'static str, Duration, &[u8]), StoreError> {
         End::GivenUp { error, .. } => ("given up", Duration::ZERO, error.as_bytes()),
         End::GivenBack => ("given back", Duration::ZERO, &[]),
         End::Postponed { delay, reason, .. } => ("postponed", *delay, reason.as_bytes()),
+        End::Snoozed { delay, is_sleep: true, .. } => ("sleeping", *delay, &[]),
         End::Snoozed { delay, .. } => ("snoozed", *delay, &[]),
         other => return Err(StoreError::refused(format!("unsupported outcome {other:?}"))),
     })

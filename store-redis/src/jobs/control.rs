@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use mtaio_jobs::store::{Command, QueueInfo, StoreError};
+use mtaio_jobs::store::{Command, DelayReason, QueueInfo, StoreError};
 
+use super::reply::REASONS;
 use super::script::{Call, MAX_BATCH};
 use super::store::RedisJobs;
 
@@ -14,8 +15,19 @@ impl RedisJobs {
         command: Command,
     ) -> Result<usize, StoreError> {
         let (method, group, delay) = match &command {
-            Command::Cancel(ids) => return self.change_jobs(info, "cancel", ids).await,
-            Command::Restart(ids) => return self.change_jobs(info, "restart", ids).await,
+            Command::Cancel(ids) => {
+                let compensates = if info.compensates() { "1" } else { "0" };
+                return self.change_jobs(info, "cancel", Some(compensates), ids).await;
+            }
+            Command::RunNow(ids, reason) => {
+                let reason = reason.map_or(Ok(""), reason_name)?;
+                return self.change_jobs(info, "run_now", Some(reason), ids).await;
+            }
+            Command::Restart(ids) => return self.change_jobs(info, "restart", None, ids).await,
+            Command::Displace(ids) => return self.change_jobs(info, "displace", None, ids).await,
+            Command::RemoveDead(ids) => {
+                return self.change_jobs(info, "remove_dead", None, ids).await;
+            }
             Command::Pause => ("pause", "", Duration::ZERO),
             Command::Resume => ("resume", "", Duration::ZERO),
             Command::PauseGroup(group) => ("pause_group", &**group, Duration::ZERO),
@@ -28,19 +40,28 @@ impl RedisJobs {
         self.call(info, &call).await?.count()
     }
 
-    /// Calls a method that takes ids, and returns how many jobs it has changed.
+    /// Calls a method that takes ids after any `argument`, and returns how many jobs it has changed.
     pub(super) async fn change_jobs(
         &self,
         info: &QueueInfo,
         method: &str,
+        argument: Option<&str>,
         ids: &[String],
     ) -> Result<usize, StoreError> {
         let mut changed = 0;
         for ids in ids.chunks(MAX_BATCH) {
             let mut call = Call::new(method, info);
+            if let Some(argument) = argument {
+                call.bytes(argument);
+            }
             call.all(ids);
             changed += self.call(info, &call).await?.count()?;
         }
         Ok(changed)
     }
+}
+
+fn reason_name(reason: DelayReason) -> Result<&'static str, StoreError> {
+    let name = REASONS.iter().find(|(_, known)| *known == reason).map(|(name, _)| *name);
+    name.ok_or_else(|| StoreError::refused(format!("unsupported delay reason {reason:?}")))
 }

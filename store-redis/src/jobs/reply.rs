@@ -4,8 +4,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use mtaio_core::cache::NodeError;
 use mtaio_jobs::store::{
-    Counts, DeadJob, Detail, GroupStatus, Hold, JobRecord, JobState, Priority, Started, StoreError,
-    StoredStep,
+    Counts, DeadJob, DelayReason, Detail, GroupStatus, Hold, JobRecord, JobState, Priority,
+    Started, StoreError, StoredStep,
 };
 
 use super::script::FORMAT;
@@ -20,6 +20,42 @@ pub(super) const STATES: [(&str, JobState); 7] = [
     ("cancelled", JobState::Cancelled),
     ("ended", JobState::Ended),
 ];
+
+/// The script's names for the reasons for a delay.
+pub(super) const REASONS: [(&str, DelayReason); 4] = [
+    ("scheduled", DelayReason::Scheduled),
+    ("retry", DelayReason::AwaitingRetry),
+    ("snoozed", DelayReason::Snoozed),
+    ("sleeping", DelayReason::Sleeping),
+];
+
+/// The marks of a job that callers get to see. `marks.lua` encodes them.
+#[derive(Default)]
+struct Marks {
+    was_postponed: Option<bool>,
+    is_compensating: bool,
+    is_displaced: bool,
+    is_woken: bool,
+    has_history: bool,
+}
+
+impl Marks {
+    fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Self {
+        let mut marks = Self::default();
+        for word in words {
+            match word {
+                "error_kind=failed" => marks.was_postponed = Some(false),
+                "error_kind=postponed" => marks.was_postponed = Some(true),
+                "is_compensating" => marks.is_compensating = true,
+                "is_displaced" => marks.is_displaced = true,
+                "is_woken" => marks.is_woken = true,
+                "has_history" => marks.has_history = true,
+                _ => {}
+            }
+        }
+        marks
+    }
+}
 
 /// Reads the strings of a reply in order.
 pub(super) struct Reply {
@@ -108,6 +144,10 @@ impl Reply {
         Ok(self.number()? == 1)
     }
 
+    fn history(&mut self, marks: &Marks) -> Result<Vec<u8>, StoreError> {
+        if marks.has_history { self.bytes() } else { Ok(Vec::new()) }
+    }
+
     fn steps(&mut self) -> Result<Vec<StoredStep>, StoreError> {
         (0..self.number()?).map(|_| Ok(StoredStep::new(self.text()?, self.bytes()?))).collect()
     }
@@ -137,9 +177,10 @@ impl Reply {
     }
 
     pub(super) fn started(&mut self, now: u64) -> Result<Started, StoreError> {
-        let (id, numbers) = (self.text()?, self.text()?);
-        let mut numbers = numbers.split(' ').map(str::parse::<u64>);
-        let mut number = || numbers.next().and_then(Result::ok).ok_or_else(no_number);
+        let (id, words) = (self.text()?, self.text()?);
+        let mut words = words.split(' ');
+        let mut number =
+            || words.next().and_then(|word| word.parse::<u64>().ok()).ok_or_else(no_number);
         let (was_interrupted, fence) = (number()? == 1, number()?);
         let mut started = Started::new(fence, id, Vec::new());
         started.was_interrupted = was_interrupted;
@@ -148,9 +189,15 @@ impl Reply {
         let pushed = number()?;
         started.pushed_at = UNIX_EPOCH.checked_add(Duration::from_micros(pushed));
         started.age = Duration::from_micros(now.saturating_sub(pushed));
+        let marks = Marks::parse(words);
+        started.was_postponed = marks.was_postponed;
+        started.is_cancelled = marks.is_compensating;
+        started.is_displaced = marks.is_displaced;
+        started.is_woken = marks.is_woken;
         started.key = self.name()?;
         started.group = self.name()?;
         started.last_error = self.error()?;
+        started.history = self.history(&marks)?;
         started.payload = self.bytes()?;
         started.attributes = self.bytes()?;
         started.steps = self.steps()?;
@@ -163,6 +210,10 @@ impl Reply {
             b"cancelled" => Hold::Cancelled,
             _ => Hold::Lost,
         })
+    }
+
+    pub(super) fn overruled(&mut self) -> Result<Vec<(u64, Hold)>, StoreError> {
+        (0..self.number()?).map(|_| Ok((self.number()?, self.hold()?))).collect()
     }
 
     pub(super) fn record(&mut self, detail: Detail) -> Result<JobRecord, StoreError> {
@@ -188,7 +239,12 @@ impl Reply {
         record.last_error = self.error()?;
         record.is_cancelling = self.flag()?;
         record.has_successor = self.flag()?;
+        record.delay_reason = delay_reason(&self.text()?);
+        record.dead_for = self.maybe_duration()?;
+        let marks = Marks::parse(self.text()?.split(' '));
+        record.is_displaced = marks.is_displaced;
         if detail == Detail::Full {
+            record.history = self.history(&marks)?;
             record.payload = Some(self.bytes()?);
             record.attributes = self.bytes()?;
             record.steps = self.steps()?;
@@ -234,6 +290,10 @@ const fn priority(number: u64) -> Priority {
 
 fn state(name: &str) -> JobState {
     STATES.iter().find(|(known, _)| *known == name).map_or(JobState::Unknown, |(_, state)| *state)
+}
+
+fn delay_reason(name: &str) -> Option<DelayReason> {
+    REASONS.iter().find(|(known, _)| *known == name).map(|(_, reason)| *reason)
 }
 
 pub(super) fn invalid_cursor() -> StoreError {

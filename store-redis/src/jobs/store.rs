@@ -168,11 +168,11 @@ impl JobStore for RedisJobs {
     }
 
     fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        Box::pin(async move { self.change_jobs(queue, "retry", &ids).await })
+        Box::pin(async move { self.change_jobs(queue, "retry", None, &ids).await })
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        Box::pin(async move { self.change_jobs(queue, "remove", &ids).await })
+        Box::pin(async move { self.change_jobs(queue, "remove", None, &ids).await })
     }
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
@@ -180,7 +180,14 @@ impl JobStore for RedisJobs {
     }
 
     fn supports(&self, feature: Feature) -> bool {
-        matches!(feature, Feature::Control | Feature::Groups | Feature::Steps)
+        matches!(
+            feature,
+            Feature::Control
+                | Feature::Groups
+                | Feature::Steps
+                | Feature::Lifecycle
+                | Feature::Repair
+        )
     }
 
     fn push_all<'a>(

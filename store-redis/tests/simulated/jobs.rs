@@ -3,6 +3,8 @@
 mod control;
 mod first_release;
 mod formats;
+mod marks;
+mod second_release;
 mod wakeups;
 
 use std::sync::Arc;

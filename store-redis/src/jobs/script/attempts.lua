@@ -6,33 +6,53 @@ local function held(id, fence)
   return job and job.fence == tonumber(fence) and job.fence > 0 and job
 end
 
--- Arguments: how many jobs to take, how many bytes they may have, whether the caller subscribes to wakeups, and the outcomes.
--- Each is an id, a fencing token, a word, a delay, and an error or a result.
+-- Arguments: how many jobs to take, how many bytes they may have, whether the caller subscribes to wakeups, the quotas of the
+-- priorities, and the outcomes. Each is an id, a fencing token, a word, a delay, an error or a result, and any history.
 --
--- Returns the time, the number of jobs, the jobs, the counts, and how long nobody has anything to take.
+-- Returns the time; the number of overruled outcomes, and the fencing token and reason of each; the number of jobs; the jobs;
+-- the counts; and how long nobody has anything to take.
 function methods.take(reply)
-  local most, room, subscribes = arguments(3)
+  local most, room, subscribes, quotas = arguments(4)
   local expiry = now + lease
   most, room = tonumber(most), tonumber(room)
 
-  local function finish(id, fence, how, delay, message)
+  -- Applies an outcome. If it is overruled, this returns why.
+  local function finish(id, fence, how, delay, message, history)
     local job = read(id)
     -- A job that was removed during this attempt frees its key, whatever the outcome.
-    if job and is_removed(job) and job.error == '!' .. fence then return retire(job, CANCELLED) end
-    if not held(id, fence) then return end
+    local was_removed = job and is_removed(job) and job.marks.removed_fence == tonumber(fence)
+    if not (was_removed or held(id, fence)) then return 'lost' end
     -- The same outcome may be reported again, if the reply was lost.
     job.fence = 0
-    if how == 'finished' or how == 'succeeded' then return retire(job, SUCCEEDED, how == 'succeeded' and message or nil) end
-    if job.is_cancelled or how == 'given up' and job.has_successor then return retire(job, CANCELLED) end
+    local is_success = how == 'finished' or how == 'succeeded'
+    if was_removed or is_success and job.marks.is_compensating then
+      retire(job, CANCELLED)
+      return 'cancelled'
+    elseif is_success then
+      retire(job, SUCCEEDED, how == 'succeeded' and message or nil)
+      return nil
+    end
+
+    local marks, is_snooze = mark(job), how == 'snoozed' or how == 'sleeping'
+    if history ~= '' then job.history, marks.has_history = history, true end
     if how ~= 'failed' and how ~= 'given up' then job.attempts = math.max(job.attempts - 1, 0) end
-    if how ~= 'snoozed' and how ~= 'given back' then job.error = '!' .. message end
-    if how == 'given up' then
-      leave_line(job)
-      move(job, 'd', next_number())
-    elseif how == 'given back' then
-      make_ready(job)
+    if not is_snooze and how ~= 'given back' then
+      job.error, marks.error_kind = '!' .. message, how == 'postponed' and 'postponed' or 'failed'
+    end
+    if is_snooze or how == 'failed' then marks.is_displaced = nil end
+    if is_snooze then marks.is_woken = nil end
+
+    if job.is_cancelled and not marks.is_compensating then
+      end_or_compensate(job)
+      return 'cancelled'
+    elseif how ~= 'given up' then
+      requeue(job, how ~= 'given back' and now + delay, is_snooze and how or 'retry')
+    elseif job.has_successor then
+      hand_over(job)
     else
-      move(job, 'f', now + delay)
+      leave_line(job)
+      marks.died = now
+      move(job, 'd', next_number())
     end
   end
 
@@ -47,9 +67,9 @@ function methods.take(reply)
     job.fence, job.attempts = next_number(), job.attempts + 1
     queue[SERVED[job.priority]] = job.fence
     move(job, 't', expiry)
-    -- Every string of a reply has a cost, so the numbers share one.
+    -- Every string of a reply has a cost, so the numbers and the marks share one.
     add(reply, job.id, was_interrupted .. text(job.fence) .. ' ' .. text(job.attempts) .. ' ' .. text(job.priority) .. ' '
-      .. job.pushed)
+      .. job.pushed .. ' ' .. (job.marks == NO_MARKS and '' or encode_marks(job.marks)))
     add(reply, job.key, job.group)
     add(reply, job.error)
     room = room - add_content(reply, job, payload)
@@ -57,15 +77,22 @@ function methods.take(reply)
 
   if group_limits ~= '' then raise_format() end
   advance()
-  local ids = every(5)
+  local ids = every(6)
   prepare(ids)
-  for _ = 1, #ids do finish(arguments(5)) end
+  add(reply, text(now), '0')
+  local overruled_at = #reply
+  for _ = 1, #ids do
+    local fence = ARGV[position + 2]
+    local reason = finish(arguments(6))
+    if reason then add(reply, fence, reason) end
+  end
+  reply[overruled_at] = text((#reply - overruled_at) / 2)
   save()
 
-  add(reply, text(now), '0')
+  add(reply, '0')
   local count_at, count = #reply, 0
   if most > 0 then
-    local next_id, serve = (groups and groups.scheduler or in_order)(most)
+    local next_id, serve = (groups and groups.scheduler or in_order)(most, quotas)
     while count < most and (room > 0 or count == 0) do
       local id = next_id()
       local payload = id and fitting_payload(id, room, count == 0)
@@ -83,9 +110,10 @@ function methods.take(reply)
   return sleep, subscribes == '1'
 end
 
--- Each update is an id, a fencing token, whether it renews the lease, any progress, the number of steps, and the name and value
--- of each step. The reply for each is `held`, `cancelled` or `lost`.
+-- The first argument is 1 if the caller compensates. Each update is an id, a fencing token, whether it renews the lease, any
+-- progress, the number of steps, and the name and value of each step. The reply for each is `held`, `cancelled` or `lost`.
 function methods.update(reply)
+  local compensates = arguments(1) == '1'
   local updates, ids = {}, {}
   while position < #ARGV do
     local id, fence, renews, progress, steps = arguments(5)
@@ -104,6 +132,8 @@ function methods.update(reply)
     for_all('HSET', DETAILS, fields)
     for_all('ZADD', INDEX, members)
     job.has_steps, job.attempts = true, 1
+    if compensates then mark(job).compensates = true end
+    if job.marks.is_woken then mark(job).is_woken = nil end
   end
 
   for i, update in ipairs(updates) do

@@ -18,6 +18,8 @@ local QUEUE, JOBS, PAYLOADS, LINES, READY, DELAYED, RUNNING, DEAD, ENDED, SUCCEE
   GROUPS, BUSIEST, BLOCKED, WAKEUPS = unpack(KEYS)
 local FORMAT, MAX_MOVED, MAX_REST, NORMAL = 2, 64, 60000000, 2
 local method, lease, max_jobs, max_dead, max_remembered, max_result_bytes, max_priority_wait, group_limits = unpack(ARGV, 1, 8)
+-- The caller of a read or a command may be an admin service with default settings.
+local applies_limits = method == 'take' or method == 'push' or method == 'update'
 
 local time = call('TIME')
 local now = time[1] * 1000000 + time[2]

@@ -13,7 +13,7 @@ end
 
 local function retry(job)
   if job.place ~= 'd' then return false end
-  job.attempts = 0
+  job.attempts, mark(job).is_displaced = 0, nil
   join(job)
   return true
 end
@@ -33,8 +33,8 @@ function methods.remove(reply)
     drop_successor(job)
     if job.place == 't' then
       -- Its worker doesn't know yet, so the job keeps its key until the attempt ends or its lease expires.
-      job.fence, job.error = 0, '!' .. text(job.fence)
-      write(job)
+      mark(job).removed_fence = job.fence
+      job.fence, job.error = 0, ''
     else
       retire(job, CANCELLED)
     end
@@ -42,18 +42,53 @@ function methods.remove(reply)
   end)
 end
 
+function methods.remove_dead(reply)
+  for_jobs(reply, function(job)
+    if job.place ~= 'd' then return false end
+    retire(job, CANCELLED)
+    return true
+  end)
+end
+
+-- The first argument is 1 if the caller compensates.
 function methods.cancel(reply)
+  local compensates = arguments(1) == '1'
   for_jobs(reply, function(job)
     if is_removed(job) then return drop_successor(job) end
     drop_successor(job)
+    if compensates then mark(job).compensates = true end
     if job.is_cancelled then return false end
     if job.place == 't' then
       raise_format()
       job.is_cancelled = true
       write(job)
     else
-      retire(job, CANCELLED)
+      end_or_compensate(job)
     end
+    return true
+  end)
+end
+
+-- Returns why a delayed job is delayed, unless an older script has delayed it.
+local function delay_reason(job) return job.place == 'p' and 'scheduled' or job.marks.reason end
+
+function methods.displace(reply)
+  for_jobs(reply, function(job)
+    if job.is_cancelled or delay_reason(job) ~= 'retry' or state(job) ~= 'delayed' then return false end
+    mark(job).is_displaced = true
+    make_ready(job)
+    return true
+  end)
+end
+
+-- The first argument is the reason that a job must be delayed for, or empty for any.
+function methods.run_now(reply)
+  local only = arguments(1)
+  for_jobs(reply, function(job)
+    local reason = delay_reason(job)
+    if only ~= '' and only ~= reason or state(job) ~= 'delayed' then return false end
+    if reason == 'sleeping' or not reason and job.has_steps then mark(job).is_woken = true end
+    if job.place == 'p' then join(job) else make_ready(job) end
     return true
   end)
 end

@@ -34,8 +34,11 @@ local function add_counts(reply)
   local due = queue.backlog > 0 and call('ZCOUNT', DELAYED, '-inf', text(queue.backlog)) or 0
   add(reply, text(waiting + due), text(running))
   add(reply, text(delayed - due), text(dead))
+  -- Trimming here saves a second count.
+  local remembered = call('ZCARD', ENDED)
+  if applies_limits then remembered = trim(remembered) end
   -- The number of a job is about the time when it became ready.
-  add(reply, text(call('ZCARD', ENDED)), oldest and text(math.max(now - oldest, 0)) or '')
+  add(reply, text(remembered), oldest and text(math.max(now - oldest, 0)) or '')
   add(reply, text(queue.paused or 0))
   return oldest ~= nil, running, delayed, unblocked_at
 end

@@ -11,6 +11,12 @@ local function load_groups()
   local max_running, max_running_per_group, max_jobs_per_group, max_dead_per_group = limit(1), limit(2), limit(3), limit(4)
   local interval = tonumber(limits[5] or '')
   local burst_time = interval and (limits[6] - 1) * interval or 0
+  -- A command doesn't know the rate, so it keeps a group for the longest burst of any other call.
+  if not applies_limits then
+    burst_time = queue.burst or 0
+  elseif burst_time > (queue.burst or 0) then
+    queue.burst = math.min(burst_time, NEVER)
+  end
   local api, known, dirty = {}, {}, {}
   -- The totals of the queue, including unsaved changes.
   local running, ready = queue.running or 0, {queue.ready1 or 0, queue.ready2 or 0, queue.ready3 or 0}
@@ -76,6 +82,9 @@ local function load_groups()
       end
     end
     if group.running < group.stored.running then wake(now) end
+    if applies_limits and group.not_before > 0 then
+      group.keep_until = math.max(group.keep_until, math.min(group.not_before + burst_time, NEVER))
+    end
     if group.keep_until <= now then group.keep_until = 0 end
     if group.blocked_until > 0 then queue.next = math.min(queue.next, group.blocked_until) end
   end
@@ -208,9 +217,13 @@ local function load_groups()
 
   -- Returns a function that finds the next job, for up to `most` jobs, and one that records that this job is taken. Nothing
   -- may be saved in between. Taking a job only moves its group back, so the first `most` groups are enough.
-  function api.scheduler(most)
-    local candidates, chosen = {}, nil
+  --
+  -- `quotas` says how many jobs of each priority may overtake a higher one. It is empty for a priority without a limit.
+  function api.scheduler(most, quotas)
+    local candidates, chosen, overtakes = {}, nil, false
+    quotas = {string.match(quotas, '^(%d*) (%d*) (%d*)$')}
     for priority = 1, 3 do
+      quotas[priority] = tonumber(quotas[priority]) or math.huge
       local names = api.is_held_back() and {} or eligible(priority, most)
       prepare_groups(names)
       candidates[priority] = {}
@@ -242,9 +255,10 @@ local function load_groups()
       chosen = nil
       for priority = 1, 3 do
         local candidate = best(priority)
-        local is_next = candidate and (not chosen or (queue[SERVED[priority]] or 0) < (queue[SERVED[chosen.priority]] or 0)
+        local is_next = candidate and (not chosen or quotas[priority] > 0
+          and (queue[SERVED[priority]] or 0) < (queue[SERVED[chosen.priority]] or 0)
           and now - candidate.numbers[candidate.taken - candidate.offset + 1] >= tonumber(max_priority_wait))
-        if is_next then chosen = candidate end
+        if is_next then chosen, overtakes = candidate, chosen ~= nil end
       end
       return chosen and chosen.ids[chosen.taken - chosen.offset + 1]
     end
@@ -252,6 +266,7 @@ local function load_groups()
     local function serve()
       local group = edit(chosen.group.name)
       chosen.taken, group[-chosen.priority] = chosen.taken + 1, next_number()
+      if overtakes then quotas[chosen.priority] = quotas[chosen.priority] - 1 end
       if interval then api.set_not_before(group, math.max(group.not_before, now - burst_time) + interval) end
     end
 

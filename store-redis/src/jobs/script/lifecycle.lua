@@ -1,5 +1,15 @@
 -- How jobs move from one place to the next.
 
+-- A time that is this far ahead shows that the clock went back.
+local MAX_AHEAD = 1000000
+
+-- The push time tells jobs with the same id apart, even if the clock stands still, as in a simulation. So later pushes avoid
+-- a time that no row shows any more.
+local function reserve_push_time(pushed)
+  local reserved = queue.pushed or 0
+  if pushed < now + MAX_AHEAD and (pushed > reserved or reserved >= now + MAX_AHEAD) then queue.pushed = pushed end
+end
+
 local function set_place(job, place)
   if groups and job.place then groups.count(job, -1) end
   job.place = place
@@ -31,13 +41,22 @@ local function first(key)
   return place and string.sub(place, #prefix + 17)
 end
 
--- Puts a job at the end of its key's line.
-local function join(job)
+-- Puts a job at the end of its key's line. `due` is given if the job joins because that time has come.
+local function join(job, due)
+  local head = job.key ~= '' and first(job.key)
+  -- A delayed successor gets its position only when that matters: just before a job that is due later.
+  local ahead = head and queue.delays_successors and read(head)
+  local joins_at = ahead and ahead.marks.successor_joins_at
+  if joins_at then
+    local is_earlier = joins_at <= (due or math.max(now, queue.backlog))
+    if is_earlier and (joins_at ~= due or ahead.marks.successor_order < tonumber(job.order)) then
+      local marks = mark(ahead)
+      marks.successor_order, marks.successor_joins_at = next_number(), nil
+    end
+  end
   job.order = text(next_number())
-  if job.key == '' then return make_ready(job) end
-  local is_first = not first(job.key)
-  call('ZADD', LINES, 0, place_in_line(job))
-  if is_first then make_ready(job) else move(job, 'l') end
+  if job.key ~= '' then call('ZADD', LINES, 0, place_in_line(job)) end
+  if head then move(job, 'l') else make_ready(job) end
 end
 
 -- If the job was the first one in its line, the next one can be taken.
@@ -53,8 +72,8 @@ end
 local function drop_successor(job)
   if not job.has_successor then return false end
   call('HDEL', DETAILS, 'n' .. job.id, 'p' .. job.id, 'b' .. job.id)
-  job.has_successor = nil
-  write(job)
+  local marks = mark(job)
+  job.has_successor, marks.successor_anchor, marks.successor_order, marks.successor_joins_at = nil, nil, nil, nil
   return true
 end
 
@@ -69,13 +88,20 @@ end
 -- Gives a job the content of a push.
 local function fill(job, push)
   if groups then drop_details(job) end
+  if job.marks.has_history then call('HDEL', DETAILS, 'h' .. job.id) end
   job.attempts, job.fence, job.error = 0, 0, ''
+  job.marks, job.history = push.anchor and {anchor = push.anchor} or NO_MARKS, nil
   job.pushed, job.remember, job.payload = push.pushed, push.remember, push.payload
   if push.attributes ~= '' then
     call('HSET', DETAILS, 'a' .. job.id, push.attributes)
     job.has_attributes = true
   end
   write(job)
+end
+
+-- Returns the time under which a push goes into DELAYED, unless it can join its line now.
+local function delayed_until(push)
+  return push.due > now and push.due or push.key ~= '' and queue.backlog > 0 and (push.joins_at or queue.backlog)
 end
 
 -- Queues a push. If `job` already has a place, the push replaces it.
@@ -86,7 +112,7 @@ local function enqueue(job, push)
   end
   fill(job, push)
   job.key, job.group, job.priority = push.key, push.group, push.priority
-  local due = push.due > now and push.due or job.key ~= '' and queue.backlog > 0 and queue.backlog
+  local due = delayed_until(push)
   if due then
     job.order = text(next_number())
     move(job, 'p', due)
@@ -96,31 +122,71 @@ local function enqueue(job, push)
   job.number = job.order
 end
 
-local function read_successor(id)
-  local fields = call('HMGET', DETAILS, 'n' .. id, 'p' .. id, 'b' .. id)
-  local pushed, due, remember, priority, size, rest = string.match(fields[1] or '', '^(%d+) (%d+) (%d+) (%d) (%d+) (.*)$')
+-- Returns a job's successor as a push. It has an `order` if it has a position in the job's line, or `joins_at` if it is going
+-- to get one. That position is not in LINES, which is safe because the job is ahead of it.
+local function read_successor(job)
+  local fields = call('HMGET', DETAILS, 'n' .. job.id, 'p' .. job.id, 'b' .. job.id)
+  local pushed, marked, due, remember, priority, size, rest =
+    string.match(fields[1] or '', '^(%d+) (0?)(%d+) (%d+) (%d) (%d+) (.*)$')
   if not (pushed and fields[2] and fields[3]) then damaged('a successor is missing') end
+  local marks = marked == MARKED and job.marks or NO_MARKS
   return {
     pushed = pushed, due = tonumber(due), remember = remember, priority = tonumber(priority), payload = fields[2],
     key = string.sub(rest, 1, tonumber(size)), group = string.sub(rest, size + 1), attributes = fields[3],
+    anchor = marks.successor_anchor, joins_at = marks.successor_joins_at,
+    order = not marks.successor_joins_at and marks.successor_order,
   }
+end
+
+-- Replaces a job with its successor.
+local function hand_over(job)
+  local push = read_successor(job)
+  if not push.order then return enqueue(job, push) end
+  -- The position comes first, so that the key doesn't pass to a job behind it.
+  local order = text(push.order)
+  call('ZADD', LINES, 0, place_in_line({key = job.key, order = order, id = job.id}))
+  leave_line(job)
+  set_place(job, nil)
+  fill(job, push)
+  job.group, job.priority, job.order, job.number = push.group, push.priority, order, text(next_number())
+  if first(job.key) == job.id then make_ready(job) else move(job, 'l') end
 end
 
 -- Ends a job. Its id stays known for a while, in ENDED and in `outcome`, unless a successor takes over.
 local function retire(job, outcome, result)
-  if job.has_successor then return enqueue(job, read_successor(job.id)) end
+  if job.has_successor then return hand_over(job) end
   leave_line(job)
   if groups then drop_details(job) end
   set_place(job, nil)
-  local expiry = now + job.remember
+  local expiry, pushed = now + job.remember, tonumber(job.pushed)
   job.outcome, job.result, job.expiry, jobs[job.id] = outcome, result, text(expiry), false
-  -- The push time tells jobs with the same id apart, even if the clock stands still, as in a simulation.
-  if tonumber(job.pushed) >= now then queue.pushed = math.max(queue.pushed or 0, job.pushed) end
+  if pushed >= now then reserve_push_time(pushed) end
   queue.next = math.min(queue.next, expiry)
 end
 
--- Whether a job was removed while it ran. Its error is the fencing token of that attempt.
-local function is_removed(job) return job.place == 't' and job.fence == 0 end
+-- Lets a job run again after its attempt, unless its successor takes over. With `due`, it is delayed for `reason`.
+local function requeue(job, due, reason)
+  if job.has_successor and not job.has_steps then return hand_over(job) end
+  if not due then return make_ready(job) end
+  mark(job).reason = reason
+  move(job, 'f', due)
+end
+
+-- Cancels a job that is not running, or whose attempt is over. It either ends or starts to compensate.
+local function end_or_compensate(job)
+  if not (job.marks.compensates and job.has_steps) then return retire(job, CANCELLED) end
+  local marks = mark(job)
+  marks.is_compensating, marks.is_displaced, marks.is_woken = true, nil, nil
+  job.is_cancelled, job.attempts, job.fence = true, 0, 0
+  if job.place == 'd' then
+    join(job)
+  elseif job.place == 't' or job.place == 'f' then
+    make_ready(job)
+  end
+end
+
+-- Whether a job was removed while it ran.
+local function is_removed(job) return job.marks.removed_fence ~= nil end
 
 -- Returns the state of a job, and its due time if that is delayed.
 local function state(job)
@@ -136,8 +202,9 @@ end
 -- Moves the jobs whose time has come.
 local function advance()
   sweep()
+  if queue.new_marks then sweep_marks() end
   -- The last number is greater than the time if the clock went back.
-  if queue.backlog == 0 and now < queue.next and queue.last < now + 1000000 then return end
+  if queue.backlog == 0 and now < queue.next and queue.last < now + MAX_AHEAD then return end
   -- Then the jobs of a dead worker must not wait until it has caught up.
   local latest = now + queue.lease
   for _, id in ipairs(call('ZRANGEBYSCORE', RUNNING, '(' .. text(latest), '+inf', 'LIMIT', 0, MAX_MOVED)) do
@@ -147,8 +214,16 @@ local function advance()
   if groups then groups.advance() end
   for _, id in ipairs(call('ZRANGEBYSCORE', RUNNING, '-inf', text(now), 'LIMIT', 0, MAX_MOVED)) do
     local job = linked(id)
+    -- A successor must not overtake the jobs that are due, which only join their lines below.
+    if job.has_successor and (first_score(DELAYED) or math.huge) <= now then queue.backlog = math.max(now, queue.backlog) end
     -- A job that was removed or cancelled while it ran held its key until here.
-    if is_removed(job) or job.is_cancelled then retire(job, CANCELLED) else make_ready(job) end
+    if is_removed(job) then
+      retire(job, CANCELLED)
+    elseif job.is_cancelled and not job.marks.is_compensating then
+      end_or_compensate(job)
+    else
+      requeue(job)
+    end
   end
   save()
   local due_by = math.max(now, queue.backlog)
@@ -157,7 +232,11 @@ local function advance()
   for i = 1, math.min(#due, MAX_MOVED) do
     local job = linked(string.sub(due[i], 17))
     -- One that was pushed with a delay joins its line now. One that failed is still the first there.
-    if job.place == 'p' then join(job) else make_ready(job) end
+    if job.place == 'p' then
+      join(job, queue.delays_successors and tonumber(call('ZSCORE', DELAYED, due[i])))
+    else
+      make_ready(job)
+    end
   end
   save()
   -- An idle queue gets few calls, and forgetting is cheap.

@@ -25,10 +25,14 @@ local function add_record(reply, id, state, time, payload, is_full)
   add(reply, job.group, text(job.priority))
   add(reply, text(job.attempts), text(math.max(now - job.pushed, 0)))
   -- A fencing token is about the time when its attempt started.
-  local fence = is_removed(job) and tonumber(string.sub(job.error, 2)) or job.fence
+  local fence = job.marks.removed_fence or job.fence
   add(reply, time and text(time - now) or '', state == 'running' and text(math.max(now - fence, 0)) or '')
-  add(reply, job.progress or '', is_removed(job) and '' or job.error)
+  add(reply, job.progress or '', job.error)
   add(reply, (job.is_cancelled or is_removed(job)) and '1' or '0', job.has_successor and '1' or '0')
+  -- The number of a dead job is about the time when it died.
+  local died = state == 'dead' and (job.marks.died or call('ZSCORE', DEAD, id))
+  add(reply, state == 'delayed' and delay_reason(job) or '', died and text(math.max(now - died, 0)) or '')
+  add(reply, encode_marks(job.marks))
   return is_full and add_content(reply, job, payload) or 0
 end
 

@@ -36,7 +36,7 @@ local function run()
     stored[field], queue[field] = number, number
   end
   if queue.format > FORMAT then error('NEWER ' .. text(queue.format), 0) end
-  queue.lease = math.max(queue.lease, lease)
+  if applies_limits then queue.lease = math.max(queue.lease, lease) end
   if queue.format == FORMAT then groups = load_groups() end
   -- A server whose memory is full refuses a script at its first change, if that needs memory. This one needs none and
   -- changes nothing, so that jobs can be finished then. It also makes a replica refuse calls that would find no jobs.

@@ -15,6 +15,7 @@ pub(super) const JOBS: Script = Script::new(
         // Within a function, closures find the locals of `base.lua` without a search. That saves a third of a short call.
         "return (function()\n",
         include_str!("outcomes.lua"),
+        include_str!("marks.lua"),
         include_str!("rows.lua"),
         include_str!("groups.lua"),
         include_str!("lifecycle.lua"),
@@ -32,7 +33,7 @@ pub(super) const JOBS: Script = Script::new(
         include_str!("main.lua"),
         "end)()\n",
     ),
-    "6af37bbae978d011cbe2431f93c513b12fd2d557",
+    "3a1504b532299e9f0f00dd1d4959e73826f0e85d",
 );
 
 /// Checks any number of queues for changes.
@@ -97,8 +98,7 @@ impl Call {
         if optional.iter().all(Option::is_none) {
             call.bytes("");
         } else {
-            let texts = optional.map(|limit| limit.map(|n| n.to_string()).unwrap_or_default());
-            call.bytes(texts.join(" "));
+            call.optional_numbers(&optional);
         }
         call
     }
@@ -137,13 +137,26 @@ impl Call {
         })
     }
 
+    /// Adds the overdue quota of each priority, from high to low.
+    pub(super) fn quotas(&mut self, info: &QueueInfo) -> &mut Self {
+        let quotas = [Priority::High, Priority::Normal, Priority::Low];
+        self.optional_numbers(&quotas.map(|priority| info.overdue_quota(priority)))
+    }
+
+    /// Adds one argument with numbers that are separated by spaces, and empty if they are `None`.
+    fn optional_numbers(&mut self, numbers: &[Option<u64>]) -> &mut Self {
+        let texts = numbers.iter().map(|number| number.map(|n| n.to_string()).unwrap_or_default());
+        self.bytes(texts.collect::<Vec<_>>().join(" "))
+    }
+
     pub(super) fn arguments(&self) -> Vec<&[u8]> {
         let starts = [0].into_iter().chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.bytes[start..*end]).collect()
     }
 }
 
-/// Whether calls for these queues pass the same settings.
+/// Whether calls for these queues [start](Call::new) with the same settings. Those that only one method needs, such as
+/// [`QueueInfo::compensates`], are its own arguments.
 pub(super) fn has_same_settings(one: &QueueInfo, other: &QueueInfo) -> bool {
     let settings = |info: &QueueInfo| {
         let limits = [info.max_jobs(), info.max_dead(), info.max_remembered()];

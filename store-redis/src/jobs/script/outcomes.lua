@@ -46,7 +46,7 @@ local function store_results(ended)
   queue.result_bytes = (queue.result_bytes or 0) + bytes
 end
 
--- Remembers jobs that have ended, and enforces the limits on ids and results. Those closest to expiry go first.
+-- Remembers jobs that have ended.
 local function remember(ended)
   local succeeded, cancelled, has_results = {}, {}, false
   for i = 1, #ended do
@@ -59,12 +59,21 @@ local function remember(ended)
   for_all('ZADD', ENDED, cancelled)
   for_all('ZADD', CANCELLED, cancelled)
   if has_results then store_results(ended) end
-  local excess = math.min(call('ZCARD', ENDED) - max_remembered, #ended + MAX_MOVED)
+end
+
+-- Enforces the caller's limits on ids and results, and returns how many ids are left. Those closest to expiry go first.
+local function trim(remembered)
+  -- One call ends fewer jobs than this.
+  local MAX_TRIMMED = 4 * MAX_MOVED
+  local excess = math.max(math.min(remembered - max_remembered, MAX_TRIMMED), 0)
   if excess > 0 then forget(call('ZRANGE', ENDED, 0, excess - 1)) end
-  for _ = 1, has_results and MAX_MOVED or 0 do
+  for _ = 1, method == 'take' and queue.result_bytes and MAX_MOVED or 0 do
     if queue.result_bytes <= tonumber(max_result_bytes) then break end
-    drop_results(call('ZRANGE', RESULTS, 0, MAX_MOVED - 1), true)
+    local ids = call('ZRANGE', RESULTS, 0, MAX_MOVED - 1)
+    if #ids == 0 then break end
+    drop_results(ids, true)
   end
+  return remembered - excess
 end
 
 -- Returns the state of an ended job and the expiry of its id. For an id that has expired, it returns only the expiry.

@@ -30,22 +30,41 @@ function methods.push(reply)
     call('HDEL', QUEUE, '')
   end
 
-  local function inherit(push, pushed, replace)
-    push.pushed, push.due = pushed, math.min(push.due, pushed + (tonumber(string.sub(replace, 2)) or math.huge))
+  -- Returns a push time that no earlier job with this id has had. `earlier` is that of the job that holds the id, or 0.
+  local function push_time(earlier)
+    local reserved = queue.pushed or 0
+    local pushed = math.max(now, earlier + 1, reserved < now + MAX_AHEAD and reserved + 1 or 0)
+    -- A successor can be dropped without ending.
+    if earlier > 0 then reserve_push_time(pushed) end
+    return text(pushed)
   end
 
   local function replace_job(job, push, replace)
-    if job.place == 't' or job.attempts > 0 or job.has_steps or job.has_successor then
-      if job.has_successor then inherit(push, read_successor(job.id).pushed, replace) end
-      local numbers = table.concat({push.pushed, text(push.due), push.remember, text(push.priority), text(#push.key)}, ' ')
-      local row = numbers .. ' ' .. push.key .. push.group
-      call('HSET', DETAILS, 'n' .. job.id, row, 'p' .. job.id, push.payload, 'b' .. job.id, push.attributes)
-      job.has_successor = true
-      return write(job)
+    local has_started = job.place == 't' or job.attempts > 0 or job.has_steps or job.has_successor
+    local earlier = job.has_successor and read_successor(job)
+    if earlier then
+      push.anchor = earlier.anchor or tonumber(earlier.pushed)
+      if tonumber(earlier.pushed) >= tonumber(push.pushed) then push.pushed = push_time(tonumber(earlier.pushed)) end
+    elseif not has_started then
+      push.anchor = job.marks.anchor or tonumber(job.pushed)
     end
-    inherit(push, job.pushed, replace)
-    local is_same = job.key == push.key and job.group == push.group and job.priority == push.priority
-    if is_same and push.due <= now and state(job) == 'waiting' then fill(job, push) else enqueue(job, push) end
+    if push.anchor then push.due = math.min(push.due, push.anchor + (tonumber(string.sub(replace, 2)) or math.huge)) end
+    local replaced = earlier or job
+    local keeps_place = replaced.key == push.key and replaced.group == push.group and replaced.priority == push.priority
+      and push.due <= now
+
+    if not has_started and keeps_place and state(job) == 'waiting' then return fill(job, push) end
+    if job.place ~= 't' and not job.has_steps then return enqueue(job, push) end
+
+    local numbers = {push.pushed, MARKED .. text(push.due), push.remember, text(push.priority), text(#push.key)}
+    local row = table.concat(numbers, ' ') .. ' ' .. push.key .. push.group
+    call('HSET', DETAILS, 'n' .. job.id, row, 'p' .. job.id, push.payload, 'b' .. job.id, push.attributes)
+    local marks = mark(job)
+    job.has_successor, marks.successor_anchor, marks.successor_order, marks.successor_joins_at = true, push.anchor, nil, nil
+    if push.key == '' or push.key ~= job.key then return end
+    local order = earlier and keeps_place and earlier.order
+    marks.successor_order, marks.successor_joins_at = order or next_number(), not order and delayed_until(push) or nil
+    if marks.successor_joins_at then queue.delays_successors = 1 end
   end
 
   prepare(ids)
@@ -66,10 +85,9 @@ function methods.push(reply)
   local function push_one(id, key, payload, due, remember, attributes, group, priority, replace)
     local job = jobs[id]
     if replace == '' and (job or remembered(id)) then return '0' .. (job and state(job) or outcomes[id]) end
-    local taken_time = math.max(job and job.pushed or 0, queue.pushed or 0)
-    local pushed = taken_time >= now and taken_time < now + 1000000 and taken_time + 1 or now
+    local pushed = push_time(job and tonumber(job.pushed) or 0)
     local push = {
-      key = key, payload = payload, pushed = text(pushed), remember = remember, attributes = attributes, group = group,
+      key = key, payload = payload, pushed = pushed, remember = remember, attributes = attributes, group = group,
       priority = tonumber(priority), due = tonumber(string.match(due, '^@(%d+)$') or now + due),
     }
     if replace ~= '' or attributes ~= '' or group ~= '' or push.priority ~= NORMAL or group_limits ~= '' then raise_format() end

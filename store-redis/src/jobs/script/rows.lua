@@ -1,13 +1,19 @@
 -- Reading and writing jobs.
 --
--- The place of a job is `r` (ready), `l` (in line behind a job with the same key), `p` (pushed with a delay), `f` (awaiting a
--- retry), `t` (taken), `d` (dead), or nil once it has ended. Those in line are only in LINES.
+-- The place of a job is `r` (ready), `l` (in line behind a job with the same key), `p` (pushed with a delay), `f` (delayed after
+-- an attempt), `t` (taken), `d` (dead), or nil once it has ended. Those in line are only in LINES.
 local SETS = {r = READY, p = DELAYED, f = DELAYED, t = RUNNING, d = DEAD}
 
 -- The jobs that this call knows, by id; false for those that don't exist.
 local jobs = {}
 -- Those that `save` has to write.
 local changed = {}
+
+-- Adds to a list that is only created when it is needed, and returns it.
+local function append(list, job)
+  if list then list[#list + 1] = job end
+  return list or {job}
+end
 
 -- The prefix of a group's ready jobs in INDEX, or nil if they are in READY.
 local function ready_prefix(group, priority)
@@ -41,26 +47,31 @@ local function blank_job(id)
   return {
     id = id, place = nil, order = nil, attempts = nil, fence = nil, pushed = nil, remember = nil, key = nil, error = nil,
     group = '', priority = NORMAL, set = nil, member = nil, listed = nil, score = nil, payload = nil, is_changed = nil,
+    marks = NO_MARKS,
   }
 end
 
+-- Returns the job, and whether it has marks.
 local function parse(id, row)
   local job = blank_job(id)
   if string.byte(row) == 43 then row = parse_extension(job, row) end
-  local place, order, attempts, fence, pushed, remember, size, rest =
-    string.match(row, '^(%l) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (.*)$')
+  local place, order, current, attempts, fence, pushed, marked, remember, size, rest =
+    string.match(row, '^(%l) (%d+) (0?)(%d+) (%d+) (%d+) (0?)(%d+) (%d+) (.*)$')
   if not place then damaged('a job has an unknown state') end
   job.place, job.order, job.attempts, job.fence = place, order, tonumber(attempts), tonumber(fence)
-  job.pushed, job.remember = pushed, remember
+  job.pushed, job.remember, job.is_current = pushed, remember, current == MARKED
   job.key, job.error = string.sub(rest, 1, tonumber(size)), string.sub(rest, size + 1)
   job.set, job.member, job.listed = location(job)
-  return job
+  return job, marked == MARKED
 end
 
 -- A job that uses nothing of format 2 has a row of format 1.
 local function row(job)
-  local plain = job.place .. ' ' .. job.order .. ' ' .. text(job.attempts) .. ' ' .. text(job.fence) .. ' ' .. job.pushed
-    .. ' ' .. job.remember .. ' ' .. text(#job.key) .. ' ' .. job.key .. job.error
+  local marked, removed_fence = job.stored_marks and MARKED or '', job.marks.removed_fence
+  -- An older worker only frees the key of a removed job if it finds its fencing token in place of the error.
+  local plain = job.place .. ' ' .. job.order .. ' ' .. marked .. text(job.attempts) .. ' ' .. text(job.fence) .. ' '
+    .. job.pushed .. ' ' .. marked .. job.remember .. ' ' .. text(#job.key) .. ' ' .. job.key
+    .. (removed_fence and '!' .. text(removed_fence) or job.error)
   if not groups then return plain end
   local flags = (job.has_attributes and 'a' or '') .. (job.has_steps and 's' or '') .. (job.has_successor and 'n' or '')
     .. (job.is_cancelled and 'c' or '')
@@ -70,12 +81,28 @@ local function row(job)
     .. plain
 end
 
--- Reads several jobs with one command.
+-- Reads several jobs with one command, and their marks with another.
 local function prepare(ids)
   if #ids == 0 then return end
+  local marked, removed
   for i, row in ipairs(call('HMGET', JOBS, unpack(ids))) do
     local id = ids[i]
-    if jobs[id] == nil then jobs[id] = row and parse(id, row) end
+    if jobs[id] == nil and row then
+      local job, has_marks = parse(id, row)
+      jobs[id] = job
+      if has_marks then marked = append(marked, job) end
+      if job.fence == 0 and job.place == 't' then removed = append(removed, job) end
+    elseif jobs[id] == nil then
+      jobs[id] = false
+    end
+  end
+  if marked then read_marks(marked) end
+  for i = 1, removed and #removed or 0 do
+    -- An older script that removes a running job stores the fencing token as its error, or not at all.
+    local job = removed[i]
+    if job.marks == NO_MARKS then job.marks = {} end
+    job.marks.removed_fence = job.marks.removed_fence or tonumber(string.match(job.error, '^!(%d+)$') or 0)
+    job.error = ''
   end
 end
 
@@ -92,10 +119,22 @@ local function write(job)
   job.is_changed, has_changed = true, true
 end
 
+-- Returns the marks of a job for the caller to change.
+local function mark(job)
+  if job.marks == NO_MARKS then job.marks = {} end
+  write(job)
+  return job.marks
+end
+
 -- Writes the jobs and groups that have changed.
 local function save()
   if groups then groups.save() elseif #changed == 0 then return end
-  local rows, payloads, ended, gone = {}, {}, {}, {}
+  local rows, payloads, ended, gone, marked = {}, {}, {}, {}, nil
+  for i = 1, #changed do
+    local job = changed[i]
+    if job.marks ~= NO_MARKS or job.stored_marks then marked = append(marked, job) end
+  end
+  if marked then save_marks(marked) end
   for i = 1, #changed do
     local job = changed[i]
     local set, member, listed = location(job)
@@ -137,10 +176,16 @@ local function drop_steps(job)
   job.has_steps, job.progress = nil, nil
 end
 
--- Appends the payload, the attributes, the number of steps, and the name and value of each. Returns their size.
+-- Appends the history if the marks say that there is one, the payload, the attributes, the number of steps, and the name and
+-- value of each. Returns their size.
 local function add_content(reply, job, payload)
   local attributes = job.has_attributes and (call('HGET', DETAILS, 'a' .. job.id) or damaged('a job has no headers')) or ''
   local size = #payload + #attributes
+  if job.marks.has_history then
+    local history = call('HGET', DETAILS, 'h' .. job.id) or ''
+    add(reply, history)
+    size = size + #history
+  end
   add(reply, payload, attributes)
   if not job.has_steps then
     add(reply, '0')

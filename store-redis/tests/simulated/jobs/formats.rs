@@ -1,4 +1,4 @@
-//! Compatibility with data and instances from commit 1b6d3ad6, and what a queue leaves on the
+//! Compatibility with data and instances from commits 1b6d3ad6 and 5486bf56, and what a queue leaves on the
 //! server.
 
 use std::sync::{Arc, Mutex};
@@ -17,6 +17,7 @@ use mtaio_sim::{Explore, Sim};
 
 use super::World;
 use super::first_release::FirstRelease;
+use super::second_release::SecondRelease;
 use crate::common::ms;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -25,7 +26,7 @@ fn queue(sim: &Sim, store: impl JobStore) -> JobQueue<String> {
     JobQueue::builder("jobs").remember(5 * MINUTE, 1_000).build(sim, store).unwrap()
 }
 
-fn info(queue: &JobQueue<String>) -> QueueInfo {
+pub(super) fn info(queue: &JobQueue<String>) -> QueueInfo {
     queue.push(&String::new()).into_new_job().unwrap().0.clone()
 }
 
@@ -33,7 +34,7 @@ fn ended(job: &Started, end: End) -> Ended {
     Ended { start: Start { id: job.id.clone(), fence: job.fence }, end }
 }
 
-fn keys(world: &World) -> Vec<String> {
+pub(super) fn keys(world: &World) -> Vec<String> {
     let Reply::Array(keys) = world.redis.call(&[b"KEYS", b"*"]) else { panic!("no keys") };
     let text = |key| if let Reply::Bulk(key) = key { String::from_utf8(key).ok() } else { None };
     keys.into_iter().map(|key| text(key).unwrap()).collect()
@@ -242,6 +243,51 @@ fn both_releases_share_a_queue() {
         done.sort_by_key(|(number, _)| number % 5);
         let expected = (0..5).flat_map(|key| (key..30).step_by(5));
         assert!(done.iter().map(|(number, _)| *number).eq(expected), "{done:?}");
+    });
+}
+
+#[test]
+fn workers_of_the_second_release_share_jobs_that_fail_snooze_and_store_steps() {
+    Sim::explore(Explore::new().seeds(0..5), |sim| async move {
+        let world = World::new(&sim);
+        let new = super::queue(&sim, RedisJobs::new(&world.client()));
+        let queues = [new, super::queue(&sim, SecondRelease(world.client()))];
+        for number in 0..30_usize {
+            queues[number % 2].push(&number.to_string()).id(number).key(number % 5).await.unwrap();
+        }
+        let (stop, charged) = (CancellationToken::new(), Mutex::new(Vec::new()));
+        let done = Mutex::new(Vec::new());
+        let work = async |release: usize| {
+            let run = queues[release].run(2, async |job: Job<String>| {
+                let number: usize = job.parse()?;
+                let charge = async {
+                    charged.lock().unwrap().push(number);
+                    anyhow::Ok(())
+                };
+                job.step("charge", |_| charge).await?;
+                sim.sleep(ms(sim.entropy() % 100)).await;
+                match sim.entropy() % 3 {
+                    0 => anyhow::bail!("no luck"),
+                    1 => return Err(job.snooze(ms(50)).into()),
+                    _ => done.lock().unwrap().push((number, release)),
+                }
+                if done.lock().unwrap().len() == 30 {
+                    stop.cancel();
+                }
+                Ok(())
+            });
+            run.until(&stop).await.into_result().unwrap();
+        };
+        join_all([0, 1].map(work)).await;
+
+        let mut done = done.into_inner().unwrap();
+        assert!([0, 1].iter().all(|release| done.iter().any(|(_, by)| by == release)), "{done:?}");
+        let mut charged = charged.into_inner().unwrap();
+        done.sort_by_key(|(number, _)| number % 5);
+        charged.sort_by_key(|number| number % 5);
+        assert!(charged.iter().copied().eq((0..5).flat_map(|key| (key..30).step_by(5))));
+        assert!(done.iter().map(|(number, _)| number).eq(&charged), "{done:?}");
+        assert_eq!(queues[0].counts().await.unwrap().jobs(), 0);
     });
 }
 
