@@ -189,6 +189,7 @@ impl Reply {
         let pushed = number()?;
         started.pushed_at = UNIX_EPOCH.checked_add(Duration::from_micros(pushed));
         started.age = Duration::from_micros(now.saturating_sub(pushed));
+        started.waited = Some(Duration::from_micros(number()?));
         let marks = Marks::parse(words);
         started.was_postponed = marks.was_postponed;
         started.is_cancelled = marks.is_compensating;

@@ -124,10 +124,12 @@ fn scheduled_runs_do_not_pile_up() {
             let schedule = queue.schedule("* * * * *", &format!("{overlap:?}"), |_| String::new());
             schedule.overlap(overlap).start().unwrap()
         });
-        // A simulation starts at midnight. Each run fails, and then yields to the next one.
-        for (seconds, expected) in [(210, ["01:00Z", "03:00Z"]), (60, ["04:00Z", "04:00Z"])] {
+        // A simulation starts at midnight. Each run fails, and is then displaced by the next one.
+        for (seconds, displaced, expected) in
+            [(210, 0, ["01:00Z", "03:00Z"]), (60, 2, ["04:00Z", "04:00Z"])]
+        {
             sim.sleep(Duration::from_secs(seconds)).await;
-            assert_eq!(queue.counts().await.unwrap().jobs(), 2);
+            assert_eq!(queue.counts().await.unwrap().jobs(), 2 + displaced);
             let (stop, ids) = (CancellationToken::new(), std::sync::Mutex::new(Vec::new()));
             let run = queue.run(2, async |job: Job<String>| {
                 let mut ids = ids.lock().unwrap();
@@ -137,7 +139,9 @@ fn scheduled_runs_do_not_pile_up() {
                 }
                 Err::<(), _>("down")
             });
-            assert_eq!(run.until(&stop).await.failed, 2);
+            run.until(&stop).await.into_result().unwrap();
+            let counts = queue.counts().await.unwrap();
+            assert_eq!((counts.delayed, counts.dead), (2, displaced));
             let mut ids = ids.into_inner().unwrap();
             ids.sort();
             let [skip, replace] = expected.map(|time| format!("2025-01-01T00:{time}"));

@@ -56,20 +56,23 @@ function methods.take(reply)
     end
   end
 
+  -- Like `groups.scheduler`, for format 1.
   local function in_order()
-    local ids, i = call('ZRANGE', READY, 0, most - 1), 1
+    local rows, ids, i = call('ZRANGE', READY, 0, most - 1, 'WITHSCORES'), {}, 1
+    for j = 1, #rows / 2 do ids[j] = rows[2 * j - 1] end
     prepare(ids)
-    return function() return ids[i] end, function() i = i + 1 end
+    return function() return ids[i], rows[2 * i] end, function() i = i + 1 end
   end
 
-  local function start(job, payload)
+  -- `ready` is the number that the job got when it became ready, which is about that time.
+  local function start(job, payload, ready)
     local was_interrupted = job.fence > 0 and '1 ' or '0 '
     job.fence, job.attempts = next_number(), job.attempts + 1
     queue[SERVED[job.priority]] = job.fence
     move(job, 't', expiry)
     -- Every string of a reply has a cost, so the numbers and the marks share one.
     add(reply, job.id, was_interrupted .. text(job.fence) .. ' ' .. text(job.attempts) .. ' ' .. text(job.priority) .. ' '
-      .. job.pushed .. ' ' .. (job.marks == NO_MARKS and '' or encode_marks(job.marks)))
+      .. job.pushed .. ' ' .. text(math.max(now - ready, 0)) .. ' ' .. (job.marks == NO_MARKS and '' or encode_marks(job.marks)))
     add(reply, job.key, job.group)
     add(reply, job.error)
     room = room - add_content(reply, job, payload)
@@ -94,11 +97,11 @@ function methods.take(reply)
   if most > 0 then
     local next_id, serve = (groups and groups.scheduler or in_order)(most, quotas)
     while count < most and (room > 0 or count == 0) do
-      local id = next_id()
+      local id, ready = next_id()
       local payload = id and fitting_payload(id, room, count == 0)
       if not payload then break end
       serve()
-      start(linked(id), payload)
+      start(linked(id), payload, ready)
       count = count + 1
     end
   end
@@ -122,6 +125,13 @@ function methods.update(reply)
     position = position + 2 * steps
   end
   prepare(ids)
+  -- Only these jobs are lost for good when their lease expires, so other renewals don't wait for upkeep.
+  for _, id in ipairs(ids) do
+    if jobs[id] and (jobs[id].is_cancelled or jobs[id].has_successor) then
+      advance()
+      break
+    end
+  end
 
   local function store_steps(job, update)
     local prefix, fields, members = 's' .. sized(job.id), {}, {}

@@ -215,8 +215,8 @@ local function load_groups()
     return oldest, has_eligible
   end
 
-  -- Returns a function that finds the next job, for up to `most` jobs, and one that records that this job is taken. Nothing
-  -- may be saved in between. Taking a job only moves its group back, so the first `most` groups are enough.
+  -- Returns a function that finds the id and number of the next job, for up to `most` jobs, and one that records that this job
+  -- is taken. Nothing may be saved in between. Taking a job only moves its group back, so the first `most` groups are enough.
   --
   -- `quotas` says how many jobs of each priority may overtake a higher one. It is empty for a priority without a limit.
   function api.scheduler(most, quotas)
@@ -260,7 +260,9 @@ local function load_groups()
           and now - candidate.numbers[candidate.taken - candidate.offset + 1] >= tonumber(max_priority_wait))
         if is_next then chosen, overtakes = candidate, chosen ~= nil end
       end
-      return chosen and chosen.ids[chosen.taken - chosen.offset + 1]
+      if not chosen then return nil end
+      local i = chosen.taken - chosen.offset + 1
+      return chosen.ids[i], chosen.numbers[i]
     end
 
     local function serve()

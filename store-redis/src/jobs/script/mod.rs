@@ -33,7 +33,7 @@ pub(super) const JOBS: Script = Script::new(
         include_str!("main.lua"),
         "end)()\n",
     ),
-    "3a1504b532299e9f0f00dd1d4959e73826f0e85d",
+    "12af4b99604362a50b0d06e345e462f6cbf5316f",
 );
 
 /// Checks any number of queues for changes.

@@ -396,6 +396,24 @@ fn push_times_are_unique_while_the_clock_stands_still() {
 }
 
 #[test]
+fn a_take_says_how_long_a_job_was_ready_in_both_formats() {
+    Sim::run(0, |sim| async move {
+        let (_world, [new, ..]) = releases(&sim);
+        for group in [None, Some("ada".to_owned())] {
+            let mut job = replacement("a", None, "a");
+            (job.replace, job.group) = (job.replace.filter(|_| group.is_some()), group);
+            new.push(job).await;
+            new.attempt(End::failed("busy", HOUR)).await;
+            sim.sleep(MINUTE).await;
+            assert_eq!(new.control(Command::RunNow(ids("a"), None)).await, 1);
+            sim.sleep(Duration::from_secs(7)).await;
+            let waited = new.attempt(End::Finished).await.waited.unwrap();
+            assert_eq!(waited.as_secs_f64().round(), 7.0);
+        }
+    });
+}
+
+#[test]
 fn a_take_of_several_calls_reports_all_overruled_outcomes() {
     Sim::run(0, |sim| async move {
         let (_world, [new, ..]) = releases(&sim);
