@@ -146,7 +146,12 @@ impl<R: Rows> Ledger<'_, R> {
         }
         let sleeps = reason.map_or(entry.steps > 0, |reason| reason == DelayReason::Sleeping);
         entry.marks.current.is_woken |= sleeps;
-        self.make_due(id, &mut entry)?;
+        if self.backlog.is_some() && entry.order == 0 && entry.key.is_some() {
+            // Like a new job, it must not overtake due jobs that may have the same key.
+            self.move_to(id, &mut entry, Place::Delayed { due: self.due_by() })?;
+        } else {
+            self.make_due(id, &mut entry)?;
+        }
         Ok(true)
     }
 }
