@@ -1,5 +1,6 @@
 //! The application under test: its queue, and the history that its parts write to.
 
+use std::borrow::Borrow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
@@ -8,14 +9,15 @@ use mtaio::time::Backoff;
 use mtaio_jobs::{FailedJob, JobQueueBuilder};
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::generator::{Options, PERIOD, SCHEDULE, Settings, Task, ms, secs};
+use super::generator::{Options, PERIOD, Retention, Settings, Task, ms, secs};
 use super::history::{At, History, Hook, JobLog, Note};
+use super::kinds::KINDS;
 
-pub(super) const QUEUE: &str = "tasks";
 pub(super) const LEASE: Duration = secs(4);
 pub(super) const TIMEOUT: Duration = secs(8);
 pub(super) const BACKOFF: Duration = secs(2);
 pub(super) const CANCEL_GRACE: Duration = ms(2_500);
+pub(super) const MAX_PRIORITY_WAIT: Duration = secs(3);
 
 #[derive(Clone)]
 pub(super) struct App(Arc<Shared>);
@@ -55,23 +57,24 @@ impl App {
         at
     }
 
-    /// Applies the settings of the workers in this process.
-    pub(super) fn configure(
-        &self,
-        queue: JobQueueBuilder<Task>,
-        process: usize,
-    ) -> JobQueueBuilder<Task> {
-        let (app, settings) = (self.clone(), self.settings());
+    /// Applies the settings of the workers.
+    pub(super) fn configure<T>(&self, queue: JobQueueBuilder<T>) -> JobQueueBuilder<T> {
+        let settings = self.settings();
         let mut queue = queue
             .lease(LEASE)
             .timeout(TIMEOUT)
             .backoff(Backoff::constant(BACKOFF))
             .cancel_grace(CANCEL_GRACE)
-            .max_attempts(settings.max_attempts)
-            .on_dead(async move |job: FailedJob<Task>| {
-                app.on_dead(&job, process);
-                anyhow::Ok(())
-            });
+            .max_priority_wait(MAX_PRIORITY_WAIT)
+            .max_attempts(settings.max_attempts);
+        queue = match settings.retention {
+            Some(Retention::After(age)) => queue.remove_dead_after(age),
+            Some(Retention::Above(jobs)) => queue.remove_dead_above(jobs),
+            None => queue,
+        };
+        if let Some(time) = settings.expire_after {
+            queue = queue.expire_after(time);
+        }
         if let Some(age) = settings.max_age {
             queue = queue.max_age(age);
         }
@@ -84,8 +87,8 @@ impl App {
         if settings.compensates { queue.compensate_on_cancel() } else { queue }
     }
 
-    fn on_dead(&self, job: &FailedJob<Task>, process: usize) {
-        let token = job.value.as_ref().expect("the value decodes").token;
+    pub(super) fn on_dead<T: Borrow<Task>>(&self, job: &FailedJob<T>, process: usize) {
+        let token = job.value.as_ref().expect("the value decodes").borrow().token;
         let at = self.log(Some(&job.id), format!("{token:?} on_dead: {}", job.error));
         let mut history = self.history();
         let log = history.job(token);
@@ -104,7 +107,7 @@ impl App {
         if !self.history().jobs.contains_key(&task.token) {
             let id = id_of_run(period);
             let at = self.log(Some(&id), format!("the schedule pushes {task:?}"));
-            let options = Options { key: Some(SCHEDULE), ..Options::default() };
+            let options = Options { kind: KINDS[0], key: Some(KINDS[0]), ..Options::default() };
             self.history().jobs.insert(task.token, JobLog::new(id, task.clone(), options, at));
         }
         task
@@ -114,5 +117,5 @@ impl App {
 /// A simulation starts at midnight.
 fn id_of_run(period: u64) -> String {
     let seconds = period * PERIOD.as_secs();
-    format!("{SCHEDULE} 2025-01-01T00:{:02}:{:02}Z", seconds / 60, seconds % 60)
+    format!("{} 2025-01-01T00:{:02}:{:02}Z", KINDS[0], seconds / 60, seconds % 60)
 }

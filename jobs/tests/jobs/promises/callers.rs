@@ -1,127 +1,128 @@
 //! The application's requests and its operator. Their calls are made one at a time, so their order is known.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use mtaio::time::timeout;
-use mtaio_jobs::store::{JobStore, StoreError};
-use mtaio_jobs::{JobQueue, JobState, JobStatus};
+use mtaio_jobs::store::JobStore;
+use mtaio_jobs::{DelayReason, JobQueue, JobState, JobStatus, Jobs, Priority, Push, PushReceipt};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::net::Host;
 
-use super::app::{App, QUEUE};
-use super::generator::{Dice, GROUPS, Options, PERIOD, Task, Token, secs};
+use super::app::{App, MAX_PRIORITY_WAIT};
+use super::generator::{Action, Dice, GROUPS, Mode, Options, Task, Token, ms, secs};
 use super::history::{Attempt, Call, JobLog, Span};
+use super::kinds::{KINDS, Other};
+use super::requests::{Request, Scope, Verb};
 
-const CALLS: usize = 50;
-
-/// With a schedule, the scenario lasts for this many periods.
-const PERIODS: u32 = 4;
+const CALLS: usize = 60;
 
 /// Far longer than all jobs take together.
-const PATIENCE: Duration = secs(3_600);
+const PATIENCE: Duration = secs(1_800);
 
-/// A call that changes jobs, other than a push.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Request {
-    One(Verb, String),
-    /// For the jobs of a group, or for all jobs.
-    Many(Verb, Option<&'static str>),
-    /// For a group, or for the queue.
-    Pause(Option<&'static str>),
-    Resume(Option<&'static str>),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
-    Cancel,
-    Remove,
-    Retry,
-    Restart,
-}
+/// Long enough for the workers to notice and remove all dead jobs that they should.
+const RETENTION_TIME: Duration = secs(30);
 
 enum Choice {
     Push(String, Options),
-    Send(Request),
-    Look(String),
-    Wait(String),
+    Send(&'static str, Request),
+    Look(String, Options),
+    Wait(String, Options),
 }
 
 pub(super) struct Caller {
     app: App,
     host: Host,
-    queue: JobQueue<Task>,
+    /// By kind.
+    queues: BTreeMap<&'static str, JobQueue<Task>>,
+    jobs: Jobs,
     dice: Dice,
     pushes: u64,
-    paused: Vec<Option<&'static str>>,
+    paused: Vec<Scope>,
     waits: Vec<mtaio_runtime::Task<()>>,
 }
 
 impl Caller {
     pub(super) fn new(app: &App, host: &Host, store: Arc<dyn JobStore>, dice: Dice) -> Self {
-        // It has none of the workers' settings, and a limit that would evict their results.
-        let queue = JobQueue::builder(QUEUE).max_result_size(16).max_result_bytes(16);
-        let queue = queue.build(host, store).unwrap();
+        // These have none of the workers' settings, and a limit that would evict their results.
+        let queues = app.settings().kinds().iter().map(|kind| {
+            let queue = JobQueue::builder(*kind).max_result_size(16).max_result_bytes(16);
+            (*kind, queue.build(host, Arc::clone(&store)).unwrap())
+        });
+        let queues = queues.collect();
+        let jobs = Jobs::builder(host, store).declare::<Task>().declare::<Other>().build().unwrap();
         let (app, host) = (app.clone(), host.clone());
-        Self { app, host, queue, dice, pushes: 0, paused: Vec::new(), waits: Vec::new() }
+        Self { app, host, queues, jobs, dice, pushes: 0, paused: Vec::new(), waits: Vec::new() }
     }
 
     pub(super) async fn make_calls(&mut self) {
+        if self.app.settings().has_flood {
+            self.flood(Priority::Low, secs(2)).await;
+            self.host.sleep(MAX_PRIORITY_WAIT).await;
+            self.flood(Priority::High, ms(300)).await;
+        }
         for _ in 0..CALLS {
             if self.dice.percent(70) {
                 self.host.sleep(self.dice.time(secs(2))).await;
             }
             match self.choose() {
-                Choice::Push(id, options) => self.push(id, options).await,
-                Choice::Send(request) => self.call(request).await,
-                Choice::Look(id) => drop(self.look(&id).await),
-                Choice::Wait(id) => self.wait(id),
+                Choice::Push(id, options) => {
+                    let task = Task::generate(&mut self.dice, Token::Push(self.pushes));
+                    self.push(id, task, options).await;
+                }
+                Choice::Send(kind, request) => self.call(kind, request).await,
+                Choice::Look(id, options) => drop(self.look(options.kind, &id).await),
+                Choice::Wait(id, options) => self.wait(options.kind, id).await,
             }
         }
         while let Some(scope) = self.paused.pop() {
-            self.call(Request::Resume(scope)).await;
-        }
-        if self.app.settings().schedule.is_some() {
-            let end = PERIOD * PERIODS + secs(2);
-            self.host.sleep(end.saturating_sub(self.app.now().time)).await;
+            self.call(scope.kind, Request::Resume(scope)).await;
         }
     }
 
-    fn choose(&mut self) -> Choice {
-        if self.dice.percent(30) {
-            if let Some(scope) = self.paused.pop() {
-                return Choice::Send(Request::Resume(scope));
-            }
+    async fn flood(&mut self, priority: Priority, time: Duration) {
+        for _ in 0..6 * self.app.settings().workers {
+            let (token, script) =
+                (Token::Push(self.pushes), vec![Action::Work(self.dice.time(time) + time)]);
+            let options = Options { kind: KINDS[0], priority, ..Options::default() };
+            self.push(self.new_id(), Task { token, script, undo: None }, options).await;
         }
-        let (new_id, options) = (format!("job {}", self.pushes), Options::generate(&mut self.dice));
+    }
+
+    fn new_id(&self) -> String {
+        format!("job {}", self.pushes)
+    }
+
+    fn choose(&mut self) -> Choice {
+        if let Some(scope) = self.paused.pop_if(|_| self.dice.percent(30)) {
+            return Choice::Send(scope.kind, Request::Resume(scope));
+        }
         let roll = self.dice.below(100);
-        let is_for_the_dead = (72..80).contains(&roll);
-        let Some((id, old)) = self.target(is_for_the_dead) else {
-            return Choice::Push(new_id, options);
+        let target = self.target((70..77).contains(&roll)).filter(|_| roll >= 28);
+        let Some((id, old)) = target else {
+            let kind = self.dice.pick(self.app.settings().kinds());
+            return Choice::Push(self.new_id(), Options::generate(&mut self.dice, kind));
         };
         let dice = &mut self.dice;
-        Choice::Send(match roll {
-            0..30 => return Choice::Push(new_id, options),
-            30..48 => return Choice::Push(id, old.replacement(dice)),
-            48..51 => return Choice::Push(id, options),
-            51..57 => return Choice::Wait(id),
-            57..68 => Request::One(Verb::Cancel, id),
-            68..72 => Request::One(Verb::Remove, id),
-            72..80 => Request::One(
-                dice.pick(&[Verb::Retry, Verb::Retry, Verb::Restart, Verb::Cancel]),
-                id,
-            ),
-            80 => Request::Many(Verb::Cancel, Some(dice.pick(&GROUPS))),
-            81 => Request::Many(Verb::Retry, None),
-            82..85 => {
-                let scope = dice.maybe(60, &GROUPS);
+        let request = match roll {
+            ..46 => return Choice::Push(id, old.replacement(dice)),
+            46..48 => return Choice::Push(id, Options::generate(dice, old.kind)),
+            48..54 => return Choice::Wait(id, old),
+            54..65 => Request::One(Verb::Cancel, id),
+            65..68 => Request::One(Verb::Remove, id),
+            68..70 => {
+                let scope = Scope { kind: old.kind, group: dice.maybe(60, &GROUPS) };
                 self.paused.push(scope);
                 Request::Pause(scope)
             }
-            _ => return Choice::Look(id),
-        })
+            70..77 => Request::One(dice.pick(&[Verb::Retry, Verb::Restart, Verb::Cancel]), id),
+            77..85 => Request::One(Verb::RunNow(None), id),
+            85..92 => bulk_action(dice, old.kind),
+            _ => return Choice::Look(id, old),
+        };
+        Choice::Send(old.kind, request)
     }
 
     /// Picks a job to act on. It prefers one that has died, or else one that is running or has just run.
@@ -140,25 +141,19 @@ impl Caller {
         Some((job.id.clone(), job.options))
     }
 
-    async fn push(&mut self, id: String, options: Options) {
-        let task = Task::generate(&mut self.dice, Token::Push(self.pushes));
+    async fn push(&mut self, id: String, task: Task, options: Options) {
         self.pushes += 1;
-        let before = self.look(&id).await;
+        let before = self.look(options.kind, &id).await;
         let at = self.app.log(Some(&id), format!("push {task:?} with {options:?}"));
         let log = JobLog::new(id.clone(), task.clone(), options, at);
         self.app.history().jobs.insert(task.token, log);
-
-        let mut push = self.queue.push(&task).id(&id);
-        push = push.priority(options.priority).delay(options.delay);
-        push = options.key.into_iter().fold(push, |push, key| push.key(key));
-        push = options.group.into_iter().fold(push, |push, group| push.group(group));
-        push = match options.within {
-            Some(time) => push.replace_within(time),
-            None if options.replaces => push.replace(),
-            None => push,
+        let receipt = match self.app.settings().mode {
+            Mode::Jobs if options.kind == KINDS[0] => {
+                send(self.jobs.push(&task), &id, options).await
+            }
+            Mode::Jobs => send(self.jobs.push(&Other(task.clone())), &id, options).await,
+            _ => send(self.queues[options.kind].push(&task), &id, options).await,
         };
-        let receipt = push.await.unwrap();
-
         let at = self.app.log(Some(&id), format!("  {receipt:?}"));
         let mut history = self.app.history();
         let log = history.job(task.token);
@@ -166,75 +161,104 @@ impl Caller {
         log.around_push = Some((before, receipt.state));
     }
 
-    async fn call(&self, request: Request) {
+    async fn call(&self, kind: &str, request: Request) {
         let id = if let Request::One(_, id) = &request { Some(id.as_str()) } else { None };
         let began = self.app.log(id, format!("{request:?}"));
-        let has_effect = self.send(&request).await.unwrap();
+        let has_effect = request.send(&self.queues[kind]).await.unwrap();
         let span = Span { began, ended: self.app.log(id, format!("  returns {has_effect}")) };
+        if let Some(id) = id {
+            drop(self.look(kind, id).await);
+        }
         self.app.history().calls.push(Call { span, request, has_effect });
     }
 
-    async fn send(&self, request: &Request) -> Result<bool, StoreError> {
-        let queue = &self.queue;
-        match request {
-            Request::One(Verb::Cancel, id) => queue.cancel(id).await,
-            Request::One(Verb::Remove, id) => queue.remove(id).await,
-            Request::One(Verb::Retry, id) => queue.retry(id).await,
-            Request::One(Verb::Restart, id) => queue.restart(id).await,
-            Request::Many(Verb::Cancel, Some(group)) => {
-                Ok(queue.group(group).cancel_all().await? > 0)
-            }
-            Request::Many(Verb::Retry, None) => Ok(queue.retry_all().await? > 0),
-            Request::Many(..) => unreachable!("{request:?} is never chosen"),
-            Request::Pause(None) => queue.pause().await,
-            Request::Pause(Some(group)) => queue.group(group).pause().await,
-            Request::Resume(None) => queue.resume().await,
-            Request::Resume(Some(group)) => queue.group(group).resume().await,
-        }
-    }
-
-    async fn look(&self, id: &str) -> JobStatus {
+    async fn look(&self, kind: &str, id: &str) -> JobStatus {
         let began = self.app.now();
-        let status = self.queue.status(id).await.unwrap();
+        let status = self.queues[kind].status(id).await.unwrap();
         let span = Span { began, ended: self.app.log(Some(id), describe("status", &status)) };
         self.app.history().statuses.push((span, status.clone()));
         status
     }
 
-    fn wait(&mut self, id: String) {
-        let (app, queue) = (self.app.clone(), self.queue.clone());
+    /// Starts a wait. Sometimes it then cancels the job, through a clone of the waiter's queue.
+    async fn wait(&mut self, kind: &str, id: String) {
+        let (app, queue) = (self.app.clone(), self.queues[kind].clone());
+        let cancel = Request::One(Verb::Cancel, id.clone());
         self.waits.push(self.host.spawn(async move {
             let began = app.log(Some(&id), "wait".to_owned());
             let status = queue.wait(&id).await.unwrap();
             let ended = app.log(Some(&id), describe("wait returns", &status));
             app.history().waits.push((Span { began, ended }, status));
         }));
+        if self.dice.percent(25) {
+            self.host.sleep(self.dice.time(secs(2))).await;
+            self.call(kind, cancel).await;
+        }
     }
 
     /// If jobs are stuck, the checks of their final states say so.
     pub(super) async fn wait_until_empty(&mut self) {
-        let end = self.app.now().time + PATIENCE;
+        // A schedule that was just stopped may have had a push in flight.
         let mut interval = secs(1);
-        while self.queue.counts().await.unwrap().jobs() > 0 {
-            if self.app.now().time > end {
-                return;
+        self.host.sleep(interval).await;
+        for queue in self.queues.values() {
+            while queue.counts().await.unwrap().jobs() > 0 {
+                if self.app.now().time > PATIENCE {
+                    return;
+                }
+                self.host.sleep(interval).await;
+                interval += interval / 4;
             }
-            self.host.sleep(interval).await;
-            interval += interval / 4;
         }
         let waits = timeout(&self.host, secs(60), join_all(self.waits.drain(..))).await;
         waits.expect("a wait outlasts its job").into_iter().for_each(Result::unwrap);
+        if self.app.settings().retention.is_some() {
+            self.host.sleep(RETENTION_TIME).await;
+        }
     }
 
     pub(super) async fn read_final_states(&self) {
-        let ids: BTreeSet<_> = self.app.history().jobs.values().map(|job| job.id.clone()).collect();
-        for id in ids {
-            let status = self.look(&id).await;
+        let kind_and_id = |job: &JobLog| (job.options.kind, job.id.clone());
+        let ids: BTreeSet<_> = self.app.history().jobs.values().map(kind_and_id).collect();
+        for (kind, id) in ids {
+            let status = self.look(kind, &id).await;
             self.app.history().final_states.insert(id, status);
         }
-        let dead = self.queue.list(JobState::Dead).await.unwrap().jobs;
-        self.app.history().dead = dead.into_iter().map(|job| job.id).collect();
+        for queue in self.queues.values() {
+            let dead = queue.list(JobState::Dead).await.unwrap().jobs;
+            self.app.history().dead.extend(dead.into_iter().map(|job| job.id));
+        }
     }
+}
+
+fn bulk_action(dice: &mut Dice, kind: &'static str) -> Request {
+    use DelayReason::{AwaitingRetry, Scheduled, Sleeping, Snoozed};
+    use JobState::{Dead, Delayed, Waiting};
+    let any = Scope { kind, group: dice.maybe(50, &GROUPS) };
+    // Cancelling the whole queue would leave the checks little to be sure of.
+    let group = Scope { kind, group: Some(dice.pick(&GROUPS)) };
+    match dice.below(10) {
+        0 => Request::Many(Verb::Retry, Scope { kind, group: None }, None),
+        1..3 => Request::Many(Verb::Retry, any, Some(Dead)),
+        3 => Request::Many(Verb::RemoveDead, any, Some(Dead)),
+        4..6 => Request::Many(Verb::Cancel, group, dice.maybe(75, &[Dead, Delayed, Waiting])),
+        _ => {
+            let reason = dice.pick(&[AwaitingRetry, Scheduled, Sleeping, Snoozed]);
+            Request::Many(Verb::RunNow(Some(reason)), any, Some(Delayed))
+        }
+    }
+}
+
+async fn send<T: Sync + 'static>(push: Push<'_, T>, id: &str, options: Options) -> PushReceipt {
+    let mut push = push.id(id).priority(options.priority).delay(options.delay);
+    push = options.key.into_iter().fold(push, Push::key);
+    push = options.group.into_iter().fold(push, Push::group);
+    push = match options.within {
+        Some(time) => push.replace_within(time),
+        None if options.replaces => push.replace(),
+        None => push,
+    };
+    push.await.unwrap()
 }
 
 /// Returns which job a status describes, if it says so.

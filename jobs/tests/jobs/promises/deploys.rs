@@ -1,22 +1,24 @@
 //! The processes that run the jobs, and the deploys and crashes that replace them.
 
+use std::borrow::Borrow;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use mtaio::CancellationToken;
-use mtaio_jobs::store::JobStore;
-use mtaio_jobs::{Job, JobQueue, RunReport};
+use mtaio_jobs::store::{JobStore, QueueInfo};
+use mtaio_jobs::{FailedJob, Job, JobQueue, Jobs, RunReport, ScheduleBuilder};
 use mtaio_runtime::{DynRuntime, RuntimeExt};
 use mtaio_sim::net::{Host, Net};
 
 use super::Connect;
-use super::app::{App, QUEUE};
-use super::generator::{CRON, Dice, SCHEDULE, Task, Token, ms, secs};
+use super::app::App;
+use super::generator::{CRON, Dice, Mode, Task, Token, ms, secs};
 use super::handler::{Context, handle};
 use super::history::{Exit, Report};
+use super::kinds::{KINDS, Other};
 
-const PROCESSES: usize = 2;
+pub(super) const PROCESSES: usize = 2;
 
 /// Some attempts finish in this time, and some don't.
 const DRAIN: Duration = ms(700);
@@ -110,7 +112,11 @@ struct Service {
 
 impl Service {
     async fn run(self) {
-        let report = self.run_queue().await.into_result().unwrap();
+        let report = match self.app.settings().mode {
+            Mode::Queue | Mode::SpawnedQueue => self.run_queue().await,
+            Mode::Jobs => self.run_jobs().await,
+        };
+        let report = report.into_result().unwrap();
         let report = Report { succeeded: report.succeeded, given_up: report.given_up };
         let at = self.app.log(None, format!("process {} exits: {report:?}", self.number));
         self.app.history().exits.insert(self.number, Exit { time: at.time, report: Some(report) });
@@ -120,29 +126,72 @@ impl Service {
     }
 
     async fn run_queue(&self) -> RunReport {
-        let settings = self.app.settings();
-        let queue = self.app.configure(JobQueue::builder(QUEUE), self.number);
-        let queue = queue.build(&self.host, Arc::clone(&self.store)).unwrap();
-        let _schedule = settings.schedule.map(|overlap| {
-            let app = self.app.clone();
-            let schedule = queue.schedule(CRON, SCHEDULE, move |time| app.make_run(time));
-            schedule.overlap(overlap).until(&self.schedules).start().unwrap()
+        let (app, process, settings) = (self.app.clone(), self.number, self.app.settings());
+        let queue = self.app.configure(JobQueue::builder(KINDS[0]));
+        let queue = queue.on_dead(async move |job: FailedJob<Task>| {
+            app.on_dead(&job, process);
+            anyhow::Ok(())
         });
-        let context = self.context(&queue);
-        let run =
-            queue.run(settings.workers, async move |job: Job<Task>| handle(job, context).await);
+        let queue = queue.build(&self.host, Arc::clone(&self.store)).unwrap();
+        let schedule = self.configure_schedule(queue.schedule(CRON, KINDS[0], self.make_runs()));
+        let _schedule = schedule.map(|schedule| schedule.start().unwrap());
+        let context = self.context(vec![info_of(&queue, &EMPTY)]);
+        let run = queue.run(settings.workers, move |job: Job<Task>| handle(job, context));
         let run = run.until(&self.stop).drain_within(DRAIN);
-        if settings.is_spawned { run.spawned().await } else { run.await }
+        if settings.mode == Mode::SpawnedQueue { run.spawned().await } else { run.await }
     }
 
-    fn context(&self, queue: &JobQueue<Task>) -> Arc<Context> {
-        let task = Task { token: Token::Push(0), script: Vec::new(), undo: None };
-        let (info, _) = queue.push(&task).into_new_job().unwrap();
+    async fn run_jobs(&self) -> RunReport {
+        let jobs = Jobs::builder(&self.host, Arc::clone(&self.store))
+            .defaults(|queue| self.app.configure(queue))
+            .register(handle::<Task>)
+            .register(handle::<Other>)
+            .on_dead(on_dead::<Task>)
+            .on_dead(on_dead::<Other>);
+        let jobs = jobs.build().unwrap();
+        let queues = vec![
+            info_of(jobs.queue().unwrap(), &EMPTY),
+            info_of(jobs.queue().unwrap(), &Other(EMPTY)),
+        ];
+        let mut workers = jobs.workers(self.app.settings().workers, self.context(queues));
+        if let Some(schedule) =
+            self.configure_schedule(jobs.schedule(CRON, self.make_runs()).unwrap())
+        {
+            workers = workers.schedule(schedule);
+        }
+        workers.until(&self.stop).drain_within(DRAIN).await
+    }
+
+    fn make_runs(&self) -> impl FnMut(SystemTime) -> Task + use<> {
+        let app = self.app.clone();
+        move |time| app.make_run(time)
+    }
+
+    /// Returns `None` if this seed has no schedule.
+    fn configure_schedule(&self, schedule: ScheduleBuilder<Task>) -> Option<ScheduleBuilder<Task>> {
+        Some(schedule.overlap(self.app.settings().schedule?).until(&self.schedules))
+    }
+
+    fn context(&self, queues: Vec<QueueInfo>) -> Arc<Context> {
+        let (app, store) = (self.app.clone(), Arc::clone(&self.store));
         Arc::new(Context {
-            app: self.app.clone(),
+            app,
             rt: DynRuntime::new(&self.host),
             process: self.number,
-            store: (Arc::clone(&self.store), info.clone()),
+            store,
+            queues,
         })
     }
+}
+
+async fn on_dead<T: Borrow<Task>>(job: FailedJob<T>, context: Arc<Context>) -> anyhow::Result<()> {
+    context.app.on_dead(&job, context.process);
+    Ok(())
+}
+
+const EMPTY: Task = Task { token: Token::Push(0), script: Vec::new(), undo: None };
+
+/// Returns what a store needs to finish the queue's jobs. The value is not pushed.
+fn info_of<T: 'static>(queue: &JobQueue<T>, value: &T) -> QueueInfo {
+    queue.push(value).into_new_job().unwrap().0.clone()
 }

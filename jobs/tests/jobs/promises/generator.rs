@@ -5,13 +5,13 @@ use std::time::Duration;
 use mtaio_jobs::{Overlap, Priority};
 use serde::{Deserialize, Serialize};
 
+use super::kinds::KINDS;
+
 pub(super) const KEYS: [&str; 2] = ["key a", "key b"];
 pub(super) const GROUPS: [&str; 2] = ["group x", "group y"];
 
-/// The name of the schedule, and so the key of its runs.
-pub(super) const SCHEDULE: &str = "tick";
-pub(super) const CRON: &str = "* * * * *";
-pub(super) const PERIOD: Duration = Duration::from_secs(60);
+pub(super) const CRON: &str = "*/10 * * * * *";
+pub(super) const PERIOD: Duration = secs(10);
 
 /// A SplitMix64 generator. Unlike the runtime's entropy, it is not shared with the code under test, so a seed keeps its
 /// settings and its jobs when that code changes.
@@ -65,17 +65,35 @@ pub(super) const fn ms(millis: u64) -> Duration {
 pub(super) struct Settings {
     /// For each process.
     pub(super) workers: usize,
-    pub(super) is_spawned: bool,
+    pub(super) mode: Mode,
     pub(super) max_attempts: u32,
     pub(super) max_age: Option<Duration>,
+    pub(super) expire_after: Option<Duration>,
+    pub(super) retention: Option<Retention>,
     pub(super) max_running: Option<u64>,
     pub(super) max_running_per_group: Option<u64>,
     pub(super) compensates: bool,
     pub(super) schedule: Option<Overlap>,
+    /// Whether the callers begin with a backlog of slow jobs, and then push urgent ones.
+    pub(super) has_flood: bool,
     /// Some checks are stricter if nothing crashes.
     pub(super) has_crashes: bool,
     /// The seed for the schedule's runs, which every process has to generate alike.
     runs: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Queue,
+    SpawnedQueue,
+    /// Both kinds, on one pool.
+    Jobs,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Retention {
+    After(Duration),
+    Above(u64),
 }
 
 impl Settings {
@@ -83,16 +101,23 @@ impl Settings {
         let overlaps = [Overlap::Skip, Overlap::Skip, Overlap::Replace, Overlap::Queue];
         Self {
             workers: dice.pick(&[1, 2, 4]),
-            is_spawned: dice.percent(50),
+            mode: dice.pick(&[Mode::Queue, Mode::SpawnedQueue, Mode::Jobs]),
             max_attempts: dice.pick(&[2, 3, 5]),
             max_age: dice.maybe(25, &[secs(8), secs(20)]),
+            expire_after: dice.maybe(10, &[secs(10)]),
+            retention: dice.maybe(25, &[Retention::After(secs(6)), Retention::Above(1)]),
             max_running: dice.maybe(25, &[2, 3]),
             max_running_per_group: dice.maybe(25, &[1, 2]),
             compensates: dice.percent(50),
             schedule: dice.maybe(35, &overlaps),
+            has_flood: dice.percent(20),
             has_crashes: dice.percent(40),
             runs: dice.below(u64::MAX),
         }
+    }
+
+    pub(super) fn kinds(&self) -> &'static [&'static str] {
+        if self.mode == Mode::Jobs { &KINDS } else { &KINDS[..1] }
     }
 
     /// Generates the schedule's run for the period with this number. Many are still delayed when the next one is due.
@@ -158,6 +183,8 @@ pub(super) enum Failure {
 /// How a handler compensates: it runs a step, and returns `Ok` or `JobError::Cancelled`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Undo {
+    /// Whether it calls `is_cancelled` at its start, and not only after an error.
+    pub(super) asks_first: bool,
     pub(super) failures: usize,
     pub(super) returns_ok: bool,
 }
@@ -168,7 +195,11 @@ impl Task {
         if dice.percent(8) {
             script.push(Action::Commit { gives_up: dice.percent(70) });
         }
-        let undo = Undo { failures: dice.pick(&[0, 0, 1, 3]), returns_ok: dice.percent(50) };
+        let undo = Undo {
+            asks_first: dice.percent(50),
+            failures: dice.pick(&[0, 0, 1, 3]),
+            returns_ok: dice.percent(50),
+        };
         Self { token, script, undo: dice.maybe(50, &[undo]) }
     }
 }
@@ -199,6 +230,7 @@ fn actions(dice: &mut Dice) -> Vec<Action> {
 /// The options of a push.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Options {
+    pub(super) kind: &'static str,
     pub(super) key: Option<&'static str>,
     pub(super) group: Option<&'static str>,
     pub(super) priority: Priority,
@@ -209,8 +241,9 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn generate(dice: &mut Dice) -> Self {
+    pub(super) fn generate(dice: &mut Dice, kind: &'static str) -> Self {
         Self {
+            kind,
             key: dice.maybe(60, &KEYS),
             group: dice.maybe(50, &GROUPS),
             priority: dice.maybe(30, &[Priority::High, Priority::Low]).unwrap_or_default(),
@@ -222,7 +255,7 @@ impl Options {
 
     /// Generates the options of a job that replaces this one. Most keep its key, group and priority.
     pub(super) fn replacement(self, dice: &mut Dice) -> Self {
-        let other = Self::generate(dice);
+        let other = Self::generate(dice, self.kind);
         let options = if dice.percent(85) { Self { delay: other.delay, ..self } } else { other };
         Self { replaces: true, within: dice.maybe(30, &[secs(1), secs(5)]), ..options }
     }

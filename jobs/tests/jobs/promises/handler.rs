@@ -1,5 +1,6 @@
 //! The handler, which performs a job's script and notes what it sees.
 
+use std::borrow::Borrow;
 use std::future::pending;
 use std::panic::resume_unwind;
 use std::pin::pin;
@@ -21,14 +22,18 @@ pub(super) struct Context {
     pub(super) app: App,
     pub(super) rt: DynRuntime,
     pub(super) process: usize,
-    /// For [`Action::Commit`].
-    pub(super) store: (Arc<dyn JobStore>, QueueInfo),
+    /// With `queues`, this is for [`Action::Commit`].
+    pub(super) store: Arc<dyn JobStore>,
+    pub(super) queues: Vec<QueueInfo>,
 }
 
 /// The index in [`Note::Trips`] for the step that compensates.
 const UNDO: usize = usize::MAX;
 
-pub(super) async fn handle(job: Job<Task>, context: Arc<Context>) -> Result<()> {
+pub(super) async fn handle<T: Borrow<Task> + Sync>(
+    job: Job<T>,
+    context: Arc<Context>,
+) -> Result<()> {
     let mut run = Run::begin(&job, &context);
     let result = run.perform_or_undo().await;
     run.end = match &result {
@@ -44,28 +49,31 @@ fn is_cancellation(error: &anyhow::Error) -> bool {
 }
 
 /// Records one attempt. Dropping it ends the attempt.
-struct Run<'a> {
-    job: &'a Job<Task>,
+struct Run<'a, T> {
+    job: &'a Job<T>,
+    task: &'a Task,
     context: &'a Context,
     /// The position among the job's attempts.
     index: usize,
     end: End,
 }
 
-impl<'a> Run<'a> {
-    fn begin(job: &'a Job<Task>, context: &'a Context) -> Self {
+impl<'a, T: Borrow<Task> + Sync> Run<'a, T> {
+    fn begin(job: &'a Job<T>, context: &'a Context) -> Self {
+        let task: &Task = T::borrow(job);
         let (process, fence, age) = (context.process, job.fence(), job.age());
-        let text = format!("{:?} starts attempt {} in process {process}", job.token, job.attempt());
+        let text =
+            format!("{:?} starts attempt {} in process {process}", task.token, job.attempt());
         let at = context.app.log(Some(job.id()), text);
         let (span, end) = (Span { began: at, ended: at }, End::Dropped);
         let mut history = context.app.history();
-        let attempts = &mut history.job(job.token).attempts;
+        let attempts = &mut history.job(task.token).attempts;
         attempts.push(Attempt { process, fence, age, span, notes: Vec::new(), end });
-        Self { job, context, index: attempts.len() - 1, end }
+        Self { job, task, context, index: attempts.len() - 1, end }
     }
 
     fn note(&self, note: Note) {
-        let (app, token) = (&self.context.app, self.job.token);
+        let (app, token) = (&self.context.app, self.task.token);
         let at = app.log(Some(self.job.id()), format!("{token:?}   {note:?}"));
         app.history().job(token).attempts[self.index].notes.push((at, note));
     }
@@ -74,7 +82,7 @@ impl<'a> Run<'a> {
     fn trips(&self, action: usize, times: usize) -> bool {
         let note = Note::Trips(action);
         let mut history = self.context.app.history();
-        let trips = history.job(self.job.token).notes().filter(|(_, old)| *old == note).count();
+        let trips = history.job(self.task.token).notes().filter(|(_, old)| *old == note).count();
         drop(history);
         if trips < times {
             self.note(note);
@@ -85,9 +93,9 @@ impl<'a> Run<'a> {
     /// Tells from the last note which error the handler has returned.
     fn end_of_error(&self) -> End {
         let mut history = self.context.app.history();
-        let action = match history.job(self.job.token).attempts[self.index].notes.last() {
+        let action = match history.job(self.task.token).attempts[self.index].notes.last() {
             Some((_, Note::Commits)) => return End::GaveUp,
-            Some((_, Note::Trips(index))) => self.job.script.get(*index),
+            Some((_, Note::Trips(index))) => self.task.script.get(*index),
             _ => None,
         };
         match action {
@@ -99,19 +107,19 @@ impl<'a> Run<'a> {
     }
 
     async fn perform_or_undo(&self) -> Result<()> {
-        match self.job.undo {
+        match self.task.undo {
             None => self.perform_all().await,
-            Some(undo) if self.job.is_cancelled() => self.undo(undo).await,
+            Some(undo) if undo.asks_first && self.job.is_cancelled() => self.undo(undo).await,
             Some(undo) => match self.perform_all().await {
-                Err(error) if is_cancellation(&error) => self.undo(undo).await,
+                Err(_) if self.job.is_cancelled() => self.undo(undo).await,
                 result => result,
             },
         }
     }
 
     async fn perform_all(&self) -> Result<()> {
-        self.job.set_result(&self.job.token)?;
-        for (index, action) in self.job.script.iter().enumerate() {
+        self.job.set_result(&self.task.token)?;
+        for (index, action) in self.task.script.iter().enumerate() {
             self.perform(index, *action).await?;
         }
         Ok(())
@@ -119,7 +127,7 @@ impl<'a> Run<'a> {
 
     async fn undo(&self, undo: Undo) -> Result<()> {
         self.note(Note::Undoes);
-        self.job.set_result(&self.job.token)?;
+        self.job.set_result(&self.task.token)?;
         self.step("undo", ms(200), (UNDO, undo.failures)).await?;
         if undo.returns_ok { Ok(()) } else { Err(JobError::Cancelled.into()) }
     }
@@ -150,15 +158,21 @@ impl<'a> Run<'a> {
             Action::Fail(times, failure) if self.trips(index, times) => return fail(failure).await,
             Action::Snooze(..) | Action::Fail(..) => {}
             Action::Commit { gives_up } => {
-                self.note(Note::Commits);
-                let (store, queue) = &self.context.store;
-                store.take(queue, vec![self.job.outcome_on_success()], 0).await.unwrap();
+                self.commit().await;
                 if gives_up {
                     return fail(Failure::GiveUp).await;
                 }
             }
         }
         Ok(())
+    }
+
+    async fn commit(&self) {
+        self.note(Note::Commits);
+        let Context { app, store, queues, .. } = self.context;
+        let kind = app.history().job(self.task.token).options.kind;
+        let queue = queues.iter().find(|queue| queue.name() == kind).unwrap();
+        store.take(queue, vec![self.job.outcome_on_success()], 0).await.unwrap();
     }
 
     /// `failures` has the arguments of [`Self::trips`].
@@ -228,9 +242,9 @@ async fn fail(failure: Failure) -> Result<()> {
     }
 }
 
-impl Drop for Run<'_> {
+impl<T> Drop for Run<'_, T> {
     fn drop(&mut self) {
-        let (app, token) = (&self.context.app, self.job.token);
+        let (app, token) = (&self.context.app, self.task.token);
         let end = if std::thread::panicking() { End::Failed(Duration::ZERO) } else { self.end };
         let at = app.log(Some(self.job.id()), format!("{token:?} ends: {end:?}"));
         let mut history = app.history();

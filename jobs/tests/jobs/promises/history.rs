@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mtaio_jobs::{JobState, JobStatus};
 
-use super::callers::Request;
 use super::generator::{Options, Settings, Task, Token};
+use super::requests::Request;
 
 /// A point in the history. Points at the same virtual time are ordered too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,6 +1,6 @@
 //! A seeded test of what the guides promise, with all features in use together. It runs on every store.
 //!
-//! A seed generates a queue's settings, its handlers, its callers and its deploys. They use only the public API, and write
+//! A seed generates a lone queue or two kinds on one pool, with its settings, its handlers, its callers and its deploys. They use only the public API, and write
 //! what they observe into a [`History`]. The checks then compare that with the guides. They know nothing about how a store
 //! works, and tolerate either result of a race that the guides leave open.
 //!
@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | a setting | `generator::Settings`, and `app::configure` |
 //! | something that a handler does | `generator::Action`, and `handler::Run::perform` |
-//! | something that a caller does | `callers::Request`, and `Caller::choose` and `Caller::send` |
+//! | something that a caller does | `requests::Request`, and `Caller::choose` |
 //! | a promise | a function in `checks`, and a row in `checks::PROMISES` |
 //!
 //! A failure prints the broken promise, the history of the jobs concerned, and the seed.
@@ -20,6 +20,8 @@ mod deploys;
 mod generator;
 mod handler;
 mod history;
+mod kinds;
+mod requests;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@ use mtaio_jobs::JobState;
 use super::Verdict;
 use super::facts::{NOTICE, SLACK};
 use crate::promises::app::CANCEL_GRACE;
-use crate::promises::callers::Verb;
 use crate::promises::history::{At, Attempt, End, History, Note};
+use crate::promises::requests::Verb;
 
 /// Returns whether the worker knows at `now` of a cancellation: from its start, from a write, or after about a second.
 fn is_informed(attempt: &Attempt, cancelled: At, now: At) -> bool {
@@ -101,7 +101,8 @@ pub(super) fn is_compensated(history: &History, cases: &mut u64) -> Verdict {
         };
         let state = history.final_states[&job.id].state;
         let is_replaced = history.replacement(job).is_some();
-        let may_have_died = !job.hooks.is_empty() && (is_replaced || state == JobState::Dead);
+        let may_have_died = !job.hooks.is_empty()
+            && (is_replaced || state == JobState::Dead || history.may_be_pruned(job));
         if !has_steps
             || may_have_died
             || job.attempts.iter().any(succeeded_unawares)
@@ -111,7 +112,8 @@ pub(super) fn is_compensated(history: &History, cases: &mut u64) -> Verdict {
         }
         let last = job.attempts.last().unwrap();
         let has_finished = last.has_succeeded() || last.end == End::Cancelled;
-        let is_aware = job.task.undo.is_none() || last.noted(&Note::Undoes).is_some();
+        let is_aware = job.task.undo.is_none_or(|undo| !undo.asks_first)
+            || last.noted(&Note::Undoes).is_some();
         let is_later = history.may_have_by(job, &[Verb::Cancel], last.span.began.time);
         let token = job.task.token;
         require!(cases, has_finished && is_aware && is_later, [job.id], "{token:?} doesn't");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use mtaio_jobs::Overlap;
+use mtaio_jobs::{DelayReason, Overlap};
 
 use crate::promises::app::TIMEOUT;
-use crate::promises::callers::{Request, Verb};
 use crate::promises::generator::{PERIOD, Token, ms};
 use crate::promises::history::{At, Attempt, Call, End, History, JobLog, Note};
+use crate::promises::requests::{Request, Scope, Verb};
 
 /// The longest time between an event in a process and its counterpart in the store: a few calls, and late timers.
 pub(super) const SLACK: Duration = ms(100);
@@ -36,14 +36,15 @@ impl History {
     /// The calls with one of these verbs that may have affected a job.
     pub(super) fn calls_on(&self, job: &JobLog, verbs: &[Verb]) -> Vec<&Call> {
         // A bulk action may select a predecessor, and then affects its successor too.
-        let has_group = |group| self.with_id(&job.id).iter().any(|job| job.options.group == group);
+        let is_in =
+            |scope: &Scope| self.with_id(&job.id).iter().any(|job| scope.contains(job.options));
         let applies = |call: &&Call| match &call.request {
             // Cancelling a job again returns `false`, but drops its successor.
             Request::One(verb, id) => {
                 verbs.contains(verb) && *id == job.id && (call.has_effect || *verb == Verb::Cancel)
             }
-            Request::Many(verb, group) => {
-                verbs.contains(verb) && (group.is_none() || has_group(*group))
+            Request::Many(verb, scope, _) => {
+                verbs.contains(verb) && is_in(scope) && (call.has_effect || *verb == Verb::Cancel)
             }
             Request::Pause(_) | Request::Resume(_) => false,
         };
@@ -85,6 +86,18 @@ impl History {
         is_replaced || self.may_have_by(job, &[Verb::Cancel, Verb::Remove], time)
     }
 
+    /// Whether a job has died for good, and may then have been removed in bulk or by the workers.
+    pub(super) fn may_be_pruned(&self, job: &JobLog) -> bool {
+        let Some(hook) = job.hooks.last() else { return false };
+        let retries = self.calls_on(job, &[Verb::Retry, Verb::Restart]);
+        let is_retried =
+            |call: &&Call| matches!(call.request, Request::One(..)) && call.span.began > hook.at;
+        let stayed_dead = !retries.iter().any(is_retried)
+            && job.attempts.iter().all(|attempt| attempt.span.began < hook.at);
+        let in_bulk = self.may_have(job, &[Verb::RemoveDead], hook.at.time, Duration::MAX);
+        stayed_dead && (in_bulk || self.settings.retention.is_some())
+    }
+
     /// Whether a process has crashed by this time. It may have taken any job with it, even before calling the handler.
     pub(super) fn has_crashed_by(&self, time: Duration) -> bool {
         self.exits.values().any(|exit| exit.report.is_none() && exit.time <= time)
@@ -98,6 +111,11 @@ impl History {
     pub(super) fn is_confirmed(&self, attempt: &Attempt) -> bool {
         self.outlives(attempt.process, attempt.span.ended)
     }
+}
+
+/// The calls that can end a delay with this reason.
+pub(super) const fn run_now(reason: DelayReason) -> [Verb; 2] {
+    [Verb::RunNow(None), Verb::RunNow(Some(reason))]
 }
 
 /// For a run of the schedule, when the next one is due.

@@ -16,9 +16,11 @@ mod cancellation;
 mod facts;
 mod order;
 mod outcomes;
+mod repair;
 mod schedules;
 mod status;
 mod steps;
+mod workers;
 
 use std::collections::BTreeMap;
 
@@ -41,8 +43,10 @@ const PROMISES: &[(&str, Check)] = &[
     ("a stored step beats an elapsed sleep", steps::races_keep_their_winner),
     ("a key's jobs run one at a time", order::attempts_do_not_overlap),
     ("a key's jobs run in push order", order::keys_keep_push_order),
-    ("caps hold", order::caps_hold),
-    ("nothing starts during a pause", order::pauses_hold),
+    ("caps hold", workers::caps_hold),
+    ("nothing starts during a pause", workers::pauses_hold),
+    ("no worker idles while a job is ready", workers::none_idles),
+    ("an overdue priority gets only a small share", workers::priorities_hold),
     ("nothing starts before it is due", order::delays_hold),
     ("a successor takes over unless steps are stored", order::successors_take_over),
     ("a cancelled job takes no new step unawares", cancellation::stops_new_steps),
@@ -62,6 +66,10 @@ const PROMISES: &[(&str, Check)] = &[
     ("a status keeps the progress", status::progress_is_kept),
     ("a status says why a job is delayed", status::delays_have_their_reason),
     ("a wait returns the final state promptly", status::waits_return),
+    ("a cancellation wakes local waiters immediately", status::local_waits_return_immediately),
+    ("run_now ends the delay", repair::run_now_ends_the_delay),
+    ("an expired job doesn't start", repair::expired_jobs_do_not_start),
+    ("dead jobs are removed as configured", repair::retention_holds),
 ];
 
 /// How many cases each promise was checked in.

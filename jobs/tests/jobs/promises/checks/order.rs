@@ -1,15 +1,15 @@
-//! When jobs may start: keys, caps, pauses, delays and successors.
+//! When jobs may start: keys, delays and successors.
 
 use std::time::Duration;
 
-use mtaio_jobs::JobState;
+use mtaio_jobs::{DelayReason, JobState};
 
 use super::Verdict;
-use super::facts::SLACK;
+use super::facts::{SLACK, run_now};
 use crate::promises::app::BACKOFF;
-use crate::promises::callers::{Request, Verb};
 use crate::promises::generator::ms;
 use crate::promises::history::{Attempt, End, History, JobLog};
+use crate::promises::requests::Verb;
 
 /// The calls that can bring a dead job back. Cancelling one may make it compensate.
 const REVIVALS: [Verb; 3] = [Verb::Retry, Verb::Restart, Verb::Cancel];
@@ -17,12 +17,15 @@ const REVIVALS: [Verb; 3] = [Verb::Retry, Verb::Restart, Verb::Cancel];
 /// Stores round due times to this.
 const ROUNDING: Duration = ms(2);
 
+fn have_same_key(JobLog { options: a, .. }: &JobLog, JobLog { options: b, .. }: &JobLog) -> bool {
+    a.key.is_some() && (a.kind, a.key) == (b.kind, b.key)
+}
+
 pub(super) fn attempts_do_not_overlap(history: &History, cases: &mut u64) -> Verdict {
     for (job, first) in history.attempts() {
         let later = history.attempts().filter(|(_, second)| second.span.began > first.span.began);
         for (other, second) in later {
-            let key = job.options.key;
-            if job.id == other.id || (key.is_some() && key == other.options.key) {
+            if job.id == other.id || have_same_key(job, other) {
                 let (ids, at) = ([&job.id, &other.id], second.span.began);
                 require!(cases, first.released() < at, [ids[0], ids[1]], "both run at {at:?}");
                 let is_greater = first.fence < second.fence;
@@ -45,6 +48,9 @@ fn place(history: &History, job: &JobLog) -> Place {
     let mut own = Place { earliest: earliest_due(job), latest: pushed.ended.time + options.delay };
     if !options.delay.is_zero() {
         own.latest += ROUNDING;
+    }
+    if let Some(call) = history.calls_on(job, &run_now(DelayReason::Scheduled)).first() {
+        own.earliest = own.earliest.min(call.span.began.time);
     }
     let Some((before, after)) = &job.around_push else {
         return Place { latest: own.latest + SLACK, ..own };
@@ -99,7 +105,7 @@ pub(super) fn keys_keep_push_order(history: &History, cases: &mut u64) -> Verdic
             continue;
         };
         for (second, behind) in &jobs {
-            if first.options.key != second.options.key || ahead.latest >= behind.earliest {
+            if !have_same_key(first, second) || ahead.latest >= behind.earliest {
                 continue;
             }
             let Some(attempt) = second.attempts.first() else { continue };
@@ -110,58 +116,24 @@ pub(super) fn keys_keep_push_order(history: &History, cases: &mut u64) -> Verdic
     Ok(())
 }
 
-pub(super) fn caps_hold(history: &History, cases: &mut u64) -> Verdict {
-    let settings = &history.settings;
-    for (job, attempt) in history.attempts() {
-        let at = attempt.span.began;
-        let running =
-            history.attempts().filter(|(_, run)| run.span.began <= at && at < run.released());
-        let running: Vec<_> = running.collect();
-        let in_group = running.iter().filter(|(other, _)| other.options.group == job.options.group);
-        let in_process = running.iter().filter(|(_, run)| run.process == attempt.process);
-        for (what, count, cap) in [
-            ("queue", running.len(), settings.max_running),
-            ("group", in_group.count(), settings.max_running_per_group),
-            ("process", in_process.count(), Some(settings.workers as u64)),
-        ] {
-            let holds = cap.is_none_or(|cap| count as u64 <= cap);
-            require!(cases, holds, [job.id], "its {what} runs {count} jobs at {at:?}");
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn pauses_hold(history: &History, cases: &mut u64) -> Verdict {
-    for (index, pause) in history.calls.iter().enumerate() {
-        let Request::Pause(group) = pause.request else { continue };
-        let resume =
-            history.calls[index..].iter().find(|call| call.request == Request::Resume(group));
-        let paused = pause.span.ended.time + SLACK..resume.unwrap().span.began.time;
-        for (job, attempt) in history.attempts() {
-            if group.is_none() || group == job.options.group {
-                let at = attempt.span.began;
-                require!(cases, !paused.contains(&at.time), [job.id], "it starts at {at:?}");
-            }
-        }
-    }
-    Ok(())
-}
-
 pub(super) fn delays_hold(history: &History, cases: &mut u64) -> Verdict {
     for job in history.accepted() {
         let (mut since, mut due) = (job.pushed.began.time, earliest_due(job));
+        let mut reason = DelayReason::Scheduled;
         for attempt in &job.attempts {
             let at = attempt.span.began;
-            if !history.may_have(job, &REVIVALS, since, at.time) {
+            let verbs = [&REVIVALS[..], &run_now(reason)].concat();
+            if !history.may_have(job, &verbs, since, at.time) {
                 require!(cases, at.time >= due, [job.id], "it starts at {at:?}, before {due:?}");
             }
-            let delay = match attempt.end {
-                _ if !history.is_confirmed(attempt) => Duration::ZERO,
-                End::Failed(delay) => delay.max(BACKOFF),
-                End::Snoozed(delay) => delay,
-                _ => Duration::ZERO,
+            let delay;
+            (delay, reason) = match attempt.end {
+                _ if !history.is_confirmed(attempt) => (Duration::ZERO, reason),
+                End::Failed(delay) => (delay.max(BACKOFF), DelayReason::AwaitingRetry),
+                End::Snoozed(delay) => (delay, DelayReason::Snoozed),
+                _ => (Duration::ZERO, reason),
             };
-            // The next take may precede the call of the handler.
+            // The take precedes the call of the handler.
             since = at.time.saturating_sub(SLACK);
             due = attempt.span.ended.time + delay.saturating_sub(ROUNDING);
         }

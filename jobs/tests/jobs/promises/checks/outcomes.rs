@@ -7,9 +7,10 @@ use mtaio_jobs::{JobState, Overlap};
 use super::Verdict;
 use super::facts::{SLACK, next_run};
 use crate::promises::app::TIMEOUT;
-use crate::promises::callers::{Verb, token_of};
+use crate::promises::callers::token_of;
 use crate::promises::generator::Token;
 use crate::promises::history::{Attempt, End, History, Hook, JobLog, Note};
+use crate::promises::requests::Verb;
 
 pub(super) fn pushes_are_deduplicated(history: &History, cases: &mut u64) -> Verdict {
     for job in history.jobs.values() {
@@ -97,7 +98,8 @@ pub(super) fn deaths_have_a_reason(history: &History, cases: &mut u64) -> Verdic
                     || (last.has_failed() && failures >= settings.max_attempts)
                     || (is_too_old && (last.has_failed() || matches!(last.end, End::Snoozed(_))))
             });
-            let holds = has_reason || may_be_displaced(history, job, hook);
+            let has_expired = settings.expire_after.is_some_and(|limit| age + SLACK >= limit);
+            let holds = has_reason || has_expired || may_be_displaced(history, job, hook);
             require!(cases, holds, [job.id], "{:?} dies at {at:?}", job.task.token);
         }
     }
@@ -134,6 +136,7 @@ pub(super) fn hooks_agree(history: &History, cases: &mut u64) -> Verdict {
         let verbs = [Verb::Cancel, Verb::Remove, Verb::Retry, Verb::Restart];
         let is_left_alone = history.replacement(job).is_none()
             && next_run(job).is_none()
+            && !history.may_be_pruned(job)
             && !history.may_have(job, &verbs, hook.at.time.saturating_sub(SLACK), Duration::MAX);
         let (state, at) = (history.final_states[&job.id].state, hook.at);
         let holds = !is_left_alone || state == JobState::Dead;
@@ -169,7 +172,9 @@ pub(super) fn every_job_ends(history: &History, cases: &mut u64) -> Verdict {
                 .is_some_and(|job| job.attempts.last().is_some_and(Attempt::has_succeeded)),
             JobState::Dead => find(token_of(status)).is_some_and(|job| !job.hooks.is_empty()),
             // The schedule's own checks cover its runs.
-            JobState::Cancelled => is_stopped || next_run(latest).is_some(),
+            JobState::Cancelled => {
+                is_stopped || history.may_be_pruned(latest) || next_run(latest).is_some()
+            }
             JobState::Unknown => next_run(latest).is_some() && latest.attempts.is_empty(),
             _ => false,
         };

@@ -6,8 +6,9 @@ use mtaio_jobs::{DelayReason, JobState, JobStatus};
 
 use super::Verdict;
 use super::facts::{NOTICE, SLACK};
-use crate::promises::callers::{Verb, token_of};
-use crate::promises::history::{At, Attempt, End, History, JobLog, Note};
+use crate::promises::callers::token_of;
+use crate::promises::history::{At, Attempt, Call, End, History, JobLog, Note};
+use crate::promises::requests::{Request, Verb};
 
 /// The statuses of jobs that were not running, each with the job's last attempt, whose outcome was stored by then.
 fn between_attempts(history: &History) -> Vec<(At, &JobStatus, &JobLog, Option<&Attempt>)> {
@@ -67,6 +68,7 @@ pub(super) fn waits_return(history: &History, cases: &mut u64) -> Verdict {
         let since = at.time.saturating_sub(SLACK);
         let verbs = [Verb::Cancel, Verb::Remove, Verb::Retry, Verb::Restart];
         if latest.pushed.ended.time >= since
+            || history.may_be_pruned(latest)
             || history.may_have(latest, &verbs, since, Duration::MAX)
         {
             continue;
@@ -77,6 +79,35 @@ pub(super) fn waits_return(history: &History, cases: &mut u64) -> Verdict {
         if let (JobState::Succeeded, Some(attempt)) = (state, latest.attempts.last()) {
             let is_prompt = at.time <= attempt.span.ended.max(span.began).time + NOTICE;
             require!(cases, is_prompt, [id], "it only returns at {at:?}");
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn local_waits_return_immediately(history: &History, cases: &mut u64) -> Verdict {
+    for (wait, status) in &history.waits {
+        // The caller reads the status after each call.
+        let has_ended = |call: &&Call| {
+            let next = history.statuses.iter().find(|(span, _)| span.began > call.span.ended);
+            next.is_some_and(|(_, status)| status.state == JobState::Cancelled)
+        };
+        let cancel = Request::One(Verb::Cancel, status.id.clone());
+        let calls = history.calls.iter().filter(|call| call.request == cancel && call.has_effect);
+        for Call { span, .. } in calls.filter(has_ended).filter(|call| wait.began < call.span.began)
+        {
+            let jobs = history.with_id(&status.id);
+            // A job that a worker holds is ended by that worker, and a replacement prolongs the wait.
+            let is_near = |from: At, to: At| {
+                from.time <= span.ended.time + SLACK && span.began.time <= to.time + SLACK
+            };
+            let is_busy = jobs.iter().any(|job| {
+                is_near(job.pushed.began, job.pushed.ended)
+                    || job.attempts.iter().any(|run| is_near(run.span.began, run.span.ended))
+            });
+            if !is_busy && !history.has_crashed_by(span.ended.time) {
+                let (is_prompt, at) = (wait.ended.time <= span.ended.time + SLACK, wait.ended);
+                require!(cases, is_prompt, [status.id], "it only returns at {at:?}");
+            }
         }
     }
     Ok(())

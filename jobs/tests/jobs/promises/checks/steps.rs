@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use mtaio_jobs::DelayReason;
+
 use super::Verdict;
-use super::facts::SLACK;
-use crate::promises::callers::Verb;
+use super::facts::{SLACK, run_now};
 use crate::promises::history::{At, History, JobLog, Note};
+use crate::promises::requests::Verb;
 
 /// Returns each job's notes, divided where a restart may have deleted its steps.
 fn lives(history: &History) -> Vec<(&JobLog, Vec<&(At, Note)>)> {
@@ -78,12 +80,14 @@ pub(super) fn cursors_advance(history: &History, cases: &mut u64) -> Verdict {
 
 pub(super) fn sleeps_last(history: &History, cases: &mut u64) -> Verdict {
     for (job, notes) in lives(history) {
-        let mut wake_times = BTreeMap::new();
+        let mut sleeps = BTreeMap::new();
         for (at, note) in notes {
             match note {
-                Note::Sleeps(name, time) => drop(wake_times.entry(name).or_insert(at.time + *time)),
+                Note::Sleeps(name, time) => _ = sleeps.entry(name).or_insert((at.time, *time)),
                 Note::Wakes(name) => {
-                    let is_due = at.time + SLACK >= wake_times[name];
+                    let ((began, time), verbs) = (sleeps[name], run_now(DelayReason::Sleeping));
+                    let is_due = at.time + SLACK >= began + time
+                        || history.may_have(job, &verbs, began, at.time);
                     require!(cases, is_due, [job.id], "{name} ends early, at {at:?}");
                 }
                 _ => {}
