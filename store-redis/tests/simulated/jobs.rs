@@ -113,6 +113,7 @@ fn it_follows_the_rules_for_stores() {
 }
 
 crate::scenarios::run_scenarios!(|sim| RedisJobs::new(&World::new(sim).client()));
+crate::together::run_together!(|sim| RedisJobs::new(&World::new(sim).client()));
 
 #[test]
 fn scheduled_runs_do_not_pile_up() {

@@ -53,6 +53,9 @@ mod streams;
 #[cfg(feature = "tracing")]
 #[path = "../../../tests/common/subscriber.rs"]
 mod subscriber;
+#[cfg(feature = "jobs")]
+#[path = "../../../jobs/tests/jobs/together/mod.rs"]
+mod together;
 mod watched;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/witness.rs"]
