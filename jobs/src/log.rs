@@ -63,6 +63,8 @@ events! {
         tracing::info!(target: "mtaio::jobs", queue, jobs, "dead jobs were removed because they were too old or too many");
     fn push_rejected(queue: &str, error: &StoreError) =>
         tracing::warn!(target: "mtaio::jobs", queue, error = %error, "a push was rejected because the queue or the disk is full");
+    fn orphaned(queue: &str, jobs: u64) =>
+        tracing::warn!(target: "mtaio::jobs", queue, jobs, "nothing runs the jobs of a queue that is not a registered kind; it may have been renamed");
     fn store_failed(queue: &str, error: &StoreError) =>
         tracing::warn!(target: "mtaio::jobs", queue, error = %mtaio_core::with_causes(error), "a call to the job store failed and will be retried");
     fn workers_stopped(queue: &str, error: &StoreError) =>

@@ -11,9 +11,10 @@ use super::kind::sealed::Token;
 use super::metrics::KindMetrics;
 use super::{HandlerResult, JobKind, Jobs, Kind};
 use crate::dead_hook::DeadHook;
+use crate::run::PooledRun;
 use crate::settings::Settings;
 use crate::store::JobStore;
-use crate::{FailedJob, Job, JobQueueBuilder};
+use crate::{FailedJob, Job, JobQueue, JobQueueBuilder};
 
 /// Registers the kinds of a [`Jobs`]. The order of the calls only determines the order on the admin page.
 #[must_use = "a builder does nothing until `build`"]
@@ -140,7 +141,7 @@ impl<C: Clone + Send + Sync + 'static> JobsBuilder<C> {
 
 impl Setup {
     /// Builds a kind without a handler, and also returns its queue.
-    fn kind<K: JobKind, C>(&self) -> Result<(Kind<C>, crate::JobQueue<K>), ConfigError> {
+    fn kind<K: JobKind, C>(&self) -> Result<(Kind<C>, JobQueue<K>), ConfigError> {
         let builder = JobQueueBuilder::with_settings(K::NAME, self.defaults.clone());
         let builder = K::configure(builder).codec(K::codec());
         let (store, has_suspect) = (Arc::clone(&self.store), Arc::clone(&self.has_suspect));
@@ -172,7 +173,7 @@ impl Setup {
             return Err(invalid_hook(K::NAME));
         }
         let metrics = Arc::clone(&kind.metrics);
-        kind.run = Some(Box::new(move |context, member, drain| {
+        kind.run = Some(Box::new(move |context: C| {
             let (mut queue, handler, metrics) = (queue.clone(), handler.clone(), metrics.clone());
             if let Some(bind) = &hook {
                 queue.on_dead = Some(bind(context.clone()));
@@ -181,7 +182,7 @@ impl Setup {
                 let _timer = metrics.start(&job);
                 handler(job, context).await.into_boxed(Token)
             };
-            Box::pin(async move { queue.run(1, work).spawned().in_pool(member, drain).await })
+            PooledRun::new(queue, work)
         }));
         Ok(kind)
     }

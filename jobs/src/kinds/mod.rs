@@ -3,12 +3,12 @@
 mod builder;
 mod kind;
 mod metrics;
+mod orphans;
 mod workers;
 
 use std::any::{Any, type_name};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mtaio_core::ConfigError;
 use mtaio_runtime::DynRuntime;
@@ -19,8 +19,8 @@ use self::metrics::KindMetrics;
 pub use self::workers::Workers;
 use crate::job::BoxFuture;
 use crate::queue::Shared;
-use crate::run::Member;
-use crate::{JobQueue, Priority, Push, PushAllError, PushSummary, RunReport};
+use crate::run::PooledRun;
+use crate::{JobQueue, Priority, Push, PushAllError, PushSummary};
 
 /// All [kinds of job](JobKind) of an application. Clones refer to the same queues.
 ///
@@ -77,9 +77,8 @@ pub(crate) struct Kind<C> {
     pub(crate) run: Option<Runner<C>>,
 }
 
-/// Runs a kind's jobs with a context, as a member of a pool, and with a time limit for the shutdown.
-type Runner<C> =
-    Box<dyn Fn(C, Member, Option<Duration>) -> BoxFuture<'static, RunReport> + Send + Sync>;
+/// Gives a kind's handler its context.
+type Runner<C> = Box<dyn Fn(C) -> PooledRun + Send + Sync>;
 
 impl<C> Jobs<C> {
     /// Pushes a job to the queue of its kind, with the options that the kind [prepares](JobKind::prepare). It is stored once

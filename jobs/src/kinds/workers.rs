@@ -156,11 +156,12 @@ impl<C: Clone + Send + Sync + 'static> Workers<C> {
         let schedules = schedules.collect::<Result<Vec<_>, _>>()?;
         let stop = self.stop.child();
         let runs = self.start(&stop);
-        let scheduling = async move {
-            stop.cancelled().await;
+        let orphans = self.jobs.keep_reporting_orphans();
+        let upkeep = async move {
+            stop.run_until_cancelled(orphans).await;
             drop(schedules);
         };
-        let (reports, ()) = join(join_all(runs), scheduling).await;
+        let (reports, ()) = join(join_all(runs), upkeep).await;
         Ok(reports.into_iter().fold(RunReport::default(), RunReport::merge))
     }
 
@@ -172,7 +173,7 @@ impl<C: Clone + Send + Sync + 'static> Workers<C> {
             let run = kind.run.as_ref()?;
             let member = pool.join(kind.name, kind.priority);
             kind.metrics.joined(&pool);
-            Some(run(self.context.clone(), member, self.drain))
+            Some(run(self.context.clone()).run(member, self.drain))
         });
         runs.collect()
     }

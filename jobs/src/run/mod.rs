@@ -7,6 +7,7 @@ mod keeper;
 mod link;
 mod outbox;
 mod pool;
+mod pooled;
 mod priorities;
 mod renewal;
 mod report;
@@ -34,14 +35,17 @@ use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
 
 pub(crate) use self::keeper::Until;
 use self::link::{Handed, Message, Outcome};
-pub(crate) use self::pool::{Member, Observer, Pool};
+pub(crate) use self::pool::{Observer, Pool};
+pub(crate) use self::pooled::PooledRun;
 pub(crate) use self::renewal::Leases;
 pub use self::report::{RunReport, RunSummary, WorkerError};
 pub(crate) use self::running::Running;
+use self::session::Detached;
 pub(crate) use self::session::Session;
 pub use self::source::Receipt;
 pub use self::steps::Step;
 use self::workers::{run_attempt, run_jobs};
+use crate::queue::Shared;
 use crate::sync::lock;
 use crate::{Job, JobQueue};
 
@@ -64,7 +68,6 @@ pub struct Run<'a, T, F> {
     drain: Option<Duration>,
     /// Set by [`spawned`](Self::spawned), where the handler is known to be `'static`.
     spawn: Option<Spawn<T, F>>,
-    member: Option<Member>,
 }
 
 type Spawn<T, F> = fn(&JobQueue<T>, &Arc<Session>, Handed, F) -> Task<Outcome>;
@@ -79,15 +82,7 @@ impl<'a, T, F> Run<'a, T, F> {
             until: Until::Stopped,
             drain: None,
             spawn: None,
-            member: None,
         }
-    }
-
-    /// Gets its workers from a pool, and stops with it.
-    pub(crate) fn in_pool(self, member: Member, drain: Option<Duration>) -> Self {
-        let (workers, stop, until) =
-            (member.pool.size(), member.pool.stop.clone(), member.pool.until);
-        Self { workers, stop, until, drain, member: Some(member), ..self }
     }
 
     /// Stops taking jobs once the token is cancelled, and finishes those in progress.
@@ -172,39 +167,49 @@ impl<'a, T, F> Run<'a, T, F> {
         F::Future: Send + 'a,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let Self { queue, workers, work, stop, until, drain, spawn, member } = self;
+        let Self { queue, workers, work, stop, until, drain, spawn } = self;
         if workers == 0 {
             let error = ConfigError::new("workers", "0", "1 or more");
             return RunReport { error: Some(error.into()), ..RunReport::default() };
         }
-        let (session, keeper) = Session::start(&queue.shared, until, member);
-        let link = &session.0;
-        link.send(Message::Request(workers));
-        let shared_session = &session;
-        let run_job = move |job: Handed| match spawn {
+        let (session, keeper) = Session::start(&queue.shared, until, None);
+        session.0.send(Message::Request(workers));
+        let run_job = move |session: &Arc<Session>, job: Handed| match spawn {
             None => run_attempt(queue, job, work.clone()).left_future(),
             Some(spawn) => {
                 // The task only fails if the runtime shuts down.
                 let released = Outcome::released(job.0.fence);
-                let task = spawn(queue, shared_session, job, work.clone());
+                let task = spawn(queue, session, job, work.clone());
                 task.map(|outcome| outcome.unwrap_or(released)).right_future()
             }
         };
-        let working = run_jobs(queue, link, &stop, drain, run_job);
-        // Jobs must not inherit the caller's deadline.
-        let drained_at = Ambient::current().without_deadline().attach(working).await;
-        if let Some(drained_at) = drained_at {
-            let left = drained_at.saturating_duration_since(queue.shared.info.rt.now());
-            link.send(Message::FlushWithin(left.max(MIN_FLUSH_TIME)));
-        }
-        let link = Arc::clone(link);
-        drop(session);
-        let report = keeper.await;
-        let failure = lock(&link.failure).take().map(Into::into);
-        match report {
-            Ok(report) => RunReport { error: failure, ..report },
-            Err(error) => RunReport { error: Some(error.into()), ..RunReport::default() },
-        }
+        run_session(&queue.shared, session, keeper, &stop, drain, run_job).await
+    }
+}
+
+/// Runs the jobs that a keeper hands over until the run ends, and then waits for the keeper's report.
+async fn run_session<Fut: Future<Output = Outcome>>(
+    queue: &Shared,
+    session: Arc<Session>,
+    keeper: Detached<RunReport>,
+    stop: &CancellationToken,
+    drain: Option<Duration>,
+    run_job: impl Fn(&Arc<Session>, Handed) -> Fut,
+) -> RunReport {
+    let (link, shared_session) = (Arc::clone(&session.0), &session);
+    let working = run_jobs(queue, &link, stop, drain, move |job| run_job(shared_session, job));
+    // Jobs must not inherit the caller's deadline.
+    let drained_at = Ambient::current().without_deadline().attach(working).await;
+    if let Some(drained_at) = drained_at {
+        let left = drained_at.saturating_duration_since(queue.info.rt.now());
+        link.send(Message::FlushWithin(left.max(MIN_FLUSH_TIME)));
+    }
+    drop(session);
+    let report = keeper.await;
+    let failure = lock(&link.failure).take().map(Into::into);
+    match report {
+        Ok(report) => RunReport { error: failure, ..report },
+        Err(error) => RunReport { error: Some(error.into()), ..RunReport::default() },
     }
 }
 

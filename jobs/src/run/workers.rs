@@ -16,13 +16,14 @@ use mtaio_runtime::{Instant, Runtime};
 use super::attempt::{Attempt, Conclusion};
 use super::link::{Handed, Link, Message, Outcome};
 use super::watch;
+use crate::queue::Shared;
 use crate::store::Started;
 use crate::{GiveUp, Job, JobQueue, log};
 
 /// Runs jobs until the job queue is closed and all jobs have ended, or until the drain times out. Returns the drain's
 /// deadline.
-pub(super) async fn run_jobs<T, Fut>(
-    queue: &JobQueue<T>,
+pub(super) async fn run_jobs<Fut>(
+    queue: &Shared,
     link: &Link,
     stop: &CancellationToken,
     drain: Option<Duration>,
@@ -31,7 +32,7 @@ pub(super) async fn run_jobs<T, Fut>(
 where
     Fut: Future<Output = Outcome>,
 {
-    let rt = &queue.shared.info.rt;
+    let rt = &queue.info.rt;
     let mut jobs = link.jobs.stream();
     let mut running = FuturesUnordered::new();
     let mut stopped = stop.cancelled().fuse();

@@ -89,6 +89,14 @@ macro_rules! job_store_by_ledger {
                     self.call(queue, CallKind::Client, |ledger| ledger.counts())
                 }
 
+                fn queue_names<'a>(
+                    &'a self,
+                    queue: &'a QueueInfo,
+                    limit: usize,
+                ) -> StoreFuture<'a, Vec<String>> {
+                    self.call(queue, CallKind::Client, move |ledger| ledger.queue_names(limit))
+                }
+
                 fn supports(&self, feature: Feature) -> bool {
                     matches!(
                         feature,

@@ -225,6 +225,17 @@ pub trait JobStore: Send + Sync + 'static {
         unsupported(Feature::Groups)
     }
 
+    /// Returns the names of up to `limit` queues in the store, so that [`Jobs`](crate::Jobs) can warn of jobs that no kind
+    /// runs. `queue` is any queue of the caller. The default returns none, as should a store that would need a long scan.
+    fn queue_names<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<String>> {
+        let _ = (queue, limit);
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// Says where the jobs are, such as `Redis`, so that a database store can reject another store's queue in a user's
     /// transaction. `None` means unknown, as for a user's wrapper, and is never rejected.
     #[doc(hidden)]
@@ -339,6 +350,14 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
         query: GroupQuery,
     ) -> StoreFuture<'a, Vec<GroupStatus>> {
         (**self).groups(queue, query)
+    }
+
+    fn queue_names<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<String>> {
+        (**self).queue_names(queue, limit)
     }
 
     fn storage_location(&self) -> Option<String> {

@@ -29,6 +29,7 @@ mod instance;
 mod keys;
 mod kill;
 mod kill_steps;
+mod kinds;
 mod leases;
 mod limits;
 mod marks;

@@ -17,7 +17,7 @@ use crate::stores::{Notes, builder};
 use crate::subscriber::set_subscriber;
 
 /// Records the job spans that are created, entered and left, and the messages of events.
-struct Spans(Notes);
+pub(crate) struct Spans(pub(crate) Notes);
 
 impl Subscriber for Spans {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {

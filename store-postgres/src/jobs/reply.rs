@@ -364,7 +364,7 @@ impl TryFrom<String> for Bytes {
 /// UTF-8 in PostgreSQL's hex format.
 #[derive(Default, Deserialize)]
 #[serde(try_from = "Bytes")]
-struct Text(String);
+pub(super) struct Text(pub(super) String);
 
 impl TryFrom<Bytes> for Text {
     type Error = std::string::FromUtf8Error;

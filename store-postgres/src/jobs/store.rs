@@ -13,10 +13,15 @@ use serde::de::DeserializeOwned;
 
 use super::reply::{Group, HoldReply, Page, Record, Take};
 use super::request::Request;
-use super::{PostgresJobs, pushes};
+use super::{PostgresJobs, pushes, reply};
+use crate::driver::Param;
 
 /// How many jobs one call reads with their payloads, so that replies stay small.
 const MAX_FULL_RECORDS: usize = 32;
+
+/// The names are in the hex format, whatever the session's `bytea_output` is.
+const QUEUE_NAMES: &str = "select convert_to(coalesce(json_agg(chr(92) || 'x' || encode(name, 'hex')), '[]')::text, 'UTF8') \
+                           from (select name from mtaio.queue order by id limit $1) queues";
 
 impl PostgresJobs {
     async fn value<T: DeserializeOwned>(
@@ -42,6 +47,15 @@ impl JobStore for PostgresJobs {
 
     fn storage_location(&self) -> Option<String> {
         Some(format!("the PostgreSQL schema {:?}", self.client.database.schema.name()))
+    }
+
+    fn queue_names<'a>(&'a self, _: &'a QueueInfo, limit: usize) -> StoreFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let limit = [Param::Int(i64::try_from(limit).ok())];
+            let names = self.client.database.query(QUEUE_NAMES, &limit).await?;
+            let names: Vec<reply::Text> = reply::decode(names.as_deref())?;
+            Ok(names.into_iter().map(|name| name.0).collect())
+        })
     }
 
     fn as_any(&self) -> Option<&dyn Any> {

@@ -6,10 +6,21 @@ use super::Ledger;
 use crate::store::counters::Tally;
 use crate::store::entry::{Entry, Outcome, Place};
 use crate::store::rows::Rows;
-use crate::store::table::{Table, last_number};
+use crate::store::table::{QUEUE_PREFIX, Table, last_number};
 use crate::store::{Counts, DeadJob, Detail, JobRecord, JobState, StoreError};
 
 impl<R: Rows> Ledger<'_, R> {
+    /// Returns the names of the store's first `limit` queues.
+    pub(in crate::store) fn queue_names(&self, limit: usize) -> Result<Vec<String>, StoreError> {
+        let (mut names, mut after) = (Vec::new(), QUEUE_PREFIX.to_vec());
+        while names.len() < limit {
+            let Some((key, _)) = self.rows.next(QUEUE_PREFIX, &after)? else { break };
+            names.push(String::from_utf8_lossy(&key[QUEUE_PREFIX.len()..]).into_owned());
+            after = key;
+        }
+        Ok(names)
+    }
+
     pub(in crate::store) fn counts(&self) -> Result<Counts, StoreError> {
         let Tally { waiting, running, delayed, dead } = self.counters.jobs;
         let due = self.backlog.map_or(0, |backlog| backlog.jobs).min(delayed);

@@ -1,0 +1,132 @@
+//! The push options of schedules, and expressions with six fields.
+
+use std::time::Duration;
+
+use mtaio::{CancellationToken, ConfigError};
+use mtaio_jobs::{JobKind, Jobs, MemoryStore, Priority, Push, ScheduleBuilder, testing};
+use mtaio_runtime::RuntimeExt;
+use mtaio_sim::Sim;
+use serde::{Deserialize, Serialize};
+
+use super::{App, K, eight_kinds, push, work};
+use crate::clock::{Clock, day};
+use crate::proxy::Proxy;
+use crate::simulated::secs;
+
+#[derive(Serialize, Deserialize)]
+struct Report;
+
+impl JobKind for Report {
+    const NAME: &str = "report";
+
+    fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+        push.id("latest").replace().group("prepared").header("from", "prepare")
+    }
+}
+
+#[test]
+fn runs_are_prepared_and_get_the_options_of_their_schedule() {
+    Sim::run(0, async |sim| {
+        let (clock, store) = (Clock::new(&sim, day(0, 1)), MemoryStore::new());
+        let instance = || Jobs::<()>::builder(&clock, store.clone()).declare::<Report>().build();
+        let (first, second) = (instance().unwrap(), instance().unwrap());
+        let schedule = |jobs: &Jobs| jobs.schedule("*/10 * * * * *", |_| Report).unwrap();
+        let urgent = schedule(&first).name("urgent").group("ops").priority(Priority::High);
+        let _schedules = [schedule(&first), schedule(&second), urgent.timeout(secs(7))]
+            .map(|schedule| schedule.start().unwrap());
+        sim.sleep(secs(25)).await;
+
+        let mut jobs = testing::pushed(first.queue::<Report>().unwrap()).await.unwrap();
+        jobs.sort_by_key(|job| job.status.id.clone());
+        let ids: Vec<_> = jobs.iter().map(|job| job.status.id.replace("2025-01-01T", "")).collect();
+        let expected =
+            ["report 00:00:10Z", "report 00:00:20Z", "urgent 00:00:10Z", "urgent 00:00:20Z"];
+        assert_eq!(ids, expected);
+        let options = |index: usize| {
+            let status = &jobs[index].status;
+            assert_eq!(status.headers["from"], "prepare");
+            (status.group.as_deref(), status.priority, status.timeout)
+        };
+        assert_eq!(options(0), (Some("prepared"), Priority::Normal, None));
+        assert_eq!(options(2), (Some("ops"), Priority::High, Some(secs(7))));
+    });
+}
+
+#[test]
+fn a_pool_runs_its_schedules_until_its_shutdown_begins() {
+    Sim::run(0, async |sim| {
+        let clock = Clock::new(&sim, day(0, 1));
+        let jobs = eight_kinds(&clock, MemoryStore::new()).build().unwrap();
+        let (app, stop) = (App::new(&clock), CancellationToken::new());
+        push(&jobs, 1, work(100), 1).await;
+        let schedule = jobs.schedule("*/10 * * * * *", |_| K::<0>(work(0))).unwrap();
+        let workers = jobs.workers(2, app.clone()).schedule(schedule).until(&stop);
+        let workers = sim.spawn(workers.into_future());
+        sim.sleep(secs(25)).await;
+        stop.cancel();
+        workers.await.unwrap().into_result().unwrap();
+        assert_eq!(app.started_kinds(), [1, 0, 0]);
+        assert_eq!(jobs.queue::<K<0>>().unwrap().counts().await.unwrap().jobs(), 0);
+    });
+}
+
+/// Returns the first match after 2025 begins, which is on a Wednesday.
+fn first_match(expression: &str) -> Result<Duration, ConfigError> {
+    Sim::run(0, async |sim| {
+        let clock = Clock::new(&sim, day(0, 0));
+        let jobs = Jobs::<()>::builder(&clock, MemoryStore::new()).declare::<Report>().build()?;
+        let next = jobs.schedule(expression, |_| Report)?.start()?.next().unwrap();
+        Ok(next.duration_since(day(0, 0)).unwrap())
+    })
+}
+
+#[test]
+fn six_fields_start_with_the_second() {
+    for (expression, days, seconds) in [
+        ("1/7 * * * * *", 0, 1),
+        ("30 5 9 * * *", 0, 9 * 3_600 + 330),
+        ("0 0 0 * * Mon-Tue", 5, 0),
+        ("0 0 0 ? * SUN", 4, 0),
+        ("0 0 0 * * 0", 4, 0),
+        ("0 0 0 * * 0,6", 3, 0),
+        ("0 0 0 * * */2", 1, 0),
+        ("0 0 0 * * MON#2", 12, 0),
+        ("0 0 0 15 * ?", 14, 0),
+        ("CRON_TZ=Europe/Berlin 5 0 3 * * *", 0, 2 * 3_600 + 5),
+    ] {
+        assert_eq!(first_match(expression), Ok(secs(days * 86_400 + seconds)), "{expression}");
+    }
+}
+
+#[test]
+fn six_fields_that_could_mean_two_things_are_rejected() {
+    for (expression, message) in [
+        (
+            "0 0 9 * * 1-5",
+            "invalid `day of the week`: 1-5, expected names such as MON-FRI, because",
+        ),
+        ("0 0 9 * * 7", "invalid `day of the week`: 7, expected names"),
+        ("0 0 9 * * SUN,2#1", "invalid `day of the week`: SUN,2#1, expected names"),
+        ("0 0 9 1 * MON", "invalid `expression`: 0 0 9 1 * MON, expected * or ? in one of the day"),
+        ("60 0 9 * * *", "invalid `second`: 60, expected 0 to 59"),
+        ("0 0 24 * * *", "invalid `hour`: 24, expected 0 to 23"),
+    ] {
+        let error = first_match(expression).unwrap_err().to_string();
+        assert!(error.starts_with(message), "{error}");
+    }
+    assert!(first_match("0 9 * * 1-5").is_ok());
+}
+
+#[test]
+fn invalid_options_are_rejected_before_the_first_run() {
+    Sim::run(0, async |sim| {
+        let jobs = eight_kinds(&sim, Proxy::new(MemoryStore::new())).build().unwrap();
+        let schedule = || jobs.schedule("@daily", |_| K::<0>(work(0))).unwrap();
+        let error = |schedule: ScheduleBuilder<_>| schedule.start().unwrap_err().to_string();
+        assert!(error(schedule().group("")).starts_with("invalid `group`"));
+        assert!(error(schedule().timeout(secs(0))).starts_with("invalid `timeout`: 0"));
+        assert!(error(schedule().priority(Priority::Low)).contains("a store that lacks it"));
+        let workers = jobs.workers(1, App::new(&sim)).schedule(schedule()).schedule(schedule());
+        assert!(workers.await.error.unwrap().to_string().starts_with("invalid `name`: k0"));
+    });
+}
