@@ -7,6 +7,7 @@ mod conformance;
 mod drivers;
 mod finish_in;
 mod inbox;
+mod kinds;
 mod limits;
 mod older_versions;
 mod operations;
