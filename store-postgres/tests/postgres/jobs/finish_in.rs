@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use futures_channel::mpsc;
 use futures_util::StreamExt;
 use mtaio::{GiveUp, RuntimeExt};
-use mtaio_jobs::{DelayReason, FailedJob, Job, JobExt, JobQueue, JobState};
+use mtaio_jobs::store::{Hold, JobStore, Start, Update};
+use mtaio_jobs::{DelayReason, FailedJob, Job, JobExt, JobQueue, JobState, transactional};
 use mtaio_postgres::{FinishError, PostgresError};
 
 use super::attempts::{Attempts, fail};
@@ -238,5 +239,30 @@ async fn finishing_a_job_that_compensates_ends_it_as_cancelled() -> anyhow::Resu
     assert_eq!((report.cancelled, report.succeeded, report.failed), (1, 0, 0));
     let status = queue.status("a").await?;
     assert_eq!((status.state, status.result_json), (JobState::Cancelled, None));
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn regaining_an_expired_lease_does_not_let_a_dying_attempt_finish() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let (store, queue) = (&setup.store, setup.queue());
+    let info = transactional::settings_in(&queue, store)?;
+    queue.push(&1).id("a").await?;
+    let fence = store.take(info, Vec::new(), 1).await?.jobs[0].fence;
+    setup.sql("update mtaio.job set at = 0; update mtaio.queue_state set first_lease = 0");
+    assert_eq!(queue.status("a").await?.state, JobState::Waiting);
+
+    let renewal = Update::new(Start { id: "a".into(), fence });
+    let mut last = renewal.clone();
+    (last.renews, last.is_last) = (false, true);
+    for update in [last, renewal] {
+        assert_eq!(store.update(info, vec![update]).await?, [Hold::Held]);
+    }
+    assert_eq!(queue.status("a").await?.state, JobState::Running);
+    let finish = setup.qualify(&format!("select mtaio.finish_in(1, 'jobs', 'a', {fence}, null)"));
+    let finished = sqlx::query(sqlx::AssertSqlSafe(finish)).execute(&setup.pool).await;
+    let error = finished.expect_err("the attempt was revoked").to_string();
+    assert!(error.contains("the attempt no longer holds its job"), "{error}");
     Ok(())
 }
