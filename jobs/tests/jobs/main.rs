@@ -21,6 +21,7 @@ mod direct;
 mod errors;
 mod every_store;
 mod fairness;
+mod faulty;
 mod file_load;
 mod files;
 mod formats;
