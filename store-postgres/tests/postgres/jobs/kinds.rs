@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mtaio::monitor::Registry;
 use mtaio::with_causes;
 use mtaio_jobs::store::JobStore;
 use mtaio_jobs::{Job, JobExt, JobKind, Jobs, MemoryStore, Push, testing};
@@ -82,6 +83,10 @@ async fn a_request_pushes_in_its_transaction_and_the_test_drains_the_jobs() -> a
         assert_eq!((pushed[0].value.0, pushed[0].status.group.as_deref()), (3, Some("acme")));
         assert_eq!(app.jobs.drain(app.clone()).await?.succeeded, 4);
         assert_eq!(*app.sent.lock(), [0, 1, 2]);
+
+        let registry = Registry::new();
+        app.jobs.watch(&registry)?;
+        assert!(registry.render().contains("mtaio_jobs_wait_seconds_count{name=\"mail\"} 3\n"));
         anyhow::Ok(())
     });
     test.await?
