@@ -88,7 +88,15 @@ function methods.run_now(reply)
     local reason = delay_reason(job)
     if only ~= '' and only ~= reason or state(job) ~= 'delayed' then return false end
     if reason == 'sleeping' or not reason and job.has_steps then mark(job).is_woken = true end
-    if job.place == 'p' then join(job) else make_ready(job) end
+    if job.place ~= 'p' then
+      make_ready(job)
+    elseif job.key ~= '' and queue.backlog > 0 then
+      -- Like a new job, it must not overtake due jobs that may have the same key.
+      job.order = text(next_number())
+      move(job, 'p', queue.backlog)
+    else
+      join(job)
+    end
     return true
   end)
 end

@@ -33,7 +33,7 @@ pub(super) const JOBS: Script = Script::new(
         include_str!("main.lua"),
         "end)()\n",
     ),
-    "12af4b99604362a50b0d06e345e462f6cbf5316f",
+    "faf2c26dbf296da32d8339ba80e7bbbcb2ae9905",
 );
 
 /// Checks any number of queues for changes.

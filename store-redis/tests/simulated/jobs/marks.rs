@@ -304,6 +304,24 @@ fn a_delayed_successor_joins_its_key_when_it_is_due_even_if_nobody_calls() {
 }
 
 #[test]
+fn a_job_that_runs_now_does_not_overtake_a_backlog_of_due_jobs() {
+    Sim::run(0, |sim| async move {
+        let (_world, [new, ..]) = releases(&sim);
+        let mut expected: Vec<String> = (0..70).map(|number| number.to_string()).collect();
+        let due = expected.iter().map(|id| (&**id, MINUTE));
+        for (id, delay) in [("last", HOUR)].into_iter().chain(due) {
+            let mut job = job(id, Some("key"));
+            job.delay = delay;
+            new.push(job).await;
+        }
+        sim.sleep(MINUTE).await;
+        assert_eq!(new.control(Command::RunNow(ids("last"), None)).await, 1);
+        expected.push("last".into());
+        assert_eq!(new.drain().await, expected);
+    });
+}
+
+#[test]
 fn an_older_worker_frees_the_key_of_a_job_that_was_removed() {
     Sim::run(0, |sim| async move {
         let (_world, [new, old, _]) = releases(&sim);
