@@ -22,7 +22,7 @@ jobs:
       fail-fast: false
       matrix:
         # The default stages, and each stage that runs only when named.
-        stage: ["", compat-earlier, upgrade, drivers, 32-bit, desktops]
+        stage: ["", compat-earlier, upgrade, drivers, alerts, 32-bit, desktops]
     runs-on: ubuntu-latest
     # Debian, as root: the scripts install servers and other compilers from its packages.
     container:

@@ -90,6 +90,10 @@ struct FeaturesGuide;
 #[doc = include_str!("../../docs/jobs_schedules.md")]
 struct SchedulesGuide;
 
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/jobs_operations.md")]
+struct OperationsGuide;
+
 #[cfg(all(doctest, feature = "testing"))]
 #[doc = include_str!("../../docs/durable_steps.md")]
 struct StepsGuide;
