@@ -15,6 +15,7 @@ mod postgres;
 mod postgres_server;
 #[path = "../../redis_server.rs"]
 mod redis_server;
+mod repair;
 mod scale;
 mod store;
 mod table;
@@ -100,6 +101,7 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
             _ => scale::backlog(options, kind).boxed_local(),
         };
         add("backlog", kind, backlog);
+        add("bulk retry", kind, repair::bulk_retry(options, kind).boxed_local());
     }
     for kind in [Kind::Redis, Kind::Postgres] {
         add("waiters", kind, waiters::rate(options, kind).boxed_local());

@@ -113,7 +113,8 @@ impl Store {
 
 /// Builds a queue with the default settings, except that it has room for the large backlogs.
 pub(crate) fn queue(store: impl JobStore) -> Outcome<Queue> {
-    Ok(JobQueue::builder("load").max_jobs(2_000_000).build(&Tokio::current()?, store)?)
+    let builder = JobQueue::builder("load").max_jobs(2_000_000).max_dead(2_000_000);
+    Ok(builder.build(&Tokio::current()?, store)?)
 }
 
 pub(crate) fn start_redis() -> Outcome<RedisServer> {
