@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 use mtaio_core::ConfigError;
 
 use crate::queue::Shared;
-use crate::store::{Feature, Filter, JobState, StoreError};
+use crate::select::Criteria;
+use crate::store::{Feature, Filter, JobState, RecordPage, StoreError};
 use crate::{JobQueue, JobStatus};
 
 /// The maximum number of jobs or groups that one call returns.
@@ -26,6 +27,7 @@ const MAX_CALLS: usize = 8;
 pub struct List {
     queue: Arc<Shared>,
     filter: Filter,
+    criteria: Criteria,
     after: Option<String>,
     limit: usize,
 }
@@ -74,7 +76,18 @@ impl<T> JobQueue<T> {
 
 impl List {
     pub(crate) fn new(queue: &Arc<Shared>, filter: Filter) -> Self {
-        Self { queue: Arc::clone(queue), filter, after: None, limit: 100 }
+        Self {
+            queue: Arc::clone(queue),
+            filter,
+            criteria: Criteria::default(),
+            after: None,
+            limit: 100,
+        }
+    }
+
+    #[cfg(feature = "admin")]
+    pub(crate) fn matching(self, criteria: Criteria) -> Self {
+        Self { criteria, ..self }
     }
 
     /// Lists only the jobs of this group. Jobs that have succeeded or were cancelled no longer belong to a group.
@@ -100,16 +113,20 @@ impl List {
     }
 
     async fn read(self) -> Result<JobPage, StoreError> {
-        let Self { queue, filter, after, limit } = self;
+        let Self { queue, filter, criteria, after, limit } = &self;
+        let limit = *limit;
         queue.features.require(Feature::Control)?;
         check_limit(limit)?;
-        if let Filter::Group { name, .. } = &filter {
+        if let Filter::Group { name, .. } = filter {
             queue.check_group(name)?;
         }
-        let mut page = JobPage { jobs: Vec::new(), next: after };
+        if criteria.delay_reason.is_some() {
+            queue.features.require(Feature::Lifecycle)?;
+        }
+        let mut page = JobPage { jobs: Vec::new(), next: after.clone() };
         for _ in 0..MAX_CALLS {
             let room = limit - page.jobs.len();
-            let part = queue.store.list(&queue.info, filter.clone(), page.next, room).await?;
+            let part = self.read_part(page.next, room).await?;
             page.jobs.extend(part.jobs.into_iter().map(JobStatus::new));
             page.next = part.next;
             if page.next.is_none() || page.jobs.len() >= limit {
@@ -117,6 +134,29 @@ impl List {
             }
         }
         Ok(page)
+    }
+
+    /// Reads up to `room` jobs that match.
+    async fn read_part(
+        &self,
+        after: Option<String>,
+        room: usize,
+    ) -> Result<RecordPage, StoreError> {
+        let Self { queue, filter, criteria, .. } = self;
+        let mut limit = if *criteria == Criteria::default() { room } else { MAX_LIMIT };
+        loop {
+            let mut part =
+                queue.store.list(&queue.info, filter.clone(), after.clone(), limit).await?;
+            let mut matches = part.jobs.iter().enumerate().filter(|(_, job)| criteria.matches(job));
+            match matches.nth(room) {
+                // There is only a cursor for the end of a page, so read a shorter one.
+                Some((first_extra, _)) if first_extra < limit => limit = first_extra,
+                _ => {
+                    part.jobs.retain(|job| criteria.matches(job));
+                    return Ok(part);
+                }
+            }
+        }
     }
 }
 

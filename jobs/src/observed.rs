@@ -36,6 +36,8 @@ struct State {
     /// False before the first count, and after a change that the counts don't reflect.
     has_valid_counts: bool,
     rejection_logged_at: Option<Instant>,
+    /// The time and the error of the latest push that was rejected.
+    last_rejection: Option<(Instant, String)>,
     /// The attempts of each run in this process.
     runs: Vec<Weak<Leases>>,
     /// `None` while no refresher runs.
@@ -52,6 +54,7 @@ impl Observed {
             counted_at: now,
             has_valid_counts: false,
             rejection_logged_at: None,
+            last_rejection: None,
             runs: Vec::new(),
             watched_until: None,
             refresher: None,
@@ -103,12 +106,20 @@ impl Shared {
         let now = self.info.rt.now();
         let mut state = lock(&self.observed.0);
         state.stats.refused += 1;
+        state.last_rejection = Some((now, error.to_string()));
         let is_recent = |at| now.saturating_duration_since(at) < REJECTION_LOG_INTERVAL;
         if !state.rejection_logged_at.is_some_and(is_recent) {
             state.rejection_logged_at = Some(now);
             drop(state);
             log::push_rejected(self.info.name(), error);
         }
+    }
+
+    /// Returns how long ago this process last had a push rejected, and the error.
+    #[cfg(feature = "admin")]
+    pub(crate) fn last_rejection(&self) -> Option<(Duration, String)> {
+        let (time, error) = lock(&self.observed.0).last_rejection.clone()?;
+        Some((self.info.rt.now().saturating_duration_since(time), error))
     }
 
     /// Increments one of the counters.

@@ -1,4 +1,4 @@
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
@@ -9,6 +9,8 @@ use mtaio_core::cache::{Codec, CodecError};
 use crate::dead_hook::DeadHook;
 use crate::observed::Observed;
 use crate::run::Session;
+#[cfg(feature = "schedule")]
+use crate::schedule::Control as ScheduleControl;
 use crate::settings::{Features, Settings};
 use crate::store::{Command, Counts, DeadJob, JobStore, QueueInfo, StoreError, StoreFuture};
 use crate::waiters::Poller;
@@ -26,6 +28,9 @@ pub struct JobQueue<T> {
     pub(crate) on_dead: Option<DeadHook<T>>,
 }
 
+#[cfg(not(feature = "schedule"))]
+type ScheduleControl = std::convert::Infallible;
+
 /// The part of a queue that doesn't depend on the type of its jobs.
 pub(crate) struct Shared {
     pub(crate) info: QueueInfo,
@@ -39,9 +44,9 @@ pub(crate) struct Shared {
     pub(crate) session: Mutex<Weak<Session>>,
     /// Shared by all calls to [`JobQueue::wait`].
     pub(crate) poller: Mutex<Weak<Poller>>,
-    /// The names of the schedules that run in this process.
-    #[cfg_attr(not(feature = "schedule"), expect(dead_code, reason = "there are none"))]
-    pub(crate) schedules: Mutex<BTreeSet<String>>,
+    /// The schedules that run in this process, by name.
+    #[cfg_attr(not(feature = "schedule"), allow(dead_code, reason = "there are none"))]
+    pub(crate) schedules: Mutex<BTreeMap<String, Arc<ScheduleControl>>>,
 }
 
 impl<T: 'static> JobQueue<T> {

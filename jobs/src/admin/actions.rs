@@ -5,15 +5,21 @@ use std::sync::Arc;
 use http::StatusCode;
 use serde_json::{Value, json};
 
+use super::bulk::BulkActions;
 use super::json::state_name;
 use super::queries::known_job;
 use super::reply::{Failure, quote};
 use super::route::{Action, JobAction};
+use super::schedules;
 use crate::queue::Shared;
 use crate::store::Command;
 use crate::{Group, JobState};
 
-pub(super) async fn run(queue: &Arc<Shared>, action: Action) -> Result<Value, Failure> {
+pub(super) async fn run(
+    queue: &Arc<Shared>,
+    action: Action,
+    bulk: &BulkActions,
+) -> Result<Value, Failure> {
     let changed = match action {
         Action::Pause => queue.control(Command::Pause).await? > 0,
         Action::Resume => queue.control(Command::Resume).await? > 0,
@@ -24,6 +30,14 @@ pub(super) async fn run(queue: &Arc<Shared>, action: Action) -> Result<Value, Fa
             let restarted = queue.control(Command::Restart(vec![id.clone()])).await?;
             requeued(queue, &id, restarted > 0).await?
         }
+        Action::Job(id, JobAction::RunNow) => run_now(queue, &id).await?,
+        Action::Trigger(name) => {
+            let id = schedules::trigger(queue, &name).await?;
+            queue.invalidate_counts();
+            return Ok(json!({ "changed": id.is_some(), "id": id }));
+        }
+        Action::Bulk(action, filters) => return bulk.start(queue, filters.on(queue), action).await,
+        Action::StopBulk => bulk.stop(queue),
         Action::Job(id, JobAction::Cancel) => cancel(queue, &id).await?,
     };
     queue.invalidate_counts();
@@ -39,6 +53,17 @@ async fn requeued(queue: &Shared, id: &str, was_dead: bool) -> Result<bool, Fail
         return Err(Failure::not_found("dead job", id));
     }
     Err(wrong_state(id, known_job(queue, id).await?.state, "dead"))
+}
+
+/// Returns `false` if the job was already due.
+async fn run_now(queue: &Shared, id: &str) -> Result<bool, Failure> {
+    if queue.run_now(id).await? {
+        return Ok(true);
+    }
+    match known_job(queue, id).await?.state {
+        state if state.is_final() => Err(wrong_state(id, state, "delayed")),
+        _ => Ok(false),
+    }
 }
 
 /// Returns `false` if the job was already cancelled.

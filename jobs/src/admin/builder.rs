@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use mtaio_core::ConfigError;
 
+use super::bulk::BulkActions;
 use super::page;
 use super::service::{Admin, Settings};
 use crate::JobQueue;
@@ -31,7 +32,8 @@ impl Admin {
 }
 
 impl AdminBuilder {
-    /// Adds a queue. Queues may have different job types and stores, and are shown in the order in which they were added.
+    /// Adds a queue. Queues may have different job types and stores. The page shows those that need attention first, and
+    /// the others in the order in which they were added.
     ///
     /// The service keeps the queue's store open. This process need not run any workers.
     pub fn queue<T>(mut self, queue: &JobQueue<T>) -> Self {
@@ -50,8 +52,8 @@ impl AdminBuilder {
         self
     }
 
-    /// Lets anyone who can reach the service pause and resume queues and groups, and retry and cancel jobs. Default:
-    /// read-only.
+    /// Lets anyone who can reach the service pause and resume queues and groups, trigger schedules, and retry, cancel,
+    /// remove and run jobs, singly or in bulk. Default: read-only.
     pub const fn allow_actions(mut self) -> Self {
         self.allows_actions = true;
         self
@@ -82,7 +84,9 @@ impl AdminBuilder {
         }
         let page = page::html(&self.title, &names, self.allows_actions);
         let Self { queues, allows_actions, shows_payloads, .. } = self;
-        Ok(Admin { settings: Arc::new(Settings { page, queues, allows_actions, shows_payloads }) })
+        let bulk = BulkActions::default();
+        let settings = Settings { page, queues, allows_actions, shows_payloads, bulk };
+        Ok(Admin { settings: Arc::new(settings) })
     }
 
     fn names(&self) -> Vec<&str> {

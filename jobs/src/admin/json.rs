@@ -7,9 +7,14 @@ use serde_json::{Value, json};
 
 use super::reply::Failure;
 use crate::queue::Shared;
+use crate::select::Action;
 use crate::settings::Features;
-use crate::store::Counts;
-use crate::{GroupStatus, JobState, JobStatus, Priority, StepStatus};
+use crate::store::{Counts, QueueInfo, StoreError};
+use crate::sync::lock;
+use crate::{
+    AttemptOutcome, DelayReason, ErrorCount, ErrorSummary, GroupStatus, JobState, JobStatus,
+    PastAttempt, Priority, StepStatus,
+};
 
 /// How many bytes of a payload, a result or a step's value are shown.
 const MAX_CONTENT: usize = 64 << 10;
@@ -27,6 +32,33 @@ pub(super) const fn state_name(state: JobState) -> &'static str {
     }
 }
 
+pub(super) const fn delay_reason_name(reason: DelayReason) -> &'static str {
+    match reason {
+        DelayReason::Scheduled => "scheduled",
+        DelayReason::AwaitingRetry => "awaiting_retry",
+        DelayReason::Snoozed => "snoozed",
+        DelayReason::Sleeping => "sleeping",
+    }
+}
+
+pub(super) const fn bulk_action_name(action: Action) -> &'static str {
+    match action {
+        Action::Retry => "retry",
+        Action::Cancel => "cancel",
+        Action::Remove => "remove",
+        Action::RunNow => "run_now",
+    }
+}
+
+const fn outcome_name(outcome: AttemptOutcome) -> &'static str {
+    match outcome {
+        AttemptOutcome::Failed => "failed",
+        AttemptOutcome::Snoozed => "snoozed",
+        AttemptOutcome::Slept => "slept",
+        AttemptOutcome::Interrupted => "interrupted",
+    }
+}
+
 const fn priority_name(priority: Priority) -> &'static str {
     match priority {
         Priority::Low => "low",
@@ -39,13 +71,19 @@ fn seconds(time: Option<Duration>) -> Option<f64> {
     time.map(|time| time.as_secs_f64())
 }
 
+/// Zero if `end` is the earlier time.
+pub(super) fn seconds_between(start: SystemTime, end: SystemTime) -> f64 {
+    end.duration_since(start).unwrap_or_default().as_secs_f64()
+}
+
 pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
-    let Features { control, groups, steps, .. } = queue.features;
+    let Features { control, groups, steps, lifecycle, repair } = queue.features;
     let error = counts.as_ref().err().map(|failure| &failure.message);
     let counts = counts.as_ref().ok();
     let by_state = counts.map(|Counts { waiting, running, delayed, dead, .. }| {
         json!({ "waiting": waiting, "running": running, "delayed": delayed, "dead": dead })
     });
+    let last_rejection = queue.last_rejection();
     json!({
         "name": queue.info.name(),
         "paused": counts.map(|counts| counts.is_paused),
@@ -53,9 +91,29 @@ pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
         "delay": seconds(counts.and_then(|counts| counts.delay)),
         "groups": counts.map(|counts| counts.groups),
         "blocked_groups": counts.map(|counts| counts.blocked_groups),
-        "features": { "control": control, "groups": groups, "steps": steps },
+        "features": { "control": control, "groups": groups, "steps": steps, "lifecycle": lifecycle, "repair": repair },
+        "rejects_pushes": counts.and_then(|counts| why_full(&queue.info, counts)),
+        "last_rejection": last_rejection.map(|(ago, error)| json!({ "ago": ago.as_secs_f64(), "error": error })),
+        "schedules": lock(&queue.schedules).len(),
         "error": error,
     })
+}
+
+/// The error that any push from this process would get.
+fn why_full(info: &QueueInfo, counts: &Counts) -> Option<String> {
+    // See `GroupLimits::max_dead_per_group`.
+    let spare =
+        info.group_limits.max_dead_per_group.map(|_| info.max_jobs.saturating_sub(counts.jobs()));
+    let max_dead = info.max_dead.saturating_add(spare.unwrap_or(0));
+    let limits = [("jobs", counts.jobs(), info.max_jobs), ("dead jobs", counts.dead, max_dead)];
+    let (what, found, limit) = limits.into_iter().find(|(_, found, limit)| found >= limit)?;
+    Some(StoreError::Full { what, found, limit }.to_string())
+}
+
+pub(super) fn errors(summary: &ErrorSummary) -> Value {
+    let error = |ErrorCount { pattern, count, example_id, example }: &ErrorCount| json!({ "pattern": pattern, "count": count, "example_id": example_id, "example": example });
+    let errors: Value = summary.errors.iter().map(error).collect();
+    json!({ "errors": errors, "others": summary.others, "truncated": summary.is_truncated })
 }
 
 pub(super) fn group(group: &GroupStatus) -> Value {
@@ -79,10 +137,13 @@ pub(super) fn job_summary(job: &JobStatus) -> Value {
         "attempts": job.attempts,
         "age": seconds(job.age),
         "due_in": seconds(job.due_in),
+        "delay_reason": job.delay_reason.map(delay_reason_name),
+        "dead_for": seconds(job.dead_for),
         "running_for": seconds(job.running_for),
         "progress": job.progress,
         "last_error": job.last_error,
         "cancelling": job.is_cancelling,
+        "displaced": job.is_displaced,
         "has_successor": job.has_successor,
     })
 }
@@ -98,6 +159,7 @@ pub(super) fn job(job: &JobStatus, now: SystemTime, shows_payloads: bool) -> Val
     let mut value = job_summary(job);
     value["timeout"] = json!(seconds(job.timeout));
     value["steps"] = job.steps.iter().map(step).collect();
+    value["history"] = job.history.iter().map(|past| attempt(past, now)).collect();
     value["has_cursor"] = json!(job.cursor_json.is_some());
     value["result_evicted"] = json!(job.is_result_evicted);
     value["payloads_hidden"] = json!(!shows_payloads);
@@ -106,6 +168,15 @@ pub(super) fn job(job: &JobStatus, now: SystemTime, shows_payloads: bool) -> Val
     value["cursor"] = json!(reveal_text(job.cursor_json.as_deref()));
     value["headers"] = json!(shows_payloads.then_some(&job.headers));
     value
+}
+
+fn attempt(attempt: &PastAttempt, now: SystemTime) -> Value {
+    json!({
+        "outcome": outcome_name(attempt.outcome),
+        "started_ago": attempt.started_at.map(|time| seconds_between(time, now)),
+        "duration": seconds(attempt.duration),
+        "error": attempt.error,
+    })
 }
 
 /// Stored bytes, as text if they are UTF-8, and otherwise in hexadecimal.

@@ -4,11 +4,14 @@
 
 mod actions;
 mod builder;
+mod bulk;
+mod filters;
 mod json;
 mod page;
 mod queries;
 mod reply;
 mod route;
+mod schedules;
 mod service;
 
 pub use self::builder::AdminBuilder;

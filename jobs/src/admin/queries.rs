@@ -10,13 +10,18 @@ use serde_json::{Value, json};
 use super::json::{self, state_name};
 use super::reply::{Failure, within};
 use super::route::{JobList, Query, UNFINISHED, invalid_position};
+use super::schedules;
 use crate::list::MAX_LIMIT;
 use crate::queue::Shared;
+use crate::select::{Criteria, Scan};
 use crate::store::{Filter, GroupQuery, StoreError};
-use crate::{Group, JobPage, JobState, JobStatus, List};
+use crate::{Group, JobPage, JobState, JobStatus, List, Selection};
 
 /// How long the list of queues waits for a store before it reports the others without it.
 const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a count reads jobs before it settles for a lower bound.
+const MAX_COUNT_TIME: Duration = Duration::from_secs(5);
 
 pub(super) async fn all_queues(queues: &[Arc<Shared>]) -> Value {
     let summaries = queues.iter().map(|queue| async move {
@@ -45,6 +50,9 @@ pub(super) async fn run(
         }
         Query::Groups { limit } => groups(queue, limit).await,
         Query::Group(name) => Ok(json::group(&Group::new(queue, name).counts().await?)),
+        Query::Count(filters) => count(queue, &filters.on(queue)).await,
+        Query::Errors(filters) => Ok(json::errors(&filters.on(queue).errors().await?)),
+        Query::Schedules => Ok(json!({ "schedules": schedules::list(queue).await? })),
     }
 }
 
@@ -66,6 +74,17 @@ async fn one_queue(queue: &Arc<Shared>) -> Result<Value, Failure> {
     Ok(value)
 }
 
+async fn count(queue: &Shared, selection: &Selection) -> Result<Value, Failure> {
+    let rt = &queue.info.rt;
+    let (mut scan, mut count) = (Scan::new(selection)?, 0);
+    let stop_at = rt.now().saturating_add(MAX_COUNT_TIME);
+    while rt.now() < stop_at {
+        let Some(jobs) = scan.next_page().await? else { break };
+        count += jobs.len();
+    }
+    Ok(json!({ "count": count, "truncated": !scan.is_over() }))
+}
+
 async fn groups(queue: &Shared, limit: usize) -> Result<Value, Failure> {
     let busiest = queue.groups(GroupQuery::Busiest(limit));
     let (busiest, mut blocked) =
@@ -77,22 +96,24 @@ async fn groups(queue: &Shared, limit: usize) -> Result<Value, Failure> {
 }
 
 async fn jobs(queue: &Arc<Shared>, list: JobList) -> Result<JobPage, Failure> {
-    let JobList { state, group, after, limit } = list;
-    match (group, state) {
-        (Some(name), state) => page(queue, Filter::Group { name, state }, after, limit).await,
-        (None, Some(state)) => page(queue, Filter::State(state), after, limit).await,
-        (None, None) => unfinished_jobs(queue, after.as_deref(), limit).await,
-    }
+    let JobList { state, group, criteria, after, limit } = list;
+    let filter = match (group, state) {
+        (Some(name), state) => Filter::Group { name, state },
+        (None, Some(state)) => Filter::State(state),
+        (None, None) => return unfinished_jobs(queue, &criteria, after.as_deref(), limit).await,
+    };
+    page(queue, filter, &criteria, after, limit).await
 }
 
 async fn page(
     queue: &Arc<Shared>,
     filter: Filter,
+    criteria: &Criteria,
     after: Option<String>,
     limit: usize,
 ) -> Result<JobPage, Failure> {
     let list = || List::new(queue, filter.clone());
-    match (list().after(after.clone()).limit(limit).await, after) {
+    match (list().matching(criteria.clone()).after(after.clone()).limit(limit).await, after) {
         // A store also refuses calls for other reasons, such as a wrong password. If so, it refuses the first page too.
         (Err(StoreError::Refused { .. }), Some(after)) => {
             list().limit(1).await?;
@@ -105,6 +126,7 @@ async fn page(
 /// Lists one state after another. A position is a state's name, `_`, and the store's position in that state, if any.
 async fn unfinished_jobs(
     queue: &Arc<Shared>,
+    criteria: &Criteria,
     after: Option<&str>,
     limit: usize,
 ) -> Result<JobPage, Failure> {
@@ -118,7 +140,8 @@ async fn unfinished_jobs(
         if jobs.len() >= limit {
             return Ok(JobPage { jobs, next: continues_at("") });
         }
-        let part = page(queue, Filter::State(state), position.take(), limit - jobs.len()).await?;
+        let part = page(queue, Filter::State(state), criteria, position.take(), limit - jobs.len())
+            .await?;
         jobs.extend(part.jobs);
         if let Some(next) = part.next {
             return Ok(JobPage { jobs, next: continues_at(&next) });

@@ -3,10 +3,12 @@
 use http::Uri;
 use percent_encoding::percent_decode_str;
 
-use super::json::state_name;
+use super::filters::{Filters, parse_criteria};
+use super::json::{bulk_action_name, state_name};
 use super::reply::Failure;
 use crate::JobState;
 use crate::list::MAX_LIMIT;
+use crate::select::{self, Criteria};
 
 /// The longest queue name, job id or group name, in bytes.
 const MAX_NAME: usize = 200;
@@ -20,11 +22,16 @@ pub(super) const UNFINISHED: [JobState; 4] =
     [JobState::Running, JobState::Waiting, JobState::Delayed, JobState::Dead];
 const FINISHED: [JobState; 3] = [JobState::Succeeded, JobState::Cancelled, JobState::Ended];
 
+const BULK_ACTIONS: [select::Action; 4] =
+    [select::Action::Retry, select::Action::Cancel, select::Action::Remove, select::Action::RunNow];
+
 pub(super) enum Route {
     Page,
     Queues,
     /// A query on the queue with this name.
     Query(String, Query),
+    /// The latest bulk action on the queue with this name.
+    BulkStatus(String),
     /// An action on the queue with this name.
     Action(String, Action),
 }
@@ -35,11 +42,15 @@ pub(super) enum Query {
     Job(String),
     Groups { limit: usize },
     Group(String),
+    Count(Filters),
+    Errors(Filters),
+    Schedules,
 }
 
 pub(super) struct JobList {
     pub(super) state: Option<JobState>,
     pub(super) group: Option<String>,
+    pub(super) criteria: Criteria,
     pub(super) after: Option<String>,
     pub(super) limit: usize,
 }
@@ -50,12 +61,16 @@ pub(super) enum Action {
     PauseGroup(String),
     ResumeGroup(String),
     Job(String, JobAction),
+    Bulk(select::Action, Filters),
+    StopBulk,
+    Trigger(String),
 }
 
 pub(super) enum JobAction {
     Retry,
     Restart,
     Cancel,
+    RunNow,
 }
 
 impl Route {
@@ -81,6 +96,16 @@ impl Route {
             ["jobs", id, "retry"] => Self::Action(queue, job(id, JobAction::Retry)?),
             ["jobs", id, "restart"] => Self::Action(queue, job(id, JobAction::Restart)?),
             ["jobs", id, "cancel"] => Self::Action(queue, job(id, JobAction::Cancel)?),
+            ["jobs", id, "run_now"] => Self::Action(queue, job(id, JobAction::RunNow)?),
+            ["count"] => Self::Query(queue, Query::Count(Filters::parse(query)?)),
+            ["errors"] => Self::Query(queue, Query::Errors(Filters::parse(query)?)),
+            ["bulk"] => Self::BulkStatus(queue),
+            ["bulk", "stop"] => Self::Action(queue, Action::StopBulk),
+            ["bulk", name] => Self::Action(queue, bulk_action(name, uri)?),
+            ["schedules"] => Self::Query(queue, Query::Schedules),
+            ["schedules", name, "trigger"] => {
+                Self::Action(queue, Action::Trigger(name_in_path("schedule", name)?))
+            }
             ["groups"] => {
                 let [limit] = parameters(query, ["limit"])?;
                 Self::Query(queue, Query::Groups { limit: parse_limit(limit, DEFAULT_GROUPS)? })
@@ -93,27 +118,41 @@ impl Route {
     }
 }
 
+fn bulk_action(name: &str, uri: &Uri) -> Result<Action, Failure> {
+    let action = BULK_ACTIONS.into_iter().find(|action| bulk_action_name(*action) == name);
+    let action = action.ok_or_else(|| Failure::not_found("route", uri.path()))?;
+    Ok(Action::Bulk(action, Filters::parse_for(action, uri.query().unwrap_or_default())?))
+}
+
 fn job_list(query: &str) -> Result<JobList, Failure> {
-    let [state, group, after, limit] = parameters(query, ["state", "group", "after", "limit"])?;
+    let names =
+        ["state", "group", "after", "limit", "key", "error", "error_pattern", "delay_reason"];
+    let [state, group, after, limit, criteria @ ..] = parameters(query, names)?;
     let group = group.map(|name| check_name("group", name)).transpose()?;
     if let Some(after) = after.as_ref().filter(|after| after.len() > MAX_POSITION) {
         return Err(invalid_position(after));
     }
     // A job that has ended belongs to no group.
     let finished = if group.is_some() { &[][..] } else { &FINISHED[..] };
-    let state =
-        state.map(|name| parse_state(&name, &[&UNFINISHED[..], finished].concat())).transpose()?;
-    Ok(JobList { state, group, after, limit: parse_limit(limit, DEFAULT_JOBS)? })
+    let states = [&UNFINISHED[..], finished].concat();
+    let state = state.map(|name| parse_choice("state", &name, &states, state_name)).transpose()?;
+    let criteria = parse_criteria(state, criteria)?;
+    Ok(JobList { state, group, criteria, after, limit: parse_limit(limit, DEFAULT_JOBS)? })
 }
 
 pub(super) fn invalid_position(after: &str) -> Failure {
     Failure::invalid("after", after, "the `next` of the previous page of this list")
 }
 
-fn parse_state(name: &str, allowed: &[JobState]) -> Result<JobState, Failure> {
-    allowed.iter().copied().find(|state| state_name(*state) == name).ok_or_else(|| {
-        let names: Vec<&str> = allowed.iter().copied().map(state_name).collect();
-        Failure::invalid("state", name, format_args!("one of {}", names.join(", ")))
+pub(super) fn parse_choice<T: Copy>(
+    field: &str,
+    name: &str,
+    allowed: &[T],
+    name_of: fn(T) -> &'static str,
+) -> Result<T, Failure> {
+    allowed.iter().copied().find(|choice| name_of(*choice) == name).ok_or_else(|| {
+        let names: Vec<&str> = allowed.iter().copied().map(name_of).collect();
+        Failure::invalid(field, name, format_args!("one of {}", names.join(", ")))
     })
 }
 
@@ -124,7 +163,7 @@ fn parse_limit(text: Option<String>, default: usize) -> Result<usize, Failure> {
 }
 
 /// Returns the values of these parameters. An empty value counts as none, and any other parameter is an error.
-fn parameters<const N: usize>(
+pub(super) fn parameters<const N: usize>(
     query: &str,
     names: [&str; N],
 ) -> Result<[Option<String>; N], Failure> {
@@ -149,7 +188,7 @@ fn name_in_path(field: &str, segment: &str) -> Result<String, Failure> {
     }
 }
 
-fn check_name(field: &str, name: String) -> Result<String, Failure> {
+pub(super) fn check_name(field: &str, name: String) -> Result<String, Failure> {
     if (1..=MAX_NAME).contains(&name.len()) {
         return Ok(name);
     }

@@ -10,6 +10,7 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use tower_service::Service;
 
+use super::bulk::BulkActions;
 use super::reply::{Failure, json_response, quote, response, within};
 use super::route::Route;
 use super::{actions, queries};
@@ -53,6 +54,7 @@ pub(super) struct Settings {
     pub(super) queues: Vec<Arc<Shared>>,
     pub(super) allows_actions: bool,
     pub(super) shows_payloads: bool,
+    pub(super) bulk: BulkActions,
 }
 
 /// The body of a request is never read.
@@ -81,6 +83,7 @@ impl Settings {
         let body = match route {
             Route::Page => return Ok(response("text/html; charset=utf-8", self.page.clone())),
             Route::Queues => queries::all_queues(&self.queues).await,
+            Route::BulkStatus(name) => self.bulk.status(self.queue(&name)?),
             Route::Query(name, query) => {
                 let queue = self.queue(&name)?;
                 within(queue, STORE_TIMEOUT, queries::run(queue, query, self.shows_payloads))
@@ -88,7 +91,7 @@ impl Settings {
             }
             Route::Action(name, action) => {
                 let queue = self.queue(&name)?;
-                within(queue, STORE_TIMEOUT, actions::run(queue, action)).await?
+                within(queue, STORE_TIMEOUT, actions::run(queue, action, &self.bulk)).await?
             }
         };
         Ok(json_response(&body))

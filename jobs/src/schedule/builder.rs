@@ -8,7 +8,7 @@ use mtaio_runtime::{Ambient, Runtime, RuntimeExt};
 use super::calendar::Calendar;
 use super::options::PushOptions;
 use super::task::{Make, ScheduleTask};
-use super::{Name, Overlap, Schedule};
+use super::{Control, Name, Overlap, Schedule};
 use crate::push::Prepare;
 use crate::{JobQueue, Priority};
 
@@ -131,7 +131,8 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
             return Err(ConfigError::new("remember", "0 ids", expected));
         }
         options.validate(queue.shared.features)?;
-        let reserved = Name::reserve(&queue.shared, &name)?;
+        let (control, triggers) = Control::new(&name, &calendar);
+        let reserved = Name::reserve(&queue.shared, &name, control)?;
         let task = ScheduleTask {
             queue,
             name: name.clone(),
@@ -142,7 +143,8 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
             skip_after,
             started: rt.wall_clock(),
         };
-        let run = async move { stop.run_until_cancelled(task.run()).await.unwrap_or_default() };
+        let run =
+            async move { stop.run_until_cancelled(task.run(triggers)).await.unwrap_or_default() };
         let spawn = || rt.spawn_named(format!("schedule {name}"), run);
         let task = Ambient::current().without_deadline().enter(spawn);
         Ok(Schedule { task, calendar, rt, name: reserved })

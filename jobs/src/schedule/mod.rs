@@ -2,10 +2,12 @@
 
 mod builder;
 mod calendar;
+mod control;
 mod options;
 mod overlap;
 mod task;
 
+use std::collections::btree_map::Entry;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -18,6 +20,7 @@ use mtaio_runtime::{DynRuntime, JoinError, Runtime, Task};
 
 pub use self::builder::ScheduleBuilder;
 use self::calendar::Calendar;
+pub(crate) use self::control::Control;
 pub use self::overlap::Overlap;
 use crate::JobQueue;
 use crate::queue::Shared;
@@ -126,12 +129,14 @@ struct Name {
 const MAX_NAME_LEN: usize = 150;
 
 impl Name {
-    fn reserve(queue: &Arc<Shared>, name: &str) -> Result<Self, ConfigError> {
+    fn reserve(queue: &Arc<Shared>, name: &str, control: Control) -> Result<Self, ConfigError> {
         check_length("name", name, MAX_NAME_LEN, "1 to 150 bytes")?;
-        if !lock(&queue.schedules).insert(name.to_owned()) {
+        let mut schedules = lock(&queue.schedules);
+        let Entry::Vacant(entry) = schedules.entry(name.to_owned()) else {
             let expected = "a name that no other schedule of the queue has";
             return Err(ConfigError::new("name", name.escape_debug().to_string(), expected));
-        }
+        };
+        entry.insert(Arc::new(control));
         Ok(Self { queue: Arc::clone(queue), name: name.to_owned() })
     }
 }

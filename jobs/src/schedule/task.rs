@@ -1,12 +1,16 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures_util::FutureExt;
+use futures_channel::mpsc;
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, StreamExt};
 use mtaio_core::with_causes;
 use mtaio_runtime::{Panic, Runtime, RuntimeExt};
 
 use super::calendar::{Calendar, utc};
+use super::control::{Trigger, run_id};
 use super::options::PushOptions;
 use super::overlap::Runs;
 use super::{INTERNAL_LEASE, Overlap, POLL_INTERVAL};
@@ -44,7 +48,7 @@ const REGISTRATION_LIMIT: u64 = 10;
 
 impl<T: Send + Sync + 'static> ScheduleTask<T> {
     /// Runs until it is dropped.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, mut triggers: mpsc::Receiver<Trigger>) {
         let rt = self.queue.shared.info.rt.clone();
         let mut done_until = None;
         let mut backoff = MIN_BACKOFF;
@@ -62,7 +66,14 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
                     pause
                 }
             };
-            rt.sleep(pause).await;
+            match select(pin!(rt.sleep(pause)), triggers.next()).await {
+                // Nobody should get a run after their request has timed out.
+                Either::Right((Some((time, reply)), _)) if !reply.is_canceled() => {
+                    let _ = reply.send(self.push(time).await);
+                }
+                Either::Right((None, pause)) => pause.await,
+                _ => {}
+            }
         }
     }
 
@@ -91,15 +102,16 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
         Ok(next.unwrap_or(MAX_SLEEP).min(MAX_SLEEP))
     }
 
-    async fn push(&mut self, due: SystemTime) -> Result<(), String> {
+    /// Returns whether the run is new, and was not skipped.
+    async fn push(&mut self, due: SystemTime) -> Result<bool, String> {
         // Any instance that starts before the next run pushes this one again, so the id must be remembered until then.
         let next = self.calendar.next(due).and_then(|next| next.duration_since(due).ok());
         let remember_more = next.unwrap_or_default().saturating_add(MAX_CLOCK_SKEW);
-        let id = format!("{} {}", self.name, utc(due));
+        let id = run_id(&self.name, due);
         let runs = Runs::new(&self.queue.shared, &self.name);
         let admitted = runs.admit(self.overlap, &id, remember_more).await;
         if !admitted.map_err(|error| with_causes(&error))? {
-            return Ok(());
+            return Ok(false);
         }
         let job = catch_unwind(AssertUnwindSafe(|| (self.make)(due)))
             .map_err(|panic| format!("panicked: {}", Panic::new(panic)))?;
@@ -108,7 +120,7 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
         // Preparing and encoding the job run user code too.
         let pushed = AssertUnwindSafe(push).catch_unwind().await;
         let pushed = pushed.map_err(|panic| format!("panicked: {}", Panic::new(panic)))?;
-        pushed.map(drop).map_err(|error| with_causes(&error))
+        pushed.map(|receipt| receipt.is_new).map_err(|error| with_causes(&error))
     }
 
     /// Returns when this version of the schedule was first registered in the store. Earlier times don't count as missed.

@@ -60,7 +60,7 @@ impl Selection {
     }
 
     /// Checks that the action applies to the selected jobs, and that the store supports it.
-    fn check(&self, action: Action) -> Result<(), StoreError> {
+    pub(crate) fn check(&self, action: Action) -> Result<(), StoreError> {
         let state = self.state;
         match action {
             Action::Retry if state != JobState::Dead => Err(invalid("state", state, "Dead")),
@@ -73,7 +73,8 @@ impl Selection {
                 Err(invalid("state", state, "Waiting, Delayed, Running or Dead"))
             }
             _ => Ok(()),
-        }
+        }?;
+        self.check_filters()
     }
 
     async fn change(&self, action: Action, ids: Vec<String>) -> Result<usize, StoreError> {

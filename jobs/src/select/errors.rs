@@ -9,6 +9,9 @@ use crate::store::{JobRecord, StoreError};
 /// How many jobs a summary reads: twice the default `max_dead`.
 const MAX_SCANNED: usize = 20_000;
 
+/// How many calls a summary makes. The pages of a group may be empty.
+const MAX_PAGES: usize = 100;
+
 /// How many patterns a summary has.
 const MAX_PATTERNS: usize = 100;
 
@@ -49,10 +52,13 @@ pub struct ErrorCount {
 
 pub(super) async fn summarize(mut scan: Scan<'_>) -> Result<ErrorSummary, StoreError> {
     let (mut counts, mut total) = (BTreeMap::new(), 0);
-    while scan.scanned < MAX_SCANNED {
+    for _ in 0..MAX_PAGES {
         let Some(jobs) = scan.next_page().await? else { break };
         total += jobs.len();
         jobs.into_iter().for_each(|job| count(job, &mut counts));
+        if scan.scanned >= MAX_SCANNED {
+            break;
+        }
     }
     let mut errors: Vec<ErrorCount> = counts.into_values().collect();
     errors.sort_by_key(|error| Reverse(error.count));

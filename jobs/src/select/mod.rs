@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use self::action::Action;
+#[cfg(feature = "admin")]
+pub(crate) use self::action::Progress;
 pub(crate) use self::criteria::Criteria;
 pub use self::errors::{ErrorCount, ErrorSummary};
-use self::scan::Scan;
+pub(crate) use self::scan::Scan;
 use crate::JobQueue;
 use crate::queue::Shared;
 #[cfg(doc)]

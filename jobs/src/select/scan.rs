@@ -26,18 +26,8 @@ pub(crate) struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(crate) fn new(selection: &'a Selection) -> Result<Self, StoreError> {
-        let Selection { queue, state, group, criteria, .. } = selection;
-        queue.features.require(Feature::Control)?;
-        if let Some(name) = group {
-            queue.check_group(name)?;
-        }
-        if criteria.delay_reason.is_some() {
-            queue.features.require(Feature::Lifecycle)?;
-            if *state != JobState::Delayed {
-                return Err(invalid("state", state, "Delayed, since a `delay_reason` is set"));
-            }
-        }
-        let began_at = queue.info.rt.now();
+        selection.check_filters()?;
+        let began_at = selection.queue.info.rt.now();
         Ok(Self { selection, began_at, cursor: None, is_over: false, scanned: 0 })
     }
 
@@ -82,5 +72,22 @@ impl<'a> Scan<'a> {
         job.state == self.selection.state
             && [job.age, job.dead_for].into_iter().flatten().all(|age| age >= min_age)
             && self.selection.criteria.matches(job)
+    }
+}
+
+impl Selection {
+    pub(super) fn check_filters(&self) -> Result<(), StoreError> {
+        let Selection { queue, state, group, criteria, .. } = self;
+        queue.features.require(Feature::Control)?;
+        if let Some(name) = group {
+            queue.check_group(name)?;
+        }
+        if criteria.delay_reason.is_some() {
+            queue.features.require(Feature::Lifecycle)?;
+            if *state != JobState::Delayed {
+                return Err(invalid("state", state, "Delayed, since a `delay_reason` is set"));
+            }
+        }
+        Ok(())
     }
 }

@@ -3,6 +3,9 @@
 const NONE = '–';
 const numbers = new Intl.NumberFormat('en');
 const clock = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium' });
+const calendar = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
+
+const byId = id => document.getElementById(id);
 
 const formatCount = count => numbers.format(count);
 const plural = (count, noun) => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`;
@@ -14,6 +17,11 @@ function formatTime(seconds) {
   const units = [['days', 86_400], ['h', 3600], ['min', 60]];
   const [unit, size] = units.find(([, size]) => seconds >= 2 * size) ?? ['s', 1];
   return `${formatCount(Math.round(seconds / size))} ${unit}`;
+}
+
+/** A past time, with its date and time of day as a tooltip. */
+function timeAgo(seconds) {
+  return create('span', { title: calendar.format(Date.now() - 1000 * seconds) }, `${formatTime(seconds)} ago`);
 }
 
 function formatSize(bytes) {

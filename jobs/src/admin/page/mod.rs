@@ -5,8 +5,8 @@ use serde_json::json;
 /// Allows the page's own script and styles by their hashes, requests to the same origin, and nothing else. Trusted Types
 /// make it an error to assign markup to an element. After an edit, a test prints the new hashes.
 pub(super) const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-OdczqzQkBq00jlMlJp44pm0INEooTDQZ/KOuG5kpaU4='; \
-    style-src 'sha256-LoKLY9wm46RknvXGhGVBxAM+thhYLcXh4BaE1iYBTi4='; \
+    script-src 'sha256-+gNhlTehJCTFu0YmWhNhFH0CWnNre9flonDOrOA2Slw='; \
+    style-src 'sha256-jF4DCUhuX33EdiF4Uu+zfkJMfD/6ebQDXuHEYSD8XOc='; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -17,6 +17,8 @@ const AFTER_SETTINGS: &str = concat!(
     include_str!("elements.js"),
     include_str!("view.js"),
     include_str!("sections.js"),
+    include_str!("repair.js"),
+    include_str!("actions.js"),
     include_str!("main.js"),
     "</script>\n</body>\n</html>\n"
 );

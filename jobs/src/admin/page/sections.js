@@ -18,11 +18,29 @@ function countColumns(listFor) {
   }));
 }
 
+/** A queue whose next job has waited this long needs attention. */
+const BEHIND_SECONDS = 60;
+const QUEUES_SHOWN = 8;
+
+/** Greater for a queue that needs attention sooner, and 0 for one that needs none. */
+function urgency(queue) {
+  const problems = [queue.paused, queue.delay >= BEHIND_SECONDS, queue.counts?.dead > 0, queue.error != null,
+    queue.rejects_pushes != null || wasRejected(queue)];
+  return problems.lastIndexOf(true) + 1;
+}
+
+/** Among queues with the same problem, more dead jobs count only by their order of magnitude, so that rows seldom move. */
+function byUrgency(queues) {
+  const magnitude = queue => String(queue.counts?.dead ?? 0).length;
+  return [...queues].sort((a, b) => urgency(b) - urgency(a) || magnitude(b) - magnitude(a));
+}
+
 function queuesSection(queues) {
   if (!queues.data) return [heading('Queues'), placeholder(queues)];
   const listFor = (queue, state) => ({ ...listOf(state), queue: queue.name, job: null });
   const name = queue => [
     link(listFor(queue, null), label(queue.name)),
+    queue.rejects_pushes != null && tag(flag('bad', 'full')),
     queue.paused && tag(flag('notable', 'paused')),
     queue.blocked_groups > 0 && tag(plural(queue.blocked_groups, 'blocked group')),
     queue.error && reason(flag('bad', printable(queue.error))),
@@ -35,7 +53,11 @@ function queuesSection(queues) {
     { title: 'Behind by', wide: true, cell: queue => create('span', { class: queue.delay == null && 'muted' }, formatTime(queue.delay)) },
     settings.allow_actions && { title: '', cell: button },
   ];
-  return [heading('Queues'), table(columns, queues.data, queue => queue.name === view.queue)];
+  const isSelected = queue => queue.name === view.queue;
+  const all = byUrgency(queues.data);
+  const few = all.filter((queue, index) => index < QUEUES_SHOWN || urgency(queue) > 0 || isSelected(queue));
+  const toggle = view.all ? link({ all: null }, 'Show fewer') : link({ all: 1 }, `Show all ${all.length}`);
+  return [heading('Queues', few.length < all.length && toggle), table(columns, view.all ? all : few, isSelected)];
 }
 
 function groupState(group) {
@@ -73,15 +95,29 @@ function stateTabs(counts) {
   const tabs = states.map(state => {
     const count = counts?.[state];
     const text = [capitalize(state ?? 'unfinished'), count != null && create('small', {}, ` ${formatCount(count)}`)];
-    return link(listOf(state, view.group), text, { 'aria-current': state === view.state });
+    const list = { ...listOf(state, view.group), key: view.key, error: view.error };
+    return link(list, text, { 'aria-current': state === view.state });
   });
   return create('nav', { 'aria-label': 'States' }, tabs);
+}
+
+function reasonTabs() {
+  const tabs = [[null, 'any reason'], ...Object.entries(DELAY_REASONS)].map(([delay_reason, text]) =>
+    link({ delay_reason, error_pattern: null, after: null }, capitalize(text), { 'aria-current': delay_reason === view.delay_reason }));
+  return create('nav', { 'aria-label': 'Reasons' }, tabs);
+}
+
+/** The filters that have no tab or title of their own. */
+function activeFilters() {
+  const pairs = describeFilters({ ...currentFilters(), group: null, delay_reason: null });
+  const clear = link({ key: null, error: null, error_pattern: null, after: null }, 'Clear filters');
+  return pairs.length > 0 && create('div', { class: 'filters' }, facts(pairs), clear);
 }
 
 function jobState(job) {
   if (job.cancelling) return flag('notable', 'cancelling');
   switch (job.state) {
-    case 'dead': return flag('bad', 'dead');
+    case 'dead': return flag('bad', job.dead_for == null ? 'dead' : `dead for ${formatTime(job.dead_for)}`);
     case 'succeeded': return flag('fine', 'succeeded');
     case 'running': return job.running_for == null ? 'running' : `running for ${formatTime(job.running_for)}`;
     case 'delayed': return job.due_in == null ? 'delayed' : `due in ${formatTime(job.due_in)}`;
@@ -98,7 +134,8 @@ function jobsTable(jobs) {
     job.priority !== 'normal' && tag(`${job.priority} priority`),
     job.last_error != null && reason(create('span', { class: 'bad' }, printable(job.last_error))),
   ];
-  const state = job => [jobState(job), job.progress != null && create('p', {}, create('small', {}, progressBar(job.progress)))];
+  const remark = content => content && create('p', {}, create('small', {}, content));
+  const state = job => [jobState(job), remark(DELAY_REASONS[job.delay_reason]), remark(job.progress != null && progressBar(job.progress))];
   const hasDetails = !jobs.every(hasEnded);
   const columns = [
     { title: 'Id', cell: name },
@@ -122,14 +159,16 @@ function pageLinks({ next }) {
 }
 
 function jobsSection({ queue, group, jobs }) {
-  const title = [label(view.queue), view.group != null && [' › ', label(view.group)]];
   const longest = !view.group && queue.data?.longest_running;
   const empty = jobs.data?.next ? 'No matches so far. The next page may have some.' : 'No jobs';
   return [
-    heading(['Jobs in ', title], view.group != null && link(listOf(view.state), 'All groups')),
+    heading(['Jobs in ', scopeName()], view.group != null && link(listOf(view.state), 'All groups')),
     group.data && create('p', { class: 'buttons' }, groupState(group.data), groupButtons(group.data)),
     longest && note('Longest running: ', link({ job: longest.id }, label(longest.id)), `, for ${formatTime(longest.running_for)}`),
     stateTabs((view.group ? group : queue).data?.counts),
+    view.state === 'delayed' && queue.data?.features.lifecycle && reasonTabs(),
+    activeFilters(),
+    jobs.data?.jobs.length > 0 && create('p', { class: 'buttons' }, listButtons()),
     jobs.data ? [jobs.data.jobs.length ? jobsTable(jobs.data.jobs) : note(empty), pageLinks(jobs.data)] : placeholder(jobs),
   ];
 }
@@ -154,11 +193,12 @@ function jobFacts(job) {
   const isActive = !hasEnded(job);
   return facts([
     ['State', [jobState(job), job.has_successor && ', with a replacement queued behind it']],
+    ['Reason', DELAY_REASONS[job.delay_reason] ?? (job.displaced && 'displaced by the next run of its schedule')],
     ['Progress', job.progress != null && progressBar(job.progress)],
     ['Attempts', isActive && formatCount(job.attempts)],
-    ['Pushed', job.age != null && `${formatTime(job.age)} ago`],
+    ['Pushed', job.age != null && timeAgo(job.age)],
     ['Group', job.group != null && link(listOf(null, job.group), label(job.group))],
-    ['Key', job.key != null && label(job.key)],
+    ['Key', job.key != null && link({ ...listOf(null), key: job.key }, label(job.key))],
     ['Priority', job.priority !== 'normal' && job.priority],
     ['Timeout', job.timeout != null && formatTime(job.timeout)],
     ['Cursor', job.has_cursor && (job.cursor ? content(job.cursor, 'code') : 'stored')],
@@ -171,7 +211,7 @@ function stepRow({ name, value, wakes_in }) {
   return [[icon('fine'), label(name)], value ? content(value, 'code') : create('small', {}, wakes_in == null ? 'completed' : 'slept')];
 }
 
-function jobSection(reply) {
+function jobSection(reply, features) {
   if (view.job == null) return null;
   const top = heading(['Job ', label(view.job)], link({ job: null }, 'Close'));
   const job = reply.data;
@@ -184,9 +224,11 @@ function jobSection(reply) {
     jobFacts(job),
     create('p', { class: 'buttons' },
       job.state === 'dead' && actionButton('retry', 'job', job.id),
+      job.state === 'delayed' && features?.repair && actionButton('run_now', 'job', job.id),
       canRestart && actionButton('restart', 'job', job.id, 'Restart from the first step'),
       !hasEnded(job) && !job.cancelling && actionButton('cancel', 'job', job.id, 'Cancel job')),
     part('Last error', job.last_error != null && create('pre', { class: 'bad' }, printable(job.last_error))),
+    part('Recent attempts', job.history.length > 0 && historyTable(job.history)),
     part('Steps', job.steps.length > 0 && facts(job.steps.map(stepRow), 'steps')),
     part('Result', job.result && content(job.result, 'pre')),
     part('Payload', job.payload && content(job.payload, 'pre')),

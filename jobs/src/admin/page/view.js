@@ -4,9 +4,9 @@ const settings = JSON.parse(document.getElementById('settings').textContent);
 
 function readView() {
   const fragment = new URLSearchParams(location.hash.slice(1));
-  const [queue, state, group, after, job] =
-    ['queue', 'state', 'group', 'after', 'job'].map(name => fragment.get(name) || null);
-  return { queue: queue ?? settings.queues[0], state, group, after, job };
+  const names = ['queue', 'state', 'group', 'key', 'error', 'error_pattern', 'delay_reason', 'after', 'job', 'all'];
+  const values = Object.fromEntries(names.map(name => [name, fragment.get(name) || null]));
+  return { ...values, queue: values.queue ?? settings.queues[0] };
 }
 
 let view = readView();
@@ -15,27 +15,59 @@ const toQuery = values => String(new URLSearchParams(Object.entries(values).filt
 const fragmentWith = changes => `#${toQuery({ ...view, ...changes })}`;
 const link = (changes, text, attributes) => create('a', { href: fragmentWith(changes), ...attributes }, text);
 
-/** The changes to the view that open the first page of a list. */
-const listOf = (state, group = null) => ({ state, group, after: null });
+/** The changes to the view that open the first page of a list, without further filters. */
+const listOf = (state, group = null) =>
+  ({ state, group, key: null, error: null, error_pattern: null, delay_reason: null, after: null });
+
+function currentFilters() {
+  const { state, group, key, error, error_pattern, delay_reason } = view;
+  return { state, group, key, error, error_pattern, delay_reason };
+}
+
+/** The queue, and the group if one is open. */
+const scopeName = () => [label(view.queue), view.group != null && [' › ', label(view.group)]];
+
+const DELAY_REASONS = { awaiting_retry: 'awaiting a retry', scheduled: 'scheduled', snoozed: 'snoozed', sleeping: 'sleeping' };
 
 /** Browsers resolve the path segments `.` and `..`, however they are encoded. */
 const segment = name => (name === '.' || name === '..' ? `=${name}` : encodeURIComponent(name));
 
-/** The path of a queue, or of one of its `jobs` or `groups`. */
+/** The path of a queue or its bulk action, or of one of its `jobs`, `groups` or `schedules`. */
 function pathOf({ queue, kind, name }) {
-  return `/queues/${segment(queue)}${kind === 'queue' ? '' : `/${kind}s/${segment(name)}`}`;
+  const rest = { queue: '', 'bulk action': '/bulk' }[kind] ?? `/${kind}s/${segment(name)}`;
+  return `/queues/${segment(queue)}${rest}`;
 }
 
-/** What each action is called, and the consequence that the operator has to confirm, if any. */
+/** What each action is called, the consequence that the operator has to confirm, and why it may change nothing. */
 const ACTIONS = {
   pause: { text: 'Pause', done: 'Paused', warning: 'No instance starts its jobs until you resume it. Running jobs finish.' },
   resume: { text: 'Resume', done: 'Resumed' },
   retry: { text: 'Retry', done: 'Requeued' },
   restart: { text: 'Restart', done: 'Requeued', warning: 'Its completed steps are deleted, so all of them run again.' },
   cancel: { text: 'Cancel', done: 'Requested cancellation of', warning: 'A cancelled job can’t be retried.' },
+  run_now: { text: 'Run now', verb: 'run', done: 'Ended the delay of', unchanged: 'The job was already due.' },
+  trigger: {
+    text: 'Trigger', done: 'Triggered', warning: 'It gets an extra run now, to which its overlap policy applies.',
+    unchanged: 'The run was skipped, because another one is still in the queue or has just been pushed.',
+  },
+  stop: { text: 'Stop', done: 'Stopped', unchanged: 'The action has ended, or runs on another instance.' },
 };
 
-/** Creates a button for an action on a `queue`, a `group` or a `job`, unless the service is read-only. */
+const BULK_ACTIONS = {
+  retry: { text: 'Retry', doing: 'Requeuing', done: 'Requeued', canSpread: true, warning: 'Each gets a fresh set of attempts, and resumes after its completed steps.' },
+  run_now: { text: 'Run', doing: 'Ending the delay of', done: 'Ended the delay of', canSpread: true, warning: 'They become due now. Pauses, caps and the order of keys still apply.' },
+  cancel: { text: 'Cancel', doing: 'Cancelling', done: 'Cancelled', warning: 'Cancelled jobs can’t be retried.' },
+  remove: { text: 'Remove', doing: 'Removing', done: 'Removed', warning: 'They are deleted for good, and can’t be retried.' },
+};
+
+/** Creates a button for an action on all jobs that pass the filters, unless the service is read-only. */
+function bulkButton(action, filters, text) {
+  const target = JSON.stringify({ queue: view.queue, filters });
+  const attributes = { type: 'button', class: !BULK_ACTIONS[action].canSpread && 'danger', 'data-bulk': action, 'data-target': target };
+  return settings.allow_actions && create('button', attributes, text);
+}
+
+/** Creates a button for an action on one queue, group, job or schedule, unless the service is read-only. */
 function actionButton(action, kind, name, text = ACTIONS[action].text) {
   const target = JSON.stringify({ queue: kind === 'queue' ? name : view.queue, kind, name });
   const attributes = { type: 'button', class: action === 'cancel' && 'danger', 'data-action': action, 'data-target': target };

@@ -4,8 +4,10 @@ mod actions;
 #[path = "../../../../tests/monitor/page/browser.rs"]
 #[allow(unreachable_pub, reason = "it is shared with the tests of the live page")]
 mod browser;
+mod outage;
 mod page;
 mod queries;
+mod repair;
 mod requests;
 mod server;
 mod shop;

@@ -12,6 +12,7 @@ use serde_json::json;
 use smol::block_on;
 
 use super::browser::Browser;
+use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::basic_queue;
 use super::{HOUR, ODD_NAMES, admin_of, encode, queue, shop};
@@ -30,17 +31,18 @@ fn the_page_works_in_a_browser() {
     harmful_actions_are_confirmed(&mut browser);
     a_read_only_page_has_pages_and_no_buttons(&mut browser);
     it_fits_phones_and_large_screens(&mut browser);
+    an_outage_is_repaired(&mut browser);
     assert_eq!(browser.take_errors(), [""; 0]);
     failures_are_shown(&mut browser);
 }
 
-fn resize(browser: &mut Browser, width: u32, height: u32) {
+pub(super) fn resize(browser: &mut Browser, width: u32, height: u32) {
     let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", size);
 }
 
 /// Leaves a page before its server stops, so that it logs no failed requests.
-fn leave(browser: &mut Browser) {
+pub(super) fn leave(browser: &mut Browser) {
     browser.open("about:blank");
 }
 
@@ -50,7 +52,7 @@ fn click(browser: &mut Browser, selector: &str) {
     browser.evaluate(&format!("{element}.click()"));
 }
 
-fn count(browser: &mut Browser, selector: &str) -> u64 {
+pub(super) fn count(browser: &mut Browser, selector: &str) -> u64 {
     browser.evaluate(&format!("document.querySelectorAll({selector:?}).length")).as_u64().unwrap()
 }
 
@@ -77,7 +79,9 @@ fn markup_stays_text(browser: &mut Browser) {
         "#queues tbody a",
         "#busiest tbody a",
         "#jobs .reason",
+        "#errors .reason",
         "#job h2",
+        "#job .reason",
         "#job pre",
         ".steps dt",
     ] {
@@ -202,20 +206,22 @@ fn it_fits_phones_and_large_screens(browser: &mut Browser) {
         ] {
             browser.wait_for_text(part, text);
         }
-        let fits = "[document.documentElement, ...document.querySelectorAll('.scroller')]\
-            .every(element => element.scrollWidth <= element.clientWidth)";
-        if is_soak() {
-            let picture = browser.call("Page.captureScreenshot", json!({ "format": "png" }));
-            let picture = BASE64_STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
-            std::fs::write(
-                Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png")),
-                picture,
-            )
-            .unwrap();
-        }
-        assert_eq!(browser.evaluate(fits), true, "{name} is wider than the screen");
+        assert_fits(browser, name);
         leave(browser);
     }
+}
+
+/// Checks that nothing scrolls sideways, and takes a screenshot.
+pub(super) fn assert_fits(browser: &mut Browser, name: &str) {
+    let fits = "[document.documentElement, ...document.querySelectorAll('.scroller')]\
+            .every(element => element.scrollWidth <= element.clientWidth)";
+    if is_soak() {
+        let picture = browser.call("Page.captureScreenshot", json!({ "format": "png" }));
+        let picture = BASE64_STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
+        std::fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png")), picture)
+            .unwrap();
+    }
+    assert_eq!(browser.evaluate(fits), true, "{name} is wider than the screen");
 }
 
 fn failures_are_shown(browser: &mut Browser) {

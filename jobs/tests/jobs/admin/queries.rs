@@ -41,15 +41,17 @@ fn queues_of_different_types_are_listed_with_their_counts() {
         rt.sleep(Duration::from_secs(5)).await;
 
         let admin = admin_of(&mails).queue(&exports).build().unwrap();
-        let features = json!({ "control": true, "groups": true, "steps": true });
+        let features = json!({ "control": true, "groups": true, "steps": true, "lifecycle": true, "repair": true });
         let expected = json!([
             {
                 "name": "mails", "paused": true, "delay": null, "groups": 1, "blocked_groups": 0, "error": null,
                 "counts": { "waiting": 0, "running": 0, "delayed": 2, "dead": 1 }, "features": features,
+                "rejects_pushes": null, "last_rejection": null, "schedules": 0,
             },
             {
                 "name": "exports", "paused": false, "delay": 5.0, "groups": 0, "blocked_groups": 0, "error": null,
                 "counts": { "waiting": 1, "running": 0, "delayed": 0, "dead": 0 }, "features": features,
+                "rejects_pushes": null, "last_rejection": null, "schedules": 0,
             },
         ]);
         assert_eq!(get(&admin, "/queues").await, expected);
@@ -170,6 +172,7 @@ fn a_job_shows_its_values_only_if_the_application_opts_in() {
             let seconds = job.pointer_mut(time).unwrap().take().as_f64().unwrap();
             assert!((3_600.0..3_602.0).contains(&seconds), "{time}: {seconds}");
         }
+        assert_eq!(each(&job["history"].take(), "outcome"), ["failed", "slept"]);
         let steps = ["charge", "cooling-off"]
             .map(|name| json!({ "name": name, "value": null, "wakes_in": null }));
         let expected = json!({
@@ -177,6 +180,7 @@ fn a_job_shows_its_values_only_if_the_application_opts_in() {
             "age": null, "due_in": null, "running_for": null, "progress": 0.25, "last_error": "no connection",
             "cancelling": false, "has_successor": false, "timeout": 3_600.0, "steps": steps, "has_cursor": true,
             "result_evicted": false, "payloads_hidden": true,
+            "delay_reason": "sleeping", "dead_for": null, "displaced": false, "history": null,
             "payload": null, "result": null, "cursor": null, "headers": null,
         });
         assert_eq!(job, expected);

@@ -94,7 +94,7 @@ fn a_store_without_optional_features_has_counts_and_retries() {
         assert_eq!(summary["counts"]["dead"], 1);
         assert_eq!(
             summary["features"],
-            json!({ "control": false, "groups": false, "steps": false })
+            json!({ "control": false, "groups": false, "steps": false, "lifecycle": false, "repair": false })
         );
 
         let no_control = error(501, "the job store doesn't support job status and control");

@@ -1,0 +1,112 @@
+//! Parses the parameters that select jobs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::json::{delay_reason_name, state_name};
+use super::reply::Failure;
+use super::route::{UNFINISHED, check_name, parameters, parse_choice};
+use crate::queue::Shared;
+use crate::select::{Action, Criteria};
+use crate::{DelayReason, JobState, Selection};
+
+/// The longest text that errors are compared with, in bytes.
+const MAX_TEXT: usize = 1_000;
+const MAX_SPREAD_SECONDS: u64 = 24 * 60 * 60;
+
+const DELAY_REASONS: [DelayReason; 4] = [
+    DelayReason::Scheduled,
+    DelayReason::AwaitingRetry,
+    DelayReason::Snoozed,
+    DelayReason::Sleeping,
+];
+
+/// A [`Selection`] without its queue.
+pub(super) struct Filters {
+    state: JobState,
+    group: Option<String>,
+    criteria: Criteria,
+    spread: Duration,
+}
+
+impl Filters {
+    /// Parses the query of a count or a summary.
+    pub(super) fn parse(query: &str) -> Result<Self, Failure> {
+        let names = ["state", "group", "key", "error", "error_pattern", "delay_reason"];
+        Self::new(query, parameters(query, names)?, &UNFINISHED)
+    }
+
+    /// Parses the query of a bulk action.
+    pub(super) fn parse_for(action: Action, query: &str) -> Result<Self, Failure> {
+        let names =
+            ["state", "group", "key", "error", "error_pattern", "delay_reason", "spread_over"];
+        let [values @ .., spread] = parameters(query, names)?;
+        let states: &[JobState] = match action {
+            Action::Retry => &[JobState::Dead],
+            Action::RunNow => &[JobState::Delayed],
+            Action::Cancel | Action::Remove => &UNFINISHED,
+        };
+        let filters = Self::new(query, values, states)?;
+        if action == Action::RunNow && filters.criteria.delay_reason.is_none() {
+            parse_choice("delay_reason", "", &DELAY_REASONS, delay_reason_name)?;
+        }
+        Ok(Self { spread: spread.as_deref().map_or(Ok(Duration::ZERO), parse_spread)?, ..filters })
+    }
+
+    fn new(
+        query: &str,
+        [state, group, criteria @ ..]: [Option<String>; 6],
+        states: &[JobState],
+    ) -> Result<Self, Failure> {
+        reject_empty_values(query)?;
+        let state = parse_choice("state", &state.unwrap_or_default(), states, state_name)?;
+        let group = group.map(|name| check_name("group", name)).transpose()?;
+        let criteria = parse_criteria(Some(state), criteria)?;
+        Ok(Self { state, group, criteria, spread: Duration::ZERO })
+    }
+
+    pub(super) fn on(self, queue: &Arc<Shared>) -> Selection {
+        Selection::new(queue, self.state, self.group, self.criteria).spread_over(self.spread)
+    }
+}
+
+/// Ignoring `group=`, as lists do, would let a script with an unset variable act on every group.
+fn reject_empty_values(query: &str) -> Result<(), Failure> {
+    let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    match pairs.find(|(name, value)| !name.is_empty() && value.is_empty()) {
+        Some((name, _)) => Err(Failure::invalid(name, "", "a value")),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn parse_criteria(
+    state: Option<JobState>,
+    [key, error, pattern, reason]: [Option<String>; 4],
+) -> Result<Criteria, Failure> {
+    let parse_reason = |name: String| match state {
+        Some(JobState::Delayed) => {
+            parse_choice("delay_reason", &name, &DELAY_REASONS, delay_reason_name)
+        }
+        _ => Err(Failure::invalid("delay_reason", &name, "it only with `state=delayed`")),
+    };
+    Ok(Criteria {
+        key: key.map(|key| check_name("key", key)).transpose()?,
+        error_contains: error.map(|text| check_text("error", text)).transpose()?,
+        error_pattern: pattern.map(|text| check_text("error_pattern", text)).transpose()?,
+        delay_reason: reason.map(parse_reason).transpose()?,
+    })
+}
+
+fn check_text(field: &str, text: String) -> Result<String, Failure> {
+    if text.len() <= MAX_TEXT {
+        return Ok(text);
+    }
+    Err(Failure::invalid(field, &text, format_args!("up to {MAX_TEXT} bytes")))
+}
+
+fn parse_spread(text: &str) -> Result<Duration, Failure> {
+    let seconds = text.parse().ok().filter(|seconds| *seconds <= MAX_SPREAD_SECONDS);
+    seconds.map(Duration::from_secs).ok_or_else(|| {
+        Failure::invalid("spread_over", text, format_args!("0 to {MAX_SPREAD_SECONDS} seconds"))
+    })
+}

@@ -1,0 +1,75 @@
+// Confirms and carries out actions.
+
+const POST = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: '{}' };
+
+/** Asks before an action. The question names its target, since rows can move under the pointer. */
+function ask({ question, details, consequence, answer, canSpread }) {
+  const dialog = byId('confirmation');
+  update(byId('question'), question);
+  update(byId('details'), details);
+  update(byId('consequence'), consequence);
+  update(byId('accept'), answer);
+  byId('spread').value = '0';
+  byId('spread').parentElement.hidden = !canSpread;
+  dialog.returnValue = '';
+  dialog.showModal();
+  return new Promise(resolve => {
+    dialog.onclose = () => resolve(dialog.returnValue === 'accept');
+  });
+}
+
+let outcomeTimer = 0;
+
+function report(level, ...text) {
+  update(byId('outcome'), level && icon(level), text);
+  clearTimeout(outcomeTimer);
+  outcomeTimer = setTimeout(() => update(byId('outcome')), level === 'fine' ? 5000 : 30_000);
+}
+
+async function perform(name, target) {
+  const { text, done, unchanged, warning, verb = name } = ACTIONS[name];
+  const subject = [` the ${target.kind} `, target.kind === 'bulk action' && 'in ', label(target.name)];
+  const question = { question: [capitalize(verb), subject, '?'], consequence: warning, answer: `${text} ${target.kind}` };
+  if (warning && !(await ask(question))) return;
+  const { data, error } = await request(`${pathOf(target)}/${name}`, POST);
+  if (error) report('bad', `Failed to ${verb}`, subject, `: ${printable(error)}`);
+  else if (unchanged && !data.changed) report('notable', unchanged);
+  else report('fine', done, subject);
+  load(() => true);
+}
+
+/** Counts the jobs, asks, and starts the action. Its progress then shows in its own section. */
+async function performInBulk(name, { queue, filters }) {
+  const { text, warning, canSpread } = BULK_ACTIONS[name];
+  const root = pathOf({ queue, kind: 'queue' });
+  report(null, 'Counting…');
+  const { data, error } = await request(`${root}/count?${toQuery(filters)}`);
+  if (error) return report('bad', `Failed to count the jobs: ${printable(error)}`);
+  if (data.count === 0 && !data.truncated) return report('notable', 'No job matches.');
+  update(byId('outcome'));
+  const count = `${data.truncated ? 'at least ' : ''}${plural(data.count, `${filters.state} job`)}`;
+  const isAccepted = await ask({
+    question: [`${text} ${count} in `, label(queue), '?'],
+    details: facts(describeFilters(filters)),
+    consequence: warning,
+    answer: `${text} ${count}`,
+    canSpread,
+  });
+  if (!isAccepted) return;
+  const started = await request(`${root}/bulk/${name}?${toQuery({ ...filters, spread_over: byId('spread').value })}`, POST);
+  if (started.error) report('bad', `Failed to start the action: ${printable(started.error)}`);
+  else rememberBulk(queue, started.data.bulk);
+  load(() => true);
+  byId('bulk').scrollIntoView({ block: 'nearest' });
+}
+
+/** The latest bulk action on each queue. Behind a load balancer, only some of the replies know about it. */
+const bulkActions = new Map();
+
+function rememberBulk(queue, bulk) {
+  if (!bulk) return;
+  const startedAt = performance.now() / 1000 - bulk.started_ago;
+  const known = bulkActions.get(queue);
+  // The allowance is for the latency of the replies.
+  if (!known || startedAt > known.startedAt - 2) bulkActions.set(queue, { ...bulk, startedAt });
+}

@@ -1,0 +1,127 @@
+// The sections with which an operator finds a cause and repairs its jobs.
+
+/** How long a rejected push and the end of a bulk action stay on the page, in seconds. */
+const NEWS_SECONDS = 120;
+const ERRORS_SHOWN = 10;
+
+const wasRejected = queue => queue.last_rejection != null && queue.last_rejection.ago < NEWS_SECONDS;
+
+function rejectionsSection(queues) {
+  const line = queue => {
+    const { name, rejects_pushes, last_rejection } = queue;
+    const [what, why] = rejects_pushes != null
+      ? [' rejects new jobs: ', rejects_pushes]
+      : [' recently rejected a job: ', last_rejection.error];
+    const hasTooManyDead = why.includes('dead jobs');
+    const list = { ...listOf(hasTooManyDead ? 'dead' : null), queue: name, job: null };
+    const advice = hasTooManyDead && ' Retry or remove dead jobs to make room.';
+    return create('p', {}, icon('bad'), link(list, label(name)), what, printable(why), '.', advice);
+  };
+  const full = queues.data?.filter(queue => queue.rejects_pushes != null || wasRejected(queue));
+  return full?.length ? full.map(line) : null;
+}
+
+/** The filters whose jobs are grouped by error, or `null` if the view has no such jobs. */
+function errorFilters(counts) {
+  const { state, group, key, error, delay_reason } = view;
+  if (state === 'delayed' && counts?.delayed > 0 && [null, 'awaiting_retry'].includes(delay_reason)) {
+    return { state, group, key, error, delay_reason: 'awaiting_retry' };
+  }
+  return [null, 'dead'].includes(state) && counts?.dead > 0 ? { state: 'dead', group, key, error } : null;
+}
+
+function errorsSection(reply, filters) {
+  if (!filters || reply.data?.errors.length === 0) return null;
+  const isDead = filters.state === 'dead';
+  const top = heading([isDead ? 'Dead jobs in ' : 'Jobs awaiting a retry in ', scopeName(), ', by error']);
+  if (!reply.data) return [top, placeholder(reply)];
+  const { errors, others, truncated } = reply.data;
+  const count = ({ count }) => formatCount(count) + (truncated ? '+' : '');
+  const filtersOf = error => ({ ...filters, error_pattern: error.pattern });
+  // An empty parameter selects nothing.
+  const message = error => error.pattern === '' ? create('span', { class: 'muted' }, 'No message') : [
+    link({ ...filtersOf(error), after: null }, printable(error.pattern), { class: 'message' }),
+    reason(create('span', { class: 'muted' }, 'As in ', link({ job: error.example_id }, label(error.example_id)),
+      error.example !== error.pattern && `: ${printable(error.example)}`)),
+  ];
+  const buttons = error => error.pattern !== '' && create('span', { class: 'row-buttons' }, isDead
+    ? [bulkButton('retry', filtersOf(error), `Retry all ${count(error)}`), bulkButton('remove', filtersOf(error), 'Remove')]
+    : bulkButton('run_now', filtersOf(error), `Run all ${count(error)} now`));
+  const columns = [
+    { title: 'Error', cell: message },
+    { title: 'Jobs', cell: count },
+    settings.allow_actions && { title: '', cell: buttons },
+  ];
+  const rest = errors.slice(ERRORS_SHOWN).reduce((sum, error) => sum + error.count, others);
+  return [
+    top,
+    table(columns, errors.slice(0, ERRORS_SHOWN), error => error.pattern === view.error_pattern),
+    rest > 0 && note(`Other errors: ${plural(rest, 'job')}`),
+    truncated && note('There are too many jobs to read them all. Later ones may have other errors.'),
+  ];
+}
+
+/** The buttons for all jobs of the list, on whichever page they are. */
+function listButtons() {
+  const filters = currentFilters();
+  return [
+    view.state === 'dead' && [bulkButton('retry', filters, 'Retry all'), bulkButton('remove', filters, 'Remove all')],
+    view.state === 'delayed' && view.delay_reason != null && bulkButton('run_now', filters, 'Run all now'),
+    ['waiting', 'delayed'].includes(view.state) && bulkButton('cancel', filters, 'Cancel all'),
+  ];
+}
+
+/** Pairs of a filter's title and its value. */
+function describeFilters({ group, key, error, error_pattern, delay_reason }) {
+  const pairs = [['Group', group], ['Key', key], ['Error contains', error], ['Error', error_pattern],
+    ['Reason', delay_reason && (DELAY_REASONS[delay_reason] ?? delay_reason)]];
+  return pairs.filter(([, value]) => value != null).map(([title, value]) => [title, label(value)]);
+}
+
+function bulkSection(bulk) {
+  const isOld = bulk?.state !== 'failed' && bulk?.ended_ago > NEWS_SECONDS;
+  if (!bulk || isOld) return null;
+  const { action, state, total, done, changed, error } = bulk;
+  const { doing, done: verb } = BULK_ACTIONS[action];
+  if (state === 'running') {
+    const text = total == null ? 'Selecting jobs' : `${doing} ${plural(total, 'job')}`;
+    return create('p', { class: 'buttons' },
+      create('span', {}, text, ' in ', label(view.queue), total > 0 && `: ${formatCount(done)} done`),
+      total > 0 && create('span', {}, progressBar(done / total)),
+      actionButton('stop', 'bulk action', view.queue));
+  }
+  const result = [`${verb} ${plural(changed, 'job')} in `, label(view.queue), '.'];
+  if (state === 'finished') {
+    return create('p', {}, icon('fine'), result, done > changed && ` ${formatCount(done - changed)} no longer matched.`);
+  }
+  const why = state === 'failed' ? ` Then the action failed: ${printable(error)}.` : ' Then the action was stopped.';
+  return create('p', {}, icon(state === 'failed' ? 'bad' : 'notable'), result, why, ' Run it again for the rest.');
+}
+
+function schedulesSection(reply) {
+  if (!reply.path) return null;
+  if (!reply.data) return [heading('Schedules'), placeholder(reply)];
+  const name = ({ name, expression, time_zone }) =>
+    [label(name), reason(create('code', { class: 'muted' }, printable(`${expression} ${time_zone}`)))];
+  const lastRun = ({ last_run, last_run_ago }) => last_run
+    ? [link({ job: last_run.id }, jobState(last_run)), create('p', {}, create('small', {}, `${formatTime(last_run_ago)} ago`))]
+    : create('span', { class: 'muted' }, NONE);
+  const columns = [
+    { title: 'Name', cell: name },
+    { title: 'Last run', cell: lastRun },
+    { title: 'Next run', cell: ({ next_run_in }) => next_run_in == null ? 'never' : `in ${formatTime(next_run_in)}` },
+    settings.allow_actions && { title: '', cell: ({ name }) => actionButton('trigger', 'schedule', name) },
+  ];
+  return [heading('Schedules'), table(columns, reply.data.schedules, () => false)];
+}
+
+function historyTable(history) {
+  const outcome = ({ outcome, error }) =>
+    [capitalize(outcome), error != null && reason(create('span', { class: 'bad' }, printable(error)))];
+  const columns = [
+    { title: 'Outcome', cell: outcome },
+    { title: 'Started', cell: ({ started_ago }) => started_ago == null ? NONE : timeAgo(started_ago) },
+    { title: 'Ran for', cell: ({ duration }) => duration > 0 && duration < 1 ? `${Math.round(1000 * duration)} ms` : formatTime(duration) },
+  ];
+  return table(columns, [...history].reverse(), () => false);
+}
