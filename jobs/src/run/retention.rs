@@ -49,6 +49,8 @@ impl<'a> Retention<'a> {
                 Ok(jobs) => {
                     self.queue.add(jobs as u64, |stats| &mut stats.dead_removed);
                     log::dead_removed(self.queue.info.name(), jobs);
+                    // The keeper shares this task, and the memory store replies without yielding.
+                    self.queue.info.rt.yield_now().await;
                 }
                 Err(error) => {
                     self.queue.increment(|stats| &mut stats.store_errors);

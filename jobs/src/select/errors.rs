@@ -80,14 +80,16 @@ pub(super) fn pattern_of(message: &str) -> String {
     while let Some(start) = rest.find(char::is_alphanumeric) {
         let (gap, tail) = rest.split_at(start);
         let word = first_word(tail);
-        let varies = word.contains(|char: char| char.is_ascii_digit() || char == '@');
+        rest = &tail[word.len()..];
         pattern.push_str(gap);
-        pattern.push_str(if varies && !is_status_code(previous, word) { "*" } else { word });
-        // Skipping the words that vary lets `HTTP/1.1 503` keep its code.
-        if !varies || is_status_code(previous, word) {
+        let may_vary = word.contains(|char: char| char.is_ascii_digit() || char == '@');
+        if may_vary && !is_status_code(previous, word, rest) {
+            // `previous` stays, so that `HTTP/1.1 503` keeps its code.
+            pattern.push('*');
+        } else {
+            pattern.push_str(word);
             previous = word;
         }
-        rest = &tail[word.len()..];
     }
     pattern.push_str(rest);
     while pattern.len() > MAX_PATTERN_LEN {
@@ -102,7 +104,9 @@ fn first_word(text: &str) -> &str {
     text[..end.unwrap_or(text.len())].trim_end_matches(|char: char| !char.is_alphanumeric())
 }
 
-fn is_status_code(previous: &str, word: &str) -> bool {
+fn is_status_code(previous: &str, word: &str, rest: &str) -> bool {
+    // As in `403 Forbidden`.
+    let has_phrase = matches!(rest.as_bytes(), [b' ', b'A'..=b'Z', b'a'..=b'z', ..]);
     word.parse().is_ok_and(|code: u16| (400..600).contains(&code))
-        && BEFORE_STATUS_CODE.iter().any(|before| previous.eq_ignore_ascii_case(before))
+        && (has_phrase || BEFORE_STATUS_CODE.iter().any(|word| previous.eq_ignore_ascii_case(word)))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mtaio_runtime::{Instant, Runtime};
+use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
 use super::{Selection, invalid};
 use crate::list::MAX_LIMIT;
@@ -45,6 +45,8 @@ impl<'a> Scan<'a> {
             Some(name) => Filter::Group { name, state: Some(*state) },
             None => Filter::State(*state),
         };
+        // The memory store replies without yielding, which would starve the workers on this thread.
+        self.selection.queue.info.rt.yield_now().await;
         let min_age = self.min_age();
         let mut page = queue.store.list(&queue.info, filter, self.cursor.take(), MAX_LIMIT).await?;
         self.scanned += page.jobs.len();
@@ -56,6 +58,7 @@ impl<'a> Scan<'a> {
 
     /// Looks up jobs that this scan has found, and returns the ids of those that still match.
     pub(super) async fn confirm(&self, ids: Vec<String>) -> Result<Vec<String>, StoreError> {
+        self.selection.queue.info.rt.yield_now().await;
         let (queue, min_age) = (&self.selection.queue, self.min_age());
         let jobs = queue.store.find(&queue.info, ids, Detail::Summary).await?.into_iter().flatten();
         Ok(jobs.filter(|job| self.matches(job, min_age)).map(|job| job.id).collect())

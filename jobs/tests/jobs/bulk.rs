@@ -208,6 +208,7 @@ fn errors_are_grouped_without_their_ids_and_numbers() {
             "panicked at src/mail.rs:42:9: missing field `to`",
             "panicked at src/mail.rs:*:*: missing field `to`",
         ),
+        ("part 512 of 530: 403 Forbidden", "part * of *: 403 Forbidden"),
         (&long, &long[..500]),
         ("", ""),
     ];
