@@ -5,8 +5,8 @@ use serde_json::json;
 /// Allows the page's own script and styles by their hashes, requests to the same origin, and nothing else. Trusted Types
 /// make it an error to assign markup to an element. After an edit, a test prints the new hashes.
 pub(super) const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-+gNhlTehJCTFu0YmWhNhFH0CWnNre9flonDOrOA2Slw='; \
-    style-src 'sha256-jF4DCUhuX33EdiF4Uu+zfkJMfD/6ebQDXuHEYSD8XOc='; \
+    script-src 'sha256-KPxHYuDUcxIPyHJp3k5ql9Rtj4dWj1mZkpnNrMu+dL0='; \
+    style-src 'sha256-s6hCv7J0AftB5MW5NwsDuH32ZC95w5vZZKjMjaE44NQ='; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 

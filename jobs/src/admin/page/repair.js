@@ -49,7 +49,7 @@ function errorsSection(reply, filters) {
     : bulkButton('run_now', filtersOf(error), `Run all ${count(error)} now`));
   const columns = [
     { title: 'Error', cell: message },
-    { title: 'Jobs', cell: count },
+    { title: 'Jobs', cell: error => [count(error), create('span', { class: 'narrow' }, error.count === 1 ? ' job' : ' jobs')] },
     settings.allow_actions && { title: '', cell: buttons },
   ];
   const rest = errors.slice(ERRORS_SHOWN).reduce((sum, error) => sum + error.count, others);
@@ -101,15 +101,17 @@ function bulkSection(bulk) {
 function schedulesSection(reply) {
   if (!reply.path) return null;
   if (!reply.data) return [heading('Schedules'), placeholder(reply)];
-  const name = ({ name, expression, time_zone }) =>
-    [label(name), reason(create('code', { class: 'muted' }, printable(`${expression} ${time_zone}`)))];
+  const name = ({ name, expression, time_zone, next_run_in }) => [
+    label(name),
+    reason(create('code', { class: 'muted' }, printable(`${expression} ${time_zone}`))),
+    reason(next_run_in == null ? 'No further runs' : `Next run in ${formatTime(next_run_in)}`),
+  ];
   const lastRun = ({ last_run, last_run_ago }) => last_run
-    ? [link({ job: last_run.id }, jobState(last_run)), create('p', {}, create('small', {}, `${formatTime(last_run_ago)} ago`))]
+    ? [link({ job: last_run.id }, last_run.state, { class: last_run.last_error != null && 'bad' }), create('p', {}, create('small', {}, `${formatTime(last_run_ago)} ago`))]
     : create('span', { class: 'muted' }, NONE);
   const columns = [
     { title: 'Name', cell: name },
     { title: 'Last run', cell: lastRun },
-    { title: 'Next run', cell: ({ next_run_in }) => next_run_in == null ? 'never' : `in ${formatTime(next_run_in)}` },
     settings.allow_actions && { title: '', cell: ({ name }) => actionButton('trigger', 'schedule', name) },
   ];
   return [heading('Schedules'), table(columns, reply.data.schedules, () => false)];

@@ -20,7 +20,7 @@ function countColumns(listFor) {
 
 /** A queue whose next job has waited this long needs attention. */
 const BEHIND_SECONDS = 60;
-const QUEUES_SHOWN = 8;
+const QUEUES_SHOWN = 6;
 
 /** Greater for a queue that needs attention sooner, and 0 for one that needs none. */
 function urgency(queue) {
@@ -29,10 +29,11 @@ function urgency(queue) {
   return problems.lastIndexOf(true) + 1;
 }
 
-/** Among queues with the same problem, more dead jobs count only by their order of magnitude, so that rows seldom move. */
+/** Ties go to more dead jobs, and then to more delayed ones. Only the order of magnitude counts, so that rows seldom move. */
 function byUrgency(queues) {
-  const magnitude = queue => String(queue.counts?.dead ?? 0).length;
-  return [...queues].sort((a, b) => urgency(b) - urgency(a) || magnitude(b) - magnitude(a));
+  const magnitude = (queue, state) => String(queue.counts?.[state] ?? 0).length;
+  const compare = (a, b, state) => magnitude(b, state) - magnitude(a, state);
+  return [...queues].sort((a, b) => urgency(b) - urgency(a) || compare(a, b, 'dead') || compare(a, b, 'delayed'));
 }
 
 function queuesSection(queues) {
@@ -43,6 +44,7 @@ function queuesSection(queues) {
     queue.rejects_pushes != null && tag(flag('bad', 'full')),
     queue.paused && tag(flag('notable', 'paused')),
     queue.blocked_groups > 0 && tag(plural(queue.blocked_groups, 'blocked group')),
+    queue.schedules > 0 && tag(plural(queue.schedules, 'schedule')),
     queue.error && reason(flag('bad', printable(queue.error))),
   ];
   const button = queue =>

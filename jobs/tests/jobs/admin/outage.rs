@@ -83,6 +83,7 @@ pub(super) fn an_outage_is_repaired(browser: &mut Browser) {
         browser.wait_for_text("#errors", "can't send to *: status 503 Service Unavailable");
         browser.wait_for_text("#errors", BUG);
         assert_eq!(browser.text("#queues tbody a"), "mails");
+        assert_eq!(browser.text("#queues tbody tr:nth-child(2) a"), "webhooks");
         assert_eq!(count(browser, "b"), 0);
         assert_fits(browser, name);
     }
@@ -107,13 +108,13 @@ fn only_the_mails_are_retried_in_two_clicks(browser: &mut Browser, shop: &Shop) 
 fn backoffs_are_ended(browser: &mut Browser, shop: &Shop) {
     browser.wait_for("document.querySelectorAll('#errors tbody tr').length === 1");
     point_and_click(browser, "#queues a", "Show all 33");
-    browser.wait_for_text("#queues", "webhooks");
+    browser.wait_for_text("#queues", "kind-31");
     browser.evaluate("location.hash = 'queue=webhooks&state=delayed&job=hook-0'");
     browser.wait_for_text("#job dl", "awaiting a retry");
     browser.wait_for_text("#schedules", "0 7 29 2 * Europe/Berlin");
     browser.wait_for_text("#errors", "Run all 40 now");
     assert_eq!(count(browser, "#job tbody tr"), 2);
-    for (name, width, height) in [("backoff_phone", 390, 1900), ("backoff", 1280, 1600)] {
+    for (name, width, height) in [("backoff_phone", 390, 3200), ("backoff", 1280, 1600)] {
         resize(browser, width, height);
         assert_fits(browser, name);
     }
