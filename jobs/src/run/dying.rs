@@ -71,11 +71,13 @@ impl Dying {
             return Hold::Held;
         }
         let update = Update { renews: false, is_last: true, ..Update::new(running.start.clone()) };
+        // Without a hook, the store can wait for the transaction by itself.
+        let max_wait = if self.hook.is_some() { MAX_TRANSACTION_WAIT } else { Duration::ZERO };
         let (began, mut interval) = (running.now(), MIN_INTERVAL);
         loop {
             let sent_at = running.now();
             match queue.store.update(&queue.info, vec![update.clone()]).await.as_deref() {
-                Ok([Hold::Finishing]) if sent_at - began < MAX_TRANSACTION_WAIT => {}
+                Ok([Hold::Finishing]) if sent_at - began < max_wait => {}
                 Ok(&[hold]) => {
                     running.record_reply(&update, sent_at, hold);
                     return hold;
