@@ -31,6 +31,9 @@ mod log;
 mod operated;
 mod peer;
 #[cfg(feature = "jobs")]
+#[path = "../../../jobs/tests/jobs/promises/mod.rs"]
+mod promises;
+#[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/proxy.rs"]
 mod proxy;
 mod races;

@@ -90,12 +90,20 @@ impl<'a, T: Borrow<Task> + Sync> Run<'a, T> {
         trips < times
     }
 
+    fn last_note(&self) -> Option<Note> {
+        let mut history = self.context.app.history();
+        history.job(self.task.token).attempts[self.index].notes.last().map(|(_, note)| note.clone())
+    }
+
+    fn has_committed(&self) -> bool {
+        self.last_note() == Some(Note::Commits)
+    }
+
     /// Tells from the last note which error the handler has returned.
     fn end_of_error(&self) -> End {
-        let mut history = self.context.app.history();
-        let action = match history.job(self.task.token).attempts[self.index].notes.last() {
-            Some((_, Note::Commits)) => return End::GaveUp,
-            Some((_, Note::Trips(index))) => self.task.script.get(*index),
+        let action = match self.last_note() {
+            Some(Note::Commits) => return End::GaveUp,
+            Some(Note::Trips(index)) => self.task.script.get(index),
             _ => None,
         };
         match action {
@@ -111,7 +119,7 @@ impl<'a, T: Borrow<Task> + Sync> Run<'a, T> {
             None => self.perform_all().await,
             Some(undo) if undo.asks_first && self.job.is_cancelled() => self.undo(undo).await,
             Some(undo) => match self.perform_all().await {
-                Err(_) if self.job.is_cancelled() => self.undo(undo).await,
+                Err(_) if !self.has_committed() && self.job.is_cancelled() => self.undo(undo).await,
                 result => result,
             },
         }

@@ -116,7 +116,12 @@ pub(super) fn is_compensated(history: &History, cases: &mut u64) -> Verdict {
             || last.noted(&Note::Undoes).is_some();
         let is_later = history.may_have_by(job, &[Verb::Cancel], last.span.began.time);
         let token = job.task.token;
-        require!(cases, has_finished && is_aware && is_later, [job.id], "{token:?} doesn't");
+        require!(
+            cases,
+            has_finished && is_aware && is_later,
+            [job.id],
+            "{token:?} never finishes its compensation"
+        );
         require!(cases, is_replaced || state == JobState::Cancelled, [job.id], "it is {state:?}");
     }
     Ok(())
