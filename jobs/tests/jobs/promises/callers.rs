@@ -69,7 +69,11 @@ impl Caller {
             }
             match self.choose() {
                 Choice::Push(id, options) => {
-                    let task = Task::generate(&mut self.dice, Token::Push(self.pushes));
+                    let task = Task::generate(
+                        &mut self.dice,
+                        self.app.settings(),
+                        Token::Push(self.pushes),
+                    );
                     self.push(id, task, options).await;
                 }
                 Choice::Send(kind, request) => self.call(kind, request).await,

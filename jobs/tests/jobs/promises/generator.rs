@@ -76,7 +76,8 @@ pub(super) struct Settings {
     pub(super) schedule: Option<Overlap>,
     /// Whether the callers begin with a backlog of slow jobs, and then push urgent ones.
     pub(super) has_flood: bool,
-    /// Some checks are stricter if nothing crashes.
+    /// Some checks are stricter without these.
+    pub(super) has_commits: bool,
     pub(super) has_crashes: bool,
     /// The seed for the schedule's runs, which every process has to generate alike.
     runs: u64,
@@ -111,6 +112,7 @@ impl Settings {
             compensates: dice.percent(50),
             schedule: dice.maybe(35, &overlaps),
             has_flood: dice.percent(20),
+            has_commits: dice.percent(30),
             has_crashes: dice.percent(40),
             runs: dice.below(u64::MAX),
         }
@@ -123,7 +125,7 @@ impl Settings {
     /// Generates the schedule's run for the period with this number. Many are still delayed when the next one is due.
     pub(super) fn scheduled_task(&self, period: u64) -> Task {
         let dice = &mut Dice::new(self.runs ^ period);
-        let mut task = Task::generate(dice, Token::Run(period));
+        let mut task = Task::generate(dice, self, Token::Run(period));
         let delay = PERIOD + dice.time(PERIOD);
         let fail = Action::Fail(1, Failure::RetryAfter(delay));
         let delays = [Action::Sleep(delay), Action::Snooze(1, delay), fail, fail];
@@ -190,9 +192,9 @@ pub(super) struct Undo {
 }
 
 impl Task {
-    pub(super) fn generate(dice: &mut Dice, token: Token) -> Self {
+    pub(super) fn generate(dice: &mut Dice, settings: &Settings, token: Token) -> Self {
         let mut script: Vec<_> = (0..=dice.below(4)).flat_map(|_| actions(dice)).collect();
-        if dice.percent(8) {
+        if settings.has_commits && dice.percent(20) {
             script.push(Action::Commit { gives_up: dice.percent(70) });
         }
         let undo = Undo {
@@ -211,9 +213,9 @@ fn actions(dice: &mut Dice) -> Vec<Action> {
         0..2 => Action::Work(short),
         // This may outlast a lease.
         2 => Action::Work(long),
-        3..7 => Action::Step(short),
-        7 => Action::FailingStep(times),
-        8 => Action::ConcurrentSteps(short, dice.time(secs(1))),
+        3..6 => Action::Step(short),
+        6 => Action::FailingStep(times),
+        7..9 => Action::ConcurrentSteps(short, dice.time(secs(1))),
         9..11 => Action::Sleep(long),
         11 => return vec![Action::Race(secs(1)), Action::Sleep(long)],
         12 => Action::Checkpoints(times as u64),

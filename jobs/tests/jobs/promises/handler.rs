@@ -27,8 +27,8 @@ pub(super) struct Context {
     pub(super) queues: Vec<QueueInfo>,
 }
 
-/// The index in [`Note::Trips`] for the step that compensates.
-const UNDO: usize = usize::MAX;
+/// The index in [`Note::Trips`] for the step that compensates. No script is that long.
+const UNDO: usize = 99;
 
 pub(super) async fn handle<T: Borrow<Task> + Sync>(
     job: Job<T>,

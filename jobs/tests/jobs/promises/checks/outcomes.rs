@@ -203,11 +203,21 @@ pub(super) fn reports_agree(history: &History, cases: &mut u64) -> Verdict {
         if let Some(last) = job.attempts.last().filter(|last| last.has_succeeded() && !is_cancelled)
         {
             let is_stopped = history.may_be_stopped(job, last.span.ended.time + SLACK);
-            add(&mut succeeded, last.noted(&Note::Commits).is_none() && !is_stopped);
+            let is_stored =
+                history.final_states[&job.id].result().ok() == Some(Some(job.task.token));
+            add(&mut succeeded, last.noted(&Note::Commits).is_none() && (is_stored || !is_stopped));
         }
         for hook in &job.hooks {
             let is_stopped = history.may_be_stopped(job, hook.at.time + SLACK);
-            add(&mut given_up, history.outlives(hook.process, hook.at) && !is_stopped);
+            let is_raced = is_stopped
+                && (next_run(job).is_some()
+                    || history.may_have(
+                        job,
+                        &[Verb::Cancel, Verb::Remove],
+                        hook.at.time.saturating_sub(SLACK),
+                        hook.at.time + SLACK,
+                    ));
+            add(&mut given_up, history.outlives(hook.process, hook.at) && !is_raced);
         }
     }
     let count = reports.iter().map(|report| report.succeeded).sum();
