@@ -7,6 +7,9 @@ mod migrations;
 mod node;
 mod old_release;
 mod process;
+#[path = "../../../jobs/tests/jobs/promises/mod.rs"]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod promises;
 mod proxy;
 mod server;
 mod stalls;
