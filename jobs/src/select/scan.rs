@@ -80,7 +80,7 @@ impl<'a> Scan<'a> {
 
 impl Selection {
     pub(super) fn check_filters(&self) -> Result<(), StoreError> {
-        let Selection { queue, state, group, criteria, .. } = self;
+        let Self { queue, state, group, criteria, .. } = self;
         queue.features.require(Feature::Control)?;
         if let Some(name) = group {
             queue.check_group(name)?;
