@@ -24,6 +24,7 @@ pub struct JobsBuilder<C> {
     defaults: JobQueueBuilder<()>,
     kinds: Vec<BuildKind<C>>,
     hooks: Vec<Hook>,
+    overrides: Vec<Override>,
 }
 
 type BuildKind<C> = Box<dyn FnOnce(&mut Setup) -> Result<Kind<C>, ConfigError> + Send>;
@@ -34,6 +35,11 @@ type Hook = (&'static str, Box<dyn Any + Send>);
 /// Gives an `on_dead` hook its context.
 type BindHook<K, C> = Box<dyn Fn(C) -> DeadHook<K> + Send + Sync>;
 
+/// The name of a kind, and a [`Configure`] for it.
+type Override = (&'static str, Box<dyn Any + Send>);
+
+type Configure<K> = Box<dyn Fn(JobQueueBuilder<K>) -> JobQueueBuilder<K> + Send>;
+
 /// What the kinds are built from.
 struct Setup {
     rt: DynRuntime,
@@ -43,6 +49,7 @@ struct Setup {
     has_suspect: Arc<AtomicBool>,
     /// The hooks that no kind has claimed yet.
     hooks: Vec<Hook>,
+    overrides: Vec<Override>,
 }
 
 impl<C: Clone + Send + Sync + 'static> Jobs<C> {
@@ -57,6 +64,7 @@ impl<C: Clone + Send + Sync + 'static> Jobs<C> {
             defaults: JobQueueBuilder::new(String::new()),
             kinds: Vec::new(),
             hooks: Vec::new(),
+            overrides: Vec::new(),
         }
     }
 }
@@ -71,6 +79,17 @@ impl<C: Clone + Send + Sync + 'static> JobsBuilder<C> {
         configure: impl FnOnce(JobQueueBuilder<()>) -> JobQueueBuilder<()>,
     ) -> Self {
         self.defaults = configure(self.defaults);
+        self
+    }
+
+    /// Changes the settings of one kind, after its own [`configure`](JobKind::configure). Use it for values that are only
+    /// known at run time, such as a rate from a settings file. Several calls apply in order.
+    pub fn configure<K: JobKind>(
+        mut self,
+        configure: impl Fn(JobQueueBuilder<K>) -> JobQueueBuilder<K> + Send + 'static,
+    ) -> Self {
+        let configure: Configure<K> = Box::new(configure);
+        self.overrides.push((K::NAME, Box::new(configure)));
         self
     }
 
@@ -114,12 +133,13 @@ impl<C: Clone + Send + Sync + 'static> JobsBuilder<C> {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if there is no kind, two kinds have the same name, a hook has no handler to go with, or a setting
-    /// is invalid. The error names the kind.
+    /// [`ConfigError`] if there is no kind, two kinds have the same name, a hook has no handler to go with, a kind is
+    /// configured but not added, or a setting is invalid. The error names the kind.
     pub fn build(self) -> Result<Jobs<C>, ConfigError> {
-        let Self { rt, store, defaults, kinds: builders, hooks } = self;
+        let Self { rt, store, defaults, kinds: builders, hooks, overrides } = self;
         let defaults = Settings { is_kind: true, ..defaults.into_defaults()? };
-        let mut setup = Setup { rt, store, defaults, has_suspect: Arc::default(), hooks };
+        let mut setup =
+            Setup { rt, store, defaults, has_suspect: Arc::default(), hooks, overrides };
         let mut kinds: Vec<Kind<C>> = Vec::new();
         for build in builders {
             let kind = build(&mut setup)?;
@@ -132,6 +152,11 @@ impl<C: Clone + Send + Sync + 'static> JobsBuilder<C> {
         if let Some((name, _)) = setup.hooks.first() {
             return Err(invalid_hook(name));
         }
+        let is_added = |name: &str| kinds.iter().any(|kind| kind.name == name);
+        if let Some((name, _)) = setup.overrides.iter().find(|(name, _)| !is_added(name)) {
+            let expected = "a kind that was passed to `register` or `declare`";
+            return Err(ConfigError::new("configure", format!("{name:?}"), expected));
+        }
         if kinds.is_empty() {
             return Err(ConfigError::new("kind", "none", "at least one kind"));
         }
@@ -143,7 +168,7 @@ impl Setup {
     /// Builds a kind without a handler, and also returns its queue.
     fn kind<K: JobKind, C>(&self) -> Result<(Kind<C>, JobQueue<K>), ConfigError> {
         let builder = JobQueueBuilder::with_settings(K::NAME, self.defaults.clone());
-        let builder = K::configure(builder).codec(K::codec());
+        let builder = self.configure(builder).codec(K::codec());
         let (store, has_suspect) = (Arc::clone(&self.store), Arc::clone(&self.has_suspect));
         let queue = builder.build_shared(&self.rt, store, has_suspect).map_err(|error| {
             let value = format!("{} for the kind {:?}", error.value(), K::NAME);
@@ -185,6 +210,13 @@ impl Setup {
             PooledRun::new(queue, work)
         }));
         Ok(kind)
+    }
+
+    /// Applies the kind's own settings, and then the application's.
+    fn configure<K: JobKind>(&self, builder: JobQueueBuilder<K>) -> JobQueueBuilder<K> {
+        let overrides = self.overrides.iter();
+        let overrides = overrides.filter_map(|(_, any)| any.downcast_ref::<Configure<K>>());
+        overrides.fold(K::configure(builder), |builder, configure| configure(builder))
     }
 
     fn claim_hook<K: JobKind, C: 'static>(&mut self) -> Option<BindHook<K, C>> {
