@@ -50,15 +50,13 @@ async fn run(
     let (settings, service) = SettingsFile::open_with(path, parse)?;
     let service = service.current();
     service.migrate(rt).await?;
-    let hooks = Webhooks::new(rt, &settings.current(), service.open_store(rt)?)?;
+    let hooks = Webhooks::open(rt, &settings.current(), &service)?;
 
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(rt, &stop);
     let server =
         Server::builder().drain_within(Duration::from_secs(10)).bind(rt, &service.listen)?;
     tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
-    tasks.try_spawn_once("deliveries", async move {
-        hooks.deliver(&stop).await.into_result().map(drop)
-    });
+    tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
     Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)
 }

@@ -7,6 +7,7 @@ mod admin;
 #[allow(dead_code, clippy::expect_used, reason = "it is shared with the tests of the store")]
 mod cluster;
 mod customers;
+mod jobs;
 mod postgres;
 mod rate;
 mod replicas;
