@@ -84,6 +84,38 @@ impl<C: Clone + Send + Sync + 'static> JobsBuilder<C> {
 
     /// Changes the settings of one kind, after its own [`configure`](JobKind::configure). Use it for values that are only
     /// known at run time, such as a rate from a settings file. Several calls apply in order.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio_jobs::{JobKind, JobQueueBuilder, Jobs, MemoryStore};
+    /// use serde::{Deserialize, Serialize};
+    ///
+    /// #[derive(Serialize, Deserialize)]
+    /// struct Export;
+    ///
+    /// impl JobKind for Export {
+    ///     const NAME: &str = "export";
+    ///
+    ///     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
+    ///         queue.max_jobs(100)
+    ///     }
+    /// }
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let limit = 1; // From your settings.
+    /// let jobs = Jobs::<()>::builder(&rt, MemoryStore::new())
+    ///     .declare::<Export>()
+    ///     .configure::<Export>(move |queue| queue.max_jobs(limit))
+    ///     .build()?;
+    ///
+    /// jobs.push(&Export).await?;
+    /// assert!(jobs.push(&Export).await.is_err_and(|error| error.is_full()));
+    /// # let not_added = Jobs::<()>::builder(&rt, MemoryStore::new()).configure::<Export>(|queue| queue);
+    /// # assert_eq!(not_added.build().unwrap_err().field(), "configure");
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     pub fn configure<K: JobKind>(
         mut self,
         configure: impl Fn(JobQueueBuilder<K>) -> JobQueueBuilder<K> + Send + 'static,
