@@ -111,8 +111,9 @@ impl<T> JobQueue<T> {
 
     /// Makes a delayed job due now. Returns `false` if there is no delayed job with this id.
     ///
-    /// This ends a backoff, a snooze, a [sleep](crate::JobExt::sleep) or the delay of a push. The job keeps its attempts, its
-    /// steps and its place in its key, and pauses and caps still apply. For many jobs, use [`select`](Self::select).
+    /// This ends a backoff, a snooze, a [sleep](crate::JobExt::sleep) or the delay of a push. Of concurrent sleeps, it ends
+    /// the earliest. The job keeps its attempts, its steps and its place in its key, and pauses and caps still apply. For many
+    /// jobs, use [`select`](Self::select).
     ///
     /// # Errors
     ///

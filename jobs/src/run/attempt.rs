@@ -220,9 +220,21 @@ impl Attempt {
             return self.failed(format!("can't snooze: {unsupported}"), min_delay);
         }
         if self.running.has_reached_max_age() {
+            // A compensation keeps its retries, but must not snooze forever either.
+            if self.running.is_compensating {
+                return self.failed(error, Some(delay));
+            }
             return self.too_old(&error);
         }
         self.snoozed(End::snoozed, delay, &error)
+    }
+
+    /// The handler returned an error that is permanent.
+    pub(super) fn gave_up(&self, error: String, deferral: Option<Deferral>) -> Outcome {
+        match deferral {
+            Some(Deferral::Cancellation) if self.running.is_compensating => self.cancelled(),
+            _ => self.dead(error),
+        }
     }
 
     /// The handler was dropped.
@@ -288,7 +300,7 @@ impl Attempt {
         self.dead(format!("the job has reached its `max_age` of {max_age:?}: {error}"))
     }
 
-    pub(super) fn dead(&self, error: String) -> Outcome {
+    fn dead(&self, error: String) -> Outcome {
         if self.running.is_cancelled() {
             return self.cancelled();
         }

@@ -3,8 +3,6 @@
 //! It is told once per attempt: either it asks, or a step, sleep or checkpoint fails. From then on steps run as usual, since
 //! they may be undoing earlier ones.
 
-use mtaio_runtime::RuntimeExt;
-
 use super::running::Running;
 use crate::JobError;
 
@@ -46,7 +44,7 @@ impl Running {
         if !is_nested {
             self.wait_until(|running| running.is_over() || running.state().steps.is_idle()).await;
         }
-        self.context.info.rt.yield_now().await;
+        self.yield_to_sleeps_before(u64::MAX).await;
         self.state().has_seen_cancellation = true;
         Err(JobError::Cancelled)
     }

@@ -23,13 +23,14 @@ impl Running {
         let store_time = || pushed_at.saturating_add(micros(self.age()));
         let stored = self.claim(&name).await?;
         let stored = stored.map(|stored| step_value::decode_sleep(&name, &stored)).transpose()?;
-        let is_woken = self.state().steps.is_woken && !self.has_unseen_cancellation();
         let wake_time = match stored {
             Some(wake_time) if wake_time <= store_time() => {
                 self.let_earlier_events_win(wake_time).await;
                 return Ok(());
             }
-            Some(_) if is_woken => return self.store_wake_time(name, store_time()).await,
+            Some(wake_time) if self.claim_wake_up(wake_time).await => {
+                return self.store_wake_time(name, store_time()).await;
+            }
             Some(wake_time) => wake_time,
             None => {
                 let wake_time = store_time().saturating_add(micros(time));
@@ -73,15 +74,33 @@ impl Running {
         }
     }
 
+    /// Returns whether an operator has ended this sleep. Of several, that is the one that would have ended first.
+    async fn claim_wake_up(&self, wake_time: u64) -> bool {
+        if !self.state().steps.is_woken {
+            return false;
+        }
+        self.let_earlier_events_win(wake_time).await;
+        !self.has_unseen_cancellation() && std::mem::take(&mut self.state().steps.is_woken)
+    }
+
     /// Delays a sleep that is over. When the handler starts again from the top, every branch of a `select!` may be ready, and
     /// the one that won before has to win again: a stored step, or else the sleep that ended first.
     async fn let_earlier_events_win(&self, wake_time: u64) {
-        let rt = &self.context.info.rt;
         let _elapsed = Elapsed::new(self, wake_time);
-        rt.yield_now().await;
-        let earlier = self.state().steps.elapsed.iter().filter(|time| **time < wake_time).count();
-        for _ in 0..earlier {
-            rt.yield_now().await;
+        self.yield_to_sleeps_before(wake_time).await;
+    }
+
+    /// Yields at least once, and until other branches have passed all their sleeps that ended before `time`.
+    pub(super) async fn yield_to_sleeps_before(&self, time: u64) {
+        // Each round passes a sleep. The limit is for the loser of a race, which may be neither polled nor dropped.
+        let rounds = self.state().steps.count;
+        for _ in 0..=rounds {
+            let now = self.now();
+            self.state().steps.yielded_at = Some(now);
+            self.context.info.rt.yield_now().await;
+            if self.state().steps.elapsed.iter().all(|elapsed| *elapsed >= time) {
+                break;
+            }
         }
     }
 }
@@ -114,7 +133,7 @@ impl<'a> Elapsed<'a> {
 
 impl Drop for Elapsed<'_> {
     fn drop(&mut self) {
-        remove_one(&mut self.0.state().steps.elapsed, &self.1);
+        self.0.change(|state| remove_one(&mut state.steps.elapsed, &self.1));
     }
 }
 

@@ -73,7 +73,7 @@ impl<T: Send + 'static> Source for JobQueue<T> {
                 failure.retry_after(),
                 failure.deferral(),
             ),
-            Outcome::GiveUp(failure) => attempt.dead(failure.to_string()),
+            Outcome::GiveUp(failure) => attempt.gave_up(failure.to_string(), failure.deferral()),
             _ => attempt.released(),
         };
         let (waiter, stored) = oneshot::channel();

@@ -20,6 +20,9 @@ use crate::store::{Feature, StoreError, StoredStep};
 use crate::validate::check_name;
 use crate::{JobError, idempotency_key};
 
+/// How long a sleep that is over keeps its job awake without being polled. After that, it must have lost a race.
+const MAX_YIELD: Duration = Duration::from_secs(1);
+
 /// A step that is running. See [`JobExt::step`](crate::JobExt::step).
 #[derive(Clone, Debug)]
 pub struct Step {
@@ -44,7 +47,7 @@ pub(super) struct Steps {
     /// The names that this attempt has used.
     used: BTreeSet<String>,
     /// How many names are stored or used.
-    count: usize,
+    pub(super) count: usize,
     /// The size of the names and values of all steps, including those being written, but without the cursor.
     bytes: usize,
     cursor: Option<Vec<u8>>,
@@ -56,6 +59,8 @@ pub(super) struct Steps {
     pub(super) wake_times: Vec<Instant>,
     /// The stored wake times of the sleeps that are over, and are about to return.
     pub(super) elapsed: Vec<u64>,
+    /// When a branch last yielded to those sleeps.
+    pub(super) yielded_at: Option<Instant>,
     /// How many steps are in the middle of polling their work.
     polling: usize,
     /// Whether an operator has ended the sleep that the job was in.
@@ -97,6 +102,12 @@ impl Steps {
     /// Returns when the job wakes up, if it is ready to go to sleep.
     pub(super) fn wake_time(&self) -> Option<Instant> {
         self.wake_times.iter().min().copied().filter(|_| self.is_idle())
+    }
+
+    /// Returns the earliest time to go to sleep. A branch whose sleep is over has to get to its next step first.
+    pub(super) fn awake_until(&self) -> Option<Instant> {
+        let yielded_at = self.yielded_at.filter(|_| !self.elapsed.is_empty());
+        yielded_at.map(|at| at.saturating_add(MAX_YIELD))
     }
 
     /// Records that the store has confirmed a write.

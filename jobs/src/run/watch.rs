@@ -82,10 +82,11 @@ fn next_stop(running: &Running, now: Instant) -> (Instant, Stop) {
     let state = running.state();
     let grace = running.context.settings.cancel_grace;
     let lost = (if state.is_revoked { now } else { running.expiry(&state) }, Stop::Lost);
+    let sleep_at = state.steps.awake_until().unwrap_or(now);
     let stops = [
         Some(lost),
         state.cancelled_at.map(|at| (at.saturating_add(grace), Stop::Cancelled)),
-        state.steps.wake_time().map(|wake_at| (now, Stop::Asleep(wake_at))),
+        state.steps.wake_time().map(|wake_at| (sleep_at, Stop::Asleep(wake_at))),
         state.deadline.map(|at| (at, Stop::TimedOut)),
     ];
     stops.into_iter().flatten().min_by_key(|(at, _)| now.max(*at)).unwrap_or(lost)

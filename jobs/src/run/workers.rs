@@ -115,9 +115,9 @@ where
         Ok(Ok(_)) => return attempt.succeeded(),
         Ok(Err(error)) => error.into(),
     };
-    let text = with_causes(&*error);
+    let (text, deferral) = (with_causes(&*error), Deferral::find(&*error));
     if GiveUp::is_in(&*error) {
-        return attempt.dead(text);
+        return attempt.gave_up(text, deferral);
     }
-    attempt.returned_error(text, error.retry_after(), Deferral::find(&*error))
+    attempt.returned_error(text, error.retry_after(), deferral)
 }

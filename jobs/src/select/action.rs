@@ -84,7 +84,11 @@ impl Selection {
             Action::Retry => queue.store.repeat(&queue.info, ids).await,
             Action::Cancel => queue.cancel(ids).await,
             Action::Remove if self.state == JobState::Dead => queue.remove_dead(ids).await,
-            Action::Remove => queue.store.remove(&queue.info, ids).await,
+            Action::Remove => {
+                let removed = queue.store.remove(&queue.info, ids.clone()).await?;
+                queue.wake_waiters(ids.iter().map(String::as_str));
+                Ok(removed)
+            }
             Action::RunNow => queue.control(Command::RunNow(ids, self.criteria.delay_reason)).await,
         }
     }

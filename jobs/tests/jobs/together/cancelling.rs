@@ -3,6 +3,8 @@
 use anyhow::bail;
 use futures_util::FutureExt;
 use futures_util::future::join;
+use mtaio::CancellationToken;
+use mtaio::pipeline::pipeline;
 use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobQueueBuilder, JobState};
 
 use super::{Handled, MILLISECOND, MINUTE, SECOND, World, final_state, push};
@@ -192,4 +194,44 @@ pub(crate) async fn a_removed_job_does_not_compensate(w: &World) {
     };
     w.beside(&queue, 1, &|job| fulfill(w, job).boxed(), test).await;
     assert_eq!(w.notes(), ["charge"]);
+}
+
+pub(crate) async fn a_compensation_past_max_age_snoozes_until_its_attempts_run_out(w: &World) {
+    let queue = w.queue(compensating);
+    let handler = |job: Job<String>| {
+        async move {
+            if job.sleep("cooling-off", 10 * MINUTE).await.is_err() {
+                w.note("busy");
+            }
+            Err(job.snooze(SECOND).into())
+        }
+        .boxed()
+    };
+    push(&queue, "order").await;
+    let test = async {
+        w.sleep(MINUTE).await;
+        queue.cancel("order").await.unwrap();
+        assert_eq!(final_state(&queue, "order").await, JobState::Dead);
+    };
+    w.beside(&queue, 1, &handler, test).await;
+    assert_eq!(w.notes(), ["busy", "busy", "busy", "dead"]);
+}
+
+pub(crate) async fn a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled(w: &World) {
+    let (queue, stop) = (w.queue(compensating), CancellationToken::new());
+    let nap = |job: Job<String>| job.sleep("nap", 10 * MINUTE);
+    let stages = pipeline::<JobError>().then(nap).skip().build().unwrap();
+    push(&queue, "order").await;
+    let test = async {
+        w.sleep(MINUTE).await;
+        queue.cancel("order").await.unwrap();
+        assert_eq!(final_state(&queue, "order").await, JobState::Cancelled);
+        stop.cancel();
+    };
+    join(stages.serve(&w.sim, &queue).until(&stop).into_future(), test)
+        .await
+        .0
+        .into_result()
+        .unwrap();
+    assert!(w.notes().is_empty());
 }

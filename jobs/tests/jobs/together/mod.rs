@@ -2,6 +2,7 @@
 
 pub(crate) mod cancelling;
 pub(crate) mod outcomes;
+pub(crate) mod races;
 pub(crate) mod replacing;
 pub(crate) mod schedules;
 pub(crate) mod sharing;
@@ -30,6 +31,8 @@ macro_rules! run_together {
             cancelling::a_compensation_survives_a_drain
             cancelling::a_job_that_has_compensated_does_not_succeed
             cancelling::a_removed_job_does_not_compensate
+            cancelling::a_compensation_past_max_age_snoozes_until_its_attempts_run_out
+            cancelling::a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled
             outcomes::a_stored_step_beats_an_elapsed_sleep
             outcomes::the_earlier_of_two_elapsed_sleeps_wins
             outcomes::a_cancelled_job_that_gives_up_is_not_dead
@@ -38,6 +41,11 @@ macro_rules! run_together {
             outcomes::the_history_is_bounded
             outcomes::a_job_that_starts_too_late_expires
             outcomes::the_cap_on_retry_after_is_a_setting
+            races::a_short_sleep_ends_on_time_beside_a_long_one
+            races::a_sleep_that_lost_its_race_does_not_keep_the_job_awake
+            races::a_loop_of_sleeps_beats_its_deadline_again
+            races::running_now_ends_only_the_earliest_sleep
+            races::a_cancellation_stops_a_branch_that_replays_its_sleeps
             replacing::a_replacement_has_its_own_step_keys_and_age
             replacing::a_corrected_value_takes_over_from_a_failing_job
             replacing::a_successor_takes_over_from_a_snoozing_job
@@ -51,6 +59,7 @@ macro_rules! run_together {
             sharing::reads_and_commands_do_not_evict_results
             sharing::waiters_share_their_polls
             sharing::a_local_outcome_wakes_its_waiter
+            sharing::a_bulk_removal_wakes_its_waiters
             sharing::every_waiter_gets_the_store_error
         }
     };

@@ -151,6 +151,22 @@ pub(crate) async fn a_local_outcome_wakes_its_waiter(w: &World) {
     }
 }
 
+pub(crate) async fn a_bulk_removal_wakes_its_waiters(w: &World) {
+    let queue = w.queue(|queue| queue);
+    for millis in [3_000, 3_250] {
+        let id = millis.to_string();
+        push(&queue, &id).await;
+        let remove = async {
+            w.sleep(millis * MILLISECOND).await;
+            assert_eq!(queue.select(JobState::Waiting).remove().await.unwrap(), 1);
+            w.sim.now()
+        };
+        let (state, removed_at) = join(final_state(&queue, &id), remove).await;
+        let late = w.sim.now() - removed_at;
+        assert!(state == JobState::Cancelled && late < 50 * MILLISECOND, "{state:?} {late:?}");
+    }
+}
+
 pub(crate) async fn every_waiter_gets_the_store_error(w: &World) {
     let (observer, lookups) = observer(w);
     push(&observer, "job").await;
