@@ -116,7 +116,9 @@ impl Attempt {
         let attributes = Attributes::decode(&started.attributes);
         if let Some(limit) = self.missed_expiry(&started, attributes.as_ref()) {
             let text = format!("the job has expired: it did not start within {limit:?}");
-            return Err(self.dead(with_earlier_error(&text, last_error)));
+            // A job that is retried after it has expired keeps its error, which would otherwise grow each time.
+            let same = last_error.filter(|error| error.starts_with(&text)).map(str::to_owned);
+            return Err(self.dead(same.unwrap_or_else(|| with_earlier_error(&text, last_error))));
         }
         self.has_begun = true;
         // After either error, another instance may have a newer release that can decode the job.

@@ -38,9 +38,9 @@ pub struct ErrorSummary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErrorCount {
-    /// The first 500 bytes of the message, with `*` for each word that has a digit or an `@`. Status codes, as in `HTTP 503`,
-    /// are kept. Pass it to [`error_pattern`](super::Selection::error_pattern), but don't store it: later releases may fold
-    /// messages differently.
+    /// The first 500 bytes of the message, with `*` for each word that has a digit or an `@`, and for a string that a
+    /// decoding error quotes. Status codes, as in `HTTP 503`, are kept. Pass it to
+    /// [`error_pattern`](super::Selection::error_pattern), but don't store it: later releases may fold messages differently.
     pub pattern: String,
     /// How many jobs have it.
     pub count: usize,
@@ -76,7 +76,9 @@ fn count(job: JobRecord, counts: &mut BTreeMap<String, ErrorCount>) {
 
 /// Folds the parts of a message that differ from job to job.
 pub(super) fn pattern_of(message: &str) -> String {
-    let (mut pattern, mut previous, mut rest) = (String::new(), "", message);
+    let folded = fold_rejected_string(message);
+    let (mut pattern, mut previous) = (String::new(), "");
+    let mut rest = folded.as_deref().unwrap_or(message);
     while let Some(start) = rest.find(char::is_alphanumeric) {
         let (gap, tail) = rest.split_at(start);
         let word = first_word(tail);
@@ -96,6 +98,13 @@ pub(super) fn pattern_of(message: &str) -> String {
         pattern.pop();
     }
     pattern
+}
+
+/// Folds the part of a payload that serde quotes, as in `invalid type: string "Ada", expected u64`.
+fn fold_rejected_string(message: &str) -> Option<String> {
+    let (before, rest) = message.split_once(": string \"")?;
+    let (_, expected) = rest.rsplit_once("\", expected ")?;
+    Some(format!("{before}: string \"*\", expected {expected}"))
 }
 
 /// A word may have punctuation inside, as UUIDs, host names and mail addresses do.

@@ -195,6 +195,23 @@ fn run_now_ends_only_the_delays_that_it_names() {
 }
 
 #[test]
+fn a_job_that_expires_again_keeps_its_error() {
+    Sim::run(0, |rt| async move {
+        let queue = builder("tests").expire_after(SECOND).build(&rt, MemoryStore::new()).unwrap();
+        add_dead(&queue, ["down".to_owned()]).await;
+        rt.sleep(HOUR).await;
+        for _ in 0..2 {
+            assert_eq!(queue.select(JobState::Dead).retry().await.unwrap(), 1);
+            assert_eq!(queue.run(1, give_up).until_idle().await.given_up, 1);
+            assert_eq!(
+                queue.status("0").await.unwrap().last_error.unwrap(),
+                "the job has expired: it did not start within 1s; an earlier error: down"
+            );
+        }
+    });
+}
+
+#[test]
 fn errors_are_grouped_without_their_ids_and_numbers() {
     let long = "é".repeat(400);
     let cases = [
@@ -209,6 +226,10 @@ fn errors_are_grouped_without_their_ids_and_numbers() {
             "panicked at src/mail.rs:*:*: missing field `to`",
         ),
         ("part 512 of 530: 403 Forbidden", "part * of *: 403 Forbidden"),
+        (
+            r#"can't decode the job: invalid type: string "Ada \"L\"", expected a map at line 1"#,
+            r#"can't decode the job: invalid type: string "*", expected a map at line *"#,
+        ),
         (&long, &long[..500]),
         ("", ""),
     ];
