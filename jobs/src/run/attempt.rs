@@ -293,8 +293,8 @@ impl Attempt {
     }
 
     pub(super) fn panicked(&self, panic: Box<dyn Any + Send>) -> Outcome {
-        self.running.has_panicked.store(true, Ordering::Relaxed);
-        self.failed(format!("panicked: {}", Panic::new(panic)), None)
+        let error = self.running.panic.get_or_init(|| format!("panicked: {}", Panic::new(panic)));
+        self.failed(error.clone(), None)
     }
 
     fn too_old(&self, error: &str) -> Outcome {

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use event_listener::Event;
@@ -48,7 +48,8 @@ impl Context {
 pub(crate) struct Running {
     pub(super) context: Arc<Context>,
     pub(crate) start: Start,
-    pub(crate) has_panicked: AtomicBool,
+    /// The error of a handler that has panicked. The outcome of a cancelled attempt doesn't have it.
+    pub(crate) panic: OnceLock<String>,
     pub(super) pushed_at: Option<SystemTime>,
     /// When the store's reply arrived.
     pub(super) taken_at: Instant,
@@ -110,7 +111,7 @@ impl Running {
         Self {
             context: Arc::clone(context),
             start: Start { id: job.id.clone(), fence: job.fence },
-            has_panicked: AtomicBool::new(false),
+            panic: OnceLock::new(),
             pushed_at: job.pushed_at,
             taken_at,
             age_when_taken: job.age,

@@ -1,7 +1,6 @@
 //! Runs an application's jobs until none is left to run, and reports those that failed.
 
 use std::fmt;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -107,8 +106,8 @@ impl<C: Clone + Send + Sync + 'static> Jobs<C> {
 impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
     /// Also runs delayed jobs, without waiting for their delays, backoffs, snoozes and sleeps. No clock is changed.
     ///
-    /// The delayed jobs run in the order of their due times, and then those that became delayed in the meantime. A job that
-    /// fails is retried until it succeeds or is dead. Pauses and rate limits still hold. Since no time passes, a loop of
+    /// The delayed jobs run in the order of their due times, to within a second, and then those that became delayed in the
+    /// meantime. A job that fails is retried until it succeeds or is dead. Pauses and rate limits still hold. Since no time passes, a loop of
     /// short sleeps never reaches a longer one that it races against: test such a deadline in virtual time.
     pub const fn skip_delays(mut self) -> Self {
         self.skips_delays = true;
@@ -213,11 +212,9 @@ impl Failures {
 
     fn record(&self, kind: &'static str, attempt: &Running, end: &End) {
         let id = &attempt.start.id;
-        let failure = match end {
-            End::Failed { error, .. } => {
-                Some((error.clone(), attempt.has_panicked.load(Ordering::Relaxed)))
-            }
-            End::GivenUp { error, .. } => Some((error.clone(), true)),
+        let failure = match (end, attempt.panic.get()) {
+            (End::GivenUp { error, .. }, _) | (_, Some(error)) => Some((error.clone(), true)),
+            (End::Failed { error, .. }, None) => Some((error.clone(), false)),
             _ => None,
         };
         let mut failures = lock(&self.0);

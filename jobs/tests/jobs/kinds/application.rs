@@ -157,6 +157,23 @@ fn a_retry_makes_up_for_an_error_but_not_for_a_panic() {
 }
 
 #[test]
+fn drain_fails_with_a_panic_of_a_cancelled_job() {
+    async fn clean_up(job: Job<Order>, (): ()) -> anyhow::Result<()> {
+        job.cancelled().await;
+        panic!("planted");
+    }
+    Sim::run(0, async |sim| {
+        let jobs = Jobs::builder(&sim, MemoryStore::new()).register(clean_up).build().unwrap();
+        jobs.push(&Order(7)).await.unwrap();
+        let drain = sim.spawn(jobs.drain(()).into_future());
+        sim.sleep(secs(1)).await;
+        assert!(jobs.queue::<Order>().unwrap().cancel("7").await.unwrap());
+        let error = drain.await.unwrap().unwrap_err();
+        assert_eq!(error.to_string(), "the order job \"7\" failed: panicked: planted");
+    });
+}
+
+#[test]
 fn a_kind_has_its_own_codec_and_the_defaults() {
     Sim::run(0, async |sim| {
         let Shop { jobs, .. } = &*shop(&sim);
