@@ -145,6 +145,13 @@ fn check_unambiguous(expression: &str) -> Result<(), ConfigError> {
                         libraries and Monday in others";
         return Err(ConfigError::new("day of the week", escaped(weekday), expected));
     }
+    // `MON/2` runs to the end of the week, so it may or may not include Sunday.
+    let mut starts = weekday.split(',').filter_map(|item| Some(item.split_once('/')?.0));
+    if starts.any(|start| start.chars().all(char::is_alphabetic)) {
+        let expected = "a range such as MON-SAT/2, because with 6 fields, the week ends on \
+                        Saturday in some libraries and on Sunday in others";
+        return Err(ConfigError::new("day of the week", escaped(weekday), expected));
+    }
     if !is_wildcard(day) && !is_wildcard(weekday) {
         let expected = "* or ? in one of the day fields, because with 6 fields, some libraries \
                         need both to match and others either";

@@ -21,7 +21,8 @@ use crate::store::{
 
 /// Decides what a [`Schedule`](super::Schedule) does when a run is due while an earlier one is still in the queue.
 ///
-/// Runs of one schedule never execute concurrently, whatever the policy, and runs that died by themselves are left alone.
+/// Whatever the policy, runs of one schedule execute one at a time, unless their kind [prepares](crate::JobKind::prepare)
+/// different keys for them. Runs that died by themselves are left alone.
 ///
 /// | the earlier run is | `Queue` | `Skip` | `Replace` |
 /// | --- | --- | --- | --- |

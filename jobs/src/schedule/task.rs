@@ -97,9 +97,9 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
             }
             *done_until = Some(due);
         }
-        let now = rt.wall_clock();
-        let next = self.calendar.next(now).and_then(|next| next.duration_since(now).ok());
-        Ok(next.unwrap_or(MAX_SLEEP).min(MAX_SLEEP))
+        // The next run may have become due during the push.
+        let Some(next) = self.calendar.next(now) else { return Ok(MAX_SLEEP) };
+        Ok(next.duration_since(rt.wall_clock()).unwrap_or_default().min(MAX_SLEEP))
     }
 
     /// Returns whether the run is new, and was not skipped.

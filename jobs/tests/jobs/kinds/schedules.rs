@@ -70,6 +70,18 @@ fn a_pool_runs_its_schedules_until_its_shutdown_begins() {
     });
 }
 
+#[test]
+fn a_run_that_becomes_due_during_a_slow_push_is_not_lost() {
+    Sim::run(0, async |sim| {
+        let clock = Clock::new(&sim, day(0, 0));
+        let store = MemoryStore::with_sync_time(Duration::from_millis(1_400));
+        let jobs = Jobs::<()>::builder(&clock, store).declare::<Report>().build().unwrap();
+        let _schedule = jobs.schedule("30-32 * * * * *", |_| Report).unwrap().start().unwrap();
+        sim.sleep(secs(20 * 60)).await;
+        assert_eq!(jobs.queue::<Report>().unwrap().counts().await.unwrap().jobs(), 20 * 3);
+    });
+}
+
 /// Returns the first match after 2025 begins, which is on a Wednesday.
 fn first_match(expression: &str) -> Result<Duration, ConfigError> {
     Sim::run(0, async |sim| {
@@ -90,6 +102,7 @@ fn six_fields_start_with_the_second() {
         ("0 0 0 * * 0", 4, 0),
         ("0 0 0 * * 0,6", 3, 0),
         ("0 0 0 * * */2", 1, 0),
+        ("0 0 0 * * MON-SAT/2", 2, 0),
         ("0 0 0 * * MON#2", 12, 0),
         ("0 0 0 15 * ?", 14, 0),
         ("CRON_TZ=Europe/Berlin 5 0 3 * * *", 0, 2 * 3_600 + 5),
@@ -107,6 +120,7 @@ fn six_fields_that_could_mean_two_things_are_rejected() {
         ),
         ("0 0 9 * * 7", "invalid `day of the week`: 7, expected names"),
         ("0 0 9 * * SUN,2#1", "invalid `day of the week`: SUN,2#1, expected names"),
+        ("0 0 9 * * MON/2", "invalid `day of the week`: MON/2, expected a range such as"),
         ("0 0 9 1 * MON", "invalid `expression`: 0 0 9 1 * MON, expected * or ? in one of the day"),
         ("60 0 9 * * *", "invalid `second`: 60, expected 0 to 59"),
         ("0 0 24 * * *", "invalid `hour`: 24, expected 0 to 23"),
