@@ -107,8 +107,8 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
     /// Also runs delayed jobs, without waiting for their delays, backoffs, snoozes and sleeps. No clock is changed.
     ///
     /// The delayed jobs run in the order of their due times, to within a second, and then those that became delayed in the
-    /// meantime. A job that fails is retried until it succeeds or is dead. Pauses and rate limits still hold. Since no time passes, a loop of
-    /// short sleeps never reaches a longer one that it races against: test such a deadline in virtual time.
+    /// meantime. A job that fails is retried until it succeeds or is dead. Pauses and rate limits still hold. Since no time
+    /// passes, a loop of short sleeps never reaches a longer one that it races against: test such a deadline in virtual time.
     pub const fn skip_delays(mut self) -> Self {
         self.skips_delays = true;
         self
