@@ -290,7 +290,7 @@ impl Keeper {
         let is_done = self.is_done(&taken, limit);
         match self.link.member.as_ref().zip(round) {
             Some((member, round)) => member.took(&taken, is_done.then_some(round)),
-            None if is_done => _ = self.link.jobs.close(),
+            None if is_done => self.link.jobs.close(),
             None => {}
         }
         self.hand_over(taken.jobs, sent_at);

@@ -118,8 +118,8 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
         let failures = Arc::<Failures>::default();
         let mut total = self.run_due(RunReport::default(), &failures).await?;
         let mut passes = 0;
-        while self.skips_delays {
-            let delayed = self.delayed().await?;
+        loop {
+            let delayed = if self.skips_delays { self.delayed().await? } else { Vec::new() };
             let Some(first) = delayed.first() else { break };
             passes += 1;
             if passes > MAX_PASSES {

@@ -195,10 +195,10 @@ impl Planted {
         match self.bug {
             Bug::HidesOverruledOutcomes => taken.overruled.clear(),
             Bug::HidesCompensation => {
-                taken.jobs.iter_mut().for_each(|job| job.is_cancelled = false)
+                taken.jobs.iter_mut().for_each(|job| job.is_cancelled = false);
             }
             Bug::HidesDisplacement => {
-                taken.jobs.iter_mut().for_each(|job| job.is_displaced = false)
+                taken.jobs.iter_mut().for_each(|job| job.is_displaced = false);
             }
             Bug::NeverEndsSleeps => taken.jobs.iter_mut().for_each(|job| job.is_woken = false),
             Bug::TakesInReverse => taken.jobs.reverse(),

@@ -44,7 +44,7 @@ fn failure(bug: Bug, part: Part, seeds: u64) -> Option<String> {
             };
             match part {
                 Part::Basic | Part::Undeclared | Part::OnlyLifecycle => {
-                    Suite::new(&rt).check(open).await
+                    Suite::new(&rt).check(open).await;
                 }
                 Part::Random => Suite::new(&rt).check_random(open).await,
                 _ => Suite::new(&rt).check_rules(open().await).await,

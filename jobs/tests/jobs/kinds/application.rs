@@ -18,7 +18,7 @@ use crate::simulated::secs;
 use crate::stores::Notes;
 
 struct Shop {
-    jobs: Jobs<Arc<Shop>>,
+    jobs: Jobs<Arc<Self>>,
     sent: Notes,
 }
 
