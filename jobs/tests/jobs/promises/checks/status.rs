@@ -64,11 +64,12 @@ pub(super) fn waits_return(history: &History, cases: &mut u64) -> Verdict {
         let (id, state, at) = (&status.id, status.state, span.ended);
         let is_final = state.is_final() && state != JobState::Unknown;
         require!(cases, is_final, [id], "it returns {state:?} at {at:?}");
-        let latest = *history.with_id(id).last().unwrap();
+        let jobs = history.with_id(id);
+        let latest = *jobs.last().unwrap();
         let since = at.time.saturating_sub(SLACK);
         let verbs = [Verb::Cancel, Verb::Remove, Verb::Retry, Verb::Restart];
         if latest.pushed.ended.time >= since
-            || history.may_be_pruned(latest)
+            || jobs.iter().any(|job| history.may_be_pruned(job))
             || history.may_have(latest, &verbs, since, Duration::MAX)
         {
             continue;
