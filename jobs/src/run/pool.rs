@@ -7,7 +7,7 @@
 //!
 //! - The free workers, and the granted and running workers of all members, add up to the size of the pool.
 //! - A member runs as many jobs as its keeper has leases.
-//! - A worker is only free if no member has more jobs ready than workers granted.
+//! - A worker is only free if no member has more jobs ready than workers granted, or the pool is starting.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -60,6 +60,8 @@ struct Share {
     waiting_since: (Instant, u64),
     /// The round in which its last take began, if that found nothing to do.
     done_in: Option<u64>,
+    /// Whether its first take has ended.
+    has_looked: bool,
     on_grant: Arc<Event>,
 }
 
@@ -103,6 +105,7 @@ impl Pool {
             ready: 0,
             waiting_since: (Instant::ZERO, 0),
             done_in: None,
+            has_looked: false,
             on_grant: Arc::clone(&on_grant),
         });
         Member { pool: Arc::clone(self), index: shares.len() - 1, name, on_grant }
@@ -153,8 +156,12 @@ impl State {
     /// Grants the free workers, and returns the events of the members that had none.
     fn grant(&mut self, now: Instant) -> Vec<Arc<Event>> {
         let mut woken = Vec::new();
+        // Until all members know their backlogs, each gets one worker. Otherwise the first to hear back would get them all.
+        let is_starting = self.shares.iter().any(|share| !share.has_looked);
+        let may_grow = |share: &Share| !is_starting || share.running + share.granted == 0;
         while self.free > 0 {
-            let asking = self.shares.iter_mut().enumerate().filter(|(_, share)| share.is_asking());
+            let shares = self.shares.iter_mut().enumerate();
+            let asking = shares.filter(|(_, share)| share.is_asking() && may_grow(share));
             let Some((index, share)) = asking.min_by_key(|(_, share)| share.rank()) else { break };
             if share.granted == 0 {
                 woken.push(Arc::clone(&share.on_grant));
@@ -172,6 +179,7 @@ impl State {
         let unused = share.granted.saturating_sub(started);
         share.granted = unused.min(ready);
         share.running += started;
+        share.has_looked = true;
         self.free += unused - share.granted;
         self.set_ready(index, ready, now);
     }

@@ -93,7 +93,7 @@ fn the_pool_is_never_exceeded_and_no_worker_leaks() {
 
 #[test]
 fn no_job_times_out_while_it_waits_for_a_worker() {
-    explore(1, async |sim| {
+    explore(2, async |sim| {
         let jobs = eight_kinds(&sim, slow_store()).defaults(|queue| queue.timeout(secs(30)));
         let (jobs, app) = (jobs.build().unwrap(), App::new(&sim));
         for kind in 0..8 {
@@ -152,8 +152,11 @@ fn priorities_weight_the_shares_and_starve_no_kind() {
                 let count = |kind| started.iter().filter(|started| **started == kind).count();
                 assert!(count(HIGH) > count(0) && count(0) > 0 && count(LOW) > 0, "{started:?}");
             } else {
-                sim.sleep(secs(25)).await;
-                assert_eq!([HIGH, 0, LOW].map(|kind| app.log().running[kind]), [16, 4, 1]);
+                // The first jobs, and those that follow them.
+                for wait in [5, 20] {
+                    sim.sleep(secs(wait)).await;
+                    assert_eq!([HIGH, 0, LOW].map(|kind| app.log().running[kind]), [16, 4, 1]);
+                }
             }
         }
     });

@@ -228,10 +228,7 @@ pub(crate) async fn a_pipeline_that_skips_errors_ends_a_compensation_as_cancelle
         assert_eq!(final_state(&queue, "order").await, JobState::Cancelled);
         stop.cancel();
     };
-    join(stages.serve(&w.sim, &queue).until(&stop).into_future(), test)
-        .await
-        .0
-        .into_result()
-        .unwrap();
+    let (report, ()) = join(stages.serve(&w.sim, &queue).until(&stop).into_future(), test).await;
+    assert!(report.error.is_none(), "{report:?}");
     assert!(w.notes().is_empty());
 }

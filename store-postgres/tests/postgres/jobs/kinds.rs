@@ -17,7 +17,7 @@ use super::{PATIENCE, Setup};
 const DAY: Duration = Duration::from_secs(86_400);
 
 struct App {
-    jobs: Jobs<Arc<App>>,
+    jobs: Jobs<Arc<Self>>,
     pool: PgPool,
     sent: Mutex<Vec<u32>>,
 }
