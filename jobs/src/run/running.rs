@@ -50,7 +50,7 @@ pub(crate) struct Running {
     pub(crate) start: Start,
     /// The error of a handler that has panicked. The outcome of a cancelled attempt doesn't have it.
     pub(crate) panic: OnceLock<String>,
-    pub(super) pushed_at: Option<SystemTime>,
+    pub(crate) pushed_at: Option<SystemTime>,
     /// When the store's reply arrived.
     pub(super) taken_at: Instant,
     age_when_taken: Duration,

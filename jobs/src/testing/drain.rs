@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use thiserror::Error;
 
@@ -199,6 +199,8 @@ struct Failures(Mutex<Vec<Failure>>);
 struct Failure {
     kind: &'static str,
     id: String,
+    /// Distinguishes the job from a replacement.
+    pushed_at: Option<SystemTime>,
     error: String,
     /// Whether the job is dead or has panicked. A panic is usually a failed assertion, which a retry must not hide.
     is_final: bool,
@@ -211,17 +213,20 @@ impl Failures {
     }
 
     fn record(&self, kind: &'static str, attempt: &Running, end: &End) {
-        let id = &attempt.start.id;
+        let (id, pushed_at) = (&attempt.start.id, attempt.pushed_at);
         let failure = match (end, attempt.panic.get()) {
             (End::GivenUp { error, .. }, _) | (_, Some(error)) => Some((error.clone(), true)),
             (End::Failed { error, .. }, None) => Some((error.clone(), false)),
             _ => None,
         };
         let mut failures = lock(&self.0);
-        failures.retain(|known| known.is_final || known.kind != kind || known.id != *id);
+        failures.retain(|known| {
+            known.is_final || (known.kind, &known.id, known.pushed_at) != (kind, id, pushed_at)
+        });
         failures.extend(failure.map(|(error, is_final)| Failure {
             kind,
             id: id.clone(),
+            pushed_at,
             error,
             is_final,
         }));

@@ -1,6 +1,6 @@
 //! An application's call sites and tests, and its mistakes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Condvar, Mutex};
 
 use anyhow::Context;
 use mtaio::cache::{Codec, CodecError};
@@ -170,6 +170,47 @@ fn drain_fails_with_a_panic_of_a_cancelled_job() {
         assert!(jobs.queue::<Order>().unwrap().cancel("7").await.unwrap());
         let error = drain.await.unwrap().unwrap_err();
         assert_eq!(error.to_string(), "the order job \"7\" failed: panicked: planted");
+    });
+}
+
+#[test]
+fn a_successor_does_not_make_up_for_the_error_of_its_predecessor() {
+    async fn fail_if_replaced(job: Job<Order>, shop: Arc<Shop>) -> anyhow::Result<()> {
+        if job.0 == 7 {
+            shop.jobs.push(&Order(8)).id("7").replace().await?;
+            anyhow::bail!("planted");
+        }
+        Ok(())
+    }
+    Sim::run(0, async |sim| {
+        let jobs = Jobs::builder(&sim, MemoryStore::new()).register(fail_if_replaced);
+        let jobs = jobs.build().unwrap();
+        jobs.push(&Order(7)).await.unwrap();
+        let shop = Arc::new(Shop { jobs: jobs.clone(), sent: Notes::default() });
+        let error = jobs.drain(shop).await.unwrap_err();
+        assert_eq!(error.to_string(), "the order job \"7\" failed: planted");
+    });
+}
+
+#[test]
+fn jobs_of_one_pool_run_on_several_threads() {
+    /// Blocks its thread until both jobs have started.
+    async fn meet(_: Job<Order>, started: Arc<(Mutex<u32>, Condvar)>) -> anyhow::Result<()> {
+        let (count, changed) = &*started;
+        *count.lock().unwrap() += 1;
+        changed.notify_all();
+        let wait = changed.wait_timeout_while(count.lock().unwrap(), secs(20), |count| *count < 2);
+        if wait.unwrap().1.timed_out() { Err(GiveUp::new("alone").into()) } else { Ok(()) }
+    }
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    runtime.worker_threads(4).enable_all().build().unwrap().block_on(async {
+        let rt = mtaio_tokio::Tokio::current().unwrap();
+        let jobs = Jobs::builder(&rt, MemoryStore::new()).register(meet).build().unwrap();
+        for order in [Order(1), Order(2)] {
+            jobs.push(&order).await.unwrap();
+        }
+        let summary = jobs.workers(2, Arc::default()).until_idle().await.into_result().unwrap();
+        assert_eq!((summary.succeeded, summary.given_up), (2, 0));
     });
 }
 
