@@ -45,6 +45,26 @@ enum End {
     Failed(String),
 }
 
+/// Owned by an action's task, so that the action ends even if the task doesn't get to its end.
+struct Running {
+    status: Arc<Mutex<Status>>,
+    queue: Arc<Shared>,
+    _ended: oneshot::Sender<()>,
+}
+
+impl Running {
+    fn end(&self, end: End) {
+        let now = self.queue.info.rt.now();
+        lock(&self.status).end(now, end);
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.end(End::Failed("the store panicked, or the runtime shut down".to_owned()));
+    }
+}
+
 impl BulkActions {
     pub(super) async fn start(
         &self,
@@ -67,40 +87,52 @@ impl BulkActions {
         action: Action,
     ) -> Result<oneshot::Receiver<()>, Failure> {
         let (name, rt) = (queue.info.name(), &queue.info.rt);
+        let status = self.reserve(queue, action)?;
+        let (sender, ended) = oneshot::channel();
+        let running =
+            Running { status: Arc::clone(&status), queue: Arc::clone(queue), _ended: sender };
+        let run = async move {
+            let report = |progress| {
+                lock(&running.status).progress = Some(progress);
+                running.queue.invalidate_counts();
+            };
+            let result = selection.apply(action, report).await;
+            running.end(
+                result.map_or_else(|error| End::Failed(with_causes(&error)), |_| End::Finished),
+            );
+        };
+        let spawn = || rt.spawn_named(format!("bulk action {name}"), run);
+        let mut task = Some(Ambient::current().without_deadline().enter(spawn));
+        // If the action was stopped in the meantime, the task is dropped.
+        if let Some(bulk) = lock(&self.0).get_mut(name).filter(|_| lock(&status).end.is_none()) {
+            bulk.task = task.take();
+        }
+        Ok(ended)
+    }
+
+    /// Records the start of an action, unless another one is running.
+    fn reserve(&self, queue: &Shared, action: Action) -> Result<Arc<Mutex<Status>>, Failure> {
+        let status = Status { action, started_at: queue.info.rt.now(), progress: None, end: None };
+        let (name, status) = (queue.info.name(), Arc::new(Mutex::new(status)));
         let mut actions = lock(&self.0);
         if actions.get(name).is_some_and(|bulk| lock(&bulk.status).end.is_none()) {
             let message = "another bulk action is running on this queue: wait for it, or stop it";
             return Err(Failure::new(StatusCode::CONFLICT, message));
         }
-        let status = Status { action, started_at: rt.now(), progress: None, end: None };
-        let status = Arc::new(Mutex::new(status));
-        let (running, ended) = oneshot::channel();
-        let (shared, queue) = (Arc::clone(&status), Arc::clone(queue));
-        let run = async move {
-            let _running = running;
-            let report = |progress| {
-                lock(&shared).progress = Some(progress);
-                queue.invalidate_counts();
-            };
-            let result = selection.apply(action, report).await;
-            let end =
-                result.map_or_else(|error| End::Failed(with_causes(&error)), |_| End::Finished);
-            lock(&shared).end.get_or_insert((queue.info.rt.now(), end));
-        };
-        let spawn = || rt.spawn_named(format!("bulk action {name}"), run);
-        let task = Ambient::current().without_deadline().enter(spawn);
-        actions.insert(name.to_owned(), Bulk { status, task: Some(task) });
-        Ok(ended)
+        let _earlier =
+            actions.insert(name.to_owned(), Bulk { status: Arc::clone(&status), task: None });
+        drop(actions);
+        Ok(status)
     }
 
     /// Returns whether an action was running.
     pub(super) fn stop(&self, queue: &Shared) -> bool {
+        let now = queue.info.rt.now();
         let mut actions = lock(&self.0);
         let Some(bulk) = actions.get_mut(queue.info.name()) else { return false };
-        bulk.task = None;
-        let mut status = lock(&bulk.status);
-        let was_running = status.end.is_none();
-        status.end.get_or_insert((queue.info.rt.now(), End::Stopped));
+        let was_running = lock(&bulk.status).end(now, End::Stopped);
+        let _task = bulk.task.take();
+        drop(actions);
         was_running
     }
 
@@ -112,6 +144,13 @@ impl BulkActions {
 }
 
 impl Status {
+    /// Returns `false` if the action had already ended.
+    fn end(&mut self, now: Instant, end: End) -> bool {
+        let was_running = self.end.is_none();
+        self.end.get_or_insert((now, end));
+        was_running
+    }
+
     fn to_json(&self, now: Instant) -> Value {
         let (state, error) = match &self.end {
             None => ("running", None),

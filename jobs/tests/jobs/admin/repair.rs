@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use http::Request;
 use mtaio::time::Backoff;
+use mtaio_jobs::store::{QueueInfo, StoreFuture};
 use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, JobState, MemoryStore, Overlap};
 use mtaio_runtime::{Runtime, RuntimeExt};
-use mtaio_sim::Sim;
+use mtaio_sim::{Explore, Sim};
 use serde_json::{Value, json};
 
 use super::stores::{UNREACHABLE, basic_queue};
@@ -14,6 +15,7 @@ use super::{
     HOUR, admin_of, changed, each, encode, error, get, give_up_on_all, parse, post, queue, send,
     try_get,
 };
+use crate::proxy::{Call, Hook, Proxy};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -122,6 +124,34 @@ fn a_bulk_action_reports_the_failure_of_its_store() {
         assert_eq!(reply["bulk"]["error"], "job store unavailable: connection refused");
         for path in ["bulk/retry?state=dead", "jobs/1/run_now"] {
             assert_eq!(post(&admin, &format!("/queues/basic/{path}")).await.0, 501);
+        }
+    });
+}
+
+#[test]
+fn a_bulk_action_whose_task_panics_does_not_block_the_next_one() {
+    struct PanicsOnLookups;
+
+    impl Hook for PanicsOnLookups {
+        fn around<'a, T: Send + 'a>(
+            &'a self,
+            call: Call,
+            _: &'a QueueInfo,
+            next: StoreFuture<'a, T>,
+        ) -> StoreFuture<'a, T> {
+            assert!(!matches!(call, Call::Find), "planted");
+            next
+        }
+    }
+
+    Sim::explore(Explore::new().seeds(0..1).allow_unobserved_panics(), |rt| async move {
+        let store = Proxy::with_hook(MemoryStore::new(), PanicsOnLookups);
+        let mails = JobQueue::<String>::builder("mails").build(&rt, store).unwrap();
+        mails.push(&String::new()).await.unwrap();
+        let admin = admin_of(&mails).allow_actions().build().unwrap();
+        for _ in 0..2 {
+            let (_, reply) = post(&admin, "/queues/mails/bulk/cancel?state=waiting").await;
+            assert_eq!(progress(&reply), json!(["failed", 1, 0, 0]));
         }
     });
 }
