@@ -150,7 +150,7 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// keeps failing. The setting is stored with a job's steps, so it applies whichever instance cancels the job.
     /// [`remove`](JobQueue::remove) never runs anything.
     ///
-    /// Upgrade all workers before you set this. Those of an earlier release run a cancelled job as if it were not.
+    /// Upgrade all workers before you set this. Older workers run a cancelled job as if it were not.
     #[doc(alias = "saga")]
     #[doc(alias = "rollback")]
     pub const fn compensate_on_cancel(mut self) -> Self {

@@ -74,7 +74,8 @@ impl<T> JobQueue<T> {
         Ok(until_deadline(&self.shared.info.rt, self.shared.wait(id)).await??)
     }
 
-    /// Cancels a job. Returns `false` if it has already ended or been cancelled, or is unknown.
+    /// Cancels a job. Returns `false` if it has already ended or been cancelled, or is unknown. A
+    /// [successor](crate::Push::replace) is dropped, even if the job was already cancelled.
     ///
     /// A job that is not running ends immediately. A running one is [notified](crate::JobExt::cancelled) within about a
     /// second, whichever process runs it, and dropped after a [grace period](crate::JobQueueBuilder::cancel_grace). If it

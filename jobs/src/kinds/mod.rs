@@ -122,6 +122,9 @@ impl<C> Jobs<C> {
 
     /// Returns the queue of a kind, to look up, cancel, retry or pause its jobs.
     ///
+    /// Push with [`push`](Self::push) instead. A push to the queue skips [`prepare`](JobKind::prepare), so it would lack the
+    /// kind's key, id and group.
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] if the kind is not registered.

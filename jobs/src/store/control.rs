@@ -71,7 +71,7 @@ pub enum Command {
     ///
     /// - It waits with a fresh set of attempts, and keeps its place in its key. A dead job joins the end of its key.
     /// - Earlier attempts have lost it, and it is no longer displaced or woken.
-    /// - It stays [marked](super::JobRecord::is_cancelling), also if it dies and is requeued. Cancelling it again only drops
+    /// - It stays [marked](super::JobRecord::is_cancelling), even if it dies and is requeued. Cancelling it again only drops
     ///   its successor.
     /// - Its attempts have [`Started::is_cancelled`](super::Started::is_cancelled) set. Outcomes and expired leases have
     ///   their usual effects, except that success ends the job as cancelled, without a result.
@@ -85,7 +85,7 @@ pub enum Command {
     DelayGroup(String, Duration),
     /// Ends this group's pause, and moves a future "not before" time to now. Returns 1 if the group was blocked by either.
     ResumeGroup(String),
-    /// Makes those of these jobs ready that are [awaiting a retry](DelayReason::AwaitingRetry) and don't compensate, and
+    /// Makes these jobs ready if they are [awaiting a retry](DelayReason::AwaitingRetry) and not compensating, and
     /// marks them as [displaced](super::Started::is_displaced). Returns how many there were. It belongs to
     /// [`Feature::Lifecycle`].
     ///
@@ -93,7 +93,7 @@ pub enum Command {
     Displace(Vec<String>),
     /// Like [`remove`](super::JobStore::remove), but only for jobs that are dead. It belongs to [`Feature::Lifecycle`].
     RemoveDead(Vec<String>),
-    /// Makes those of these jobs due, in this order, that are delayed for this reason, or for any reason if it is `None`.
+    /// Makes these jobs due, in this order, if they are delayed for this reason, or for any reason if it is `None`.
     /// Returns how many there were. It belongs to [`Feature::Repair`].
     ///
     /// A job keeps its attempts, its steps and its place in its key. One that was pushed with a delay joins its key now.
