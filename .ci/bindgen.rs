@@ -1,7 +1,7 @@
-//! Makes a JavaScript module of a program for WebAssembly, as `wasm-bindgen --target web` does. `.ci/web` builds it in
-//! the version that Cargo.lock has, which must be the same on both sides.
+//! Turns a WebAssembly binary into a JavaScript module, like `wasm-bindgen --target web`. `.ci/web` builds it with the
+//! wasm-bindgen version in Cargo.lock, because the tool's version must match the library's.
 //!
-//! Arguments: the program, the folder of the module and its name.
+//! Arguments: the binary, the output directory and the module's name.
 
 use std::env::args;
 use std::error::Error;

@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
-"""Which types and traits of other crates stand in our public APIs: only those that are listed in
-`.ci/public_types`, and each of those does.
+"""Checks that our public APIs expose exactly the third-party types and traits in `.ci/public_types`.
 
-It reads what rustdoc writes as JSON, one file a crate."""
+It reads rustdoc's JSON output, which has one file per crate."""
 
 import json
 import sys
@@ -27,13 +26,13 @@ def named(value, ids):
 
 
 def foreign(file):
-    """What a crate's public API names of others: the path, and where it is named."""
+    """The third-party paths in a crate's public API, each with the item that uses it."""
     with open(file) as text:
         crate = json.load(text)
     paths = crate["paths"]
     found = {}
     for item in crate["index"].values():
-        # What is of another crate, or written by the compiler, is not ours to name.
+        # Skip other crates' items and compiler-generated impls.
         of_compiler = item["inner"].get("impl", {})
         if item["crate_id"] != 0 or of_compiler.get("is_synthetic") or of_compiler.get("blanket_impl"):
             continue

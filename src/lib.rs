@@ -82,15 +82,7 @@
 //!
 //! # Cargo features
 //!
-//! | feature | adds |
-//! | --- | --- |
-//! | `json` | the codec `cache::Json` for shared caches |
-//! | `net` | `Network`: TCP connections on any runtime |
-//! | `serde` | [`settings`] from files, and the codec `cache::Postcard` for shared caches |
-//! | `tower` | the module `policy::tower`: policies as layers |
-//! | `tracing` | retries, breakers, restarts, alerts and more as events and spans in your logs |
-//!
-//! No feature is enabled by default, and none selects a runtime.
+//! No feature is enabled by default, and none selects a runtime. See the [list of features](guide::features).
 //!
 //! # Guarantees
 //!
@@ -124,7 +116,3 @@ pub use mtaio_core::{
 #[cfg(feature = "net")]
 #[doc(inline)]
 pub use mtaio_core::{Accept, DynListener, DynNetwork, DynStream, Network};
-
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

@@ -243,9 +243,10 @@ fn the_guide_links_to_other_pages_by_title() {
     }
 }
 
-/// The crates are not on crates.io, so a version alone would not resolve.
+/// Until the first release, a version alone would not resolve. `.ci/release prepare` then replaces all paths.
 #[test]
-fn every_install_line_names_the_folder_of_its_crate() {
+fn every_install_line_resolves() {
+    let is_released = read(&root().join("CHANGELOG.md")).contains("\n## [0.1.0]");
     let mut checked = 0;
     for page in markdown_files() {
         for line in read(&page).lines() {
@@ -256,14 +257,37 @@ fn every_install_line_names_the_folder_of_its_crate() {
                 continue;
             }
             let folder = line.split(['"', ' ']).find_map(|word| word.strip_prefix("../mtaio"));
-            let folder = folder.unwrap_or_else(|| panic!("{}: {line}", page.display()));
-            let manifest = read(&root().join(folder.trim_start_matches('/')).join("Cargo.toml"));
-            let is_that_crate = |name| manifest.contains(&format!("\nname = \"{name}\"\n"));
-            assert!(name.is_none_or(is_that_crate), "{}: {line}", page.display());
+            assert_eq!(folder.is_none(), is_released, "{}: {line}", page.display());
+            if let Some(folder) = folder {
+                let manifest =
+                    read(&root().join(folder.trim_start_matches('/')).join("Cargo.toml"));
+                let is_that_crate = |name| manifest.contains(&format!("\nname = \"{name}\"\n"));
+                assert!(name.is_none_or(is_that_crate), "{}: {line}", page.display());
+            }
             checked += 1;
         }
     }
     assert!(checked > 10, "found only {checked} lines");
+}
+
+/// Old names only exist so that existing programs compile. New users shouldn't find them.
+#[test]
+fn deprecated_items_are_hidden() {
+    let (mut checked, mut visible) = (0, Vec::new());
+    for source in sources() {
+        let lines: Vec<&str> = source.lines().map(str::trim).collect();
+        for at in (0..lines.len()).filter(|at| lines[*at].starts_with("#[deprecated")) {
+            let before = lines[..at].iter().rev().take_while(|line| line.starts_with("#["));
+            let length = lines[at..].iter().position(|line| line.starts_with("pub "));
+            let item = at + length.expect("a public item follows");
+            if !before.chain(&lines[at..item]).any(|line| *line == "#[doc(hidden)]") {
+                visible.push(lines[item].to_owned());
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 20, "checked only {checked}");
+    assert!(visible.is_empty(), "expected `#[doc(hidden)]` on: {visible:#?}");
 }
 
 #[test]

@@ -7,29 +7,8 @@
 //! mtaio-core = { path = "../mtaio/core", features = ["policy"] }
 //! ```
 //!
-//! | feature | module | also enables |
-//! | --- | --- | --- |
-//! | none | [`time`]: timeouts, deadlines, intervals, backoff | |
-//! | `cache` | `cache`: `TtlCache`, shared and layered caches | `event`, `limit`, `policy` |
-//! | `event` | `event`: event emitters and topics | `queue` |
-//! | `executor` | `executor`: task groups, cancellation | |
-//! | `keyed` | `keyed`: one component per key, such as a breaker per host | |
-//! | `lease` | `lease`: leader election, distributed locks, at-most-once work | `cache`, `monitor`, `supervisor` |
-//! | `limit` | `limit`: rate and concurrency limits | |
-//! | `monitor` | `monitor`: metrics, alerts, the live page | `event`, `executor`, `keyed`, `queue` |
-//! | `observable` | `observable`: values that can be watched | |
-//! | `pipeline` | `pipeline`: stages with parallelism, retries and dead letters | `executor`, `policy`, `stream` |
-//! | `policy` | `policy`: retry, circuit breaker, hedging, fallback | `keyed`, `limit`, `queue` |
-//! | `queue` | `queue`: bounded queues, latches | |
-//! | `scope` | `scope`: close resources in reverse order | |
-//! | `settings` | `settings`: service settings as plain data | `cache`, `limit`, `policy` |
-//! | `stream` | `stream`: windows, batches, parallel calls | `queue` |
-//! | `supervisor` | `supervisor`: background tasks that are restarted | `executor` |
-//! | `full` | all of them, and `Error` | |
-//! | `json`, `serde`, `tower`, `tracing` | as in `mtaio` | |
-//!
-//! With only `policy` enabled, a program compiles 13 additional crates, which takes 6 s on 2 cores. With every feature
-//! enabled, the build takes 16 s.
+//! Each module needs the feature of the same name, except for [`time`], which is always available.
+//! `mtaio::guide::features` lists them all.
 //!
 //! Features are additive, none is enabled by default, and none selects a runtime. A library takes the runtime as a
 //! parameter, `rt: &impl Runtime`; see `mtaio::guide::libraries` for an example. Its users supply one from
@@ -41,7 +20,7 @@
 //! use mtaio_core::policy::{BoxPolicy, Policy, PolicyError, Retry};
 //! use mtaio_core::{ConfigError, Runtime};
 //!
-//! /// A client that repeats what failed on the way. Its users choose the runtime.
+//! /// A client that retries failed requests. Its users choose the runtime.
 //! pub struct Client(BoxPolicy<u32, std::io::Error>);
 //!
 //! impl Client {

@@ -63,7 +63,8 @@ impl<T> JobQueueBuilder<T> {
 impl<T, C> JobQueueBuilder<T, C> {
     /// Sets how values are stored. Default: [`Json`], so that new fields can be added.
     ///
-    /// Results, steps and cursors are always JSON.
+    /// The codec only applies to the job's value. Results, steps and cursors are always plain JSON, and headers, progress
+    /// and error messages bypass it too. **A codec that encrypts protects none of them.**
     pub fn codec<D: Codec<T>>(self, codec: D) -> JobQueueBuilder<T, D> {
         let Self { name, settings, on_dead, value, .. } = self;
         JobQueueBuilder { name, codec, settings, on_dead, value }

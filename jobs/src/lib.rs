@@ -78,6 +78,11 @@ pub type State = JobState;
 #[doc = include_str!("../README.md")]
 struct Readme;
 
+// The workspace's README uses this crate, which `mtaio` doesn't depend on.
+#[cfg(all(doctest, feature = "file"))]
+#[doc = include_str!("../../README.md")]
+struct WorkspaceReadme;
+
 #[cfg(all(doctest, feature = "file"))]
 #[doc = include_str!("../../docs/jobs.md")]
 struct Guide;

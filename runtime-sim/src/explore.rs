@@ -81,6 +81,7 @@ impl Explore {
 
     /// An alias for [`schedule`](Self::schedule).
     #[deprecated(note = "renamed to `schedule`")]
+    #[doc(hidden)]
     pub const fn policy(self, schedule: Schedule) -> Self {
         self.schedule(schedule)
     }

@@ -1,9 +1,7 @@
 //! Bridges `mtaio`'s metrics into the metrics library that your application already uses, and so into its exporters.
 //!
-//! | feature | adds |
-//! | --- | --- |
-//! | `metrics` | `MetricsBridge`, into the facade of the [`metrics`](https://docs.rs/metrics) crate |
-//! | `opentelemetry` | `OpenTelemetryBridge`, into a meter of the [`opentelemetry`](https://docs.rs/opentelemetry) crate |
+//! `MetricsBridge` exports to the [`metrics`](https://docs.rs/metrics) facade, and `OpenTelemetryBridge` to an
+//! [`opentelemetry`](https://docs.rs/opentelemetry) meter. Each needs the Cargo feature that is named after its crate.
 //!
 //! Both take a [`Registry`](mtaio_core::monitor::Registry). Counters and gauges are read when they are needed, and
 //! histograms forward each value as it is recorded. A registry can have at most one bridge.

@@ -38,7 +38,7 @@ fn ours(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Side> {
 }
 
 /// With large batches, as its documentation recommends for many short jobs, and without the events that it stores by
-/// default. It locks running jobs by default: without that, two workers can run the same one.
+/// default. Its fetch is atomic with or without `lock_tasks`, whose script scans the backlog for each job.
 fn theirs(host: &TokioHost, server: &Arc<RedisServer>, has_locks: bool) -> Outcome<Side> {
     let connection = host.runtime.block_on(apalis_redis::connect(server.url()))?;
     let config = Config::default().queue(format!("theirs {has_locks}")).batch_size(100);

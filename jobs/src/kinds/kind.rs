@@ -67,6 +67,8 @@ pub trait JobKind: Serialize + DeserializeOwned + Send + Sync + 'static {
     }
 
     /// Returns how values are stored. Default: [`Json`].
+    ///
+    /// Steps and results [bypass the codec](JobQueueBuilder::codec), so one that encrypts doesn't protect them.
     fn codec() -> impl Codec<Self> + Clone {
         Json
     }

@@ -17,7 +17,8 @@ pub enum Priority {
 /// The caps and limits of [`Feature::Groups`](super::Feature::Groups). Jobs without a group form one more group, to which
 /// they apply as well.
 ///
-/// They are not stored: each call applies those of its [`QueueInfo`](super::QueueInfo), to the jobs of all instances.
+/// A call applies the limits in its own [`QueueInfo`](super::QueueInfo) to the jobs of all instances. A store may keep a
+/// copy for callers that have none, as PostgreSQL does for pushes from SQL.
 ///
 /// # Which job is taken next
 ///

@@ -68,7 +68,8 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 ///   when it is [requeued](Self::repeat).
 /// - **Fair**: when a job leaves its per-key queue, the next one goes behind the jobs that are already ready.
 /// - **Leases**: an attempt holds its job for [`QueueInfo::lease`] after the take or the last renewal, by the store's own
-///   monotonic clock. After that, the job can be taken again.
+///   clock. After that, the job can be taken again. The memory and file stores use the runtime's monotonic clock. Redis
+///   and PostgreSQL use the server's wall clock, so a jump of that clock shortens or extends leases.
 /// - **Fencing tokens grow**: each attempt gets a greater [`Started::fence`] than all earlier ones in the queue, even after
 ///   a crash or a failover that lost the latest takes.
 /// - **Bounded calls**: every method but [`wait`](Self::wait) returns within a few seconds, with an error if necessary.

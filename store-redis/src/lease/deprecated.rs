@@ -18,11 +18,13 @@ use crate::script::ScriptNode;
 
 /// A [`lease::Lease`] on a [`ScriptNode`].
 #[deprecated(note = "use `mtaio::lease::Lease`, with a `RedisNode` or `RedisLeases`")]
+#[doc(hidden)]
 #[derive(Clone)]
 pub struct Lease(lease::Lease);
 
 /// A [`lease::Once`] on a [`ScriptNode`].
 #[deprecated(note = "use `mtaio::lease::Once`, with a `RedisNode` or `RedisLeases`")]
+#[doc(hidden)]
 #[derive(Clone)]
 pub struct Once(lease::Once);
 
@@ -79,6 +81,7 @@ macro_rules! builder {
     ($built:ident, $builder:ident, $note:literal) => {
         #[doc = concat!("A builder for [`", stringify!($built), "`].")]
         #[deprecated(note = $note)]
+        #[doc(hidden)]
         #[must_use = "a builder does nothing until `build`"]
         pub struct $builder {
             store: RedisLeases,

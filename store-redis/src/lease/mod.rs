@@ -23,6 +23,7 @@ mod store;
 
 pub use mtaio_core::lease::{Claim, HeldLease, LeaseError, LeaseStats};
 
+#[doc(hidden)]
 #[expect(deprecated, reason = "existing programs use these paths")]
 pub use self::deprecated::{Lease, LeaseBuilder, Once, OnceBuilder};
 pub use self::store::RedisLeases;

@@ -100,6 +100,7 @@ impl Consumer {
     ///
     /// The same as for `retry`.
     #[deprecated(note = "renamed to `retry`")]
+    #[doc(hidden)]
     pub async fn repeat(&self, id: &str) -> Result<bool, StreamError> {
         self.retry(id).await
     }
@@ -114,6 +115,7 @@ impl Consumer {
     ///
     /// The same as for `retry_all`.
     #[deprecated(note = "renamed to `retry_all`")]
+    #[doc(hidden)]
     pub async fn repeat_all(&self) -> Result<usize, StreamError> {
         self.retry_all().await
     }
