@@ -240,7 +240,7 @@ mod tests {
 
     /// These messages come from Redis 7 and Valkey 8.
     #[test]
-    fn states_that_pass_are_retryable_and_mistakes_are_not() {
+    fn transient_states_are_retryable_and_mistakes_are_not() {
         let is_retryable =
             |text: &str| refusal(text.as_bytes()).into_node_error(None).is_retryable();
         for text in [

@@ -162,7 +162,7 @@ fn boxed_errors_convert_with_into_std() {
 
 #[test]
 #[expect(deprecated, reason = "the former names have to work")]
-fn former_names_do_what_the_new_ones_do() {
+fn deprecated_names_behave_like_the_new_ones() {
     Sim::run(0, |rt| async move {
         assert_eq!(format!("{:?}", Retry::new()), format!("{:?}", Retry::builder()));
         let policy = Policy::new(&rt).build().unwrap();
@@ -193,7 +193,7 @@ fn former_names_do_what_the_new_ones_do() {
 }
 
 #[test]
-fn a_question_mark_is_enough() {
+fn errors_convert_with_the_question_mark() {
     async fn day<R: Runtime>(rt: &R) -> Result<u32, Error> {
         let outcome = ResourceScope::new(rt)
             .run(async |_| {

@@ -21,7 +21,7 @@ fn cache(rt: &Sim) -> Arc<TtlCache<u32, u32, Sim>> {
 }
 
 #[test]
-fn a_load_goes_on_whoever_goes() {
+fn a_load_continues_whichever_caller_is_cancelled() {
     survives(|rt| async move {
         let (cache, census) = (cache(&rt), Census::default());
         let callers: Vec<_> = (0..5)
@@ -51,7 +51,7 @@ fn a_load_goes_on_whoever_goes() {
 }
 
 #[test]
-fn an_overtaken_load_does_not_get_in() {
+fn an_overtaken_load_is_not_cached() {
     survives(|rt| async move {
         let (cache, origin) = (cache(&rt), Arc::new(AtomicU32::new(1)));
         let readers: Vec<_> = (0..3)
@@ -101,7 +101,7 @@ fn an_overtaken_load_does_not_get_in() {
 }
 
 #[test]
-fn what_an_event_invalidates_does_not_come_back() {
+fn a_value_invalidated_by_an_event_does_not_return() {
     survives(|rt| async move {
         let (cache, origin) = (cache(&rt), Arc::new(AtomicU32::new(1)));
         let emitter = EventEmitter::new();
@@ -223,7 +223,7 @@ fn copies_that_write_by_leases_agree() {
 }
 
 #[test]
-fn a_leader_that_is_forgotten_is_superseded_whoever_goes() {
+fn a_leaked_leader_is_superseded_whichever_caller_is_cancelled() {
     survives(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10).load_patience(ms(20)).build_with_runtime(&rt);
         let cache = Arc::new(cache.expect("it makes sense"));
@@ -258,7 +258,7 @@ fn a_leader_that_is_forgotten_is_superseded_whoever_goes() {
 }
 
 #[test]
-fn one_refreshes_and_nobody_waits() {
+fn one_caller_refreshes_and_none_waits() {
     survives(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10)
             .default_ttl(ms(20))

@@ -84,7 +84,7 @@ fn a_concurrent_emit_is_dropped_anywhere() {
 }
 
 #[test]
-fn off_is_dropped_anywhere_and_no_call_begins_after_one_that_is_not() {
+fn off_is_cancel_safe_and_no_call_starts_after_it_returns() {
     survives(|rt| async move {
         let emitter = EventEmitter::new();
         let (calls, sleeping) = (Arc::new(AtomicUsize::new(0)), rt.clone());

@@ -193,7 +193,7 @@ fn a_shutdown_may_be_dropped_and_called_again() {
 }
 
 #[test]
-fn a_token_wakes_all_who_wait_and_only_when_it_is_cancelled() {
+fn a_token_wakes_all_waiters_and_only_when_it_is_cancelled() {
     survives(|rt| async move {
         let token = CancellationToken::new();
         let children = [token.child(), token.child(), token.clone()];

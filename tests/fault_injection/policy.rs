@@ -20,7 +20,7 @@ fn config() -> BreakerConfig {
 }
 
 #[test]
-fn probes_are_so_many_and_never_lost() {
+fn probes_are_bounded_and_never_lost() {
     survives(|rt| async move {
         let breaker = CircuitBreaker::with_runtime(&rt, config()).expect("good settings");
         for _ in 0..2 {
@@ -84,7 +84,7 @@ impl Heard {
 }
 
 #[test]
-fn it_closes_when_they_are_up_again() {
+fn a_breaker_closes_when_the_service_recovers() {
     survives(|rt| async move {
         let heard = Arc::new(Heard::default());
         let listener = Arc::clone(&heard);

@@ -40,7 +40,7 @@ fn children_end_with_the_task_that_holds_them() {
 }
 
 #[test]
-fn what_was_detached_goes_on_to_its_end() {
+fn a_detached_task_runs_to_completion() {
     survives(|rt| async move {
         let (begun, ended) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
         let worker = {
@@ -65,7 +65,7 @@ fn what_was_detached_goes_on_to_its_end() {
 }
 
 #[test]
-fn an_abort_answers_once_whatever_it_meets() {
+fn an_abort_returns_one_result_under_any_fault() {
     survives(|rt| async move {
         let census = Census::default();
         let (inner, alive) = (rt.clone(), census.enter());

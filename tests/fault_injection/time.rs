@@ -11,7 +11,7 @@ use mtaio_sim::Sim;
 use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
 
 #[test]
-fn a_timeout_knows_which_was_first() {
+fn a_timeout_reports_whichever_finished_first() {
     survives(|rt| async move {
         let census = Census::default();
         let workers: Vec<_> = (0..6_u64)
@@ -137,7 +137,7 @@ fn a_delaying_interval_leaves_a_period_after_a_late_tick() {
 /// Nested deadlines with random times around a wait: the wait ends at the earliest deadline, and the
 /// scope with that deadline reports it.
 #[test]
-fn scopes_in_each_other_end_at_the_earliest_deadline() {
+fn nested_scopes_end_at_the_earliest_deadline() {
     survives(|rt| async move {
         let begun = rt.now();
         let drawn = [(); 4].map(|()| ms(1 + rt.entropy() % 12));
@@ -200,7 +200,7 @@ fn a_deadline_is_inherited_down_to_grandchildren() {
 }
 
 #[test]
-fn a_group_leaves_nobody_behind() {
+fn a_group_leaks_no_task() {
     survives(|rt| async move {
         let census = Census::default();
         let worker = {

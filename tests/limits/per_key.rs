@@ -33,7 +33,7 @@ async fn sweep<R: Runtime, T>(rt: &R, parts: &PerKey<String, T>) -> usize {
     parts.len()
 }
 
-async fn a_key_keeps_its_part<R: Runtime>(rt: R) {
+async fn a_key_keeps_its_component<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 100);
     assert!(parts.is_empty());
     assert_eq!((*parts.get("ada"), *parts.get("bob"), *parts.get("ada")), (1, 2, 1));
@@ -43,7 +43,7 @@ async fn a_key_keeps_its_part<R: Runtime>(rt: R) {
     assert_eq!((all, parts.len()), (vec![1, 2], 2));
 }
 
-async fn idle_keys_leave_unless_they_are_in_use<R: Runtime>(rt: R) {
+async fn idle_keys_are_evicted_unless_they_are_in_use<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 100);
     let held = parts.get("held");
     parts.get("idle");
@@ -56,7 +56,7 @@ async fn idle_keys_leave_unless_they_are_in_use<R: Runtime>(rt: R) {
     assert_eq!(sweep(&rt, &parts).await, 1);
 }
 
-async fn keys_beyond_the_bound_share_a_part<R: Runtime>(rt: R) {
+async fn keys_beyond_the_limit_share_a_component<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 2);
     assert_eq!([*parts.get("a"), *parts.get("b"), *parts.get("c"), *parts.get("d")], [1, 2, 0, 0]);
     assert_eq!((parts.get("c").key(), parts.len()), (None, 2));
@@ -65,7 +65,7 @@ async fn keys_beyond_the_bound_share_a_part<R: Runtime>(rt: R) {
     assert_ne!(*parts.get("c"), 0, "idle keys have left");
 }
 
-async fn tasks_share_the_part_of_a_key<R: Runtime>(rt: R) {
+async fn tasks_share_the_component_of_a_key<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 100);
     let tasks = [0; 8].map(|_| {
         let parts = parts.clone();
@@ -87,7 +87,7 @@ fn per_key<R: Runtime, T: InUse + 'static>(
 }
 
 /// An open breaker, a held permit, a waiting caller or missing tokens keep an idle key's component alive.
-async fn parts_in_use_stay<R: Runtime>(rt: R) {
+async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
     const OPEN: BreakerConfig = BreakerConfig::new().window(1).open_for(LONG);
     let breakers = per_key(&rt, |rt| CircuitBreaker::new(rt, OPEN));
     let policies: PerKey<_, BoxPolicy<(), ()>> = per_key(&rt, |rt| {
@@ -123,16 +123,16 @@ async fn parts_in_use_stay<R: Runtime>(rt: R) {
 }
 
 on_every_runtime!(seeds = 10;
-    a_key_keeps_its_part,
-    idle_keys_leave_unless_they_are_in_use,
-    keys_beyond_the_bound_share_a_part,
-    tasks_share_the_part_of_a_key,
-    parts_in_use_stay,
+    a_key_keeps_its_component,
+    idle_keys_are_evicted_unless_they_are_in_use,
+    keys_beyond_the_limit_share_a_component,
+    tasks_share_the_component_of_a_key,
+    components_in_use_are_not_evicted,
 );
 
 /// A host that is down and no longer called is eventually forgotten.
 #[test]
-fn an_open_breaker_leaves_when_it_would_admit_a_probe() {
+fn an_open_breaker_is_evicted_once_it_would_admit_a_probe() {
     Sim::run(0, |rt| async move {
         let config = BreakerConfig::new().window(1).open_for(Duration::from_secs(60));
         let breakers = per_key(&rt, move |rt| CircuitBreaker::new(rt, config));
@@ -146,7 +146,7 @@ fn an_open_breaker_leaves_when_it_would_admit_a_probe() {
 
 /// Otherwise an idle client would get a full bucket again. A limiter that all keys share keeps none of them.
 #[test]
-fn a_policy_stays_while_tokens_of_its_own_are_missing() {
+fn a_policy_is_not_evicted_until_its_own_bucket_is_full() {
     Sim::run(0, |rt| async move {
         let own = per_key(&rt, |rt| {
             let rate = RateLimiter::new(rt, Rate::per_day(1)?, 1)?;
@@ -163,7 +163,7 @@ fn a_policy_stays_while_tokens_of_its_own_are_missing() {
 }
 
 #[test]
-fn a_part_that_cannot_be_made_is_the_shared_one() {
+fn a_failed_constructor_falls_back_to_the_shared_component() {
     Sim::run(0, |rt| async move {
         let limits = PerKey::<u32, _>::builder(&rt)
             .build(|rt, limit| ConcurrencyLimiter::new(rt, limit.copied().unwrap_or(7)))

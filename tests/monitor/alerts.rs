@@ -318,7 +318,7 @@ fn alerts(readings: &str, for_at_least: u32, keep_for: u32) -> String {
 }
 
 #[test]
-fn a_rule_without_times_fires_and_resolves_at_once() {
+fn a_rule_without_durations_fires_and_resolves_immediately() {
     assert_eq!(alerts("..##..#.#", 0, 0), "..F#R.FRF");
 }
 
@@ -379,7 +379,7 @@ fn an_alert_has_the_labels_and_the_last_value_of_its_series() {
 
 /// A clock that goes backwards is treated as standing still.
 #[test]
-fn a_clock_that_leaps_counts() {
+fn a_clock_jump_counts_as_elapsed_time() {
     by_hand(async |rt| {
         let registry = Registry::new();
         let level = registry.gauge("level", "A level.").unwrap();

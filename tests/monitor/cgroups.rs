@@ -25,7 +25,7 @@ fn memory(system: &System) -> (u64, u64) {
 }
 
 #[test]
-fn without_limits_all_is_of_the_machine() {
+fn without_limits_the_machines_totals_apply() {
     let fixture = machine("cgroup-none");
     let whole = Cpu { busy: SECOND * 100, idle: SECOND * 300, cores: 4 };
     let no_limits = |fixture: &Fixture| {

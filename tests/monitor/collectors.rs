@@ -110,7 +110,7 @@ fn later_invalid_metrics_are_left_out_and_counted() {
 }
 
 #[test]
-fn a_panic_affects_only_the_own_collector() {
+fn a_panic_affects_only_its_own_collector() {
     let registry = Registry::new();
     let is_bad = Arc::new(AtomicBool::new(false));
     let collector = {
@@ -197,7 +197,7 @@ fn a_panic_in_a_destructor_is_contained() {
 }
 
 #[test]
-fn the_name_label_distinguishes_parts_of_one_type() {
+fn the_name_label_distinguishes_components_of_one_type() {
     Sim::run(0, |rt| async move {
         let registry = Registry::new();
         let cache = || Arc::new(TtlCache::<u32, u32>::new(&rt, 10).expect("not zero"));
@@ -272,7 +272,7 @@ fn registering_calls_no_other_collector() {
 }
 
 #[test]
-fn a_name_is_free_again_when_its_part_is_gone() {
+fn a_name_is_free_again_when_its_component_is_dropped() {
     let registry = Registry::new();
     for _ in 0..3 {
         let part = Arc::new(Registry::new());
@@ -297,7 +297,7 @@ fn registering_costs_the_same_however_many_there_are() {
 /// A program that watches one component per peer: they share a name's series limit, even with components
 /// that are gone, and a flood of them takes linear time.
 #[test]
-fn collectors_share_the_room_of_a_name() {
+fn collectors_share_the_series_limit_of_a_name() {
     const ROOM: usize = 100;
     let registry = Registry::with_max_series(ROOM).expect("more than zero");
     let calls = Arc::new(AtomicUsize::new(0));
@@ -327,7 +327,7 @@ fn collectors_share_the_room_of_a_name() {
 }
 
 #[test]
-fn few_collectors_with_many_series_leave_their_room_when_they_are_gone() {
+fn dropped_collectors_free_their_share_of_the_series_limit() {
     let registry = Registry::with_max_series(100).expect("more than zero");
     for part in 0..9 {
         let alive = Arc::new(());

@@ -110,7 +110,7 @@ async fn readings_are_taken_until_stop<R: Runtime>(rt: R) {
 on_every_runtime!(seeds = 20; readings_are_taken_until_stop);
 
 #[test]
-fn readings_begin_at_once_and_follow_the_interval() {
+fn readings_start_immediately_and_follow_the_interval() {
     sim(|rt| async move {
         let monitor = monitor(&rt, &Registry::new()).system(counting(&Arc::default()));
         let monitor = monitor.build().unwrap();

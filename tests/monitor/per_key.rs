@@ -30,7 +30,7 @@ fn in_use(registry: &Registry, key: Option<&str>) -> Option<f64> {
     metrics.get("mtaio_concurrency_limit_in_use", &labels).map(|value| value.as_f64())
 }
 
-async fn the_metrics_of_each_key_come_and_go_with_its_part<R: Runtime>(rt: R) {
+async fn the_metrics_of_each_key_come_and_go_with_its_component<R: Runtime>(rt: R) {
     const HOSTILE: &str = "a\"} 1\nevil_total{x=\"\\";
     let registry = Registry::new();
     let limiters = limiters(&rt, 2);
@@ -60,7 +60,7 @@ async fn the_metrics_of_each_key_come_and_go_with_its_part<R: Runtime>(rt: R) {
     assert_eq!(registry.render(), "", "the registry keeps no part alive");
 }
 
-on_every_runtime!(seeds = 10; the_metrics_of_each_key_come_and_go_with_its_part);
+on_every_runtime!(seeds = 10; the_metrics_of_each_key_come_and_go_with_its_component);
 
 #[test]
 fn a_flood_of_keys_displaces_no_metrics() {
@@ -126,7 +126,7 @@ fn a_key_whose_breaker_opens_is_shown_though_there_is_no_room_for_all() {
 
 /// A component's `stats()` is only called if it is shown.
 #[test]
-fn a_report_costs_as_much_as_it_shows() {
+fn a_report_costs_time_proportional_to_its_size() {
     Sim::run(0, async |rt| {
         let registry = Registry::with_max_series(100).unwrap();
         let limiters = limiters(&rt, 100_000);

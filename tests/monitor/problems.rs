@@ -68,7 +68,7 @@ fn a_state_is_listed_as_long_as_it_is_reported() {
 }
 
 #[test]
-fn the_beginning_of_an_old_problem_is_unknown_unless_the_part_or_a_monitor_knows_it() {
+fn the_start_of_an_old_problem_is_unknown_unless_the_component_or_a_monitor_knows_it() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let monitor = Monitor::builder(&rt).registry(&registry).without_system().build().unwrap();
@@ -309,7 +309,7 @@ fn supervised_tasks_are_listed_while_they_are_down_or_restarted() {
 }
 
 #[test]
-fn a_task_that_was_given_up_stays_listed() {
+fn a_task_that_is_no_longer_restarted_stays_listed() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let page = Page::new(&rt, "shop", &registry);

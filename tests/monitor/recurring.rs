@@ -47,7 +47,7 @@ async fn an_alert_repeats_while_there_are_too_many_errors<R: Runtime>(rt: R) {
 on_every_runtime!(seeds = 20; an_alert_repeats_while_there_are_too_many_errors);
 
 #[test]
-fn an_alert_comes_each_minute_also_if_readings_are_a_moment_late() {
+fn an_alert_repeats_each_minute_even_if_readings_are_slightly_late() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let errors = registry.gauge("errors", "Errors.").unwrap();
@@ -96,7 +96,7 @@ fn a_rule_repeats_at_most_with_each_reading() {
 }
 
 #[test]
-fn a_name_does_not_turn_the_words_behind_it() {
+fn bidi_characters_in_a_name_do_not_affect_the_following_text() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let hosts = registry.gauges("errors", "Errors.", ["host"]).unwrap();

@@ -64,7 +64,7 @@ fn shows_owned<S: Stats>(
 }
 
 #[test]
-fn of_a_cache() {
+fn cache_metrics() {
     Sim::run(0, |rt| async move {
         let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 2).expect("not zero"));
         for key in 0..5 {
@@ -99,7 +99,7 @@ fn of_a_cache() {
 }
 
 #[test]
-fn of_limiters() {
+fn limiter_metrics() {
     Sim::run(0, |rt| async move {
         let rate = Rate::per_second(10).expect("not zero");
         let limiter = RateLimiter::new(&rt, rate, 5).expect("not zero");
@@ -170,7 +170,7 @@ fn of_limiters() {
 }
 
 #[test]
-fn of_policies() {
+fn policy_metrics() {
     Sim::run(0, |rt| async move {
         let counts = PolicyCounts::new();
         let budget = RetryBudget::builder(0.5).build().expect("a ratio");
@@ -255,7 +255,7 @@ impl Event for Ping {
 }
 
 #[test]
-fn of_events() {
+fn event_metrics() {
     Sim::run(0, |rt| async move {
         let _ = &rt;
         let emitter = EventEmitter::new();
@@ -304,7 +304,7 @@ fn of_events() {
 }
 
 #[test]
-fn of_tasks_and_queues() {
+fn task_and_queue_metrics() {
     Sim::run(0, |rt| async move {
         let executor = TaskExecutor::new(&rt);
         executor.run(async {}).await.expect("it ends");
@@ -362,7 +362,7 @@ fn of_tasks_and_queues() {
 }
 
 #[test]
-fn of_the_runs_of_a_pipeline() {
+fn pipeline_metrics() {
     Sim::run(0, |rt| async move {
         let totals = RunTotals::new();
         let numbers = pipeline::<String>()
@@ -407,7 +407,7 @@ fn of_the_runs_of_a_pipeline() {
 
 /// The counters are in the order of the two enums.
 #[test]
-fn of_each_reason_to_give_up_and_each_end_of_a_run() {
+fn metrics_for_each_failure_reason_and_run_outcome() {
     Sim::run(0, |rt| async move {
         let reasons = [
             (GaveUp::Stopped, "stopped"),

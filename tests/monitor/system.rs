@@ -183,7 +183,7 @@ fn a_script_replaces_the_system_and_becomes_metrics() {
 }
 
 #[test]
-fn no_usage_without_progress_of_processor_time() {
+fn no_usage_is_reported_until_cpu_time_advances() {
     Sim::run(0, |rt| async move {
         let mut busy = [10, 5, 5].into_iter();
         let source = move || {

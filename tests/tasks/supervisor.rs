@@ -22,14 +22,14 @@ on_every_runtime!(
     seeds = 50;
     a_task_that_ends_is_restarted,
     a_task_that_fails_too_often_stops_the_service,
-    a_task_without_restarts_stops_the_service_at_once,
+    a_task_without_restarts_stops_the_service_immediately,
     a_stop_is_not_a_failure,
     a_task_that_was_handed_over_before_the_stop_is_started,
     a_scope_stops_its_tasks_before_it_closes_what_they_use,
-    a_scope_reports_a_task_that_was_given_up,
+    a_scope_reports_a_task_that_ran_out_of_restarts,
     a_task_that_does_not_stop_is_cancelled,
-    panics_of_destructors_and_hooks_cost_nothing,
-    a_panic_during_a_restart_is_one_more_end,
+    panics_of_destructors_and_hooks_are_contained,
+    a_panic_during_a_restart_counts_as_another_failure,
     the_deadline_of_the_caller_ends_no_task,
     shutdown_can_be_dropped_at_any_await,
     a_service_can_be_dropped_at_any_poll,
@@ -112,7 +112,7 @@ async fn a_task_that_fails_too_often_stops_the_service<R: Runtime>(rt: R) {
     tasks.shutdown(LONG).await.expect("the error is returned once");
 }
 
-async fn a_task_without_restarts_stops_the_service_at_once<R: Runtime>(rt: R) {
+async fn a_task_without_restarts_stops_the_service_immediately<R: Runtime>(rt: R) {
     for fails in [true, false] {
         let stop = CancellationToken::new();
         let tasks = Supervisor::new(&rt, &stop).restart(QUICK).unwrap();
@@ -242,7 +242,7 @@ async fn a_scope_stops_its_tasks_before_it_closes_what_they_use<R: Runtime>(rt: 
     assert_eq!(*log.lock().unwrap(), ["worker stopped", "database closed"]);
 }
 
-async fn a_scope_reports_a_task_that_was_given_up<R: Runtime>(rt: R) {
+async fn a_scope_reports_a_task_that_ran_out_of_restarts<R: Runtime>(rt: R) {
     let stop = CancellationToken::new();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let tasks = Supervisor::new(&rt, &stop);
@@ -291,7 +291,7 @@ async fn the_report_names_the_tasks_that_were_cut_off<R: Runtime>(rt: R) {
     assert!(tasks.shutdown(ms(5)).report().await.cut_off.is_empty(), "each is named once");
 }
 
-async fn panics_of_destructors_and_hooks_cost_nothing<R: Runtime>(rt: R) {
+async fn panics_of_destructors_and_hooks_are_contained<R: Runtime>(rt: R) {
     let (stop, reached) = (CancellationToken::new(), CancellationToken::new());
     let starts = Arc::new(AtomicUsize::new(0));
     let tasks = Supervisor::new(&rt, &stop).restart(QUICK).unwrap();
@@ -310,7 +310,7 @@ async fn panics_of_destructors_and_hooks_cost_nothing<R: Runtime>(rt: R) {
     tasks.shutdown(ms(1)).await.unwrap();
 }
 
-async fn a_panic_during_a_restart_is_one_more_end<R: Runtime>(rt: R) {
+async fn a_panic_during_a_restart_counts_as_another_failure<R: Runtime>(rt: R) {
     let (stop, reached) = (CancellationToken::new(), CancellationToken::new());
     let tasks = Supervisor::new(&rt, &stop).restart(QUICK).unwrap();
     let (mut starts, last) = (0, reached.clone());
@@ -416,7 +416,7 @@ fn a_service_that_is_dropped_at_any_await_leaves_no_task() {
 }
 
 #[test]
-fn pauses_grow_and_begin_anew_after_a_healthy_time() {
+fn the_backoff_grows_and_resets_after_a_healthy_period() {
     Sim::run(0, |rt| async move {
         let stop = CancellationToken::new();
         let backoff = Backoff::exponential(Duration::from_secs(1));
@@ -439,7 +439,7 @@ fn pauses_grow_and_begin_anew_after_a_healthy_time() {
 }
 
 #[test]
-fn a_good_run_of_a_job_shortens_the_next_pause() {
+fn a_successful_run_shortens_the_next_backoff() {
     Sim::run(0, |rt| async move {
         let restart = Restart::new().backoff(Backoff::exponential(Duration::from_secs(1)));
         let (pauses, runs) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicUsize::new(0)));

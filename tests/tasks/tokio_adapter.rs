@@ -26,7 +26,7 @@ fn real_now() -> std::time::Instant {
 }
 
 #[test]
-fn there_is_no_current_runtime_outside_of_tokio() {
+fn there_is_no_current_runtime_outside_tokio() {
     let refused = Tokio::current().expect_err("no runtime is entered here");
     assert_eq!(refused, InvalidRuntime::NoContext);
     assert!(refused.to_string().contains("no tokio runtime in this context"), "{refused}");
@@ -50,8 +50,8 @@ fn a_runtime_without_timers_is_refused() {
 }
 
 #[test]
-fn handles_work_inside_of_another_runtime() {
-    watched("handles_work_inside_of_another_runtime", || {
+fn handles_work_inside_another_runtime() {
+    watched("handles_work_inside_another_runtime", || {
         let ours = Builder::new_multi_thread().worker_threads(1).enable_time().build();
         let ours = ours.expect("the system has threads");
         let rt = Tokio::new(ours.handle().clone()).expect("it has timers");
@@ -134,7 +134,7 @@ async fn a_resumed_clock_runs_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_foreign_thread_sees_the_paused_clock() {
+async fn a_non_tokio_thread_sees_the_paused_clock() {
     let rt = Tokio::current().expect("it runs on tokio");
     let read_elsewhere = || {
         let rt = rt.clone();
@@ -256,8 +256,8 @@ fn a_sleep_fires_beside_a_channel_that_is_always_ready() {
 }
 
 #[test]
-fn a_loop_of_sleeps_lets_others_run() {
-    watched("a_loop_of_sleeps_lets_others_run", || {
+fn a_loop_of_sleeps_yields() {
+    watched("a_loop_of_sleeps_yields", || {
         let runtime = Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("it needs little");
         let rt = Tokio::new(runtime.handle().clone()).expect("it has timers");

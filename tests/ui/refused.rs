@@ -17,7 +17,7 @@ use trybuild::TestCases;
 const WRITTEN_WITH: &str = "1.95.";
 
 #[test]
-fn what_is_wrong_is_refused_in_good_words() {
+fn invalid_code_gets_a_clear_compiler_error() {
     let cases = cases();
     assert!(cases.len() >= 5, "found only {cases:?}");
     if compiler().starts_with(WRITTEN_WITH) {

@@ -25,7 +25,7 @@ fn a_chunk_that_is_not_read_ends_the_run() {
 }
 
 #[test]
-fn what_is_known_is_not_asked_again_nor_that_there_is_nothing_to_know() {
+fn hits_and_known_misses_are_not_looked_up_again() {
     Sim::run(0, |rt| async move {
         let lookups = Lookups::new(&rt, tables(), Faults::new(0.0, 0)).unwrap();
         for _ in 0..2 {
@@ -40,7 +40,7 @@ fn what_is_known_is_not_asked_again_nor_that_there_is_nothing_to_know() {
 
 /// The progress bar is redrawn repeatedly, and makes room for permanent messages.
 #[test]
-fn a_terminal_sees_how_far_it_is() {
+fn a_terminal_shows_a_progress_bar() {
     let row = Malformed {
         path: "flights.csv".into(),
         line: 2,

@@ -87,7 +87,7 @@ fn the_crawler_reads_each_page_once() {
 }
 
 #[test]
-fn a_page_that_stops_midway_is_given_up() {
+fn a_page_that_stalls_midway_is_abandoned() {
     mtaio_sim::Sim::run(0, |rt| async move {
         let http = service_fn(async |_: Request<Bytes>| {
             let rest = smol::stream::pending::<Result<Frame<Bytes>, Infallible>>();

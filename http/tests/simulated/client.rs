@@ -120,7 +120,7 @@ fn a_post_is_never_sent_twice() {
 }
 
 #[test]
-fn a_slow_request_is_hedged_if_it_may_be_repeated() {
+fn a_slow_request_is_hedged_if_it_is_idempotent() {
     expect(hedged, &get(), &[Hangs], "200", 2);
     expect(hedged, &keyed("", Some(true)), &[Hangs], "200", 2);
     expect(hedged, &get(), &[Hangs, 503.into()], "200", 3);
@@ -128,7 +128,7 @@ fn a_slow_request_is_hedged_if_it_may_be_repeated() {
 
 /// Of two `DELETE`s at a time, one would get 404.
 #[test]
-fn a_write_is_repeated_after_a_timeout_and_never_hedged() {
+fn a_write_is_retried_after_a_timeout_and_never_hedged() {
     let delete = request(Method::DELETE, "http://a.test/");
     for (request, is_hedged) in [
         (get(), true),
@@ -252,7 +252,7 @@ fn an_error_does_not_print_its_source() {
 }
 
 #[test]
-fn the_pause_is_what_the_server_asks_for() {
+fn the_backoff_follows_retry_after() {
     Sim::run(0, |rt| async move {
         let pause = async |reply: Reply| {
             let (server, begun) = (Server::new(&rt, &[reply]), rt.now());
@@ -299,7 +299,7 @@ fn the_pause_is_what_the_server_asks_for() {
 
 /// `mtaio-jobs` boxes the errors of its workers.
 #[test]
-fn a_failure_in_a_box_keeps_its_pause() {
+fn a_boxed_failure_keeps_its_retry_after() {
     Sim::run(0, |rt| async move {
         let http = service_fn(async |_: Request<Body>| {
             let busy = Response::builder().status(429).header("retry-after", "20");
@@ -316,7 +316,7 @@ fn a_failure_in_a_box_keeps_its_pause() {
 
 /// With a pause of zero, a retry without a limit would flood the server.
 #[test]
-fn a_pause_that_is_over_is_none() {
+fn a_retry_after_in_the_past_is_ignored() {
     Sim::run(0, |rt| async move {
         let asked = |value: &str| {
             let response = Response::builder().header("retry-after", value).body(()).unwrap();

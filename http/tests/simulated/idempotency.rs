@@ -115,7 +115,7 @@ fn layer(rt: &Sim) -> IdempotencyLayer {
 }
 
 #[test]
-fn a_repeat_gets_the_first_answer() {
+fn a_duplicate_gets_the_first_response() {
     Sim::run(0, |rt| async move {
         let orders = Orders::new(&rt);
         let service = orders.under(&layer(&rt));
@@ -194,7 +194,7 @@ fn a_key_is_text_of_up_to_255_characters() {
 
 /// The lease is renewed while the handler runs, also if that takes many times as long.
 #[test]
-fn a_repeat_is_rejected_while_the_first_request_runs() {
+fn a_duplicate_is_rejected_while_the_first_request_runs() {
     Sim::run(0, |rt| async move {
         let orders = Orders::new(&rt);
         let service = orders.under(&layer(&rt));

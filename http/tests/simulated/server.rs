@@ -88,7 +88,7 @@ fn a_limit_counts_by_any_part_of_a_request() {
 }
 
 #[test]
-fn the_policy_of_a_limit_tells_its_rate() {
+fn the_policy_header_reports_the_rate() {
     for (rate, burst, policy) in [
         ("1000/s", 5, "q=1000;w=1"),
         ("10/s", 20, "q=20;w=2"),
@@ -296,7 +296,7 @@ fn each_request_is_counted_once_and_gives_its_permits_back() {
 }
 
 #[test]
-fn metrics_have_the_names_of_opentelemetry_at_choice() {
+fn metrics_can_use_opentelemetry_names() {
     Sim::run(0, |rt| async move {
         let registry = Registry::new();
         let metrics = MetricsLayer::opentelemetry(&rt, &registry, |_| "/users/{id}").unwrap();

@@ -10,7 +10,7 @@ use mtaio_runtime::Runtime;
 use crate::common::on_every_runtime;
 use crate::stores::{Notes, builder, push, queues, run_calls, stores};
 
-async fn a_failed_job_is_repeated_and_given_up<R: Runtime>(rt: R) {
+async fn a_failed_job_is_retried_and_then_dead<R: Runtime>(rt: R) {
     for store in stores() {
         let queue = builder("tests").max_attempts(3).build(&rt, store).unwrap();
         queue.push(&"bad".to_owned()).id("a").await.unwrap();
@@ -72,7 +72,7 @@ async fn an_error_can_ask_for_a_pause<R: Runtime>(rt: R) {
     }
 }
 
-async fn dead_jobs_are_listed_repeated_and_removed<R: Runtime>(rt: R) {
+async fn dead_jobs_are_listed_retried_and_removed<R: Runtime>(rt: R) {
     for store in stores() {
         let queue = builder("tests").max_attempts(1).build(&rt, store).unwrap();
         let die = async |ids: std::ops::Range<u32>| {
@@ -159,10 +159,10 @@ async fn a_job_can_be_removed_before_it_runs<R: Runtime>(rt: R) {
 }
 
 on_every_runtime!(seeds = 20;
-    a_failed_job_is_repeated_and_given_up,
+    a_failed_job_is_retried_and_then_dead,
     an_error_can_end_the_attempts,
     an_error_can_ask_for_a_pause,
-    dead_jobs_are_listed_repeated_and_removed,
+    dead_jobs_are_listed_retried_and_removed,
     a_job_that_cannot_be_decoded_is_kept,
     a_job_can_be_removed_before_it_runs,
 );

@@ -68,7 +68,7 @@ fn work_that_outlives_its_lease_in_one_poll_is_finished() {
 }
 
 #[test]
-fn a_start_that_loses_its_lease_is_an_attempt() {
+fn losing_a_lease_uses_up_an_attempt() {
     in_one_thread(async |_rt, queue| {
         let (_job, receipt) = queue.take().await.unwrap().unwrap();
         #[expect(clippy::disallowed_methods, reason = "it blocks its thread on purpose")]

@@ -78,7 +78,7 @@ async fn a_stop_gives_jobs_back<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_failed_batch_repeats_its_jobs<R: Runtime>(rt: R) {
+async fn a_failed_batch_retries_its_jobs<R: Runtime>(rt: R) {
     for queue in queues(&rt) {
         push(&queue, &["a", "b", "c"]).await;
         let (stop, notes) = (CancellationToken::new(), Notes::default());
@@ -133,5 +133,5 @@ on_every_runtime!(seeds = 10;
     a_stage_can_ask_for_a_pause,
     each_job_ends_as_its_item,
     a_stop_gives_jobs_back,
-    a_failed_batch_repeats_its_jobs,
+    a_failed_batch_retries_its_jobs,
 );

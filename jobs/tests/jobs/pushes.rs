@@ -100,7 +100,7 @@ async fn queues_in_a_store_are_separate<R: Runtime>(rt: R) {
     }
 }
 
-async fn what_json_cannot_store_is_refused<R: Runtime>(rt: R) {
+async fn values_that_json_cannot_store_are_rejected<R: Runtime>(rt: R) {
     for store in stores() {
         let queue = JobQueue::<f64>::builder("numbers").build(&rt, store).unwrap();
         assert!(matches!(queue.push(&f64::NAN).await, Err(PushError::Encode(_))));
@@ -114,5 +114,5 @@ on_every_runtime!(seeds = 20;
     a_delayed_job_waits,
     bad_pushes_are_refused,
     queues_in_a_store_are_separate,
-    what_json_cannot_store_is_refused,
+    values_that_json_cannot_store_are_rejected,
 );

@@ -47,7 +47,7 @@ async fn a_new_job_wakes_an_idle_worker<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_stop_finishes_what_runs<R: Runtime>(rt: R) {
+async fn a_stop_finishes_running_jobs<R: Runtime>(rt: R) {
     for queue in queues(&rt) {
         push(&queue, &["a", "b", "c"]).await;
         let stop = CancellationToken::new();
@@ -64,7 +64,7 @@ async fn a_stop_finishes_what_runs<R: Runtime>(rt: R) {
     }
 }
 
-async fn what_does_not_end_in_time_is_given_back<R: Runtime>(rt: R) {
+async fn jobs_that_outlast_the_drain_are_requeued<R: Runtime>(rt: R) {
     for queue in queues(&rt) {
         push(&queue, &["slow"]).await;
         let stop = CancellationToken::new();
@@ -189,8 +189,8 @@ async fn an_error_can_ask_for_a_pause<R: Runtime>(rt: R) {
 on_every_runtime!(seeds = 20;
     jobs_are_taken_when_a_worker_is_free,
     a_new_job_wakes_an_idle_worker,
-    a_stop_finishes_what_runs,
-    what_does_not_end_in_time_is_given_back,
+    a_stop_finishes_running_jobs,
+    jobs_that_outlast_the_drain_are_requeued,
     a_dropped_run_gives_its_jobs_back,
     a_panic_of_a_decoder_or_an_error_is_a_failed_attempt,
     an_error_can_ask_for_a_pause,

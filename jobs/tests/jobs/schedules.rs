@@ -126,7 +126,7 @@ fn no_job_is_missing_while_an_instance_runs() {
 }
 
 #[test]
-fn what_an_outage_missed_runs_once_or_is_skipped() {
+fn runs_missed_in_an_outage_run_once_or_are_skipped() {
     Sim::run(0, |rt| async move {
         for (skip_after, expected) in [(None, vec!["01-01T01:40"]), (Some(MINUTE), vec![])] {
             let clock = Clock::new(&rt, day(0, 60));
@@ -192,7 +192,7 @@ fn a_full_queue_and_a_store_out_of_reach_delay_the_job() {
 }
 
 #[test]
-fn a_clock_that_was_wrong_repeats_nothing_and_stops_nothing() {
+fn a_corrected_clock_neither_repeats_nor_stops_runs() {
     Sim::run(0, |rt| async move {
         let clock = Clock::new(&rt, day(10, 43_000));
         let queue = queue(&clock, &MemoryStore::new());
@@ -282,7 +282,7 @@ fn days_on_which_the_clock_jumps() {
 
 /// The previous and the next due time are computed differently, and must agree.
 #[test]
-fn what_runs_is_what_was_next() {
+fn runs_match_the_predicted_times() {
     // The day before the clock jumps, at night or at midnight.
     const JUMPS: [(&str, u64); 8] = [
         ("Europe/Berlin", 87),

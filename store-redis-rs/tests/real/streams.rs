@@ -32,8 +32,8 @@ fn instances_share_a_stream_in_a_cluster() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn dead_letters_get_further_attempts_in_a_cluster() {
-    watched("dead_letters_get_further_attempts_in_a_cluster", || {
+fn dead_letters_can_be_retried_in_a_cluster() {
+    watched("dead_letters_can_be_retried_in_a_cluster", || {
         let cluster = Cluster::start(3);
         on_tokio(async |on| {
             let [node, _] = clients(&cluster).await;

@@ -13,9 +13,9 @@ use crate::common::hosts::{On, PATIENCE, connect_by_smol, connect_by_tokio, on_t
 use crate::common::ms;
 use crate::common::server::Server;
 
-on_tokio_and_smol!(a_loop_of_refused_calls_can_be_given_up);
+on_tokio_and_smol!(a_loop_of_rejected_calls_can_time_out);
 
-async fn a_loop_of_refused_calls_can_be_given_up(on: On) {
+async fn a_loop_of_rejected_calls_can_time_out(on: On) {
     let mut server = Server::start();
     let builder = RedisNode::builder(server.endpoint());
     let node = on.build(builder.backoff(Backoff::constant(Duration::from_secs(1_000))));

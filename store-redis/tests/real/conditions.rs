@@ -8,7 +8,12 @@ use mtaio_redis::RedisNode;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
 use crate::common::server::Server;
 
-on_tokio_and_smol!(other_types_are_kept, times_to_live, sizes, those_who_may_not_run_scripts,);
+on_tokio_and_smol!(
+    other_types_are_kept,
+    times_to_live,
+    sizes,
+    clients_without_permission_for_scripts,
+);
 
 async fn held(node: &RedisNode) -> Option<Vec<u8>> {
     node.get(b"key").await.expect("an answer")
@@ -77,7 +82,7 @@ async fn sizes(on: On) {
     assert_eq!(small.stats().connections, 1);
 }
 
-async fn those_who_may_not_run_scripts(on: On) {
+async fn clients_without_permission_for_scripts(on: On) {
     let server = Server::start();
     server.say("ACL SETUSER plain on >pw ~app:* &* +@all -@scripting");
     server.say("ACL SETUSER reader on >pw ~app:* &* +@all -set");

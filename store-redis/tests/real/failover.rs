@@ -14,7 +14,7 @@ use crate::common::server::Server;
 on_tokio_and_smol!(
     writes_go_on_at_the_new_primary,
     a_process_that_only_reads_follows_the_primary,
-    a_replica_whose_primary_is_gone_is_left,
+    a_replica_without_a_primary_is_abandoned,
 );
 
 fn make_replica(replica: &Server, primary: &Server) {
@@ -83,7 +83,7 @@ async fn a_process_that_only_reads_follows_the_primary(on: On) {
     assert_ne!(new.say("INFO commandstats"), reads);
 }
 
-async fn a_replica_whose_primary_is_gone_is_left(on: On) {
+async fn a_replica_without_a_primary_is_abandoned(on: On) {
     let (mut old, replica, new) = (start(), start(), start());
     make_replica(&replica, &old);
     on.until("no replication", async || replica.say("GET ada") == "$-1").await;

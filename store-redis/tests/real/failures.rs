@@ -16,7 +16,7 @@ on_tokio_and_smol!(
     a_server_is_killed_and_comes_back,
     a_full_server,
     wrong_passwords,
-    one_who_may_not_kill_clients,
+    a_user_without_permission_to_kill_clients,
     too_many_clients,
 );
 
@@ -93,7 +93,7 @@ async fn wrong_passwords(on: On) {
     right.ping().await.expect("it is let in");
 }
 
-async fn one_who_may_not_kill_clients(on: On) {
+async fn a_user_without_permission_to_kill_clients(on: On) {
     let server = Server::start();
     server.say("ACL SETUSER app on >pw ~* &* +@all -client|kill");
     let endpoint = server.endpoint().with_login("app", "pw");
@@ -121,16 +121,16 @@ fn listen(each: fn(std::net::TcpStream)) -> Endpoint {
 }
 
 #[test]
-fn servers_that_are_none_on_tokio() {
-    watched("servers_that_are_none_on_tokio", || on_tokio(servers_that_are_none));
+fn non_redis_servers_on_tokio() {
+    watched("non_redis_servers_on_tokio", || on_tokio(non_redis_servers));
 }
 
 #[test]
-fn servers_that_are_none_on_smol() {
-    watched("servers_that_are_none_on_smol", || on_smol(servers_that_are_none));
+fn non_redis_servers_on_smol() {
+    watched("non_redis_servers_on_smol", || on_smol(non_redis_servers));
 }
 
-async fn servers_that_are_none(on: On) {
+async fn non_redis_servers(on: On) {
     let silent = listen(|mut stream| {
         let mut some = [0; 1024];
         while stream.read(&mut some).is_ok_and(|count| count > 0) {}

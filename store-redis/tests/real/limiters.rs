@@ -18,7 +18,7 @@ use crate::common::server::Server;
 
 on_tokio_and_smol!(
     keys_expire_and_scripts_are_cached,
-    leases_are_renewed_and_given_back,
+    leases_are_renewed_and_released,
     a_lost_instance_keeps_its_permits_for_one_ttl_at_most,
     a_restart_fills_the_bucket,
     costs_and_pauses_are_stored_in_the_first_format,
@@ -85,7 +85,7 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     assert!(ours.last_error().is_none() && theirs.last_error().is_none());
 }
 
-async fn leases_are_renewed_and_given_back(on: On) {
+async fn leases_are_renewed_and_released(on: On) {
     let server = Server::start();
     let limiter = || {
         let builder = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 3);

@@ -7,15 +7,15 @@ use crate::common::hosts::{On, on_tokio_and_smol, patient};
 use crate::common::server::Server;
 
 on_tokio_and_smol!(
-    a_value_beyond_the_limit_of_the_server_costs_nobody_the_connection,
+    an_oversized_value_does_not_close_the_connection,
     a_new_connection_may_have_another_limit,
-    who_may_not_ask_for_the_limit_stores_large_values,
+    large_values_are_stored_without_permission_to_read_the_limit,
     many_large_values_come_in_several_replies,
 );
 
 const MIB: usize = 1 << 20;
 
-async fn a_value_beyond_the_limit_of_the_server_costs_nobody_the_connection(on: On) {
+async fn an_oversized_value_does_not_close_the_connection(on: On) {
     // The server buffers the value together with its line terminator.
     for (setting, limit) in
         [("--proto-max-bulk-len 2mb", 2 * MIB), ("--client-query-buffer-limit 2mb", 2 * MIB - 2)]
@@ -64,7 +64,7 @@ async fn a_new_connection_may_have_another_limit(on: On) {
     assert!(matches!(refused, NodeError::TooLarge { limit, .. } if limit == 2 * MIB), "{refused}");
 }
 
-async fn who_may_not_ask_for_the_limit_stores_large_values(on: On) {
+async fn large_values_are_stored_without_permission_to_read_the_limit(on: On) {
     let server = Server::start();
     server.say("ACL SETUSER app on >pw ~* &* +@all -config");
     let endpoint = server.endpoint().with_login("app", "pw");

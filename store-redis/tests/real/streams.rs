@@ -16,13 +16,13 @@ use shared::{consumer, dead_letters_are_repeated, entries_are_shared};
 
 on_tokio_and_smol!(
     instances_share_the_entries,
-    dead_letters_get_further_attempts,
+    dead_letters_can_be_retried,
     entries_of_other_programs_work_as_they_are,
     an_entry_in_progress_is_renewed,
     entries_outlive_their_group_and_their_stream,
     a_trimmed_entry_is_not_waited_for,
     many_dead_letters_come_in_pages,
-    a_group_begins_where_it_should,
+    a_group_starts_at_the_configured_position,
     the_state_of_the_group_is_known,
     a_key_of_another_type_ends_the_run,
 );
@@ -41,7 +41,7 @@ async fn instances_share_the_entries(on: On) {
     assert!(calls("eval") < 12 && calls("evalsha") > 60, "{stats}");
 }
 
-async fn dead_letters_get_further_attempts(on: On) {
+async fn dead_letters_can_be_retried(on: On) {
     let server = Server::start();
     dead_letters_are_repeated(&on.rt, &on.node(&server)).await;
 }
@@ -173,7 +173,7 @@ async fn many_dead_letters_come_in_pages(on: On) {
     assert_eq!(orders.retry_all().await.expect("a reply"), 0);
 }
 
-async fn a_group_begins_where_it_should(on: On) {
+async fn a_group_starts_at_the_configured_position(on: On) {
     let server = Server::start();
     let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("settings");
     publisher.publish([("number", "0")]).await.expect("published");

@@ -165,7 +165,7 @@ fn a_server_with_another_protocol() {
 }
 
 #[test]
-fn answers_that_do_not_fit() {
+fn replies_of_the_wrong_type() {
     for (said, told) in [
         (&b"+PONG\r\n"[..], "nobody asked"),
         (b"$99999999999999999999\r\n", "$9999"),
@@ -193,7 +193,7 @@ fn answers_that_do_not_fit() {
 }
 
 #[test]
-fn the_answer_to_another_question() {
+fn a_reply_to_a_different_command() {
     explore(|rt| async move {
         let (peer, node) = connected(&rt).await;
         let get = rt.spawn({
@@ -212,7 +212,7 @@ fn the_answer_to_another_question() {
 
 /// After an extra reply or one of the wrong type, no later call gets a wrong reply.
 #[test]
-fn a_connection_with_a_wrong_answer_is_given_up() {
+fn a_wrong_reply_closes_the_connection() {
     for said in [&b":7\r\n"[..], b":7\r\n:8\r\n"] {
         explore(|rt| async move {
             let (peer, node) = connected(&rt).await;
@@ -255,7 +255,7 @@ fn a_node_that_is_dropped_stops_connecting() {
 
 /// A wrong reply that is detected late does not close the next connection.
 #[test]
-fn nonsense_of_a_connection_that_is_over() {
+fn a_late_wrong_reply_does_not_close_the_next_connection() {
     explore(|rt| async move {
         let (peer, node) = connected(&rt).await;
         peer.set_mood(Mood::Stuck);
@@ -422,7 +422,7 @@ fn a_dead_connection_is_detected_by_the_keepalive() {
 
 /// Pings on an idle connection don't use the longer reply timeout.
 #[test]
-fn a_late_reply_puts_off_no_keepalive() {
+fn a_late_reply_does_not_delay_the_keepalive() {
     explore(|rt| async move {
         let peer = Peer::new(&rt);
         let builder = peer.builder().track("").timeout(ms(2_000)).keepalive(ms(100));

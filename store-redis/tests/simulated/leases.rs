@@ -29,7 +29,7 @@ fn lease(rt: &impl Runtime, client: &Client) -> Lease {
 }
 
 #[test]
-fn one_at_a_time_works() {
+fn only_one_holder_works_at_a_time() {
     survive_cancellation(|rt| async move {
         let (client, inside) = (Client::new(&rt), Arc::new(AtomicU32::new(0)));
         let task = |name: &'static str| {
@@ -269,7 +269,7 @@ impl Service {
 /// Only the latest leader takes steps, even after a freeze. Only a failover can briefly produce two leaders, and
 /// the newer one has the higher fencing token.
 #[test]
-fn the_last_leader_works_whatever_happens() {
+fn the_last_leader_keeps_working_under_faults() {
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
     let changes = AtomicU32::new(0);

@@ -393,7 +393,7 @@ fn a_waiter_is_not_refused_while_the_server_answers_again() {
 
 /// The lease expires while its renewal awaits a reply, so others hold the permits by then.
 #[test]
-fn a_lost_lease_admits_nobody() {
+fn a_lost_lease_admits_no_calls() {
     explore(|rt| async move {
         let (client, timeout) = (Client::new(&rt), Duration::from_secs(1));
         let limiter = |client: &Client| {

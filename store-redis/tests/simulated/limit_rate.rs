@@ -396,7 +396,7 @@ fn refunds_during_an_outage_add_no_tokens() {
 }
 
 #[test]
-fn policies_and_sets_of_limiters_take_it() {
+fn it_works_in_policies_and_limiter_sets() {
     explore(|rt| async move {
         let client = Client::new(&rt);
         let limiter = builder(&client, 100, 1).build(&rt).expect("good settings");
@@ -412,7 +412,7 @@ fn policies_and_sets_of_limiters_take_it() {
 }
 
 #[test]
-fn a_server_whose_clock_jumps_stops_nobody() {
+fn a_server_clock_jump_blocks_no_calls() {
     let jumps = Faults::new().wall_clock_jumps(Duration::from_secs(24 * 3_600));
     Sim::explore(Explore::new().faults(jumps), |rt| async move {
         let client = Client::new(&rt);

@@ -35,7 +35,7 @@ fn it_passes_the_tests_of_real_servers() {
 }
 
 #[test]
-fn clients_are_told_of_changes_and_share_limits() {
+fn clients_receive_invalidations_and_share_limits() {
     Sim::explore(Explore::new(), |rt| async move {
         let net = start(&rt, Link::new().latency(ms(1)).partial_io(0.2));
         let (ours, theirs) = (node(&net, "a"), node(&net, "b"));

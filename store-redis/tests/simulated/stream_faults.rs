@@ -34,7 +34,7 @@ where
 
 /// The dead letter can't be written, as its key holds something else.
 #[test]
-fn an_entry_whose_outcome_is_refused_is_not_repeated_at_once() {
+fn an_entry_whose_outcome_is_rejected_is_not_retried_immediately() {
     Sim::run(0, |rt| async move {
         let (net, redis) = start(&rt);
         redis.call(&[b"SET", b"{orders}:billing:dead", b"a string"]);
@@ -90,7 +90,7 @@ fn work_ends_when_another_consumer_gets_its_entry() {
 }
 
 #[test]
-fn what_is_published_after_a_restart_without_data_is_not_missed() {
+fn entries_published_after_a_restart_without_data_are_not_missed() {
     Sim::run(0, |rt| async move {
         let (net, redis) = start(&rt);
         publish(&redis, 0, 0);
@@ -116,7 +116,7 @@ fn what_is_published_after_a_restart_without_data_is_not_missed() {
 /// Its fields stay on the server, since they may be the reason that no consumer could read it in
 /// time.
 #[test]
-fn an_entry_that_was_too_often_in_work_becomes_a_dead_letter_with_its_fields() {
+fn an_entry_with_too_many_deliveries_becomes_a_dead_letter_with_its_fields() {
     Sim::run(0, |rt| async move {
         let (net, redis) = start(&rt);
         let id = publish(&redis, 7, 7);
@@ -157,7 +157,7 @@ fn a_dead_letter_knows_its_first_id() {
 mod shared;
 
 #[test]
-fn dead_letters_get_further_attempts() {
+fn dead_letters_can_be_retried() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (net, _redis) = start(&rt);
         let host = net.host("a");

@@ -159,7 +159,7 @@ impl World {
 /// Each entry is processed once, unless its instance could not acknowledge it because it was killed, frozen or
 /// partitioned at the time.
 #[test]
-fn each_entry_is_done_whatever_happens() {
+fn every_entry_is_processed_under_faults() {
     let repeated = &AtomicU64::new(0);
     let taken_over = &AtomicU64::new(0);
     let explore = Explore::new().seeds(0..40).max_polls(10_000_000);
@@ -216,7 +216,7 @@ fn each_entry_is_done_whatever_happens() {
 }
 
 #[test]
-fn a_stop_gives_entries_to_others_soon() {
+fn a_stop_hands_entries_to_other_consumers_quickly() {
     Sim::explore(Explore::new().seeds(0..20), |rt| async move {
         let (net, redis) = start(&rt);
         for number in 0..4 {

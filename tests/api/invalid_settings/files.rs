@@ -103,7 +103,7 @@ fn a_key_that_comes_twice_is_refused_with_its_path() {
 }
 
 #[test]
-fn names_have_a_case() {
+fn names_are_case_sensitive() {
     let text = r#"{ "policies": { "userDb": {}, "userdb": { "timeout": "1s" } } }"#;
     let settings: ServiceSettings = serde_json::from_str(text).unwrap();
     assert_eq!(settings.policy("userDb"), Ok(&PolicySettings::default()));
@@ -133,7 +133,7 @@ fn text_is_read_in_utf_8_and_utf_16() {
 
 /// In YAML, an empty file or section is null.
 #[test]
-fn nothing_means_the_defaults() {
+fn an_empty_file_means_the_defaults() {
     assert_eq!(
         serde_json::from_str::<ServiceSettings>("null").unwrap(),
         ServiceSettings::default()
@@ -227,7 +227,7 @@ fn a_file_with_a_size_for_a_cache_without_a_weigher_still_reloads() {
 /// file returns different contents.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_file_is_read_when_two_looks_find_the_same_text() {
+fn a_file_is_applied_when_two_reads_find_the_same_text() {
     // This file changes a hundred times a second.
     const CHANGING: &str = "/proc/uptime";
     let read = |_: &str| Ok::<_, std::fmt::Error>(ServiceSettings::default());

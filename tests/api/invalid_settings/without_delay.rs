@@ -31,7 +31,7 @@ impl Door {
 }
 
 #[test]
-fn a_retry_lets_others_run() {
+fn a_retry_yields() {
     Sim::run(0, |rt| async move {
         let door = Door::opened_by_another_task(&rt);
         let retry = Retry::constant(Duration::ZERO).unlimited_attempts().build().unwrap();
@@ -41,7 +41,7 @@ fn a_retry_lets_others_run() {
 }
 
 #[test]
-fn a_retry_in_a_policy_lets_others_run() {
+fn a_retry_in_a_policy_yields() {
     Sim::run(0, |rt| async move {
         let door = Door::opened_by_another_task(&rt);
         let retry = Retry::constant(Duration::ZERO).unlimited_attempts().build().unwrap();
@@ -52,7 +52,7 @@ fn a_retry_in_a_policy_lets_others_run() {
 }
 
 #[test]
-fn a_retried_stream_lets_others_run() {
+fn a_retried_stream_yields() {
     Sim::run(0, |rt| async move {
         let door = Door::opened_by_another_task(&rt);
         let mut asked = 0;

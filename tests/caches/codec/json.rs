@@ -98,7 +98,7 @@ fn a_type_may_gain_and_lose_fields() {
 
 /// `serde_json` writes all of these as `null`.
 #[test]
-fn what_would_come_back_as_another_value_is_refused() {
+fn values_that_would_not_round_trip_are_rejected() {
     #[derive(Serialize, Deserialize, Debug)]
     struct Unit;
     #[derive(Serialize, Deserialize, Debug)]
@@ -135,7 +135,7 @@ fn keys_of_maps() {
 }
 
 #[test]
-fn numbers_come_back_to_the_last_bit() {
+fn numbers_round_trip_exactly() {
     returns((u64::MAX, i64::MIN, u128::MAX, i128::MIN, -0.0_f64, f64::MAX, f32::MIN_POSITIVE));
     // A linear congruential generator, by Knuth.
     let mut bits = 7_u64;
@@ -151,7 +151,7 @@ fn numbers_come_back_to_the_last_bit() {
 }
 
 #[test]
-fn bytes_that_are_no_value_are_an_error() {
+fn invalid_bytes_are_an_error() {
     let mut bytes = Vec::new();
     Json.encode(&[Id::Number(7), Id::Name("seven".into())], &mut bytes).expect("it is plain");
     for end in 0..bytes.len() {

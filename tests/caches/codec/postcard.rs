@@ -41,7 +41,7 @@ enum Event {
 }
 
 #[test]
-fn a_value_with_all_fields_comes_back() {
+fn a_value_with_all_fields_round_trips() {
     let person = Person { nickname: Some(1), age: 36, tags: vec![7] };
     returns(person.clone());
     returns(vec![Event::Joined { by: Some(1), at: 2 }, Event::Left(person)]);
@@ -146,7 +146,7 @@ fn attributes_that_work() {
 }
 
 #[test]
-fn values_of_all_kinds_come_back() {
+fn values_of_all_kinds_round_trip() {
     returns((true, 'ß', "text".to_owned(), (), [1_i8, -1], Some(Some(1_u8)), Some(None::<u8>)));
     returns((i64::MIN, u64::MAX, i128::MIN, u128::MAX, f32::MIN_POSITIVE, f64::INFINITY));
     returns(BTreeMap::from([((1_u8, 'a'), vec![Ok::<u8, String>(1), Err("no".into())])]));
@@ -156,7 +156,7 @@ fn values_of_all_kinds_come_back() {
 }
 
 #[test]
-fn the_format_is_that_of_the_crate() {
+fn the_format_matches_the_postcard_crate() {
     let person = Person { nickname: Some(1), age: 36, tags: vec![7, 8] };
     let value = (300_u16, -2_i32, "ada".to_owned(), Some(1.5_f32), vec![Event::Left(person)]);
     let mut bytes = Vec::new();

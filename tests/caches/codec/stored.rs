@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::on_every_runtime;
 
-on_every_runtime!(seeds = 1; what_was_stored_is_read, what_is_stored_looks_as_before);
+on_every_runtime!(seeds = 1; data_from_earlier_releases_is_readable, the_stored_bytes_are_unchanged);
 
 const TEXT: (&[u8], &[u8]) = (
     b"mtaio:v1:text",
@@ -91,7 +91,7 @@ fn caches<R: Runtime>(
     )
 }
 
-async fn what_was_stored_is_read<R: Runtime>(rt: R) {
+async fn data_from_earlier_releases_is_readable<R: Runtime>(rt: R) {
     let node = MemoryNode::new(&rt, 1 << 20).expect("settings");
     for (key, value) in [TEXT, NUMBER, ABSENT, REMOVED].into_iter().chain(PEOPLE) {
         node.insert(key, value, None).await.expect("it has room");
@@ -114,7 +114,7 @@ fn lasting(envelope: &[u8]) -> (&[u8], &[u8]) {
     (&envelope[..8], &envelope[32..envelope.len() - 8])
 }
 
-async fn what_is_stored_looks_as_before<R: Runtime>(rt: R) {
+async fn the_stored_bytes_are_unchanged<R: Runtime>(rt: R) {
     let node = MemoryNode::new(&rt, 1 << 20).expect("settings");
     let (text, numbers, everybody) = caches(&rt, &node);
     text.insert(&"text".into(), &"grün".into()).await.expect("it is put in");

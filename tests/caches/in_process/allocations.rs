@@ -20,7 +20,7 @@ fn allocations<F: Future>(future: F) -> u64 {
 }
 
 #[test]
-fn a_full_cache_allocates_next_to_nothing() {
+fn a_full_cache_rarely_allocates() {
     for eviction in [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo] {
         Sim::run(0, |rt| async move {
             let cache = TtlCache::<u64, u64>::builder(1_000).eviction(eviction).build(&rt);

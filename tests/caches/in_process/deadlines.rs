@@ -103,7 +103,7 @@ async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_load_in_time_is_for_all<R: Runtime>(rt: R) {
+async fn a_load_that_finishes_in_time_serves_all_callers<R: Runtime>(rt: R) {
     let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
     // Timers of a real runtime may be late, but by less than the caller's deadline.
     let load = || async {
@@ -121,7 +121,7 @@ async fn a_load_in_time_is_for_all<R: Runtime>(rt: R) {
     assert_eq!(loaded.expect("it is quick"), 8);
 }
 
-async fn an_expired_value_is_better_than_a_passed_deadline<R: Runtime>(rt: R) {
+async fn a_stale_value_is_returned_at_the_deadline<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(1))
         .stale_on_error(10 * LONG)
@@ -162,8 +162,8 @@ async fn a_refresh_inherits_no_deadline<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 20;
     the_next_waiter_loads_after_a_leaders_deadline,
-    a_load_in_time_is_for_all,
-    an_expired_value_is_better_than_a_passed_deadline,
+    a_load_that_finishes_in_time_serves_all_callers,
+    a_stale_value_is_returned_at_the_deadline,
     a_refresh_inherits_no_deadline,
 );
 

@@ -15,7 +15,7 @@ fn on_sim<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_by_name() {
+fn invalid_settings_are_rejected_by_name() {
     on_sim(|rt| async move {
         let refused = |built: Result<TtlCache<u32, u32>, ConfigError>| {
             built.expect_err("it makes no sense").field()
@@ -45,7 +45,7 @@ fn what_makes_no_sense_is_refused_by_name() {
 }
 
 #[test]
-fn times_at_their_ends() {
+fn extreme_ttls() {
     on_sim(|rt| async move {
         let cache = TtlCache::new(&rt, 100).expect("a capacity");
         cache.insert_with_ttl("none", 1, Duration::ZERO);
@@ -69,7 +69,7 @@ fn times_at_their_ends() {
 }
 
 #[test]
-fn what_is_too_heavy_never_gets_in() {
+fn an_overweight_value_is_never_inserted() {
     on_sim(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10)
             .weigher(|_, value| *value)
@@ -221,7 +221,7 @@ fn a_value_that_grows_to_nearly_the_capacity_evicts_the_rest() {
 }
 
 #[test]
-fn keys_and_values_may_have_no_size() {
+fn keys_and_values_may_be_zero_sized() {
     on_sim(|rt| async move {
         let cache = TtlCache::<(), ()>::new(&rt, 10).expect("a capacity");
         cache.insert((), ());
@@ -231,7 +231,7 @@ fn keys_and_values_may_have_no_size() {
 
 /// A full cache whose entries were all used, and one whose entries have all expired.
 #[test]
-fn one_operation_does_little_however_many_entries_there_are() {
+fn the_work_per_operation_is_bounded() {
     on_sim(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10_000).shards(1).default_ttl(ms(1));
         let cache = cache.build(&rt).expect("it makes sense");
@@ -305,7 +305,7 @@ fn closures_that_see_entries_in_place_may_not_use_the_cache() {
 }
 
 #[test]
-fn what_a_closure_did_before_its_panic_stays() {
+fn changes_survive_a_panic_in_the_closure() {
     on_sim(|rt| async move {
         let cache = TtlCache::<u32, u32>::new(&rt, 10).expect("a capacity");
         cache.insert_many([(1, 1), (2, 2)]);
@@ -324,7 +324,7 @@ fn what_a_closure_did_before_its_panic_stays() {
 }
 
 #[test]
-fn a_hasher_of_choice_and_keys_that_fall_together() {
+fn a_custom_hasher_with_colliding_keys() {
     struct Constant;
 
     impl BuildHasher for Constant {
@@ -351,7 +351,7 @@ fn a_hasher_of_choice_and_keys_that_fall_together() {
 /// Keys that collide under known hash seeds don't collide in a cache, which picks random ones. A
 /// simulation seed always gives the same ones. Each shard has a share of the capacity.
 #[test]
-fn integers_in_a_row_spread_over_all_shards() {
+fn consecutive_integers_spread_over_all_shards() {
     on_sim(async |rt| {
         // With these secrets, the bits 32 to 35 of the hashes are the same for nearly all keys.
         let state = KeyedState::with_keys(0, 70_837, 70_837, 0);
@@ -390,7 +390,7 @@ fn the_hasher_is_keyed() {
 }
 
 #[test]
-fn many_are_treated_as_one_by_one() {
+fn bulk_operations_match_single_ones() {
     on_sim(|rt| async move {
         let cache = Arc::new(TtlCache::new(&rt, 100).expect("a capacity"));
         cache.insert_many([("one".to_owned(), 1), ("two".to_owned(), 2)]);

@@ -60,7 +60,7 @@ fn each_key_of_the_hasher_counts() {
 
 /// 8,192 ids in a row go to 16 shards. By chance, each gets 512 with a standard deviation of 22.
 #[test]
-fn no_secret_crowds_a_row_of_integers_into_a_few_shards() {
+fn no_seed_crowds_consecutive_integers_into_a_few_shards() {
     for secret in 0..1_000 {
         let state = KeyedState::with_keys(secret, secret + 1_000, 0, 0);
         let mut shards = [0; 16];

@@ -53,7 +53,7 @@ fn check(loads: &'static [Load], seeds: u64) {
 }
 
 #[test]
-fn each_load_alone() {
+fn each_workload_alone() {
     check(&[LOOP], 2);
     check(&[SCANS], 2);
     check(&[RECENCY], 2);
@@ -62,7 +62,7 @@ fn each_load_alone() {
 
 /// Every transition from one workload to another.
 #[test]
-fn loads_that_change() {
+fn changing_workloads() {
     check(&[LOOP, RECENCY, FREQUENCY, LOOP, SCANS, RECENCY, SCANS, FREQUENCY, RECENCY], 2);
     check(&[RECENCY, LOOP, FREQUENCY, SCANS, LOOP], 2);
 }
@@ -88,7 +88,7 @@ fn a_seed_decides_which_entries_stay() {
 }
 
 #[test]
-fn what_is_read_soon_after_it_was_written_is_there() {
+fn recent_writes_are_hits() {
     Sim::explore(Explore::new().seeds(0..5), |rt| async move {
         for capacity in [512, 2_000, 20_000] {
             let cache = TtlCache::<usize, ()>::new(&rt, capacity).expect("a capacity");
@@ -106,7 +106,7 @@ fn what_is_read_soon_after_it_was_written_is_there() {
 /// 1,700 keys forwards and backwards. After each turn the 1,024 newest entries are read in a row, which at best makes
 /// 60 % of the requests hits. A queue that spares used entries keeps old ones in their place, and finds 40 %.
 #[test]
-fn keys_that_are_read_to_and_fro_find_what_lru_would() {
+fn back_and_forth_reads_hit_as_often_as_with_lru() {
     Sim::explore(Explore::new().seeds(0..5), |rt| async move {
         let cache = TtlCache::<usize, ()>::new(&rt, 1_024).expect("a capacity");
         let run = |turns| {

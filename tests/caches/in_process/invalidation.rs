@@ -34,7 +34,7 @@ fn held<R: Runtime>(cache: &Cache<R>) -> Vec<u32> {
     held
 }
 
-async fn typed_and_named_events_take_out<R: Runtime>(rt: R) {
+async fn typed_and_named_events_invalidate_entries<R: Runtime>(rt: R) {
     let (cache, emitter) = (cache(&rt), EventEmitter::new());
     cache.invalidate_on(&emitter, |event: &Updated| Invalidate::keys(event.0.clone()));
     cache.invalidate_on(&emitter, |_: &Cleared| Invalidate::All);
@@ -66,7 +66,7 @@ async fn it_listens_until_off_or_the_guard_is_gone<R: Runtime>(rt: R) {
     assert_eq!(held(&cache), [2, 3]);
 }
 
-async fn a_cache_that_is_gone_listens_no_more<R: Runtime>(rt: R) {
+async fn a_dropped_cache_stops_listening<R: Runtime>(rt: R) {
     let (cache, emitter) = (cache(&rt), EventEmitter::new());
     let listener = cache.invalidate_on(&emitter, |_: &Cleared| Invalidate::All);
     assert_eq!(Arc::strong_count(&cache), 1);
@@ -77,7 +77,7 @@ async fn a_cache_that_is_gone_listens_no_more<R: Runtime>(rt: R) {
     assert_eq!(emitter.emit(Cleared).await.ran, 0);
 }
 
-async fn others_do_not_find_what_is_old<R: Runtime>(rt: R) {
+async fn other_readers_never_see_an_invalidated_value<R: Runtime>(rt: R) {
     let (cache, emitter) = (cache(&rt), EventEmitter::new());
     let reader = Arc::clone(&cache);
     emitter.on(async move |_: &Cleared| assert_eq!(reader.get(&1), None));
@@ -90,7 +90,7 @@ async fn others_do_not_find_what_is_old<R: Runtime>(rt: R) {
     assert_eq!(emitter.emit(Cleared).await.failed(), 0);
 }
 
-async fn what_panics_costs_its_own_event<R: Runtime>(rt: R) {
+async fn a_panic_affects_only_its_own_event<R: Runtime>(rt: R) {
     let (cache, emitter) = (cache(&rt), EventEmitter::new());
     cache.invalidate_on(&emitter, |event: &Updated| Invalidate::keys([event.0[0]]));
     assert_eq!(emitter.emit(Updated(Vec::new())).await.failed(), 1);
@@ -98,7 +98,7 @@ async fn what_panics_costs_its_own_event<R: Runtime>(rt: R) {
     assert_eq!(held(&cache), [1, 2]);
 }
 
-async fn what_is_loaded_meanwhile_does_not_get_in<R: Runtime>(rt: R) {
+async fn a_load_that_overlaps_an_invalidation_is_not_cached<R: Runtime>(rt: R) {
     for clear in [false, true] {
         let (cache, emitter) = (cache(&rt), EventEmitter::new());
         cache.invalidate_on(&emitter, |event: &Updated| Invalidate::keys(event.0.clone()));
@@ -153,7 +153,7 @@ async fn a_lease_is_void_after_any_change<R: Runtime>(rt: R) {
     assert_eq!(cache.get(&1), None);
 }
 
-async fn a_lease_keeps_nobody_from_loading<R: Runtime>(rt: R) {
+async fn a_lease_does_not_block_loads<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let (first, second) = (cache.lease(&7), cache.lease(&7));
     let load = || async { Ok::<_, Infallible>(70) };
@@ -174,12 +174,12 @@ async fn a_lease_keeps_nobody_from_loading<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    typed_and_named_events_take_out,
+    typed_and_named_events_invalidate_entries,
     it_listens_until_off_or_the_guard_is_gone,
-    a_cache_that_is_gone_listens_no_more,
-    others_do_not_find_what_is_old,
-    what_panics_costs_its_own_event,
-    what_is_loaded_meanwhile_does_not_get_in,
+    a_dropped_cache_stops_listening,
+    other_readers_never_see_an_invalidated_value,
+    a_panic_affects_only_its_own_event,
+    a_load_that_overlaps_an_invalidation_is_not_cached,
     a_lease_is_void_after_any_change,
-    a_lease_keeps_nobody_from_loading,
+    a_lease_does_not_block_loads,
 );

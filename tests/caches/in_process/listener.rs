@@ -20,7 +20,7 @@ fn push(told: &Told, key: u32, value: u32, cause: RemovalCause) {
     told.lock().unwrap_or_else(PoisonError::into_inner).push((key, value, cause));
 }
 
-async fn all_is_told_before_the_call_returns<R: Runtime>(rt: R) {
+async fn removals_are_reported_before_the_call_returns<R: Runtime>(rt: R) {
     let list = Told::default();
     let cache = TtlCache::builder(2)
         .on_removed({
@@ -45,7 +45,7 @@ async fn all_is_told_before_the_call_returns<R: Runtime>(rt: R) {
     assert_eq!(told(&list), [(3, 30, RemovalCause::Removed)]);
 }
 
-async fn what_leaves_for_a_load_or_a_lease_is_told<R: Runtime>(rt: R) {
+async fn evictions_by_a_load_or_a_lease_are_reported<R: Runtime>(rt: R) {
     let list = Told::default();
     let cache = TtlCache::builder(1)
         .on_removed({
@@ -164,7 +164,7 @@ async fn a_panic_of_the_listener_is_counted<R: Runtime>(rt: R) {
     assert_eq!(cache.stats().listener_panics, 1);
 }
 
-async fn a_destructor_that_panics_costs_nobody_else<R: Runtime>(rt: R) {
+async fn a_panicking_destructor_affects_no_other_entry<R: Runtime>(rt: R) {
     let cache: TtlCache<u32, Option<Bomb>, R> =
         TtlCache::builder(1).build_with_runtime(&rt).expect("it makes sense");
     cache.insert(1, Some(Bomb("in the cache")));
@@ -174,21 +174,21 @@ async fn a_destructor_that_panics_costs_nobody_else<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 5;
-    all_is_told_before_the_call_returns,
-    what_leaves_for_a_load_or_a_lease_is_told,
+    removals_are_reported_before_the_call_returns,
+    evictions_by_a_load_or_a_lease_are_reported,
     a_listener_may_use_the_cache,
     an_expired_value_is_reported_before_the_next_one_is_there,
     an_expired_value_stays_if_the_next_one_is_not_inserted,
     a_panic_of_the_listener_is_counted,
-    a_destructor_that_panics_costs_nobody_else,
+    a_panicking_destructor_affects_no_other_entry,
 );
 
 /// Each thread inserts increasing numbers under a few keys. All of them must be reported, in order per key.
 #[test]
-fn a_keys_values_are_told_in_order_on_threads() {
+fn removals_of_a_key_are_reported_in_order_across_threads() {
     const THREADS: u32 = 4;
     const EACH: u32 = 5_000;
-    watched("a_keys_values_are_told_in_order_on_threads", || {
+    watched("removals_of_a_key_are_reported_in_order_across_threads", || {
         let list = Told::default();
         let cache = crate::common::block_on(async {
             TtlCache::builder(64)
@@ -231,8 +231,8 @@ fn a_keys_values_are_told_in_order_on_threads() {
 
 /// Threads insert and remove the same keys. The listener finds a newer value only after a replacement.
 #[test]
-fn a_key_that_left_gets_its_next_value_later_on_threads() {
-    watched("a_key_that_left_gets_its_next_value_later_on_threads", || {
+fn a_removal_is_reported_before_the_keys_next_insert_across_threads() {
+    watched("a_removal_is_reported_before_the_keys_next_insert_across_threads", || {
         let own: Arc<OnceLock<Weak<TtlCache<u32, u32>>>> = Arc::default();
         let cache = TtlCache::<u32, u32>::builder(4)
             .default_ttl(Duration::from_micros(5))
@@ -288,7 +288,7 @@ fn a_hit_does_not_wait_for_the_listener() {
 
 #[test]
 #[expect(deprecated, reason = "they have to work")]
-fn the_former_names_work() {
+fn deprecated_names_work() {
     use mtaio::cache::Cause::{self, Replaced};
     mtaio_sim::Sim::run(0, |rt| async move {
         let list = Told::default();

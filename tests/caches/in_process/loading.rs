@@ -76,7 +76,7 @@ async fn many_callers_load_once<R: Runtime>(rt: R) {
     assert_eq!((stats.gets(), stats.len), (100, 1));
 }
 
-async fn an_error_is_shared_and_not_kept<R: Runtime>(rt: R) {
+async fn an_error_is_shared_and_not_cached<R: Runtime>(rt: R) {
     let (cache, origin) = (cache(&rt), Origin::default());
     let (gate, begun) = (Gate::default(), Gate::default());
     let callers: Vec<_> = (0..3)
@@ -106,7 +106,7 @@ async fn an_error_is_shared_and_not_kept<R: Runtime>(rt: R) {
     assert_eq!(again.expect("it is well now"), 2);
 }
 
-async fn another_kind_of_error_is_loaded_anew<R: Runtime>(rt: R) {
+async fn a_waiter_with_another_error_type_loads_again<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let (gate, first) = held_load(&rt, &cache, || Err("words")).await;
     let second = rt.spawn({
@@ -123,7 +123,7 @@ async fn another_kind_of_error_is_loaded_anew<R: Runtime>(rt: R) {
     assert_eq!(second.await.expect("it ends"), 5);
 }
 
-async fn a_panic_is_its_own_callers_and_another_loads<R: Runtime>(rt: R) {
+async fn a_panic_reaches_only_its_caller_and_another_caller_loads<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let (gate, panics) = held_load::<_, Infallible>(&rt, &cache, || panic!("on purpose")).await;
     let waits = rt.spawn({
@@ -193,7 +193,7 @@ async fn a_change_in_place_overtakes_a_refresh<R: Runtime>(rt: R) {
     }
 }
 
-async fn who_waits_gives_up_at_its_deadline<R: Runtime>(rt: R) {
+async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let begun = Gate::default();
     let stuck = rt.spawn({
@@ -242,7 +242,7 @@ async fn a_value_is_refreshed_before_it_expires<R: Runtime>(rt: R) {
     assert_eq!((origin.loads(), cache.stats().misses), (2, 1));
 }
 
-async fn what_is_stale_is_answered_while_it_is_loaded<R: Runtime>(rt: R) {
+async fn a_stale_value_is_returned_while_it_is_reloaded<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(10))
         .stale_while_revalidate(Duration::from_secs(50))
@@ -267,7 +267,7 @@ async fn what_is_stale_is_answered_while_it_is_loaded<R: Runtime>(rt: R) {
     assert_eq!(cache.stats().expirations, 1);
 }
 
-async fn what_is_stale_is_better_than_an_error<R: Runtime>(rt: R) {
+async fn a_stale_value_is_returned_on_error<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(10))
         .stale_on_error(Duration::from_secs(50))
@@ -298,7 +298,7 @@ async fn absence_has_a_time_of_its_own<R: Runtime>(rt: R) {
     assert_eq!((planes.get(&7), planes.get(&8)), (None, Some(Some(1))));
 }
 
-async fn a_cached_function_is_called_once_an_argument<R: Runtime>(rt: R) {
+async fn a_cached_function_is_called_once_per_argument<R: Runtime>(rt: R) {
     let (lengths, origin) =
         (Arc::new(TtlCache::with_runtime(&rt, 100).expect("it fits")), Origin::default());
     let calls = origin.clone();
@@ -327,7 +327,7 @@ async fn a_loader_may_use_the_cache<R: Runtime>(rt: R) {
     assert_eq!(cache.get_or_load(&7, load).await.expect("it can't fail"), 81);
 }
 
-async fn maintenance_frees_what_expired<R: Runtime>(rt: R) {
+async fn maintenance_frees_expired_entries<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(2_000)
         .default_ttl(ms(500))
         .build_with_runtime(&rt)
@@ -347,18 +347,18 @@ async fn maintenance_frees_what_expired<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 20;
     many_callers_load_once,
-    an_error_is_shared_and_not_kept,
-    another_kind_of_error_is_loaded_anew,
-    a_panic_is_its_own_callers_and_another_loads,
+    an_error_is_shared_and_not_cached,
+    a_waiter_with_another_error_type_loads_again,
+    a_panic_reaches_only_its_caller_and_another_caller_loads,
     a_change_overtakes_a_load,
     a_change_in_place_overtakes_a_refresh,
-    who_waits_gives_up_at_its_deadline,
+    a_waiter_times_out_at_its_deadline,
     a_value_is_refreshed_before_it_expires,
-    what_is_stale_is_answered_while_it_is_loaded,
-    what_is_stale_is_better_than_an_error,
-    a_cached_function_is_called_once_an_argument,
+    a_stale_value_is_returned_while_it_is_reloaded,
+    a_stale_value_is_returned_on_error,
+    a_cached_function_is_called_once_per_argument,
     a_loader_may_use_the_cache,
-    maintenance_frees_what_expired,
+    maintenance_frees_expired_entries,
 );
 
 crate::common::in_virtual_time!(

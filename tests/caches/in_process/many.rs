@@ -76,7 +76,7 @@ async fn waiting<R: Runtime>(
     caller
 }
 
-async fn the_origin_is_asked_once_for_what_is_missing<R: Runtime>(rt: R) {
+async fn missing_keys_are_loaded_in_one_call<R: Runtime>(rt: R) {
     let (cache, origin) = (cache(&rt), Origin::default());
     cache.insert(2, 21);
     for expected in [vec![vec![3, 1]], vec![]] {
@@ -99,7 +99,7 @@ async fn a_key_that_comes_twice_is_loaded_once<R: Runtime>(rt: R) {
     assert_eq!(origin.asked(), [[1]]);
 }
 
-async fn a_loader_may_return_fewer_more_and_foreign_keys<R: Runtime>(rt: R) {
+async fn a_loader_may_return_missing_extra_and_unrelated_keys<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let load = async |_| Ok::<_, &str>([(3, 30), (9, 90), (1, 10), (1, 11)]);
     let values = cache.get_or_load_many(&[1, 2, 3], load).await;
@@ -171,7 +171,7 @@ async fn callers_share_errors_and_absence<R: Runtime>(rt: R) {
     assert_eq!((origin.asked(), cache.stats().load_failures), (vec![vec![1, 2]], 2));
 }
 
-async fn an_expired_value_is_better_than_an_error<R: Runtime>(rt: R) {
+async fn an_expired_value_is_returned_on_error<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100).default_ttl(ms(5)).stale_on_error(LONG * 9);
     let cache = cache.build_with_runtime(&rt).expect("it makes sense");
     cache.insert_many([(1, 11), (2, 21)]);
@@ -182,7 +182,7 @@ async fn an_expired_value_is_better_than_an_error<R: Runtime>(rt: R) {
     assert!(cache.get_or_load_many(&[1, 2, 3], fails).await.is_err());
 }
 
-async fn the_next_caller_loads_what_was_given_up<R: Runtime>(rt: R) {
+async fn the_next_caller_takes_over_an_abandoned_load<R: Runtime>(rt: R) {
     for is_dropped in [true, false] {
         let (cache, origin) = (cache(&rt), Origin::default());
         let (gate, first) = held(&rt, &cache, &[1, 2], |_| panic!("on purpose")).await;
@@ -219,7 +219,7 @@ async fn a_deadline_ends_the_wait_of_its_caller_alone<R: Runtime>(rt: R) {
     assert!(deadline.attach(cache.get_or_load_many(&[3], load)).await.is_err());
 }
 
-async fn what_changes_meanwhile_is_not_cached<R: Runtime>(rt: R) {
+async fn a_key_that_changes_during_the_load_is_not_cached<R: Runtime>(rt: R) {
     let (cache, origin) = (cache(&rt), Origin::default());
     let (gate, many) = held(&rt, &cache, &[1, 2, 3], move |keys| origin.load(keys)).await;
     cache.invalidate(&1);
@@ -231,16 +231,16 @@ async fn what_changes_meanwhile_is_not_cached<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    the_origin_is_asked_once_for_what_is_missing,
+    missing_keys_are_loaded_in_one_call,
     a_key_that_comes_twice_is_loaded_once,
-    a_loader_may_return_fewer_more_and_foreign_keys,
+    a_loader_may_return_missing_extra_and_unrelated_keys,
     absence_is_remembered_as_a_value,
     loads_in_flight_are_joined,
     callers_share_errors_and_absence,
-    an_expired_value_is_better_than_an_error,
-    the_next_caller_loads_what_was_given_up,
+    an_expired_value_is_returned_on_error,
+    the_next_caller_takes_over_an_abandoned_load,
     a_deadline_ends_the_wait_of_its_caller_alone,
-    what_changes_meanwhile_is_not_cached,
+    a_key_that_changes_during_the_load_is_not_cached,
 );
 
 /// Callers with overlapping keys in different orders, some of which are dropped at any point. No caller

@@ -40,7 +40,7 @@ fn an_expired_cache_is_small() {
 }
 
 #[test]
-fn a_few_of_many_take_little() {
+fn memory_shrinks_after_most_entries_are_removed() {
     for eviction in ORDERS {
         let cache = Sim::run(0, |rt| async move {
             let cache = TtlCache::<u64, u64>::builder(20_000).eviction(eviction);
@@ -67,7 +67,7 @@ fn a_few_of_many_take_little() {
 
 /// The number of entries varies around a size at which the arrays shrink or grow.
 #[test]
-fn a_load_that_wavers_reallocates_little() {
+fn a_fluctuating_load_rarely_reallocates() {
     for eviction in ORDERS {
         let cache = Sim::run(0, |rt| async move {
             TtlCache::<u64, u64>::builder(4_096)
@@ -107,7 +107,7 @@ fn churn_does_not_make_it_grow() {
 /// Full caches with 16-byte entries. The default policy remembers evicted keys, and models the workload with
 /// small caches totaling up to 8 KiB. That overhead may matter in a small cache, but not in a large one.
 #[test]
-fn a_cache_that_adapts_takes_little() {
+fn adaptive_eviction_uses_little_memory() {
     for (capacity, most) in [
         (100, 6_244 + 8 * KIB),
         (1_000, 46_680 + 8 * KIB),
@@ -129,7 +129,7 @@ fn a_cache_that_adapts_takes_little() {
 
 /// All loads and leases but the last few have ended.
 #[test]
-fn few_loads_of_many_take_little() {
+fn memory_shrinks_after_most_loads_have_finished() {
     let cache = Sim::run(0, |rt| async move { TtlCache::<u64, u64, Sim>::with_runtime(&rt, 100) });
     let cache = cache.expect("a capacity");
     type Load<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
@@ -159,7 +159,7 @@ fn few_loads_of_many_take_little() {
 }
 
 #[test]
-fn invalidations_that_were_taken_are_given_back() {
+fn consumed_invalidations_free_their_memory() {
     let (invalidator, told) = Invalidations::channel(100_000).expect("a capacity");
     let mut told = futures::executor::block_on_stream(told);
     let peak = grown(|| (0..100_000_u32).for_each(|key| invalidator.key(key.to_le_bytes())));

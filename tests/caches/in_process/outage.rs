@@ -23,7 +23,7 @@ async fn cache<R: Runtime>(
     Arc::new(cache)
 }
 
-async fn many_reads_ask_it_twice<R: Runtime>(rt: R) {
+async fn many_reads_in_an_outage_call_the_origin_only_twice<R: Runtime>(rt: R) {
     let (cache, origin) =
         (cache(&rt, |cache| cache.stale_on_error(3_600 * SECOND)).await, Origin::default());
     let fails = async || Err::<u32, _>(origin.next());
@@ -47,7 +47,7 @@ async fn many_reads_ask_it_twice<R: Runtime>(rt: R) {
     assert_eq!(cache.get_or_load(&7, async || Ok::<_, u32>(72)).await.expect("it is well"), 72);
 }
 
-on_every_runtime!(seeds = 5; many_reads_ask_it_twice);
+on_every_runtime!(seeds = 5; many_reads_in_an_outage_call_the_origin_only_twice);
 
 /// Reads key 7 every 100 ms for a minute, and returns the times of the origin calls, in seconds.
 async fn asked<F: Future<Output = Option<u32>>>(
@@ -66,7 +66,7 @@ async fn asked<F: Future<Output = Option<u32>>>(
 }
 
 #[test]
-fn the_pauses_grow_for_all_ways_to_load() {
+fn the_backoff_grows_for_every_way_to_load() {
     Sim::run(0, |rt| async move {
         let expected = [0, 0, 1, 3, 7, 15, 31];
         let origin = Origin::default();
@@ -94,7 +94,7 @@ fn the_pauses_grow_for_all_ways_to_load() {
 
 /// A backoff ends with its entry, even if the entry is evicted.
 #[test]
-fn pauses_take_no_memory_without_entries() {
+fn backoffs_take_no_memory_without_entries() {
     let run = || {
         Sim::run(0, |rt| async move {
             let cache = TtlCache::<u32, u32>::builder(10).shards(1);

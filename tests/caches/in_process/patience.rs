@@ -30,7 +30,7 @@ fn patient<R: Runtime>(rt: &R, patience: impl Into<Option<Duration>>) -> Cache<R
     Arc::new(cache.expect("it makes sense"))
 }
 
-async fn a_forgotten_leader_is_superseded<R: Runtime>(rt: R) {
+async fn a_leaked_leader_is_superseded<R: Runtime>(rt: R) {
     let (cache, origin) = (patient(&rt, ms(30)), Origin::default());
     forget(&cache, 7).await;
     let begun = rt.now();
@@ -50,7 +50,7 @@ async fn a_forgotten_leader_is_superseded<R: Runtime>(rt: R) {
     assert_eq!((origin.loads(), cache.get(&7)), (1, Some(1)));
 }
 
-async fn one_who_waits_may_be_forgotten_too<R: Runtime>(rt: R) {
+async fn a_waiter_may_be_leaked_too<R: Runtime>(rt: R) {
     let (cache, origin) = (patient(&rt, ms(30)), Origin::default());
     let (gate, leads) = held_load::<_, Infallible>(&rt, &cache, || panic!("on purpose")).await;
     // The next caller that would load, and another waiting one.
@@ -125,7 +125,7 @@ async fn the_watch_is_handed_on<R: Runtime>(rt: R) {
     assert!(rt.now() - begun >= ms(60));
 }
 
-async fn without_patience_it_is_waited_for<R: Runtime>(rt: R) {
+async fn without_patience_a_leader_is_never_superseded<R: Runtime>(rt: R) {
     let cache = patient(&rt, None);
     forget(&cache, 7).await;
     let deadline = rt.now() + ms(20);
@@ -138,7 +138,7 @@ async fn without_patience_it_is_waited_for<R: Runtime>(rt: R) {
     assert_eq!(loaded.expect("it can't fail"), 2);
 }
 
-async fn who_was_superseded_has_no_lead_to_give_up<R: Runtime>(rt: R) {
+async fn dropping_a_superseded_leader_starts_no_new_load<R: Runtime>(rt: R) {
     // Long enough for the second load to end before a third one begins, on a busy machine too.
     let (cache, begun, origin) = (patient(&rt, ms(300)), Gate::default(), Origin::default());
     let hangs = rt.spawn({
@@ -177,7 +177,7 @@ async fn who_was_superseded_has_no_lead_to_give_up<R: Runtime>(rt: R) {
     assert_eq!(origin.loads(), 1, "nobody else loads beside the second");
 }
 
-async fn who_supersedes_is_watched_too<R: Runtime>(rt: R) {
+async fn a_superseding_leader_can_be_superseded_too<R: Runtime>(rt: R) {
     let cache = patient(&rt, ms(20));
     forget(&cache, 7).await;
     let hangs = rt.spawn({
@@ -194,11 +194,11 @@ async fn who_supersedes_is_watched_too<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 20;
-    a_forgotten_leader_is_superseded,
-    one_who_waits_may_be_forgotten_too,
-    without_patience_it_is_waited_for,
-    who_was_superseded_has_no_lead_to_give_up,
-    who_supersedes_is_watched_too,
+    a_leaked_leader_is_superseded,
+    a_waiter_may_be_leaked_too,
+    without_patience_a_leader_is_never_superseded,
+    dropping_a_superseded_leader_starts_no_new_load,
+    a_superseding_leader_can_be_superseded_too,
 );
 
 crate::common::in_virtual_time!(

@@ -149,7 +149,7 @@ fn new_times_apply_from_now_on() {
 
 /// A service may apply the same file repeatedly.
 #[test]
-fn a_time_to_idle_that_stays_goes_on() {
+fn an_unchanged_time_to_idle_keeps_running() {
     Sim::run(0, |rt| async move {
         let idle = Some(Duration::from_secs(5));
         let settings = CacheSettings { time_to_idle: idle, ..CacheSettings::default() };
@@ -164,7 +164,7 @@ fn a_time_to_idle_that_stays_goes_on() {
 }
 
 #[test]
-fn an_entry_that_is_too_heavy_now_leaves_alone() {
+fn only_the_entry_that_became_too_heavy_is_evicted() {
     Sim::run(0, |rt| async move {
         for eviction in [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo] {
             let settings = CacheSettings { capacity: 100, ..CacheSettings::default() };

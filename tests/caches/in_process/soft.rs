@@ -112,7 +112,7 @@ async fn a_deadline_ends_the_wait_and_not_the_reload<R: Runtime>(rt: R) {
     assert!(matches!(late, Err(LoadError::Elapsed(elapsed)) if elapsed.is_inherited()));
 }
 
-async fn a_stale_value_is_counted_where_nobody_waits<R: Runtime>(rt: R) {
+async fn a_stale_value_is_counted_even_without_waiters<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(1))
         .stale_while_revalidate(LONG * 9)
@@ -132,7 +132,7 @@ on_every_runtime!(
     callers_wait_for_a_quick_reload,
     a_failed_reload_is_not_a_slow_one,
     a_removed_value_is_not_returned,
-    a_stale_value_is_counted_where_nobody_waits,
+    a_stale_value_is_counted_even_without_waiters,
 );
 
 crate::common::in_virtual_time!(
@@ -142,7 +142,7 @@ crate::common::in_virtual_time!(
 
 /// The timeout counts from the start of the reload, so only the first caller waits.
 #[test]
-fn later_callers_get_the_old_value_at_once() {
+fn later_callers_get_the_old_value_immediately() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let cache = cache(&rt).await;
         let begun = rt.now();

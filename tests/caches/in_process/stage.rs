@@ -34,7 +34,7 @@ impl Calls {
     }
 }
 
-async fn what_is_kept_is_not_called<R: Runtime>(rt: R) {
+async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("it makes sense");
     let policy = Policy::with_runtime(&rt)
@@ -56,7 +56,7 @@ async fn what_is_kept_is_not_called<R: Runtime>(rt: R) {
     assert_eq!((calls.count(), stats.loads, stats.hits, stats.misses), (4, 2, 2, 2));
 }
 
-async fn an_error_is_for_all_who_wait_and_not_kept<R: Runtime>(rt: R) {
+async fn an_error_reaches_all_waiters_and_is_not_cached<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("it makes sense");
     let run = || {
@@ -72,7 +72,7 @@ async fn an_error_is_for_all_who_wait_and_not_kept<R: Runtime>(rt: R) {
     assert_eq!((run().await, calls.count()), (Ok(2), 2));
 }
 
-async fn what_is_outside_is_for_each_caller<R: Runtime>(rt: R) {
+async fn outer_stages_run_for_each_caller<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let policy = Policy::with_runtime(&rt)
         .fallback(Fallback::value(0))
@@ -90,7 +90,7 @@ async fn what_is_outside_is_for_each_caller<R: Runtime>(rt: R) {
     assert_eq!((cache.len(), cache.stats().load_failures), (0, 1));
 }
 
-async fn who_waits_gives_up_at_its_deadline<R: Runtime>(rt: R) {
+async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("it makes sense");
     let hangs = rt.spawn({
@@ -115,7 +115,7 @@ async fn who_waits_gives_up_at_its_deadline<R: Runtime>(rt: R) {
     drop(hangs);
 }
 
-async fn a_deadline_from_outside_is_its_callers_alone<R: Runtime>(rt: R) {
+async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("it makes sense");
     let policy = Policy::with_runtime(&rt).cache(&cache).retry(retry).timeout(60 * LONG);
@@ -137,7 +137,7 @@ async fn a_deadline_from_outside_is_its_callers_alone<R: Runtime>(rt: R) {
     assert!(matches!(short.await.expect("it ends"), Err(PolicyError::Elapsed(_))));
 }
 
-async fn places_that_make_no_sense_are_refused<R: Runtime>(rt: R) {
+async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let builder = || Policy::with_runtime(&rt);
     let breaker = CircuitBreaker::with_runtime(&rt, BreakerConfig::new()).expect("it makes sense");
@@ -155,10 +155,10 @@ async fn places_that_make_no_sense_are_refused<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    what_is_kept_is_not_called,
-    an_error_is_for_all_who_wait_and_not_kept,
-    what_is_outside_is_for_each_caller,
-    who_waits_gives_up_at_its_deadline,
-    a_deadline_from_outside_is_its_callers_alone,
-    places_that_make_no_sense_are_refused,
+    a_cached_result_skips_the_call,
+    an_error_reaches_all_waiters_and_is_not_cached,
+    outer_stages_run_for_each_caller,
+    a_waiter_times_out_at_its_deadline,
+    an_outer_deadline_applies_only_to_its_caller,
+    invalid_stage_orders_are_rejected,
 );

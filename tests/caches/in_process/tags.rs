@@ -32,7 +32,7 @@ fn held<R: Runtime>(cache: &Cache<R>) -> Vec<u32> {
     held
 }
 
-async fn entries_leave_with_their_tag<R: Runtime>(rt: R) {
+async fn invalidating_a_tag_removes_its_entries<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     cache.insert_many((0..20).map(|key| (key, key)));
     cache.invalidate_tag("digit:3");
@@ -54,7 +54,7 @@ async fn entries_leave_with_their_tag<R: Runtime>(rt: R) {
     assert_eq!(cache.stats().removals, 20 + 1);
 }
 
-async fn a_load_that_runs_does_not_bring_them_back<R: Runtime>(rt: R) {
+async fn a_running_load_does_not_restore_invalidated_entries<R: Runtime>(rt: R) {
     for (tag, is_kept) in [("odd", false), ("digit:7", false), ("digit:8", true)] {
         let cache = cache(&rt);
         let leases = [cache.lease(&1), cache.lease(&2)];
@@ -78,7 +78,7 @@ async fn a_load_that_runs_does_not_bring_them_back<R: Runtime>(rt: R) {
 }
 
 /// Callers that arrive after an invalidation don't get the value of a load that began before it.
-async fn later_callers_load_anew<R: Runtime>(rt: R) {
+async fn later_callers_load_again<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let (gate, loads) = held_load(&rt, &cache, || Ok::<_, String>(71)).await;
     cache.invalidate_tag("odd");
@@ -130,15 +130,15 @@ fn callers_share_a_load_whatever_else_changes() {
 
 on_every_runtime!(
     seeds = 5;
-    entries_leave_with_their_tag,
-    a_load_that_runs_does_not_bring_them_back,
-    later_callers_load_anew,
+    invalidating_a_tag_removes_its_entries,
+    a_running_load_does_not_restore_invalidated_entries,
+    later_callers_load_again,
 );
 
 /// However many entries have a tag, invalidating it drops only a few right away, but all of them
 /// appear removed.
 #[test]
-fn many_entries_are_gone_at_once_and_dropped_later() {
+fn many_entries_are_invalidated_immediately_and_dropped_later() {
     const MANY: u32 = 20_000;
     Sim::run(0, |rt| async move {
         let alive = Arc::new(());
@@ -178,7 +178,7 @@ fn many_entries_are_gone_at_once_and_dropped_later() {
 
 /// Invalidated entries don't cause others to be evicted.
 #[test]
-fn removed_entries_leave_their_room() {
+fn removed_entries_free_their_capacity() {
     Sim::run(0, |rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10_000).shards(1);
         let cache = cache.tags_of(|_, value| [format!("{}", value % 2)]).build(&rt);

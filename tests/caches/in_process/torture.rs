@@ -70,8 +70,8 @@ fn a_shard_may_be_locked_for_long() {
 
 /// A change writes two numbers. Readers see both or none of them.
 #[test]
-fn no_change_is_seen_by_halves() {
-    watched("no_change_is_seen_by_halves", || {
+fn no_partial_change_is_visible() {
+    watched("no_partial_change_is_visible", || {
         let cache = TtlCache::<u64, [u64; 2]>::builder(64).shards(2).eviction(Eviction::Lru);
         let cache = cache.build_with_runtime(&Smol::global()).expect("it makes sense");
         cache.insert_many((0..4).map(|key| (key, [0; 2])));
@@ -104,8 +104,8 @@ fn no_change_is_seen_by_halves() {
 }
 
 #[test]
-fn what_is_made_once_is_made_once() {
-    watched("what_is_made_once_is_made_once", || {
+fn each_value_is_created_only_once() {
+    watched("each_value_is_created_only_once", || {
         let cache = TtlCache::new(&Smol::global(), 100_000).expect("a capacity");
         let made = AtomicU64::new(0);
         thread::scope(|scope| {
@@ -206,8 +206,8 @@ fn fifo_on_threads() {
 
 /// Listeners and loads that use the same cache don't block each other.
 #[test]
-fn listeners_and_loaders_that_use_the_cache_block_nobody() {
-    watched("listeners_and_loaders_that_use_the_cache_block_nobody", || {
+fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
+    watched("listeners_and_loaders_that_use_the_cache_do_not_deadlock", || {
         let own = Arc::new(std::sync::OnceLock::new());
         let cache = TtlCache::<u64, u64>::builder(64)
             .shards(8)
@@ -281,7 +281,7 @@ fn ten_thousand_callers_load_once() {
 }
 
 #[test]
-fn values_that_are_not_clone_are_for_with() {
+fn values_that_are_not_clone_can_be_read_in_place() {
     let cache = TtlCache::<u64, Option<Bomb>>::new(&Smol::global(), 10).expect("it fits");
     cache.insert(1, None);
     assert_eq!(cache.with(&1, Option::is_none), Some(true));

@@ -57,7 +57,7 @@ fn any_flipped_byte_is_noticed() {
 }
 
 #[test]
-fn what_is_foreign_is_named() {
+fn data_of_another_schema_is_an_error() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).expect("it makes sense");
         let (one, two) = (cache(&rt, &node, 1), cache(&rt, &node, 2));
@@ -98,7 +98,7 @@ fn what_is_foreign_is_named() {
 }
 
 #[test]
-fn of_several_nodes_another_one_has_it() {
+fn a_damaged_value_is_read_from_another_node() {
     Sim::run(0, |rt| async move {
         let nodes = [0; 3].map(|_| MemoryNode::new(&rt, 1 << 20).expect("it makes sense"));
         let cache = Cache::builder()
@@ -153,7 +153,7 @@ impl Codec<u32> for Picky {
 }
 
 #[test]
-fn codecs_that_fail_say_whose_value_it_was() {
+fn codec_errors_identify_the_value() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).expect("it makes sense");
         let cache = DistributedCache::<u32, u32>::builder().node("ada", node).codec(Picky);
@@ -170,7 +170,7 @@ fn codecs_that_fail_say_whose_value_it_was() {
 }
 
 #[test]
-fn what_is_too_large_is_not_sent() {
+fn oversized_values_are_not_sent() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 2_000).expect("it makes sense");
         let cache = Cache::builder().node("ada", node.clone()).max_value_size(1_000);

@@ -51,10 +51,10 @@ async fn a_load_leaves_nothing_behind<R: Runtime>(rt: R) {
     }
 }
 
-on_every_runtime!(seeds = 10; a_load_leaves_nothing_behind, a_repair_brings_nothing_back);
+on_every_runtime!(seeds = 10; a_load_leaves_nothing_behind, a_repair_does_not_restore_cleared_values);
 
 /// A read finds a lagging node, and repairs it while the cache is being cleared.
-async fn a_repair_brings_nothing_back<R: Runtime>(rt: R) {
+async fn a_repair_does_not_restore_cleared_values<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let cache = over(&nodes, 3).build_with_runtime(&rt).expect("it makes sense");
     for key in 0..5 {
@@ -76,7 +76,7 @@ async fn a_repair_brings_nothing_back<R: Runtime>(rt: R) {
 
 /// One node is already empty while another still returns the old value.
 #[test]
-fn a_read_during_a_clear_brings_nothing_back() {
+fn a_read_during_a_clear_restores_nothing() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let cache = over(&nodes[..2], 2).build_with_runtime(&rt).expect("it makes sense");

@@ -249,7 +249,7 @@ impl Codec<u32> for Hooked {
 
 /// While one thread applies an invalidation, another one applies it too, and more arrive.
 #[test]
-fn invalidations_are_applied_by_all_who_read_meanwhile() {
+fn concurrent_readers_all_apply_invalidations() {
     Sim::run(0, |rt| async move {
         // A batch that fits in the buffer, and one that overflows it.
         for arriving in [1..2_u8, 1..4] {

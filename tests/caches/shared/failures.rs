@@ -57,9 +57,9 @@ fn beside<R: Runtime>(
     cache.build_with_runtime(rt).expect("it makes sense")
 }
 
-on_every_runtime!(seeds = 10; one_that_fails_is_done_without, what_failed_is_told);
+on_every_runtime!(seeds = 10; a_failing_node_is_bypassed, errors_report_which_nodes_failed);
 
-async fn one_that_fails_is_done_without<R: Runtime>(rt: R) {
+async fn a_failing_node_is_bypassed<R: Runtime>(rt: R) {
     let cache = beside(&rt, || panic!("the node's own bug"));
     for key in 0..20 {
         cache.insert(&key, &7).await.expect("two of three are there");
@@ -83,7 +83,7 @@ async fn one_that_fails_is_done_without<R: Runtime>(rt: R) {
     assert!(cache.stats().writes_missed >= 20);
 }
 
-async fn what_failed_is_told<R: Runtime>(rt: R) {
+async fn errors_report_which_nodes_failed<R: Runtime>(rt: R) {
     let cache = DistributedCache::<u32, u64>::builder()
         .node("ada", Always(|| NodeError::refused("wrong password")));
     let cache = cache.build_with_runtime(&rt).expect("it makes sense");
@@ -104,7 +104,7 @@ async fn what_failed_is_told<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn the_callers_deadline_is_no_fault_of_the_node() {
+fn the_callers_deadline_does_not_count_against_the_node() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         nodes[0].set_link(mtaio::cache::Link::Silent);
@@ -131,7 +131,7 @@ fn the_callers_deadline_is_no_fault_of_the_node() {
 }
 
 #[test]
-fn a_slow_node_has_so_many_calls_and_no_more() {
+fn calls_to_a_slow_node_are_bounded() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         nodes[0].set_link(mtaio::cache::Link::Silent);

@@ -47,9 +47,9 @@ impl<R: Runtime> CacheNode for Gated<R> {
     }
 }
 
-on_every_runtime!(seeds = 10; what_was_read_meanwhile_is_not_relied_upon);
+on_every_runtime!(seeds = 10; a_value_read_during_a_cancelled_write_is_not_trusted);
 
-async fn what_was_read_meanwhile_is_not_relied_upon<R: Runtime>(rt: R) {
+async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R) {
     for is_removal in [false, true] {
         let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
         let shared = DistributedCache::<u32, u64>::builder().node("ada", node.clone());

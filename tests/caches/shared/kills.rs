@@ -28,7 +28,7 @@ async fn work(cache: &Cache) -> [u64; 2] {
 }
 
 #[test]
-fn one_is_lost_at_any_point() {
+fn one_node_is_lost_at_any_point() {
     for link in [Link::Down, Link::Silent] {
         // Each node gets twelve calls of at most two steps; the last number means that it is never lost.
         for step in 0..25 {
@@ -70,7 +70,7 @@ fn one_is_lost_at_any_point() {
 }
 
 #[test]
-fn two_are_lost() {
+fn two_nodes_are_lost() {
     Sim::explore(Explore::new().seeds(0..30), |rt| async move {
         let nodes = three(&rt, ms(10));
         let cache = cache(&rt, &nodes);
@@ -110,7 +110,7 @@ fn two_are_lost() {
 }
 
 #[test]
-fn a_lost_node_costs_time_only_until_its_breaker_knows() {
+fn a_lost_node_adds_latency_only_until_its_breaker_opens() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let cache = cache(&rt, &nodes);
@@ -134,7 +134,7 @@ fn a_lost_node_costs_time_only_until_its_breaker_knows() {
 }
 
 #[test]
-fn a_quorum_takes_no_longer_than_its_slowest() {
+fn a_quorum_waits_only_for_its_slowest_member() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         for node in &nodes {
@@ -171,7 +171,7 @@ fn calls_of_many(cache: &Cache) -> u64 {
 
 /// After a writer was dropped at any await, each key has a value that was written.
 #[test]
-fn a_writer_that_is_dropped_tears_nothing() {
+fn a_dropped_writer_leaves_no_partial_write() {
     survives(|rt| async move {
         let nodes = three(&rt, ms(3));
         let cache = cache(&rt, &nodes);

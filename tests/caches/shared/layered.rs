@@ -14,11 +14,11 @@ use crate::shared::{Node, over, three};
 
 on_every_runtime!(
     seeds = 10;
-    many_ask_and_one_loads,
-    what_expired_is_better_than_an_error,
-    a_lost_connection_makes_all_doubtful,
-    what_is_told_is_acted_on,
-    writes_of_one_key_at_one_time,
+    concurrent_callers_share_one_load,
+    an_expired_value_is_returned_on_error,
+    a_lost_connection_makes_all_near_values_doubtful,
+    invalidations_are_applied,
+    concurrent_writes_of_one_key,
     a_fill_is_as_old_as_its_load,
     a_removed_key_is_kept_again_after_a_load,
     a_new_capacity_keeps_the_values_that_fit,
@@ -97,7 +97,7 @@ async fn a_new_capacity_keeps_the_values_that_fit<R: Runtime>(rt: R) {
     cache.apply(&off).expect("it makes sense");
 }
 
-async fn many_ask_and_one_loads<R: Runtime>(rt: R) {
+async fn concurrent_callers_share_one_load<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = remote(&rt, &nodes);
     let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
@@ -163,7 +163,7 @@ async fn absence_is_remembered<R: Runtime>(rt: R) {
     assert_eq!(cache.get_or_load(&2, some).await.ok(), Some(Some(7)));
 }
 
-async fn what_expired_is_better_than_an_error<R: Runtime>(rt: R) {
+async fn an_expired_value_is_returned_on_error<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = remote(&rt, &nodes);
     let cache = LayeredCache::builder(&remote)
@@ -195,7 +195,7 @@ async fn what_expired_is_better_than_an_error<R: Runtime>(rt: R) {
     assert!(cache.get(&1).await.is_err());
 }
 
-async fn a_lost_connection_makes_all_doubtful<R: Runtime>(rt: R) {
+async fn a_lost_connection_makes_all_near_values_doubtful<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = remote(&rt, &nodes);
     let (invalidator, told) = Invalidations::channel(10).expect("it makes sense");
@@ -221,7 +221,7 @@ async fn a_lost_connection_makes_all_doubtful<R: Runtime>(rt: R) {
     assert_eq!(cache.get(&1).await.ok(), Some(Some(13)), "nobody will tell any more");
 }
 
-async fn what_is_told_is_acted_on<R: Runtime>(rt: R) {
+async fn invalidations_are_applied<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = remote(&rt, &nodes);
     let (invalidator, told) = Invalidations::channel(4).expect("it makes sense");
@@ -265,7 +265,7 @@ async fn what_is_told_is_acted_on<R: Runtime>(rt: R) {
     assert_eq!(cache.get(&1).await.ok(), Some(Some(6)));
 }
 
-async fn writes_of_one_key_at_one_time<R: Runtime>(rt: R) {
+async fn concurrent_writes_of_one_key<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = remote(&rt, &nodes);
     let cache = LayeredCache::builder(&remote).build().expect("it makes sense");

@@ -18,9 +18,9 @@ on_every_runtime!(
     seeds = 2;
     many_keys_wait_for_their_turn,
     many_keys_take_one_request_per_node,
-    one_value_that_is_refused_spoils_no_other,
+    one_rejected_value_does_not_affect_the_others,
     loads_in_flight_are_joined,
-    a_node_without_write_many_gets_no_more_calls_than_it_may,
+    a_node_without_write_many_gets_a_bounded_number_of_calls,
     without_nodes_the_origin_is_asked_once,
     more_keys_than_calls_take_several_writes,
 );
@@ -85,7 +85,7 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
 }
 
 /// A value that no node accepts is still returned, and the others are stored.
-async fn one_value_that_is_refused_spoils_no_other<R: Runtime>(rt: R) {
+async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1_000).expect("a size");
     let remote = DistributedCache::<u32, String>::builder().node("ada", node.clone());
     let remote = remote.max_value_size(2_000).build_with_runtime(&rt).expect("it makes sense");
@@ -168,7 +168,7 @@ impl<R: Runtime> CacheNode for Simple<R> {
 }
 
 /// And one failed write doesn't affect the others.
-async fn a_node_without_write_many_gets_no_more_calls_than_it_may<R: Runtime>(rt: R) {
+async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("a size");
     let (running, most) = (AtomicU64::new(0), AtomicU64::new(0));
     let node = Arc::new(Simple { rt: rt.clone(), node, running, most });

@@ -15,7 +15,7 @@ use mtaio_sim::{Explore, Sim};
 
 use crate::common::{ms, on_every_runtime};
 
-on_every_runtime!(seeds = 10; a_node_holds_bytes, clients_are_told_of_each_other);
+on_every_runtime!(seeds = 10; a_node_holds_bytes, clients_receive_each_others_invalidations);
 
 async fn a_node_holds_bytes<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
@@ -84,7 +84,7 @@ fn a_listener_that_panics_hides_no_change() {
     });
 }
 
-async fn clients_are_told_of_each_other<R: Runtime>(rt: R) {
+async fn clients_receive_each_others_invalidations<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
     let other = node.client();
     let mut told = other.invalidations(10).expect("it makes sense");
@@ -140,7 +140,7 @@ fn invalidations_are_bounded_and_end() {
 }
 
 #[test]
-fn who_waits_for_an_invalidation_is_woken() {
+fn an_invalidation_wakes_its_waiter() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let (invalidator, told) = Invalidations::channel(8).expect("it makes sense");
         let reader = rt.spawn(told.count());
@@ -162,7 +162,7 @@ fn who_waits_for_an_invalidation_is_woken() {
 }
 
 #[test]
-fn a_fault_is_as_often_as_said() {
+fn faults_occur_at_the_configured_rate() {
     Sim::run(7, |rt| async move {
         let memory = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
         let faults = NodeFaults::new().errors(0.2).lost_requests(0.1).lost_replies(0.1);
@@ -185,7 +185,7 @@ fn a_fault_is_as_often_as_said() {
 }
 
 #[test]
-fn a_link_is_cut_at_the_step_that_was_said() {
+fn a_link_is_cut_at_the_configured_step() {
     Sim::run(0, |rt| async move {
         let cut = async |steps, link| {
             let memory = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");

@@ -40,7 +40,7 @@ fn keys_are_spread_evenly() {
 }
 
 #[test]
-fn any_three_names_are_even() {
+fn any_three_node_names_share_keys_evenly() {
     for set in 0..20 {
         let names = (0..3).map(|node| format!("set-{set}-node-{node}")).collect::<Vec<_>>();
         let (least, most) = spread(&over(&names, 1), 30_000);
@@ -49,7 +49,7 @@ fn any_three_names_are_even() {
 }
 
 #[test]
-fn who_leaves_moves_its_own_keys_only() {
+fn removing_a_node_moves_only_its_own_keys() {
     // Placement uses a table for small numbers of nodes only.
     for nodes in [3, 7, 12] {
         let names = numbered(nodes);
@@ -91,7 +91,7 @@ fn the_order_of_the_names_makes_no_difference() {
 
 /// Services on different releases share nodes, so this placement must never change.
 #[test]
-fn places_are_the_same_in_every_release() {
+fn placement_is_the_same_in_every_release() {
     let few = Rendezvous::new(["ada", "bob", "eve"], 3).expect("it makes sense");
     let many = over(&numbered(10), 3);
     let places = |places: &Rendezvous, key: &str| {

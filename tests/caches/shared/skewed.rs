@@ -57,7 +57,7 @@ enum Second {
 }
 
 #[test]
-fn a_write_is_newer_than_what_its_writer_knows() {
+fn a_write_is_newer_than_any_version_its_writer_has_seen() {
     const DAY: u64 = 24 * 60 * 60;
     Sim::run(0, |rt| async move {
         for (seconds, second, expected) in [

@@ -10,10 +10,10 @@ use crate::shared::{over, three};
 
 on_every_runtime!(
     seeds = 10;
-    values_leave_with_their_tag_in_all_processes,
-    a_load_that_runs_does_not_bring_them_back,
-    a_node_that_missed_it_brings_nothing_back,
-    a_generation_that_is_lost_brings_nothing_back,
+    invalidating_a_tag_removes_its_values_in_all_processes,
+    a_running_load_does_not_restore_invalidated_values,
+    a_node_that_missed_the_invalidation_restores_nothing,
+    a_lost_generation_restores_nothing,
     a_value_with_tags_is_marked,
     an_invalidation_is_one_write,
     values_whose_tag_is_unreachable_are_kept_near,
@@ -34,7 +34,7 @@ fn process<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> LayeredCache<u32, u64, R
     builder.invalidations(told).build().expect("it makes sense")
 }
 
-async fn values_leave_with_their_tag_in_all_processes<R: Runtime>(rt: R) {
+async fn invalidating_a_tag_removes_its_values_in_all_processes<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
     let [one, other] = [process(&rt, &node), process(&rt, &node)];
     let keys: Vec<u32> = (0..20).collect();
@@ -68,7 +68,7 @@ async fn values_leave_with_their_tag_in_all_processes<R: Runtime>(rt: R) {
     assert_eq!((loads.load(Ordering::SeqCst), one.get(&17).await.ok()), (21, Some(Some(17))));
 }
 
-async fn a_load_that_runs_does_not_bring_them_back<R: Runtime>(rt: R) {
+async fn a_running_load_does_not_restore_invalidated_values<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
     let [one, other] = [process(&rt, &node), process(&rt, &node)];
     one.insert(&17, &17).await.expect("it is there");
@@ -86,7 +86,7 @@ async fn a_load_that_runs_does_not_bring_them_back<R: Runtime>(rt: R) {
     assert_eq!(other.get(&7).await.ok(), Some(Some(27)));
 }
 
-async fn a_node_that_missed_it_brings_nothing_back<R: Runtime>(rt: R) {
+async fn a_node_that_missed_the_invalidation_restores_nothing<R: Runtime>(rt: R) {
     for away in 0..3 {
         let nodes = three(&rt, ms(0));
         let cache = over(&nodes, 3).tags_of(|_, value| [tag(*value)]).build_with_runtime(&rt);
@@ -108,7 +108,7 @@ async fn a_node_that_missed_it_brings_nothing_back<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_generation_that_is_lost_brings_nothing_back<R: Runtime>(rt: R) {
+async fn a_lost_generation_restores_nothing<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
     let one = process(&rt, &node);
     one.remote().insert(&7, &7).await.expect("it is there");

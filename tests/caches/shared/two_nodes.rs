@@ -22,9 +22,9 @@ fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64, R>
     cache.build_with_runtime(rt).expect("it makes sense")
 }
 
-on_every_runtime!(seeds = 10; all_works_with_either_node);
+on_every_runtime!(seeds = 10; everything_works_with_either_node);
 
-async fn all_works_with_either_node<R: Runtime>(rt: R) {
+async fn everything_works_with_either_node<R: Runtime>(rt: R) {
     for away in 0..2 {
         let nodes = three(&rt, ms(1));
         let cache = cache(&rt, &nodes);

@@ -33,9 +33,9 @@ fn cut<R: Runtime>(node: &Node<R>, invalidator: &Invalidator) {
     invalidator.lost();
 }
 
-on_every_runtime!(seeds = 10; near_values_outlast_their_node_if_that_is_wanted);
+on_every_runtime!(seeds = 10; near_values_can_be_configured_to_outlast_their_node);
 
-async fn near_values_outlast_their_node_if_that_is_wanted<R: Runtime>(rt: R) {
+async fn near_values_can_be_configured_to_outlast_their_node<R: Runtime>(rt: R) {
     for keep in [None, Some(60 * SECOND)] {
         let (node, invalidator, cache) = cache(&rt, keep);
         cache.insert(&1, &10).await.expect("it is there");
@@ -86,7 +86,7 @@ async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
 }
 
 #[test]
-fn the_origin_is_asked_once_a_key_and_period() {
+fn the_origin_is_called_once_per_key_and_period() {
     Sim::explore(Explore::new().seeds(0..3), |rt| async move {
         let loads = loads_in_an_outage(&rt, Some(SECOND)).await;
         assert!((80..=100).contains(&loads), "{loads} loads");
@@ -96,7 +96,7 @@ fn the_origin_is_asked_once_a_key_and_period() {
 }
 
 #[test]
-fn the_period_begins_with_the_loss() {
+fn the_grace_period_starts_when_the_connection_is_lost() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (node, invalidator, cache) = cache(&rt, Some(SECOND));
         for key in 0..4 {
@@ -124,7 +124,7 @@ fn the_period_begins_with_the_loss() {
 }
 
 #[test]
-fn what_this_process_changed_does_not_come_back() {
+fn local_changes_are_not_reverted() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (node, invalidator, cache) = cache(&rt, Some(SECOND));
         for key in 0..4 {

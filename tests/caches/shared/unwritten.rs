@@ -14,9 +14,9 @@ use crate::shared::{alone, over, three};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-on_every_runtime!(seeds = 10; a_value_is_kept_if_that_is_wanted);
+on_every_runtime!(seeds = 10; keeping_unwritten_values_can_be_enabled);
 
-async fn a_value_is_kept_if_that_is_wanted<R: Runtime>(rt: R) {
+async fn keeping_unwritten_values_can_be_enabled<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("it makes sense");
     let plain = LayeredCache::builder(&remote).build().expect("it makes sense");
@@ -32,7 +32,7 @@ async fn a_value_is_kept_if_that_is_wanted<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn it_is_kept_for_its_time_and_written_later() {
+fn an_unwritten_value_is_kept_and_written_later() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("it makes sense");
@@ -68,7 +68,7 @@ fn it_is_kept_for_its_time_and_written_later() {
 /// With a stale value to return, loads from a failing origin back off. The nodes are still queried every
 /// time.
 #[test]
-fn a_failing_origin_has_pauses() {
+fn a_failing_origin_is_backed_off() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).default_ttl(SECOND);
@@ -94,7 +94,7 @@ fn a_failing_origin_has_pauses() {
 
 /// A successful insertion reaches the nodes, so one that can't be replayed fails.
 #[test]
-fn only_what_the_nodes_will_get_is_kept() {
+fn only_values_that_the_nodes_will_get_are_kept() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let tagged = over(&nodes[..1], 1).tags_of(|_, _| ["all"]).build_with_runtime(&rt);

@@ -114,7 +114,7 @@ fn it_finds_the_capacity_and_follows_it() {
 
 /// The server takes twice as long for the same number of requests. That is not a queue.
 #[test]
-fn slower_work_is_not_taken_for_load() {
+fn slower_work_is_not_mistaken_for_overload() {
     Sim::explore(
         Explore::new().seeds(0..seeds()).max_polls(20_000_000).run_twice(1_000),
         |rt| async move {
@@ -194,7 +194,7 @@ fn a_limit_that_is_not_used_stays() {
 }
 
 #[test]
-fn few_failures_don_t_count_and_many_do_at_once() {
+fn few_failures_are_ignored_and_many_lower_the_limit_immediately() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(100);
         let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
@@ -212,7 +212,7 @@ fn few_failures_don_t_count_and_many_do_at_once() {
 }
 
 #[test]
-fn what_began_under_another_limit_tells_nothing_of_this_one() {
+fn calls_that_started_under_another_limit_are_ignored() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(10);
         let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
@@ -227,7 +227,7 @@ fn what_began_under_another_limit_tells_nothing_of_this_one() {
 }
 
 #[test]
-fn the_heavy_are_admitted_when_nobody_else_is() {
+fn an_overweight_call_is_admitted_when_the_limiter_is_idle() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().range(1..=8).start(3);
         let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
@@ -244,7 +244,7 @@ fn the_heavy_are_admitted_when_nobody_else_is() {
 }
 
 #[test]
-fn nothing_is_lost_wherever_they_are_dropped() {
+fn nothing_is_lost_wherever_callers_are_dropped() {
     survives(|rt| async move {
         let settings = Adaptation::new().range(1..=6).start(2);
         let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
@@ -273,7 +273,7 @@ fn nothing_is_lost_wherever_they_are_dropped() {
 }
 
 #[test]
-fn mistakes_are_refused_by_name() {
+fn invalid_settings_are_rejected_by_name() {
     #[expect(clippy::reversed_empty_ranges, reason = "the mistake that is meant")]
     let mistakes = [
         (Adaptation::new().range(0..=5), "range", "0..=5"),

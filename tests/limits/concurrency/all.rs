@@ -15,13 +15,13 @@ use crate::common::{
 };
 use crate::concurrency::a_rate;
 
-on_every_runtime!(seeds = 20; philosophers_in_any_order_all_eat);
+on_every_runtime!(seeds = 20; dining_philosophers_do_not_deadlock);
 
 fn forks<R: Runtime, const N: usize>(rt: &R) -> [ConcurrencyLimiter<R>; N] {
     [(); N].map(|()| ConcurrencyLimiter::with_runtime(rt, 1).expect("a limit"))
 }
 
-async fn philosophers_in_any_order_all_eat<R: Runtime>(rt: R) {
+async fn dining_philosophers_do_not_deadlock<R: Runtime>(rt: R) {
     let forks: [_; 5] = forks(&rt);
     let tasks: Vec<_> = (0..5)
         .map(|number| {
@@ -83,7 +83,7 @@ fn all_or_nothing() {
 /// Each limiter always has waiters, so every non-blocking attempt is rejected. A caller that wants several
 /// gets them by holding one while it waits for the next.
 #[test]
-fn who_wants_several_is_not_starved_by_those_who_want_one() {
+fn a_caller_of_several_limiters_is_not_starved_by_callers_of_one() {
     survives(|rt| async move {
         let limiters: [_; 3] = forks(&rt);
         let is_done = Arc::new(AtomicBool::new(false));
@@ -203,7 +203,7 @@ fn threads_in_any_order_all_get_through() {
 
 /// Even if an earlier limiter would have to be waited for.
 #[test]
-fn what_one_of_them_never_admits_is_refused_at_once() {
+fn a_weight_that_one_limiter_never_admits_is_rejected_immediately() {
     Sim::run(0, |rt| async move {
         let [fork] = forks(&rt);
         let rate = a_rate(&rt, 10, 5);
@@ -223,7 +223,7 @@ fn what_one_of_them_never_admits_is_refused_at_once() {
 
 /// A caller that names a limiter twice would wait for itself if the sum is too much.
 #[test]
-fn one_limiter_named_twice_is_refused_where_it_has_too_little() {
+fn a_limiter_named_twice_is_rejected_if_it_has_too_few_permits() {
     Sim::run(0, |rt| async move {
         let [one, other] = forks(&rt);
         let few = ConcurrencyLimiter::with_runtime(&rt, 3).expect("a limit");

@@ -97,8 +97,8 @@ fn limiters_of_a_simulation() {
 
 /// Tokio wakes all timers when it ends.
 #[test]
-fn who_waits_when_the_runtime_ends_is_told() {
-    watched("who_waits_when_the_runtime_ends_is_told", || {
+fn waiters_fail_when_the_runtime_shuts_down() {
+    watched("waiters_fail_when_the_runtime_shuts_down", || {
         for _ in 0..50 {
             let (rate, permits) = TokioMultiThread::run(|rt| async move {
                 let rate = RateLimiter::new(&rt, daily(), 1).expect("a burst");
@@ -147,7 +147,7 @@ fn a_static_limiter_serves_one_runtime_after_the_other() {
 
 /// The timer belongs to the runtime of the first waiter. Others wait behind it.
 #[test]
-fn who_waits_elsewhere_goes_on_when_the_timers_runtime_ends() {
+fn a_waiter_on_another_runtime_survives_the_shutdown_of_the_timers_runtime() {
     watched("who_waits_elsewhere_goes_on", || {
         let rate = Rate::per_second(20).expect("a rate");
         let limiter = RateLimiter::new(&CurrentTokio, rate, 1).expect("a burst");

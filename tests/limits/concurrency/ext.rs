@@ -10,9 +10,9 @@ use mtaio::{Runtime, RuntimeExt};
 
 use crate::common::{Census, ms, on_every_runtime};
 
-on_every_runtime!(seeds = 20; no_more_run_than_may, a_panic_gives_back_what_it_held);
+on_every_runtime!(seeds = 20; concurrency_never_exceeds_the_limit, a_panic_releases_its_permits);
 
-async fn no_more_run_than_may<R: Runtime>(rt: R) {
+async fn concurrency_never_exceeds_the_limit<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
     let (census, clock) = (Census::default(), rt.clone());
     let inside = census.clone();
@@ -33,7 +33,7 @@ async fn no_more_run_than_may<R: Runtime>(rt: R) {
     assert_eq!((census.most() <= 2, limiter.stats().in_use), (true, 0));
 }
 
-async fn a_panic_gives_back_what_it_held<R: Runtime>(rt: R) {
+async fn a_panic_releases_its_permits<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
     let panics = limiter.run(async { panic!("on purpose") });
     assert!(AssertUnwindSafe(panics).catch_unwind().await.is_err());

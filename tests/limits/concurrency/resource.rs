@@ -47,7 +47,7 @@ async fn both_limits_hold<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn who_gives_up_has_cost_nothing() {
+fn a_cancelled_waiter_consumes_nothing() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, 1, 10, 1);
         let wakes = Wakes::new();
@@ -86,7 +86,7 @@ fn who_gives_up_has_cost_nothing() {
 }
 
 #[test]
-fn a_wait_has_one_end() {
+fn one_time_limit_covers_the_whole_wait() {
     Sim::run(0, |rt| async move {
         let concurrency = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
         let patient = concurrency.clone().max_wait(ms(30)).expect("a time");
@@ -117,7 +117,7 @@ fn a_wait_has_one_end() {
 }
 
 #[test]
-fn who_waits_already_keeps_its_patience_when_settings_change() {
+fn a_waiter_keeps_its_time_limit_when_settings_change() {
     Sim::run(0, |rt| async move {
         let rate = RateSettings { rate: Rate::per_second(1_000).expect("a rate"), burst: 10 };
         let mut settings = ResourceSettings { rate, ..ResourceSettings::default() };
@@ -143,7 +143,7 @@ fn who_waits_already_keeps_its_patience_when_settings_change() {
 }
 
 #[test]
-fn who_waits_for_more_than_a_new_burst_is_admitted_in_time() {
+fn a_waiter_for_more_than_a_new_burst_is_admitted_in_time() {
     Sim::run(0, |rt| async move {
         let rate = RateSettings { rate: Rate::per_second(10).expect("a rate"), burst: 5 };
         let mut settings = ResourceSettings { rate, ..ResourceSettings::default() };
@@ -161,7 +161,7 @@ fn who_waits_for_more_than_a_new_burst_is_admitted_in_time() {
 }
 
 #[test]
-fn nobody_waits_for_permits_that_were_forgotten() {
+fn forgotten_permits_block_no_waiter() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, 1, 10, 5);
         let held = limiter.try_acquire().expect("free");
@@ -178,7 +178,7 @@ fn nobody_waits_for_permits_that_were_forgotten() {
 }
 
 #[test]
-fn nothing_is_lost_wherever_they_are_dropped() {
+fn nothing_is_lost_wherever_callers_are_dropped() {
     survives(|rt| async move {
         let limiter = limiter(&rt, 2, 1_000, 2);
         let workers: Vec<_> = (0..5_u32)
@@ -206,7 +206,7 @@ fn nothing_is_lost_wherever_they_are_dropped() {
 
 /// Whichever limit it would have to wait for first.
 #[test]
-fn what_is_too_heavy_for_the_rate_is_refused_at_once_also_while_nothing_is_free() {
+fn a_weight_above_the_burst_is_rejected_immediately_even_without_free_permits() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, 8, 10, 5);
         let all = limiter.concurrency().acquire_many(8).await.expect("nobody else is there");

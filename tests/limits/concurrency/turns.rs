@@ -8,13 +8,13 @@ use mtaio::limit::{
 
 use crate::common::{lets_others_run, ms, on_every_runtime};
 
-on_every_runtime!(seeds = 5; each_limiter_lets_others_run);
+on_every_runtime!(seeds = 5; each_limiter_yields);
 
 async fn repeats<R: Runtime>(rt: &R, limiter: &impl Limiter) {
     lets_others_run(rt, async { while limiter.acquire().await.is_ok() {} }).await;
 }
 
-async fn each_limiter_lets_others_run<R: Runtime>(rt: R) {
+async fn each_limiter_yields<R: Runtime>(rt: R) {
     let fast = Rate::per_second(1_000_000_000).expect("a rate");
     let rate = RateLimiter::new(&rt, fast, u32::MAX).expect("a burst");
     let permits = ConcurrencyLimiter::new(&rt, 2).expect("a limit");

@@ -60,7 +60,7 @@ fn the_guides_rule() {
 }
 
 #[test]
-fn a_load_counts_for_all_also_those_to_come() {
+fn a_reported_load_applies_to_current_and_future_resources() {
     Sim::run(0, |rt| async move {
         let limiter = adaptive(&rt);
         limiter.try_acquire("mail").expect("it is full");
@@ -131,7 +131,7 @@ fn with_one_budget_the_resources_share_the_time() {
 
 /// The callers arrive together, and the rate changes after 5 ms.
 #[test]
-fn a_new_rate_holds_for_those_who_wait_for_one_budget() {
+fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
     for (burst, rate, expected) in [(1, 50, [0, 10, 30, 50]), (2, 200, [0, 0, 15, 20])] {
         Sim::run(0, |rt| async move {
             let limiter = adaptive(&rt).one_budget().burst(burst).expect("a burst");
@@ -172,7 +172,7 @@ fn callers_of_one_budget_can_be_dropped_at_any_await() {
 }
 
 #[test]
-fn new_settings_move_the_rates_into_the_range_also_for_waiters() {
+fn new_settings_clamp_the_rates_even_for_waiters() {
     Sim::run(0, |rt| async move {
         let limiter = adaptive(&rt);
         limiter.try_acquire("database").expect("it is full");
@@ -191,7 +191,7 @@ fn new_settings_move_the_rates_into_the_range_also_for_waiters() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_settings_are_rejected() {
     Sim::run(0, |rt| async move {
         let limiter = || adaptive(&rt);
         for load in [f64::NAN, -0.1, f64::INFINITY] {

@@ -127,7 +127,7 @@ fn a_clock_that_is_set_forward_begins_the_next_window() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_holds_up_nobody() {
+fn a_clock_that_is_set_back_blocks_no_caller() {
     Sim::run(0, |sim| async move {
         let rt = Set::new(&sim);
         sim.sleep(HOUR * 5 + ms(20_000)).await;
@@ -142,7 +142,7 @@ fn a_clock_that_is_set_back_holds_up_nobody() {
 }
 
 #[test]
-fn a_clock_that_is_put_right_begins_no_window_twice() {
+fn a_corrected_clock_starts_no_window_twice() {
     Sim::run(0, |sim| async move {
         let rt = Set::new(&sim);
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
@@ -159,7 +159,7 @@ fn a_clock_that_is_put_right_begins_no_window_twice() {
 
 /// However the wall clock jumps, no wait takes much longer than the windows that it needs.
 #[test]
-fn all_come_through_while_the_clock_jumps() {
+fn all_callers_are_admitted_while_the_clock_jumps() {
     let faults = Faults::new().wall_clock_jumps(HOUR).late_timers(ms(3));
     Sim::explore(Explore::new().seeds(0..200).faults(faults), |rt| async move {
         let limiter = aligned(&rt, Window::Fixed(ms(100)), Duration::ZERO);

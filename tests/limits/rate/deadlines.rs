@@ -12,7 +12,7 @@ use crate::common::{Wakes, poll_with};
 use crate::rate::{at, limiter, ms, per_second};
 
 #[test]
-fn a_wait_that_is_known_to_be_too_long_is_refused_at_once() {
+fn a_wait_that_is_known_to_be_too_long_is_rejected_immediately() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 1);
         limiter.try_acquire().expect("it is full");

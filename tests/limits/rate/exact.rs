@@ -65,7 +65,7 @@ fn a_large_burst_is_as_exact() {
 
 /// The arithmetic holds for centuries: an idle limiter is as full after one as after a second.
 #[test]
-fn time_does_not_run_out() {
+fn the_arithmetic_holds_for_centuries() {
     Sim::run(0, |rt| async move {
         for rate in
             [per_second(1_000_000_000), per_second(1_000), Rate::per_day(1).expect("a rate")]
@@ -86,7 +86,7 @@ fn time_does_not_run_out() {
 }
 
 #[test]
-fn a_new_rate_keeps_what_is_owed() {
+fn a_new_rate_keeps_the_debt() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 10);
         limiter.try_acquire_many(8).expect("it is full");
@@ -106,7 +106,7 @@ fn a_new_rate_keeps_what_is_owed() {
 
 /// Half of a token at one rate and half of one at another are a whole token.
 #[test]
-fn parts_of_tokens_are_kept() {
+fn fractional_tokens_are_kept() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(1), 1);
         limiter.try_acquire().expect("it is full");
@@ -118,7 +118,7 @@ fn parts_of_tokens_are_kept() {
 }
 
 #[test]
-fn those_who_wait_get_the_new_rate() {
+fn waiters_get_the_new_rate() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, Rate::per_day(1).expect("a rate"), 1);
         limiter.try_acquire().expect("it is full");
@@ -148,7 +148,7 @@ fn refunds_go_up_to_the_burst() {
 }
 
 #[test]
-fn weights_that_never_fit_are_refused_at_once() {
+fn weights_that_never_fit_are_rejected_immediately() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(1), 5);
         for weight in [0, 6, u32::MAX] {
@@ -162,7 +162,7 @@ fn weights_that_never_fit_are_refused_at_once() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused() {
+fn invalid_settings_are_rejected() {
     Sim::run(0, |rt| async move {
         let refused = |rate: Rate, burst| RateLimiter::new(&rt, rate, burst).map(drop).unwrap_err();
         let named = |error: ConfigError| (error.field(), error.value().to_owned());
@@ -179,7 +179,7 @@ fn settings_that_make_no_sense_are_refused() {
 
 /// Threads take tokens while another changes the rate.
 #[test]
-fn a_rate_that_changes_under_threads_makes_and_loses_no_token() {
+fn concurrent_rate_changes_neither_create_nor_lose_tokens() {
     const BURST: u32 = 20_000;
     Sim::run(0, |rt| async move {
         let rates = [1, 2, 1_000].map(|count| Rate::per_day(count).expect("a rate"));
@@ -227,7 +227,7 @@ fn a_waiter_for_more_than_a_new_burst_is_admitted_when_the_bucket_is_full() {
 }
 
 #[test]
-fn a_waiter_for_more_than_a_new_burst_gives_back_all_that_it_was_granted() {
+fn a_waiter_for_more_than_a_new_burst_refunds_all_that_it_was_granted() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 5);
         limiter.try_acquire_many(5).expect("it is full");
@@ -242,7 +242,7 @@ fn a_waiter_for_more_than_a_new_burst_gives_back_all_that_it_was_granted() {
 }
 
 #[test]
-fn a_rate_is_read_as_it_is_displayed() {
+fn a_displayed_rate_can_be_parsed() {
     let hertz = |hertz| Rate::hertz(hertz).expect("a rate");
     for (rate, text) in [
         (Rate::per_second(100).expect("a rate"), "100/s"),

@@ -21,7 +21,7 @@ fn keyed(rt: &Sim, rate: Rate, burst: u32) -> KeyedRateLimiter<u64, Sim> {
 
 /// Each key behaves as an independent limiter.
 #[test]
-fn a_key_is_as_good_as_a_limiter() {
+fn each_key_behaves_like_a_separate_limiter() {
     Sim::run(0, |rt| async move {
         for rate in [per_second(1_000_000_000), per_second(250), Rate::per_day(1).expect("a rate")]
         {
@@ -114,7 +114,7 @@ fn keys_take_forty_bytes_each_at_most() {
 
 /// A steady stream of new keys, each of which soon goes idle.
 #[test]
-fn keys_that_pass_by_leave_nothing() {
+fn transient_keys_leave_nothing_behind() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(1_000), 1);
         let mut now = rt.now();
@@ -133,7 +133,7 @@ fn keys_that_pass_by_leave_nothing() {
 }
 
 /// A client may make up keys: beyond `max_keys` they take no memory, and share one rate.
-async fn keys_beyond_the_most_share_a_rate<R: Runtime>(rt: R) {
+async fn keys_beyond_the_limit_share_a_rate<R: Runtime>(rt: R) {
     let rate = Rate::per_minute(1).expect("a rate");
     let limiter = KeyedRateLimiter::new(&rt, rate, 2).expect("a burst").max_keys(3);
     for key in 0..3_u64 {
@@ -186,7 +186,7 @@ fn keys_are_cloned_once_and_dropped() {
 }
 
 #[test]
-fn weights_and_settings_that_make_no_sense_are_refused() {
+fn invalid_weights_and_settings_are_rejected() {
     Sim::run(0, |rt| async move {
         assert!(KeyedRateLimiter::<u8>::new(&rt, per_second(1), 0).is_err());
         let keyed = keyed(&rt, per_second(1), 3);
@@ -199,7 +199,7 @@ fn weights_and_settings_that_make_no_sense_are_refused() {
 }
 
 /// Tasks on several threads share keys, and get no more tokens than there are.
-async fn no_token_is_made<R: Runtime>(rt: R) {
+async fn no_token_is_created<R: Runtime>(rt: R) {
     let rate = Rate::per_day(1).expect("a rate");
     let keyed = KeyedRateLimiter::<u32>::new(&rt, rate, 5).expect("a burst");
     let tasks: Vec<_> = (0..4)
@@ -226,13 +226,13 @@ async fn no_token_is_made<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 5;
-    no_token_is_made,
-    those_who_wait_get_no_more_than_comes,
-    those_who_give_up_leave_the_key_free,
-    keys_beyond_the_most_share_a_rate,
+    no_token_is_created,
+    waiters_never_exceed_the_rate,
+    cancelled_waiters_leave_the_key_free,
+    keys_beyond_the_limit_share_a_rate,
 );
 
-async fn those_who_wait_get_no_more_than_comes<R: Runtime>(rt: R) {
+async fn waiters_never_exceed_the_rate<R: Runtime>(rt: R) {
     let keyed = KeyedRateLimiter::<String>::new(&rt, per_second(500), 2).expect("a burst");
     let start = rt.now();
     let tasks: Vec<_> = (0..20)
@@ -261,7 +261,7 @@ fn fifty_give_up<R: Runtime>(keyed: &KeyedRateLimiter<u64, R>) {
     waiters.into_iter().for_each(drop);
 }
 
-async fn those_who_give_up_leave_the_key_free<R: Runtime>(rt: R) {
+async fn cancelled_waiters_leave_the_key_free<R: Runtime>(rt: R) {
     let rate = Rate::per_minute(1).expect("a rate");
     let keyed = KeyedRateLimiter::new(&rt, rate, 1).expect("a burst");
     keyed.try_acquire(&7).expect("it is full");
@@ -271,7 +271,7 @@ async fn those_who_give_up_leave_the_key_free<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn those_who_wait_for_a_key_are_admitted_one_after_the_other() {
+fn waiters_for_a_key_are_admitted_in_order() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(10), 2);
         let waits = (0..6).map(|_| async {
@@ -289,7 +289,7 @@ fn those_who_wait_for_a_key_are_admitted_one_after_the_other() {
 }
 
 #[test]
-fn those_behind_a_place_that_is_given_up_move_up() {
+fn waiters_move_up_when_an_earlier_one_is_cancelled() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(10), 1);
         let next = || keyed.try_acquire(&7).expect_err("it is used up").retry_after();
@@ -316,7 +316,7 @@ fn those_behind_a_place_that_is_given_up_move_up() {
 }
 
 #[test]
-fn waiters_that_give_up_in_order_of_arrival_leave_the_key_free() {
+fn waiters_that_are_cancelled_in_order_leave_the_key_free() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(20), 1);
         keyed.try_acquire(&7).expect("it is full");
@@ -353,7 +353,7 @@ fn a_key_that_is_waited_for_may_be_refunded_and_removed() {
 
 /// Most keys are in tables that are no longer accessed.
 #[test]
-fn idle_keys_go_while_a_single_one_is_used() {
+fn idle_keys_are_evicted_while_a_single_one_is_used() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(1), 1);
         let empty = keyed.stats().bytes;
@@ -387,7 +387,7 @@ fn a_wait_under_a_key_that_is_too_long_costs_nothing() {
 
 /// Waiters hold more than a burst while the table moves its epoch, at some power of two of nanoseconds.
 #[test]
-fn what_is_reserved_stays_so_when_the_base_moves() {
+fn reservations_survive_a_move_of_the_epoch() {
     for (rate, bits) in [per_second(1_000_000_000), per_second(1)]
         .into_iter()
         .flat_map(|rate| (30..56_u32).map(move |bits| (rate, bits)))
@@ -417,7 +417,7 @@ fn what_is_reserved_stays_so_when_the_base_moves() {
 
 /// Whenever waiters are dropped, no window of time admits too much.
 #[test]
-fn waits_that_are_given_up_make_no_token() {
+fn cancelled_waits_create_no_token() {
     survives(|rt| async move {
         let keyed = keyed(&rt, per_second(100), 2);
         let admitted = Arc::new(Mutex::new(Vec::new()));

@@ -171,19 +171,19 @@ async fn story(rt: Sim, forgets: bool) {
 }
 
 #[test]
-fn no_token_is_lost_or_made() {
+fn no_token_is_lost_or_created() {
     survives(|rt| story(rt, false));
 }
 
 #[test]
-fn who_forgets_loses_only_its_own() {
+fn a_leaked_future_loses_only_its_own_tokens() {
     // A forgotten future keeps the limiter alive, but no timer.
     survives(|rt| story(rt, true));
 }
 
 /// Timers that are later than the grace.
 #[test]
-fn lateness_beyond_the_grace_makes_no_token() {
+fn lateness_beyond_the_grace_creates_no_token() {
     let late = Faults::new().late_timers(ms(60));
     let explore = || Explore::new().max_polls(50_000).faults(late);
     Sim::explore(explore().seeds(0..200), |rt| story(rt, false));
@@ -197,7 +197,7 @@ async fn waits_for<L: Limiter>(limiter: &L, weight: u32) {
 }
 
 #[test]
-fn the_trait_gives_back_what_it_took() {
+fn the_trait_refunds_what_it_acquired() {
     survives(|rt| async move {
         let limiter = Arc::new(limiter(&rt, per_second(1), 2));
         let workers: Vec<_> = (0..3)

@@ -93,7 +93,7 @@ fn memory_does_not_grow_with_the_limit() {
 }
 
 #[test]
-fn waiters_are_told_when_their_turn_comes() {
+fn waiters_are_woken_when_their_turn_comes() {
     Sim::run(0, |rt| async move {
         let limiter = per_second(&rt, 2);
         for time in [0, 300] {

@@ -181,7 +181,7 @@ async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64)
 }
 
 #[test]
-fn a_crowd_waits_behind_one_timer() {
+fn many_waiters_share_one_timer() {
     let explore = || Explore::new().seeds(0..3).schedule(mtaio_sim::Schedule::Fifo);
     for burst in [1, 10, 100] {
         Sim::explore(explore(), move |rt| crowd(rt, burst, |_| false, 0));
@@ -193,7 +193,7 @@ fn a_crowd_waits_behind_one_timer() {
 }
 
 /// Many callers in real time, on every runtime: all are served.
-async fn all_come_through<R: Runtime>(rt: R) {
+async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
     let limiter = RateLimiter::new(&rt, per_second(5_000), 2).expect("a burst");
     let tasks: Vec<_> = (0..50)
         .map(|number: u32| {
@@ -235,7 +235,7 @@ async fn nobody_overtakes<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    all_come_through,
+    all_waiters_are_admitted,
 );
 
 crate::common::in_virtual_time!(
@@ -245,7 +245,7 @@ crate::common::in_virtual_time!(
 
 /// When a heavy waiter cancels, the tokens that it waited for serve the waiters behind it.
 #[test]
-fn who_leaves_lets_the_next_one_in() {
+fn a_cancelled_waiter_admits_the_next() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 10);
         limiter.try_acquire_many(5).expect("it is full");
@@ -263,7 +263,7 @@ fn who_leaves_lets_the_next_one_in() {
 
 /// A waiter that is granted its token and never polled again delays nobody.
 #[test]
-fn who_does_not_come_when_woken_holds_up_nobody() {
+fn a_woken_waiter_that_is_never_polled_blocks_no_others() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(1_000), 1);
         limiter.try_acquire().expect("it is full");
@@ -283,7 +283,7 @@ fn who_does_not_come_when_woken_holds_up_nobody() {
 
 /// The next waiter gets the refunded token immediately, ahead of its turn.
 #[test]
-fn who_is_dropped_with_its_grant_lets_the_next_one_in() {
+fn a_waiter_that_is_dropped_with_its_grant_admits_the_next() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 1);
         limiter.try_acquire().expect("it is full");
@@ -320,7 +320,7 @@ fn a_future_moves_between_tasks() {
 
 /// A timer may wake early, even while it is being set, and is then set again.
 #[test]
-fn a_timer_that_wakes_while_it_is_set_leaves_nobody_waiting() {
+fn a_timer_that_wakes_while_it_is_set_strands_no_waiter() {
     Sim::run(0, |rt| async move {
         let counting = Counting::new(&rt);
         let limiter = limiter(&counting, per_second(10), 1);
@@ -333,7 +333,7 @@ fn a_timer_that_wakes_while_it_is_set_leaves_nobody_waiting() {
 
 /// No timer stays registered when there are no waiters: the simulation would report it.
 #[test]
-fn no_timer_stays_for_nobody() {
+fn no_timer_remains_without_waiters() {
     Sim::explore(Explore::new().seeds(0..20).faults(FAULTS), |rt| async move {
         let counting = Counting::new(&rt);
         let limiter = limiter(&counting, per_second(1), 1);

@@ -70,7 +70,7 @@ fn a_waiter_for_more_than_a_lower_limit_has_a_window_of_its_own() {
 }
 
 #[test]
-fn what_is_given_back_goes_to_its_window() {
+fn a_refund_goes_to_its_own_window() {
     Sim::run(0, |rt| async move {
         let limiter = windows(&rt, Window::Fixed(ms(10)));
         let permit = limiter.try_acquire_many(4).expect("there is room");
@@ -85,7 +85,7 @@ fn what_is_given_back_goes_to_its_window() {
 }
 
 #[test]
-fn settings_and_weights_that_make_no_sense_are_refused() {
+fn invalid_settings_and_weights_are_rejected() {
     Sim::run(0, |rt| async move {
         let new = |window, limit| WindowLimiter::new(&rt, window, limit).map(drop).unwrap_err();
         assert_eq!(new(Window::Fixed(ms(1)), 0).field(), "limit");
@@ -164,7 +164,7 @@ fn no_window_has_more_than_its_limit() {
     });
 }
 
-async fn all_come_through<R: Runtime>(rt: R) {
+async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
     let limiter = WindowLimiter::new(&rt, Window::Sliding(ms(5)), 10).expect("a limit");
     let tasks: Vec<_> = (0..40)
         .map(|_| {
@@ -177,4 +177,4 @@ async fn all_come_through<R: Runtime>(rt: R) {
     }
 }
 
-on_every_runtime!(seeds = 10; all_come_through);
+on_every_runtime!(seeds = 10; all_waiters_are_admitted);

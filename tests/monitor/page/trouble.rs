@@ -199,7 +199,7 @@ fn texts(page: &Page) -> Vec<String> {
 }
 
 #[test]
-fn what_is_wrong_is_listed_until_it_is_over() {
+fn a_problem_is_listed_until_it_ends() {
     let seen = Sim::run(0, run);
     let is_seen = |trouble: &&str| seen.troubles.iter().any(|text| text == trouble);
     let missing: Vec<_> = TROUBLES.iter().filter(|trouble| !is_seen(trouble)).collect();

@@ -9,9 +9,9 @@ use crate::breaker::{SECOND, breaker, call};
 use crate::common::{Host, SmolGlobal, TokioCurrentThread, on_every_runtime};
 use crate::probe::Probe;
 
-on_every_runtime!(seeds = 3; the_clock_is_looked_at_only_for_what_is_told_in_time);
+on_every_runtime!(seeds = 3; the_clock_is_read_only_for_time_based_settings);
 
-async fn the_clock_is_looked_at_only_for_what_is_told_in_time<R: Runtime>(rt: R) {
+async fn the_clock_is_read_only_for_time_based_settings<R: Runtime>(rt: R) {
     let looks = |config: BreakerConfig| {
         let rt = Probe::new(&rt);
         let breaker = breaker(&rt, config);

@@ -13,9 +13,9 @@ use mtaio_sim::Sim;
 use crate::breaker::{SECOND, SMALL, breaker, call, ms, open};
 use crate::common::on_every_runtime;
 
-on_every_runtime!(seeds = 10; a_dropped_probe_gives_its_place_back);
+on_every_runtime!(seeds = 10; a_dropped_probe_frees_its_slot);
 
-async fn a_dropped_probe_gives_its_place_back<R: Runtime>(rt: R) {
+async fn a_dropped_probe_frees_its_slot<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("good settings");
     open(&breaker);
     rt.sleep(ms(20)).await;
@@ -32,7 +32,7 @@ async fn a_dropped_probe_gives_its_place_back<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn a_dropped_call_counts_for_nothing() {
+fn a_dropped_call_is_not_counted() {
     Sim::run(0, |rt| async move {
         for config in [SMALL, SMALL.time_window(SECOND)] {
             let breaker = breaker(&rt, config);
@@ -66,7 +66,7 @@ fn a_call_that_was_slow_when_it_was_dropped_counts_as_slow() {
 }
 
 #[test]
-fn a_forgotten_probe_is_not_waited_for() {
+fn a_leaked_probe_is_replaced() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.probes(3));
         open(&breaker);
@@ -87,7 +87,7 @@ fn a_forgotten_probe_is_not_waited_for() {
 
 /// Another probe takes its slot, and its result still counts.
 #[test]
-fn a_probe_that_hangs_is_not_waited_for_and_may_answer() {
+fn a_hung_probe_is_replaced_and_may_still_finish() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.probes(2).failure_rate(1.0));
         open(&breaker);

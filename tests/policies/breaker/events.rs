@@ -9,7 +9,7 @@ use mtaio_sim::Sim;
 use crate::breaker::{SECOND, SMALL, call, ms, open};
 use crate::common::on_every_runtime;
 
-on_every_runtime!(seeds = 10; who_listens_hears_each_change_of_its_state);
+on_every_runtime!(seeds = 10; a_listener_receives_every_state_change);
 
 type Heard = Arc<Mutex<Vec<PolicyEvent>>>;
 
@@ -26,7 +26,7 @@ fn take(heard: &Heard) -> Vec<PolicyEvent> {
     std::mem::take(&mut *heard.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-async fn who_listens_hears_each_change_of_its_state<R: Runtime>(rt: R) {
+async fn a_listener_receives_every_state_change<R: Runtime>(rt: R) {
     use PolicyEvent::{Closed, HalfOpen, Limited, Opened};
 
     let (breaker, heard) = listened(&rt, SMALL.open_for(ms(20)));
@@ -51,7 +51,7 @@ async fn who_listens_hears_each_change_of_its_state<R: Runtime>(rt: R) {
 
 /// The listener is called without a lock, so using the breaker from it doesn't deadlock.
 #[test]
-fn who_listens_may_call_back_and_panic() {
+fn a_listener_may_reenter_and_panic() {
     Sim::run(0, |rt| async move {
         let own = Arc::new(OnceLock::<CircuitBreaker<DynRuntime>>::new());
         let config = SMALL.listener({

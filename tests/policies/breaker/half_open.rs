@@ -86,7 +86,7 @@ fn it_closes_or_opens_as_soon_as_that_is_certain() {
 }
 
 #[test]
-fn it_opens_for_as_long_again() {
+fn it_reopens_for_the_same_duration() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
         open(&breaker);
@@ -102,7 +102,7 @@ fn it_opens_for_as_long_again() {
 }
 
 #[test]
-fn who_comes_meanwhile_is_not_told_when_to_come_back() {
+fn a_rejection_during_probes_has_no_retry_after() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
         open(&breaker);

@@ -9,7 +9,7 @@ use mtaio_sim::Sim;
 use crate::breaker::{SECOND, SMALL, breaker, call, ms};
 use crate::common::on_every_runtime;
 
-on_every_runtime!(seeds = 10; it_opens_refuses_and_closes_again, a_wrapped_function_is_behind_it);
+on_every_runtime!(seeds = 10; it_opens_refuses_and_closes_again, a_wrapped_function_is_protected);
 
 async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("good settings");
@@ -28,7 +28,7 @@ async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
     assert_eq!(stats.opened, 1);
 }
 
-async fn a_wrapped_function_is_behind_it<R: Runtime>(rt: R) {
+async fn a_wrapped_function_is_protected<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, SMALL).expect("good settings");
     let called = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let counted = std::sync::Arc::clone(&called);
@@ -47,7 +47,7 @@ async fn a_wrapped_function_is_behind_it<R: Runtime>(rt: R) {
 
 /// After many successes, with several windows and rates.
 #[test]
-fn it_opens_with_exactly_the_share_of_the_window() {
+fn it_opens_at_exactly_the_failure_ratio() {
     Sim::run(0, |rt| async move {
         for (rate, window, failures) in [
             (0.5, 100, 50),
@@ -96,7 +96,7 @@ fn old_failures_leave_the_window() {
 }
 
 #[test]
-fn a_few_calls_say_nothing() {
+fn it_stays_closed_below_the_minimum_number_of_calls() {
     Sim::run(0, |rt| async move {
         // The default is 10, or the window if that is smaller.
         for (config, least) in [
@@ -120,7 +120,7 @@ fn a_few_calls_say_nothing() {
 
 /// A success can be the call that reaches the minimum number of calls.
 #[test]
-fn it_is_enough_of_them_with_a_success_too() {
+fn a_success_can_reach_the_minimum_number_of_calls() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
         for succeeds in [false, false, false, true] {
@@ -131,7 +131,7 @@ fn it_is_enough_of_them_with_a_success_too() {
 }
 
 #[test]
-fn a_window_of_time_forgets() {
+fn a_time_window_forgets_old_calls() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.time_window(SECOND));
         for _ in 0..3 {
@@ -166,7 +166,7 @@ fn it_opens_after_a_century() {
 }
 
 #[test]
-fn only_such_errors_count_as_are_said_to() {
+fn only_the_configured_errors_count() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
         for _ in 0..100 {
@@ -184,7 +184,7 @@ fn only_such_errors_count_as_are_said_to() {
 }
 
 #[test]
-fn a_refusal_says_when_to_come_back() {
+fn a_rejection_has_a_retry_after() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
         crate::breaker::open(&breaker);

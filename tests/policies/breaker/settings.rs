@@ -9,7 +9,7 @@ use mtaio_sim::Sim;
 use crate::breaker::{SECOND, SMALL, breaker, call, ms};
 
 #[test]
-fn what_is_refused_is_named_with_its_value() {
+fn invalid_settings_are_named_with_their_value() {
     const GOOD: BreakerConfig = BreakerConfig::new();
     const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 

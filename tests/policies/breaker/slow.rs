@@ -27,7 +27,7 @@ fn successes_that_are_slow_open_it() {
 }
 
 #[test]
-fn slow_and_failed_are_counted_apart() {
+fn slow_and_failed_calls_are_counted_separately() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.window(4).slow_calls(ms(100), 0.75));
         for (takes, succeeds) in [(100, false), (100, true), (1, true), (1, true)] {

@@ -20,7 +20,7 @@ async fn around<R: Runtime>(rt: &R, breaker: &CircuitBreaker<R>) {
 }
 
 #[test]
-fn one_from_before_it_opened_counts_for_nothing_after() {
+fn a_call_from_before_it_opened_is_ignored() {
     Sim::run(0, |rt| async move {
         for config in BOTH {
             let breaker = breaker(&rt, config);
@@ -68,7 +68,7 @@ fn a_success_from_before_does_not_close_it() {
 }
 
 #[test]
-fn a_probe_of_an_earlier_time_counts_for_nothing() {
+fn a_probe_from_an_earlier_period_is_ignored() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.probes(3));
         open(&breaker);
@@ -93,7 +93,7 @@ fn a_probe_of_an_earlier_time_counts_for_nothing() {
 }
 
 #[test]
-fn by_hand() {
+fn the_state_can_be_changed_manually() {
     Sim::run(0, |rt| async move {
         for config in BOTH {
             let breaker = breaker(&rt, config);

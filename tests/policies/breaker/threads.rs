@@ -34,7 +34,7 @@ fn on_a_runtime(name: &'static str, body: impl FnOnce(Tokio) + Send + 'static) {
 }
 
 #[test]
-fn what_it_counts_is_what_was_recorded() {
+fn its_counts_match_the_recorded_calls() {
     on_a_runtime("counts", |rt| {
         for window in [16, 64, 1_000] {
             let breaker = breaker(&rt, BreakerConfig::new().window(window).failure_rate(1.0));
@@ -61,7 +61,7 @@ fn what_it_counts_is_what_was_recorded() {
 }
 
 #[test]
-fn it_opens_with_the_failure_that_is_one_too_many_and_once() {
+fn it_opens_once_at_the_threshold() {
     on_a_runtime("opens once", |rt| {
         for _ in 0..100 {
             let opened = std::sync::Arc::new(AtomicU32::new(0));
@@ -92,7 +92,7 @@ fn it_opens_with_the_failure_that_is_one_too_many_and_once() {
 }
 
 #[test]
-fn no_more_probes_than_may_be_and_it_is_never_wedged() {
+fn probes_are_bounded_and_it_never_gets_stuck() {
     on_a_runtime("probes", |rt| {
         const PROBES: u32 = 3;
         for round in 0..30 {

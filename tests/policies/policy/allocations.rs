@@ -44,7 +44,7 @@ fn whole_policy<R: Runtime>(rt: &R) -> Policy<impl Stage<u32, String> + 'static>
 }
 
 #[test]
-fn a_good_call_costs_none() {
+fn a_successful_call_allocates_nothing() {
     Sim::run(0, async |rt| {
         let policy = whole_policy(&rt);
         let allocations =
@@ -55,7 +55,7 @@ fn a_good_call_costs_none() {
 
 /// Shows that the count works.
 #[test]
-fn a_box_costs_one_a_call_and_one_an_attempt() {
+fn a_boxed_policy_allocates_once_per_call_and_attempt() {
     Sim::run(0, async |rt| {
         let policy = whole_policy(&rt).boxed();
         let allocations =

@@ -47,7 +47,7 @@ async fn each_caller_gets_its_own_result<R: Runtime>(rt: R) {
     assert!(stats.largest <= 3);
 }
 
-async fn what_does_not_fill_up_goes_when_it_is_time<R: Runtime>(rt: R) {
+async fn a_partial_batch_is_sent_after_the_delay<R: Runtime>(rt: R) {
     let batcher = doubling(&rt, 100, &Batches::default());
     let begun = rt.now();
     assert_eq!(batcher.call(2).await, Ok(4));
@@ -66,7 +66,7 @@ async fn what_does_not_fill_up_goes_when_it_is_time<R: Runtime>(rt: R) {
     assert_eq!(waiting.await.unwrap(), Ok(1));
 }
 
-async fn who_comes_while_the_function_runs_is_in_the_next_batch<R: Runtime>(rt: R) {
+async fn a_call_during_a_running_batch_joins_the_next_one<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let batcher = Batcher::builder(&rt, async move |numbers: Vec<u32>| {
         clock.sleep(ms(30)).await;
@@ -80,7 +80,7 @@ async fn who_comes_while_the_function_runs_is_in_the_next_batch<R: Runtime>(rt: 
     assert_eq!(batcher.stats().batches, 2);
 }
 
-async fn a_batch_function_that_panics_costs_its_callers<R: Runtime>(rt: R) {
+async fn a_panicking_batch_function_fails_its_callers<R: Runtime>(rt: R) {
     let batcher = Batcher::builder(&rt, async |numbers: Vec<u32>| {
         assert!(!numbers.contains(&13), "no 13");
         numbers.into_iter().map(Ok::<_, String>).collect()
@@ -99,14 +99,14 @@ async fn a_batch_function_that_panics_costs_its_callers<R: Runtime>(rt: R) {
     assert_eq!(batcher.call(1).await, Err(BatcherError::Panicked { message: "at once".into() }));
 }
 
-async fn results_that_do_not_fit_are_nobodys<R: Runtime>(rt: R) {
+async fn a_wrong_number_of_results_fails_all_callers<R: Runtime>(rt: R) {
     let batcher = Batcher::builder(&rt, async |_: Vec<u32>| vec![Ok::<u32, String>(1); 3]);
     let batcher = batcher.max_delay(ms(1)).build().unwrap();
     let error = batcher.call(1).await.unwrap_err();
     assert_eq!(error, BatcherError::Mismatched { inputs: 1, results: 3 });
 }
 
-async fn one_under_a_deadline_goes_alone<R: Runtime>(rt: R) {
+async fn a_deadline_ends_only_its_own_callers_wait<R: Runtime>(rt: R) {
     let batcher = doubling(&rt, 100, &Batches::default());
     let patient = rt.spawn(batcher.call(4));
     let late = Deadline::after(&rt, ms(1)).run(&rt, async { batcher.call(2).await }).await;
@@ -155,11 +155,11 @@ async fn it_may_run_under_a_policy<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 20;
     each_caller_gets_its_own_result,
-    what_does_not_fill_up_goes_when_it_is_time,
-    who_comes_while_the_function_runs_is_in_the_next_batch,
-    a_batch_function_that_panics_costs_its_callers,
-    results_that_do_not_fit_are_nobodys,
-    one_under_a_deadline_goes_alone,
+    a_partial_batch_is_sent_after_the_delay,
+    a_call_during_a_running_batch_joins_the_next_one,
+    a_panicking_batch_function_fails_its_callers,
+    a_wrong_number_of_results_fails_all_callers,
+    a_deadline_ends_only_its_own_callers_wait,
     a_batch_has_no_callers_deadline,
     it_may_run_under_a_policy,
 );
@@ -167,7 +167,7 @@ on_every_runtime!(
 /// A dropped caller does not affect the others. No input is sent twice or lost, and no timer or task is
 /// left.
 #[test]
-fn a_dropped_caller_costs_nobody_else() {
+fn a_dropped_caller_affects_no_others() {
     survives(|rt| async move {
         let batches = Batches::default();
         let batcher = doubling(&rt, 3, &batches);
@@ -206,7 +206,7 @@ fn a_dropped_caller_costs_nobody_else() {
 
 /// A batch without callers is not sent. The simulator would report a task or timer that is left.
 #[test]
-fn nobody_is_no_batch() {
+fn a_batch_without_callers_is_not_sent() {
     Sim::run(0, async |rt| {
         let batcher = doubling(&rt, 3, &Batches::default());
         assert_eq!(batcher.call(2).await, Ok(4));

@@ -32,7 +32,7 @@ fn second_attempt(events: &[PolicyEvent]) -> Attempt {
 }
 
 #[test]
-fn each_stage_is_heard_and_the_retrys_own_listener_too() {
+fn events_reach_both_the_policys_and_the_retrys_listener() {
     Sim::run(0, async |rt| {
         let (all, own) = (Heard::default(), Heard::default());
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
@@ -75,7 +75,7 @@ fn each_stage_is_heard_and_the_retrys_own_listener_too() {
 
 /// A listener that panics affects neither the call nor the other listener.
 #[test]
-fn a_listener_that_panics_is_heard_of_nowhere() {
+fn a_panicking_listener_is_contained() {
     Sim::run(0, async |rt| {
         let own = Heard::default();
         let retry = Retry::constant(ms(1)).listener(own.listener()).build().unwrap();

@@ -15,7 +15,7 @@ async fn down() -> Result<u32, &'static str> {
     Err("down")
 }
 
-async fn the_last_good_answer_is_kept_and_shared<R: Runtime>(_rt: R) {
+async fn the_last_good_result_is_kept_and_shared<R: Runtime>(_rt: R) {
     let fallback = Fallback::last_good();
     assert_eq!(fallback.run(down()).await, Err("down"), "there is none yet");
     let clone = fallback.clone();
@@ -26,7 +26,7 @@ async fn the_last_good_answer_is_kept_and_shared<R: Runtime>(_rt: R) {
     assert_eq!(clone.run(down()).await, Ok(2), "it stays");
 }
 
-async fn one_that_is_too_old_is_no_answer<R: Runtime>(rt: R) {
+async fn an_expired_result_is_not_used<R: Runtime>(rt: R) {
     let fallback = Fallback::last_good_within(&rt, ms(40)).unwrap();
     assert_eq!(fallback.run(up(1)).await, Ok(1));
     assert_eq!(fallback.run(down()).await, Ok(1));
@@ -37,7 +37,7 @@ async fn one_that_is_too_old_is_no_answer<R: Runtime>(rt: R) {
 }
 
 /// The function also gets the error of a stage, and may return it.
-async fn a_function_sees_what_the_policy_came_to<R: Runtime>(rt: R) {
+async fn a_fallback_function_receives_the_policys_error<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let calls = Count::default();
     let asked = calls.clone();
@@ -70,8 +70,8 @@ async fn a_wrapped_function_falls_back<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    the_last_good_answer_is_kept_and_shared,
-    one_that_is_too_old_is_no_answer,
-    a_function_sees_what_the_policy_came_to,
+    the_last_good_result_is_kept_and_shared,
+    an_expired_result_is_not_used,
+    a_fallback_function_receives_the_policys_error,
     a_wrapped_function_falls_back,
 );

@@ -9,7 +9,7 @@ use mtaio::{Runtime, RuntimeExt};
 use crate::common::{Census, LONG, WORKER, done_or_dropped, ms, on_every_runtime, survives};
 use crate::policy::Count;
 
-async fn a_quick_answer_is_the_only_call<R: Runtime>(rt: R) {
+async fn a_quick_response_is_not_hedged<R: Runtime>(rt: R) {
     let hedge = Hedge::after(LONG).unwrap().max_calls(5).unwrap();
     let count = Count::default();
     let calls = count.clone();
@@ -21,7 +21,7 @@ async fn a_quick_answer_is_the_only_call<R: Runtime>(rt: R) {
     assert_eq!(count.get(), 2);
 }
 
-async fn the_first_good_answer_wins_and_the_others_are_dropped<R: Runtime>(rt: R) {
+async fn the_first_success_wins_and_the_others_are_dropped<R: Runtime>(rt: R) {
     let hedge = Hedge::after(ms(5)).unwrap().max_calls(3).unwrap();
     let census = Census::default();
     let (alive, clock) = (census.clone(), rt.clone());
@@ -89,7 +89,7 @@ async fn a_failure_waits_for_those_in_flight<R: Runtime>(rt: R) {
 }
 
 /// The losers are dropped before the result is returned, not with the future.
-async fn nothing_is_left_of_the_losers_when_there_is_an_answer<R: Runtime>(rt: R) {
+async fn losers_are_dropped_before_the_result_is_returned<R: Runtime>(rt: R) {
     let hedge = Hedge::after(ms(2)).unwrap().max_calls(3).unwrap();
     let census = Census::default();
     let alive = census.clone();
@@ -166,9 +166,9 @@ async fn a_wrapped_function_is_hedged<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 20;
-    a_quick_answer_is_the_only_call,
-    the_first_good_answer_wins_and_the_others_are_dropped,
-    nothing_is_left_of_the_losers_when_there_is_an_answer,
+    a_quick_response_is_not_hedged,
+    the_first_success_wins_and_the_others_are_dropped,
+    losers_are_dropped_before_the_result_is_returned,
     a_retry_and_a_hedge_share_one_deposit,
     a_wrapped_function_is_hedged,
 );
@@ -184,7 +184,7 @@ crate::common::in_virtual_time!(
 /// A hedge makes no more calls than it may, alone or in a policy, and none is alive after the result or
 /// after a drop.
 #[test]
-fn no_call_outlives_its_answer() {
+fn no_call_outlives_the_result() {
     survives(|rt| async move {
         let census = Census::default();
         let hedge = Hedge::after(ms(3)).unwrap().max_calls(3).unwrap();

@@ -72,7 +72,7 @@ impl Limiter for Told {
 use Entry::{Completed, Dropped, Refunded};
 
 #[test]
-fn a_limiter_hears_how_each_attempt_went() {
+fn a_limiter_receives_the_outcome_of_each_attempt() {
     Sim::run(0, async |rt| {
         let told = Told::default();
         let limit = Limit::new(&told).learning(|status: &u16| match status {
@@ -94,7 +94,7 @@ fn a_limiter_hears_how_each_attempt_went() {
 }
 
 #[test]
-fn unless_said_nothing_is_known_of_an_error() {
+fn errors_are_ignored_by_default() {
     Sim::run(0, async |rt| {
         let told = Told::default();
         let policy = Policy::builder(&rt).concurrency_limit(&told).build().unwrap();
@@ -104,7 +104,7 @@ fn unless_said_nothing_is_known_of_an_error() {
 }
 
 #[test]
-fn what_is_not_called_is_given_back_with_its_weight() {
+fn a_call_that_is_not_made_is_refunded_with_its_weight() {
     Sim::run(0, async |rt| {
         let told = Told::default();
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
@@ -124,7 +124,7 @@ fn what_is_not_called_is_given_back_with_its_weight() {
 
 /// The wait would look like a slow service to an adaptive limiter.
 #[test]
-fn a_wait_for_an_inner_limiter_teaches_nothing() {
+fn a_wait_for_an_inner_limiter_is_not_feedback() {
     Sim::run(0, async |rt| {
         let told = Told::default();
         let rate = RateLimiter::new(&rt, Rate::per_second(50).unwrap(), 1).unwrap();
@@ -186,7 +186,7 @@ impl Limiter for Endless {
 
 /// An admission is refunded only if no attempt was made.
 #[test]
-fn a_call_that_was_made_once_costs_its_admission() {
+fn an_admission_is_refunded_only_if_no_attempt_was_made() {
     Sim::run(0, async |rt| {
         let (told, daily) = (Told::default(), Rate::per_day(1).unwrap());
         let tenants = KeyedRateLimiter::<String>::new(&rt, daily, 1).unwrap();
@@ -222,7 +222,7 @@ fn a_call_that_was_made_once_costs_its_admission() {
 
 /// A caller that cancels or reaches its deadline says nothing about the service's health.
 #[test]
-fn a_callers_own_deadline_tells_of_the_caller() {
+fn a_callers_own_deadline_is_not_a_failure_of_the_service() {
     Sim::run(0, async |rt| {
         let told = Told::default();
         let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();

@@ -301,7 +301,7 @@ async fn a_retry_budget_keeps_its_balance<R: Runtime>(rt: R) {
 }
 
 /// The cache takes fewer entries than it has shards. A window can't change while it is in use.
-async fn a_file_applies_to_all_parts_or_to_none<R: Runtime>(rt: R) {
+async fn a_file_applies_to_all_components_or_to_none<R: Runtime>(rt: R) {
     let name = || "shop".to_owned();
     let mut file = ServiceSettings::default();
     let policy = PolicySettings {
@@ -347,7 +347,7 @@ async fn a_file_applies_to_all_parts_or_to_none<R: Runtime>(rt: R) {
 
 /// Threads that change a policy concurrently leave all of its stages with one thread's settings.
 #[test]
-fn changes_at_once_do_not_mix() {
+fn concurrent_changes_do_not_mix() {
     let breaker = BreakerSettings { open_for: LONG, ..BreakerSettings::default() };
     let retry = RetrySettings { max_attempts: 2, first_delay: ms(1), ..Default::default() };
     let strict = PolicySettings {
@@ -380,7 +380,7 @@ fn changes_at_once_do_not_mix() {
 on_every_runtime!(
     seeds = 20;
     a_retry_budget_keeps_its_balance,
-    a_file_applies_to_all_parts_or_to_none,
+    a_file_applies_to_all_components_or_to_none,
     nothing_is_lost_when_settings_change,
     a_running_call_keeps_its_settings,
     an_open_breaker_stays_open,

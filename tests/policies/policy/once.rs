@@ -35,7 +35,7 @@ where
     count.get()
 }
 
-async fn a_timeout_is_repeated_only_where_the_retry_says_so<R: Runtime>(rt: R) {
+async fn a_timeout_is_retried_only_if_configured<R: Runtime>(rt: R) {
     let stops = || RETRY.classify(|_: &String| Verdict::Stop);
     assert_eq!(calls_that_hang(&rt, stops().build().unwrap()).await, 1);
     assert_eq!(calls_that_hang(&rt, stops().idempotent(true).build().unwrap()).await, 3);
@@ -77,7 +77,7 @@ enum End {
     Panics,
 }
 
-async fn it_is_made_once_whatever_ends_it<R: Runtime>(rt: R) {
+async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
     for end in [End::Late, End::Fails, End::Hangs, End::Panics] {
         for is_boxed in [false, true] {
             let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
@@ -121,7 +121,7 @@ async fn it_is_made_once_whatever_ends_it<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_refusal_is_not_tried_again<R: Runtime>(rt: R) {
+async fn a_rejection_is_not_retried<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let attempts = Count::default();
@@ -170,9 +170,9 @@ async fn a_retry_and_a_hedge_alone_make_one_call_too<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    a_timeout_is_repeated_only_where_the_retry_says_so,
-    it_is_made_once_whatever_ends_it,
-    a_refusal_is_not_tried_again,
+    a_timeout_is_retried_only_if_configured,
+    the_call_is_made_once_however_it_ends,
+    a_rejection_is_not_retried,
     a_retry_that_is_not_idempotent_is_not_hedged,
     a_retry_and_a_hedge_alone_make_one_call_too,
 );

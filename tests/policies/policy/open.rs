@@ -68,7 +68,7 @@ async fn the_last_failure_is_the_source<R: Runtime>(rt: R) {
 }
 
 /// The same for a limiter.
-async fn a_refusal_by_a_limiter_keeps_it_too<R: Runtime>(rt: R) {
+async fn a_limiters_rejection_keeps_the_last_failure_too<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let others = permits.clone();
     // Takes the permit during the backoff.
@@ -87,7 +87,7 @@ async fn a_refusal_by_a_limiter_keeps_it_too<R: Runtime>(rt: R) {
 }
 
 /// An attempt that timed out has no error of the call. An older one is not its reason.
-async fn a_timeout_after_a_failure_is_no_failure<R: Runtime>(rt: R) {
+async fn a_timeout_does_not_report_an_earlier_failure_as_its_cause<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_attempts(2).build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(ms(20)).build().unwrap();
     let error = policy.run(async |attempt: Attempt| match attempt.number() {
@@ -99,7 +99,7 @@ async fn a_timeout_after_a_failure_is_no_failure<R: Runtime>(rt: R) {
     assert_eq!(error.clone().into_last_failure(), Err(error));
 }
 
-async fn a_loop_of_calls_lets_others_run<R: Runtime>(rt: R) {
+async fn a_loop_of_calls_yields<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     breaker.force_open();
     let calls = async { while breaker.run(async { Ok::<_, ()>(()) }).await.is_err() {} };
@@ -115,7 +115,7 @@ async fn a_loop_of_calls_lets_others_run<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 10;
     the_last_failure_is_the_source,
-    a_refusal_by_a_limiter_keeps_it_too,
-    a_timeout_after_a_failure_is_no_failure,
-    a_loop_of_calls_lets_others_run,
+    a_limiters_rejection_keeps_the_last_failure_too,
+    a_timeout_does_not_report_an_earlier_failure_as_its_cause,
+    a_loop_of_calls_yields,
 );

@@ -32,7 +32,7 @@ fn strict<R: Runtime>(rt: &R) -> CircuitBreaker {
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_limiter_inside_of_the_timeout_opens_no_breaker() {
+fn a_limiter_inside_the_timeout_opens_no_breaker() {
     Sim::run(0, |rt| async move {
         let rate = one_per(&rt, 20 * SECOND);
         let policy = Policy::builder(&rt).settings(&PolicySettings::default(), Always).unwrap();
@@ -56,7 +56,7 @@ fn a_limiter_inside_of_the_timeout_opens_no_breaker() {
 }
 
 #[test]
-fn a_limiter_outside_of_the_timeout_takes_no_time_from_the_attempt() {
+fn a_limiter_outside_the_timeout_takes_no_time_from_the_attempt() {
     Sim::run(0, |rt| async move {
         let rate = one_per(&rt, 20 * SECOND);
         let policy = Policy::builder(&rt)
@@ -159,7 +159,7 @@ async fn a_hedge_that_waits_hides_no_slow_call<R: Runtime>(rt: R) {
     assert_eq!((breaker.stats().calls, breaker.stats().failures), (1, 1));
 }
 
-async fn a_call_that_was_never_made_may_be_repeated<R: Runtime>(rt: R) {
+async fn a_call_that_was_never_made_may_be_retried<R: Runtime>(rt: R) {
     let rate = one_per(&rt, ms(30));
     // A retry with a classifier function doesn't retry timeouts: the server may have done the work.
     let retry = Retry::constant(ms(1)).max_attempts(20).classify(|_: &String| Verdict::Stop);
@@ -174,7 +174,7 @@ async fn a_call_that_was_never_made_may_be_repeated<R: Runtime>(rt: R) {
 }
 
 /// To the outer policy, its function runs. It may have called other services before.
-async fn a_wait_within_the_called_function_is_its_own_time<R: Runtime>(rt: R) {
+async fn a_wait_inside_the_called_function_counts_as_call_time<R: Runtime>(rt: R) {
     let (rate, breaker) = (one_per(&rt, LONG), strict(&rt));
     rate.try_acquire().unwrap();
     let inner = Policy::builder(&rt).rate_limit(&rate).build().unwrap();
@@ -263,8 +263,8 @@ on_every_runtime!(
     seeds = 20;
     a_wait_makes_no_call_slow,
     a_hedge_that_waits_hides_no_slow_call,
-    a_call_that_was_never_made_may_be_repeated,
-    a_wait_within_the_called_function_is_its_own_time,
+    a_call_that_was_never_made_may_be_retried,
+    a_wait_inside_the_called_function_counts_as_call_time,
     callers_with_different_deadlines_get_what_they_have_time_for,
     settings_change_under_traffic,
 );

@@ -42,7 +42,7 @@ fn hedge(delay: Duration) -> Hedge {
 }
 
 #[test]
-fn what_is_around_a_retry() {
+fn invalid_stages_around_a_retry() {
     on_a_runtime(|rt| {
         let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
@@ -76,7 +76,7 @@ fn what_is_around_a_retry() {
 }
 
 #[test]
-fn times_that_are_never_reached() {
+fn unreachable_time_limits() {
     on_a_runtime(|rt| {
         let around = "no more than each `deadline` and `timeout` around it";
         refused(
@@ -223,7 +223,7 @@ fn one_limiter_twice() {
 }
 
 #[test]
-fn settings_of_single_parts() {
+fn invalid_settings_of_single_stages() {
     assert_eq!(
         Hedge::after(Duration::ZERO).unwrap_err().to_string(),
         "invalid `after`: 0ns, expected more than zero and at most 100 years",

@@ -102,7 +102,7 @@ async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
     assert_eq!(count.get(), 2, "it was not called");
 }
 
-async fn some_errors_are_no_failures<R: Runtime>(rt: R) {
+async fn some_errors_are_not_failures<R: Runtime>(rt: R) {
     let config = BreakerConfig::new().window(2).min_calls(1).open_for(LONG);
     let breaker = CircuitBreaker::new(&rt, config).unwrap();
     let is_failure = |error: &&str| *error != "no such name";
@@ -118,7 +118,7 @@ async fn some_errors_are_no_failures<R: Runtime>(rt: R) {
 
 /// A call that an inner stage rejects doesn't count for a breaker, and its rate limit token is
 /// refunded.
-async fn what_is_refused_inside_was_not_called<R: Runtime>(rt: R) {
+async fn a_call_rejected_by_an_inner_stage_is_not_made<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_day(1).unwrap(), 1).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
@@ -143,7 +143,7 @@ async fn what_is_refused_inside_was_not_called<R: Runtime>(rt: R) {
     assert_eq!(breaker.stats().calls, 1);
 }
 
-async fn one_stops_at_the_first_error_that_is_not_retryable<R: Runtime>(rt: R) {
+async fn a_retry_stops_at_the_first_error_that_is_not_retryable<R: Runtime>(rt: R) {
     #[derive(Clone, Debug, PartialEq)]
     struct Lookup(bool);
 
@@ -165,7 +165,7 @@ async fn one_stops_at_the_first_error_that_is_not_retryable<R: Runtime>(rt: R) {
 }
 
 /// Many callers share a policy, which is a field, and its limit.
-async fn callers_share_what_a_policy_keeps<R: Runtime>(rt: R) {
+async fn callers_share_a_policys_state<R: Runtime>(rt: R) {
     struct Client {
         policy: BoxPolicy<u32, String>,
     }
@@ -198,7 +198,7 @@ async fn callers_share_what_a_policy_keeps<R: Runtime>(rt: R) {
     assert_eq!((running.get(), permits.stats().in_use), (8, 0));
 }
 
-async fn a_wrapped_function_is_one_again<R: Runtime>(rt: R) {
+async fn a_wrapped_function_can_be_spawned_and_reused<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap();
     let count = Count::default();
@@ -241,7 +241,7 @@ async fn an_outer_deadline_ends_the_wait_for_a_permit<R: Runtime>(rt: R) {
     assert_eq!(policy.run(async |_| Ok::<_, String>(1)).await, Ok(1));
 }
 
-async fn a_timeout_outside_of_a_permit_counts_the_wait<R: Runtime>(rt: R) {
+async fn a_timeout_outside_a_permit_includes_the_wait<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
         .timeout(ms(10))
@@ -291,13 +291,13 @@ on_every_runtime!(
     all_stages_let_a_good_call_through,
     an_attempt_that_hangs_is_tried_again,
     an_open_breaker_ends_the_attempts,
-    some_errors_are_no_failures,
-    what_is_refused_inside_was_not_called,
-    one_stops_at_the_first_error_that_is_not_retryable,
-    callers_share_what_a_policy_keeps,
-    a_wrapped_function_is_one_again,
+    some_errors_are_not_failures,
+    a_call_rejected_by_an_inner_stage_is_not_made,
+    a_retry_stops_at_the_first_error_that_is_not_retryable,
+    callers_share_a_policys_state,
+    a_wrapped_function_can_be_spawned_and_reused,
     an_outer_deadline_ends_the_wait_for_a_permit,
-    a_timeout_outside_of_a_permit_counts_the_wait,
+    a_timeout_outside_a_permit_includes_the_wait,
     a_wrapped_error_knows_whether_to_try_again,
     an_empty_policy_is_the_call,
 );

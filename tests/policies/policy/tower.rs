@@ -108,7 +108,7 @@ fn request(value: u32) -> Request {
     Request { value, failures: 0, millis: 0 }
 }
 
-async fn each_attempt_is_of_a_ready_service<R: Runtime>(rt: R) {
+async fn each_attempt_waits_for_the_service_to_be_ready<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_attempts(3).build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap();
     let inner = Strict::new(&rt);
@@ -124,7 +124,7 @@ async fn each_attempt_is_of_a_ready_service<R: Runtime>(rt: R) {
     assert_eq!((error.attempts(), error.failed()), (3, Some(&"call 7".to_owned())));
 }
 
-async fn what_can_not_be_cloned_passes_where_nothing_calls_again<R: Runtime>(rt: R) {
+async fn a_request_without_clone_works_without_retries<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
@@ -138,7 +138,7 @@ async fn what_can_not_be_cloned_passes_where_nothing_calls_again<R: Runtime>(rt:
     assert_eq!((breaker.stats().calls, permits.stats().in_use), (1, 0));
 }
 
-async fn its_future_is_one_of_its_own<R: Runtime>(rt: R) {
+async fn the_response_future_can_be_spawned<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let policy = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap();
     let mut service = policy.layer().layer(Strict::new(&rt));
@@ -194,7 +194,7 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
     assert_eq!(calls.get(), 2);
 }
 
-async fn a_loop_over_a_single_stage_lets_others_run<R: Runtime>(rt: R) {
+async fn a_loop_over_a_single_stage_yields<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     breaker.force_open();
     let mut service = tower::breaker(&breaker).layer(Strict::new(&rt));
@@ -327,12 +327,12 @@ async fn a_file_of_settings_changes_a_layer<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    a_loop_over_a_single_stage_lets_others_run,
+    a_loop_over_a_single_stage_yields,
     a_file_of_settings_changes_a_layer,
     each_key_of_a_request_has_its_own_rate,
-    each_attempt_is_of_a_ready_service,
-    what_can_not_be_cloned_passes_where_nothing_calls_again,
-    its_future_is_one_of_its_own,
+    each_attempt_waits_for_the_service_to_be_ready,
+    a_request_without_clone_works_without_retries,
+    the_response_future_can_be_spawned,
 );
 
 crate::common::in_virtual_time!(

@@ -68,7 +68,7 @@ fn the_ratio_is_exact_within_a_hundredth() {
 
 /// 2,000 callers make up to five attempts each while the service is down.
 #[test]
-fn an_outage_costs_those_who_are_out_no_more_than_the_ratio() {
+fn retries_in_an_outage_stay_within_the_ratio() {
     const CALLERS: u64 = 2_000;
     for (seed, ratio) in [(1, 0.05), (2, 0.2), (3, 0.95)] {
         Sim::explore(Explore::new().seeds(seed..seed + 1), move |rt| async move {
@@ -101,7 +101,7 @@ fn an_outage_costs_those_who_are_out_no_more_than_the_ratio() {
 }
 
 #[test]
-fn good_times_save_so_many_and_no_more() {
+fn the_saved_balance_is_capped() {
     let budget = RetryBudget::builder(0.5).max_saved(7).build().expect("good settings");
     (0..10_000).for_each(|_| budget.deposit());
     assert_eq!(budget.stats().saved, 7);
@@ -136,7 +136,7 @@ fn new_settings_keep_the_balance_and_the_counts() {
 }
 
 #[test]
-fn so_many_a_second_whoever_calls() {
+fn the_minimum_rate_is_shared_by_all_callers() {
     let budget = RetryBudget::builder(0.001).min_per_second(10).build().expect("good settings");
     // A burst of ten, and then one every tenth of a second.
     assert_eq!((0..100).filter(|_| budget.try_withdraw(NOW)).count(), 10);
@@ -154,7 +154,7 @@ fn so_many_a_second_whoever_calls() {
 }
 
 #[test]
-fn threads_take_no_more_than_was_paid_in_and_no_less() {
+fn threads_withdraw_exactly_what_was_deposited() {
     const EACH: u64 = 20_000;
     let budget = RetryBudget::builder(0.3).max_saved(1_000_000).build().expect("good settings");
     let begin = Barrier::new(4);

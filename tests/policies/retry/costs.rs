@@ -13,9 +13,9 @@ use crate::common::{Host, LONG, SmolGlobal, TokioCurrentThread, on_every_runtime
 use crate::probe::Probe;
 use crate::retry::ms;
 
-on_every_runtime!(seeds = 3; a_first_attempt_that_succeeds_asks_nothing_of_the_runtime);
+on_every_runtime!(seeds = 3; a_successful_first_attempt_never_calls_the_runtime);
 
-async fn a_first_attempt_that_succeeds_asks_nothing_of_the_runtime<R: Runtime>(rt: R) {
+async fn a_successful_first_attempt_never_calls_the_runtime<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
     let budget = RetryBudget::builder(0.1).min_per_second(1).build().expect("good settings");
     let retry = Retry::exponential(ms(1)).max_time(ms(1)).budget(&budget);
@@ -54,7 +54,7 @@ fn allocations<R: Runtime>(rt: &R, fails: bool) -> u64 {
 }
 
 #[test]
-fn a_good_call_allocates_nothing_and_a_pause_allocates_the_check_of_its_runtime() {
+fn a_success_allocates_nothing_and_a_backoff_only_its_runtime_check() {
     // A task, and a flag that it shares. An erased runtime boxes the task and the timer too.
     for (fails, expected) in [(false, (0, 0, 0)), (true, (2, 2, 4))] {
         let tokio = TokioCurrentThread::run(async |rt| allocations(&rt, fails));

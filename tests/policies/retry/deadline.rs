@@ -10,11 +10,11 @@ use mtaio_sim::Sim;
 use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
-on_every_runtime!(seeds = 10; it_gives_up_at_once_where_the_next_attempt_would_come_too_late);
+on_every_runtime!(seeds = 10; it_stops_immediately_if_the_next_attempt_would_be_too_late);
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-async fn it_gives_up_at_once_where_the_next_attempt_would_come_too_late<R: Runtime>(rt: R) {
+async fn it_stops_immediately_if_the_next_attempt_would_be_too_late<R: Runtime>(rt: R) {
     let retry = Retry::constant(MINUTE).build().expect("good settings");
     let request = Deadline::after(&rt, MINUTE / 2);
     // A task inherits it.
@@ -29,7 +29,7 @@ async fn it_gives_up_at_once_where_the_next_attempt_would_come_too_late<R: Runti
 }
 
 #[test]
-fn it_goes_on_until_the_sleep_that_would_outlast_it() {
+fn it_retries_until_a_backoff_would_pass_the_deadline() {
     Sim::run(0, |rt| async move {
         let retry = Retry::exponential(SECOND).unlimited_attempts().build().expect("good settings");
         let failing = retry.run(&rt, async |_: Attempt| Err::<(), _>("down"));
@@ -57,7 +57,7 @@ fn an_attempt_that_would_begin_at_the_deadline_comes_too_late() {
 }
 
 #[test]
-fn what_the_error_asks_for_is_held_to_it_too() {
+fn retry_after_is_subject_to_the_deadline() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(ms(1)).classify(|()| Verdict::After(MINUTE));
         let retry = retry.build().expect("good settings");
@@ -70,7 +70,7 @@ fn what_the_error_asks_for_is_held_to_it_too() {
 
 /// A deadline inside an attempt does not end the retry.
 #[test]
-fn a_deadline_of_an_attempt_is_not_the_callers() {
+fn a_deadline_inside_an_attempt_does_not_end_the_retry() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(SECOND).only_retryable().build().expect("good settings");
         let inner = rt.clone();

@@ -10,7 +10,7 @@ use mtaio_sim::Sim;
 use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
-on_every_runtime!(seeds = 10; who_listens_hears_each_attempt_and_what_is_decided_after_it);
+on_every_runtime!(seeds = 10; a_listener_receives_each_attempt_and_its_verdict);
 
 /// Records the events.
 #[derive(Clone, Default)]
@@ -38,7 +38,7 @@ impl Listener for Journal {
     }
 }
 
-async fn who_listens_hears_each_attempt_and_what_is_decided_after_it<R: Runtime>(rt: R) {
+async fn a_listener_receives_each_attempt_and_its_verdict<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let retry = Retry::exponential(ms(1)).listener(journal.clone()).build().expect("good settings");
     let down = retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await;
@@ -60,7 +60,7 @@ async fn who_listens_hears_each_attempt_and_what_is_decided_after_it<R: Runtime>
 }
 
 #[test]
-fn a_panic_of_who_listens_costs_nobody_else() {
+fn a_panicking_listener_is_contained() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(SECOND)
             .listener(|event: &PolicyEvent| panic!("on purpose, at {event:?}"))
@@ -76,7 +76,7 @@ fn a_panic_of_who_listens_costs_nobody_else() {
 
 /// The listener is called without a lock, so it may use the budget.
 #[test]
-fn who_listens_may_call_back() {
+fn a_listener_may_reenter() {
     Sim::run(0, |rt| async move {
         let budget = mtaio::policy::RetryBudget::builder(1.0).build().expect("good settings");
         let heard = budget.clone();
@@ -94,7 +94,7 @@ fn who_listens_may_call_back() {
 }
 
 #[test]
-fn an_arc_of_one_listens_and_the_unit_hears_nothing() {
+fn arc_and_unit_are_listeners() {
     let journal = Arc::new(Journal::default());
     let shared: Arc<dyn Listener> = Arc::clone(&journal) as _;
     shared.hear(&PolicyEvent::Attempt(Attempt::FIRST));

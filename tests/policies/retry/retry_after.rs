@@ -15,13 +15,13 @@ use crate::retry::{SECOND, ms};
 
 on_every_runtime!(
     seeds = 10;
-    a_longer_pause_than_allowed_ends_it_at_once,
-    a_spread_pause_is_no_shorter_than_asked_for,
+    a_delay_above_the_maximum_ends_the_retry_immediately,
+    a_spread_delay_is_never_shorter_than_requested,
 );
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-async fn a_longer_pause_than_allowed_ends_it_at_once<R: Runtime>(rt: R) {
+async fn a_delay_above_the_maximum_ends_the_retry_immediately<R: Runtime>(rt: R) {
     let retry = Retry::exponential(ms(1)).max_delay(2 * SECOND);
     let retry = retry.classify(|_: &&str| Verdict::After(DAY)).build().expect("good settings");
     let error = retry.run(&rt, async |_: Attempt| Err::<(), _>("busy")).await;
@@ -44,7 +44,7 @@ impl Retryable for Busy {
     }
 }
 
-async fn a_spread_pause_is_no_shorter_than_asked_for<R: Runtime>(rt: R) {
+async fn a_spread_delay_is_never_shorter_than_requested<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_retry_after(ms(50)).spread_retry_after();
     let retry = retry.only_retryable().build().expect("good settings");
     let begun = rt.now();
@@ -103,7 +103,7 @@ fn the_bound_is_a_minute_unless_it_is_set() {
 }
 
 #[test]
-fn spread_callers_return_one_by_one_and_none_before_it_was_asked_to() {
+fn spread_callers_return_one_by_one_and_never_early() {
     let retry = Retry::exponential(ms(100)).spread_retry_after().only_retryable();
     let mut waits = waits(retry.build().expect("good settings"), SECOND);
     waits.sort_by_key(|wait| *wait.as_ref().expect("the second attempt is good"));
@@ -134,7 +134,7 @@ fn a_hint_of_zero_counts_as_none() {
 
 /// A server that asks for no delay at all doesn't disable the backoff.
 #[test]
-fn a_spread_pause_is_never_shorter_than_the_backoff() {
+fn a_spread_delay_is_never_shorter_than_the_backoff() {
     const RETRY: RetryBuilder = Retry::exponential(ms(100)).max_attempts(4).spread_retry_after();
     let pauses = |retry: RetryBuilder| {
         let (heard, pauses) = std::sync::mpsc::channel();

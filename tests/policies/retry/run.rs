@@ -18,7 +18,7 @@ use crate::retry::{SECOND, ms};
 on_every_runtime!(seeds = 10;
     it_tries_until_it_succeeds,
     it_waits_before_each_further_attempt,
-    what_it_captures_is_shared_by_all_attempts,
+    captures_are_shared_by_all_attempts,
     a_wrapped_function_is_tried_again,
     dropping_it_drops_the_attempt_and_ends_it,
 );
@@ -42,7 +42,7 @@ async fn it_waits_before_each_further_attempt<R: Runtime>(rt: R) {
     assert!(error.elapsed <= rt.now() - begun, "{error}");
 }
 
-async fn what_it_captures_is_shared_by_all_attempts<R: Runtime>(rt: R) {
+async fn captures_are_shared_by_all_attempts<R: Runtime>(rt: R) {
     struct Database(AtomicU32);
 
     impl Database {
@@ -132,7 +132,7 @@ fn the_guides_delays() {
 }
 
 #[test]
-fn an_error_says_whether_and_when() {
+fn an_error_decides_whether_and_when_to_retry() {
     let retry = Retry::exponential(SECOND).max_attempts(9).classify(|n: &u32| match n {
         1 => Verdict::Again,
         2 => Verdict::After(ms(5)),
@@ -147,7 +147,7 @@ fn an_error_says_whether_and_when() {
 }
 
 #[test]
-fn only_the_retryable_ones_and_after_what_they_say() {
+fn only_retryable_errors_are_retried_after_their_delay() {
     enum Answer {
         Busy(Duration),
         Reset,
@@ -182,14 +182,14 @@ fn only_the_retryable_ones_and_after_what_they_say() {
 }
 
 #[test]
-fn one_attempt_is_no_retry() {
+fn one_attempt_means_no_retry() {
     let once = Retry::exponential(SECOND).max_attempts(1).build().expect("good settings");
     let (made, error) = attempts(once, |_| ());
     assert_eq!((made, error.attempts, error.elapsed), (vec![0], 1, Duration::ZERO));
 }
 
 #[test]
-fn the_time_of_all_attempts() {
+fn a_time_limit_covers_all_attempts() {
     let until = |time| {
         let retry = Retry::constant(SECOND).unlimited_attempts().max_time(time);
         attempts(retry.build().expect("good settings"), |_| ())
@@ -208,7 +208,7 @@ fn the_time_of_all_attempts() {
 }
 
 #[test]
-fn the_time_counts_what_attempts_take() {
+fn the_time_limit_includes_the_attempts_themselves() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(ms(100)).unlimited_attempts().max_time(SECOND);
         let retry = retry.build().expect("good settings");
@@ -226,7 +226,7 @@ fn the_time_counts_what_attempts_take() {
 }
 
 #[test]
-fn jitter_is_the_runtimes_and_within_its_bounds() {
+fn jitter_comes_from_the_runtime_and_stays_in_bounds() {
     let spread = |seed, jitter| {
         Sim::run(seed, |rt| async move {
             let retry =
@@ -248,7 +248,7 @@ fn jitter_is_the_runtimes_and_within_its_bounds() {
 }
 
 #[test]
-fn a_panic_is_its_own_calls_and_no_others() {
+fn a_panic_affects_only_its_own_call() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(ms(1)).build().expect("good settings");
         let call = |panics: bool| {

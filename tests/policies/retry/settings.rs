@@ -17,7 +17,7 @@ fn is_refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {
 }
 
 #[test]
-fn of_a_retry() {
+fn invalid_retry_settings() {
     const GOOD: RetryBuilder = Retry::exponential(SECOND);
     is_refused(GOOD.max_attempts(0).build(), "max_attempts", "0");
     is_refused(GOOD.max_time(Duration::ZERO).build(), "max_time", "0ns");
@@ -39,7 +39,7 @@ fn of_a_retry() {
 }
 
 #[test]
-fn of_a_budget() {
+fn invalid_budget_settings() {
     for (ratio, value) in [
         (0.0, "0"),
         (-0.1, "-0.1"),

@@ -21,7 +21,7 @@ use thiserror::Error as DeriveError;
 use crate::common::on_every_runtime;
 use crate::retry::ms;
 
-on_every_runtime!(seeds = 10; an_enum_that_passes_the_question_on, a_boxed_error_is_asked_through_its_sources);
+on_every_runtime!(seeds = 10; an_enum_can_delegate_its_verdict, a_boxed_error_is_classified_by_its_sources);
 
 async fn too_slow<R: Runtime>(rt: &R) -> Elapsed {
     timeout(rt, ms(1), std::future::pending::<()>()).await.expect_err("it takes for ever")
@@ -50,7 +50,7 @@ impl Retryable for Lookup {
     }
 }
 
-async fn an_enum_that_passes_the_question_on<R: Runtime>(rt: R) {
+async fn an_enum_can_delegate_its_verdict<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_attempts(3).only_retryable().build().expect("good");
     let inner = rt.clone();
     let error = retry.run(&rt, async move |attempt: Attempt| match attempt.number() {
@@ -72,7 +72,7 @@ struct While<E: StdError + 'static> {
 
 type Boxed = Box<dyn StdError + Send + Sync>;
 
-async fn a_boxed_error_is_asked_through_its_sources<R: Runtime>(rt: R) {
+async fn a_boxed_error_is_classified_by_its_sources<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_attempts(9).only_retryable().build().expect("good");
     let inner = rt.clone();
     let error = retry.run(&rt, async move |attempt: Attempt| -> Result<(), Boxed> {
@@ -110,7 +110,7 @@ where
 }
 
 #[test]
-fn each_error_says_so_bare_and_wrapped() {
+fn each_error_has_the_same_verdict_bare_and_wrapped() {
     Sim::run(0, |rt| async move {
         let elapsed = too_slow(&rt).await;
         says(elapsed, true);
@@ -177,7 +177,7 @@ fn errors_that_wrap_a_timeout_keep_their_own_verdict_when_boxed() {
 }
 
 #[test]
-fn the_one_error_says_what_it_was_made_of_says() {
+fn the_umbrella_error_keeps_the_verdict_of_its_source() {
     Sim::run(0, |rt| async move {
         let elapsed = too_slow(&rt).await;
         says(Error::from(elapsed), true);
@@ -227,7 +227,7 @@ async fn not_closed<R: Runtime>(rt: &R) -> CloseErrors {
 }
 
 #[test]
-fn a_task_that_panicked_is_not_worth_another() {
+fn a_panicked_task_is_not_retryable() {
     Sim::run(0, |rt| async move {
         let error = rt.spawn(async { panic!("on purpose") }).await.expect_err("panics");
         says(error, false);

@@ -43,7 +43,7 @@ fn an_emit() {
 
 /// The calls of its handlers are kept for the next emit, but not the event.
 #[test]
-fn an_event_goes_with_its_emit_unless_it_is_kept() {
+fn an_event_is_dropped_after_its_emit_unless_it_is_kept() {
     let (emitter, wakes) = (EventEmitter::new(), Wakes::new());
     let kept = Arc::new(Mutex::new(Vec::new()));
     emitter.named::<Arc<Held>>("held").on(async |_: &Arc<Held>| {});
@@ -70,7 +70,7 @@ fn an_event_goes_with_its_emit_unless_it_is_kept() {
 
 /// The emitter keeps the calls of its last emit, including those of pattern listeners.
 #[test]
-fn a_handler_goes_with_its_listener_right_after_an_emit() {
+fn a_handler_is_dropped_with_its_listener_right_after_an_emit() {
     let (emitter, wakes) = (EventEmitter::new(), Wakes::new());
     let (held, was_dropped) = Held::new();
     let held = Arc::new(held);

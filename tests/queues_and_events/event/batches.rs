@@ -12,15 +12,15 @@ use crate::event::journal::{Journal, Number, fails};
 
 on_every_runtime!(
     seeds = 20;
-    batches_are_full_but_the_last,
-    what_comes_while_another_is_handled_is_the_next_one,
+    all_batches_but_the_last_are_full,
+    events_during_a_running_batch_form_the_next_one,
     a_backlog_comes_in_full_batches,
-    an_emit_waits_for_room_or_has_a_failure,
-    a_failure_is_told_and_the_next_batch_comes,
-    with_the_emitter_goes_the_last_batch,
+    an_emit_waits_for_capacity_or_fails,
+    a_failure_is_reported_and_the_next_batch_runs,
+    dropping_the_emitter_flushes_the_last_batch,
     a_handler_may_emit_and_end_it,
-    of_names_patterns_and_views,
-    off_takes_what_was_taken_in_and_lets_go_of_who_waits,
+    batches_work_with_names_patterns_and_views,
+    off_flushes_accepted_events_and_releases_waiters,
 );
 
 crate::common::in_virtual_time!(
@@ -38,7 +38,7 @@ fn taking(seen: &Seen) -> impl for<'a> mtaio::event::Handler<'a, [SharedEvent<Nu
     }
 }
 
-async fn batches_are_full_but_the_last<R: Runtime>(rt: R) {
+async fn all_batches_but_the_last_are_full<R: Runtime>(rt: R) {
     let (emitter, seen) = (EventEmitter::new(), Seen::default());
     let numbers = emitter.of::<Number>();
     for (wrong, field) in [
@@ -82,7 +82,7 @@ async fn a_batch_does_not_wait_longer_than_it_may<R: Runtime>(rt: R) {
     assert_eq!(batches.shutdown().await.events, 4);
 }
 
-async fn what_comes_while_another_is_handled_is_the_next_one<R: Runtime>(rt: R) {
+async fn events_during_a_running_batch_form_the_next_one<R: Runtime>(rt: R) {
     let (emitter, seen, gate) = (EventEmitter::new(), Seen::default(), Gate::default());
     let (see, passes) = (Arc::clone(&seen), gate.clone());
     let handler = async move |numbers: &[SharedEvent<Number>]| {
@@ -123,7 +123,7 @@ async fn a_backlog_comes_in_full_batches<R: Runtime>(rt: R) {
     assert_eq!(*sizes.lock().unwrap(), [1, 300, 300]);
 }
 
-async fn an_emit_waits_for_room_or_has_a_failure<R: Runtime>(rt: R) {
+async fn an_emit_waits_for_capacity_or_fails<R: Runtime>(rt: R) {
     for (overflow, dropped, failed, last) in [
         (Overflow::DropOldest(2), 2, 0, vec![3, 4]),
         (Overflow::DropNewest(2), 2, 0, vec![1, 2]),
@@ -189,7 +189,7 @@ async fn gated<R: Runtime>(
     batches
 }
 
-async fn a_failure_is_told_and_the_next_batch_comes<R: Runtime>(rt: R) {
+async fn a_failure_is_reported_and_the_next_batch_runs<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let told = journal.clone();
     let emitter = EventEmitter::builder()
@@ -223,7 +223,7 @@ async fn a_failure_is_told_and_the_next_batch_comes<R: Runtime>(rt: R) {
     );
 }
 
-async fn with_the_emitter_goes_the_last_batch<R: Runtime>(rt: R) {
+async fn dropping_the_emitter_flushes_the_last_batch<R: Runtime>(rt: R) {
     let (emitter, seen) = (EventEmitter::new(), Seen::default());
     let batches = emitter.of::<Number>().batch(10).on(&rt, taking(&seen)).unwrap();
     emitter.emit(Number(1)).await;
@@ -258,7 +258,7 @@ async fn a_handler_may_emit_and_end_it<R: Runtime>(rt: R) {
     own.lock().unwrap().take();
 }
 
-async fn of_names_patterns_and_views<R: Runtime>(rt: R) {
+async fn batches_work_with_names_patterns_and_views<R: Runtime>(rt: R) {
     let (emitter, journal) = (EventEmitter::new(), Journal::default());
     let noting = journal.clone();
     let named = emitter.named::<u32>("sum").batch(2);
@@ -282,7 +282,7 @@ async fn of_names_patterns_and_views<R: Runtime>(rt: R) {
     assert_eq!(journal.take(), ["user.login user.logout", "3", "3"]);
 }
 
-async fn off_takes_what_was_taken_in_and_lets_go_of_who_waits<R: Runtime>(rt: R) {
+async fn off_flushes_accepted_events_and_releases_waiters<R: Runtime>(rt: R) {
     let (emitter, seen, gate) = (EventEmitter::new(), Seen::default(), Gate::default());
     let batches = gated(&rt, &emitter, &seen, &gate, 1, None).await;
     emitter.emit(Number(1)).await;
@@ -302,7 +302,7 @@ async fn off_takes_what_was_taken_in_and_lets_go_of_who_waits<R: Runtime>(rt: R)
 }
 
 #[test]
-fn without_its_runtime_it_has_ended() {
+fn batching_ends_with_its_runtime() {
     let executor = Arc::new(smol::Executor::new());
     let rt = mtaio_smol::Smol::new(&executor);
     let (emitter, seen) = (EventEmitter::new(), Seen::default());

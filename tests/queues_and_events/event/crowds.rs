@@ -43,7 +43,7 @@ fn listeners_cost_the_same_however_many_there_are() {
 }
 
 #[test]
-fn patterns_that_go_cost_the_same_however_many_events_there_are() {
+fn removing_patterns_costs_the_same_however_many_events_there_are() {
     let emitter = EventEmitter::new();
     grows_with_the_work("patterns beside events", |count| {
         let name = |at| format!("number.{at}");
@@ -95,7 +95,7 @@ fn subscribers_cost_the_same_however_many_there_are() {
 }
 
 #[test]
-fn listeners_that_are_gone_take_no_room() {
+fn removed_listeners_take_no_memory() {
     for (place, listen) in PLACES {
         let emitter = EventEmitter::new();
         let left = measure(|| {
@@ -111,7 +111,7 @@ fn listeners_that_are_gone_take_no_room() {
 }
 
 #[test]
-fn subscribers_that_are_gone_take_no_room() {
+fn dropped_subscribers_take_no_memory() {
     let topics = Topics::new();
     let left = measure(|| {
         let subscribe = |at| topics.subscribe(&format!("lamp.{at}"), Overflow::Latest).unwrap();

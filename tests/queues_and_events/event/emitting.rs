@@ -14,21 +14,21 @@ use crate::event::journal::{Journal, Number, Text, fails};
 
 on_every_runtime!(
     seeds = 20;
-    handlers_come_by_priority_and_then_by_age,
-    a_failure_and_a_panic_stop_nobody_else,
-    one_that_stops_keeps_those_after_it_from_being_called,
-    once_is_once_also_when_it_fails,
-    many_emit_at_once_and_once_is_once,
+    handlers_run_by_priority_and_then_by_age,
+    a_failure_or_a_panic_does_not_stop_other_handlers,
+    stopping_propagation_skips_later_handlers,
+    a_once_listener_runs_once_even_if_it_fails,
+    a_once_listener_runs_once_under_concurrent_emits,
     a_handler_may_emit_listen_and_end_listening,
-    a_handler_may_take_itself_out_and_wait_for_that,
-    concurrent_handlers_run_at_once,
-    types_and_names_are_one_engine,
+    a_handler_may_remove_itself_and_wait_for_that,
+    concurrent_handlers_overlap,
+    typed_and_named_events_share_listeners,
     hooks_see_what_happens,
-    suppressed_events_are_told_to_nobody,
+    suppressed_events_reach_no_listener,
     a_guard_ends_the_listening_and_drops_the_handler,
 );
 
-async fn handlers_come_by_priority_and_then_by_age<R: Runtime>(rt: R) {
+async fn handlers_run_by_priority_and_then_by_age<R: Runtime>(rt: R) {
     let (emitter, journal) = (EventEmitter::new(), Journal::default());
     let listens = [Priority::LOW, Priority::NORMAL, Priority::HIGH, Priority::NORMAL];
     for (number, priority) in listens.into_iter().enumerate() {
@@ -46,7 +46,7 @@ async fn handlers_come_by_priority_and_then_by_age<R: Runtime>(rt: R) {
     assert_eq!(journal.take(), ["2", "all", "1", "3", "0"]);
 }
 
-async fn a_failure_and_a_panic_stop_nobody_else<R: Runtime>(_rt: R) {
+async fn a_failure_or_a_panic_does_not_stop_other_handlers<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     let failing =
         emitter.on(
@@ -80,7 +80,7 @@ async fn a_failure_and_a_panic_stop_nobody_else<R: Runtime>(_rt: R) {
     assert_eq!((stats.emitted, stats.ran, stats.failed, stats.listeners), (4, 16, 11, 4));
 }
 
-async fn one_that_stops_keeps_those_after_it_from_being_called<R: Runtime>(_rt: R) {
+async fn stopping_propagation_skips_later_handlers<R: Runtime>(_rt: R) {
     for emitter in [EventEmitter::new(), EventEmitter::builder().concurrent().build()] {
         emitter.on(async |_: &Number| {});
         emitter.on_with(Priority::HIGH, async |number: &Number| {
@@ -99,7 +99,7 @@ async fn one_that_stops_keeps_those_after_it_from_being_called<R: Runtime>(_rt: 
     }
 }
 
-async fn once_is_once_also_when_it_fails<R: Runtime>(_rt: R) {
+async fn a_once_listener_runs_once_even_if_it_fails<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     let once = emitter.on_with(Listen::once(), async |_: &Number| Err::<(), _>("no"));
     let panics = emitter.all().on_with(Priority::LOW.once(), async |_: &AnyEvent| fails("no"));
@@ -111,7 +111,7 @@ async fn once_is_once_also_when_it_fails<R: Runtime>(_rt: R) {
     assert_eq!(emitter.stats().listeners, 0);
 }
 
-async fn many_emit_at_once_and_once_is_once<R: Runtime>(rt: R) {
+async fn a_once_listener_runs_once_under_concurrent_emits<R: Runtime>(rt: R) {
     let (emitter, called) = (EventEmitter::new(), Arc::new(AtomicUsize::new(0)));
     let count = Arc::clone(&called);
     let sleeping = rt.clone();
@@ -159,7 +159,7 @@ async fn a_handler_may_emit_listen_and_end_listening<R: Runtime>(_rt: R) {
     assert_eq!(journal.take(), ["grown"]);
 }
 
-async fn a_handler_may_take_itself_out_and_wait_for_that<R: Runtime>(_rt: R) {
+async fn a_handler_may_remove_itself_and_wait_for_that<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     let own = Arc::new(std::sync::Mutex::new(None::<mtaio::event::Listener>));
     let itself = Arc::clone(&own);
@@ -174,7 +174,7 @@ async fn a_handler_may_take_itself_out_and_wait_for_that<R: Runtime>(_rt: R) {
     own.lock().unwrap().take();
 }
 
-async fn concurrent_handlers_run_at_once<R: Runtime>(rt: R) {
+async fn concurrent_handlers_overlap<R: Runtime>(rt: R) {
     let (emitter, gate) = (EventEmitter::builder().concurrent().build(), Gate::default());
     let waits = gate.clone();
     let waiting = emitter.on(async move |_: &Number| waits.passed().await);
@@ -192,7 +192,7 @@ async fn concurrent_handlers_run_at_once<R: Runtime>(rt: R) {
     assert_eq!(emitter.emit(Number(1)).await.ran, 2);
 }
 
-async fn types_and_names_are_one_engine<R: Runtime>(_rt: R) {
+async fn typed_and_named_events_share_listeners<R: Runtime>(_rt: R) {
     let (emitter, journal) = (EventEmitter::new(), Journal::default());
     let noting = journal.clone();
     emitter.on(async move |number: &Number| noting.note(format!("type {}", number.0)));
@@ -256,7 +256,7 @@ async fn hooks_see_what_happens<R: Runtime>(rt: R) {
     assert_eq!(emitter.emit(Number(3)).await.ran, 2);
 }
 
-async fn suppressed_events_are_told_to_nobody<R: Runtime>(_rt: R) {
+async fn suppressed_events_reach_no_listener<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     emitter.on(async |_: &Number| {});
     let (one, other) = (emitter.suppress("number").unwrap(), emitter.suppress("#").unwrap());

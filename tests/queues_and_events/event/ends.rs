@@ -10,17 +10,17 @@ use crate::event::journal::{Number, Text};
 
 on_every_runtime!(
     seeds = 20;
-    a_view_that_is_kept_keeps_nobody_waiting,
-    what_comes_by_a_pipe_ends_with_its_source,
+    a_kept_view_does_not_keep_readers_waiting,
+    piped_events_end_with_their_source,
     a_view_may_be_piped_into_after_its_emitter_is_gone,
-    nobody_waits_once_the_views_are_gone_too,
+    waits_end_once_the_views_are_dropped_too,
     subscribers_end_with_the_last_publisher,
-    whoever_emits_last_readers_get_everything_and_end,
+    readers_get_everything_and_end_whichever_emitter_is_last,
 );
 
 const ROOM: Overflow = Overflow::Block(4);
 
-async fn a_view_that_is_kept_keeps_nobody_waiting<R: Runtime>(rt: R) {
+async fn a_kept_view_does_not_keep_readers_waiting<R: Runtime>(rt: R) {
     let emitter = EventEmitter::new();
     let (numbers, all) = (emitter.of::<Number>(), emitter.all());
     let odd = numbers.filter(|number| number.0 % 2 == 1);
@@ -49,7 +49,7 @@ async fn a_view_that_is_kept_keeps_nobody_waiting<R: Runtime>(rt: R) {
     eventually(&rt, "the last batch", || batches.stats().batches == 1).await;
 }
 
-async fn what_comes_by_a_pipe_ends_with_its_source<R: Runtime>(_rt: R) {
+async fn piped_events_end_with_their_source<R: Runtime>(_rt: R) {
     let (from, to, views) = (EventEmitter::new(), EventEmitter::new(), EventEmitter::new());
     let (kept, view) = (from.all(), views.filter(|_| true));
     from.pipe(&to);
@@ -80,7 +80,7 @@ async fn a_view_may_be_piped_into_after_its_emitter_is_gone<R: Runtime>(_rt: R) 
     assert!(streams.0.next().await.is_none() && streams.1.next().await.is_none());
 }
 
-async fn nobody_waits_once_the_views_are_gone_too<R: Runtime>(rt: R) {
+async fn waits_end_once_the_views_are_dropped_too<R: Runtime>(rt: R) {
     let numbers = EventEmitter::new().of::<Number>();
     let odd = numbers.filter(|number| number.0 % 2 == 1);
     let (waiting, mut stream) = (numbers.wait_for(|_| true), odd.stream(ROOM).unwrap());
@@ -91,7 +91,7 @@ async fn nobody_waits_once_the_views_are_gone_too<R: Runtime>(rt: R) {
     assert!(!batches.is_listening());
 }
 
-async fn whoever_emits_last_readers_get_everything_and_end<R: Runtime>(rt: R) {
+async fn readers_get_everything_and_end_whichever_emitter_is_last<R: Runtime>(rt: R) {
     const EVENTS: usize = 8;
     let (emitter, topics) = (EventEmitter::new(), Topics::new());
     let view = emitter.of::<Number>().filter(|_| true);

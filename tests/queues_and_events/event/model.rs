@@ -209,7 +209,7 @@ async fn take_out(holds: &Holds, id: usize) {
 }
 
 #[test]
-fn an_emitter_does_what_a_list_does() {
+fn an_emitter_matches_a_list_model() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let below = |n: usize| (rt.entropy() % n as u64) as usize;
         let (emitter, journal) = (EventEmitter::new(), Journal::default());

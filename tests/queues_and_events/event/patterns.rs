@@ -5,10 +5,10 @@ use mtaio::event::{AnyEvent, EventEmitter, Pattern};
 
 use crate::common::{block_on, on_every_runtime};
 
-on_every_runtime!(seeds = 30; a_tree_of_patterns_finds_what_each_of_them_matches);
+on_every_runtime!(seeds = 30; the_pattern_tree_agrees_with_individual_matches);
 
 #[test]
-fn one_level_and_any() {
+fn single_and_multi_level_wildcards() {
     let matches = |pattern: &str, name| pattern.parse::<Pattern>().unwrap().matches(name);
     assert!(matches("user.*", "user.login"));
     assert!(!matches("user.*", "user.login.failed") && !matches("user.*", "user"));
@@ -24,7 +24,7 @@ fn one_level_and_any() {
 
 /// The name of an event may contain what is a wildcard in a pattern.
 #[test]
-fn a_wildcard_in_a_name_is_a_word() {
+fn a_wildcard_in_an_event_name_is_literal() {
     let emitter = EventEmitter::new();
     let patterns = ["*", "#", "a.*", "a.#", "a"].map(|pattern| pattern.parse::<Pattern>().unwrap());
     for pattern in &patterns {
@@ -36,7 +36,7 @@ fn a_wildcard_in_a_name_is_a_word() {
     }
 }
 
-async fn a_tree_of_patterns_finds_what_each_of_them_matches<R: Runtime>(rt: R) {
+async fn the_pattern_tree_agrees_with_individual_matches<R: Runtime>(rt: R) {
     let below = |n: u64| rt.entropy() % n;
     let level = |wild: bool| match below(if wild { 5 } else { 3 }) {
         0 => "a",

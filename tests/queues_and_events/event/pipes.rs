@@ -9,12 +9,12 @@ use crate::event::journal::{Journal, Number, Text, fails};
 on_every_runtime!(
     seeds = 10;
     the_guide_chains_views,
-    a_filtered_one_goes_on_through_its_filter_and_a_mapped_one_through_its_map,
+    piping_into_a_view_applies_its_filter_or_map,
     loops_end,
     a_map_may_lead_back_to_its_emitter,
     a_loop_that_ends_at_a_view_is_counted,
-    who_fails_behind_a_pipe_is_told_there,
-    who_stops_behind_a_pipe_stops_there,
+    a_failure_behind_a_pipe_is_reported_there,
+    stopping_propagation_behind_a_pipe_stays_local,
     a_pipe_ends,
 );
 
@@ -68,9 +68,7 @@ async fn the_guide_chains_views<R: Runtime>(_rt: R) {
     assert_eq!(journal.take(), ["transformed: low true"]);
 }
 
-async fn a_filtered_one_goes_on_through_its_filter_and_a_mapped_one_through_its_map<R: Runtime>(
-    _rt: R,
-) {
+async fn piping_into_a_view_applies_its_filter_or_map<R: Runtime>(_rt: R) {
     let (from, to, journal) = (EventEmitter::new(), EventEmitter::new(), Journal::default());
     from.of::<Number>().filter(|number| number.0 > 1).pipe(&to);
     from.of::<Number>().map(|number| Text(number.0.to_string())).pipe(&to);
@@ -148,7 +146,7 @@ async fn a_loop_that_ends_at_a_view_is_counted<R: Runtime>(_rt: R) {
     assert_eq!(emitter.stats().looped, 1);
 }
 
-async fn who_fails_behind_a_pipe_is_told_there<R: Runtime>(_rt: R) {
+async fn a_failure_behind_a_pipe_is_reported_there<R: Runtime>(_rt: R) {
     let told = Journal::default();
     let emitter = |name: &'static str| {
         let told = told.clone();
@@ -167,7 +165,7 @@ async fn who_fails_behind_a_pipe_is_told_there<R: Runtime>(_rt: R) {
     assert_eq!((from.stats().failed, to.stats().failed), (1, 1));
 }
 
-async fn who_stops_behind_a_pipe_stops_there<R: Runtime>(_rt: R) {
+async fn stopping_propagation_behind_a_pipe_stays_local<R: Runtime>(_rt: R) {
     let (from, to) = (EventEmitter::new(), EventEmitter::new());
     from.pipe(&to);
     from.on(async |_: &Number| {});

@@ -10,9 +10,9 @@ use mtaio::{Ambient, Runtime, RuntimeExt};
 use crate::common::{ms, on_every_runtime, poll_once};
 use crate::event::journal::Number;
 
-on_every_runtime!(seeds = 10; later, again_and_again, after_the_deadline_of_who_asked_for_it);
+on_every_runtime!(seeds = 10; a_delayed_emit, a_periodic_emit, a_timed_emit_outlives_its_callers_deadline);
 
-async fn later<R: Runtime>(rt: R) {
+async fn a_delayed_emit<R: Runtime>(rt: R) {
     let emitter = EventEmitter::new();
     emitter.on(async |_: &Number| {});
     let begun = rt.now();
@@ -32,7 +32,7 @@ async fn later<R: Runtime>(rt: R) {
     assert_eq!(emitter.stats().emitted, 2);
 }
 
-async fn again_and_again<R: Runtime>(rt: R) {
+async fn a_periodic_emit<R: Runtime>(rt: R) {
     let (emitter, seen) = (EventEmitter::new(), Arc::new(AtomicU32::new(0)));
     let last = Arc::clone(&seen);
     emitter.on(async move |number: &Number| last.store(number.0, Ordering::SeqCst));
@@ -55,7 +55,7 @@ async fn again_and_again<R: Runtime>(rt: R) {
     assert_eq!(seen.load(Ordering::SeqCst), last, "it ended");
 }
 
-async fn after_the_deadline_of_who_asked_for_it<R: Runtime>(rt: R) {
+async fn a_timed_emit_outlives_its_callers_deadline<R: Runtime>(rt: R) {
     let (emitter, hurried) = (EventEmitter::new(), Arc::new(AtomicU32::new(0)));
     let count = Arc::clone(&hurried);
     emitter.on(async move |_: &Number| {

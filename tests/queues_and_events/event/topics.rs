@@ -9,15 +9,15 @@ use crate::common::on_every_runtime;
 
 on_every_runtime!(
     seeds = 30;
-    each_gets_what_its_pattern_matches,
-    one_that_stalls_does_not_hold_the_others_and_knows_what_it_missed,
-    one_that_wants_it_to_wait_is_waited_for,
-    what_is_retained_comes_first,
+    each_subscriber_gets_the_topics_that_it_matches,
+    a_stalled_subscriber_blocks_no_others_and_counts_missed_messages,
+    a_blocking_subscriber_makes_publishers_wait,
+    retained_messages_come_first,
     batches_come_in_order,
     after_the_end,
 );
 
-async fn each_gets_what_its_pattern_matches<R: Runtime>(_rt: R) {
+async fn each_subscriber_gets_the_topics_that_it_matches<R: Runtime>(_rt: R) {
     let topics = Topics::new();
     let mut one = topics.subscribe("user.*", Overflow::Block(8)).unwrap();
     let mut any = topics.subscribe("user.#", Overflow::Block(8)).unwrap();
@@ -42,7 +42,7 @@ async fn each_gets_what_its_pattern_matches<R: Runtime>(_rt: R) {
     assert_eq!(one.pattern().as_str(), "user.*");
 }
 
-async fn one_that_stalls_does_not_hold_the_others_and_knows_what_it_missed<R: Runtime>(rt: R) {
+async fn a_stalled_subscriber_blocks_no_others_and_counts_missed_messages<R: Runtime>(rt: R) {
     const MESSAGES: u64 = 200;
     for (overflow, missed, kept) in [
         (Overflow::DropOldest(16), MESSAGES - 16, MESSAGES - 16..MESSAGES),
@@ -87,7 +87,7 @@ async fn one_that_stalls_does_not_hold_the_others_and_knows_what_it_missed<R: Ru
     }
 }
 
-async fn one_that_wants_it_to_wait_is_waited_for<R: Runtime>(rt: R) {
+async fn a_blocking_subscriber_makes_publishers_wait<R: Runtime>(rt: R) {
     let topics = Topics::new();
     let mut slow = topics.subscribe("t", Overflow::Block(1)).unwrap();
     let mut quick = topics.subscribe("t", Overflow::Block(2)).unwrap();
@@ -125,7 +125,7 @@ async fn one_that_wants_it_to_wait_is_waited_for<R: Runtime>(rt: R) {
     assert_eq!(waiting.await.expect("it ends"), Ok(1));
 }
 
-async fn what_is_retained_comes_first<R: Runtime>(_rt: R) {
+async fn retained_messages_come_first<R: Runtime>(_rt: R) {
     let topics = Topics::retaining(2);
     topics.publish_retained("lamp.b", "off").await.unwrap();
     topics.publish_retained("lamp.b", "on").await.unwrap();

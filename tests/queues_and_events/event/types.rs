@@ -5,9 +5,9 @@ use mtaio::event::{AnyEvent, EventEmitter};
 
 use crate::common::on_every_runtime;
 
-on_every_runtime!(seeds = 1; a_report_tells_of_listeners_for_other_types);
+on_every_runtime!(seeds = 1; a_report_mentions_listeners_for_other_types);
 
-async fn a_report_tells_of_listeners_for_other_types<R: Runtime>(_rt: R) {
+async fn a_report_mentions_listeners_for_other_types<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     let owned = emitter.named::<String>("greeting").on(async |_: &String| {});
     let report = emitter.emit_named("greeting", "hello").await;

@@ -13,17 +13,17 @@ use crate::event::journal::{Journal, Number, Text, fails};
 
 on_every_runtime!(
     seeds = 20;
-    a_map_runs_once_an_event_however_many_listen,
+    a_map_runs_once_per_event_however_many_listen,
     views_of_views,
     a_filter_that_panics_is_a_failure_of_its_view,
-    a_stream_has_a_room_of_its_own,
-    a_stream_that_is_dropped_lets_go_of_an_emit,
+    a_stream_has_its_own_buffer,
+    dropping_a_stream_releases_a_waiting_emit,
     a_stream_ends_with_its_emitter,
-    what_is_kept_is_replayed,
+    kept_events_are_replayed,
     a_replay_names_its_listener,
 );
 
-async fn a_map_runs_once_an_event_however_many_listen<R: Runtime>(_rt: R) {
+async fn a_map_runs_once_per_event_however_many_listen<R: Runtime>(_rt: R) {
     let (emitter, made) = (EventEmitter::new(), Arc::new(AtomicUsize::new(0)));
     let count = Arc::clone(&made);
     let texts = emitter.of::<Number>().map(move |number| {
@@ -77,7 +77,7 @@ async fn a_filter_that_panics_is_a_failure_of_its_view<R: Runtime>(_rt: R) {
     assert_eq!((report.ran, report.failed()), (2, 0));
 }
 
-async fn a_stream_has_a_room_of_its_own<R: Runtime>(_rt: R) {
+async fn a_stream_has_its_own_buffer<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     let numbers = emitter.of::<Number>();
     let mut oldest = numbers.stream(Overflow::DropOldest(2)).unwrap();
@@ -96,7 +96,7 @@ async fn a_stream_has_a_room_of_its_own<R: Runtime>(_rt: R) {
     assert_eq!(emitter.stats().listeners, 0);
 }
 
-async fn a_stream_that_is_dropped_lets_go_of_an_emit<R: Runtime>(rt: R) {
+async fn dropping_a_stream_releases_a_waiting_emit<R: Runtime>(rt: R) {
     let emitter = EventEmitter::new();
     let stream = emitter.of::<Number>().stream(Overflow::Block(1)).unwrap();
     assert_eq!(emitter.emit(Number(1)).await.ran, 1);
@@ -130,7 +130,7 @@ async fn a_replay_names_its_listener<R: Runtime>(_rt: R) {
     assert_eq!(report.failures[0].listener, listener.id());
 }
 
-async fn what_is_kept_is_replayed<R: Runtime>(_rt: R) {
+async fn kept_events_are_replayed<R: Runtime>(_rt: R) {
     let (emitter, journal) = (EventEmitter::new(), Journal::default());
     emitter.keep_last("number", 3).unwrap();
     emitter.keep_last("#", 1).unwrap();

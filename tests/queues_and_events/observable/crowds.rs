@@ -16,7 +16,7 @@ fn wait(watch: &mut Watch<usize>, wakes: &Arc<Wakes>) {
 }
 
 #[test]
-fn whoever_comes_and_goes_costs_the_same_however_many_there_are() {
+fn subscribing_costs_the_same_however_many_watchers_there_are() {
     let value = Observable::new(0);
     grows_with_the_work("watches", |count| {
         drop((0..count).map(|_| value.watch()).collect::<Vec<_>>());
@@ -35,7 +35,7 @@ fn whoever_comes_and_goes_costs_the_same_however_many_there_are() {
 }
 
 #[test]
-fn a_change_costs_by_those_who_wait_and_not_by_all_who_watch() {
+fn the_cost_of_a_change_depends_only_on_waiting_watchers() {
     let (value, wakes) = (Observable::new(0), Wakes::new());
     grows_with_the_work("watches that don't wait", |count| {
         let mut watches: Vec<_> = (0..count).map(|_| value.watch()).collect();
@@ -48,7 +48,7 @@ fn a_change_costs_by_those_who_wait_and_not_by_all_who_watch() {
 }
 
 #[test]
-fn whoever_is_gone_leaves_no_room_taken() {
+fn dropped_watchers_take_no_memory() {
     const MANY: usize = 20_000;
     let (value, wakes) = (Observable::new(0), Wakes::new());
     let left = measure(|| {

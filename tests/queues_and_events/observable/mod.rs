@@ -25,17 +25,17 @@ use crate::common::{
 
 on_every_runtime!(
     seeds = 50;
-    who_watches_sees_the_last_state,
+    a_watcher_sees_the_last_state,
     changes_are_complete_or_reset,
     updates_lose_nothing,
-    what_follows_follows,
+    derived_values_follow_their_sources,
     a_transaction_is_all_or_nothing,
     a_map_can_be_rebuilt_from_its_changes,
-    a_value_is_final_once_nobody_can_set_it,
-    loops_in_which_nothing_has_to_be_waited_for_let_others_run,
+    a_value_is_final_once_all_setters_are_dropped,
+    loops_that_never_wait_still_yield,
 );
 
-async fn who_watches_sees_the_last_state<R: Runtime>(rt: R) {
+async fn a_watcher_sees_the_last_state<R: Runtime>(rt: R) {
     let value = Observable::new(0);
     let watching = [value.watch(), value.watch()].map(|mut watch| {
         rt.spawn(async move {
@@ -106,7 +106,7 @@ async fn updates_lose_nothing<R: Runtime>(rt: R) {
     assert!(!value.set_if_new(60) && value.set_if_new(61));
 }
 
-async fn what_follows_follows<R: Runtime>(_rt: R) {
+async fn derived_values_follow_their_sources<R: Runtime>(_rt: R) {
     let (one, two) = (Observable::new(1), Observable::new(10));
     let sum = one.zip(&two, |one, two| {
         assert!(*one != 5, "on purpose");
@@ -189,7 +189,7 @@ async fn a_map_can_be_rebuilt_from_its_changes<R: Runtime>(rt: R) {
     assert_eq!(rebuilding.await.expect("it ends"), last);
 }
 
-async fn a_value_is_final_once_nobody_can_set_it<R: Runtime>(_rt: R) {
+async fn a_value_is_final_once_all_setters_are_dropped<R: Runtime>(_rt: R) {
     let value = Observable::new(1);
     let (mut watch, mut changes) = (value.watch(), value.changes(4).expect("room"));
     let mut derived = value.map(|number| number + 1).watch();
@@ -203,7 +203,7 @@ async fn a_value_is_final_once_nobody_can_set_it<R: Runtime>(_rt: R) {
     assert!(derived.changed().await.is_none(), "nobody has it any more");
 }
 
-async fn loops_in_which_nothing_has_to_be_waited_for_let_others_run<R: Runtime>(rt: R) {
+async fn loops_that_never_wait_still_yield<R: Runtime>(rt: R) {
     let (value, map) = (Observable::new(0), ObservableMap::new());
     let (mut watch, mut changes) = (value.watch(), value.changes(1).expect("room"));
     let mut of_map = map.changes(1).expect("room");
@@ -286,7 +286,7 @@ impl Ord for Key {
 }
 
 #[test]
-fn a_key_goes_without_the_maps_lock() {
+fn a_key_is_dropped_outside_the_maps_lock() {
     let map = ObservableMap::new();
     let key = || Key(1, map.clone());
     assert_eq!(map.insert(key(), 1), None);
@@ -298,7 +298,7 @@ fn a_key_goes_without_the_maps_lock() {
 }
 
 #[test]
-fn what_follows_ends_when_nobody_has_it_any_more() {
+fn a_derived_value_ends_with_its_last_handle() {
     let source = Observable::new(1);
     let derived = source.map(|number| number + 1);
     let (mut watch, mut changes) = (derived.watch(), derived.changes(1).expect("there is room"));
@@ -315,7 +315,7 @@ fn what_follows_ends_when_nobody_has_it_any_more() {
 }
 
 #[test]
-fn what_no_longer_follows_takes_no_room() {
+fn dropped_derived_values_take_no_memory() {
     let source = Observable::new(1);
     let kept = measure(|| (0..10_000).for_each(|_| drop(source.map(|number| number + 1))));
     assert!(kept.bytes_current < 4096, "{} bytes", kept.bytes_current);

@@ -22,7 +22,7 @@ fn in_the_steady_state(mut round: impl FnMut()) -> u64 {
 }
 
 #[test]
-fn items_that_come_and_go() {
+fn puts_and_gets_allocate_nothing() {
     let wakes = Wakes::new();
     let fifo = Queue::bounded(8).unwrap();
     let mut batch = Vec::new();
@@ -51,7 +51,7 @@ fn items_that_come_and_go() {
 }
 
 #[test]
-fn those_who_wait() {
+fn allocations_of_waiters() {
     let wakes = Wakes::new();
     let queue = Queue::bounded(1).unwrap();
     let rounds = in_the_steady_state(|| {

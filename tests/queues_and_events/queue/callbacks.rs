@@ -102,8 +102,8 @@ fn the_waker_of_a_putter_may_call_the_queue() {
 }
 
 #[test]
-fn the_waker_of_one_who_joins_may_call_the_queue() {
-    watched("the_waker_of_one_who_joins_may_call_the_queue", || {
+fn the_waker_of_a_joiner_may_call_the_queue() {
+    watched("the_waker_of_a_joiner_may_call_the_queue", || {
         let (queue, call, count) = called(2);
         assert_eq!(queue.try_put(1), Ok(None));
         let (mut join, mut given_up) = (queue.join(), queue.join());

@@ -17,7 +17,7 @@ on_every_runtime!(
     seeds = 60;
     a_putter_that_is_dropped,
     a_getter_that_is_dropped,
-    one_who_joins_or_waits_that_is_dropped,
+    a_dropped_join_or_latch_wait,
 );
 
 /// The largest number of awaits of a task here.
@@ -152,7 +152,7 @@ async fn a_getter_that_is_dropped<R: Runtime>(rt: R) {
     assert!((1..2 * MOST).contains(&ended), "{ended} ended");
 }
 
-async fn one_who_joins_or_waits_that_is_dropped<R: Runtime>(rt: R) {
+async fn a_dropped_join_or_latch_wait<R: Runtime>(rt: R) {
     let queue = Arc::new(Queue::unbounded());
     for (polls, at_once) in (0..3).flat_map(|polls| [(polls, true), (polls, false)]) {
         let latch = Arc::new(Latch::new(1));

@@ -10,7 +10,7 @@ use mtaio::queue::{Closed, Latch, PutError, Queue, TryGetError};
 use crate::common::{Wakes, block_on, poll_with};
 
 #[test]
-fn whoever_waits_for_room_gets_the_item_back() {
+fn a_waiting_put_gets_its_item_back() {
     let queue = Queue::bounded(1).unwrap();
     assert_eq!(queue.try_put("in it"), Ok(None));
     let (mut promised, mut waiting) = (queue.put("promised"), queue.put("waiting"));
@@ -33,7 +33,7 @@ fn whoever_waits_for_room_gets_the_item_back() {
 }
 
 #[test]
-fn whoever_waits_for_an_item_hears_of_the_end() {
+fn a_waiting_get_sees_the_close() {
     let queue = Queue::<u8>::unbounded();
     let (mut get, mut batch) = (queue.get(), Box::pin(queue.get_batch(3)));
     let mut stream = queue.stream();
@@ -52,7 +52,7 @@ fn whoever_waits_for_an_item_hears_of_the_end() {
 }
 
 #[test]
-fn what_is_in_it_can_be_got_to_the_last() {
+fn a_closed_queue_can_be_drained() {
     let queue = Queue::unbounded();
     for item in 1..=5 {
         assert_eq!(queue.try_put(item), Ok(None));
@@ -89,7 +89,7 @@ fn a_claim_does_not_outlive_the_queue() {
 
 /// A finished waiter's slot is not confused with a later one's.
 #[test]
-fn old_places_do_no_harm() {
+fn a_finished_waiters_slot_is_not_confused_with_a_later_one() {
     let queue = Queue::bounded(1).unwrap();
     let latch = Latch::new(1);
     let mut gets: Vec<_> = (0..3).map(|_| queue.get()).collect();

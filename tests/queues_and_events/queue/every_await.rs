@@ -96,7 +96,7 @@ fn a_getter() {
 }
 
 #[test]
-fn one_who_joins_and_one_at_a_latch() {
+fn a_joiner_and_a_latch_waiter() {
     explore(|rt| async move {
         let queue = Arc::new(Queue::bounded(1).expect("a capacity"));
         let latch = Arc::new(Latch::new(3));

@@ -80,7 +80,7 @@ fn clones_and_destructors_may_call_back() {
 }
 
 #[test]
-fn one_that_waits_for_another_subscriber_gives_up_its_turn() {
+fn a_publisher_that_waits_for_another_subscriber_yields_its_turn() {
     let (topics, mut readers) = subscribed([1, 1]);
     let wakes = Wakes::new();
     assert!(topics.try_publish("all", 0).is_ok());

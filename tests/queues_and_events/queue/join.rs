@@ -7,7 +7,7 @@ use mtaio::queue::{Queue, TaskDoneError};
 use crate::common::{Wakes, block_on, poll_with};
 
 #[test]
-fn nothing_is_done_once_too_often() {
+fn task_done_cannot_exceed_the_number_of_items() {
     let queue = Queue::unbounded();
     assert_eq!(queue.task_done(), Err(TaskDoneError));
     queue.try_put(1).expect("it is open");
@@ -26,7 +26,7 @@ fn a_queue_that_was_never_used_is_done() {
 }
 
 #[test]
-fn all_that_join_are_woken_once_and_only_at_the_last() {
+fn all_joiners_are_woken_once_after_the_last_item() {
     let queue = Queue::unbounded();
     for item in 0..3 {
         queue.try_put(item).expect("it is open");
@@ -49,7 +49,7 @@ fn all_that_join_are_woken_once_and_only_at_the_last() {
 
 /// Otherwise a steady flow of items would starve a joiner.
 #[test]
-fn one_moment_without_work_is_enough() {
+fn a_join_completes_if_the_queue_is_briefly_idle() {
     let queue = Queue::unbounded();
     queue.try_put(1).expect("it is open");
     queue.try_get().expect("there is one");
@@ -63,7 +63,7 @@ fn one_moment_without_work_is_enough() {
 }
 
 #[test]
-fn the_end_of_a_queue_is_not_the_end_of_its_work() {
+fn closing_a_queue_does_not_finish_its_work() {
     let queue = Queue::unbounded();
     queue.try_put(1).expect("it is open");
     let wakes = Wakes::new();
@@ -79,7 +79,7 @@ fn the_end_of_a_queue_is_not_the_end_of_its_work() {
 }
 
 #[test]
-fn a_batch_is_as_many_to_be_done() {
+fn each_item_of_a_batch_needs_task_done() {
     let queue = Queue::unbounded();
     for item in 0..4 {
         queue.try_put(item).expect("it is open");

@@ -27,7 +27,7 @@ fn it_opens_at_zero_and_stays_open() {
 }
 
 #[test]
-fn nothing_to_count_is_open() {
+fn a_latch_of_zero_is_open() {
     let latch = Latch::new(0);
     assert!(latch.is_open());
     block_on(latch.wait());
@@ -37,7 +37,7 @@ fn nothing_to_count_is_open() {
 }
 
 #[test]
-fn one_that_is_dropped_is_not_woken() {
+fn a_dropped_waiter_is_not_woken() {
     let latch = Latch::new(1);
     let (dropped, kept) = (Wakes::new(), Wakes::new());
     let (mut first, mut second) = (latch.wait(), latch.wait());

@@ -30,7 +30,7 @@ fn assert_remains(what: &str, most: i64, work: impl FnOnce()) {
 }
 
 #[test]
-fn a_queue_gives_the_memory_of_its_items_back() {
+fn a_queue_frees_the_memory_of_its_items() {
     let (fifo, lifo, priority) =
         (Queue::unbounded(), LifoQueue::unbounded(), PriorityQueue::unbounded());
     assert_remains("a queue", REMAINS, || {
@@ -58,7 +58,7 @@ fn a_queue_gives_the_memory_of_its_items_back() {
 }
 
 #[test]
-fn a_subscriber_gives_the_memory_of_its_messages_back() {
+fn a_subscriber_frees_the_memory_of_its_messages() {
     for overflow in [Overflow::Block(PEAK), Overflow::DropOldest(PEAK), Overflow::DropNewest(PEAK)]
     {
         let topics = Topics::new();
@@ -73,7 +73,7 @@ fn a_subscriber_gives_the_memory_of_its_messages_back() {
 }
 
 #[test]
-fn a_line_gives_the_memory_of_its_places_back() {
+fn a_waiter_list_frees_its_memory() {
     fn wait<F: Future + Unpin>(begin: impl Fn() -> F) -> Vec<F> {
         let mut all: Vec<_> = (0..PEAK).map(|_| begin()).collect();
         all.iter_mut().for_each(|future| assert!(poll(Pin::new(future)).is_pending()));
@@ -105,7 +105,7 @@ fn a_line_gives_the_memory_of_its_places_back() {
 }
 
 #[test]
-fn a_load_that_swings_allocates_nothing() {
+fn a_fluctuating_load_allocates_nothing() {
     let (fifo, lifo, priority) =
         (Queue::unbounded(), LifoQueue::unbounded(), PriorityQueue::unbounded());
     let swing = |by: usize| {

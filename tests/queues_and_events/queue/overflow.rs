@@ -24,13 +24,13 @@ fn put_five(overflow: Overflow) -> (Vec<Answer>, Vec<u8>, u64) {
 }
 
 #[test]
-fn the_oldest_goes() {
+fn the_oldest_item_is_dropped() {
     let answers = vec![Ok(None), Ok(None), Ok(Some(1)), Ok(Some(2)), Ok(Some(3))];
     assert_eq!(put_five(Overflow::DropOldest(2)), (answers, vec![4, 5], 3));
 }
 
 #[test]
-fn the_newest_goes() {
+fn the_newest_item_is_dropped() {
     let answers = vec![Ok(None), Ok(None), Ok(Some(3)), Ok(Some(4)), Ok(Some(5))];
     assert_eq!(put_five(Overflow::DropNewest(2)), (answers, vec![1, 2], 3));
 }
@@ -42,7 +42,7 @@ fn only_the_latest_stays() {
 }
 
 #[test]
-fn what_has_no_room_is_refused() {
+fn a_full_queue_rejects_the_item() {
     let full = |item| Err(PutError::Full(item));
     let answers = vec![Ok(None), Ok(None), full(3), full(4), full(5)];
     assert_eq!(put_five(Overflow::Error(2)), (answers, vec![1, 2], 0));
@@ -57,7 +57,7 @@ fn what_has_no_room_is_refused() {
 
 /// A getter's turn is a claim to any one item, not to a specific one.
 #[test]
-fn who_was_woken_for_an_item_that_went_gets_the_one_for_which_it_went() {
+fn a_woken_getter_gets_the_item_that_displaced_its_own() {
     let queue = Queue::new(Overflow::Latest).unwrap();
     let mut get = queue.get();
     assert!(poll_with(Pin::new(&mut get), &Wakes::new()).is_pending());
@@ -68,7 +68,7 @@ fn who_was_woken_for_an_item_that_went_gets_the_one_for_which_it_went() {
 }
 
 #[test]
-fn what_was_dropped_is_not_waited_for() {
+fn join_does_not_wait_for_dropped_items() {
     let queue = Queue::new(Overflow::DropOldest(1)).unwrap();
     for item in 0..3 {
         queue.try_put(item).expect("one has to go");
@@ -79,7 +79,7 @@ fn what_was_dropped_is_not_waited_for() {
 }
 
 #[test]
-fn a_queue_without_room_is_refused() {
+fn a_capacity_of_zero_is_rejected() {
     let overflows = [
         (Overflow::Block(0), "Block(0)"),
         (Overflow::DropOldest(0), "DropOldest(0)"),
@@ -102,7 +102,7 @@ fn a_queue_without_room_is_refused() {
 }
 
 #[test]
-fn a_queue_tells_its_capacity() {
+fn a_queue_reports_its_capacity() {
     assert_eq!(Queue::<u8>::bounded(7).unwrap().capacity(), Some(7));
     assert_eq!(Queue::<u8>::new(Overflow::Block(7)).unwrap().capacity(), Some(7));
     let unbounded = Queue::unbounded();
@@ -113,7 +113,7 @@ fn a_queue_tells_its_capacity() {
 }
 
 #[test]
-fn the_error_of_an_application_takes_those_of_queues() {
+fn queue_errors_convert_into_an_application_error() {
     fn fails(queue: &Queue<u8>) -> Result<(), mtaio::Error> {
         queue.try_put(1)?;
         queue.try_get()?;

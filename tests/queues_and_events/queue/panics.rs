@@ -32,7 +32,7 @@ fn panic_of(f: impl FnOnce()) -> String {
 }
 
 #[test]
-fn a_waker_that_panics_keeps_none_of_the_others_asleep() {
+fn a_panicking_waker_strands_no_other_waiter() {
     let queue = Queue::<u8>::unbounded();
     let wakes = Wakes::new();
     let (mut bad, mut good, mut worse) = (queue.get(), queue.get(), queue.get());
@@ -100,7 +100,7 @@ impl PartialEq for Fickle {
 impl Eq for Fickle {}
 
 #[test]
-fn an_order_that_panics_costs_no_item_and_no_turn() {
+fn a_panicking_comparison_loses_no_item_and_no_turn() {
     let queue = PriorityQueue::unbounded();
     let wakes = Wakes::new();
     let (mut bad, mut good) = (queue.get(), queue.get());
@@ -129,7 +129,7 @@ fn an_order_that_panics_costs_no_item_and_no_turn() {
 }
 
 #[test]
-fn an_order_that_panics_in_a_batch_keeps_no_put_asleep() {
+fn a_panicking_comparison_in_a_batch_strands_no_put() {
     let queue = PriorityQueue::bounded(8).expect("a capacity");
     (0..8).for_each(|number| queue.try_put(Fickle(number), number).expect("there is room"));
     let wakes = Wakes::new();
@@ -156,7 +156,7 @@ fn panic_of_put(queue: &PriorityQueue<Fickle, u8>) {
 
 /// Otherwise it would take room from other puts without an item to put.
 #[test]
-fn a_put_that_is_polled_after_it_was_done_takes_no_place() {
+fn a_put_polled_after_completion_takes_no_slot() {
     let queue = Queue::bounded(1).expect("a capacity");
     let mut put = queue.put(1);
     assert!(poll_with(Pin::new(&mut put), &Wakes::new()).is_ready());

@@ -15,11 +15,11 @@ use crate::queue::below;
 
 on_every_runtime!(seeds = 300;
     every_item_arrives_once_and_in_order,
-    what_was_put_before_the_end_is_got,
+    items_put_before_the_close_are_received,
     a_join_ends_when_the_last_is_done,
     a_latch_lets_all_pass,
     streams_share_a_queue,
-    the_urgent_goes_first,
+    the_highest_priority_comes_first,
 );
 
 const CAPACITY: usize = 3;
@@ -128,7 +128,7 @@ async fn every_item_arrives_once_and_in_order<R: Runtime>(rt: R) {
     check(getters, &put).await;
 }
 
-async fn what_was_put_before_the_end_is_got<R: Runtime>(rt: R) {
+async fn items_put_before_the_close_are_received<R: Runtime>(rt: R) {
     let queue = Arc::new(Queue::bounded(CAPACITY).expect("a capacity"));
     let putters: Vec<_> = (0..3)
         .map(|who| rt.spawn(put_some(rt.clone(), Arc::clone(&queue), who, usize::MAX)))
@@ -228,7 +228,7 @@ async fn streams_share_a_queue<R: Runtime>(rt: R) {
 }
 
 /// A single consumer that is slower than its producers always gets the greatest item.
-async fn the_urgent_goes_first<R: Runtime>(rt: R) {
+async fn the_highest_priority_comes_first<R: Runtime>(rt: R) {
     let queue = Arc::new(PriorityQueue::unbounded());
     let putters: Vec<_> = (0..3_usize)
         .map(|who| {

@@ -11,7 +11,7 @@ use mtaio::queue::{Latch, PutError, Queue, TryGetError};
 use crate::common::{Wakes, poll_with};
 
 #[test]
-fn nobody_overtakes_one_who_waits_for_an_item() {
+fn a_waiting_getter_is_never_overtaken() {
     let queue = Queue::unbounded();
     let (mut first, mut second) = (queue.get(), queue.get());
     let (woken, later) = (Wakes::new(), Wakes::new());
@@ -30,7 +30,7 @@ fn nobody_overtakes_one_who_waits_for_an_item() {
 }
 
 #[test]
-fn nobody_overtakes_one_who_waits_for_room() {
+fn a_waiting_putter_is_never_overtaken() {
     let queue = Queue::bounded(1).unwrap();
     assert_eq!(queue.try_put('a'), Ok(None));
     let mut waiting = queue.put('b');
@@ -77,7 +77,7 @@ fn a_putter_that_is_dropped_after_its_wake_passes_it_on_and_puts_nothing() {
 }
 
 #[test]
-fn a_batch_leaves_what_others_have_a_claim_to() {
+fn a_batch_leaves_items_that_others_have_claimed() {
     let queue = Queue::unbounded();
     let (mut one, mut batch) = (queue.get(), Box::pin(queue.get_batch(10)));
     let wakes = Wakes::new();
@@ -91,7 +91,7 @@ fn a_batch_leaves_what_others_have_a_claim_to() {
 }
 
 #[test]
-fn a_batch_makes_room_for_as_many() {
+fn a_batch_frees_one_slot_per_item() {
     let queue = Queue::bounded(2).unwrap();
     let mut puts: Vec<_> = (1..=5).map(|item| queue.put(item)).collect();
     let wakes = Wakes::new();
@@ -111,7 +111,7 @@ fn a_batch_makes_room_for_as_many() {
 }
 
 #[test]
-fn one_that_is_forgotten_costs_its_own_turn_only() {
+fn a_leaked_waiter_loses_only_its_own_turn() {
     let queue = Queue::bounded(2).unwrap();
     let mut forgotten = queue.get();
     assert!(poll_with(Pin::new(&mut forgotten), &Wakes::new()).is_pending());
@@ -162,7 +162,7 @@ fn the_last_waker_is_the_one_that_is_woken() {
 }
 
 #[test]
-fn a_batch_of_none_does_not_wait() {
+fn an_empty_batch_does_not_wait() {
     let queue = Queue::<u8>::unbounded();
     let mut batch = Box::pin(queue.get_batch(0));
     assert_eq!(poll_with(batch.as_mut(), &Wakes::new()), Poll::Ready(Ok(vec![])));

@@ -14,7 +14,7 @@ use mtaio_runtime::Coop;
 
 use crate::common::{Wakes, on_every_real_runtime, on_every_runtime, poll_with};
 
-on_every_runtime!(seeds = 3; others_run_beside_every_loop);
+on_every_runtime!(seeds = 3; every_loop_yields);
 
 // In a simulation no time passes while a task can run.
 mod in_real_time {
@@ -140,7 +140,7 @@ async fn a_timeout_ends_every_loop<R: Runtime>(rt: R) {
     }
 }
 
-async fn others_run_beside_every_loop<R: Runtime>(rt: R) {
+async fn every_loop_yields<R: Runtime>(rt: R) {
     for (_name, endless) in loops() {
         let has_run = Arc::new(AtomicBool::new(false));
         let looping = rt.spawn(endless);
@@ -155,7 +155,7 @@ async fn others_run_beside_every_loop<R: Runtime>(rt: R) {
 
 /// The first poll of the 129th operation in a row is pending and wakes the task.
 #[test]
-fn nothing_is_taken_or_given_before_others_have_run() {
+fn an_operation_yields_before_it_takes_effect() {
     let wakes = Wakes::new();
     let queue = Queue::bounded(200).expect("a capacity");
     let used_up = || {
@@ -184,7 +184,7 @@ fn nothing_is_taken_or_given_before_others_have_run() {
 
 /// This is a documented guarantee.
 #[test]
-fn an_unbounded_put_is_always_ready_at_once() {
+fn an_unbounded_put_is_always_ready_immediately() {
     let (queue, lifo, priority) =
         (Queue::unbounded(), LifoQueue::unbounded(), PriorityQueue::unbounded());
     for item in 0..1_000 {

@@ -154,9 +154,9 @@ fn one_thread(capability: Capability) -> Option<&'static str> {
     }
 }
 
-on_every_runtime!(seeds = 3; the_suite_runs_inside_of_a_runtime);
+on_every_runtime!(seeds = 3; the_suite_runs_inside_a_runtime);
 
-async fn the_suite_runs_inside_of_a_runtime<R: Runtime>(rt: R) {
+async fn the_suite_runs_inside_a_runtime<R: Runtime>(rt: R) {
     let inside = rt.clone();
     let running = rt.spawn(async move { Suite::new().run_on(&inside, one_thread).await });
     let report = running.await.expect("no panic");

@@ -30,7 +30,7 @@ fn late_timers_are_late_by_the_maximum_at_most_and_never_early() {
 }
 
 #[test]
-fn a_late_timer_fires_also_at_the_last_instant() {
+fn a_late_timer_fires_even_at_the_last_instant() {
     let explore = Explore::new().faults(Faults::new().late_timers(ms(5)));
     let last = Instant::from_nanos(u64::MAX - 1);
     Sim::explore(explore, |rt| async move {
@@ -143,7 +143,7 @@ fn order(schedule: Schedule, seed: u64) -> Vec<u32> {
 }
 
 #[test]
-fn schedules_have_the_order_of_their_name() {
+fn schedules_run_tasks_in_the_order_that_they_name() {
     assert_eq!(order(Schedule::Fifo, 1), [0, 1, 2, 3, 4, 10, 11, 12, 13, 14]);
     assert_eq!(order(Schedule::Lifo, 1), [4, 14, 3, 13, 2, 12, 1, 11, 0, 10]);
     let different = |schedule| {

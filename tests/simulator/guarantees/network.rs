@@ -160,7 +160,7 @@ fn wrong_addresses_are_errors_that_name_them() {
 }
 
 #[test]
-fn a_reset_is_found_shrunk_replayed_and_told() {
+fn a_reset_is_found_shrunk_replayed_and_reported() {
     let link = Link::new().latency(ms(1)).jitter(ms(5)).partial_io(0.2).resets(0.1);
     let scenario = |rt: Sim| async move {
         let (_net, mut connection) = connected(&rt, link).await;
@@ -220,7 +220,7 @@ fn a_partition_holds_data_back_until_it_heals() {
 }
 
 #[test]
-fn a_crash_ends_tasks_and_connections_and_a_restart_begins_anew() {
+fn a_crash_ends_tasks_and_connections_and_a_restart_starts_fresh() {
     Sim::explore(Explore::new(), |rt| async move {
         let (net, mut connection) = connected(&rt, Link::new().latency(ms(1))).await;
         let server = net.host("server");

@@ -15,7 +15,7 @@ async fn fails() {
 }
 
 #[test]
-fn a_panic_fails_the_run_however_the_handle_is_given_up() {
+fn a_panic_fails_the_run_however_the_handle_is_discarded() {
     let ends: [fn(Task<()>); 2] = [Task::detach, drop];
     for end in ends {
         let run = Sim::try_run(0, |rt| async move {

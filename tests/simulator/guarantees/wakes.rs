@@ -219,7 +219,7 @@ fn a_chain_of_tasks_that_waits_for_a_long_sleep_is_no_deadlock() {
 }
 
 #[test]
-fn a_task_that_retries_for_ever_is_a_livelock() {
+fn a_task_that_retries_forever_is_a_livelock() {
     let retries = |rt: Sim| async move {
         let retrying = rt.clone();
         let worker = rt.spawn_named("retrying", async move {
@@ -251,7 +251,7 @@ fn a_panic_in_an_extra_poll_is_not_the_diagnosis() {
 }
 
 #[test]
-fn a_wakeup_from_another_thread_is_reported_at_once() {
+fn a_wakeup_from_another_thread_is_reported_immediately() {
     let woken = |rt: Sim| async move {
         let task = rt.spawn_named("woken", async {
             let mut thread = None;

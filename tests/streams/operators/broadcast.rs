@@ -18,7 +18,7 @@ use crate::common::{
 };
 use crate::operators::script::below;
 
-async fn each_gets_everything_in_order<R: Runtime>(rt: R) {
+async fn each_reader_gets_everything_in_order<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let source = stream::iter(0..200_u32).then(move |n| {
         let rt = clock.clone();
@@ -63,12 +63,12 @@ async fn the_source_inherits_no_readers_deadline<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 20;
-    each_gets_everything_in_order,
+    each_reader_gets_everything_in_order,
     the_source_inherits_no_readers_deadline,
 );
 
 #[test]
-fn a_stalled_reader_that_drops_holds_nobody_up_and_knows_what_it_missed() {
+fn a_stalled_lossy_reader_blocks_no_others_and_counts_missed_items() {
     for (overflow, kept) in [
         (Overflow::DropOldest(4), vec![96, 97, 98, 99]),
         (Overflow::DropNewest(4), vec![0, 1, 2, 3]),
@@ -110,7 +110,7 @@ fn readers_that_come_and_go_lose_nothing_for_the_others() {
 }
 
 #[test]
-fn a_reader_that_is_dropped_wherever_it_waits_leaves_the_others_all() {
+fn dropping_a_reader_at_any_await_costs_the_others_no_items() {
     survives(|rt| async move {
         let copies = source(&rt, 12).broadcast(3, Overflow::Block(2)).expect("settings");
         let names = [WORKER, "second", "third"];
@@ -171,7 +171,7 @@ fn a_source_that_panics_ends_the_others_after_what_came_before() {
 }
 
 #[test]
-fn the_source_is_read_as_far_as_there_is_room() {
+fn the_source_is_read_only_while_there_is_capacity() {
     let read = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&read);
     let source = stream::repeat_with(move || count.fetch_add(1, Ordering::SeqCst));
@@ -216,7 +216,7 @@ fn a_source_that_fits_can_be_read_copy_after_copy() {
 }
 
 #[test]
-fn a_copy_that_goes_costs_the_same_however_many_there_are() {
+fn dropping_a_copy_costs_the_same_however_many_there_are() {
     grows_with_the_work("copies", |count| {
         let source = stream::iter(0..1);
         drop(source.broadcast(count, Overflow::Block(1)).expect("settings"));
@@ -262,7 +262,7 @@ fn every_wake_of_the_source_wakes_a_copy_that_waits() {
 
 /// An item that was read ahead, to find the end of the source, is not lost.
 #[test]
-fn an_item_that_found_no_room_comes_when_there_is_some() {
+fn a_blocked_item_is_delivered_once_there_is_capacity() {
     let mut copies = stream::iter(0..3).broadcast(2, Overflow::Block(1)).expect("settings");
     let (mut slow, mut quick) = (copies.remove(1), copies.remove(0));
     let wakes = Wakes::new();

@@ -47,7 +47,7 @@ fn windows_by_the_book(count: u32, size: usize, slide: usize, tail: bool) -> Vec
 }
 
 #[test]
-fn windows_are_those_of_the_book() {
+fn windows_match_the_reference() {
     for count in 0..14 {
         for size in 1..7 {
             for slide in 1..9 {
@@ -62,7 +62,7 @@ fn windows_are_those_of_the_book() {
 }
 
 #[test]
-fn hints_of_sizes_hold() {
+fn size_hints_are_correct() {
     for count in 0..12 {
         for (size, slide) in [(1, 1), (3, 1), (3, 3), (2, 5), (4, 2)] {
             let items = || stream::iter(0..count);
@@ -132,7 +132,7 @@ fn a_stream_ends_once_and_does_not_poll_an_ended_source() {
 }
 
 #[test]
-fn what_is_distinct_by_the_book() {
+fn distinct_matches_the_reference() {
     let items = || (0..200_u32).map(|n| n * n % 23 % 11);
     for memory in [1, 2, 5, 8, 9, 10, 50] {
         let mut last: VecDeque<u32> = VecDeque::new();
@@ -156,7 +156,7 @@ fn what_is_distinct_by_the_book() {
 }
 
 #[test]
-fn progress_is_told_now_and_then_and_at_the_end() {
+fn progress_is_reported_periodically_and_at_the_end() {
     let mut told = Vec::new();
     let reported = stream::iter(0..7).progress(3, |progress| told.push(progress));
     assert_eq!(all(reported.expect("a number")).len(), 7);
@@ -183,14 +183,14 @@ fn the_number_of_windows_is_known() {
 }
 
 #[test]
-fn who_asks_without_waiting_gets_all_that_is_ready() {
+fn a_nonblocking_poll_gets_everything_that_is_ready() {
     let mut batches = stream::iter(0..5_000).batch(1).expect("a size");
     let ready = std::iter::from_fn(|| batches.next().now_or_never().flatten());
     assert_eq!(ready.count(), 5_000);
 }
 
 #[test]
-fn what_is_never_new_lets_others_have_their_turn() {
+fn distinct_yields_on_endless_duplicates() {
     let mut distinct = stream::repeat(1).take(1_000_000).distinct(1).expect("a size");
     assert_eq!(block_on(distinct.next()), Some(1));
     let wakes = Wakes::new();

@@ -156,7 +156,7 @@ fn check(ledger: &Ledger, results: Vec<Option<Item>>) -> Vec<usize> {
 }
 
 #[test]
-fn calls_in_order_are_handed_on() {
+fn ordered_calls_lose_no_items() {
     survives(|rt| async move {
         let (ledger, clock) = (Ledger::new(COUNT), rt.clone());
         let f = async move |item: Item| work(&clock, item).await;
@@ -169,7 +169,7 @@ fn calls_in_order_are_handed_on() {
 }
 
 #[test]
-fn calls_unordered_are_handed_on() {
+fn unordered_calls_lose_no_items() {
     survives(|rt| async move {
         let (ledger, clock) = (Ledger::new(COUNT), rt.clone());
         let f = async move |item: Item| work(&clock, item).await;
@@ -181,7 +181,7 @@ fn calls_unordered_are_handed_on() {
 }
 
 #[test]
-fn calls_by_key_are_handed_on() {
+fn keyed_calls_lose_no_items() {
     survives(|rt| async move {
         let (ledger, clock) = (Ledger::new(COUNT), rt.clone());
         let f = async move |item: Item| work(&clock, item).await;
@@ -197,7 +197,7 @@ fn calls_by_key_are_handed_on() {
 }
 
 #[test]
-fn a_for_each_that_is_dropped_drops_what_it_had() {
+fn a_dropped_for_each_drops_its_items() {
     survives(|rt| async move {
         let ledger = Ledger::new(COUNT);
         let worker = rt.spawn_named(WORKER, {
@@ -228,7 +228,7 @@ fn a_for_each_that_is_dropped_drops_what_it_had() {
 }
 
 #[test]
-fn batches_and_windows_are_handed_on() {
+fn batches_and_windows_lose_no_items() {
     survives(|rt| async move {
         let numbers = || source(&rt, &Ledger::new(COUNT)).map(|item| item.number);
         let all = Vec::from_iter(0..COUNT);
@@ -257,7 +257,7 @@ fn batches_and_windows_are_handed_on() {
 }
 
 #[test]
-fn groups_are_handed_on() {
+fn groups_lose_no_items() {
     survives(|rt| async move {
         let ledger = Ledger::new(COUNT);
         let groups = source(&rt, &ledger).group_by(|item| item.number % 3, 2).expect("a capacity");

@@ -52,7 +52,7 @@ fn forty_items_take_as_long_as_their_bodies() {
     });
 }
 
-async fn a_body_gets_what_the_calls_hold<R: Runtime>(rt: R) {
+async fn a_body_can_acquire_what_the_calls_hold<R: Runtime>(rt: R) {
     // Calls and body share two permits.
     let permits = Arc::new(Queue::bounded(2).expect("a capacity"));
     for permit in 0..2 {
@@ -121,7 +121,7 @@ async fn it_can_be_spawned<R: Runtime>(rt: R) {
     assert_eq!(results.len(), 9);
 }
 
-async fn a_loop_of_ones_own_may_borrow_and_be_spawned<R: Runtime>(rt: R) {
+async fn a_hand_written_loop_may_borrow_and_be_spawned<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let task = rt.spawn(async move {
         let work = async |n: u32| n;
@@ -141,8 +141,8 @@ async fn a_loop_of_ones_own_may_borrow_and_be_spawned<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 20;
-    a_body_gets_what_the_calls_hold,
+    a_body_can_acquire_what_the_calls_hold,
     an_error_of_the_body_ends_it,
     it_can_be_spawned,
-    a_loop_of_ones_own_may_borrow_and_be_spawned,
+    a_hand_written_loop_may_borrow_and_be_spawned,
 );

@@ -57,7 +57,7 @@ on_every_runtime!(
 );
 
 #[test]
-fn groups_end_with_what_groups_them() {
+fn groups_end_with_their_parent_stream() {
     let mut groups = stream::iter(0..4).group_by(|n| n % 2, 4).expect("a capacity");
     let even = block_on(groups.next()).expect("a group");
     let odd = block_on(groups.next()).expect("a group");
@@ -67,7 +67,7 @@ fn groups_end_with_what_groups_them() {
 }
 
 #[test]
-fn keys_that_nobody_holds_are_forgotten() {
+fn keys_without_a_group_handle_are_forgotten() {
     let mut groups = stream::iter(0..10_000_u32).group_by(|n| n / 2, 4).expect("a capacity");
     let mut items: HashMap<u32, usize> = HashMap::new();
     let mut last: Option<Group<u32, u32>> = None;
@@ -80,7 +80,7 @@ fn keys_that_nobody_holds_are_forgotten() {
 }
 
 #[test]
-fn groups_that_are_gone_take_no_room() {
+fn dropped_groups_take_no_memory() {
     let mut groups = stream::iter(0..30_000_u32).group_by(|n| *n, 4).expect("a capacity");
     let left = measure(|| {
         let held: Vec<_> = (0..20_000).map(|_| block_on(groups.next())).collect();

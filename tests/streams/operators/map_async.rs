@@ -11,7 +11,7 @@ use mtaio_sim::{Explore, Sim};
 use crate::common::{Census, Held, block_on, ms, on_every_runtime};
 use crate::operators::script::below;
 
-async fn in_order_whatever_finishes_first<R: Runtime>(rt: R) {
+async fn results_are_in_input_order<R: Runtime>(rt: R) {
     let census = Census::default();
     let called = stream::iter(0..20_u64).map_async(4, {
         let (rt, census) = (rt.clone(), census.clone());
@@ -26,7 +26,7 @@ async fn in_order_whatever_finishes_first<R: Runtime>(rt: R) {
     assert_eq!((census.now(), census.most()), (0, 4));
 }
 
-async fn as_they_finish<R: Runtime>(rt: R) {
+async fn results_are_in_completion_order<R: Runtime>(rt: R) {
     let called = stream::iter([60, 30, 1]).map_async(3, {
         let rt = rt.clone();
         async move |n: u64| {
@@ -74,13 +74,13 @@ async fn rt_yield() {
 
 on_every_runtime!(
     seeds = 20;
-    in_order_whatever_finishes_first,
-    as_they_finish,
+    results_are_in_input_order,
+    results_are_in_completion_order,
     a_panic_is_the_error_of_its_item,
 );
 
 #[test]
-fn a_key_that_panics_is_its_items_error() {
+fn a_panicking_key_function_fails_its_item() {
     let called = stream::iter(0..4).map_async(2, async |n| n).expect("a limit");
     let called = called.by_key(|n| {
         assert!(*n != 2, "no key");
@@ -182,7 +182,7 @@ async fn results<T, E: std::fmt::Debug>(stream: impl Stream<Item = Result<T, E>>
 }
 
 #[test]
-fn a_slow_key_holds_up_no_other_until_as_many_wait_behind_it() {
+fn a_slow_key_blocks_no_other_until_its_backlog_is_full() {
     Sim::run(0, |rt| async move {
         let source = stream::iter([0, 0, 0, 0, 1, 2, 3].into_iter().enumerate());
         let clock = rt.clone();

@@ -18,7 +18,7 @@ fn refused<T>(answer: Result<T, ConfigError>, field: &str, value: &str) {
 }
 
 #[test]
-fn counts_of_nothing() {
+fn zero_counts_are_rejected() {
     let numbers = || stream::iter(0..6_u32);
     refused(numbers().window(0, 1), "size", "0");
     refused(numbers().window(1, 0), "slide", "0");
@@ -34,7 +34,7 @@ fn counts_of_nothing() {
 }
 
 #[test]
-fn times_of_nothing_and_absurd_ones() {
+fn zero_and_huge_durations_are_rejected() {
     Sim::run(0, |rt| async move {
         let timed = || stream::iter(0..6_u32).timed(&rt);
         for (time, value) in

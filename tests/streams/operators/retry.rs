@@ -16,7 +16,7 @@ fn broken(start: u64, length: u64) -> impl Stream<Item = Result<u64, &'static st
     stream::iter(items.chain((start + length < 10).then_some(Err("broken"))))
 }
 
-async fn it_goes_on_where_it_was<R: Runtime>(rt: R) {
+async fn a_retried_stream_resumes_where_it_was<R: Runtime>(rt: R) {
     let backoff = Backoff::constant(ms(2));
     let items = retry_stream(&rt, backoff, |start| broken(start, 3)).expect("a backoff");
     assert_eq!(items.try_collect::<Vec<_>>().await, Ok(Vec::from_iter(0..10)));
@@ -46,7 +46,7 @@ async fn attempts_in_a_row_are_counted_and_delayed<R: Runtime>(rt: R) {
     assert_eq!(made.len(), 4);
 }
 
-async fn what_is_not_worth_it_comes_through<R: Runtime>(rt: R) {
+async fn permanent_errors_pass_through<R: Runtime>(rt: R) {
     let mut seen = 0;
     let make = |start| broken(start, 1);
     let items = retry_stream(&rt, Backoff::constant(ms(1)), make).expect("a backoff");
@@ -61,9 +61,9 @@ async fn what_is_not_worth_it_comes_through<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    it_goes_on_where_it_was,
+    a_retried_stream_resumes_where_it_was,
     attempts_in_a_row_are_counted_and_delayed,
-    what_is_not_worth_it_comes_through,
+    permanent_errors_pass_through,
 );
 
 #[test]

@@ -161,7 +161,7 @@ fn timeout_each() {
 /// The comparison works: it finds an error of one millisecond.
 #[test]
 #[should_panic(expected = "assertion")]
-fn a_wrong_reference_is_found_out() {
+fn a_wrong_reference_is_detected() {
     equals_reference(
         one,
         |rt, script, (quiet, _)| script.source(rt).timed(rt).debounce(ms(quiet)).expect("a time"),

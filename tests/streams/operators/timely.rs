@@ -98,13 +98,13 @@ async fn batches_wait_by_the_clock<R: Runtime>(rt: R) {
     assert!(batches.len() >= 2, "{batches:?}");
 }
 
-async fn a_burst_is_one_item_after_it_is_quiet<R: Runtime>(rt: R) {
+async fn debounce_emits_one_item_after_a_burst<R: Runtime>(rt: R) {
     let burst = stream::iter(0..50).chain(stream::once(rt.sleep(ms(60))).map(|()| 50));
     let debounced = burst.timed(&rt).debounce(ms(20)).expect("a time");
     assert_eq!(debounced.collect::<Vec<_>>().await, [49, 50]);
 }
 
-async fn of_a_burst_come_the_first_and_the_last<R: Runtime>(rt: R) {
+async fn throttling_emits_the_first_and_last_of_a_burst<R: Runtime>(rt: R) {
     let burst = stream::iter(0..50).chain(stream::once(rt.sleep(ms(60))).map(|()| 50));
     let mut shown = pin!(burst.timed(&rt).throttle_latest(ms(20)).expect("a time"));
     let begun = rt.now();
@@ -115,7 +115,7 @@ async fn of_a_burst_come_the_first_and_the_last<R: Runtime>(rt: R) {
     assert_eq!((shown.next().await, shown.dropped()), (None, 48));
 }
 
-async fn what_does_not_come_is_told_again_and_again<R: Runtime>(rt: R) {
+async fn a_silent_source_times_out_repeatedly<R: Runtime>(rt: R) {
     let silent = stream::pending::<u8>().timed(&rt).timeout_each(ms(5)).expect("a time");
     let told: Vec<_> = silent.take(3).map(|late| late.map_err(|late| late.limit())).collect().await;
     assert_eq!(told, [Err(ms(5)); 3]);
@@ -123,9 +123,9 @@ async fn what_does_not_come_is_told_again_and_again<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    a_burst_is_one_item_after_it_is_quiet,
-    of_a_burst_come_the_first_and_the_last,
-    what_does_not_come_is_told_again_and_again,
+    debounce_emits_one_item_after_a_burst,
+    throttling_emits_the_first_and_last_of_a_burst,
+    a_silent_source_times_out_repeatedly,
 );
 
 crate::common::in_virtual_time!(

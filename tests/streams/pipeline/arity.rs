@@ -3,7 +3,7 @@ use mtaio::{Runtime, pipeline::Stage};
 
 use crate::common::on_every_runtime;
 
-on_every_runtime!(seeds = 10; process_answers_what_comes_of_one, refusals_name_field_and_value);
+on_every_runtime!(seeds = 10; process_returns_the_output_of_one_item, errors_name_the_field_and_value);
 
 struct Validation;
 
@@ -16,7 +16,7 @@ impl Stage<i32> for Validation {
     }
 }
 
-async fn process_answers_what_comes_of_one<R: Runtime>(rt: R) {
+async fn process_returns_the_output_of_one_item<R: Runtime>(rt: R) {
     let one = pipeline::<String>().then(Validation).map(|n| n * 2).build().expect("it is fine");
     let one = one.open(&rt).await.expect("it sets up");
     assert_eq!(one.process(4).await.expect("it is fine"), 8);
@@ -46,7 +46,7 @@ async fn process_answers_what_comes_of_one<R: Runtime>(rt: R) {
     assert_eq!(panics.process(3).await.expect("it goes on"), 2);
 }
 
-async fn refusals_name_field_and_value<R: Runtime>(_rt: R) {
+async fn errors_name_the_field_and_value<R: Runtime>(_rt: R) {
     use mtaio::pipeline::Batch;
     use std::time::Duration;
 

@@ -5,7 +5,7 @@ use mtaio::{Runtime, RuntimeExt};
 use crate::common::on_every_runtime;
 use crate::pipeline::assert_conserved;
 
-on_every_runtime!(seeds = 10; boxed_is_the_same, a_list_is_a_stage, runs_can_be_spawned);
+on_every_runtime!(seeds = 10; a_boxed_pipeline_behaves_the_same, a_list_is_a_stage, runs_can_be_spawned);
 
 struct Fields {
     one: BoxPipeline<u32, u64, String>,
@@ -13,7 +13,7 @@ struct Fields {
     many: BoxPipeline<u32, usize, String, Many>,
 }
 
-async fn boxed_is_the_same<R: Runtime>(rt: R) {
+async fn a_boxed_pipeline_behaves_the_same<R: Runtime>(rt: R) {
     let of_many = async |batch: Vec<u32>| Ok::<_, String>(batch.len());
     let fields = Fields {
         one: pipeline::<String>().map(u64::from).build().expect("it is fine").boxed(),

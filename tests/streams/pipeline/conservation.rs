@@ -196,22 +196,22 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
 }
 
 #[test]
-fn every_item_has_one_end_in_order() {
+fn every_item_has_one_outcome_in_order() {
     survives(|rt| all_kinds(rt, 0, NEVER, None));
 }
 
 #[test]
-fn every_item_has_one_end_in_any_order() {
+fn every_item_has_one_outcome_in_any_order() {
     survives(|rt| all_kinds(rt, 1, NEVER, None));
 }
 
 #[test]
-fn every_item_has_one_end_by_key() {
+fn every_item_has_one_outcome_by_key() {
     survives(|rt| all_kinds(rt, 2, NEVER, None));
 }
 
 #[test]
-fn every_item_has_one_end_when_a_stage_ends_the_run() {
+fn every_item_has_one_outcome_when_a_stage_ends_the_run() {
     survives(|rt| {
         let drawn = rt.entropy();
         all_kinds(rt, drawn % 3, 9 + drawn % 3, None)
@@ -219,7 +219,7 @@ fn every_item_has_one_end_when_a_stage_ends_the_run() {
 }
 
 #[test]
-fn every_item_has_one_end_when_the_run_is_cancelled() {
+fn every_item_has_one_outcome_when_the_run_is_cancelled() {
     survives(|rt| {
         let drawn = rt.entropy();
         all_kinds(rt, drawn % 3, NEVER, Some(drawn % 29))

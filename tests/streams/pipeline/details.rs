@@ -51,7 +51,7 @@ impl Stage<u32> for Noted {
 }
 
 #[test]
-fn the_last_that_was_set_up_is_closed_first() {
+fn stages_close_in_reverse_order_of_setup() {
     Sim::run(0, |rt| async move {
         let log = Log::default();
         let noted = |name| Noted(name, Arc::clone(&log));
@@ -75,7 +75,7 @@ fn the_last_that_was_set_up_is_closed_first() {
 }
 
 #[test]
-fn of_several_errors_the_first_is_told() {
+fn the_first_of_several_errors_is_reported() {
     Sim::run(0, |rt| async move {
         let clock = rt.clone();
         let fails = async move |n: u64| {
@@ -170,7 +170,7 @@ impl Drop for Rude {
 
 /// A double panic would abort the process.
 #[test]
-fn neither_a_call_nor_what_it_came_to_can_be_dropped() {
+fn panics_in_the_destructors_of_a_call_and_its_result_are_contained() {
     Sim::run(0, |rt| async move {
         let one = pipeline::<String>().then(|_: u32| Twice).skip().build().expect("it is fine");
         let report = one.run(&rt, stream::iter(0..3)).await;
@@ -184,7 +184,7 @@ fn neither_a_call_nor_what_it_came_to_can_be_dropped() {
 
 /// The rest of a call that panicked is dropped before its dead letter is sent.
 #[test]
-fn a_call_that_panicked_is_gone() {
+fn a_call_that_panicked_is_dropped() {
     struct Panicking(Arc<AtomicU64>);
 
     impl Future for Panicking {
@@ -233,7 +233,7 @@ impl Transform<u32> for Hole {
 }
 
 #[test]
-fn what_a_transform_keeps_is_filtered() {
+fn items_that_a_transform_keeps_count_as_filtered() {
     Sim::run(0, |rt| async move {
         let hole = pipeline::<String>().transform(Hole).build().expect("it is fine");
         let report = hole.run(&rt, stream::iter(0..5)).await;
@@ -243,7 +243,7 @@ fn what_a_transform_keeps_is_filtered() {
 }
 
 #[test]
-fn a_buffer_has_the_room_that_it_says() {
+fn a_buffer_has_its_configured_capacity() {
     Sim::run(0, |rt| async move {
         let first = Arc::new(AtomicU64::new(0));
         let (counted, seen) = (Arc::clone(&first), Arc::clone(&first));
@@ -274,7 +274,7 @@ fn a_buffer_has_the_room_that_it_says() {
 
 /// A batch ends in time even if items are always ready.
 #[test]
-fn a_late_batch_goes_on_though_items_are_there() {
+fn an_overdue_batch_is_sent_even_if_more_items_are_ready() {
     Sim::run(0, |rt| async move {
         // It is read for every sixteenth item.
         let clock = crate::pipeline::turns::Ticking::new(&rt, ms(5));

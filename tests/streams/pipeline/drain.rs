@@ -47,7 +47,7 @@ fn a_cancelled_run_drains() {
 }
 
 #[test]
-fn a_cancelled_run_ends_also_when_its_source_never_does() {
+fn a_cancelled_run_ends_even_if_its_source_never_does() {
     simulated(|rt| async move {
         let token = CancellationToken::new();
         let stop = token.clone();
@@ -102,7 +102,7 @@ fn a_run_ends_in_its_time_and_at_the_ambient_deadline() {
 }
 
 #[test]
-fn what_does_not_drain_in_time_is_unprocessed() {
+fn items_that_do_not_drain_in_time_are_unprocessed() {
     simulated(|rt| async move {
         let token = CancellationToken::new();
         let (clock, stop) = (rt.clone(), token.clone());
@@ -128,7 +128,7 @@ fn what_does_not_drain_in_time_is_unprocessed() {
 }
 
 #[test]
-fn a_stage_that_fails_ends_the_run_and_what_is_on_its_way_goes_on() {
+fn a_failing_stage_ends_the_run_and_items_in_flight_continue() {
     simulated(|rt| async move {
         let clock = rt.clone();
         let stage = async move |n: u64| {
@@ -167,7 +167,7 @@ fn sources_without_items() {
 
 /// The drain starts in time even if a stage takes forever.
 #[test]
-fn a_stage_that_never_ends_does_not_keep_the_time_to_drain_from_beginning() {
+fn a_hung_stage_does_not_delay_the_drain_timer() {
     simulated(|rt| async move {
         let stuck = async |_: u64| std::future::pending::<Result<u64, String>>().await;
         let one = pipeline::<String>().then(stuck).build().expect("it is fine");
@@ -201,7 +201,7 @@ fn a_stage_that_never_ends_does_not_keep_the_time_to_drain_from_beginning() {
 
 /// A source that is always ready lets other tasks run, even if all its items are filtered out.
 #[test]
-fn a_run_of_which_nothing_comes_out_can_be_cancelled() {
+fn a_run_without_output_can_be_cancelled() {
     simulated(|rt| async move {
         let token = CancellationToken::new();
         let stop = token.clone();
@@ -215,7 +215,7 @@ fn a_run_of_which_nothing_comes_out_can_be_cancelled() {
 }
 
 #[test]
-fn the_longest_times_are_no_trouble() {
+fn huge_time_limits_do_not_overflow() {
     simulated(|rt| async move {
         let pipeline = pipeline::<String>().map(|n: u64| n).build().expect("it is fine");
         let run = pipeline.run(&rt, stream::iter(0..3));

@@ -15,10 +15,10 @@ use crate::pipeline::assert_conserved;
 on_every_runtime!(
     seeds = 10;
     a_stage_is_tried_again,
-    letters_carry_item_and_error,
-    a_letter_that_can_not_be_handed_over_has_failed,
+    dead_letters_carry_the_item_and_the_error,
+    an_undeliverable_dead_letter_counts_as_failed,
     a_body_that_panics_ends_the_run,
-    a_setup_that_fails_is_the_report,
+    a_failed_setup_is_reported,
     stages_are_counted,
 );
 
@@ -47,7 +47,7 @@ async fn a_stage_is_tried_again<R: Runtime>(rt: R) {
     assert_eq!((report.delivered, report.skipped), (1, 2));
 }
 
-async fn letters_carry_item_and_error<R: Runtime>(rt: R) {
+async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
     let letters = Arc::new(Mutex::new(Vec::new()));
     let sent = Arc::clone(&letters);
     let sink = async move |letter: Letter<u32, String>| {
@@ -65,7 +65,7 @@ async fn letters_carry_item_and_error<R: Runtime>(rt: R) {
     assert_eq!(*letters, [(1, Some("one".to_owned())), (2, None)]);
 }
 
-async fn a_letter_that_can_not_be_handed_over_has_failed<R: Runtime>(rt: R) {
+async fn an_undeliverable_dead_letter_counts_as_failed<R: Runtime>(rt: R) {
     let sink = async |_: Letter<u32, String>| panic!("the sink is full");
     let stage = async |_: u32| Err::<u32, _>("no".to_owned());
     let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().expect("it is fine");
@@ -100,7 +100,7 @@ impl Stage<u32> for Broken {
     }
 }
 
-async fn a_setup_that_fails_is_the_report<R: Runtime>(rt: R) {
+async fn a_failed_setup_is_reported<R: Runtime>(rt: R) {
     let pipeline = pipeline::<ConfigError>().then(Broken).build().expect("it is fine");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_eq!((report.taken, report.end), (0, RunEnd::Failed));
@@ -138,7 +138,7 @@ async fn stages_are_counted<R: Runtime>(rt: R) {
 /// An error whose conversion or destructor panics is still reported, even if the source had already
 /// ended.
 #[test]
-fn a_failure_after_the_source_has_ended_is_how_the_run_ended() {
+fn a_failure_after_the_source_has_ended_is_the_runs_outcome() {
     Sim::run(0, |rt| async move {
         let clock = rt.clone();
         let late = async move |n: u32| {

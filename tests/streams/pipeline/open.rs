@@ -50,7 +50,7 @@ impl<R: Runtime> Stage<u64> for Connection<R> {
 }
 
 #[test]
-fn overlapping_handlers_share_it() {
+fn overlapping_handlers_share_one_setup() {
     survives(|rt: Sim| async move {
         let seen = Seen::default();
         let connection = Connection { rt: rt.clone(), seen: seen.clone(), breaks: false };
@@ -82,11 +82,11 @@ fn overlapping_handlers_share_it() {
 
 on_every_runtime!(
     seeds = 10;
-    it_is_set_up_again_and_tells_who_waits_that_it_did_not_close,
-    a_loop_over_process_lets_others_run
+    reopening_reports_to_waiters_that_it_did_not_close,
+    a_loop_over_process_yields
 );
 
-async fn it_is_set_up_again_and_tells_who_waits_that_it_did_not_close<R: Runtime>(rt: R) {
+async fn reopening_reports_to_waiters_that_it_did_not_close<R: Runtime>(rt: R) {
     let seen = Seen::default();
     let connection = Connection { rt: rt.clone(), seen: seen.clone(), breaks: true };
     let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
@@ -143,7 +143,7 @@ fn without_a_runtime_there_is_no_close() {
 
 /// Close errors go to the callers that await the close, not to later users.
 #[test]
-fn nobody_is_told_of_a_close_that_was_anothers() {
+fn close_errors_do_not_reach_later_users() {
     Sim::run(0, |rt| async move {
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: true };
         let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
@@ -167,7 +167,7 @@ fn nobody_is_told_of_a_close_that_was_anothers() {
 
 /// A background close, or one whose caller stopped waiting, reports its errors to a listener.
 #[test]
-fn errors_of_a_close_for_which_nobody_waits_are_reported() {
+fn errors_of_an_unawaited_close_are_reported() {
     Sim::run(0, |rt| async move {
         let heard = Arc::new(AtomicU64::new(0));
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: true };
@@ -196,7 +196,7 @@ fn errors_of_a_close_for_which_nobody_waits_are_reported() {
 
 /// A user that leaves later does not get them either.
 #[test]
-fn who_keeps_it_open_hears_of_no_close() {
+fn close_errors_do_not_reach_a_user_that_leaves_later() {
     Sim::run(0, |rt| async move {
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: true };
         let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
@@ -210,7 +210,7 @@ fn who_keeps_it_open_hears_of_no_close() {
     });
 }
 
-async fn a_loop_over_process_lets_others_run<R: Runtime>(rt: R) {
+async fn a_loop_over_process_yields<R: Runtime>(rt: R) {
     let same = pipeline::<String>().map(|n: u64| n).build().expect("it is fine");
     let opened = same.open(&rt).await.expect("it sets up");
     let boxed = same.boxed().open(&rt).await.expect("it sets up");
@@ -220,7 +220,7 @@ async fn a_loop_over_process_lets_others_run<R: Runtime>(rt: R) {
 
 /// Neither one that stopped waiting, nor one that is no longer polled.
 #[test]
-fn nobody_who_waits_for_the_setup_holds_up_the_others() {
+fn a_waiter_for_the_setup_blocks_no_others() {
     Sim::run(0, |rt| async move {
         let seen = Seen::default();
         let connection = Connection { rt: rt.clone(), seen: seen.clone(), breaks: false };

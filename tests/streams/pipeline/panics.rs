@@ -17,15 +17,15 @@ use crate::pipeline::assert_conserved;
 
 on_every_runtime!(
     seeds = 10;
-    a_call_that_can_not_be_dropped_has_panicked,
-    a_stage_that_panics_before_it_begins_is_settled_as_any,
+    a_panic_in_a_calls_destructor_counts_as_a_panic,
+    a_panic_before_the_first_poll_is_handled_like_any_other,
     an_item_that_can_not_be_cloned_has_failed,
     a_sink_that_can_not_be_cloned_has_failed,
-    a_panic_of_the_source_is_its_own,
-    a_filter_that_panics_fails_all_that_the_item_stands_for,
-    a_panic_beside_others_in_flight_is_that_of_one,
+    a_panic_of_the_source_reaches_the_caller,
+    a_panicking_filter_fails_every_input_behind_the_item,
+    a_panic_fails_only_one_of_the_items_in_flight,
     a_panic_while_the_body_waits_is_settled_meanwhile,
-    a_body_that_panics_at_once_or_later_is_told,
+    an_immediate_or_later_panic_of_the_body_is_reported,
 );
 
 /// Ready at its second poll. Its destructor panics.
@@ -70,7 +70,7 @@ impl Drop for Rude {
     }
 }
 
-async fn a_call_that_can_not_be_dropped_has_panicked<R: Runtime>(rt: R) {
+async fn a_panic_in_a_calls_destructor_counts_as_a_panic<R: Runtime>(rt: R) {
     let clings = |n: u32| Clingy::new(if n == 7 { Err("seven".to_owned()) } else { Ok(n) });
     let fails = pipeline::<String>().then(clings).build().expect("it is fine");
     let report = fails.run(&rt, stream::iter(0..4)).await;
@@ -113,7 +113,7 @@ async fn a_call_that_can_not_be_dropped_has_panicked<R: Runtime>(rt: R) {
     assert_eq!((report.skipped, report.end), (3, RunEnd::Finished));
 }
 
-async fn a_stage_that_panics_before_it_begins_is_settled_as_any<R: Runtime>(rt: R) {
+async fn a_panic_before_the_first_poll_is_handled_like_any_other<R: Runtime>(rt: R) {
     fn hasty(n: u32) -> impl Future<Output = Result<u32, String>> + Send {
         assert!(n % 3 != 1, "hasty");
         ready(Ok(n))
@@ -198,7 +198,7 @@ async fn a_sink_that_can_not_be_cloned_has_failed<R: Runtime>(rt: R) {
     assert!(error.contains("there is one"), "{error}");
 }
 
-async fn a_panic_of_the_source_is_its_own<R: Runtime>(rt: R) {
+async fn a_panic_of_the_source_reaches_the_caller<R: Runtime>(rt: R) {
     struct Counted(Arc<AtomicU64>);
 
     impl Stage<u32> for Counted {
@@ -237,7 +237,7 @@ async fn a_panic_of_the_source_is_its_own<R: Runtime>(rt: R) {
     assert_eq!(closed.load(Ordering::SeqCst), 1);
 }
 
-async fn a_filter_that_panics_fails_all_that_the_item_stands_for<R: Runtime>(rt: R) {
+async fn a_panicking_filter_fails_every_input_behind_the_item<R: Runtime>(rt: R) {
     let whole = async |batch: Vec<u32>| Ok::<_, String>(batch);
     let pipeline = pipeline::<String>()
         .batch(Batch::size(3), whole)
@@ -257,7 +257,7 @@ async fn a_filter_that_panics_fails_all_that_the_item_stands_for<R: Runtime>(rt:
     assert_eq!(report.error.as_ref().and_then(PipelineError::stage), Some("filter"));
 }
 
-async fn a_panic_beside_others_in_flight_is_that_of_one<R: Runtime>(rt: R) {
+async fn a_panic_fails_only_one_of_the_items_in_flight<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let stage = async move |n: u64| {
         clock.sleep(ms(n % 3)).await;
@@ -307,7 +307,7 @@ async fn a_panic_while_the_body_waits_is_settled_meanwhile<R: Runtime>(rt: R) {
     assert_conserved(&report);
 }
 
-async fn a_body_that_panics_at_once_or_later_is_told<R: Runtime>(rt: R) {
+async fn an_immediate_or_later_panic_of_the_body_is_reported<R: Runtime>(rt: R) {
     let pipeline = pipeline::<String>().map(|n: u32| n).build().expect("it is fine").boxed();
     for waits in [false, true] {
         let clock = rt.clone();
@@ -329,7 +329,7 @@ async fn a_body_that_panics_at_once_or_later_is_told<R: Runtime>(rt: R) {
 
 /// One stage panics while a later one waits: the report names the one that panicked.
 #[test]
-fn who_waits_is_not_who_panicked() {
+fn the_report_names_the_panicking_stage_and_not_a_waiting_one() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let clock = rt.clone();
         let waits = async move |n: u64| {

@@ -73,7 +73,7 @@ fn a_later_stage_that_waits_does_not_hold_up_those_before_it() {
 }
 
 #[test]
-fn a_body_that_needs_what_a_stage_holds_gets_it() {
+fn a_body_can_acquire_what_a_stage_holds() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let one = ConcurrencyLimiter::new(&rt, 1).expect("one");
         let (clock, held) = (rt.clone(), one.clone());

@@ -181,14 +181,14 @@ fn assert_conserved<E: fmt::Debug>(report: &ServeReport<E>) {
 on_every_runtime!(
     seeds = 20;
     each_item_ends_as_its_source_needs_it,
-    a_stop_gives_back_what_is_in_flight,
-    a_stop_ends_the_wait_for_items_at_once,
+    a_stop_requeues_items_in_flight,
+    a_stop_ends_the_wait_for_items_immediately,
     work_without_a_lease_is_dropped,
     items_are_taken_when_there_is_room,
-    all_items_of_a_failed_batch_are_repeated,
+    all_items_of_a_failed_batch_are_retried,
     an_item_is_finished_after_its_last_output,
     errors_of_the_source_end_the_run_only_if_they_are_permanent,
-    a_panic_of_the_key_repeats_the_item,
+    a_panicking_key_function_retries_the_item,
 );
 
 async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {
@@ -229,7 +229,7 @@ async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {
     assert_eq!(*letters.lock().expect("no panic"), [(3, Some("three"))]);
 }
 
-async fn a_stop_gives_back_what_is_in_flight<R: Runtime>(rt: R) {
+async fn a_stop_requeues_items_in_flight<R: Runtime>(rt: R) {
     let queue = Queue::new(&rt, 0..10);
     let stop = CancellationToken::new();
     let (clock, stopping) = (rt.clone(), stop.clone());
@@ -251,7 +251,7 @@ async fn a_stop_gives_back_what_is_in_flight<R: Runtime>(rt: R) {
     assert_eq!((state.given_back, state.waiting.len(), state.leased.len()), (1, 7, 0));
 }
 
-async fn a_stop_ends_the_wait_for_items_at_once<R: Runtime>(rt: R) {
+async fn a_stop_ends_the_wait_for_items_immediately<R: Runtime>(rt: R) {
     let queue = Queue::new(&rt, [1]);
     let (stop, stopped) = (CancellationToken::new(), queue.taking.clone());
     let (clock, stopping) = (rt.clone(), stop.clone());
@@ -318,7 +318,7 @@ async fn items_are_taken_when_there_is_room<R: Runtime>(rt: R) {
     assert!(queue.state().most_leased <= 6, "{}", queue.state().most_leased);
 }
 
-async fn all_items_of_a_failed_batch_are_repeated<R: Runtime>(rt: R) {
+async fn all_items_of_a_failed_batch_are_retried<R: Runtime>(rt: R) {
     let queue = Queue::new(&rt, 0..4);
     let first = Arc::new(AtomicBool::new(true));
     let add = async move |batch: Vec<u64>| {
@@ -392,7 +392,7 @@ async fn errors_of_the_source_end_the_run_only_if_they_are_permanent<R: Runtime>
     assert_eq!(error.to_string(), "the source failed: broken, for good: true");
 }
 
-async fn a_panic_of_the_key_repeats_the_item<R: Runtime>(rt: R) {
+async fn a_panicking_key_function_retries_the_item<R: Runtime>(rt: R) {
     let queue = Queue::new(&rt, 0..3);
     let first = AtomicBool::new(true);
     let key = move |n: &u64| {
@@ -410,7 +410,7 @@ async fn a_panic_of_the_key_repeats_the_item<R: Runtime>(rt: R) {
 /// Workers that are dropped at any await, leases that are lost and stages that fail: each item is worked on by
 /// one worker at a time, and finished once.
 #[test]
-fn no_item_is_lost_or_done_by_two() {
+fn no_item_is_lost_or_processed_by_two_workers() {
     survives(|rt: Sim| async move {
         let queue = Queue::new(&rt, 0..8);
         let censuses: Arc<Vec<Census>> = Arc::new((0..8).map(|_| Census::default()).collect());

@@ -8,7 +8,7 @@ use mtaio_sim::{Explore, Sim};
 use crate::common::{ms, on_every_runtime};
 use crate::pipeline::assert_conserved;
 
-on_every_runtime!(seeds = 10; tails_come_out, weights_follow_what_is_emitted, faults_of_transforms);
+on_every_runtime!(seeds = 10; partial_batches_are_flushed, weights_follow_the_emitted_items, faults_of_transforms);
 
 /// Emits each item as often as its value, and the sum of all at the end.
 #[derive(Clone, Default)]
@@ -40,7 +40,7 @@ impl Transform<u64> for Repeat {
     }
 }
 
-async fn tails_come_out<R: Runtime>(rt: R) {
+async fn partial_batches_are_flushed<R: Runtime>(rt: R) {
     let repeat = pipeline::<String>().transform(Repeat::default()).build().expect("it is fine");
     for _ in 0..2 {
         let (out, report) = repeat.run(&rt, stream::iter([0, 2, 1])).collect().await;
@@ -50,7 +50,7 @@ async fn tails_come_out<R: Runtime>(rt: R) {
     }
 }
 
-async fn weights_follow_what_is_emitted<R: Runtime>(rt: R) {
+async fn weights_follow_the_emitted_items<R: Runtime>(rt: R) {
     // Of 0, 0, 2 the first 2 stands for all three, and the filter removes it.
     let kept = |nth: u64| {
         let seen = std::sync::atomic::AtomicU64::new(0);
@@ -88,7 +88,7 @@ async fn faults_of_transforms<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn a_batch_goes_on_in_its_time() {
+fn a_batch_is_sent_after_its_delay() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let clock = rt.clone();
         // At 0, 4, 8, .. 36 ms, and then never again.

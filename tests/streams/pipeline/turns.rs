@@ -67,7 +67,7 @@ impl Runtime for Ticking {
 
 /// Even if no item gets through the pipeline.
 #[test]
-fn others_have_their_turn_after_128_items() {
+fn a_run_yields_after_128_items() {
     Sim::run(0, |rt| async move {
         let taken = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&taken);
@@ -104,7 +104,7 @@ impl Transform<u64> for Flood {
 }
 
 #[test]
-fn many_of_one_leave_others_their_turn() {
+fn a_stage_with_many_outputs_yields() {
     Sim::run(0, |rt| async move {
         let pipeline = pipeline::<String>().transform(Flood).build().expect("it is fine");
         let token = CancellationToken::new();
@@ -136,7 +136,7 @@ fn many_of_one_leave_others_their_turn() {
 }
 
 #[test]
-fn calls_are_timed_now_and_then() {
+fn calls_are_timed_by_sampling() {
     Sim::run(0, |rt| async move {
         // The first and the 65th call are timed.
         for longest in [0, 64] {
@@ -161,7 +161,7 @@ fn calls_are_timed_now_and_then() {
 
 /// Items that are dropped on their way count as taken, but not as given.
 #[test]
-fn what_is_unprocessed_was_not_given() {
+fn unprocessed_items_are_not_counted_as_given() {
     Sim::run(0, |rt| async move {
         let clock = rt.clone();
         let stage = async move |n: u64| {

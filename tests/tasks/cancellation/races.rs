@@ -12,7 +12,7 @@ use mtaio::{CancellationToken, Runtime, RuntimeExt};
 
 use crate::common::{block_on, is_soak, on_every_runtime, watched};
 
-on_every_runtime!(seeds = 300; tasks_that_cancel_grow_and_wait_at_once);
+on_every_runtime!(seeds = 300; tasks_that_cancel_add_children_and_wait_concurrently);
 
 /// The number of runs of each race.
 fn rounds() -> usize {
@@ -20,7 +20,7 @@ fn rounds() -> usize {
 }
 
 /// Tasks that use one tree in different ways. At the end none of them waits.
-async fn tasks_that_cancel_grow_and_wait_at_once<R: Runtime>(rt: R) {
+async fn tasks_that_cancel_add_children_and_wait_concurrently<R: Runtime>(rt: R) {
     let root = CancellationToken::new();
     let mut tasks = Vec::new();
     for _ in 0..8 {
@@ -52,8 +52,8 @@ async fn tasks_that_cancel_grow_and_wait_at_once<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn no_child_is_born_alive_after_the_end() {
-    watched("no_child_is_born_alive_after_the_end", || {
+fn a_child_created_during_a_cancellation_is_cancelled() {
+    watched("a_child_created_during_a_cancellation_is_cancelled", || {
         for round in 0..rounds() {
             let token = CancellationToken::new();
             let start = Barrier::new(3);
@@ -98,8 +98,8 @@ fn no_waiter_on_another_thread_is_missed() {
 
 /// A chain of descendants whose tokens are dropped, except for the last one, while it is cancelled.
 #[test]
-fn a_request_reaches_the_last_of_a_line_that_grows_and_shrinks() {
-    watched("a_request_reaches_the_last_of_a_line_that_grows_and_shrinks", || {
+fn a_cancellation_reaches_the_end_of_a_changing_chain() {
+    watched("a_cancellation_reaches_the_end_of_a_changing_chain", || {
         for round in 0..rounds() {
             let token = CancellationToken::new();
             let start = Barrier::new(3);
@@ -131,8 +131,8 @@ fn a_request_reaches_the_last_of_a_line_that_grows_and_shrinks() {
 
 /// Threads that share a tree. Each adds children to the tokens of the others, and drops tokens.
 #[test]
-fn a_request_reaches_all_that_is_left_of_a_tree() {
-    watched("a_request_reaches_all_that_is_left_of_a_tree", || {
+fn a_cancellation_reaches_all_that_is_left_of_a_tree() {
+    watched("a_cancellation_reaches_all_that_is_left_of_a_tree", || {
         for round in 0..rounds() / 4 {
             let root = CancellationToken::new();
             let tree = Mutex::new(vec![root.child()]);
@@ -173,8 +173,8 @@ fn a_request_reaches_all_that_is_left_of_a_tree() {
 
 /// Children are dropped while their parent is cancelled, by either thread.
 #[test]
-fn children_that_go_meanwhile_are_no_matter() {
-    watched("children_that_go_meanwhile_are_no_matter", || {
+fn children_may_be_dropped_during_a_cancellation() {
+    watched("children_may_be_dropped_during_a_cancellation", || {
         for _ in 0..rounds() / 10 {
             let token = CancellationToken::new();
             let children: Vec<_> = (0..100).map(|_| token.child().child()).collect();
@@ -208,8 +208,8 @@ fn when_woken(cancelled: &mut Cancelled, call: impl Fn() + Send + Sync + 'static
 }
 
 #[test]
-fn a_waker_may_come_back_to_the_token() {
-    watched("a_waker_may_come_back_to_the_token", || {
+fn a_waker_may_reenter_the_token() {
+    watched("a_waker_may_reenter_the_token", || {
         let token = CancellationToken::new();
         let children = Arc::new(Mutex::new(Vec::new()));
         let mut cancelled = token.cancelled();
@@ -226,7 +226,7 @@ fn a_waker_may_come_back_to_the_token() {
 }
 
 #[test]
-fn whoever_hears_of_the_end_finds_it_everywhere() {
+fn a_woken_waiter_sees_the_whole_tree_cancelled() {
     let token = CancellationToken::new();
     let descendants = [token.child(), token.child().child()];
     let found = Arc::new(AtomicBool::new(false));
@@ -240,8 +240,8 @@ fn whoever_hears_of_the_end_finds_it_everywhere() {
 }
 
 #[test]
-fn whoever_asks_for_the_end_finds_it_everywhere_also_as_the_second() {
-    watched("whoever_asks_for_the_end_finds_it_everywhere_also_as_the_second", || {
+fn the_whole_tree_is_cancelled_when_any_cancel_returns() {
+    watched("the_whole_tree_is_cancelled_when_any_cancel_returns", || {
         for round in 0..rounds() / 10 {
             let token = CancellationToken::new();
             let children: Vec<_> = (0..100).map(|_| token.child().child()).collect();

@@ -30,7 +30,7 @@ fn clones_are_one_token() {
 }
 
 #[test]
-fn it_is_shared_between_threads_and_says_what_it_is() {
+fn a_token_is_send_sync_and_debug() {
     const fn shared<T: Send + Sync + Unpin + 'static>(_: &T) {}
 
     let token = CancellationToken::new();
@@ -74,7 +74,7 @@ fn a_child_of_a_cancelled_token_is_cancelled() {
 }
 
 #[test]
-fn a_child_hears_of_an_ancestor_that_nobody_holds() {
+fn a_child_is_cancelled_through_a_dropped_ancestor() {
     let token = CancellationToken::new();
     let guard = token.clone().drop_guard();
     let grandchild = token.child().child();
@@ -102,7 +102,7 @@ fn a_guard_cancels_when_it_is_dropped() {
 }
 
 #[test]
-fn a_waker_that_panics_keeps_none_of_the_others_asleep() {
+fn a_panicking_waker_strands_no_other_waiter() {
     /// Panics when it is woken.
     struct Rude;
 
@@ -128,7 +128,7 @@ fn a_waker_that_panics_keeps_none_of_the_others_asleep() {
 }
 
 #[test]
-fn a_guard_that_is_disarmed_gives_its_token_back() {
+fn a_disarmed_guard_returns_its_token() {
     let token = CancellationToken::new();
     let child = token.child();
     let disarmed = child.clone().drop_guard().disarm().expect("it has one");
@@ -164,7 +164,7 @@ fn many_children_leave_nothing_in_their_parent() {
 
 /// A loop that replaces its token by a child each time.
 #[test]
-fn ancestors_that_nobody_holds_take_no_memory() {
+fn dropped_ancestors_take_no_memory() {
     let root = CancellationToken::new();
     let mut token = root.child();
     let used = measure(|| {
@@ -188,7 +188,7 @@ fn ancestors_that_nobody_holds_take_no_memory() {
 }
 
 #[test]
-fn a_branch_that_nobody_holds_passes_a_request_on() {
+fn a_dropped_branch_passes_a_cancellation_on() {
     let root = CancellationToken::new();
     let branch = root.child().child();
     let leaves = [branch.child(), branch.child().child(), branch.child()];
@@ -228,7 +228,7 @@ fn waiters_that_come_and_go_leave_nothing_in_their_token() {
 }
 
 #[test]
-fn many_children_are_cancelled_at_once() {
+fn many_children_are_cancelled_together() {
     let token = CancellationToken::new();
     let children: Vec<_> = (0..MANY).map(|_| token.child()).collect();
     assert!(!children.iter().any(CancellationToken::is_cancelled));
@@ -256,7 +256,7 @@ fn line() -> Vec<CancellationToken> {
 }
 
 #[test]
-fn a_line_of_descendants_is_dropped_from_either_end_or_from_the_middle() {
+fn a_chain_of_descendants_can_be_dropped_in_any_order() {
     on_a_small_stack(|| {
         line().into_iter().for_each(drop);
         line().into_iter().rev().for_each(drop);
@@ -268,7 +268,7 @@ fn a_line_of_descendants_is_dropped_from_either_end_or_from_the_middle() {
 }
 
 #[test]
-fn the_last_of_a_line_of_descendants_keeps_and_drops_it() {
+fn the_last_descendant_keeps_the_chain_alive() {
     on_a_small_stack(|| {
         let used = measure(|| {
             let last = line().pop().expect("it is long");
@@ -280,7 +280,7 @@ fn the_last_of_a_line_of_descendants_keeps_and_drops_it() {
 }
 
 #[test]
-fn a_line_of_descendants_is_cancelled_to_its_end() {
+fn a_chain_of_descendants_is_cancelled_to_its_end() {
     on_a_small_stack(|| {
         let line = line();
         let (held, rest) = line.split_at(DEEP / 3);

@@ -13,20 +13,20 @@ use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use crate::common::{Gate, Held, Wakes, eventually, on_every_runtime, poll_once, poll_with};
 
 on_every_runtime!(
-    it_is_ready_at_once_when_it_has_been_asked_for,
+    a_cancelled_token_is_ready_immediately,
     every_waiter_is_woken,
     waiters_of_descendants_are_woken,
     the_waker_of_the_last_poll_is_woken,
-    waiters_that_were_dropped_hold_up_nobody,
-    what_runs_is_not_polled_after_the_end,
-    what_runs_to_its_end_answers,
-    an_end_before_the_beginning_polls_nothing,
-    what_was_cancelled_is_dropped,
+    dropped_waiters_block_no_others,
+    a_future_is_not_polled_after_the_cancellation,
+    a_future_that_completes_returns_its_value,
+    an_already_cancelled_token_polls_nothing,
+    a_cancelled_future_is_dropped,
     an_aborted_task_cancels_by_its_guard,
     no_waiter_of_a_tree_is_missed_or_woken_too_soon,
 );
 
-async fn it_is_ready_at_once_when_it_has_been_asked_for<R: Runtime>(_rt: R) {
+async fn a_cancelled_token_is_ready_immediately<R: Runtime>(_rt: R) {
     let token = CancellationToken::new();
     let mut waiting = token.cancelled();
     let mut unpolled = token.cancelled();
@@ -103,7 +103,7 @@ async fn the_waker_of_the_last_poll_is_woken<R: Runtime>(rt: R) {
     moved.await.expect("it ends");
 }
 
-async fn waiters_that_were_dropped_hold_up_nobody<R: Runtime>(rt: R) {
+async fn dropped_waiters_block_no_others<R: Runtime>(rt: R) {
     let token = CancellationToken::new();
     let mut waiters: Vec<_> = (0..30).map(|_| (token.cancelled(), Wakes::new())).collect();
     for (waiter, wakes) in &mut waiters {
@@ -141,7 +141,7 @@ impl Future for Polls {
     }
 }
 
-async fn what_runs_is_not_polled_after_the_end<R: Runtime>(rt: R) {
+async fn a_future_is_not_polled_after_the_cancellation<R: Runtime>(rt: R) {
     let token = CancellationToken::new();
     let polls = Arc::new(AtomicUsize::new(0));
     let running = token.child();
@@ -164,7 +164,7 @@ async fn what_runs_is_not_polled_after_the_end<R: Runtime>(rt: R) {
     assert_eq!(polls.load(Ordering::SeqCst), 2);
 }
 
-async fn what_runs_to_its_end_answers<R: Runtime>(rt: R) {
+async fn a_future_that_completes_returns_its_value<R: Runtime>(rt: R) {
     let token = CancellationToken::new();
     let answer = async {
         rt.sleep(Duration::from_millis(2)).await;
@@ -187,7 +187,7 @@ async fn what_runs_to_its_end_answers<R: Runtime>(rt: R) {
     assert!(matches!(task.await, Ok(Some(()))), "it is woken by both");
 }
 
-async fn an_end_before_the_beginning_polls_nothing<R: Runtime>(_rt: R) {
+async fn an_already_cancelled_token_polls_nothing<R: Runtime>(_rt: R) {
     let token = CancellationToken::new();
     token.cancel();
     let polls = Arc::new(AtomicUsize::new(0));
@@ -197,7 +197,7 @@ async fn an_end_before_the_beginning_polls_nothing<R: Runtime>(_rt: R) {
     assert_eq!(token.run_until_cancelled(ready(1)).await, None);
 }
 
-async fn what_was_cancelled_is_dropped<R: Runtime>(rt: R) {
+async fn a_cancelled_future_is_dropped<R: Runtime>(rt: R) {
     let token = CancellationToken::new();
     let (held, dropped) = Held::new();
     let (running, seen) = (token.clone(), dropped.clone());

@@ -46,8 +46,8 @@ fn lost_in_a_simulation() {
 
 /// No timer is left that would end the drain.
 #[test]
-fn a_job_that_outlives_its_runtime_is_reported_at_once() {
-    watched("a_job_that_outlives_its_runtime_is_reported_at_once", || {
+fn a_job_that_outlives_its_runtime_is_reported_immediately() {
+    watched("a_job_that_outlives_its_runtime_is_reported_immediately", || {
         let (release, blocked) = mpsc::channel::<()>();
         let (begin, begun) = mpsc::channel();
         let (executor, job) = mtaio_tokio::block_on(async |rt| {

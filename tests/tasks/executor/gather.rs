@@ -11,21 +11,21 @@ use mtaio::{Runtime, RuntimeExt, TaskExecutor};
 use crate::common::{Census, eventually, on_every_runtime, poll_once};
 
 on_every_runtime!(
-    gather_answers_in_order,
-    gather_of_nothing_is_nothing,
+    gather_returns_results_in_order,
+    an_empty_gather_returns_no_results,
     map_clones_what_it_captures,
     plain_values_need_no_result,
-    unordered_answers_the_quick_first,
+    unordered_returns_the_quickest_first,
     the_first_error_ends_the_rest_and_waits_for_it,
     a_panic_in_gather_names_its_item,
-    a_panic_before_there_is_a_future_is_the_items_own,
-    settle_answers_everything,
+    a_panic_before_the_future_exists_fails_its_item,
+    settle_returns_every_outcome,
     dropping_gather_ends_everything
 );
 
 type Fallible = Pin<Box<dyn Future<Output = Result<u32, String>> + Send>>;
 
-async fn gather_answers_in_order<R: Runtime>(rt: R) {
+async fn gather_returns_results_in_order<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let futures: Vec<_> = (0..20_u64)
         .map(|n| {
@@ -40,7 +40,7 @@ async fn gather_answers_in_order<R: Runtime>(rt: R) {
     assert_eq!(answers, (0..20).collect::<Vec<_>>());
 }
 
-async fn gather_of_nothing_is_nothing<R: Runtime>(rt: R) {
+async fn an_empty_gather_returns_no_results<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
     let none: [Fallible; 0] = [];
     assert!(executor.gather(none).await.expect("nothing fails").is_empty());
@@ -77,7 +77,7 @@ async fn plain_values_need_no_result<R: Runtime>(rt: R) {
     assert_eq!(panicked.index(), 2);
 }
 
-async fn unordered_answers_the_quick_first<R: Runtime>(rt: R) {
+async fn unordered_returns_the_quickest_first<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let sleeper = rt.clone();
     let answers = executor
@@ -132,7 +132,7 @@ async fn a_panic_in_gather_names_its_item<R: Runtime>(rt: R) {
     );
 }
 
-async fn a_panic_before_there_is_a_future_is_the_items_own<R: Runtime>(rt: R) {
+async fn a_panic_before_the_future_exists_fails_its_item<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
     let callback = |n: u32| {
         assert_ne!(n, 1, "not one");
@@ -144,7 +144,7 @@ async fn a_panic_before_there_is_a_future_is_the_items_own<R: Runtime>(rt: R) {
     assert!(matches!(settled[..], [Ok(0), Err(RunError::Panicked(_)), Ok(2)]), "{settled:?}");
 }
 
-async fn settle_answers_everything<R: Runtime>(rt: R) {
+async fn settle_returns_every_outcome<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
     let settled = executor
         .map(0..4_u32, async |n| {

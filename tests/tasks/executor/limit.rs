@@ -12,7 +12,7 @@ use crate::common::{Census, Gate, on_every_runtime, poll_once};
 
 on_every_runtime!(
     inline_borrows_and_contains_panics,
-    inline_gives_its_permits_back,
+    inline_releases_its_permits,
     the_limit_spans_all_methods,
     a_turn_is_passed_on_when_its_taker_is_dropped
 );
@@ -33,7 +33,7 @@ async fn inline_borrows_and_contains_panics<R: Runtime>(rt: R) {
     assert_eq!(executor.stats().started, 0, "no task was needed");
 }
 
-async fn inline_gives_its_permits_back<R: Runtime>(rt: R) {
+async fn inline_releases_its_permits<R: Runtime>(rt: R) {
     for polls in 0..8 {
         let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
         let inline = executor.inline();

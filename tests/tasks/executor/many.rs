@@ -6,7 +6,7 @@ use crate::common::{Census, on_every_runtime};
 
 on_every_runtime!(seeds = 2;
     ten_thousand_items_never_exceed_the_limit,
-    a_gather_larger_than_the_slots_of_a_word
+    a_gather_of_more_futures_than_a_word_has_bits
 );
 
 async fn ten_thousand_items_never_exceed_the_limit<R: Runtime>(rt: R) {
@@ -25,7 +25,7 @@ async fn ten_thousand_items_never_exceed_the_limit<R: Runtime>(rt: R) {
     assert_eq!(census.now(), 0);
 }
 
-async fn a_gather_larger_than_the_slots_of_a_word<R: Runtime>(rt: R) {
+async fn a_gather_of_more_futures_than_a_word_has_bits<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let (inner, count) = (rt.clone(), 1_000_u32);
     let answers = executor

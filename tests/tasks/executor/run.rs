@@ -11,16 +11,16 @@ use mtaio::{Runtime, TaskExecutor};
 use crate::common::{Held, eventually, on_every_runtime, poll_once};
 
 on_every_runtime!(
-    run_answers_what_the_future_returns,
+    run_returns_the_futures_value,
     run_does_nothing_before_it_is_polled,
-    a_panic_is_an_error_and_costs_nobody_else,
+    a_panic_is_an_error_and_affects_no_other_task,
     run_with_a_timeout_cancels_the_work,
     waiting_for_a_turn_counts_against_the_timeout,
     dropping_run_cancels_the_work,
-    run_blocking_answers_and_contains_panics
+    run_blocking_returns_its_value_and_contains_panics
 );
 
-async fn run_answers_what_the_future_returns<R: Runtime>(rt: R) {
+async fn run_returns_the_futures_value<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     assert_eq!(executor.run(async { 42 }).await.expect("runs"), 42);
     let limit = Duration::from_secs(60);
@@ -35,7 +35,7 @@ async fn run_does_nothing_before_it_is_polled<R: Runtime>(rt: R) {
     assert_eq!(executor.stats().started, 1);
 }
 
-async fn a_panic_is_an_error_and_costs_nobody_else<R: Runtime>(rt: R) {
+async fn a_panic_is_an_error_and_affects_no_other_task<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
     for _ in 0..3 {
         let panicked = executor.run(async { panic!("on purpose") }).await;
@@ -91,7 +91,7 @@ async fn dropping_run_cancels_the_work<R: Runtime>(rt: R) {
     eventually(&rt, "the work is dropped", dropped).await;
 }
 
-async fn run_blocking_answers_and_contains_panics<R: Runtime>(rt: R) {
+async fn run_blocking_returns_its_value_and_contains_panics<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
     assert_eq!(executor.run_blocking(|| 6 * 7).await.expect("runs"), 42);
     let panicked = executor.run_blocking(|| panic!("on purpose")).await;

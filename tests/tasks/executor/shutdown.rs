@@ -9,10 +9,10 @@ use mtaio::{Ambient, JoinError, Runtime, RuntimeExt, TaskExecutor, TaskName};
 use crate::common::{Census, Gate, Held, LONG, eventually, on_every_runtime, poll_once};
 
 on_every_runtime!(
-    cancel_all_ends_what_runs_and_what_waits,
-    a_detached_task_still_belongs,
+    cancel_all_ends_running_and_waiting_tasks,
+    a_detached_task_is_still_shut_down,
     dropping_the_last_clone_ends_everything,
-    shutdown_lets_finish,
+    shutdown_lets_tasks_finish,
     shutdown_takes_no_more_work,
     shutdown_refuses_a_run_that_waits_for_a_permit,
     shutdown_can_be_dropped_and_called_again,
@@ -23,7 +23,7 @@ on_every_runtime!(
 
 crate::common::in_virtual_time!(shutdown_cancels_after_its_patience,);
 
-async fn cancel_all_ends_what_runs_and_what_waits<R: Runtime>(rt: R) {
+async fn cancel_all_ends_running_and_waiting_tasks<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
     let tasks: Vec<_> = (0..3).map(|_| executor.spawn(pending::<()>())).collect();
     assert_eq!(executor.cancel_all(), 3);
@@ -45,7 +45,7 @@ async fn cancel_all_ends_what_runs_and_what_waits<R: Runtime>(rt: R) {
     );
 }
 
-async fn a_detached_task_still_belongs<R: Runtime>(rt: R) {
+async fn a_detached_task_is_still_shut_down<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let (held, dropped) = Held::new();
     executor
@@ -71,7 +71,7 @@ async fn dropping_the_last_clone_ends_everything<R: Runtime>(rt: R) {
     assert!(matches!(task.await, Err(JoinError::Cancelled)));
 }
 
-async fn shutdown_lets_finish<R: Runtime>(rt: R) {
+async fn shutdown_lets_tasks_finish<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let census = Census::default();
     for _ in 0..5 {

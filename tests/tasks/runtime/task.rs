@@ -13,7 +13,7 @@ use crate::common::{Gate, Wakes, eventually, on_every_type, poll_once, poll_with
 
 on_every_type!(
     a_task_may_be_awaited_by_reference,
-    a_finished_task_is_ready_at_once,
+    a_finished_task_is_ready_immediately,
     a_task_polled_after_completion_panics_with_its_name,
     yield_now_is_pending_once,
     tasks_have_names,
@@ -41,7 +41,7 @@ async fn a_task_may_be_awaited_by_reference<R: Runtime>(rt: R) {
     (&mut task).await.expect("a dropped await cancels nothing");
 }
 
-async fn a_finished_task_is_ready_at_once<R: Runtime>(rt: R) {
+async fn a_finished_task_is_ready_immediately<R: Runtime>(rt: R) {
     let gate = Gate::default();
     let mut task = rt.spawn({
         let gate = gate.clone();

@@ -15,17 +15,17 @@ use crate::scope::probe::Journal;
 
 on_every_runtime!(
     a_body_that_is_dropped_leaves_the_closing_to_the_runtime,
-    a_closing_that_is_dropped_goes_on_where_it_was,
+    a_dropped_closing_resumes_where_it_was,
     a_body_that_panics_when_it_is_dropped,
     a_run_that_was_never_polled,
     a_scope_that_was_kept_and_never_closed,
     a_close_of_a_kept_scope_that_is_dropped,
     a_task_that_is_cancelled,
     a_timeout_around_the_run,
-    nothing_open_is_nothing_to_report,
+    an_empty_scope_reports_nothing,
     a_body_that_is_done_is_not_abandoned,
     a_callback_may_panic,
-    without_a_callback_all_is_closed_too,
+    without_a_callback_everything_is_still_closed,
     the_errors_of_the_scope_are_in_the_report,
 );
 
@@ -72,7 +72,7 @@ async fn a_body_that_is_dropped_leaves_the_closing_to_the_runtime<R: Runtime>(rt
     assert_eq!(journal.lines(), ["close e", "drop c", "close d", "fail b", "close a"]);
 }
 
-async fn a_closing_that_is_dropped_goes_on_where_it_was<R: Runtime>(rt: R) {
+async fn a_dropped_closing_resumes_where_it_was<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let (scope, reports) = watched(&rt);
     let gate = Gate::default();
@@ -182,7 +182,7 @@ async fn a_timeout_around_the_run<R: Runtime>(rt: R) {
     assert_eq!(told(&rt, &reports).await.closed, ["b", "a"]);
 }
 
-async fn nothing_open_is_nothing_to_report<R: Runtime>(rt: R) {
+async fn an_empty_scope_reports_nothing<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let (scope, reports) = watched(&rt);
     let mut run = Box::pin(scope.run(async |scope| {
@@ -222,7 +222,7 @@ async fn a_callback_may_panic<R: Runtime>(rt: R) {
     assert_eq!(journal.lines(), ["close a", "told of 1"]);
 }
 
-async fn without_a_callback_all_is_closed_too<R: Runtime>(rt: R) {
+async fn without_a_callback_everything_is_still_closed<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let scope = ResourceScope::with_runtime(&rt);
     scope.add("a", journal.thing("a"));
@@ -254,7 +254,7 @@ const fn ms(millis: u64) -> Duration {
 }
 
 #[test]
-fn the_limit_goes_on_from_where_it_was() {
+fn the_time_limit_continues_when_a_task_takes_over_the_closing() {
     Sim::explore(Explore::new(), |rt| async move {
         let journal = Journal::default();
         let (scope, reports) = watched(&rt);
@@ -282,7 +282,7 @@ fn the_limit_goes_on_from_where_it_was() {
 }
 
 #[test]
-fn who_closes_for_it_has_a_name_and_no_deadline() {
+fn the_closing_task_has_a_name_and_no_deadline() {
     let left = Sim::try_run(0, |rt| async move {
         let scope = ResourceScope::new(&rt);
         scope.defer("hangs", async || {

@@ -22,8 +22,8 @@ on_every_runtime!(
     a_body_whose_destructor_panics,
     a_body_that_returns_early,
     a_closer_that_panics_anywhere,
-    a_forgotten_guard_is_told,
-    the_umbrella_takes_them_all,
+    a_leaked_guard_is_reported,
+    all_errors_convert_into_the_umbrella_error,
 );
 
 /// The resources that did not close, as `resource: failure`.
@@ -183,7 +183,7 @@ async fn a_closer_that_panics_anywhere<R: Runtime>(rt: R) {
     assert_eq!(told(&outcome), expected);
 }
 
-async fn a_forgotten_guard_is_told<R: Runtime>(rt: R) {
+async fn a_leaked_guard_is_reported<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         scope.add("a", journal.thing("a"));
@@ -198,7 +198,7 @@ async fn a_forgotten_guard_is_told<R: Runtime>(rt: R) {
     assert!(failures.into_iter().all(|failure| matches!(failure, CloseFailure::Forgotten)));
 }
 
-async fn the_umbrella_takes_them_all<R: Runtime>(rt: R) {
+async fn all_errors_convert_into_the_umbrella_error<R: Runtime>(rt: R) {
     async fn body(scope: &ResourceScope) -> Result<(), Error> {
         scope.defer("late", async || Err("late"));
         let early = scope.defer("early", async || Err("early"));

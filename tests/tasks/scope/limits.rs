@@ -36,7 +36,7 @@ fn without_a_limit_closing_takes_its_time() {
 }
 
 #[test]
-fn without_a_limit_one_that_hangs_does_so_for_ever() {
+fn without_a_limit_a_hung_close_waits_forever() {
     let hung = Sim::try_run(0, |rt| async move {
         let scope = ResourceScope::new(&rt);
         scope.defer("hangs", pending::<()>);
@@ -47,7 +47,7 @@ fn without_a_limit_one_that_hangs_does_so_for_ever() {
 }
 
 #[test]
-fn each_gets_an_equal_share_and_all_together_the_limit() {
+fn resources_share_the_time_limit_equally() {
     Sim::explore(Explore::new(), |rt| async move {
         let journal = Journal::default();
         let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
@@ -73,7 +73,7 @@ fn each_gets_an_equal_share_and_all_together_the_limit() {
 }
 
 #[test]
-fn who_needs_no_more_than_its_share_is_not_robbed() {
+fn a_resource_always_gets_its_full_share() {
     Sim::explore(Explore::new().seeds(0..200), |rt| async move {
         let count = 1 + rt.entropy() % 7;
         let share = ms(4);
@@ -98,7 +98,7 @@ fn who_needs_no_more_than_its_share_is_not_robbed() {
 }
 
 #[test]
-fn who_is_ready_at_once_is_closed_when_there_is_no_time_left() {
+fn an_immediate_close_succeeds_with_no_time_left() {
     Sim::run(0, |rt| async move {
         let journal = Journal::default();
         let limit = Duration::from_nanos(2);
@@ -148,7 +148,7 @@ fn a_resource_may_have_a_limit_of_its_own() {
 }
 
 #[test]
-fn an_early_close_may_take_all_of_it_and_costs_the_end_nothing() {
+fn an_early_close_has_its_own_full_time_limit() {
     Sim::run(0, |rt| async move {
         let journal = Journal::default();
         let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
@@ -167,7 +167,7 @@ fn an_early_close_may_take_all_of_it_and_costs_the_end_nothing() {
 }
 
 #[test]
-fn what_was_begun_early_goes_on_in_the_end() {
+fn an_unfinished_early_close_continues_at_the_end() {
     Sim::run(0, |rt| async move {
         let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
         let outcome = scope.run(async |scope| {
@@ -183,7 +183,7 @@ fn what_was_begun_early_goes_on_in_the_end() {
 }
 
 #[test]
-fn a_closing_is_seen_where_its_caller_is_in_a_trace() {
+fn a_closing_inherits_its_callers_span() {
     Sim::run(0, |rt| async move {
         let mark = std::num::NonZeroU64::new(7);
         let marked = Ambient::empty().with_mark(mark);
@@ -198,7 +198,7 @@ fn a_closing_is_seen_where_its_caller_is_in_a_trace() {
 }
 
 #[test]
-fn scopes_that_have_nothing_to_wait_for_let_others_run() {
+fn scopes_that_never_wait_still_yield() {
     Sim::run(0, |rt| async move {
         let closes = async { while ResourceScope::new(&rt).close().await.is_ok() {} };
         lets_others_run(&rt, closes).await;
@@ -230,7 +230,7 @@ fn the_deadline_of_the_caller_does_not_count() {
 }
 
 #[test]
-fn limits_that_are_mistakes_are_refused() {
+fn invalid_limits_are_rejected() {
     Sim::run(0, |rt| async move {
         for wrong in [Duration::ZERO, Duration::MAX] {
             let refused = ResourceScope::new(&rt).close_within(wrong).expect_err("a mistake");

@@ -8,14 +8,14 @@ use crate::common::{on_every_runtime, poll_once};
 use crate::scope::probe::{Journal, Thing};
 
 on_every_runtime!(
-    the_last_one_is_closed_first,
+    resources_close_in_reverse_order,
     a_guard_dropped_early_keeps_its_place,
-    an_early_close_is_at_once_and_once,
-    what_is_released_is_not_closed,
+    an_early_close_happens_immediately_and_once,
+    a_released_resource_is_not_closed,
     a_replacement_takes_the_place,
-    a_guard_is_as_good_as_the_resource,
-    what_is_deferred_has_its_turn,
-    what_is_deferred_can_be_done_early_or_not_at_all,
+    a_guard_dereferences_to_its_resource,
+    deferred_actions_run_in_order,
+    a_deferred_action_can_run_early_or_be_cancelled,
     nothing_is_closed_before_the_body_is_dropped,
     many_resources,
     a_scope_can_be_kept,
@@ -23,7 +23,7 @@ on_every_runtime!(
     a_shared_resource_is_closed_by_its_last_owner,
 );
 
-async fn the_last_one_is_closed_first<R: Runtime>(rt: R) {
+async fn resources_close_in_reverse_order<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let _a = scope.add("a", journal.thing("a"));
@@ -58,7 +58,7 @@ async fn a_guard_dropped_early_keeps_its_place<R: Runtime>(rt: R) {
     assert_eq!(journal.lines(), ["close c", "close b", "close a"]);
 }
 
-async fn an_early_close_is_at_once_and_once<R: Runtime>(rt: R) {
+async fn an_early_close_happens_immediately_and_once<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let a = scope.add("a", journal.thing("a"));
@@ -78,7 +78,7 @@ async fn an_early_close_is_at_once_and_once<R: Runtime>(rt: R) {
     assert_eq!(journal.lines(), ["close a", "now b", "fail b", "drop c", "close d"]);
 }
 
-async fn what_is_released_is_not_closed<R: Runtime>(rt: R) {
+async fn a_released_resource_is_not_closed<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let a = scope.add("a", journal.thing("a"));
@@ -121,7 +121,7 @@ async fn a_replacement_takes_the_place<R: Runtime>(rt: R) {
     assert_eq!(journal.lines(), expected);
 }
 
-async fn a_guard_is_as_good_as_the_resource<R: Runtime>(rt: R) {
+async fn a_guard_dereferences_to_its_resource<R: Runtime>(rt: R) {
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let mut list = scope.add_with("list", vec![1], async |list: Vec<i32>| {
             if list == [7, 8] { Ok(()) } else { Err(format!("it is {list:?}")) }
@@ -136,7 +136,7 @@ async fn a_guard_is_as_good_as_the_resource<R: Runtime>(rt: R) {
     assert_eq!(outcome.await.into_value().expect("it is what it should be"), 2);
 }
 
-async fn what_is_deferred_has_its_turn<R: Runtime>(rt: R) {
+async fn deferred_actions_run_in_order<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let (early, late) = (journal.clone(), journal.clone());
@@ -156,7 +156,7 @@ async fn what_is_deferred_has_its_turn<R: Runtime>(rt: R) {
     assert_eq!(outcome.close_errors[0].to_string(), "`late` did not close: it was in vain");
 }
 
-async fn what_is_deferred_can_be_done_early_or_not_at_all<R: Runtime>(rt: R) {
+async fn a_deferred_action_can_run_early_or_be_cancelled<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let outcome = ResourceScope::new(&rt).run(async |scope| {
         let defer = |name: &'static str| {

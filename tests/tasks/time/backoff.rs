@@ -10,7 +10,7 @@ use crate::common::on_every_runtime;
 use crate::time::probe::Probe;
 use crate::time::{CENTURY, ms};
 
-on_every_runtime!(seeds = 3; every_runtime_has_the_same_delays, without_jitter_nothing_is_asked);
+on_every_runtime!(seeds = 3; every_runtime_has_the_same_delays, without_jitter_no_entropy_is_drawn);
 
 const SECOND: Duration = Duration::from_secs(1);
 const NANO: Duration = Duration::from_nanos(1);
@@ -23,7 +23,7 @@ fn delays(backoff: Backoff, count: usize) -> Vec<Duration> {
 
 /// The guide waits `2 ** attempt` seconds after each attempt, counted from zero.
 #[test]
-fn exponential_is_the_guides() {
+fn exponential_doubles_each_delay() {
     let guide: Vec<Duration> =
         (0..6).map(|attempt| Duration::from_secs(2_u64.pow(attempt))).collect();
     assert_eq!(delays(Backoff::exponential(SECOND), 6), guide);
@@ -69,14 +69,14 @@ fn the_delays_are_exactly_these() {
 }
 
 #[test]
-fn it_is_made_at_compile_time() {
+fn a_backoff_can_be_a_const() {
     const BACKOFF: Backoff =
         Backoff::exponential(ms(1)).with_factor(10).with_max(ms(50)).with_jitter(Jitter::None);
     assert_eq!(delays(BACKOFF, 4), [1, 10, 50, 50].map(ms));
 }
 
 #[test]
-fn a_clone_of_the_delays_goes_on_where_they_are() {
+fn cloned_delays_continue_from_the_same_position() {
     Sim::run(0, |rt| async move {
         let mut delays = Backoff::exponential(SECOND).delays(&rt).expect("its settings are good");
         delays.next();
@@ -108,7 +108,7 @@ fn ten_thousand_delays_of_the_extremes_don_t_overflow() {
 }
 
 #[test]
-fn what_is_refused_is_named_with_its_value() {
+fn invalid_settings_are_named_with_their_value() {
     let of_max = "expected at least the first delay and at most 100 years";
     for (backoff, field, said) in [
         (
@@ -173,7 +173,7 @@ async fn every_runtime_has_the_same_delays<R: Runtime>(rt: R) {
     assert_eq!(waited, ms(1 + 2 + 4 + 5));
 }
 
-async fn without_jitter_nothing_is_asked<R: Runtime>(rt: R) {
+async fn without_jitter_no_entropy_is_drawn<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
     let delays = Backoff::exponential(ms(1)).delays(&rt).expect("its settings are good");
     assert_eq!(delays.take(100).count(), 100);

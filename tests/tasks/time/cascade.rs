@@ -14,15 +14,15 @@ use crate::time::{HOUR, ms};
 
 on_every_runtime!(seeds = 20;
     each_timeout_is_tried_in_turn,
-    an_attempt_in_time_ends_it,
-    an_error_ends_it_at_once,
-    a_fallback_comes_last_and_hears_why,
-    the_last_one_elapsed_is_told,
-    the_deadline_around_cuts_the_attempt_and_no_other_begins,
+    a_timely_attempt_ends_the_cascade,
+    an_error_ends_the_cascade_immediately,
+    a_fallback_runs_last_and_receives_the_cause,
+    the_last_timeout_is_reported,
+    an_outer_deadline_ends_the_attempt_and_starts_no_other,
     nothing_begins_when_the_deadline_is_over,
-    an_attempt_is_gone_before_the_next,
+    an_attempt_is_dropped_before_the_next_starts,
     a_dropped_cascade_drops_its_attempt,
-    what_makes_no_sense_is_refused,
+    invalid_settings_are_rejected,
 );
 
 async fn each_timeout_is_tried_in_turn<R: Runtime>(rt: R) {
@@ -43,7 +43,7 @@ async fn each_timeout_is_tried_in_turn<R: Runtime>(rt: R) {
     assert!(error.is_elapsed());
 }
 
-async fn an_attempt_in_time_ends_it<R: Runtime>(rt: R) {
+async fn a_timely_attempt_ends_the_cascade<R: Runtime>(rt: R) {
     let sleeping = rt.clone();
     let quick_at_last = cascade(&rt, [ms(1), ms(2), LONG, ms(1)], async move |step: Step| {
         sleeping.sleep(if step.index == 2 { ms(5) } else { HOUR }).await;
@@ -52,7 +52,7 @@ async fn an_attempt_in_time_ends_it<R: Runtime>(rt: R) {
     assert_eq!(quick_at_last.expect("they make sense").await, Ok(2));
 }
 
-async fn an_error_ends_it_at_once<R: Runtime>(rt: R) {
+async fn an_error_ends_the_cascade_immediately<R: Runtime>(rt: R) {
     let fails = cascade(&rt, [ms(1), HOUR, HOUR], async |step: Step| match step.index {
         0 => pending::<Result<(), _>>().await,
         index => Err(index),
@@ -61,7 +61,7 @@ async fn an_error_ends_it_at_once<R: Runtime>(rt: R) {
     assert_eq!(fails.await, Err(CascadeError::Failed(1)));
 }
 
-async fn a_fallback_comes_last_and_hears_why<R: Runtime>(rt: R) {
+async fn a_fallback_runs_last_and_receives_the_cause<R: Runtime>(rt: R) {
     let never = || cascade(&rt, [ms(1), ms(4)], async |_: Step| pending::<Result<_, u8>>().await);
     let sleeping = rt.clone();
     let guess = never().expect("they make sense").fallback(async move |last: Elapsed| {
@@ -77,7 +77,7 @@ async fn a_fallback_comes_last_and_hears_why<R: Runtime>(rt: R) {
     );
 }
 
-async fn the_last_one_elapsed_is_told<R: Runtime>(rt: R) {
+async fn the_last_timeout_is_reported<R: Runtime>(rt: R) {
     let never =
         cascade(&rt, [ms(1), ms(3)], async |_: Step| pending::<Result<(), Infallible>>().await);
     match never.expect("they make sense").await {
@@ -88,7 +88,7 @@ async fn the_last_one_elapsed_is_told<R: Runtime>(rt: R) {
     }
 }
 
-async fn the_deadline_around_cuts_the_attempt_and_no_other_begins<R: Runtime>(rt: R) {
+async fn an_outer_deadline_ends_the_attempt_and_starts_no_other<R: Runtime>(rt: R) {
     let tried = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&tried);
     let never = cascade(&rt, [ms(2), HOUR, HOUR], async move |_: Step| {
@@ -116,7 +116,7 @@ async fn nothing_begins_when_the_deadline_is_over<R: Runtime>(rt: R) {
     assert!(ended.expect("it is ready").expect_err("nothing was tried").is_elapsed());
 }
 
-async fn an_attempt_is_gone_before_the_next<R: Runtime>(rt: R) {
+async fn an_attempt_is_dropped_before_the_next_starts<R: Runtime>(rt: R) {
     let alive = Arc::new(());
     let kept = Arc::clone(&alive);
     let never = cascade(&rt, [ms(1), ms(1), ms(1)], async move |_: Step| {
@@ -142,7 +142,7 @@ async fn a_dropped_cascade_drops_its_attempt<R: Runtime>(rt: R) {
     assert!(dropped());
 }
 
-async fn what_makes_no_sense_is_refused<R: Runtime>(rt: R) {
+async fn invalid_settings_are_rejected<R: Runtime>(rt: R) {
     let refused = |timeouts: &[Duration]| {
         let tries = async |_: Step| Ok::<_, Infallible>(());
         let error = cascade(&rt, timeouts.iter().copied(), tries).expect_err("it makes no sense");

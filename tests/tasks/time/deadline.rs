@@ -16,26 +16,26 @@ use crate::time::probe::{Counts, Probe};
 use crate::time::{HOUR, ms};
 
 on_every_runtime!(seeds = 20;
-    what_is_ready_in_time_is_the_answer,
-    a_deadline_is_told_with_its_name,
-    the_time_counts_from_where_it_was_made,
-    it_is_read_inside_and_gone_outside,
+    a_timely_future_returns_its_value,
+    a_deadline_error_has_its_name,
+    the_time_counts_from_creation,
+    a_deadline_is_visible_only_inside_its_scope,
     a_spawned_task_inherits_it_and_its_waits_end_with_it,
     a_detached_future_inherits_nothing,
-    the_tighter_of_two_holds_whichever_is_outside,
-    what_has_passed_ends_what_is_pending_and_not_what_is_ready,
-    the_future_is_gone_when_its_end_is_told,
-    a_deadline_that_never_comes_is_none,
-    without_a_deadline_nothing_is_asked_of_the_runtime,
+    the_tighter_of_two_nested_deadlines_wins,
+    a_passed_deadline_ends_only_pending_futures,
+    the_future_is_dropped_before_the_error_is_returned,
+    an_infinite_deadline_is_none,
+    without_a_deadline_the_runtime_is_never_called,
     each_nested_scope_makes_one_timer,
     an_owned_scope_can_be_spawned,
     timeouts_are_counted,
     a_dropped_scope_drops_all,
     a_sleep_keeps_the_deadline_of_its_call,
-    waits_after_the_deadline_let_others_run,
+    waits_after_the_deadline_still_yield,
 );
 
-async fn what_is_ready_in_time_is_the_answer<R: Runtime>(rt: R) {
+async fn a_timely_future_returns_its_value<R: Runtime>(rt: R) {
     let deadline = Deadline::after(&rt, LONG);
     assert_eq!(deadline.run(&rt, ready(1)).await, Ok(1));
     let slow = async {
@@ -47,7 +47,7 @@ async fn what_is_ready_in_time_is_the_answer<R: Runtime>(rt: R) {
     assert_eq!(until_deadline(&rt, ready(3)).await, Ok(3));
 }
 
-async fn a_deadline_is_told_with_its_name<R: Runtime>(rt: R) {
+async fn a_deadline_error_has_its_name<R: Runtime>(rt: R) {
     let start = rt.now();
     let plain = Deadline::after(&rt, ms(5)).run(&rt, pending::<()>()).await;
     let plain = plain.expect_err("it never ends");
@@ -71,7 +71,7 @@ async fn a_deadline_is_told_with_its_name<R: Runtime>(rt: R) {
     assert!(told.starts_with("not done by the inherited deadline `order`, after "), "{told}");
 }
 
-async fn the_time_counts_from_where_it_was_made<R: Runtime>(rt: R) {
+async fn the_time_counts_from_creation<R: Runtime>(rt: R) {
     let deadline = Deadline::after(&rt, ms(40));
     rt.sleep(ms(30)).await;
     let (begun, left) = (rt.now(), deadline.remaining(&rt));
@@ -89,7 +89,7 @@ async fn the_time_counts_from_where_it_was_made<R: Runtime>(rt: R) {
     assert!(inner.limit() <= ms(5) && inner.waited() <= rt.now() - begun);
 }
 
-async fn it_is_read_inside_and_gone_outside<R: Runtime>(rt: R) {
+async fn a_deadline_is_visible_only_inside_its_scope<R: Runtime>(rt: R) {
     let outer = Deadline::after(&rt, HOUR).named("outer");
     assert_eq!(Deadline::current(), None);
     let seen = outer.run(&rt, async {
@@ -153,7 +153,7 @@ async fn a_detached_future_inherits_nothing<R: Runtime>(rt: R) {
     ended.passed().await;
 }
 
-async fn the_tighter_of_two_holds_whichever_is_outside<R: Runtime>(rt: R) {
+async fn the_tighter_of_two_nested_deadlines_wins<R: Runtime>(rt: R) {
     let [tight, loose] = [ms(50), HOUR].map(|limit| move |rt: &R| Deadline::after(rt, limit));
     let outer = tight(&rt).named("tight").run(&rt, loose(&rt).run(&rt, pending::<()>())).await;
     let by = outer.expect("the inner one is looked at first").map_err(|elapsed| elapsed.by());
@@ -171,7 +171,7 @@ async fn the_tighter_of_two_holds_whichever_is_outside<R: Runtime>(rt: R) {
     assert_eq!(by, Err(TimeLimit::Deadline(None)), "who goes on all the same is ended");
 }
 
-async fn what_has_passed_ends_what_is_pending_and_not_what_is_ready<R: Runtime>(rt: R) {
+async fn a_passed_deadline_ends_only_pending_futures<R: Runtime>(rt: R) {
     for passed in [Deadline::at(rt.now()), Deadline::at(Instant::ZERO)] {
         assert_eq!(passed.run(&rt, ready(7)).await, Ok(7));
         let start = rt.now();
@@ -182,7 +182,7 @@ async fn what_has_passed_ends_what_is_pending_and_not_what_is_ready<R: Runtime>(
     }
 }
 
-async fn the_future_is_gone_when_its_end_is_told<R: Runtime>(rt: R) {
+async fn the_future_is_dropped_before_the_error_is_returned<R: Runtime>(rt: R) {
     let (held, dropped) = Held::new();
     let work = async move {
         let _held = held;
@@ -193,7 +193,7 @@ async fn the_future_is_gone_when_its_end_is_told<R: Runtime>(rt: R) {
     assert!(dropped());
 }
 
-async fn a_deadline_that_never_comes_is_none<R: Runtime>(rt: R) {
+async fn an_infinite_deadline_is_none<R: Runtime>(rt: R) {
     let probe = Probe::new(&rt);
     for never in [Deadline::at(Instant::MAX), Deadline::after(&rt, Duration::MAX)] {
         let seen = never.run(&probe, async {
@@ -205,7 +205,7 @@ async fn a_deadline_that_never_comes_is_none<R: Runtime>(rt: R) {
     assert_eq!(probe.counts().sleep, 0);
 }
 
-async fn without_a_deadline_nothing_is_asked_of_the_runtime<R: Runtime>(rt: R) {
+async fn without_a_deadline_the_runtime_is_never_called<R: Runtime>(rt: R) {
     let probe = Probe::new(&rt);
     assert_eq!(until_deadline(&probe, rt.yield_now()).await, Ok(()));
     assert_eq!(timeout(&probe, None, rt.yield_now()).await, Ok(()));
@@ -292,7 +292,7 @@ async fn a_sleep_keeps_the_deadline_of_its_call<R: Runtime>(rt: R) {
 }
 
 /// They end immediately, so a loop that ignores their errors would monopolize the thread.
-async fn waits_after_the_deadline_let_others_run<R: Runtime>(rt: R) {
+async fn waits_after_the_deadline_still_yield<R: Runtime>(rt: R) {
     let passed = Ambient::current().with_deadline(rt.now());
     let sleeps = async { while sleep(&rt, HOUR).await.is_err() {} };
     lets_others_run(&rt, passed.clone().attach(sleeps)).await;

@@ -16,7 +16,7 @@ use mtaio_sim::{Explore, Faults, Schedule, Sim};
 use crate::common::{Gate, Wakes, on_every_runtime, poll_once, poll_with};
 use crate::time::{HOUR, ms};
 
-on_every_runtime!(seeds = 20; whoever_is_relied_on_may_go_anywhere);
+on_every_runtime!(seeds = 20; nested_scopes_can_move_anywhere);
 
 /// A future that several tasks can poll or take.
 type Shared = Arc<Mutex<Option<Pin<Box<dyn Future<Output = Result<(), Elapsed>> + Send>>>>>;
@@ -102,7 +102,7 @@ async fn taken<R: Runtime>(rt: &R, limit: Duration, then: Then) {
     drop(elsewhere);
 }
 
-async fn whoever_is_relied_on_may_go_anywhere<R: Runtime>(rt: R) {
+async fn nested_scopes_can_move_anywhere<R: Runtime>(rt: R) {
     for limit in [ms(10), ms(20), HOUR] {
         for then in [Then::Dropped, Then::Forgotten, Then::PolledByAnother, Then::DoneInAnother] {
             taken(&rt, limit, then).await;
@@ -133,7 +133,7 @@ where
 }
 
 #[test]
-fn an_inner_one_that_loses_a_race_in_the_same_poll() {
+fn an_inner_scope_that_loses_a_race_in_the_same_poll() {
     ends_on_time(|rt, end| async move {
         let body = async {
             let inner = pin!(Deadline::after(&rt, ms(5)).run(&rt, pending::<()>()));
@@ -146,7 +146,7 @@ fn an_inner_one_that_loses_a_race_in_the_same_poll() {
 }
 
 #[test]
-fn an_inner_one_that_is_dropped_in_the_very_poll() {
+fn an_inner_scope_that_is_dropped_in_the_same_poll() {
     ends_on_time(|rt, end| async move {
         let body = async {
             let mut inner = Box::pin(Deadline::after(&rt, ms(5)).run(&rt, pending::<()>()));
@@ -159,7 +159,7 @@ fn an_inner_one_that_is_dropped_in_the_very_poll() {
 }
 
 #[test]
-fn an_inner_one_whose_waker_leads_nowhere() {
+fn an_inner_scope_with_a_no_op_waker() {
     ends_on_time(|rt, end| async move {
         let rt: &'static Sim = Box::leak(Box::new(rt));
         let inner = shared(Deadline::after(rt, ms(5)).run(rt, pending::<()>()));
@@ -177,7 +177,7 @@ fn an_inner_one_whose_waker_leads_nowhere() {
 }
 
 #[test]
-fn a_deep_one_that_loses_a_race() {
+fn a_deeply_nested_scope_that_loses_a_race() {
     ends_on_time(|rt, end| async move {
         let body = async {
             let deep = Deadline::after(&rt, ms(5)).run(&rt, pending::<()>());
@@ -191,7 +191,7 @@ fn a_deep_one_that_loses_a_race() {
 }
 
 #[test]
-fn an_inner_one_that_is_done_right_after_in_the_same_task() {
+fn an_inner_scope_that_finishes_right_afterwards_in_the_same_task() {
     ends_on_time(|rt, end| async move {
         let rt: &'static Sim = Box::leak(Box::new(rt));
         let yields = async move { rt.yield_now().await };
@@ -208,7 +208,7 @@ fn an_inner_one_that_is_done_right_after_in_the_same_task() {
 }
 
 #[test]
-fn inner_ones_that_are_polled_only_when_they_are_woken() {
+fn inner_scopes_that_are_polled_only_when_woken() {
     ends_on_time(|rt, end| async move {
         let body = async {
             let mut inner = FuturesUnordered::new();
@@ -223,7 +223,7 @@ fn inner_ones_that_are_polled_only_when_they_are_woken() {
 }
 
 #[test]
-fn a_middle_one_that_moves_out_with_what_is_in_it() {
+fn a_middle_scope_that_moves_out_with_its_inner_scopes() {
     ends_on_time(|rt, end| async move {
         let rt: &'static Sim = Box::leak(Box::new(rt));
         let deep = Deadline::after(rt, ms(30)).run(rt, pending::<()>());
@@ -249,7 +249,7 @@ fn a_middle_one_that_moves_out_with_what_is_in_it() {
 }
 
 #[test]
-fn another_waker_at_each_poll_wakes_nobody_again_and_again() {
+fn a_new_waker_at_each_poll_causes_no_repeated_wakeups() {
     Sim::run(0, |rt| async move {
         let inner = Deadline::after(&rt, ms(5)).run(&rt, pending::<()>());
         let mut outer = pin!(Deadline::after(&rt, HOUR).run(&rt, inner));

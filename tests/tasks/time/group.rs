@@ -14,13 +14,13 @@ use crate::time::{HOUR, ms};
 on_every_runtime!(
     seeds = 20;
     the_results_come_in_the_order_of_spawning,
-    a_panic_is_one_task_s_own,
+    a_panic_affects_only_its_own_task,
     the_tasks_inherit_the_deadline,
-    the_time_counts_from_where_it_was_made,
-    a_tighter_deadline_around_holds,
+    the_time_counts_from_creation,
+    a_tighter_outer_deadline_applies,
     dropping_it_cancels_all,
     dropping_the_join_cancels_all,
-    a_limit_that_makes_no_sense_is_refused,
+    an_invalid_limit_is_rejected,
 );
 
 crate::common::in_virtual_time!(
@@ -68,7 +68,7 @@ async fn who_is_late_is_cancelled_and_has_ended<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_panic_is_one_task_s_own<R: Runtime>(rt: R) {
+async fn a_panic_affects_only_its_own_task<R: Runtime>(rt: R) {
     let mut group = group(&rt, LONG);
     group.spawn(async { panic!("on purpose") });
     group.spawn(async { 2 });
@@ -103,7 +103,7 @@ async fn the_tasks_inherit_the_deadline<R: Runtime>(rt: R) {
     }
 }
 
-async fn the_time_counts_from_where_it_was_made<R: Runtime>(rt: R) {
+async fn the_time_counts_from_creation<R: Runtime>(rt: R) {
     let mut group = group(&rt, ms(20));
     rt.sleep(ms(25)).await;
     group.spawn(pending::<()>());
@@ -112,7 +112,7 @@ async fn the_time_counts_from_where_it_was_made<R: Runtime>(rt: R) {
     assert!(rt.now() - start < LONG);
 }
 
-async fn a_tighter_deadline_around_holds<R: Runtime>(rt: R) {
+async fn a_tighter_outer_deadline_applies<R: Runtime>(rt: R) {
     let round = async {
         let mut group = group(&rt, HOUR);
         group.spawn(pending::<()>());
@@ -159,7 +159,7 @@ async fn dropping_the_join_cancels_all<R: Runtime>(rt: R) {
     eventually(&rt, "the task is gone", dropped).await;
 }
 
-async fn a_limit_that_makes_no_sense_is_refused<R: Runtime>(rt: R) {
+async fn an_invalid_limit_is_rejected<R: Runtime>(rt: R) {
     for refused in [Duration::ZERO, Duration::MAX] {
         let error = TimeoutGroup::<()>::new(&rt, refused).expect_err("it makes no sense");
         assert_eq!((error.field(), error.value()), ("limit", &*format!("{refused:?}")));

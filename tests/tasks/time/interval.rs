@@ -12,14 +12,14 @@ use crate::time::probe::Probe;
 use crate::time::{CENTURY, HOUR, ms};
 
 on_every_type!(
-    the_first_tick_is_at_once,
+    the_first_tick_is_immediate,
     ticks_are_due_a_period_apart_and_never_early,
     a_dropped_tick_is_taken_by_the_next_call,
-    a_tick_that_was_taken_wakes_nobody_again,
-    ticks_that_are_overdue_let_others_run,
+    a_consumed_tick_causes_no_further_wakeup,
+    overdue_ticks_still_yield,
     reset_to_later_and_earlier,
     reset_while_a_tick_is_awaited,
-    reset_to_the_past_makes_up_for_all_since,
+    a_reset_to_the_past_delivers_all_missed_ticks,
     reset_to_never_never_ticks,
     an_interval_moves_from_task_to_task,
     one_timer_serves_all_ticks,
@@ -28,7 +28,7 @@ on_every_type!(
     an_absurd_period_is_refused,
 );
 
-async fn the_first_tick_is_at_once<R: Runtime>(rt: R) {
+async fn the_first_tick_is_immediate<R: Runtime>(rt: R) {
     let before = rt.now();
     let mut ticks = interval(&rt, HOUR).expect("a period");
     let after = rt.now();
@@ -70,7 +70,7 @@ async fn a_dropped_tick_is_taken_by_the_next_call<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_tick_that_was_taken_wakes_nobody_again<R: Runtime>(rt: R) {
+async fn a_consumed_tick_causes_no_further_wakeup<R: Runtime>(rt: R) {
     let mut ticks = interval(&rt, ms(5)).expect("a period").missed(MissedTick::Delay);
     ticks.tick().await;
     rt.sleep(ms(8)).await;
@@ -81,7 +81,7 @@ async fn a_tick_that_was_taken_wakes_nobody_again<R: Runtime>(rt: R) {
     assert!(poll_with(pin!(ticks.tick()), &wakes).is_ready(), "it is due all the same");
 }
 
-async fn ticks_that_are_overdue_let_others_run<R: Runtime>(rt: R) {
+async fn overdue_ticks_still_yield<R: Runtime>(rt: R) {
     rt.sleep(ms(2)).await;
     let mut ticks = interval(&rt, Duration::from_nanos(1)).expect("a period");
     let catching_up = async {
@@ -126,7 +126,7 @@ async fn reset_while_a_tick_is_awaited<R: Runtime>(rt: R) {
     assert!(rt.now() >= later);
 }
 
-async fn reset_to_the_past_makes_up_for_all_since<R: Runtime>(rt: R) {
+async fn a_reset_to_the_past_delivers_all_missed_ticks<R: Runtime>(rt: R) {
     rt.sleep(ms(2)).await;
     let mut ticks = interval(&rt, HOUR).expect("a period");
     let past = rt.now() - HOUR / 2;

@@ -111,7 +111,7 @@ fn follows_its_model(missed: MissedTick) {
 }
 
 #[test]
-fn burst_has_as_many_ticks_as_periods_on_the_long_run() {
+fn burst_has_one_tick_per_period_in_the_long_run() {
     Sim::explore(Explore::new().seeds(0..20), |rt| async move {
         let mut ticks = interval(&rt, PERIOD).expect("a period");
         for n in 0..500 {

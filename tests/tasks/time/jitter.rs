@@ -58,7 +58,7 @@ fn equal_jitter_is_anything_from_half_of_the_delay() {
 }
 
 #[test]
-fn decorrelated_jitter_is_anything_from_the_first_to_three_times_the_last() {
+fn decorrelated_jitter_is_between_the_first_delay_and_three_times_the_last() {
     let first = ms(10);
     // The maximum is more than ten delays can reach, so that it cuts none.
     let backoff = Backoff::exponential(first).with_max(first * 3_u32.pow(10));
@@ -92,7 +92,7 @@ fn decorrelated_jitter_is_cut_off_at_the_limit() {
 }
 
 #[test]
-fn decorrelated_jitter_does_not_ask_for_the_factor() {
+fn decorrelated_jitter_ignores_the_factor() {
     let backoff = Backoff::exponential(ms(10)).with_jitter(Jitter::Decorrelated);
     assert_eq!(drawn(backoff.with_factor(7)), drawn(backoff));
 }

@@ -14,17 +14,17 @@ use crate::time::probe::{Counts, Probe};
 use crate::time::{HOUR, ms};
 
 on_every_type!(
-    a_ready_future_asks_nothing_of_the_runtime,
-    a_pending_future_costs_one_look_at_the_clock_and_one_timer,
-    without_a_limit_nothing_is_asked_of_the_runtime,
-    an_answer_in_time_is_the_answer,
-    a_timeout_is_told_with_its_limit,
+    a_ready_future_never_calls_the_runtime,
+    a_pending_future_costs_one_clock_read_and_one_timer,
+    without_a_limit_the_runtime_is_never_called,
+    a_timely_future_returns_its_value,
+    a_timeout_error_has_its_limit,
     the_time_counts_from_the_first_poll,
     without_a_limit_it_waits,
-    the_longest_limit_is_one,
-    no_time_is_enough_for_what_is_ready,
-    no_time_is_not_enough_for_what_is_pending,
-    what_is_ready_at_the_late_poll_wins,
+    the_maximum_duration_is_a_valid_limit,
+    a_zero_timeout_lets_a_ready_future_finish,
+    a_zero_timeout_ends_a_pending_future,
+    a_future_that_is_ready_at_a_late_poll_wins,
     the_future_inside_is_woken,
     dropping_it_drops_the_future_and_the_timer,
     the_future_lives_as_long_as_its_timeout,
@@ -32,10 +32,10 @@ on_every_type!(
     an_owned_timeout_keeps_its_limit_and_its_timer,
     a_timeout_moves_from_task_to_task,
     the_tighter_of_two_timeouts_holds,
-    many_timeouts_at_once,
+    many_concurrent_timeouts,
 );
 
-async fn a_ready_future_asks_nothing_of_the_runtime<R: Runtime>(rt: R) {
+async fn a_ready_future_never_calls_the_runtime<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
     assert_eq!(timeout(&rt, HOUR, ready(42)).await, Ok(42));
     assert_eq!(timeout(&rt, Duration::ZERO, ready(43)).await, Ok(43));
@@ -44,7 +44,7 @@ async fn a_ready_future_asks_nothing_of_the_runtime<R: Runtime>(rt: R) {
     assert_eq!(rt.counts(), Counts::default());
 }
 
-async fn a_pending_future_costs_one_look_at_the_clock_and_one_timer<R: Runtime>(rt: R) {
+async fn a_pending_future_costs_one_clock_read_and_one_timer<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
     let mut late = pin!(timeout(&rt, HOUR, pending::<()>()));
     for _ in 0..10 {
@@ -53,13 +53,13 @@ async fn a_pending_future_costs_one_look_at_the_clock_and_one_timer<R: Runtime>(
     assert_eq!(rt.counts(), Counts { now: 1, sleep: 1, ..Counts::default() });
 }
 
-async fn without_a_limit_nothing_is_asked_of_the_runtime<R: Runtime>(rt: R) {
+async fn without_a_limit_the_runtime_is_never_called<R: Runtime>(rt: R) {
     let probe = Probe::new(&rt);
     assert_eq!(timeout(&probe, None, rt.sleep(ms(2))).await, Ok(()));
     assert_eq!(probe.counts(), Counts::default());
 }
 
-async fn an_answer_in_time_is_the_answer<R: Runtime>(rt: R) {
+async fn a_timely_future_returns_its_value<R: Runtime>(rt: R) {
     let answer = async {
         for _ in 0..3 {
             rt.yield_now().await;
@@ -72,7 +72,7 @@ async fn an_answer_in_time_is_the_answer<R: Runtime>(rt: R) {
     assert_eq!(failed, Ok(Err("its own error")));
 }
 
-async fn a_timeout_is_told_with_its_limit<R: Runtime>(rt: R) {
+async fn a_timeout_error_has_its_limit<R: Runtime>(rt: R) {
     let (start, limit) = (rt.now(), ms(15));
     let elapsed = timeout(&rt, limit, pending::<()>()).await.expect_err("it never ends");
     assert!(rt.now() - start >= limit);
@@ -100,24 +100,24 @@ async fn without_a_limit_it_waits<R: Runtime>(rt: R) {
     timeout(&rt, limit, pending::<()>()).await.expect_err("a limit in an option is one");
 }
 
-async fn the_longest_limit_is_one<R: Runtime>(rt: R) {
+async fn the_maximum_duration_is_a_valid_limit<R: Runtime>(rt: R) {
     for limit in [Duration::MAX, Duration::from_nanos(u64::MAX), HOUR * 24 * 365 * 1_000] {
         assert_eq!(timeout(&rt, limit, rt.sleep(ms(2))).await, Ok(()));
     }
 }
 
-async fn no_time_is_enough_for_what_is_ready<R: Runtime>(rt: R) {
+async fn a_zero_timeout_lets_a_ready_future_finish<R: Runtime>(rt: R) {
     assert_eq!(timeout(&rt, Duration::ZERO, ready(1)).await, Ok(1));
 }
 
-async fn no_time_is_not_enough_for_what_is_pending<R: Runtime>(rt: R) {
+async fn a_zero_timeout_ends_a_pending_future<R: Runtime>(rt: R) {
     let start = rt.now();
     let elapsed = timeout(&rt, Duration::ZERO, pending::<()>()).await;
     assert_eq!(elapsed.expect_err("it never ends").limit(), Duration::ZERO);
     assert!(rt.now() - start < LONG);
 }
 
-async fn what_is_ready_at_the_late_poll_wins<R: Runtime>(rt: R) {
+async fn a_future_that_is_ready_at_a_late_poll_wins<R: Runtime>(rt: R) {
     let gate = Gate::default();
     let mut passing = pin!(timeout(&rt, ms(20), gate.passed()));
     assert!(poll_once(&mut passing).await.is_pending());
@@ -214,7 +214,7 @@ async fn the_tighter_of_two_timeouts_holds<R: Runtime>(rt: R) {
     assert_eq!(both, Ok(Ok(())));
 }
 
-async fn many_timeouts_at_once<R: Runtime>(rt: R) {
+async fn many_concurrent_timeouts<R: Runtime>(rt: R) {
     let start = rt.now();
     let timeouts = (0..300_u64).map(|n| {
         let (rt, limit) = (&rt, Duration::from_micros(n * 67 % 20_000));

@@ -41,7 +41,7 @@ fn polls_in_between_don_t_move_the_deadline() {
 }
 
 #[test]
-fn who_is_ready_at_the_deadline_is_in_time() {
+fn a_future_that_is_ready_at_the_deadline_is_in_time() {
     Sim::explore(Explore::new(), |rt| async move {
         let bounded = async |limit: Duration, needed: Duration| {
             let start = rt.now();
@@ -61,7 +61,7 @@ fn who_is_ready_at_the_deadline_is_in_time() {
 }
 
 #[test]
-fn of_two_equal_timeouts_the_inner_one_is_told() {
+fn of_two_equal_timeouts_the_inner_one_is_reported() {
     Sim::run(0, |rt| async move {
         let both = timeout(&rt, ms(5), timeout(&rt, ms(5), pending::<()>())).await;
         both.expect("the outer one looks inside first").expect_err("it never ends");
@@ -70,7 +70,7 @@ fn of_two_equal_timeouts_the_inner_one_is_told() {
 }
 
 #[test]
-fn whoever_opens_at_the_deadline_the_time_of_the_answer_is_the_same() {
+fn a_race_at_the_deadline_ends_at_the_same_time_either_way() {
     // Whether a task that acts exactly at the deadline is seen depends on which is polled first.
     let mut seen = [0, 0];
     for seed in 0..100 {
@@ -95,7 +95,7 @@ fn whoever_opens_at_the_deadline_the_time_of_the_answer_is_the_same() {
 }
 
 #[test]
-fn a_limit_beyond_all_time_never_elapses() {
+fn a_huge_limit_never_elapses() {
     for limit in [Some(Duration::MAX), Some(Duration::from_nanos(u64::MAX)), None] {
         let waited = Sim::try_run(0, |rt| async move {
             let rt = DynRuntime::new(&rt);

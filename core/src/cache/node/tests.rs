@@ -3,7 +3,7 @@ use std::thread;
 use super::*;
 
 #[test]
-fn what_replaces_others_is_not_settled_with_them() {
+fn a_replacing_invalidation_stays_unsettled() {
     let (invalidator, told) = Invalidations::channel(1).expect("a capacity");
     invalidator.key(*b"ada");
     let (_, _, end) = told.mailbox.unsettled();
@@ -13,7 +13,7 @@ fn what_replaces_others_is_not_settled_with_them() {
 }
 
 #[test]
-fn what_waits_is_seen_while_it_is_replaced() {
+fn a_pending_invalidation_is_visible_while_it_is_replaced() {
     let (invalidator, told) = Invalidations::channel(2).expect("a capacity");
     invalidator.all();
     thread::scope(|scope| {

@@ -106,7 +106,7 @@ fn it_honours_retry_after() {
 }
 
 #[test]
-fn a_service_that_never_responds_is_given_up() {
+fn a_call_to_a_silent_service_times_out() {
     simulated(
         |_| Reaction::NoAnswer,
         async |rt, service, directory| {

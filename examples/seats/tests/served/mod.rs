@@ -135,7 +135,7 @@ fn requests_in_flight_are_answered_after_a_signal() {
 /// The first signal starts the graceful shutdown, including its delay. The second one ends the
 /// process.
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn a_second_signal_exits_immediately() {
     let mut service = Served::start(&format!("{PROGRAM} --pause 60"), 256);
     let ready = "GET /ready HTTP/1.1\r\nhost: seats\r\nconnection: close\r\n\r\n";
     service.terminate();

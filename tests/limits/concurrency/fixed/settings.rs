@@ -18,7 +18,7 @@ fn refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {
 }
 
 #[test]
-fn mistakes_are_refused_by_name() {
+fn invalid_settings_are_rejected_by_name() {
     Sim::run(0, |rt| async move {
         refused(ConcurrencyLimiter::new(&rt, 0), "limit", "0");
         let limiter = ConcurrencyLimiter::new(&rt, u32::MAX).expect("the most there is");
@@ -60,7 +60,7 @@ fn the_largest_numbers_add_up() {
 }
 
 #[test]
-fn permits_that_are_forgotten_come_back_with_the_next_limit() {
+fn forgotten_permits_return_with_the_next_limit() {
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::new(&rt, 3).expect("a limit");
         limiter.acquire_many(2).await.expect("free").forget();
@@ -79,7 +79,7 @@ fn permits_that_are_forgotten_come_back_with_the_next_limit() {
 }
 
 #[test]
-fn to_come_and_go_allocates_nothing() {
+fn acquiring_and_releasing_allocates_nothing() {
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::new(&rt, 2).expect("a limit");
         let wakes = Wakes::new();
@@ -98,7 +98,7 @@ fn to_come_and_go_allocates_nothing() {
 }
 
 #[test]
-fn waiters_that_gave_up_take_no_memory() {
+fn cancelled_waiters_take_no_memory() {
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::new(&rt, 1).expect("a limit");
         let (_held, wakes) = (limiter.try_acquire().expect("free"), Wakes::new());

@@ -304,7 +304,7 @@ fn poll<'a>(
 }
 
 #[test]
-fn an_end_that_has_come_needs_no_place() {
+fn a_passed_deadline_never_joins_the_queue() {
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::new(&rt, 1).expect("a limit");
         let held = limiter.try_acquire().expect("it is free");

@@ -13,13 +13,13 @@ use crate::concurrency::below;
 
 on_every_runtime!(
     seeds = 30;
-    a_heavy_one_is_not_overtaken,
-    nobody_waits_longer_than_he_may,
+    a_heavy_waiter_is_not_overtaken,
+    no_wait_exceeds_the_maximum,
     a_deadline_ends_the_wait,
-    what_is_owned_goes_along
+    an_owned_permit_can_move_to_another_task
 );
 
-async fn a_heavy_one_is_not_overtaken<R: Runtime>(rt: R) {
+async fn a_heavy_waiter_is_not_overtaken<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::with_runtime(&rt, 4).expect("a limit");
     let (one, two) = (limiter.acquire_many(1).await, limiter.acquire_many(2).await);
     let order = Arc::new(AtomicUsize::new(0));
@@ -46,7 +46,7 @@ async fn a_heavy_one_is_not_overtaken<R: Runtime>(rt: R) {
     assert_eq!(limiter.stats().in_use, 0);
 }
 
-async fn nobody_waits_longer_than_he_may<R: Runtime>(rt: R) {
+async fn no_wait_exceeds_the_maximum<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
     let held = limiter.acquire().await.expect("free");
     let patient = limiter.clone();
@@ -91,7 +91,7 @@ async fn a_deadline_ends_the_wait<R: Runtime>(rt: R) {
     drop(held);
 }
 
-async fn what_is_owned_goes_along<R: Runtime>(rt: R) {
+async fn an_owned_permit_can_move_to_another_task<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
     let gate = Gate::default();
     let tasks: Vec<_> = (0..6)
@@ -119,7 +119,7 @@ async fn what_is_owned_goes_along<R: Runtime>(rt: R) {
 /// Workers with different weights and timeouts, some of which are dropped, while the limit changes. The
 /// weight in use never exceeds the highest limit, all of it is released, and every wait ends.
 #[test]
-fn nothing_is_lost_or_made_wherever_they_are_dropped() {
+fn no_permit_is_lost_or_created_wherever_callers_are_dropped() {
     const MOST: u32 = 5;
     survives(|rt| async move {
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).expect("a limit");

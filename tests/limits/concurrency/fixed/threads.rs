@@ -14,7 +14,7 @@ const ROUNDS: usize = 3_000;
 
 /// Threads that acquire, wait, cancel, release and set the limit. A waiter that is never served hangs.
 #[test]
-fn threads_never_hold_more_than_there_are_and_all_are_served() {
+fn threads_never_exceed_the_limit_and_all_are_served() {
     for most in [1, 5] {
         watched("threads", move || race(most));
     }

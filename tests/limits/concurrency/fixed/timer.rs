@@ -94,7 +94,7 @@ impl Drop for Counted {
 }
 
 #[test]
-fn a_thousand_wait_by_one_timer() {
+fn a_thousand_waiters_share_one_timer() {
     Sim::run(0, |sim| async move {
         let rt = Counting::new(&sim);
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
@@ -126,7 +126,7 @@ fn a_thousand_wait_by_one_timer() {
 
 /// The timer is not set once for each waiter.
 #[test]
-fn who_is_served_in_time_costs_no_timer() {
+fn a_waiter_that_is_served_in_time_needs_no_timer() {
     Sim::run(0, |sim| async move {
         let rt = Counting::new(&sim);
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
@@ -147,7 +147,7 @@ fn who_is_served_in_time_costs_no_timer() {
 }
 
 #[test]
-fn the_time_of_the_others_is_up_also_when_the_first_was_forgotten() {
+fn other_waiters_time_out_even_if_the_first_was_leaked() {
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
         let held = limiter.acquire_many(2).await.expect("free");
@@ -182,7 +182,7 @@ fn the_time_of_the_others_is_up_also_when_the_first_was_forgotten() {
 }
 
 #[test]
-fn nothing_is_left_when_the_limiter_goes() {
+fn dropping_the_limiter_leaves_nothing_behind() {
     // The simulation would report a leaked timer.
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
@@ -197,7 +197,7 @@ fn nothing_is_left_when_the_limiter_goes() {
 
 /// A waker is user code: it may call back into the limiter, and so may its destructor.
 #[test]
-fn wakers_are_woken_and_dropped_outside_of_the_lock() {
+fn wakers_are_woken_and_dropped_outside_the_lock() {
     struct Foreign(ConcurrencyLimiter<Sim>, Arc<AtomicUsize>);
 
     impl Foreign {
@@ -250,7 +250,7 @@ fn wakers_are_woken_and_dropped_outside_of_the_lock() {
 
 /// The timer wakes all waiters that have timed out, even if one of their wakers panics.
 #[test]
-fn a_waker_that_panics_keeps_nobody_waiting() {
+fn a_panicking_waker_strands_no_waiter() {
     struct Rude;
 
     impl Wake for Rude {

@@ -210,7 +210,7 @@ impl Fault for PanicsAtSleeps {
 }
 
 #[test]
-fn a_panic_inside_of_the_runtime_fails_its_check() {
+fn a_panic_inside_the_runtime_fails_its_check() {
     found_inside(PanicsAtSleeps, "sleep_is_never_early", "it panicked: there are no timers");
 }
 

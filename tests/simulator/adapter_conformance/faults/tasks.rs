@@ -38,7 +38,7 @@ impl Fault for CancelsAtOnce {
 }
 
 #[test]
-fn a_spawn_that_cancels_at_once() {
+fn a_spawn_that_cancels_immediately() {
     found(CancelsAtOnce, "spawn_detached_runs_to_the_end", "the detached future ends");
     found(CancelsAtOnce, "spawn_answers_the_value", "the task's runtime is gone");
     found(CancelsAtOnce, "cancel_not_by_detach", "was dropped before its end");

@@ -20,7 +20,7 @@ use crate::common::{LONG, on_every_runtime};
 on_every_runtime!(
     seeds = 300;
     a_run_is_dropped_at_each_await,
-    who_closes_for_it_is_dropped_at_each_await,
+    the_closing_task_is_dropped_at_each_await,
 );
 
 async fn a_run_is_dropped_at_each_await<R: Runtime>(rt: R) {
@@ -38,7 +38,7 @@ async fn a_run_is_dropped_at_each_await<R: Runtime>(rt: R) {
 }
 
 /// Under a runtime that ends.
-async fn who_closes_for_it_is_dropped_at_each_await<R: Runtime>(rt: R) {
+async fn the_closing_task_is_dropped_at_each_await<R: Runtime>(rt: R) {
     let seed = rt.entropy();
     for polls in 0.. {
         assert!(polls < 10_000, "it never ends");
