@@ -9,6 +9,7 @@ mod load;
 #[path = "../../measure.rs"]
 mod measure;
 mod peers;
+mod pickup;
 #[path = "../../plain_load.rs"]
 mod plain_load;
 mod postgres;
@@ -31,6 +32,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use lexopt::prelude::*;
 
+use crate::peers::loads;
 use crate::store::Kind;
 use crate::table::Row;
 
@@ -89,7 +91,8 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
     let mut all = Vec::new();
     let mut add = |name, kind: Kind, run| all.push((format!("{name}, {kind}"), run));
     add("idle", Kind::Redis, idle::commands(options).boxed_local());
-    add("pickup", Kind::Redis, idle::pickup(options).boxed_local());
+    add("pickup", Kind::Redis, pickup::redis(options).boxed_local());
+    add("pickup", Kind::Postgres, pickup::postgres(options).boxed_local());
     add("spawned", Kind::Memory, throughput::spawned(options).boxed_local());
     for kind in Kind::ALL {
         add("throughput", kind, throughput::plain(options, kind).boxed_local());
@@ -108,8 +111,13 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
     }
     add("old transaction", Kind::Postgres, postgres::old_transaction(options).boxed_local());
     add("push_in", Kind::Postgres, postgres::push_in(options).boxed_local());
-    add("peers", Kind::Postgres, postgres::peers(options).boxed_local());
-    add("eight instances", Kind::Postgres, postgres::eight_instances(options).boxed_local());
+    for (name, held) in [("peers at 32", 32), ("peers at 128", 128), ("peers at 512", 512)] {
+        add(name, Kind::Postgres, loads::backlog(options, held).boxed_local());
+    }
+    add("peers with 32 workers", Kind::Postgres, loads::equal_workers(options).boxed_local());
+    add("peers under a steady load", Kind::Postgres, loads::steady(options).boxed_local());
+    add("one worker", Kind::Postgres, loads::one_worker(options).boxed_local());
+    add("eight instances", Kind::Postgres, loads::eight_instances(options).boxed_local());
     if let Some(folder) = &options.baseline {
         for kind in [Kind::File, Kind::Redis] {
             add("baseline", kind, throughput::baseline(options, kind, folder).boxed_local());
@@ -129,8 +137,8 @@ fn main() -> Outcome<ExitCode> {
                 print!("{HELP}");
                 return Ok(ExitCode::SUCCESS);
             }
-            Long(idle::WORKER_OPTION) => {
-                runtime.block_on(idle::pickup_worker(&parser.value()?.string()?))?;
+            Long(pickup::WORKER_OPTION) => {
+                runtime.block_on(pickup::worker(&parser.value()?.string()?))?;
                 return Ok(ExitCode::SUCCESS);
             }
             Long("list") => options.list = true,

@@ -7,7 +7,6 @@ use futures::future::try_join_all;
 use sqlx::Connection;
 
 use crate::load::{self, Shape, fill};
-use crate::peers::Peer;
 use crate::plain_load::payload;
 use crate::postgres_server::PostgresServer;
 use crate::scale::{SMALL_BACKLOG, compare_backlog, cycles, filled, postgres_rate};
@@ -83,67 +82,4 @@ pub(crate) async fn push_in(options: &Options) -> Outcome<Vec<Row>> {
     let [pushes, inserts] = options.rounds(round).await?;
     let row = Row::new("transactions per second", pushes).against("a plain insert", inserts);
     Ok(vec![row.target(Target::AtLeast(0.5))])
-}
-
-pub(crate) async fn peers(options: &Options) -> Outcome<Vec<Row>> {
-    let server = PostgresServer::start(&[]).await?;
-    let peers = [
-        Peer::mtaio(&server, 1).await?,
-        Peer::graphile(&server).await?,
-        Peer::apalis(&server).await?,
-        Peer::plain(&server, 1).await?,
-    ];
-    let [ours, graphile, apalis, plain] =
-        options.rounds(async |side| push_then_run(&server, &peers[side]).await).await?;
-    let mut rows = Vec::new();
-    for (name, theirs, target) in
-        [("graphile_worker", graphile, 1.0), ("apalis-postgres", apalis, 1.0), (PLAIN, plain, 0.35)]
-    {
-        rows.extend(compare(&ours, name, &theirs, target));
-    }
-    Ok(rows)
-}
-
-pub(crate) async fn eight_instances(options: &Options) -> Outcome<Vec<Row>> {
-    // Every flush of the log first waits for 5 ms, as on network storage.
-    let server = PostgresServer::start(&["commit_delay=5000", "commit_siblings=0"]).await?;
-    let peers = [Peer::mtaio(&server, 8).await?, Peer::plain(&server, 8).await?];
-    let [ours, plain] =
-        options.rounds(async |side| push_then_run(&server, &peers[side]).await).await?;
-    Ok(compare(&ours, PLAIN, &plain, 0.2).into())
-}
-
-const PLAIN: &str = "plain `SKIP LOCKED`";
-
-/// Jobs per second.
-struct Rates {
-    run: f64,
-    push_and_run: f64,
-}
-
-async fn push_then_run(server: &PostgresServer, peer: &Peer) -> Outcome<Rates> {
-    const JOBS: u64 = 4_000;
-    let began = Instant::now();
-    peer.push(JOBS).await?;
-    let push = began.elapsed().as_secs_f64();
-    // The peers' query plans depend on statistics, which autovacuum would not have gathered yet.
-    server.execute("vacuum (analyze)").await?;
-    let began = Instant::now();
-    peer.run(JOBS).await?;
-    let run = began.elapsed().as_secs_f64();
-    match peer.unfinished().await? {
-        0 => Ok(Rates { run: JOBS as f64 / run, push_and_run: JOBS as f64 / (push + run) }),
-        left => Err(format!("{left} jobs are not stored as finished").into()),
-    }
-}
-
-fn compare(ours: &[Rates], name: &str, theirs: &[Rates], target: f64) -> [Row; 2] {
-    let row = |measured, rate: fn(&Rates) -> f64| {
-        Row::new(measured, ours.iter().map(rate).collect())
-            .against(name, theirs.iter().map(rate).collect())
-    };
-    [
-        row("jobs run per second", |rates| rates.run).target(Target::AtLeast(target)),
-        row("jobs pushed and run per second", |rates| rates.push_and_run),
-    ]
 }

@@ -17,7 +17,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgConnection, PgPool};
 
 use crate::Outcome;
-use crate::store::TempFolder;
+use crate::store::{TempFolder, cpu_seconds_with_children};
 
 /// The user and group to run as if we are root, which PostgreSQL refuses.
 const NOBODY: u32 = 65_534;
@@ -32,8 +32,8 @@ const SETTINGS: &[&str] = &[
 
 /// Dropping it stops the server and deletes its data.
 pub(crate) struct PostgresServer {
-    pub(crate) process: Child,
-    url: String,
+    process: Child,
+    pub(crate) url: String,
     _folder: TempFolder,
 }
 
@@ -77,9 +77,11 @@ impl PostgresServer {
 
     /// Returns a migrated store with its own pool.
     pub(crate) async fn jobs(&self) -> Outcome<PostgresJobs> {
-        let store = PostgresJobs::new(&Tokio::current()?, self.pool().await?);
-        store.migrate().await?;
-        Ok(store)
+        postgres_jobs(self.pool().await?).await
+    }
+
+    pub(crate) fn cpu_seconds(&self) -> Outcome<f64> {
+        cpu_seconds_with_children(self.process.id())
     }
 
     pub(crate) async fn execute(&self, statements: &'static str) -> Outcome {
@@ -94,6 +96,13 @@ impl Drop for PostgresServer {
         let _signalled = kill_process(Pid::from_child(&self.process), Signal::QUIT);
         let _ended = self.process.wait();
     }
+}
+
+/// Returns a migrated store with wakeups, as in the guide.
+pub(crate) async fn postgres_jobs(pool: PgPool) -> Outcome<PostgresJobs> {
+    let store = PostgresJobs::builder(pool).build(&Tokio::current()?)?;
+    store.migrate().await?;
+    Ok(store)
 }
 
 fn command(name: &str, data: &TempFolder) -> Command {

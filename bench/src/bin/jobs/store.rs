@@ -106,7 +106,7 @@ impl Store {
         match &self.backend {
             Backend::Memory | Backend::File { .. } => Ok(0.0),
             Backend::Redis(server) => cpu_seconds_with_children(server.process.id()),
-            Backend::Postgres(server) => cpu_seconds_with_children(server.process.id()),
+            Backend::Postgres(server) => server.cpu_seconds(),
         }
     }
 }
@@ -122,7 +122,7 @@ pub(crate) fn start_redis() -> Outcome<RedisServer> {
 }
 
 /// Returns the CPU time of a process and its children, both running and ended. See `man proc_pid_stat`.
-fn cpu_seconds_with_children(pid: u32) -> Outcome<f64> {
+pub(crate) fn cpu_seconds_with_children(pid: u32) -> Outcome<f64> {
     const TICKS_PER_SECOND: f64 = 100.0;
     let (pid, mut ticks) = (pid.to_string(), 0.0);
     for entry in fs::read_dir("/proc")? {

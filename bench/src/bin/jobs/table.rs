@@ -81,6 +81,12 @@ impl fmt::Display for Row {
     }
 }
 
+/// Returns the smallest sample that at least `percent` of the samples don't exceed.
+pub(crate) fn percentile(mut samples: Vec<f64>, percent: usize) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples[(samples.len() * percent).div_ceil(100) - 1]
+}
+
 struct Number(f64);
 
 impl fmt::Display for Number {

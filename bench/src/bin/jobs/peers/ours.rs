@@ -1,0 +1,46 @@
+//! mtaio-postgres, configured as in its guide.
+
+use std::sync::Arc;
+
+use mtaio_jobs::Job;
+use mtaio_postgres::PostgresJobs;
+use sqlx::{PgPool, PgTransaction};
+
+use super::{Peer, Work};
+use crate::Outcome;
+use crate::postgres_server::postgres_jobs;
+use crate::store::{Queue, queue};
+
+pub(super) struct Mtaio {
+    store: PostgresJobs,
+    queue: Queue,
+}
+
+impl Peer for Mtaio {
+    const NAME: &str = "mtaio";
+
+    async fn open(pool: PgPool) -> Outcome<Self> {
+        let store = postgres_jobs(pool).await?;
+        Ok(Self { queue: queue(store.clone())?, store })
+    }
+
+    async fn push(&self, payloads: Vec<String>) -> Outcome {
+        self.queue.push_all(payloads.iter().map(|payload| self.queue.push(payload))).await?;
+        Ok(())
+    }
+
+    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome {
+        self.store.push_in(&mut **tx, self.queue.push(&payload)).await?;
+        Ok(())
+    }
+
+    async fn run(&self, held: usize, work: &Arc<Work>) -> Outcome {
+        let run = self.queue.run(held, async |job: Job<String>| work.perform(&job).await);
+        run.until(work.done()).await.into_result()?;
+        Ok(())
+    }
+
+    async fn unfinished(&self) -> Outcome<u64> {
+        Ok(self.queue.counts().await?.jobs())
+    }
+}
