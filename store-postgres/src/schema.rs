@@ -10,7 +10,7 @@ use crate::error::PostgresError;
 /// The schema version that this release installs and needs. Any change to the SQL raises it.
 ///
 /// A schema also serves older clients, down to `oldest_client` in `sql/routines/common.sql`.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 
 /// The current routines, in an order in which they can be created. Each migration replaces all of them.
 const ROUTINES: &[&str] = &[
@@ -67,6 +67,12 @@ const STEPS: &[Step] = &[
         create: &[include_str!("../sql/tables/3/create.sql")],
         prepare: include_str!("../sql/tables/3/prepare.sql"),
         alter: include_str!("../sql/tables/3/alter.sql"),
+    },
+    Step {
+        version: 4,
+        create: &[include_str!("../sql/tables/4/create.sql")],
+        prepare: "",
+        alter: "",
     },
 ];
 

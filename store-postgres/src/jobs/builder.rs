@@ -18,17 +18,30 @@ pub struct PostgresJobsBuilder<P> {
     schema: Schema,
     timeout: Duration,
     poll_interval: Duration,
+    listens: bool,
 }
 
 impl<P: Pool> PostgresJobsBuilder<P> {
     pub(super) fn new(pool: P) -> Self {
         let poll_interval = Duration::from_millis(500);
-        Self { pool, schema: Schema::default(), timeout: DEFAULT_TIMEOUT, poll_interval }
+        Self {
+            pool,
+            schema: Schema::default(),
+            timeout: DEFAULT_TIMEOUT,
+            poll_interval,
+            listens: false,
+        }
     }
 
     /// Sets the schema. Default: `mtaio`.
     pub fn schema(mut self, schema: Schema) -> Self {
         self.schema = schema;
+        self
+    }
+
+    /// Wakes idle workers with `LISTEN`, on one more connection. Default: they only poll.
+    pub const fn listen(mut self) -> Self {
+        self.listens = true;
         self
     }
 
@@ -80,6 +93,7 @@ impl<P> fmt::Debug for PostgresJobsBuilder<P> {
             .field("schema", &self.schema.name())
             .field("timeout", &self.timeout)
             .field("poll_interval", &self.poll_interval)
+            .field("listen", &self.listens)
             .finish_non_exhaustive()
     }
 }

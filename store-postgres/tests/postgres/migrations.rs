@@ -19,9 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) fn later_release(schema: &Schema, version: u32, oldest_client: u32) -> String {
     let mut script = schema.migration_sql();
     for (text, today, later) in [
-        ("installed >= ", 3, version),
-        ("require_version(", 3, version),
-        ("stable as 'select ", 3, version),
+        ("installed >= ", 4, version),
+        ("require_version(", 4, version),
+        ("stable as 'select ", 4, version),
         ("oldest_client constant int := ", 1, oldest_client),
     ] {
         assert_eq!(script.matches(&format!("{text}{today}")).count(), 1, "{text}");
@@ -55,7 +55,7 @@ fn a_change_to_the_sql_raises_the_version() {
         script.lines().flat_map(|line| line.split("--").next()).flat_map(str::split_whitespace);
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let hash = code.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fnv);
-    assert_eq!(hash, 0x58dd_64fa_2775_93fa, "raise `VERSION` in schema.rs, and update this hash");
+    assert_eq!(hash, 0xae30_1993_1c1d_4406, "raise `VERSION` in schema.rs, and update this hash");
 }
 
 #[test]
@@ -84,7 +84,7 @@ async fn instances_migrate_concurrently_at_every_isolation_level() -> anyhow::Re
             client.batch_execute(&format!("set default_transaction_isolation = '{level}'")).await?;
         }
         try_join_all(clients.iter_mut().map(|client| schema.migrate(client))).await?;
-        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "3");
+        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "4");
     }
     Ok(())
 }
@@ -99,12 +99,12 @@ async fn the_script_runs_in_psql_and_a_schema_that_no_longer_serves_us_is_reject
     let mut connection = sqlx_pool(&server.url(), 1).acquire().await?;
     schema.migrate(&mut connection).await?;
 
-    server.sql(&later_release(&schema, 7, 4));
+    server.sql(&later_release(&schema, 7, 5));
     let error = schema.migrate(&mut connection).await.expect_err("the schema is newer");
-    assert!(matches!(error, PostgresError::Newer { found: 7, supported: 3, .. }), "{error:?}");
+    assert!(matches!(error, PostgresError::Newer { found: 7, supported: 4, .. }), "{error:?}");
     assert_eq!(
         error.to_string(),
-        "the PostgreSQL schema has version 7, expected 3: use a newer release"
+        "the PostgreSQL schema has version 7, expected 4: use a newer release"
     );
     Ok(())
 }
@@ -118,7 +118,7 @@ async fn a_later_release_replaces_the_routines_and_we_keep_working() -> anyhow::
     let store = store.build(&rt)?;
     store.migrate().await?;
     let mut client = pool.get().await?;
-    let later = later_release(&schema, 4, 3).replace("'the queue is full:", "'fixed:");
+    let later = later_release(&schema, 5, 4).replace("'the queue is full:", "'fixed:");
     // An open transaction that has pushed doesn't hold up a change to the routines.
     let queue = JobQueue::<u32>::builder("jobs").max_jobs(3).build(&rt, store.clone())?;
     let mut tx = client.transaction().await?;
@@ -150,7 +150,7 @@ async fn a_migrated_schema_equals_a_new_one_and_keeps_its_owner() -> anyhow::Res
     let store = PostgresJobs::builder(deadpool(&server.url_as("app"), 1)).timeout(PATIENCE);
     let queue = JobQueue::<u32>::builder("jobs").build(&rt, store.build(&rt)?)?;
     let error = queue.counts().await.expect_err("the schema is old").to_string();
-    assert!(error.contains("is missing or older than version 3: call `migrate`"), "{error}");
+    assert!(error.contains("is missing or older than version 4: call `migrate`"), "{error}");
 
     // A superuser's migration tool runs it, and gets its settings back.
     let script = Schema::default().migration_sql();

@@ -157,7 +157,7 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
     let store = store(&rt, &schema, pool.clone());
     let queue = builder().build(&rt, store.clone())?;
     let missing = format!(
-        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 3: call `migrate`, or run the script from `Schema::migration_sql`"
+        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 4: call `migrate`, or run the script from `Schema::migration_sql`"
     );
     assert_eq!(queue.counts().await.expect_err("there is no schema").to_string(), missing);
     server.sql(&format!("create schema {name}"));
@@ -167,10 +167,10 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
 
     store.migrate().await?;
     queue.push(&1).await?;
-    server.sql(&later_release(&schema, 4, 4));
+    server.sql(&later_release(&schema, 5, 5));
     let pushed = queue.push(&2).await;
     let is_newer =
-        |error: &StoreError| matches!(error, StoreError::Newer { found: 4, supported: 3 });
+        |error: &StoreError| matches!(error, StoreError::Newer { found: 5, supported: 4 });
     assert!(
         matches!(&pushed, Err(PushError::Store { source, .. }) if is_newer(source)),
         "{pushed:?}"
