@@ -18,6 +18,7 @@ mod database;
 pub mod driver;
 mod error;
 mod jobs;
+mod log;
 mod node;
 mod schema;
 

@@ -19,6 +19,7 @@ const ROUTINES: &[&str] = &[
     include_str!("../sql/routines/lease.sql"),
     include_str!("../sql/routines/cache.sql"),
     include_str!("../sql/routines/jobs/counters.sql"),
+    include_str!("../sql/routines/jobs/wakeups.sql"),
     include_str!("../sql/routines/jobs/groups.sql"),
     include_str!("../sql/routines/jobs/transitions.sql"),
     include_str!("../sql/routines/jobs/push.sql"),

@@ -1,14 +1,19 @@
 //! The adapter for diesel-async.
 
+use std::pin::pin;
+use std::sync::Arc;
+
 use diesel::deserialize::{self, QueryableByName};
 use diesel::pg::Pg;
 use diesel::result::{ConnectionError, Error};
 use diesel::row::{Field, NamedRow, Row};
 use diesel::sql_types::{BigInt, Binary, Nullable};
 use diesel_async::pooled_connection::{PoolError, deadpool};
-use diesel_async::{AsyncPgConnection, RunQueryDsl};
+use diesel_async::{AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt};
 
-use super::{Connection, DriverError, Param, Pool};
+use super::{Connection, DriverError, Listener, Notifications, Param, Pool};
 
 impl Connection for AsyncPgConnection {
     async fn query(
@@ -54,6 +59,25 @@ impl Pool for deadpool::Pool<AsyncPgConnection> {
 
     fn discard(connection: Self::Connection) {
         drop(deadpool::Object::take(connection));
+    }
+
+    fn listener(&self) -> Option<Arc<dyn Listener>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+impl Listener for deadpool::Pool<AsyncPgConnection> {
+    fn listen<'a>(&'a self, channel: &'a str) -> BoxFuture<'a, Result<Notifications, DriverError>> {
+        Box::pin(async move {
+            let mut connection = deadpool::Object::take(self.acquire().await?);
+            connection.batch_execute(&format!("listen {channel}")).await.map_err(convert)?;
+            let payloads = stream::try_unfold(connection, |mut connection| async {
+                let received = pin!(connection.notifications_stream()).next().await;
+                let notification = received.ok_or_else(DriverError::connection_closed)?;
+                Ok(Some((notification.map_err(convert)?.payload, connection)))
+            });
+            Ok(payloads.boxed())
+        })
     }
 }
 

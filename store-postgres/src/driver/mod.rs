@@ -1,11 +1,11 @@
 //! The interface to your PostgreSQL driver.
 //!
-//! | feature | [`Pool`] | [`Connection`] |
-//! | --- | --- | --- |
-//! | `sqlx-0_8`, `sqlx-0_9` | `PgPool` | `PgConnection`, `PoolConnection`, `Transaction` |
-//! | `tokio-postgres-0_7` | | `Client`, `Transaction` |
-//! | `deadpool-postgres-0_15` | `Pool` | `Client`, `Transaction`, and tokio-postgres' types |
-//! | `diesel-async-0_10` | `deadpool::Pool<AsyncPgConnection>` | `AsyncPgConnection`, `deadpool::Object` |
+//! | feature | [`Pool`] | [`Connection`] | [`Listener`] |
+//! | --- | --- | --- | --- |
+//! | `sqlx-0_8`, `sqlx-0_9` | `PgPool` | `PgConnection`, `PoolConnection`, `Transaction` | the pool |
+//! | `tokio-postgres-0_7` | | `Client`, `Transaction` | `(Config, tls)` |
+//! | `deadpool-postgres-0_15` | `Pool` | `Client`, `Transaction`, and tokio-postgres' types | `(Config, tls)` |
+//! | `diesel-async-0_10` | `deadpool::Pool<AsyncPgConnection>` | `AsyncPgConnection`, `deadpool::Object` | the pool |
 //!
 //! For another driver or an ORM, implement [`Connection`] on a wrapper type. For another pool, implement [`Pool`] too. The
 //! guide, `mtaio::guide::postgres`, has an example of each.
@@ -22,8 +22,10 @@ mod tokio_postgres;
 use std::error::Error;
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 
 /// A connection or an open transaction.
 pub trait Connection: Send {
@@ -51,6 +53,11 @@ pub trait Pool: Send + Sync + 'static {
     /// Closes a connection instead of returning it to the pool, because its server didn't reply or is not the primary.
     fn discard(connection: Self::Connection);
 
+    /// Returns what [`listen`](crate::PostgresJobsBuilder::listen) uses. The default is `None`: the pool can't listen.
+    fn listener(&self) -> Option<Arc<dyn Listener>> {
+        None
+    }
+
     /// Returns a connection to the pool. If that involves the server, it returns the rest as a future, which the store runs
     /// in the background. Dropping the future must close the connection and free its slot.
     #[doc(hidden)]
@@ -59,6 +66,18 @@ pub trait Pool: Send + Sync + 'static {
         None
     }
 }
+
+/// Opens connections that receive notifications, for [`listen_with`](crate::PostgresJobsBuilder::listen_with).
+pub trait Listener: Send + Sync + 'static {
+    /// Opens a connection that takes up no slot of a pool, and runs `LISTEN` on it. `channel` needs no quotes.
+    ///
+    /// The store applies timeouts, tests the connection and reconnects, so the implementation needn't.
+    fn listen<'a>(&'a self, channel: &'a str) -> BoxFuture<'a, Result<Notifications, DriverError>>;
+}
+
+/// The payloads of a channel's notifications. A lost connection is an error, and the end of the stream is an orderly
+/// shutdown. Dropping it closes the connection.
+pub type Notifications = BoxStream<'static, Result<String, DriverError>>;
 
 /// A parameter of a statement. `None` is SQL's null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +104,11 @@ impl DriverError {
     /// Creates any other error, such as a lost connection.
     pub fn other(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self { sqlstate: None, cause: cause.into() }
+    }
+
+    #[allow(dead_code, reason = "only the adapters use it, and each is optional")]
+    fn connection_closed() -> Self {
+        Self::other("the connection was closed")
     }
 
     /// Returns the [SQLSTATE code](https://www.postgresql.org/docs/current/errcodes-appendix.html), if the server reported

@@ -3,11 +3,15 @@
 /// Implements the traits for one version of sqlx. `$statement` turns a `&str` into the argument of its `query` function.
 macro_rules! adapter {
     ($sqlx:ident, $statement:path) => {
+        use std::sync::Arc;
+
         use futures_util::future::BoxFuture;
+        use futures_util::stream::{self, StreamExt};
         use $sqlx::pool::PoolConnection;
+        use $sqlx::postgres::PgListener;
         use $sqlx::{PgConnection, PgPool, Postgres, Row, Transaction};
 
-        use crate::driver::{Connection, DriverError, Param, Pool};
+        use crate::driver::{Connection, DriverError, Listener, Notifications, Param, Pool};
 
         impl Connection for PgConnection {
             async fn query(
@@ -59,10 +63,37 @@ macro_rules! adapter {
                 drop(connection.detach());
             }
 
+            fn listener(&self) -> Option<Arc<dyn Listener>> {
+                Some(Arc::new(self.clone()))
+            }
+
             /// Dropping the connection would spawn the same future, which pings the server without a timeout. sqlx hides
             /// the method from its documentation, but has no other way to limit that ping.
             fn begin_release(mut connection: Self::Connection) -> Option<BoxFuture<'static, ()>> {
                 Some(Box::pin(connection.return_to_pool()))
+            }
+        }
+
+        impl Listener for PgPool {
+            fn listen<'a>(
+                &'a self,
+                channel: &'a str,
+            ) -> BoxFuture<'a, Result<Notifications, DriverError>> {
+                Box::pin(async move {
+                    // A `PgListener` occupies a slot of its pool, so it gets a pool of its own, with the same hooks.
+                    let options = self.options().clone().min_connections(0).max_connections(1);
+                    let options = options.max_lifetime(None).idle_timeout(None);
+                    let pool = options.connect_lazy_with((*self.connect_options()).clone());
+                    let mut listener = PgListener::connect_with(&pool).await.map_err(convert)?;
+                    listener.eager_reconnect(false);
+                    listener.listen(channel).await.map_err(convert)?;
+                    let payloads = stream::try_unfold(listener, |mut listener| async {
+                        let received = listener.try_recv().await.map_err(convert)?;
+                        let notification = received.ok_or_else(DriverError::connection_closed)?;
+                        Ok(Some((notification.payload().to_owned(), listener)))
+                    });
+                    Ok(payloads.take_until(self.close_event()).boxed())
+                })
             }
         }
 

@@ -8,7 +8,8 @@ use mtaio_runtime::Runtime;
 use super::PostgresJobs;
 use super::client::Client;
 use crate::database::{DEFAULT_TIMEOUT, Database};
-use crate::driver::Pool;
+use crate::driver::{Listener, Pool};
+use crate::log;
 use crate::schema::Schema;
 
 /// Builds a [`PostgresJobs`].
@@ -19,6 +20,8 @@ pub struct PostgresJobsBuilder<P> {
     timeout: Duration,
     poll_interval: Duration,
     listens: bool,
+    /// It replaces the pool's own.
+    listener: Option<Arc<dyn Listener>>,
 }
 
 impl<P: Pool> PostgresJobsBuilder<P> {
@@ -30,6 +33,7 @@ impl<P: Pool> PostgresJobsBuilder<P> {
             timeout: DEFAULT_TIMEOUT,
             poll_interval,
             listens: false,
+            listener: None,
         }
     }
 
@@ -39,16 +43,45 @@ impl<P: Pool> PostgresJobsBuilder<P> {
         self
     }
 
-    /// Wakes idle workers with `LISTEN`, on one more connection. Default: they only poll.
+    /// Wakes idle workers with `LISTEN`, so that a job from another instance starts within milliseconds. Default: they only
+    /// poll.
+    ///
+    /// While workers wait, the store holds one more connection for all its queues, outside the pool. It reconnects by itself,
+    /// and polling goes on as a safety net. Instances that only push need no setting.
+    ///
+    /// The pools of sqlx and diesel-async can listen. With any other, the store logs a warning and only polls: use
+    /// [`listen_with`](Self::listen_with).
     pub const fn listen(mut self) -> Self {
         self.listens = true;
         self
     }
 
+    /// Like [`listen`](Self::listen), but gets the connection from `listener`. Use it with deadpool-postgres, or to bypass
+    /// PgBouncer. It must connect to the same database as the pool.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[cfg(feature = "deadpool-postgres-0_15")] {
+    /// use deadpool_postgres::tokio_postgres::{Config, NoTls};
+    /// use deadpool_postgres::{Manager, Pool};
+    /// use mtaio_postgres::PostgresJobs;
+    ///
+    /// fn open(rt: &impl mtaio::Runtime, config: Config) -> anyhow::Result<PostgresJobs> {
+    ///     let pool = Pool::builder(Manager::new(config.clone(), NoTls)).max_size(4).build()?;
+    ///     Ok(PostgresJobs::builder(pool).listen_with((config, NoTls)).build(rt)?)
+    /// }
+    /// # }
+    /// ```
+    pub fn listen_with(mut self, listener: impl Listener) -> Self {
+        self.listener = Some(Arc::new(listener));
+        self.listen()
+    }
+
     /// Sets the longest time between two polls: 10 ms to 10 s. Default: 500 ms.
     ///
-    /// This is how long an idle instance may take to notice a job that was pushed elsewhere. One statement polls for all
-    /// queues of the store. The interval starts at 20 ms after any activity, and grows to this.
+    /// This is how long an idle instance may take to notice a job that was pushed elsewhere, if no wakeup arrives. One
+    /// statement polls for all queues of the store. The interval starts at 20 ms after any activity, and grows to this.
     pub const fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval;
         self
@@ -80,9 +113,13 @@ impl<P: Pool> PostgresJobsBuilder<P> {
     }
 
     pub(super) fn build_unchecked(self, rt: &impl Runtime) -> PostgresJobs {
+        let listener = self.listener.or_else(|| self.listens.then(|| self.pool.listener())?);
+        if self.listens && listener.is_none() {
+            log::pool_cannot_listen(self.schema.name());
+        }
         let mut database = Database::new(rt, self.pool);
         (database.schema, database.timeout) = (self.schema, self.timeout);
-        PostgresJobs { client: Arc::new(Client::new(database, self.poll_interval)) }
+        PostgresJobs { client: Arc::new(Client::new(database, self.poll_interval, listener)) }
     }
 }
 

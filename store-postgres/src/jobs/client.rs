@@ -12,7 +12,7 @@ use super::request::Request;
 use super::upkeep::Upkeep;
 use super::watch::Watch;
 use crate::database::Database;
-use crate::driver::Param;
+use crate::driver::{Listener, Param};
 use crate::schema::VERSION;
 
 /// The first parameter of every statement, with which the server checks that it has our schema.
@@ -26,8 +26,12 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(database: Database, poll_interval: Duration) -> Self {
-        let watch = Arc::new(Watch::new(database.clone(), poll_interval));
+    pub(super) fn new(
+        database: Database,
+        poll_interval: Duration,
+        listener: Option<Arc<dyn Listener>>,
+    ) -> Self {
+        let watch = Arc::new(Watch::new(database.clone(), poll_interval, listener));
         Self { database, pushes: Pushes::default(), watch, upkeep: Upkeep::default() }
     }
 
@@ -39,9 +43,10 @@ impl Client {
     ) -> Result<Reply<T>, StoreError> {
         let request = request.encode(queue);
         let params = [CLIENT_VERSION, Param::Bytes(Some(&request))];
+        let sent = self.watch.ticket();
         let reply = self.database.query("call mtaio.call($1, $2, null)", &params).await?;
         let reply: Reply<T> = reply::decode(reply.as_deref())?;
-        self.watch.record_version(queue.name(), reply.summary.version);
+        self.watch.record_version(queue.name(), reply.summary.version, sent);
         if reply.summary.has_backlog {
             Upkeep::work_off_backlog(self, queue);
         }

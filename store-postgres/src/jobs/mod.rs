@@ -9,6 +9,7 @@ mod request;
 mod store;
 mod transaction;
 mod upkeep;
+mod wakeups;
 mod watch;
 
 use std::fmt;
@@ -26,7 +27,7 @@ use crate::error::PostgresError;
 /// Stores the jobs of [`mtaio_jobs`] in PostgreSQL, for any number of queues and instances.
 ///
 /// It supports every [feature](mtaio_jobs::store::Feature), and can also [push](Self::push_in) and
-/// [finish](Self::finish_in) jobs inside your own transactions. Clones share their pool and their polling.
+/// [finish](Self::finish_in) jobs inside your own transactions. Clones share their pool, their polling and their listener.
 ///
 /// **Give it a pool of its own**, with a few connections. If it shares one with your handlers, they can hold all
 /// connections while it has to renew their leases.
@@ -40,7 +41,8 @@ use crate::error::PostgresError;
 /// use sqlx::postgres::{PgPool, PgPoolOptions};
 ///
 /// async fn sign_up(rt: &impl mtaio::Runtime, url: &str, pool: &PgPool) -> anyhow::Result<()> {
-///     let store = PostgresJobs::new(rt, PgPoolOptions::new().max_connections(4).connect(url).await?);
+///     let own_pool = PgPoolOptions::new().max_connections(4).connect(url).await?;
+///     let store = PostgresJobs::builder(own_pool).listen().build(rt)?;
 ///     store.migrate().await?;
 ///     let mails = JobQueue::<String>::builder("mails").build(rt, store.clone())?;
 ///
@@ -58,12 +60,12 @@ pub struct PostgresJobs {
 }
 
 impl PostgresJobs {
-    /// Creates a store with the default settings. It doesn't connect yet.
+    /// Creates a store with the default settings, whose idle workers only poll. It doesn't connect yet.
     pub fn new(rt: &impl Runtime, pool: impl Pool) -> Self {
         Self::builder(pool).build_unchecked(rt)
     }
 
-    /// Returns a builder, for another schema, timeout or poll interval.
+    /// Returns a builder, for [wakeups](PostgresJobsBuilder::listen) or another schema, timeout or poll interval.
     pub fn builder<P: Pool>(pool: P) -> PostgresJobsBuilder<P> {
         PostgresJobsBuilder::new(pool)
     }

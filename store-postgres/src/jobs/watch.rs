@@ -1,37 +1,56 @@
 //! Wakes idle workers. One task polls for all queues, and backs off while nothing happens.
 //!
-//! There is no `NOTIFY`: it serializes the commits of all transactions that use it, and `LISTEN` fails behind PgBouncer.
+//! With a listener, each poll also asks the server for one notification. That wakes the workers of the queue that it names.
+//! Other transactions may have been committing meanwhile without notifying, so quick polls follow it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use event_listener::Event;
+use futures_channel::oneshot;
 use futures_util::future::select;
 use mtaio_runtime::{Instant, Runtime};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::json;
 
 use super::client::CLIENT_VERSION;
-use super::{reply, request};
+use super::{reply, request, wakeups};
 use crate::database::Database;
-use crate::driver::Param;
+use crate::driver::{Listener, Param};
 
 /// The interval right after something has happened.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The interval after a notification about a queue whose workers are idle again. It limits the rate of notifications.
+const OWN_WAKEUP_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The interval right after any other notification, so that a busy queue doesn't keep unrelated instances spinning.
+const OTHER_WAKEUP_INTERVAL: Duration = Duration::from_millis(100);
+
 pub(super) struct Watch {
-    database: Database,
-    max_interval: Duration,
+    pub(super) database: Database,
+    pub(super) max_interval: Duration,
+    listener: Option<Arc<dyn Listener>>,
     state: Mutex<State>,
     /// Notifies the task that its next poll may be due earlier.
     activity: Event,
 }
 
 struct State {
+    /// By their names in the hex format, as in polls and notifications.
     queues: HashMap<String, Watched>,
     is_polling: bool,
     last_activity: Instant,
+    last_notification: Option<Instant>,
+    /// How often any queue has been invalidated.
+    invalidations: u64,
+    /// Dropping it ends the listener's task.
+    listener_task: Option<oneshot::Sender<()>>,
+    /// Whether notifications are known to arrive.
+    is_listening: bool,
+    /// Whether a worker has begun to wait since the listener's task last asked.
+    was_awaited: bool,
 }
 
 #[derive(Default)]
@@ -39,33 +58,57 @@ struct Watched {
     /// The version in the latest reply, which may be lower than an earlier one after a failover. `None` if the queue needs a
     /// call whatever its version.
     version: Option<u64>,
+    /// Replies to statements that were sent before this may have missed a commit.
+    invalidated: Ticket,
+    /// Whether a notification has named it since its last poll.
+    was_notified: bool,
     waiters: usize,
     changed: Arc<Event>,
 }
 
+/// Orders the start of a statement among the invalidations.
+#[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
+pub(super) struct Ticket(u64);
+
 impl Watch {
-    pub(super) fn new(database: Database, max_interval: Duration) -> Self {
-        let last_activity = database.rt.now();
-        let state = State { queues: HashMap::new(), is_polling: false, last_activity };
-        Self { database, max_interval, state: Mutex::new(state), activity: Event::new() }
+    pub(super) fn new(
+        database: Database,
+        max_interval: Duration,
+        listener: Option<Arc<dyn Listener>>,
+    ) -> Self {
+        let state = Mutex::new(State {
+            queues: HashMap::new(),
+            is_polling: false,
+            last_activity: database.rt.now(),
+            last_notification: None,
+            invalidations: 0,
+            listener_task: None,
+            is_listening: false,
+            was_awaited: false,
+        });
+        Self { database, max_interval, listener, state, activity: Event::new() }
     }
 
     /// Waits until the queue's version is no longer `since`.
     pub(super) async fn wait(self: &Arc<Self>, queue: &str, since: u64) {
-        let waiter = Waiter::register(self, queue, since);
+        let queue = request::hex(queue);
+        let waiter = Waiter::register(self, &queue, since);
         loop {
             let changed = waiter.changed.listen();
-            if self.state.lock().queues.get(queue).and_then(|queue| queue.version) != Some(since) {
+            if self.state.lock().queues.get(&queue).and_then(|queue| queue.version) != Some(since) {
                 return;
             }
             changed.await;
         }
     }
 
-    pub(super) fn record_version(&self, queue: &str, version: u64) {
-        if self.set_version(queue, Some(version)).is_some_and(|previous| previous != version) {
-            self.record_activity();
-        }
+    /// Returns the ticket of a statement that is about to be sent.
+    pub(super) fn ticket(&self) -> Ticket {
+        Ticket(self.state.lock().invalidations)
+    }
+
+    pub(super) fn record_version(&self, queue: &str, version: u64, sent: Ticket) {
+        self.set_version(request::hex(queue), version, sent);
     }
 
     /// Restarts the backoff.
@@ -74,17 +117,69 @@ impl Watch {
         self.activity.notify(1);
     }
 
-    /// Wakes the waiters if the version has changed, and returns the previous one.
-    fn set_version(&self, queue: &str, version: Option<u64>) -> Option<u64> {
+    /// `queue` is in the hex format. `version` is `None` for a push in a user's transaction.
+    pub(super) fn record_notification(&self, queue: &str, version: Option<u64>) {
+        let now = self.database.rt.now();
         let mut state = self.state.lock();
-        let watched = state.queues.entry(queue.to_owned()).or_default();
-        let previous = std::mem::replace(&mut watched.version, version);
+        state.last_notification = Some(now);
+        let is_news = state.queues.get_mut(queue).is_some_and(|watched| {
+            watched.was_notified = true;
+            version.is_none() || watched.version < version
+        });
+        drop(state);
+        if is_news {
+            self.invalidate(queue);
+        }
+        self.activity.notify(1);
+    }
+
+    /// Either change is followed by quick polls, since notifications may have been missed.
+    pub(super) fn set_listening(&self, is_listening: bool) {
+        if std::mem::replace(&mut self.state.lock().is_listening, is_listening) != is_listening {
+            self.record_activity();
+        }
+    }
+
+    /// Returns whether any worker has waited since the last call.
+    pub(super) fn take_was_awaited(&self) -> bool {
+        self.state.lock().take_was_awaited()
+    }
+
+    /// Returns whether the listener is still needed. If not, its task must end, and the next waiter starts another.
+    pub(super) fn keeps_listener(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_needed = state.take_was_awaited();
+        let guard = state.listener_task.take_if(|_| !is_needed);
+        drop(state);
+        guard.is_none()
+    }
+
+    /// Wakes the waiters if the version has changed.
+    fn set_version(&self, queue: String, version: u64, sent: Ticket) {
+        let mut state = self.state.lock();
+        let watched = state.queues.entry(queue).or_default();
+        if sent < watched.invalidated || watched.version == Some(version) {
+            return;
+        }
+        let previous = watched.version.replace(version);
         let changed = Arc::clone(&watched.changed);
         drop(state);
-        if previous != version {
-            changed.notify(usize::MAX);
+        changed.notify(usize::MAX);
+        if previous.is_some() {
+            self.record_activity();
         }
-        previous
+    }
+
+    /// Wakes the waiters, and lets none wait again until a statement that is sent from now on has been answered.
+    fn invalidate(&self, queue: &str) {
+        let mut state = self.state.lock();
+        state.invalidations += 1;
+        let ticket = Ticket(state.invalidations);
+        let Some(watched) = state.queues.get_mut(queue) else { return };
+        (watched.version, watched.invalidated) = (None, ticket);
+        let changed = Arc::clone(&watched.changed);
+        drop(state);
+        changed.notify(usize::MAX);
     }
 
     /// Polls for as long as anyone waits.
@@ -93,46 +188,77 @@ impl Watch {
         let mut last_poll = rt.now();
         loop {
             let activity = self.activity.listen();
-            let quiet_for = last_poll.saturating_duration_since(self.state.lock().last_activity);
-            let interval = (quiet_for / 2).max(MIN_INTERVAL).min(self.max_interval);
+            let interval = self.state.lock().interval_after(last_poll).min(self.max_interval);
             let due = last_poll.saturating_add(interval);
             if rt.now() < due {
                 select(rt.sleep_until(due), activity).await;
                 continue;
             }
-            let Some(queues) = self.awaited_queues() else { return };
-            self.poll(&queues).await;
+            let Some(queues) = self.state.lock().begin_poll() else { return };
+            if !queues.is_empty() {
+                self.poll(queues).await;
+            }
             last_poll = rt.now();
         }
     }
 
-    /// Returns the queues that have waiters. If there are none, the task must end.
-    fn awaited_queues(&self) -> Option<Vec<String>> {
-        let mut state = self.state.lock();
-        let awaited = state.queues.iter().filter(|(_, queue)| queue.waiters > 0);
-        let names: Vec<String> = awaited.map(|(name, _)| name.clone()).collect();
-        state.is_polling = !names.is_empty();
-        state.is_polling.then_some(names)
-    }
-
-    async fn poll(&self, queues: &[String]) {
-        let names = Value::from_iter(queues.iter().map(request::hex)).to_string();
-        let params = [CLIENT_VERSION, Param::Bytes(Some(names.as_bytes()))];
+    async fn poll(&self, queues: Vec<String>) {
+        let (sent, listens) = (self.ticket(), self.state.lock().is_listening);
+        let request = json!({ "queues": queues, "listens": listens }).to_string();
+        let params = [CLIENT_VERSION, Param::Bytes(Some(request.as_bytes()))];
         let reply = self.database.query("select mtaio.poll($1, $2)", &params).await;
         // After an error, all workers wake up. Their own calls then report it, and back off.
         let versions = reply.ok().and_then(|reply| reply::decode(reply.as_deref()).ok());
         let versions: Vec<Option<u64>> = versions.unwrap_or_default();
-        for (i, queue) in queues.iter().enumerate() {
+        for (i, queue) in queues.into_iter().enumerate() {
             match versions.get(i) {
-                Some(Some(version)) => self.record_version(queue, *version),
+                Some(Some(version)) => self.set_version(queue, *version, sent),
                 // The inbox has pushes.
                 Some(None) => {
-                    self.set_version(queue, None);
+                    self.invalidate(&queue);
                     self.record_activity();
                 }
-                None => _ = self.set_version(queue, None),
+                None => self.invalidate(&queue),
             }
         }
+    }
+}
+
+impl State {
+    fn interval_after(&self, last_poll: Instant) -> Duration {
+        if self.queues.values().any(|queue| queue.was_notified && queue.is_idle()) {
+            return OWN_WAKEUP_INTERVAL;
+        }
+        let back_off = |since, min| (last_poll.saturating_duration_since(since) / 2).max(min);
+        let after_notification =
+            self.last_notification.map_or(Duration::MAX, |at| back_off(at, OTHER_WAKEUP_INTERVAL));
+        back_off(self.last_activity, MIN_INTERVAL).min(after_notification)
+    }
+
+    /// Returns the queues to poll. If there are no waiters, it returns `None`, and the task must end.
+    fn begin_poll(&mut self) -> Option<Vec<String>> {
+        self.is_polling = self.has_waiters();
+        let idle = self.queues.iter_mut().filter(|(_, queue)| queue.is_idle());
+        let names = idle.map(|(name, queue)| {
+            queue.was_notified = false;
+            name.clone()
+        });
+        self.is_polling.then(|| names.collect())
+    }
+
+    fn take_was_awaited(&mut self) -> bool {
+        std::mem::take(&mut self.was_awaited) || self.has_waiters()
+    }
+
+    fn has_waiters(&self) -> bool {
+        self.queues.values().any(|queue| queue.waiters > 0)
+    }
+}
+
+impl Watched {
+    /// Returns whether it has waiters that aren't about to make a call anyway.
+    const fn is_idle(&self) -> bool {
+        self.waiters > 0 && self.version.is_some()
     }
 }
 
@@ -145,15 +271,31 @@ struct Waiter<'a> {
 
 impl<'a> Waiter<'a> {
     fn register(watch: &'a Arc<Watch>, queue: &'a str, since: u64) -> Self {
+        let now = watch.database.rt.now();
         let mut state = watch.state.lock();
         let unseen = || Watched { version: Some(since), ..Watched::default() };
         let watched = state.queues.entry(queue.to_owned()).or_insert_with(unseen);
         watched.waiters += 1;
-        let changed = Arc::clone(&watched.changed);
+        let (changed, was_notified) = (Arc::clone(&watched.changed), watched.was_notified);
+        if was_notified {
+            state.last_activity = now;
+        }
+        state.was_awaited = true;
         let was_polling = std::mem::replace(&mut state.is_polling, true);
+        let listener = watch.listener.as_ref().filter(|_| state.listener_task.is_none());
+        let listener = listener.map(|listener| {
+            let (guard, dropped) = oneshot::channel();
+            state.listener_task = Some(guard);
+            (Arc::clone(listener), dropped)
+        });
         drop(state);
+        if let Some((listener, dropped)) = listener {
+            wakeups::spawn(watch, listener, dropped);
+        }
         if !was_polling {
             watch.database.rt.spawn_detached("postgres jobs poll".into(), Arc::clone(watch).run());
+        } else if was_notified {
+            watch.activity.notify(1);
         }
         Self { watch, queue, changed }
     }

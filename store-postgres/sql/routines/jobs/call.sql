@@ -115,6 +115,9 @@ begin
   q := mtaio._tighten_bounds(q);
   summarized := mtaio._summarize(q);
   perform mtaio._store_queue(summarized.q, stored);
+  if q.clock <> stored.clock then
+    perform mtaio._wake_after_call(q, stored);
+  end if;
   return convert_to(json_build_object('value', done.reply, 'summary', summarized.summary)::text, 'UTF8');
 end $$;
 
@@ -173,18 +176,23 @@ begin
   end if;
 end $$;
 
--- Returns the version of each queue, or null if it may have pushes to admit. It takes no lock and writes nothing.
+-- Returns the version of each queue, or null if it may have pushes to admit. It takes no lock and writes no row.
+-- Before version 4, the request was just the array of names.
 create or replace function mtaio.poll(client_version bigint, queues bytea) returns bytea language plpgsql
 security definer set search_path = pg_catalog, pg_temp
 set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
 set jit = off set plan_cache_mode = force_generic_plan as $$
 declare
+  request constant jsonb := convert_from(queues, 'UTF8');
   queue_name bytea;
   q mtaio.queue_state;
   versions bigint[] := '{}';
 begin
   perform mtaio.require_version(client_version);
-  for queue_name in select value::bytea from jsonb_array_elements_text(convert_from(queues, 'UTF8')::jsonb) loop
+  if request->'listens' = 'true' then
+    perform mtaio._request_wakeup();
+  end if;
+  for queue_name in select value::bytea from jsonb_array_elements_text(coalesce(request->'queues', request)) loop
     q := mtaio._queue_state((select id from mtaio.queue where name = queue_name));
     versions := versions || case
       when q.inbox_epoch = mtaio._epoch()

@@ -1,4 +1,5 @@
 -- What runs inside users' transactions. Nothing here waits for another transaction, or reads a row that one writes.
+-- Only a commit that notifies may wait, for other commits that do: see wakeups.sql.
 
 create or replace function mtaio._transaction_began() returns bigint language sql stable as $$
   select (date_part('epoch', transaction_timestamp()) * 1e6)::bigint
@@ -11,6 +12,10 @@ begin
   n.arrived_at := mtaio.now_micros();
   n.inbox_number := nextval('mtaio.job_inbox_number');
   insert into mtaio.job_inbox values (queue_name, n.inbox_number, pg_current_xact_id(), n);
+  -- A transaction that has notified can't be prepared.
+  if current_setting('max_prepared_transactions') = '0' then
+    perform mtaio._wake(queue_name, null);
+  end if;
 end $$;
 
 -- The trigger on `job_body`, which fires at commit. It ignores the rows of earlier transactions, which a restore inserts.

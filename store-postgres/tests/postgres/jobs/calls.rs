@@ -19,7 +19,7 @@ use crate::migrations::later_release;
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A pool or a connection that logs its statements. It is also a driver that the crate doesn't know.
-struct Logged<T>(T, Log);
+pub(super) struct Logged<T>(T, Log);
 
 type Log = Arc<Mutex<Vec<String>>>;
 
@@ -47,7 +47,7 @@ impl Connection for Logged<deadpool_postgres::Client> {
     }
 }
 
-fn logged(setup: &Setup<'_>) -> (Logged<deadpool_postgres::Pool>, Log) {
+pub(super) fn logged(setup: &Setup<'_>) -> (Logged<deadpool_postgres::Pool>, Log) {
     let log = Log::default();
     (Logged(deadpool(&setup.server.url(), 4), Arc::clone(&log)), log)
 }

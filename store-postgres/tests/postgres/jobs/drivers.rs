@@ -12,12 +12,12 @@ use super::{Setup, builder, ms, run_all, store, until};
 use crate::proxy::Proxy;
 use crate::server::{deadpool, sqlx_pool, unique_schema};
 
-fn sqlx_0_8_pool(url: &str, size: u32) -> sqlx_0_8::PgPool {
+pub(super) fn sqlx_0_8_pool(url: &str, size: u32) -> sqlx_0_8::PgPool {
     let options = sqlx_0_8::postgres::PgPoolOptions::new().max_connections(size);
     options.connect_lazy(url).expect("the URL is valid")
 }
 
-fn diesel_pool(url: &str, size: usize) -> DieselPool<AsyncPgConnection> {
+pub(super) fn diesel_pool(url: &str, size: usize) -> DieselPool<AsyncPgConnection> {
     let manager = AsyncDieselConnectionManager::new(url);
     DieselPool::builder(manager).max_size(size).build().expect("it has no timeouts")
 }

@@ -18,6 +18,7 @@ mod replication;
 mod simulated;
 mod sql;
 mod stress;
+mod wakeups;
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use mtaio::time::Backoff;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_jobs::{Job, JobQueue, JobQueueBuilder};
 use mtaio_postgres::driver::Pool;
-use mtaio_postgres::{PostgresJobs, Schema};
+use mtaio_postgres::{PostgresJobs, PostgresJobsBuilder, Schema};
 use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 use sqlx::PgPool;
@@ -106,8 +107,17 @@ impl<'a> Setup<'a> {
     }
 }
 
+/// Its workers listen if the pool can, so tests with sqlx or diesel-async have wakeups, and those with deadpool only poll.
 fn store(rt: &impl Runtime, schema: &Schema, pool: impl Pool) -> PostgresJobs {
-    let builder = PostgresJobs::builder(pool).schema(schema.clone());
+    build_store(rt, schema, PostgresJobs::builder(pool).listen())
+}
+
+fn build_store(
+    rt: &impl Runtime,
+    schema: &Schema,
+    builder: PostgresJobsBuilder<impl Pool>,
+) -> PostgresJobs {
+    let builder = builder.schema(schema.clone());
     builder.timeout(PATIENCE).poll_interval(ms(50)).build(rt).expect("the settings are valid")
 }
 

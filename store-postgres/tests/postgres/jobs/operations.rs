@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use mtaio::{RuntimeExt, Task};
 use mtaio_jobs::{Job, JobExt, JobQueue};
+use mtaio_postgres::PostgresJobs;
 use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 
-use super::{Setup, builder, ms, run_all, soak, store, until};
-use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
+use super::{PATIENCE, Setup, build_store, builder, ms, run_all, soak, store, until};
+use crate::server::{Server, deadpool, listener, sqlx_pool, unique_schema};
 
 /// Workers that run throughout a test.
 struct Workers {
@@ -56,6 +57,17 @@ async fn resume(rt: &Tokio, queue: &JobQueue<u32>, workers: Workers) -> anyhow::
     Ok(())
 }
 
+/// A second queue, for a store that differs in whether it listens.
+fn second_queue(rt: &Tokio, store: PostgresJobs) -> anyhow::Result<JobQueue<u32>> {
+    Ok(JobQueue::builder("second").lease(PATIENCE).build(rt, store)?)
+}
+
+async fn until_wakeup_is_requested(setup: &Setup<'_>, server: &Server) {
+    let last_value = setup.qualify("select last_value from mtaio.job_wakeup");
+    server.sql(&setup.qualify("select setval('mtaio.job_wakeup', 2)"));
+    until(&setup.rt, "a listener asks for a wakeup", async || server.sql(&last_value) == "0").await;
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn workers_resume_after_a_crash_and_no_confirmed_push_is_lost() -> anyhow::Result<()> {
@@ -67,11 +79,15 @@ async fn workers_resume_after_a_crash_and_no_confirmed_push_is_lost() -> anyhow:
     let setup = Setup::on(&server);
     let store = store(&setup.rt, &setup.schema, sqlx_pool(&server.url(), 2));
     let queue = builder().build(&setup.rt, store)?;
+    let polled = second_queue(&setup.rt, setup.store.clone())?;
+    let pollers = prepare(&setup.rt, &polled).await?;
     let workers = prepare(&setup.rt, &queue).await?;
     server.kill();
     setup.rt.sleep(ms(200)).await;
     server.restart();
-    assert_eq!(setup.rows("jobs where state = 'waiting' and group_name = 'later'"), 20);
+    assert_eq!(setup.rows("jobs where state = 'waiting' and group_name = 'later'"), 40);
+    until_wakeup_is_requested(&setup, &server).await;
+    resume(&setup.rt, &polled, pollers).await?;
     resume(&setup.rt, &queue, workers).await
 }
 
@@ -93,6 +109,9 @@ async fn workers_resume_after_a_failover_to_a_standby() -> anyhow::Result<()> {
         standby.port()
     );
     let queue = builder().build(&setup.rt, store(&setup.rt, &setup.schema, deadpool(&hosts, 2)))?;
+    let listening = PostgresJobs::builder(deadpool(&hosts, 2)).listen_with(listener(&hosts));
+    let woken = second_queue(&setup.rt, build_store(&setup.rt, &setup.schema, listening))?;
+    let listeners = prepare(&setup.rt, &woken).await?;
     let workers = prepare(&setup.rt, &queue).await?;
     primary.kill();
     until(&setup.rt, "the store has reached the standby", async || {
@@ -100,6 +119,8 @@ async fn workers_resume_after_a_failover_to_a_standby() -> anyhow::Result<()> {
     })
     .await;
     standby.promote();
+    until_wakeup_is_requested(&setup, &standby).await;
+    resume(&setup.rt, &woken, listeners).await?;
     resume(&setup.rt, &queue, workers).await
 }
 
@@ -127,6 +148,18 @@ async fn a_role_that_owns_only_its_schema_is_enough() -> anyhow::Result<()> {
     let store = store(&rt, &schema, app);
     store.migrate().await?;
     assert_eq!(run_all(&builder().build(&rt, store)?).await?, [1, 2]);
+
+    // Wakeups need no grant on the routines that came with them.
+    server.sql(&format!(
+        "revoke all on function {name}._wake, {name}._wake_after_call, {name}._request_wakeup from public, {name}_app"
+    ));
+    let app = sqlx_pool(&server.url_as(&format!("{name}_app")), 2);
+    let queue = builder().build(&rt, super::store(&rt, &schema, app.clone()))?;
+    let workers = Workers::start(&rt, &queue);
+    until_wakeup_is_requested(&Setup::of(server, schema.clone()), server).await;
+    owner.push_in(&mut app.acquire().await?, queue.push(&3)).await?;
+    queue.push(&4).await?;
+    workers.finish(&rt, 2).await;
     Ok(())
 }
 

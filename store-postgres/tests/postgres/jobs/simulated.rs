@@ -2,18 +2,23 @@
 //!
 //! The processes run in the simulator, which stands still during each statement, and the server's clock follows the
 //! simulator's. So minutes take seconds, a seed can be replayed, and the machine's load makes no difference. Statements never
-//! overlap here: `stress` covers that.
+//! overlap here: `stress` covers that. About half of the processes listen, and the others only poll.
 
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use futures_channel::mpsc::{UnboundedSender, unbounded};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_postgres::driver::{Connection, DriverError, Param, Pool};
+use mtaio_postgres::driver::{Connection, DriverError, Listener, Notifications, Param, Pool};
 use mtaio_postgres::{PostgresJobs, Schema};
 use mtaio_sim::Sim;
+use parking_lot::Mutex;
+use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use super::ms;
-use crate::server::{Server, deadpool, unique_schema};
+use crate::server::{Server, unique_schema};
 
 const SEEDS: u64 = 4;
 
@@ -32,7 +37,10 @@ struct Lockstep(Arc<Shared>);
 struct Shared {
     sim: Sim,
     set_clock: String,
-    pool: deadpool_postgres::Pool,
+    session: Mutex<Client>,
+    /// The session receives its own notifications, before the reply to the statement that sent them.
+    received: Arc<Mutex<Vec<String>>>,
+    listeners: Mutex<Vec<UnboundedSender<String>>>,
     tokio: tokio::runtime::Runtime,
 }
 
@@ -42,11 +50,28 @@ impl Lockstep {
         server.sql(&schema.migration_sql());
         server.sql(&qualify(INSTALL_CLOCK));
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let tokio = tokio.expect("tokio starts");
+        let connected = tokio.block_on(tokio_postgres::connect(&server.url(), NoTls));
+        let (session, mut connection) = connected.expect("the server runs");
+        let received = Arc::<Mutex<Vec<String>>>::default();
+        let payloads = Arc::clone(&received);
+        tokio.spawn(async move {
+            let mut messages = stream::poll_fn(|cx| connection.poll_message(cx));
+            while let Some(Ok(message)) = messages.next().await {
+                if let AsyncMessage::Notification(notification) = message {
+                    payloads.lock().push(notification.payload().to_owned());
+                }
+            }
+        });
+        let listen = format!("listen mtaio_{}", schema.name());
+        tokio.block_on(session.batch_execute(&listen)).expect("the channel is valid");
         Self(Arc::new(Shared {
             sim: sim.clone(),
             set_clock: qualify(SET_CLOCK),
-            pool: deadpool(&server.url(), 1),
-            tokio: tokio.expect("tokio starts"),
+            session: Mutex::new(session),
+            received,
+            listeners: Mutex::default(),
+            tokio,
         }))
     }
 }
@@ -61,21 +86,32 @@ impl Pool for Lockstep {
     fn discard(_: Self) {}
 }
 
+impl Listener for Lockstep {
+    fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Notifications, DriverError>> {
+        let (sender, payloads) = unbounded();
+        self.0.listeners.lock().push(sender);
+        Box::pin(async { Ok(payloads.map(Ok).boxed()) })
+    }
+}
+
 impl Connection for Lockstep {
     async fn query(
         &mut self,
         sql: &str,
         params: &[Param<'_>],
     ) -> Result<Option<Vec<u8>>, DriverError> {
-        let Shared { sim, set_clock, pool, tokio } = &*self.0;
+        let Shared { sim, set_clock, session, received, listeners, tokio } = &*self.0;
         sim.sleep(ms(1)).await;
         let now = sim.wall_clock().duration_since(UNIX_EPOCH).expect("it is after 1970");
-        let reply = tokio.block_on(async {
-            let mut session = pool.acquire().await?;
-            let now = [Param::Int(Some(now.as_micros() as i64))];
-            Connection::query(&mut session, set_clock, &now).await?;
-            Connection::query(&mut session, sql, params).await
-        });
+        let run = |sql: &str, params: &[Param<'_>]| {
+            tokio.block_on(Connection::query(&mut *session.lock(), sql, params))
+        };
+        run(set_clock, &[Param::Int(Some(now.as_micros() as i64))])?;
+        let reply = run(sql, params);
+        let payloads = std::mem::take(&mut *received.lock());
+        for payload in payloads {
+            listeners.lock().retain(|listener| listener.unbounded_send(payload.clone()).is_ok());
+        }
         sim.sleep(ms(1)).await;
         reply
     }
@@ -88,7 +124,10 @@ fn the_promises_hold() {
         let schema = unique_schema();
         let pool = Lockstep::install(sim, Server::shared(), &schema);
         Box::new(move |host| {
-            let builder = PostgresJobs::builder(pool.clone()).schema(schema.clone());
+            let mut builder = PostgresJobs::builder(pool.clone()).schema(schema.clone());
+            if host.entropy() % 2 == 0 {
+                builder = builder.listen_with(pool.clone());
+            }
             Arc::new(builder.build(host).expect("the settings are valid"))
         })
     });

@@ -3,6 +3,7 @@
 mod cluster;
 
 use mtaio_postgres::Schema;
+use mtaio_postgres::driver::Listener;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
@@ -23,4 +24,9 @@ pub(crate) fn deadpool(url: &str, size: usize) -> deadpool_postgres::Pool {
     let config = url.parse().expect("the URL is valid");
     let manager = deadpool_postgres::Manager::new(config, tokio_postgres::NoTls);
     deadpool_postgres::Pool::builder(manager).max_size(size).build().expect("it has no timeouts")
+}
+
+/// The listener that goes with [`deadpool`].
+pub(crate) fn listener(url: &str) -> impl Listener + use<> {
+    (url.parse::<tokio_postgres::Config>().expect("the URL is valid"), tokio_postgres::NoTls)
 }

@@ -56,10 +56,13 @@ pub(super) fn violations(server: &Server, history: &History) -> Vec<String> {
     found
 }
 
-/// The lines of the server's log in which a user's transaction waits, except while another adds a page to a table's file.
+/// The lines of the server's log in which a user's transaction waits, except while another adds a page to a table's file,
+/// or sends a notification.
 pub(super) fn lock_waits(server: &Server) -> Vec<String> {
     let is_wait = |line: &&str| line.contains("still waiting for") || line.contains("deadlock");
     let log = server.log();
-    let waits = log.lines().filter(is_wait).filter(|line| !line.contains("extension of relation"));
+    let excused = ["extension of relation", "object 0 of class 1262"];
+    let waits =
+        log.lines().filter(is_wait).filter(|line| !excused.iter().any(|lock| line.contains(lock)));
     waits.map(str::to_owned).collect()
 }

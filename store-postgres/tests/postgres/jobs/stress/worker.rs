@@ -26,7 +26,7 @@ pub(super) const HOLDING: &str = "holding";
 pub(super) const HOLD_BEFORE_FINISH: &str = "hold before finish_in";
 pub(super) const HOLD_BEFORE_COMMIT: &str = "hold before commit";
 
-/// Starts a worker process whose store uses `sqlx` or `deadpool`.
+/// Starts a worker process whose store uses `sqlx`, and listens, or `deadpool`, and only polls.
 pub(super) fn spawn(server: &Server, driver: &str) -> Process {
     Process::spawn(
         Command::new(env::current_exe().expect("the test binary exists"))

@@ -1,0 +1,180 @@
+//! Keeps one connection listening while workers wait, and passes its notifications to the [`Watch`].
+//!
+//! A connection can accept `LISTEN` and deliver nothing: behind PgBouncer in transaction mode, on a former primary, or once
+//! it is half-open. So it is trusted only after a notification from the store's pool has arrived, and is tested again
+//! whenever it has been silent for long.
+
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
+use futures_util::{FutureExt, StreamExt};
+use mtaio_runtime::{Runtime, RuntimeExt};
+
+use super::watch::Watch;
+use crate::database::{DEFAULT_TIMEOUT, Database};
+use crate::driver::{DriverError, Listener, Notifications, Param};
+use crate::log;
+
+/// The delay before a reconnect, which doubles with each failure in a row.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+/// For how many poll intervals a connection may be silent before it is tested.
+const SILENT_POLLS: u32 = 60;
+
+/// PostgreSQL's limit for identifiers.
+const MAX_CHANNEL_LENGTH: usize = 63;
+
+/// Sends an empty notification on the channel `$1`. The reply is null unless the server allows prepared transactions.
+const PROBE: &str = "select case when pg_catalog.current_setting('max_prepared_transactions') <> '0' then ''::bytea end \
+    from pg_catalog.pg_notify(pg_catalog.convert_from($1, 'UTF8'), '')";
+
+/// Starts the task. It ends, and closes its connection, when the sender of `dropped` is gone.
+pub(super) fn spawn(
+    watch: &Arc<Watch>,
+    listener: Arc<dyn Listener>,
+    dropped: oneshot::Receiver<()>,
+) {
+    let database = watch.database.clone();
+    // As in `sql/routines/jobs/wakeups.sql`.
+    let mut channel = format!("mtaio_{}", database.schema.name());
+    channel.truncate(MAX_CHANNEL_LENGTH);
+    let task = Task {
+        watch: Arc::downgrade(watch),
+        max_silence: watch.max_interval * SILENT_POLLS,
+        database,
+        listener,
+        channel,
+        backoff: None,
+    };
+    let run = select(dropped, Box::pin(task.run())).map(drop);
+    watch.database.rt.spawn_detached("postgres jobs listen".into(), run);
+}
+
+struct Task {
+    watch: Weak<Watch>,
+    database: Database,
+    listener: Arc<dyn Listener>,
+    channel: String,
+    max_silence: Duration,
+    /// The latest delay of the current outage.
+    backoff: Option<Duration>,
+}
+
+/// Why a connection is no longer used.
+enum End {
+    /// No worker waits any more, or the pool was closed.
+    Unused,
+    Failed(DriverError),
+}
+
+impl Task {
+    async fn run(mut self) {
+        loop {
+            let end = self.listen().await;
+            self.with_watch(|watch| watch.set_listening(false));
+            let delay = match end {
+                End::Unused => MIN_BACKOFF,
+                End::Failed(error) => self.back_off(&error),
+            };
+            // Forget earlier waiters, so that a shutdown that has closed the pool isn't followed by a reconnect.
+            self.was_awaited();
+            self.database.rt.sleep(delay).await;
+            if self.with_watch(Watch::keeps_listener) != Some(true) {
+                return;
+            }
+        }
+    }
+
+    async fn listen(&mut self) -> End {
+        let mut notifications = match self.connect().await {
+            Ok(notifications) => notifications,
+            Err(end) => return end,
+        };
+        if self.backoff.take().is_some() {
+            log::wakeups_recovered(self.database.schema.name());
+        }
+        self.with_watch(|watch| watch.set_listening(true));
+        loop {
+            let result = match self.receive(&mut notifications, self.max_silence).await {
+                Ok(true) => Ok(()),
+                Ok(false) if self.was_awaited() => self.probe(&mut notifications).await.map(drop),
+                Ok(false) => Err(End::Unused),
+                Err(end) => Err(end),
+            };
+            if let Err(end) = result {
+                return end;
+            }
+        }
+    }
+
+    async fn connect(&self) -> Result<Notifications, End> {
+        let timeout = self.database.timeout;
+        let connecting = self.listener.listen(&self.channel);
+        let Either::Left((connected, _)) =
+            select(connecting, pin!(self.database.rt.sleep(timeout))).await
+        else {
+            return Err(failed(format!("can't connect and `LISTEN` within {timeout:?}")));
+        };
+        let mut notifications = connected.map_err(End::Failed)?;
+        if self.probe(&mut notifications).await? {
+            log::transactions_do_not_notify(self.database.schema.name());
+        }
+        Ok(notifications)
+    }
+
+    /// Checks that notifications arrive. Returns whether the server allows prepared transactions.
+    async fn probe(&self, notifications: &mut Notifications) -> Result<bool, End> {
+        let channel = [Param::Bytes(Some(self.channel.as_bytes()))];
+        let reply = self.database.query(PROBE, &channel).await.map_err(failed)?;
+        let timeout = self.database.timeout.min(DEFAULT_TIMEOUT);
+        if !self.receive(notifications, timeout).await? {
+            return Err(failed(format!(
+                "a test notification didn't arrive within {timeout:?}: the connection is dead, leads to another server, or goes through a pooler in transaction mode"
+            )));
+        }
+        Ok(reply.is_some())
+    }
+
+    /// Passes on one notification, and returns whether there was one in time.
+    async fn receive(
+        &self,
+        notifications: &mut Notifications,
+        timeout: Duration,
+    ) -> Result<bool, End> {
+        let timer = pin!(self.database.rt.sleep(timeout));
+        let Either::Left((next, _)) = select(notifications.next(), timer).await else {
+            return Ok(false);
+        };
+        let payload = next.ok_or(End::Unused)?.map_err(End::Failed)?;
+        // An empty one is some instance's probe.
+        if !payload.is_empty() {
+            let (queue, version) = payload.split_once(' ').unwrap_or((&payload, ""));
+            self.with_watch(|watch| watch.record_notification(queue, version.parse().ok()));
+        }
+        Ok(true)
+    }
+
+    fn back_off(&mut self, error: &DriverError) -> Duration {
+        if self.backoff.is_none() {
+            log::wakeups_unavailable(self.database.schema.name(), error);
+        }
+        let delay = self.backoff.map_or(MIN_BACKOFF, |delay| (delay * 2).min(MAX_BACKOFF));
+        *self.backoff.insert(delay)
+    }
+
+    fn was_awaited(&self) -> bool {
+        self.with_watch(Watch::take_was_awaited) == Some(true)
+    }
+
+    fn with_watch<T>(&self, action: impl FnOnce(&Watch) -> T) -> Option<T> {
+        self.watch.upgrade().map(|watch| action(&watch))
+    }
+}
+
+fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> End {
+    End::Failed(DriverError::other(cause))
+}

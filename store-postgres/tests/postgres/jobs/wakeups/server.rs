@@ -1,0 +1,124 @@
+//! Which commits notify.
+
+use sqlx::postgres::PgListener;
+
+use super::{Setup, begin_commit, builder, request_wakeup};
+use crate::jobs::{PATIENCE, run_all};
+use crate::server::Server;
+
+/// Receives the notifications of a schema.
+struct Observer<'a>(&'a Setup<'a>, PgListener);
+
+impl<'a> Observer<'a> {
+    async fn start(setup: &'a Setup<'a>) -> anyhow::Result<Self> {
+        let mut listener = PgListener::connect(&setup.server.url()).await?;
+        listener.listen(&format!("mtaio_{}", setup.schema.name())).await?;
+        Ok(Self(setup, listener))
+    }
+
+    /// Returns how many have been sent since the last call.
+    async fn count(&mut self) -> anyhow::Result<usize> {
+        self.0.execute(&format!("notify mtaio_{}, 'end'", self.0.schema.name())).await?;
+        let mut count = 0;
+        while self.1.recv().await?.payload() != "end" {
+            count += 1;
+        }
+        Ok(count)
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_the_first_commit_after_a_request_notifies() -> anyhow::Result<()> {
+    let (setup, other_schema) = (Setup::new(), Setup::new());
+    let (push, mut observer) = ("select mtaio.push('jobs', '1')", Observer::start(&setup).await?);
+    setup.execute(push).await?;
+    setup.execute("select mtaio.poll(3, '[]')").await?;
+    setup.execute(push).await?;
+    assert_eq!(observer.count().await?, 0, "nobody has asked");
+
+    request_wakeup(&setup).await?;
+    request_wakeup(&other_schema).await?;
+    other_schema.execute(push).await?;
+    setup.execute(&format!("begin; {push}; rollback")).await?;
+    assert_eq!(observer.count().await?, 0);
+    for _ in 0..20 {
+        setup.execute(&format!("{push} from generate_series(1, 3)")).await?;
+    }
+    assert_eq!(observer.count().await?, 1);
+
+    request_wakeup(&setup).await?;
+    setup.push_raw("jobs", "of a client of version 1", 1_000);
+    assert_eq!(observer.count().await?, 1);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn frequent_requests_do_not_line_up_notifiers_behind_a_slow_commit() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let mut observer = Observer::start(&setup).await?;
+    request_wakeup(&setup).await?;
+    let slow = begin_commit(&setup, "jobs").await?;
+    for _ in 0..8 {
+        request_wakeup(&setup).await?;
+        setup.execute("select mtaio.push('jobs', '1')").await?;
+    }
+    slow.commit().await?;
+    assert_eq!(observer.count().await?, 1);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_call_notifies_if_it_leaves_work_for_idle_workers() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let (queue, mut observer) = (setup.queue(), Observer::start(&setup).await?);
+    let mut expect = async |what: &str, count: usize| {
+        assert_eq!(observer.count().await?, count, "{what}");
+        request_wakeup(&setup).await
+    };
+    expect("nothing", 0).await?;
+    queue.push(&1).await?;
+    expect("a push", 1).await?;
+    queue.counts().await?;
+    expect("a read", 0).await?;
+    run_all(&queue).await?;
+    expect("running the only job", 0).await?;
+
+    queue.push(&2).id("soon").delay(PATIENCE * 2).await?;
+    expect("the earliest delayed job", 1).await?;
+    queue.push(&3).delay(PATIENCE * 3).await?;
+    expect("a later one", 0).await?;
+    queue.pause().await?;
+    queue.push(&4).key("k").await?;
+    queue.push(&5).key("k").await?;
+    expect("pushes to a paused queue", 0).await?;
+    queue.resume().await?;
+    expect("a resume", 1).await?;
+
+    let run = queue.run(1, async |_| anyhow::Ok(()));
+    run.until_idle().await.into_result()?;
+    expect("taking the successor in a key right away", 0).await?;
+    queue.run_now("soon").await?;
+    expect("running a delayed job now", 1).await
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_transaction_that_has_pushed_can_be_prepared() -> anyhow::Result<()> {
+    let server = Server::start();
+    server.sql("alter system set max_prepared_transactions = 2");
+    server.kill();
+    server.restart();
+    let setup = Setup::on(&server);
+    let (queue, mut observer) = (setup.build(builder()), Observer::start(&setup).await?);
+    request_wakeup(&setup).await?;
+    setup.sql("begin; select mtaio.push('jobs', '1'); prepare transaction 'order'");
+    setup.sql("commit prepared 'order'");
+    assert_eq!(observer.count().await?, 0);
+    queue.push(&2).await?;
+    assert_eq!(observer.count().await?, 1, "the store's calls are never prepared");
+    assert_eq!(run_all(&queue).await?, [1, 2]);
+    Ok(())
+}
