@@ -10,6 +10,7 @@ use deadpool_postgres::{
     ConfigConnectImpl, Connect, Manager, ManagerConfig, Object, Pool, Transaction,
 };
 use mtaio_postgres::PostgresJobs;
+use mtaio_postgres::driver::{DriverError, Listener, Notifications};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
@@ -20,7 +21,8 @@ pub(crate) fn is_url(jobs: &str) -> bool {
 }
 
 pub(crate) fn open(rt: &impl mtaio::Runtime, url: &str) -> Result<PostgresJobs, AnyError> {
-    Ok(PostgresJobs::new(rt, pool(url)?))
+    let listener = Wakeups { driver: DRIVER.as_ref()?, config: url.parse()? };
+    Ok(PostgresJobs::builder(pool(url)?).listen_with(listener).build(rt)?)
 }
 
 /// The service's own table. It doesn't share the store's pool, so requests can't hold up the renewal of leases.
@@ -66,20 +68,35 @@ fn pool(url: &str) -> Result<Pool, AnyError> {
 }
 
 /// The sockets of tokio-postgres need tokio, and this service also runs on smol, so they get their own thread. A service
-/// that only runs on tokio calls `Manager::new` instead.
+/// that only runs on tokio calls `Manager::new` and `listen_with((config, NoTls))` instead.
 static DRIVER: LazyLock<io::Result<Runtime>> =
     LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build());
 
 struct Connector(&'static Runtime);
 
-type Connecting = Pin<Box<dyn Future<Output = Result<(Client, JoinHandle<()>), Error>> + Send>>;
+type Connecting<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 impl Connect for Connector {
-    fn connect(&self, config: &Config) -> Connecting {
+    fn connect(&self, config: &Config) -> Connecting<Result<(Client, JoinHandle<()>), Error>> {
         let config = config.clone();
-        let task =
-            self.0.spawn(async move { ConfigConnectImpl { tls: NoTls }.connect(&config).await });
-        // Nothing cancels the task, so it can only fail by a panic.
-        Box::pin(async { task.await.unwrap_or_else(|error| resume_unwind(error.into_panic())) })
+        join(self.0.spawn(async move { ConfigConnectImpl { tls: NoTls }.connect(&config).await }))
     }
+}
+
+/// Opens the connection on which the store receives wakeups.
+struct Wakeups {
+    driver: &'static Runtime,
+    config: Config,
+}
+
+impl Listener for Wakeups {
+    fn listen(&self, channel: &str) -> Connecting<Result<Notifications, DriverError>> {
+        let (listener, channel) = ((self.config.clone(), NoTls), channel.to_owned());
+        join(self.driver.spawn(async move { listener.listen(&channel).await }))
+    }
+}
+
+/// Nothing cancels the task, so it can only fail by a panic.
+fn join<T: Send + 'static>(task: JoinHandle<T>) -> Connecting<T> {
+    Box::pin(async { task.await.unwrap_or_else(|error| resume_unwind(error.into_panic())) })
 }

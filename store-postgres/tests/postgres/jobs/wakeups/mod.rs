@@ -234,7 +234,7 @@ async fn a_busy_queue_does_not_keep_other_instances_spinning() -> anyhow::Result
         setup.execute("select mtaio.push('other', '1')").await?;
         workers.clock.advance(ms(5));
     }
-    // Two polls are due in that time. On a slow machine, a poll and a take from before may be late.
+    // Three polls are due in that time. On a slow machine, a poll and a take from before may be late.
     assert!(log.lock().len() <= 5, "{:#?}", log.lock());
 
     request_wakeup(&setup).await?;
