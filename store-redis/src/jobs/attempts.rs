@@ -45,10 +45,14 @@ impl RedisJobs {
         let before = self.before_take(&queue);
         let mut call = Call::new("take", info);
         call.count(most).number(MAX_REPLY_BYTES).flag(before.subscribes).quotas(info);
+        let is_brief = ended.iter().all(|ended| matches!(ended.end, End::Finished));
+        call.flag(is_brief);
         for Ended { start, end } in ended {
-            let (how, delay, content) = outcome(end)?;
-            call.bytes(&start.id).number(start.fence).bytes(how).duration(delay).bytes(content);
-            call.bytes(end.history());
+            call.bytes(&start.id).number(start.fence);
+            if !is_brief {
+                let (how, delay, content) = outcome(end)?;
+                call.bytes(how).duration(delay).bytes(content).bytes(end.history());
+            }
         }
         let mut reply = self.run(&queue, &call).await.map_err(store_error)?;
         queue.wakeups.on_take(&before, reply.version, info.rt());

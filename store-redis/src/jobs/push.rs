@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use mtaio_core::cache::NodeError;
 use mtaio_core::time::until_deadline;
 use mtaio_core::with_causes;
-use mtaio_jobs::store::{NewJob, Pushed, QueueInfo, StoreError};
+use mtaio_jobs::store::{NewJob, Priority, Pushed, QueueInfo, StoreError};
 use mtaio_runtime::{Runtime, RuntimeExt, TaskName};
 use parking_lot::Mutex;
 
@@ -222,8 +222,13 @@ impl RedisJobs {
     ) -> Result<Results, NodeError> {
         let mut call = Call::new("push", info);
         call.flag(!queue.is_checked.load(Ordering::Relaxed)).flag(on_error == OnError::Stop);
+        let is_brief = !jobs.iter().copied().any(has_options);
+        call.flag(is_brief);
         for job in jobs {
-            add_job(&mut call, job);
+            call.bytes(&job.id).bytes(&job.payload).duration(job.remember);
+            if !is_brief {
+                add_options(&mut call, job);
+            }
         }
         let mut reply = self.run(queue, &call).await?;
         let mut stored = Vec::with_capacity(jobs.len());
@@ -250,13 +255,24 @@ const fn size(job: &NewJob) -> usize {
     job.payload.len() + job.attributes.len()
 }
 
-fn add_job(call: &mut Call, job: &NewJob) {
-    call.bytes(&job.id).bytes(job.key.as_deref().unwrap_or_default()).bytes(&job.payload);
+/// Whether [`add_options`] would add anything but defaults. Each argument costs the server time.
+fn has_options(job: &NewJob) -> bool {
+    job.key.is_some()
+        || job.at.is_some()
+        || !job.delay.is_zero()
+        || !job.attributes.is_empty()
+        || job.group.is_some()
+        || job.priority != Priority::Normal
+        || job.replace.is_some()
+}
+
+fn add_options(call: &mut Call, job: &NewJob) {
+    call.bytes(job.key.as_deref().unwrap_or_default());
     match job.at.map(|at| at.duration_since(UNIX_EPOCH).unwrap_or_default()) {
         Some(at) => call.bytes(format!("@{}", at.as_micros().min(MAX_EXACT))),
         None => call.duration(job.delay),
     };
-    call.duration(job.remember).bytes(&job.attributes);
+    call.bytes(&job.attributes);
     call.bytes(job.group.as_deref().unwrap_or_default()).priority(job.priority);
     match job.replace.map(|replace| replace.max_postponement) {
         None => call.bytes(""),

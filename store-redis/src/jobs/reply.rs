@@ -1,5 +1,6 @@
 //! Decodes the script's replies.
 
+use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use mtaio_core::cache::NodeError;
@@ -179,17 +180,21 @@ impl Reply {
     pub(super) fn started(&mut self, now: u64) -> Result<Started, StoreError> {
         let (id, words) = (self.text()?, self.text()?);
         let mut words = words.split(' ');
-        let mut number =
-            || words.next().and_then(|word| word.parse::<u64>().ok()).ok_or_else(no_number);
-        let (was_interrupted, fence) = (number()? == 1, number()?);
+        let (fence, pushed) = (parse(words.next())?, parse(words.next())?);
+        // This is a score, which some servers write with an exponent.
+        let ready = parse::<f64>(words.next())? as u64;
         let mut started = Started::new(fence, id, Vec::new());
-        started.was_interrupted = was_interrupted;
-        started.attempt = u32::try_from(number()?).unwrap_or(u32::MAX);
-        started.priority = priority(number()?);
-        let pushed = number()?;
         started.pushed_at = UNIX_EPOCH.checked_add(Duration::from_micros(pushed));
         started.age = Duration::from_micros(now.saturating_sub(pushed));
-        started.waited = Some(Duration::from_micros(number()?));
+        started.waited = Some(Duration::from_micros(now.saturating_sub(ready)));
+        let Some(was_interrupted) = words.next() else {
+            // The first attempt of a plain job has the defaults for everything else.
+            started.payload = self.bytes()?;
+            return Ok(started);
+        };
+        started.was_interrupted = was_interrupted == "1";
+        started.attempt = u32::try_from(parse::<u64>(words.next())?).unwrap_or(u32::MAX);
+        started.priority = priority(parse(words.next())?);
         let marks = Marks::parse(words);
         started.was_postponed = marks.was_postponed;
         started.is_cancelled = marks.is_compensating;
@@ -220,9 +225,9 @@ impl Reply {
     pub(super) fn record(&mut self, detail: Detail) -> Result<JobRecord, StoreError> {
         let mut record = JobRecord::new(self.text()?, state(&self.text()?));
         match &*self.bytes()? {
-            b"j" => self.job_fields(&mut record, detail)?,
-            b"r" => record.result = Some(self.bytes()?),
-            b"e" => record.is_result_evicted = true,
+            b"job" => self.job_fields(&mut record, detail)?,
+            b"result" => record.result = Some(self.bytes()?),
+            b"evicted" => record.is_result_evicted = true,
             _ => {}
         }
         Ok(record)
@@ -275,6 +280,10 @@ impl Reply {
         job.error = self.error()?.unwrap_or_default();
         Ok(job)
     }
+}
+
+fn parse<T: FromStr>(word: Option<&str>) -> Result<T, StoreError> {
+    word.and_then(|word| word.parse().ok()).ok_or_else(no_number)
 }
 
 fn no_number() -> StoreError {

@@ -4,6 +4,7 @@ mod control;
 mod first_release;
 mod formats;
 mod marks;
+mod plain;
 mod promises;
 mod second_release;
 mod wakeups;

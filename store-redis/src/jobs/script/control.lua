@@ -12,7 +12,7 @@ local function for_jobs(reply, change)
 end
 
 local function retry(job)
-  if job.place ~= 'd' then return false end
+  if job.place ~= Place.DEAD then return false end
   job.attempts, mark(job).is_displaced = 0, nil
   join(job)
   return true
@@ -22,7 +22,7 @@ function methods.retry(reply) for_jobs(reply, retry) end
 
 function methods.restart(reply)
   for_jobs(reply, function(job)
-    if job.place == 'd' then drop_steps(job) end
+    if job.place == Place.DEAD then drop_steps(job) end
     return retry(job)
   end)
 end
@@ -31,7 +31,7 @@ function methods.remove(reply)
   for_jobs(reply, function(job)
     if is_removed(job) then return drop_successor(job) end
     drop_successor(job)
-    if job.place == 't' then
+    if job.place == Place.RUNNING then
       -- Its worker doesn't know yet, so the job keeps its key until the attempt ends or its lease expires.
       mark(job).removed_fence = job.fence
       job.fence, job.error = 0, ''
@@ -44,7 +44,7 @@ end
 
 function methods.remove_dead(reply)
   for_jobs(reply, function(job)
-    if job.place ~= 'd' then return false end
+    if job.place ~= Place.DEAD then return false end
     retire(job, CANCELLED)
     return true
   end)
@@ -58,7 +58,7 @@ function methods.cancel(reply)
     drop_successor(job)
     if compensates then mark(job).compensates = true end
     if job.is_cancelled then return false end
-    if job.place == 't' then
+    if job.place == Place.RUNNING then
       raise_format()
       job.is_cancelled = true
       write(job)
@@ -70,7 +70,7 @@ function methods.cancel(reply)
 end
 
 -- Returns why a delayed job is delayed, unless an older script has delayed it.
-local function delay_reason(job) return job.place == 'p' and 'scheduled' or job.marks.reason end
+local function delay_reason(job) return job.place == Place.SCHEDULED and 'scheduled' or job.marks.reason end
 
 function methods.displace(reply)
   for_jobs(reply, function(job)
@@ -88,12 +88,12 @@ function methods.run_now(reply)
     local reason = delay_reason(job)
     if only ~= '' and only ~= reason or state(job) ~= 'delayed' then return false end
     if reason == 'sleeping' or not reason and job.has_steps then mark(job).is_woken = true end
-    if job.place ~= 'p' then
+    if job.place ~= Place.SCHEDULED then
       make_ready(job)
     elseif job.key ~= '' and queue.backlog > 0 then
       -- Like a new job, it must not overtake due jobs that may have the same key.
       job.order = text(next_number())
-      move(job, 'p', queue.backlog)
+      move(job, Place.SCHEDULED, queue.backlog)
     else
       join(job)
     end

@@ -45,12 +45,14 @@ end
 
 -- For how long nobody has anything to take. An id that is forgotten gives nobody anything to do.
 local function rest(has_ready, running, delayed, unblocked_at)
+  -- Workers that a pause or a cap holds back must not spin.
+  local MIN_HELD_BACK = 1000
   local is_held_back = groups and groups.is_held_back()
   if has_ready and not is_held_back then return 0 end
   local due = math.min(queue.backlog > 0 and now or now + MAX_REST, unblocked_at or math.huge)
   if delayed > 0 then due = math.min(due, first_score(DELAYED)) end
   if running > 0 then due = math.min(due, first_score(RUNNING) or damaged('the running jobs are missing')) end
-  return math.max(due - now, is_held_back and 1000 or 0)
+  return math.max(due - now, is_held_back and MIN_HELD_BACK or 0)
 end
 
 function methods.counts(reply)

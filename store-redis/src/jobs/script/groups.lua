@@ -5,12 +5,15 @@
 local function load_groups()
   -- When a paused group is unblocked: in the year 2255.
   local NEVER = 9e15
-  local FIELDS = {'jobs', 'running', 'delayed', 'dead', 'not_before', 'blocked_until', 'keep_until', 1, 2, 3, -1, -2, -3}
-  local limits = {string.match(group_limits, '^(%d*) (%d*) (%d*) (%d*) (%d*) (%d*)$')}
-  local function limit(i) return tonumber(limits[i] or '') or math.huge end
-  local max_running, max_running_per_group, max_jobs_per_group, max_dead_per_group = limit(1), limit(2), limit(3), limit(4)
-  local interval = tonumber(limits[5] or '')
-  local burst_time = interval and (limits[6] - 1) * interval or 0
+  local ROW = '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+)'
+  local EMPTY_ROW = '0 0 0 0 0 0 0 0 0 0 0 0 0'
+  local max_running, max_running_per_group, max_jobs_per_group, max_dead_per_group, interval, burst =
+    string.match(group_limits, '^(%d*) (%d*) (%d*) (%d*) (%d*) (%d*)$')
+  local function limit(setting) return tonumber(setting or '') or math.huge end
+  max_running, max_running_per_group = limit(max_running), limit(max_running_per_group)
+  max_jobs_per_group, max_dead_per_group = limit(max_jobs_per_group), limit(max_dead_per_group)
+  interval = tonumber(interval or '')
+  local burst_time = interval and (burst - 1) * interval or 0
   -- A command doesn't know the rate, so it keeps a group for the longest burst of any other call.
   if not applies_limits then
     burst_time = queue.burst or 0
@@ -21,10 +24,15 @@ local function load_groups()
   -- The totals of the queue, including unsaved changes.
   local running, ready = queue.running or 0, {queue.ready1 or 0, queue.ready2 or 0, queue.ready3 or 0}
 
+  -- Returns the digits of the number that follows the first `skip` bytes of a member of INDEX, and the rest.
+  local function split_member(member, skip)
+    return string.sub(member, skip + 1, skip + NUMBER_WIDTH), string.sub(member, skip + NUMBER_WIDTH + 1)
+  end
+
   -- In a group, `[priority]` is the number of ready jobs, and `[-priority]` its turn, or 0 if it is not eligible.
   local function eligible_member(group, priority)
     if group[-priority] == 0 then return nil end
-    return 'e' .. text(priority) .. digits(text(group.running)) .. digits(text(group[-priority])) .. group.name
+    return Index.ELIGIBLE .. text(priority) .. digits(text(group.running)) .. digits(text(group[-priority])) .. group.name
   end
 
   -- Returns how a group appears in the sorted sets. An empty one is kept while its "not before" time matters.
@@ -32,10 +40,31 @@ local function load_groups()
     local size = group.jobs + group.dead
     local is_idle = size == 0 and group.blocked_until ~= NEVER and group.keep_until > 0
     return {
-      eligible_member(group, 1), eligible_member(group, 2), eligible_member(group, 3),
-      is_idle and 'x' .. digits(text(group.keep_until)) .. group.name or nil,
+      eligible_member(group, HIGH), eligible_member(group, NORMAL), eligible_member(group, LOW),
+      idle = is_idle and Index.IDLE .. digits(text(group.keep_until)) .. group.name or nil,
       size = group.name ~= '' and size or 0, blocked_until = group.blocked_until, running = group.running,
     }
+  end
+
+  local function parse_group(name, row)
+    local total, started, delayed, dead, not_before, blocked_until, keep_until, high, normal, low,
+      high_turn, normal_turn, low_turn = string.match(row, ROW)
+    if not total then damaged('a group has an unknown state') end
+    local group = {
+      number_of(high), number_of(normal), number_of(low),
+      [-HIGH] = number_of(high_turn), [-NORMAL] = number_of(normal_turn), [-LOW] = number_of(low_turn),
+      name = name, jobs = number_of(total), running = number_of(started), delayed = number_of(delayed), dead = number_of(dead),
+      not_before = number_of(not_before), blocked_until = number_of(blocked_until), keep_until = number_of(keep_until),
+    }
+    group.is_paused, group.stored = group.blocked_until == NEVER, entries(group)
+    return group
+  end
+
+  local function group_row(group)
+    return text(group.jobs) .. ' ' .. text(group.running) .. ' ' .. text(group.delayed) .. ' ' .. text(group.dead) .. ' '
+      .. text(group.not_before) .. ' ' .. text(group.blocked_until) .. ' ' .. text(group.keep_until) .. ' '
+      .. text(group[HIGH]) .. ' ' .. text(group[NORMAL]) .. ' ' .. text(group[LOW]) .. ' '
+      .. text(group[-HIGH]) .. ' ' .. text(group[-NORMAL]) .. ' ' .. text(group[-LOW])
   end
 
   local function prepare_groups(names)
@@ -45,14 +74,7 @@ local function load_groups()
     end
     if #unknown == 0 then return end
     for i, row in ipairs(call('HMGET', GROUPS, unpack(unknown))) do
-      local numbers = row and string.gmatch(row, '%d+')
-      local group = {
-        0, 0, 0, [-1] = 0, [-2] = 0, [-3] = 0, name = unknown[i], jobs = 0, running = 0, delayed = 0, dead = 0,
-        not_before = 0, blocked_until = 0, keep_until = 0,
-      }
-      for j = 1, row and #FIELDS or 0 do group[FIELDS[j]] = tonumber(numbers()) end
-      group.is_paused, group.stored = group.blocked_until == NEVER, entries(group)
-      known[group.name] = group
+      known[unknown[i]] = parse_group(unknown[i], row or EMPTY_ROW)
     end
   end
 
@@ -63,7 +85,7 @@ local function load_groups()
 
   -- Returns a group that the caller is going to change.
   local function edit(name)
-    local group = get(name)
+    local group = known[name] or get(name)
     if not group.is_changed then add(dirty, group) end
     group.is_changed, has_changed = true, true
     return group
@@ -72,7 +94,7 @@ local function load_groups()
   -- Derives a group's turns and timers from its counts.
   local function settle(group)
     group.blocked_until = group.is_paused and NEVER or group.not_before > now and group.not_before or 0
-    for priority = 1, 3 do
+    for priority = HIGH, LOW do
       if group[priority] == 0 or group.blocked_until > 0 then
         group[-priority] = 0
         if group[priority] > 0 then wake(group.blocked_until) end
@@ -95,8 +117,9 @@ local function load_groups()
     for _, group in ipairs(dirty) do
       settle(group)
       local name, old, new = group.name, group.stored, entries(group)
-      for i = 1, 4 do reindex(old[i], new[i]) end
-      if new[4] then queue.next = math.min(queue.next, group.keep_until) end
+      for priority = HIGH, LOW do reindex(old[priority], new[priority]) end
+      reindex(old.idle, new.idle)
+      if new.idle then queue.next = math.min(queue.next, group.keep_until) end
       if new.size ~= old.size then
         if new.size > 0 then enter(BUSIEST, '-' .. text(new.size), name) else leave(BUSIEST, name) end
       end
@@ -104,9 +127,7 @@ local function load_groups()
         if new.blocked_until > 0 then enter(BLOCKED, text(new.blocked_until), name) else leave(BLOCKED, name) end
       end
       if group.jobs + group.dead + group.blocked_until + group.keep_until > 0 then
-        local numbers = {}
-        for i, field in ipairs(FIELDS) do numbers[i] = text(group[field]) end
-        add(rows, name, table.concat(numbers, ' '))
+        add(rows, name, group_row(group))
       else
         add(gone, name)
       end
@@ -121,15 +142,15 @@ local function load_groups()
   -- Adds 1 or -1 to the counts of a job's place. No count changes anywhere else.
   function api.count(job, step)
     local place, group = job.place, edit(job.group)
-    if place == 'd' then group.dead = group.dead + step else group.jobs = group.jobs + step end
-    if place == 'r' then
+    if place == Place.DEAD then group.dead = group.dead + step else group.jobs = group.jobs + step end
+    if place == Place.READY then
       group[job.priority], ready[job.priority] = group[job.priority] + step, ready[job.priority] + step
-    elseif place == 't' then
+    elseif place == Place.RUNNING then
       group.running, running = group.running + step, running + step
     elseif SETS[place] == DELAYED then
       group.delayed = group.delayed + step
     end
-    if math.min(group.jobs, group.dead, group.running, group.delayed, group[job.priority]) < 0 then
+    if step < 0 and math.min(group.jobs, group.dead, group.running, group.delayed, group[job.priority]) < 0 then
       damaged('a group is missing')
     end
   end
@@ -145,25 +166,28 @@ local function load_groups()
   -- Unblocks and deletes the groups whose time has come.
   function api.advance()
     local names = call('ZRANGEBYSCORE', BLOCKED, '-inf', text(now), 'LIMIT', 0, MAX_MOVED)
-    local idle = call('ZRANGEBYLEX', INDEX, '[x', '(x' .. digits(text(now + 1)), 'LIMIT', 0, MAX_MOVED)
-    for _, member in ipairs(idle) do add(names, string.sub(member, 18)) end
+    local idle = call('ZRANGEBYLEX', INDEX, '[' .. Index.IDLE, '(' .. Index.IDLE .. digits(text(now + 1)), 'LIMIT', 0, MAX_MOVED)
+    for _, member in ipairs(idle) do
+      local _, name = split_member(member, #Index.IDLE)
+      add(names, name)
+    end
     prepare_groups(names)
     for _, name in ipairs(names) do edit(name) end
   end
 
   -- Returns when `advance` next has something to do.
   function api.next_time()
-    local next_idle = with_prefix(INDEX, 'x', 0, 1)[1]
-    return math.min(first_score(BLOCKED) or NEVER, next_idle and tonumber(string.sub(next_idle, 2, 17)) or NEVER)
+    local next_idle = with_prefix(INDEX, Index.IDLE, 0, 1)[1]
+    return math.min(first_score(BLOCKED) or NEVER, next_idle and tonumber((split_member(next_idle, #Index.IDLE))) or NEVER)
   end
 
   -- Returns the error for a push to this group, if any.
   function api.rejection(name)
     local group = get(name)
     if group.jobs >= max_jobs_per_group then
-      return 'FULL ' .. text(group.jobs) .. ' ' .. limits[3] .. ' jobs in the group'
+      return 'FULL ' .. text(group.jobs) .. ' ' .. text(max_jobs_per_group) .. ' jobs in the group'
     elseif group.dead >= max_dead_per_group then
-      return 'FULL ' .. text(group.dead) .. ' ' .. limits[4] .. ' dead jobs in the group'
+      return 'FULL ' .. text(group.dead) .. ' ' .. text(max_dead_per_group) .. ' dead jobs in the group'
     end
   end
 
@@ -175,16 +199,16 @@ local function load_groups()
     group.not_before, group.keep_until = at, math.min(at + burst_time, NEVER)
   end
 
-  -- Returns up to `count` of a group's ready jobs, as ids and the numbers that they got when they became ready.
+  -- Returns up to `count` of a group's ready jobs, as ids and the texts of the numbers that they got when they became ready.
   local function ready_jobs(name, priority, offset, count)
     local prefix, ids, numbers = ready_prefix(name, priority), {}, {}
     if prefix then
       for i, member in ipairs(with_prefix(INDEX, prefix, offset, count)) do
-        ids[i], numbers[i] = string.sub(member, #prefix + 17), tonumber(string.sub(member, #prefix + 1, #prefix + 16))
+        numbers[i], ids[i] = split_member(member, #prefix)
       end
     else
       local rows = call('ZRANGE', READY, offset, offset + count - 1, 'WITHSCORES')
-      for i = 1, #rows / 2 do ids[i], numbers[i] = rows[2 * i - 1], tonumber(rows[2 * i]) end
+      for i = 1, #rows / 2 do ids[i], numbers[i] = rows[2 * i - 1], rows[2 * i] end
     end
     if #ids == 0 then damaged('a group has lost its ready jobs') end
     return ids, numbers
@@ -193,10 +217,12 @@ local function load_groups()
   -- Returns the first `count` eligible groups of a priority that are below their cap, and whether there are any at all.
   local function eligible(priority, count)
     if ready[priority] == 0 then return {}, false end
-    local names, members = {}, with_prefix(INDEX, 'e' .. text(priority), 0, count)
+    local prefix = Index.ELIGIBLE .. text(priority)
+    local names, members = {}, with_prefix(INDEX, prefix, 0, count)
     for _, member in ipairs(members) do
-      if tonumber(string.sub(member, 3, 18)) >= max_running_per_group then break end
-      add(names, string.sub(member, 35))
+      local group_running, turn_and_name = split_member(member, #prefix)
+      if number_of(group_running) >= max_running_per_group then break end
+      add(names, string.sub(turn_and_name, NUMBER_WIDTH + 1))
     end
     return names, #members > 0
   end
@@ -204,11 +230,11 @@ local function load_groups()
   -- Returns the number of the oldest job that is next at its priority, and whether any group is in the eligible index.
   function api.oldest_next()
     local oldest, has_eligible = nil, false
-    for priority = 1, 3 do
+    for priority = HIGH, LOW do
       local names, has_any = eligible(priority, 1)
       if names[1] then
         local _, numbers = ready_jobs(names[1], priority, 0, 1)
-        oldest = math.min(oldest or numbers[1], numbers[1])
+        oldest = math.min(oldest or math.huge, tonumber(numbers[1]))
       end
       has_eligible = has_eligible or has_any
     end
@@ -220,49 +246,74 @@ local function load_groups()
   --
   -- `quotas` says how many jobs of each priority may overtake a higher one. It is empty for a priority without a limit.
   function api.scheduler(most, quotas)
+    -- The candidates of each priority are sorted by their `running` and `turn`, and start at the index `first`.
+    -- Each reads its `share` of the jobs at a time.
     local candidates, chosen, overtakes = {}, nil, false
     quotas = {string.match(quotas, '^(%d*) (%d*) (%d*)$')}
-    for priority = 1, 3 do
+    for priority = HIGH, LOW do
       quotas[priority] = tonumber(quotas[priority]) or math.huge
       local names = api.is_held_back() and {} or eligible(priority, most)
       prepare_groups(names)
-      candidates[priority] = {}
+      local ranking = {first = 1}
       for i, name in ipairs(names) do
-        candidates[priority][i] = {group = known[name], priority = priority, taken = 0, offset = 0, ids = {}}
+        local group = known[name]
+        ranking[i] = {
+          group = group, priority = priority, running = group.running, turn = group[-priority],
+          share = math.ceil(most / #names), taken = 0, ids = {}, numbers = {},
+        }
       end
+      candidates[priority] = ranking
     end
 
+    -- Reads the next ready jobs of a candidate.
+    local function read_ahead(candidate)
+      local ids, numbers = ready_jobs(candidate.group.name, candidate.priority, candidate.taken, candidate.share)
+      for i = 1, #ids do candidate.ids[candidate.taken + i], candidate.numbers[candidate.taken + i] = ids[i], numbers[i] end
+      prepare(ids)
+    end
+
+    -- Moves the first candidate to its new position, which is usually the last one.
+    local function move_back(ranking)
+      local candidate, i = ranking[ranking.first], #ranking
+      local load, turn = candidate.group.running, candidate.group[-candidate.priority]
+      while i > ranking.first and (ranking[i].running > load or ranking[i].running == load and ranking[i].turn > turn) do
+        i = i - 1
+      end
+      table.insert(ranking, i + 1, candidate)
+      candidate.running, candidate.turn, ranking.first = load, turn, ranking.first + 1
+    end
+
+    -- Returns the first candidate that may start a job. A group that was served, at any priority, can only have fallen behind,
+    -- so it keeps its position until it is first.
     local function best(priority)
-      local found, fewest, turn = nil, max_running_per_group, 0
-      for _, candidate in ipairs(candidates[priority]) do
+      local ranking = candidates[priority]
+      while ranking[ranking.first] do
+        local candidate = ranking[ranking.first]
         local group = candidate.group
-        local is_ahead = group.running < fewest or group.running == fewest and group[-priority] < turn
         -- Only a group that this call has served can be blocked by its rate.
-        if is_ahead and group[priority] > 0 and not (group.is_changed and group.not_before > now) then
-          found, fewest, turn = candidate, group.running, group[-priority]
+        if group[priority] == 0 or group.running >= max_running_per_group or group.is_changed and group.not_before > now then
+          ranking.first = ranking.first + 1
+        elseif candidate.running ~= group.running then
+          move_back(ranking)
+        else
+          if candidate.taken == #candidate.ids then read_ahead(candidate) end
+          return candidate
         end
       end
-      if found and found.taken == found.offset + #found.ids then
-        found.offset = found.taken
-        found.ids, found.numbers = ready_jobs(found.group.name, priority, found.taken, math.ceil(most / #candidates[priority]))
-        prepare(found.ids)
-      end
-      return found
     end
 
     local function next_id()
       if api.is_held_back() then return nil end
       chosen = nil
-      for priority = 1, 3 do
+      for priority = HIGH, LOW do
         local candidate = best(priority)
         local is_next = candidate and (not chosen or quotas[priority] > 0
           and (queue[SERVED[priority]] or 0) < (queue[SERVED[chosen.priority]] or 0)
-          and now - candidate.numbers[candidate.taken - candidate.offset + 1] >= tonumber(max_priority_wait))
+          and now - candidate.numbers[candidate.taken + 1] >= tonumber(max_priority_wait))
         if is_next then chosen, overtakes = candidate, chosen ~= nil end
       end
       if not chosen then return nil end
-      local i = chosen.taken - chosen.offset + 1
-      return chosen.ids[i], chosen.numbers[i]
+      return chosen.ids[chosen.taken + 1], chosen.numbers[chosen.taken + 1]
     end
 
     local function serve()

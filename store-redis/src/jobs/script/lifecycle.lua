@@ -27,8 +27,8 @@ local function move(job, place, score)
   if set == DELAYED then wake(score) end
 end
 
-local function make_ready(job)
-  move(job, 'r', next_number())
+local function make_ready(job, number)
+  move(job, Place.READY, number or next_number())
   if groups then job.ready = text(job.score) else wake_at = now end
 end
 
@@ -38,7 +38,7 @@ local function place_in_line(job) return sized(job.key) .. digits(job.order) .. 
 local function first(key)
   local prefix = sized(key)
   local place = with_prefix(LINES, prefix, 0, 1)[1]
-  return place and string.sub(place, #prefix + 17)
+  return place and string.sub(place, #prefix + NUMBER_WIDTH + 1)
 end
 
 -- Puts a job at the end of its key's line. `due` is given if the job joins because that time has come.
@@ -54,9 +54,10 @@ local function join(job, due)
       marks.successor_order, marks.successor_joins_at = next_number(), nil
     end
   end
-  job.order = text(next_number())
+  local number = next_number()
+  job.order = text(number)
   if job.key ~= '' then call('ZADD', LINES, 0, place_in_line(job)) end
-  if head then move(job, 'l') else make_ready(job) end
+  if head then move(job, Place.IN_LINE) else make_ready(job, number) end
 end
 
 -- If the job was the first one in its line, the next one can be taken.
@@ -65,13 +66,18 @@ local function leave_line(job)
   local id = first(job.key)
   if not id then return end
   local follower = linked(id)
-  if follower.place == 'l' then make_ready(follower) end
+  if follower.place == Place.IN_LINE then make_ready(follower) end
+end
+
+-- Returns the fields in DETAILS with the row, the payload and the attributes of a job's successor.
+local function successor_fields(job)
+  return Detail.SUCCESSOR .. job.id, Detail.SUCCESSOR_PAYLOAD .. job.id, Detail.SUCCESSOR_ATTRIBUTES .. job.id
 end
 
 -- Returns whether the job had a successor.
 local function drop_successor(job)
   if not job.has_successor then return false end
-  call('HDEL', DETAILS, 'n' .. job.id, 'p' .. job.id, 'b' .. job.id)
+  call('HDEL', DETAILS, successor_fields(job))
   local marks = mark(job)
   job.has_successor, marks.successor_anchor, marks.successor_order, marks.successor_joins_at = nil, nil, nil, nil
   return true
@@ -79,21 +85,21 @@ end
 
 -- Deletes all that a job has besides its row and its payload.
 local function drop_details(job)
-  if job.has_attributes then call('HDEL', DETAILS, 'a' .. job.id) end
+  if job.has_attributes then call('HDEL', DETAILS, Detail.ATTRIBUTES .. job.id) end
   job.has_attributes, job.is_cancelled = nil, nil
   drop_steps(job)
   drop_successor(job)
 end
 
--- Gives a job the content of a push.
+-- Gives a job the content of a push. Only a job that had one before has a push time.
 local function fill(job, push)
-  if groups then drop_details(job) end
-  if job.marks.has_history then call('HDEL', DETAILS, 'h' .. job.id) end
+  if groups and job.pushed then drop_details(job) end
+  if job.marks.has_history then call('HDEL', DETAILS, Detail.HISTORY .. job.id) end
   job.attempts, job.fence, job.error = 0, 0, ''
   job.marks, job.history = push.anchor and {anchor = push.anchor} or NO_MARKS, nil
   job.pushed, job.remember, job.payload = push.pushed, push.remember, push.payload
   if push.attributes ~= '' then
-    call('HSET', DETAILS, 'a' .. job.id, push.attributes)
+    call('HSET', DETAILS, Detail.ATTRIBUTES .. job.id, push.attributes)
     job.has_attributes = true
   end
   write(job)
@@ -115,7 +121,7 @@ local function enqueue(job, push)
   local due = delayed_until(push)
   if due then
     job.order = text(next_number())
-    move(job, 'p', due)
+    move(job, Place.SCHEDULED, due)
   else
     join(job)
   end
@@ -125,7 +131,7 @@ end
 -- Returns a job's successor as a push. It has an `order` if it has a position in the job's line, or `joins_at` if it is going
 -- to get one. That position is not in LINES, which is safe because the job is ahead of it.
 local function read_successor(job)
-  local fields = call('HMGET', DETAILS, 'n' .. job.id, 'p' .. job.id, 'b' .. job.id)
+  local fields = call('HMGET', DETAILS, successor_fields(job))
   local pushed, marked, due, remember, priority, size, rest =
     string.match(fields[1] or '', '^(%d+) (0?)(%d+) (%d+) (%d) (%d+) (.*)$')
   if not (pushed and fields[2] and fields[3]) then damaged('a successor is missing') end
@@ -149,7 +155,15 @@ local function hand_over(job)
   set_place(job, nil)
   fill(job, push)
   job.group, job.priority, job.order, job.number = push.group, push.priority, order, text(next_number())
-  if first(job.key) == job.id then make_ready(job) else move(job, 'l') end
+  if first(job.key) == job.id then make_ready(job) else move(job, Place.IN_LINE) end
+end
+
+-- Prepares for the id of an ended job to be remembered, and returns until when.
+local function remember_id(pushed, remember)
+  local expiry = now + number_of(remember)
+  if number_of(pushed) >= now then reserve_push_time(number_of(pushed)) end
+  if expiry < queue.next then queue.next = expiry end
+  return text(expiry)
 end
 
 -- Ends a job. Its id stays known for a while, in ENDED and in `outcome`, unless a successor takes over.
@@ -158,10 +172,7 @@ local function retire(job, outcome, result)
   leave_line(job)
   if groups then drop_details(job) end
   set_place(job, nil)
-  local expiry, pushed = now + job.remember, tonumber(job.pushed)
-  job.outcome, job.result, job.expiry, jobs[job.id] = outcome, result, text(expiry), false
-  if pushed >= now then reserve_push_time(pushed) end
-  queue.next = math.min(queue.next, expiry)
+  job.outcome, job.result, job.expiry, jobs[job.id] = outcome, result, remember_id(job.pushed, job.remember), false
 end
 
 -- Lets a job run again after its attempt, unless its successor takes over. With `due`, it is delayed for `reason`.
@@ -169,7 +180,7 @@ local function requeue(job, due, reason)
   if job.has_successor and not job.has_steps then return hand_over(job) end
   if not due then return make_ready(job) end
   mark(job).reason = reason
-  move(job, 'f', due)
+  move(job, Place.DEFERRED, due)
 end
 
 -- Cancels a job that is not running, or whose attempt is over. It either ends or starts to compensate.
@@ -178,9 +189,9 @@ local function end_or_compensate(job)
   local marks = mark(job)
   marks.is_compensating, marks.is_displaced, marks.is_woken = true, nil, nil
   job.is_cancelled, job.attempts, job.fence = true, 0, 0
-  if job.place == 'd' then
+  if job.place == Place.DEAD then
     join(job)
-  elseif job.place == 't' or job.place == 'f' then
+  elseif job.place == Place.RUNNING or job.place == Place.DEFERRED then
     make_ready(job)
   end
 end
@@ -192,8 +203,8 @@ local function is_removed(job) return job.marks.removed_fence ~= nil end
 local function state(job)
   local place = job.place
   -- With a successor, the id of a removed job has not reached a final state.
-  if place == 't' then return is_removed(job) and not job.has_successor and 'cancelled' or 'running' end
-  if SETS[place] ~= DELAYED then return place == 'd' and 'dead' or 'waiting' end
+  if place == Place.RUNNING then return is_removed(job) and not job.has_successor and 'cancelled' or 'running' end
+  if SETS[place] ~= DELAYED then return place == Place.DEAD and 'dead' or 'waiting' end
   local due = job.score or job.due or tonumber(call('ZSCORE', DELAYED, job.member) or 0)
   if due <= math.max(now, queue.backlog) then return 'waiting' end
   return 'delayed', due
@@ -208,7 +219,7 @@ local function advance()
   -- Then the jobs of a dead worker must not wait until it has caught up.
   local latest = now + queue.lease
   for _, id in ipairs(call('ZRANGEBYSCORE', RUNNING, '(' .. text(latest), '+inf', 'LIMIT', 0, MAX_MOVED)) do
-    move(linked(id), 't', latest)
+    move(linked(id), Place.RUNNING, latest)
   end
   save()
   if groups then groups.advance() end
@@ -230,9 +241,9 @@ local function advance()
   local due = call('ZRANGEBYSCORE', DELAYED, '-inf', text(due_by), 'LIMIT', 0, MAX_MOVED + 1)
   queue.backlog = #due > MAX_MOVED and due_by or 0
   for i = 1, math.min(#due, MAX_MOVED) do
-    local job = linked(string.sub(due[i], 17))
+    local job = linked(string.sub(due[i], NUMBER_WIDTH + 1))
     -- One that was pushed with a delay joins its line now. One that failed is still the first there.
-    if job.place == 'p' then
+    if job.place == Place.SCHEDULED then
       join(job, queue.delays_successors and tonumber(call('ZSCORE', DELAYED, due[i])))
     else
       make_ready(job)
@@ -240,7 +251,8 @@ local function advance()
   end
   save()
   -- An idle queue gets few calls, and forgetting is cheap.
-  forget(call('ZRANGEBYSCORE', ENDED, '-inf', text(now), 'LIMIT', 0, 16 * MAX_MOVED))
+  local MAX_FORGOTTEN = 16 * MAX_MOVED
+  forget(call('ZRANGEBYSCORE', ENDED, '-inf', text(now), 'LIMIT', 0, MAX_FORGOTTEN))
   queue.next = math.min(now + MAX_REST, groups and groups.next_time() or math.huge)
   for _, key in ipairs({DELAYED, RUNNING, ENDED}) do queue.next = math.min(queue.next, first_score(key) or queue.next) end
 end

@@ -6,12 +6,16 @@
 -- it is ready, so the horizon tells whether it is listed with the ready jobs or with the lines.
 function methods.list(reply)
   local MIN_LOOK = 128
+  local Source = {
+    DUE = 'b', READY = 'r', INDEXED = 'q', LINES = 'l', DELAYED = 'p', RUNNING = 't', DEAD = 'd', SUCCEEDED = 's',
+    CANCELLED = 'c', ENDED = 'e', GROUP = 'g',
+  }
   local wanted, group, cursor, limit = arguments(4)
   local letter, horizon, after_score, after = string.match(cursor, '^(%l)(%d+) (%d+) (.*)$')
   local function refuse() error('CURSOR', 0) end
-  if cursor ~= '' and (not letter or #horizon > 16 or #after_score > 16) then refuse() end
+  if cursor ~= '' and (not letter or #horizon > NUMBER_WIDTH or #after_score > NUMBER_WIDTH) then refuse() end
   advance()
-  horizon = (not letter or letter == 'b') and queue.last or tonumber(horizon)
+  horizon = (not letter or letter == Source.DUE) and queue.last or tonumber(horizon)
   after_score, limit = tonumber(after_score or 0), tonumber(limit)
 
   -- `<` follows the server's locale.
@@ -43,7 +47,8 @@ function methods.list(reply)
       for i = 1, #rows / 2 do
         local member, score = rows[2 * i - 1], tonumber(rows[2 * i])
         if max and score > max then break end
-        entries[i] = {member = member, score = score, id = key == DELAYED and string.sub(member, 17) or member, key = key}
+        local id = key == DELAYED and string.sub(member, NUMBER_WIDTH + 1) or member
+        entries[i] = {member = member, score = score, id = id, key = key}
       end
       return entries
     end
@@ -54,8 +59,8 @@ function methods.list(reply)
     return function(count)
       if after and string.sub(after, 1, #prefix) ~= prefix then refuse() end
       local entries, min = {}, after and '(' .. after or '[' .. prefix
-      for i, member in ipairs(call('ZRANGEBYLEX', key, min, '(' .. prefix .. '\255', 'LIMIT', 0, count)) do
-        local id_at = #tag + 3 + string.sub(member, #tag + 1, #tag + 3) + skip + 17
+      for i, member in ipairs(call('ZRANGEBYLEX', key, min, '(' .. prefix .. LAST_BYTE, 'LIMIT', 0, count)) do
+        local id_at = #tag + SIZE_WIDTH + string.sub(member, #tag + 1, #tag + SIZE_WIDTH) + skip + NUMBER_WIDTH + 1
         entries[i] = {member = member, score = 0, id = string.sub(member, id_at)}
       end
       return entries
@@ -63,39 +68,46 @@ function methods.list(reply)
   end
 
   local function was_ready(job)
-    return job.place == 'r' and tonumber(job.set == INDEX and job.ready or call('ZSCORE', READY, job.id) or 0) <= horizon
+    return job.place == Place.READY and tonumber(job.set == INDEX and job.ready or call('ZSCORE', READY, job.id) or 0) <= horizon
   end
 
   local due_by = math.max(now, queue.backlog)
   local function is_current(entry, _, expiry) return entry.score == expiry end
+  local function was_in_line(_, job) return job.place == Place.IN_LINE or job.place == Place.READY and not was_ready(job) end
+  local function is_listed(_, job) return state(job) ~= 'cancelled' end
+  local PRIORITY_WIDTH = 1
   -- Each source may have a condition besides the state.
   local SOURCES = {
-    r = {by_score(READY, nil, horizon)},
-    q = {by_name(INDEX, 'r', 'r', 1), function(_, job) return was_ready(job) end},
-    l = {by_name(LINES, '', '', 0), function(_, job) return job.place == 'l' or job.place == 'r' and not was_ready(job) end},
-    b = {by_score(DELAYED, nil, due_by)},
-    p = {by_score(DELAYED, due_by)},
-    t = {by_score(RUNNING)},
-    d = {by_score(DEAD)},
-    s = {by_score(SUCCEEDED, now), is_current},
-    c = {by_score(CANCELLED, now), is_current},
-    e = {by_score(ENDED, now)},
-    g = {by_name(INDEX, 'g' .. sized(group), 'g', 0), function(_, job) return state(job) ~= 'cancelled' end},
+    [Source.READY] = {by_score(READY, nil, horizon)},
+    [Source.INDEXED] = {by_name(INDEX, Index.READY, Index.READY, PRIORITY_WIDTH), function(_, job) return was_ready(job) end},
+    [Source.LINES] = {by_name(LINES, '', '', 0), was_in_line},
+    [Source.DUE] = {by_score(DELAYED, nil, due_by)},
+    [Source.DELAYED] = {by_score(DELAYED, due_by)},
+    [Source.RUNNING] = {by_score(RUNNING)},
+    [Source.DEAD] = {by_score(DEAD)},
+    [Source.SUCCEEDED] = {by_score(SUCCEEDED, now), is_current},
+    [Source.CANCELLED] = {by_score(CANCELLED, now), is_current},
+    [Source.ENDED] = {by_score(ENDED, now)},
+    [Source.GROUP] = {by_name(INDEX, Index.LISTED .. sized(group), Index.LISTED, 0), is_listed},
   }
-  local LETTERS = {waiting = 'brql', delayed = 'p', running = 't', dead = 'd', succeeded = 's', cancelled = 'ct', ended = 'e'}
-  local letters = group ~= '' and 'g' or LETTERS[wanted] or ''
+  local LETTERS = {
+    waiting = Source.DUE .. Source.READY .. Source.INDEXED .. Source.LINES, delayed = Source.DELAYED, running = Source.RUNNING,
+    dead = Source.DEAD, succeeded = Source.SUCCEEDED, cancelled = Source.CANCELLED .. Source.RUNNING, ended = Source.ENDED,
+  }
+  local letters = group ~= '' and Source.GROUP or LETTERS[wanted] or ''
 
   add(reply, '')
   local cursor_at, look = #reply, math.max(limit + 1, MIN_LOOK)
   for i = letter and (string.find(letters, letter) or refuse()) or 1, #letters do
     letter = string.sub(letters, i, i)
     local source, accepts = unpack(SOURCES[letter])
+    local has_ended = letter == Source.SUCCEEDED or letter == Source.CANCELLED or letter == Source.ENDED
     local entries, ids = source(look), {}
     for j, entry in ipairs(entries) do ids[j] = entry.id end
     prepare(ids)
     for _, entry in ipairs(entries) do
       local job = jobs[entry.id]
-      if not job and not string.find('sce', letter) then damaged('a job is missing') end
+      if not job and not has_ended then damaged('a job is missing') end
       if entry.key == DELAYED then job.due = entry.score end
       local state, time = state_of(entry.id)
       if state and (state == wanted or wanted == '') and (not accepts or accepts(entry, job, time)) then

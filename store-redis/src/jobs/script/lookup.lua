@@ -7,21 +7,21 @@ local function state_of(id)
   return outcome(id)
 end
 
--- Appends a record, and returns the size of its content. After the id and the state comes a letter for what follows: `j` for
--- the fields of a job, `r` for a result, `e` for nothing because the result was evicted, or none.
+-- Appends a record, and returns the size of its content. After the id and the state comes a word for what follows: `job` for
+-- the fields of a job, `result` for a result, `evicted` for nothing because the result was evicted, or none.
 local function add_record(reply, id, state, time, payload, is_full)
   local job = state ~= 'cancelled' and jobs[id]
   add(reply, id, state)
   if not job then
-    local row = state == 'succeeded' and queue.result_bytes and call('HGET', DETAILS, 'o' .. id) or ''
+    local row = state == 'succeeded' and queue.result_bytes and call('HGET', DETAILS, Detail.RESULT_INFO .. id) or ''
     local expiry, size = string.match(row, '^(%d+) (%d*)$')
     local has_result = expiry and tonumber(expiry) == time
     local result = has_result and size ~= '' and is_full
-      and (call('HGET', DETAILS, 'r' .. id) or damaged('a result is missing'))
-    if result then add(reply, 'r', result) else add(reply, has_result and size == '' and 'e' or '') end
+      and (call('HGET', DETAILS, Detail.RESULT .. id) or damaged('a result is missing'))
+    if result then add(reply, 'result', result) else add(reply, has_result and size == '' and 'evicted' or '') end
     return result and #result or 0
   end
-  add(reply, 'j', job.key)
+  add(reply, 'job', job.key)
   add(reply, job.group, text(job.priority))
   add(reply, text(job.attempts), text(math.max(now - job.pushed, 0)))
   -- A fencing token is about the time when its attempt started.

@@ -1,5 +1,6 @@
 //! The Lua scripts of the store, and how they are called.
 
+use std::io::Write;
 use std::time::Duration;
 
 use mtaio_jobs::store::{Priority, QueueInfo};
@@ -13,7 +14,10 @@ pub(super) const JOBS: Script = Script::new(
     concat!(
         include_str!("base.lua"),
         // Within a function, closures find the locals of `base.lua` without a search. That saves a third of a short call.
+        // Lua allows it to use 60 of them.
         "return (function()\n",
+        include_str!("names.lua"),
+        include_str!("members.lua"),
         include_str!("outcomes.lua"),
         include_str!("marks.lua"),
         include_str!("rows.lua"),
@@ -33,7 +37,7 @@ pub(super) const JOBS: Script = Script::new(
         include_str!("main.lua"),
         "end)()\n",
     ),
-    "faf2c26dbf296da32d8339ba80e7bbbcb2ae9905",
+    "6d04dde03b09d652b0856bb27d09b15a4fef3a0a",
 );
 
 /// Checks any number of queues for changes.
@@ -114,7 +118,10 @@ impl Call {
     }
 
     pub(super) fn number(&mut self, number: u64) -> &mut Self {
-        self.bytes(number.to_string())
+        // Writing to a vector can't fail.
+        let _written = write!(self.bytes, "{number}");
+        self.ends.push(self.bytes.len());
+        self
     }
 
     pub(super) fn count(&mut self, count: usize) -> &mut Self {

@@ -7,14 +7,14 @@
 local function drop_results(ids, is_evicted)
   if not queue.result_bytes or #ids == 0 then return end
   local fields, dropped, markers, gone = {}, {}, {}, {}
-  for i, id in ipairs(ids) do fields[i] = 'o' .. id end
+  for i, id in ipairs(ids) do fields[i] = Detail.RESULT_INFO .. id end
   for i, row in ipairs(call('HMGET', DETAILS, unpack(fields))) do
     if is_evicted and queue.result_bytes <= tonumber(max_result_bytes) then break end
     add(dropped, ids[i])
     if row then
       local expiry, size = string.match(row, '^(%d+) (%d*)$')
       queue.result_bytes = math.max(queue.result_bytes - (tonumber(size) or 0), 0)
-      add(gone, 'r' .. ids[i])
+      add(gone, Detail.RESULT .. ids[i])
       if is_evicted then add(markers, fields[i], expiry .. ' ') else add(gone, fields[i]) end
     end
   end
@@ -29,36 +29,19 @@ local function forget(ids)
   drop_results(ids)
 end
 
-local function store_results(ended)
+local function store_results(finished)
   local ids, fields, expiries, bytes = {}, {}, {}, 0
-  for _, job in ipairs(ended) do
-    if job.result then
-      add(ids, job.id)
-      add(fields, 'o' .. job.id, job.expiry .. ' ' .. text(#job.result))
-      add(fields, 'r' .. job.id, job.result)
-      add(expiries, job.expiry, job.id)
-      bytes = bytes + #job.result
-    end
+  for _, job in ipairs(finished) do
+    add(ids, job.id)
+    add(fields, Detail.RESULT_INFO .. job.id, job.expiry .. ' ' .. text(#job.result))
+    add(fields, Detail.RESULT .. job.id, job.result)
+    add(expiries, job.expiry, job.id)
+    bytes = bytes + #job.result
   end
   drop_results(ids)
   for_all('HSET', DETAILS, fields)
   for_all('ZADD', RESULTS, expiries)
   queue.result_bytes = (queue.result_bytes or 0) + bytes
-end
-
--- Remembers jobs that have ended.
-local function remember(ended)
-  local succeeded, cancelled, has_results = {}, {}, false
-  for i = 1, #ended do
-    local job = ended[i]
-    add(job.outcome == SUCCEEDED and succeeded or cancelled, job.expiry, job.id)
-    has_results = has_results or job.result
-  end
-  for_all('ZADD', ENDED, succeeded)
-  for_all('ZADD', SUCCEEDED, succeeded)
-  for_all('ZADD', ENDED, cancelled)
-  for_all('ZADD', CANCELLED, cancelled)
-  if has_results then store_results(ended) end
 end
 
 -- Enforces the caller's limits on ids and results, and returns how many ids are left. Those closest to expiry go first.
@@ -86,14 +69,15 @@ end
 
 -- Deletes outcomes that expire before every remembered id. It runs once a minute, and again while there are more.
 local function sweep()
+  local BATCH = 4 * MAX_MOVED
   if now < queue.sweep and queue.sweep <= now + MAX_REST then return end
   queue.sweep = now + MAX_REST
   local first = first_score(ENDED)
   for _, key in ipairs({SUCCEEDED, CANCELLED}) do
-    local ids = call('ZRANGEBYSCORE', key, '-inf', first and '(' .. text(first) or '+inf', 'LIMIT', 0, 4 * MAX_MOVED)
+    local ids = call('ZRANGEBYSCORE', key, '-inf', first and '(' .. text(first) or '+inf', 'LIMIT', 0, BATCH)
     for_all('ZREM', key, ids)
     if key == SUCCEEDED then drop_results(ids) end
-    if #ids == 4 * MAX_MOVED then queue.sweep = now end
+    if #ids == BATCH then queue.sweep = now end
   end
 end
 

@@ -1,12 +1,15 @@
--- The first argument is 1 if the server's eviction policy has to be checked. Each job is an id, a key, a payload, a delay or
--- `@` and a due time, how long its id is remembered, the attributes, the group, the priority, and how it replaces a job:
--- empty for not at all, or `!` and any maximum postponement.
+-- Arguments: whether the server's eviction policy has to be checked, `stops`, `is_brief`, and the jobs. Each job is an id, a
+-- payload and how long its id is remembered. Unless the call is brief, options follow: a key, a delay or `@` and a due time, the
+-- attributes, the group, the priority, and how it replaces a job: empty for not at all, or `!` and any maximum postponement.
 --
 -- The reply for each is an error, or 1 if it is new and 0 if not, followed by the state. With `stops`, the reply ends with the
 -- first error. The counts come last.
 function methods.push(reply)
-  local checks_eviction, stops = arguments(2)
-  local ids, outcomes, expiries = every(9), {}, {}
+  local NEW, DUPLICATE = '1', '0'
+  local checks_eviction, stops, is_brief = arguments(3)
+  is_brief = is_brief == '1'
+  local arguments_per_job = is_brief and 3 or 9
+  local ids, outcomes, expiries = every(arguments_per_job), {}, {}
 
   local function remembered(id)
     if outcomes[id] == nil then
@@ -19,7 +22,8 @@ function methods.push(reply)
   -- Runs before any other write, since a full server only rejects a script whose first write needs memory.
   local function check_server()
     for i, id in ipairs(ids) do
-      if ARGV[position + 9 * i] ~= '' or not (jobs[id] or remembered(id)) then
+      local replace = is_brief and '' or ARGV[position + arguments_per_job * i]
+      if replace ~= '' or not (jobs[id] or remembered(id)) then
         local info = checks_eviction == '1' and redis.pcall('INFO', 'memory')
         local policy = type(info) == 'string' and string.match(info, 'maxmemory_policy:(allkeys%S*)')
         if policy and not string.match(info, 'maxmemory:0%s') then error('EVICTS ' .. policy, 0) end
@@ -40,7 +44,7 @@ function methods.push(reply)
   end
 
   local function replace_job(job, push, replace)
-    local has_started = job.place == 't' or job.attempts > 0 or job.has_steps or job.has_successor
+    local has_started = job.place == Place.RUNNING or job.attempts > 0 or job.has_steps or job.has_successor
     local earlier = job.has_successor and read_successor(job)
     if earlier then
       push.anchor = earlier.anchor or tonumber(earlier.pushed)
@@ -54,11 +58,12 @@ function methods.push(reply)
       and push.due <= now
 
     if not has_started and keeps_place and state(job) == 'waiting' then return fill(job, push) end
-    if job.place ~= 't' and not job.has_steps then return enqueue(job, push) end
+    if job.place ~= Place.RUNNING and not job.has_steps then return enqueue(job, push) end
 
     local numbers = {push.pushed, MARKED .. text(push.due), push.remember, text(push.priority), text(#push.key)}
     local row = table.concat(numbers, ' ') .. ' ' .. push.key .. push.group
-    call('HSET', DETAILS, 'n' .. job.id, row, 'p' .. job.id, push.payload, 'b' .. job.id, push.attributes)
+    local row_field, payload_field, attributes_field = successor_fields(job)
+    call('HSET', DETAILS, row_field, row, payload_field, push.payload, attributes_field, push.attributes)
     local marks = mark(job)
     job.has_successor, marks.successor_anchor, marks.successor_order, marks.successor_joins_at = true, push.anchor, nil, nil
     if push.key == '' or push.key ~= job.key then return end
@@ -70,30 +75,32 @@ function methods.push(reply)
   prepare(ids)
   check_server()
   advance()
+  max_jobs, max_dead = tonumber(max_jobs), tonumber(max_dead)
   local dead = call('ZCARD', DEAD)
   local count = call('HLEN', JOBS) - dead
 
   local function rejection(group)
     local dead_limit = groups and groups.limits_dead and max_dead + max_jobs - count
-    if count >= tonumber(max_jobs) then return 'FULL ' .. text(count) .. ' ' .. max_jobs .. ' jobs' end
-    if dead >= (dead_limit or tonumber(max_dead)) then
-      return 'FULL ' .. text(dead) .. ' ' .. (dead_limit and text(dead_limit) or max_dead) .. ' dead jobs'
+    if count >= max_jobs then return 'FULL ' .. text(count) .. ' ' .. text(max_jobs) .. ' jobs' end
+    if dead >= (dead_limit or max_dead) then
+      return 'FULL ' .. text(dead) .. ' ' .. text(dead_limit or max_dead) .. ' dead jobs'
     end
     return groups and groups.rejection(group)
   end
 
-  local function push_one(id, key, payload, due, remember, attributes, group, priority, replace)
+  local function push_one(id, payload, remember, key, due, attributes, group, priority, replace)
+    if is_brief then key, due, attributes, group, priority, replace = '', '0', '', '', NORMAL, '' end
     local job = jobs[id]
-    if replace == '' and (job or remembered(id)) then return '0' .. (job and state(job) or outcomes[id]) end
+    if replace == '' and (job or remembered(id)) then return DUPLICATE .. (job and state(job) or outcomes[id]) end
     local pushed = push_time(job and tonumber(job.pushed) or 0)
     local push = {
       key = key, payload = payload, pushed = pushed, remember = remember, attributes = attributes, group = group,
-      priority = tonumber(priority), due = tonumber(string.match(due, '^@(%d+)$') or now + due),
+      priority = number_of(priority), due = due == '0' and now or tonumber(string.match(due, '^@(%d+)$') or now + due),
     }
     if replace ~= '' or attributes ~= '' or group ~= '' or push.priority ~= NORMAL or group_limits ~= '' then raise_format() end
-    if job and job.place ~= 'd' then
+    if job and job.place ~= Place.DEAD then
       replace_job(job, push, replace)
-      return '1' .. state(job)
+      return NEW .. state(job)
     end
     local problem = rejection(group)
     if problem then return problem end
@@ -107,13 +114,30 @@ function methods.push(reply)
     end
     count = count + 1
     enqueue(job, push)
-    return '1' .. state(job)
+    return NEW .. state(job)
   end
 
-  for _ = 1, #ids do
-    local result = push_one(arguments(9))
-    add(reply, result)
-    if stops == '1' and string.sub(result, 1, 4) == 'FULL' then break end
+  local plain_pushed, NEW_WAITING = push_time(0), NEW .. 'waiting'
+
+  -- Does what `push_one` would do with a plain job, if its id is unknown and the queue has room.
+  local function push_plain(id, payload, remember)
+    if jobs[id] or remembered(id) or expiries[id] or rejection() then return push_one(id, payload, remember) end
+    local number = text(next_number())
+    add(new_rows, id, Place.READY .. ' ' .. number .. ' 0 0 ' .. plain_pushed .. ' ' .. remember .. ' 0 ')
+    add(new_payloads, id, payload)
+    enter(READY, number, id)
+    -- The call may have the same id again.
+    outcomes[id] = 'waiting'
+    count, has_changed, wake_at = count + 1, true, now
+    return NEW_WAITING
+  end
+
+  local push = is_brief and not groups and group_limits == '' and push_plain or push_one
+  local before = #reply
+  for i = 1, #ids do
+    local result = push(arguments(arguments_per_job))
+    reply[before + i] = result
+    if stops == '1' and string.find(result, '^FULL') then break end
   end
   add_counts(reply)
 end
