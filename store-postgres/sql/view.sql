@@ -18,12 +18,15 @@ select
   delay_reason,
   to_timestamp(died_at / 1e6) as died_at
 from (
-  select queue.name as queue, job.id, mtaio._shown_state(job) as state, key, group_name, priority, attempts, pushed_at,
+  select queue.name as queue, job.id, case when is_unwritten then 'running' else mtaio._shown_state(job) end as state,
+    key, group_name, priority, attempts + is_unwritten::int as attempts, pushed_at,
     case when state = 'delayed' then at end as due_at, progress, error, body, result,
     -- This doesn't call `_delay_reason`, which a reader of the view may not have been granted.
     case when state <> 'delayed' then null when since is null then 'scheduled' else delay_reason end as delay_reason,
     case when state = 'dead' then since end as died_at
-  from mtaio.job join mtaio.queue on queue.id = job.queue
+  from mtaio.job join mtaio.queue on queue.id = job.queue,
+    -- See routines/jobs/shortcuts.sql.
+    lateral (select state = 'waiting' and (job.queue, job.id) in (select queue, id from mtaio.job_attempt)) running(is_unwritten)
   -- Schedules keep their own state in two internal queues.
   where not (size = 0 and queue.name like '% (runs of %)' or job.id = 'registration' and queue.name like '% (schedule %)')
   union all

@@ -30,6 +30,7 @@ const ROUTINES: &[&str] = &[
     include_str!("../sql/routines/jobs/outcomes.sql"),
     include_str!("../sql/routines/jobs/control.sql"),
     include_str!("../sql/routines/jobs/read.sql"),
+    include_str!("../sql/routines/jobs/shortcuts.sql"),
     include_str!("../sql/routines/jobs/call.sql"),
     include_str!("../sql/routines/jobs/transactions.sql"),
 ];
@@ -72,8 +73,8 @@ const STEPS: &[Step] = &[
     Step {
         version: 4,
         create: &[include_str!("../sql/tables/4/create.sql")],
-        prepare: "",
-        alter: "",
+        prepare: include_str!("../sql/tables/4/prepare.sql"),
+        alter: include_str!("../sql/tables/4/alter.sql"),
     },
 ];
 
@@ -170,7 +171,9 @@ fn missing_steps(part: fn(&Step) -> String) -> String {
     guarded.collect()
 }
 
-/// Drops the comments between statements. That keeps the script within the 128 KiB that Linux allows for `psql -c`.
+/// Drops the comments. That keeps the script within the 128 KiB that Linux allows for `psql -c`.
 fn without_comments(sql: &str) -> String {
-    sql.split_inclusive('\n').filter(|line| !line.starts_with("--")).collect()
+    let code = sql.lines().filter(|line| !line.trim_start().starts_with("--"));
+    code.flat_map(|line| [line.split_once(" -- ").map_or(line, |(code, _)| code.trim_end()), "\n"])
+        .collect()
 }

@@ -241,15 +241,18 @@ fn outcome(Ended { start, end }: &Ended) -> Result<Value, StoreError> {
         End::GivenBack => ("released", None, None, None),
         _ => return Err(unknown("outcome")),
     };
-    Ok(json!({
-        "id": hex(&start.id),
-        "fence": number(start.fence),
-        "kind": kind,
-        "delay": delay.map(micros),
-        "error": error.map(hex),
-        "result": result.map(hex),
-        "history": Some(end.history()).filter(|history| !history.is_empty()).map(hex),
-    }))
+    let history = Some(end.history()).filter(|history| !history.is_empty());
+    let fields: [(_, Value); 7] = [
+        ("id", hex(&start.id).into()),
+        ("fence", number(start.fence).into()),
+        ("kind", kind.into()),
+        ("delay", delay.map(micros).into()),
+        ("error", error.map(hex).into()),
+        ("result", result.map(hex).into()),
+        ("history", history.map(hex).into()),
+    ];
+    // Even a null takes the server time to parse.
+    Ok(fields.into_iter().filter(|(_, value)| !value.is_null()).collect())
 }
 
 fn reason_name(reason: DelayReason) -> Result<&'static str, StoreError> {

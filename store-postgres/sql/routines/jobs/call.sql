@@ -83,11 +83,12 @@ end $$;
 -- Runs a call on a locked queue. Returns null if the call has to be run again, after more of the inbox has been admitted.
 create or replace function mtaio._run_locked(queue_id int, request jsonb) returns bytea language plpgsql as $$
 declare
-  ids constant bytea[] := array(select value::bytea from jsonb_array_elements_text(request->'ids'));
+  ids bytea[] := '{}';
   -- A schedule looks up a job with a push that has no room.
   is_probe constant boolean := request->'settings'->'max_jobs' = '0';
   stored constant mtaio.queue_state := mtaio._queue_state(queue_id);
   q mtaio.queue_state := stored;
+  reply bytea;
   done record;
   summarized record;
 begin
@@ -96,12 +97,25 @@ begin
     q := jsonb_populate_record(q, request->'settings');
   end if;
   q.now := mtaio.now_micros();
-
-  q := mtaio._drain_inbox(q, ids);
-  if q.backlog > 0 and mtaio._needs_more_of_inbox(q, ids, (request->'is_write')::boolean and not is_probe) then
-    perform mtaio._store_queue(q, stored);
-    return null;
+  if request ? 'ids' then
+    ids := array(select value::bytea from jsonb_array_elements_text(request->'ids'));
   end if;
+
+  if q.backlog > 0 or (q.inbox_epoch = mtaio._epoch()) is not true
+    or exists(select from mtaio.job_inbox where queue = q.name and number >= q.first_inbox)
+    or exists(select from mtaio._new_in_inbox(q.name, q.inbox_snapshot::pg_snapshot))
+  then
+    q := mtaio._drain_inbox(q, ids);
+    if q.backlog > 0 and mtaio._needs_more_of_inbox(q, ids, (request->'is_write')::boolean and not is_probe) then
+      perform mtaio._store_queue(q, stored);
+      return null;
+    end if;
+  end if;
+  reply := case when request->>'op' = 'take' then mtaio._take_plain(q, stored, request) end;
+  if reply is not null then
+    return reply;
+  end if;
+
   q := mtaio._advance(q);
   if is_probe then
     q.max_jobs := 0;

@@ -12,12 +12,13 @@ begin
   return g;
 end $$;
 
+-- How long an empty group stays. Otherwise, each lookup of a group that is often empty would walk its deleted rows.
+create or replace function mtaio._group_grace() returns int language sql immutable as 'select 1000000';
+
 -- Replaces the rows `olds` by `news`, after deriving their turns and timers, and updates the queue's counts of groups.
 create or replace function mtaio._put_groups(inout q mtaio.queue_state, olds mtaio.job_group[], news mtaio.job_group[])
 language plpgsql as $$
 declare
-  -- An empty group stays for a moment. Otherwise, each lookup of a group that is often empty would walk its deleted rows.
-  grace constant bigint := 1000000;
   never constant bigint := 9223372036854775807;
   was mtaio.job_group;
   g mtaio.job_group;
@@ -35,7 +36,7 @@ begin
     elsif has_jobs then
       g.timer := null;
     else
-      g.timer := greatest(q.now + grace, g.not_before + q.rate_window);
+      g.timer := greatest(q.now + mtaio._group_grace(), g.not_before + q.rate_window);
       q.first_group_expiry := least(q.first_group_expiry, g.timer);
     end if;
 

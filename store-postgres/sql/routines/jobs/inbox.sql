@@ -27,6 +27,9 @@ declare
   admitted int;
   last bigint;
 begin
+  if q.plain_ready is not null then
+    q := mtaio._write_group(q);
+  end if;
   -- The stored snapshot may be another server's, so start over.
   if q.inbox_epoch is distinct from epoch then
     q.inbox_epoch := epoch;
@@ -111,12 +114,15 @@ end $$;
 -- Moves rows from the inbox to the queue. A backlog stays above zero until a call finds the inbox empty.
 create or replace function mtaio._admit(inout q mtaio.queue_state, rows tid[], pushes mtaio.new_job[])
 language plpgsql as $$
+declare
+  plain record;
 begin
   delete from mtaio.job_inbox where ctid = any(rows);
   if q.backlog > 0 then
     q.backlog := greatest(q.backlog - (select count(*) from unnest(pushes) where inbox_number < q.inbox_counted), 1);
   end if;
-  q := (mtaio._push_jobs(q, pushes)).q;
+  plain := mtaio._push_plain(q, pushes);
+  q := case when plain.is_stored then plain.q else (mtaio._push_jobs(q, pushes)).q end;
 end $$;
 
 -- Admits pushes ahead of a backlog, so that the call sees its own ids, and other groups and priorities go ahead.

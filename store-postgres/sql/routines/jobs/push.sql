@@ -122,7 +122,9 @@ begin
     return null;
   end if;
   g := mtaio._group(q.queue, group_name);
-  in_group := g.waiting + g.delayed + g.running + more_in_group;
+  -- A user's transaction may find the row unwritten: see shortcuts.sql.
+  in_group := more_in_group + g.delayed
+    + case when g.name = '' and q.plain_ready is not null then q.waiting + q.running else g.waiting + g.running end;
   if in_group >= q.max_jobs_per_group then
     return json_build_object('what', 'jobs in the group', 'found', in_group, 'limit', q.max_jobs_per_group);
   elsif g.dead >= q.max_dead_per_group then
@@ -152,6 +154,9 @@ declare
   last_push bigint;
 begin
   results := '{}';
+  if q.unwritten_takes is not null then
+    q := mtaio._write_running(q);
+  end if;
   if q.last_forgotten_push > horizon then
     q.last_forgotten_push := null;
   end if;
@@ -244,14 +249,39 @@ end $$;
 -- The call `push`.
 create or replace function mtaio._push(inout q mtaio.queue_state, jobs jsonb, out reply json) language plpgsql as $$
 declare
-  pushes mtaio.new_job[] := array(select mtaio._parse_push(value, q.now) from jsonb_array_elements(jobs));
-  done record := mtaio._push_jobs(q, pushes);
+  pushes mtaio.new_job[];
+  bodies mtaio.job_body[];
+  plain record;
+  done record;
 begin
+  select
+    array_agg(row(
+      id, key, group_name, priority, body, size, remember, replaces, max_postponement, q.now, coalesce(due_at, q.now + delay),
+      q.now, null, caller)::mtaio.new_job),
+    array_agg(row(body, payload, attributes, null, null)::mtaio.job_body)
+  into pushes, bodies
+  from (
+    select *, nextval('mtaio.job_body_number') as body from jsonb_to_recordset(jobs) as (
+      id bytea, key bytea, group_name bytea, priority int, size bigint, remember bigint, replaces boolean,
+      max_postponement bigint, due_at bigint, delay bigint, caller int, payload bytea, attributes bytea)) parsed;
+
+  if q.max_jobs_per_group is null and q.max_dead_per_group is null
+    and mtaio._reached_limit(q, mtaio._job_count(q) + cardinality(pushes) - 1, '', 0) is null
+  then
+    plain := mtaio._push_plain(q, pushes);
+    if plain.is_stored then
+      q := plain.q;
+      reply := to_json(array_fill('{"is_new":true,"state":"waiting"}'::json, array[cardinality(pushes)]));
+      insert into mtaio.job_body select * from unnest(bodies);
+      return;
+    end if;
+  end if;
+
+  done := mtaio._push_jobs(q, pushes);
   q := done.q;
   reply := to_json(done.results);
   -- Only the jobs that are still there get their bodies, so a rejected push writes nothing.
-  insert into mtaio.job_body (number, payload, attributes)
-    select (n).body, (request->>'payload')::bytea, (request->>'attributes')::bytea
-    from (select unnest(pushes) as n, jsonb_array_elements(jobs) as request) pushed
+  insert into mtaio.job_body
+    select (content).* from (select unnest(pushes) as n, unnest(bodies) as content) pushed
     where (select (n).body in (body, (successor).body) from mtaio.job where queue = q.queue and id = (n).id);
 end $$;

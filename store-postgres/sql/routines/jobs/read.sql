@@ -154,23 +154,9 @@ begin
       from unnest(groups)) status);
 end $$;
 
--- Returns what every reply says about the queue.
-create or replace function mtaio._summarize(inout q mtaio.queue_state, out summary json) language plpgsql as $$
-declare
-  g mtaio.job_group;
-  ready_since bigint;
-  next_timer constant bigint := least(q.first_due, q.first_lease, q.first_unblock);
-begin
-  for p in 1 .. 3 loop
-    continue when q.eligible[p] = 0;
-    g := (mtaio._next_groups(q, p, 1))[1];
-    continue when g.name is null;
-    ready_since := least(ready_since, mtaio._ready_since(g, p));
-    if g.running = 0 then
-      q.first_idle_turn[p] := g.turns[p];
-    end if;
-  end loop;
-  summary := json_build_object(
+-- Returns what every reply says about the queue. `ready_since` is when the next job became ready.
+create or replace function mtaio._summary(q mtaio.queue_state, ready_since bigint) returns json language sql as $$
+  select json_build_object(
     'version', q.clock,
     'waiting', q.waiting + q.backlog,
     'running', q.running,
@@ -181,11 +167,29 @@ begin
     'is_paused', q.is_paused,
     'groups', q.groups,
     'blocked_groups', q.blocked_groups,
-    'has_backlog', q.backlog > 0 or (least(next_timer, q.first_forget, q.first_group_expiry) < q.now) is true,
+    'has_backlog', q.backlog > 0 or (least(least(q.first_due, q.first_lease, q.first_unblock), q.first_forget, q.first_group_expiry) < q.now) is true,
     'next_due', case
       when ready_since is not null and not q.is_paused and (q.running >= q.max_running) is not true then 0
-      when next_timer is not null then greatest(next_timer - q.now, 1000)
-    end);
+      when least(q.first_due, q.first_lease, q.first_unblock) is not null then greatest(least(q.first_due, q.first_lease, q.first_unblock) - q.now, 1000)
+    end)
+$$;
+
+-- Looks up the next job of each priority, and returns the summary.
+create or replace function mtaio._summarize(inout q mtaio.queue_state, out summary json) language plpgsql as $$
+declare
+  g mtaio.job_group;
+  ready_since bigint;
+begin
+  for p in 1 .. 3 loop
+    continue when q.eligible[p] = 0;
+    g := (mtaio._next_groups(q, p, 1))[1];
+    continue when g.name is null;
+    ready_since := least(ready_since, mtaio._ready_since(g, p));
+    if g.running = 0 then
+      q.first_idle_turn[p] := g.turns[p];
+    end if;
+  end loop;
+  summary := mtaio._summary(q, ready_since);
 end $$;
 
 -- Returns bytes as text, or in the hex format if they are not valid text.

@@ -1,5 +1,8 @@
 -- Taking jobs, in the order that `GroupLimits` specifies.
 
+-- About how many bytes of jobs one call takes. A reply must be complete long before any timeout.
+create or replace function mtaio._max_reply_bytes() returns int language sql stable as 'select mtaio._batch_size() * 4096';
+
 -- Returns the next ready jobs of a priority from `groups`, which are the first eligible ones.
 --
 -- Each job goes to the group with the fewest running jobs, and a group that was served goes behind the others. So a
@@ -61,8 +64,7 @@ end $$;
 create or replace function mtaio._take(inout q mtaio.queue_state, wanted bigint, quotas bigint[], out reply json)
 language plpgsql as $$
 declare
-  -- A reply must be complete long before any timeout.
-  bytes_left bigint := 4096 * mtaio._batch_size();
+  bytes_left bigint := mtaio._max_reply_bytes();
   rounds_left int := mtaio._batch_size() / mtaio._slow_step_cost();
   groups mtaio.job_group[];
   candidates int;

@@ -1,10 +1,19 @@
 -- What happens with time: leases expire, jobs become due, and ids are forgotten. Calls do this on their way.
 
+-- This also writes what shortcuts have left unwritten, because every general call runs it, even one of version 1.
 create or replace function mtaio._advance(inout q mtaio.queue_state) language plpgsql as $$
 declare
   due_until bigint;
 begin
-  q := mtaio._advance_groups(q);
+  if q.plain_ready is not null then
+    q := mtaio._write_group(q);
+  end if;
+  if q.unwritten_takes is not null then
+    q := mtaio._write_running(q);
+  end if;
+  if least(q.first_unblock, q.first_group_expiry) <= q.now then
+    q := mtaio._advance_groups(q);
+  end if;
   if q.first_lease <= q.now then
     q := (mtaio._end_attempts(q, array(
       select row(id, fence, 'expired', null, null, null)::mtaio.job_outcome from mtaio.job

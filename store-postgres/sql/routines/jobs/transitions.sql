@@ -11,7 +11,7 @@ $$;
 create or replace function mtaio._slow_step_cost() returns int language sql immutable as 'select 16';
 
 -- Stores jobs in place of those with the same ids, and updates the counts and bounds of the queue and the groups.
--- Every change of a job's state goes through here.
+-- Every change of a job's state goes through here, except in shortcuts.sql.
 create or replace function mtaio._put_jobs(inout q mtaio.queue_state, jobs mtaio.job[]) language plpgsql as $$
 declare
   previous mtaio.job[];

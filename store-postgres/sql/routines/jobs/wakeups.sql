@@ -30,7 +30,7 @@ create or replace function mtaio._wake_after_call(q mtaio.queue_state, stored mt
 language plpgsql as $$
 begin
   if not q.is_paused and (
-    q.eligible <> '{0,0,0}' and (q.running >= q.max_running) is not true
+    coalesce(q.plain_ready > 0, q.eligible <> '{0,0,0}') and (q.running >= q.max_running) is not true
     or least(q.first_due, q.first_unblock, stored.first_due, stored.first_unblock)
       is distinct from least(stored.first_due, stored.first_unblock))
   then

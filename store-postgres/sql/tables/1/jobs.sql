@@ -149,6 +149,8 @@ create index job_inbox_by_group on mtaio.job_inbox (queue, ((push).group_name), 
 -- | dead                 | the order of deaths   |                                                 |
 -- | succeeded, cancelled | when it is forgotten  |                                                 |
 --
+-- The row of a running job may still say "waiting": see routines/jobs/shortcuts.sql.
+--
 -- `place` orders the jobs of a key. A delayed job gets one when it is first due. The first live job of a key is its head,
 -- and all others wait without a turn. A head keeps its place after it has died or ended, as a marker that the key is free.
 create table mtaio.job (

@@ -250,6 +250,7 @@ async fn regaining_an_expired_lease_does_not_let_a_dying_attempt_finish() -> any
     let info = transactional::settings_in(&queue, store)?;
     queue.push(&1).id("a").await?;
     let fence = store.take(info, Vec::new(), 1).await?.jobs[0].fence;
+    assert_eq!(queue.status("a").await?.state, JobState::Running);
     setup.sql("update mtaio.job set at = 0; update mtaio.queue_state set first_lease = 0");
     assert_eq!(queue.status("a").await?.state, JobState::Waiting);
 

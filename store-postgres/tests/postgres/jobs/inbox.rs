@@ -30,6 +30,8 @@ async fn two_commits_during_one_call_keep_their_order() -> anyhow::Result<()> {
     first.batch_execute(&setup.qualify(push)).await?;
     setup.sql("select mtaio.push('jobs', '0')");
     queue.counts().await?;
+    // A call skips an empty inbox.
+    setup.sql("select mtaio.push('jobs', '0')");
 
     setup.sql(STOP_AFTER_LOOKING);
     let lock = "begin; select pg_advisory_xact_lock('mtaio.job'::regclass::oid::bigint)";
@@ -45,7 +47,7 @@ async fn two_commits_during_one_call_keep_their_order() -> anyhow::Result<()> {
     let (counted, committed) = join(queue.counts(), commit_both).await;
     counted?;
     committed?;
-    assert_eq!(run_all(&queue).await?, [0, 1, 2]);
+    assert_eq!(run_all(&queue).await?, [0, 0, 1, 2]);
     Ok(())
 }
 

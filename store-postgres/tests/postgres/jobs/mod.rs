@@ -15,6 +15,7 @@ mod push_all_in;
 mod push_in;
 mod replacements;
 mod replication;
+mod shortcuts;
 mod simulated;
 mod sql;
 mod stress;

@@ -1,0 +1,2 @@
+-- This blocks no queries. It stops autovacuum, which only yields to a longer wait than alter.sql can afford.
+lock table mtaio.queue, mtaio.queue_state in share update exclusive mode;
