@@ -10,7 +10,7 @@ use crate::error::PostgresError;
 /// The schema version that this release installs and needs. Any change to the SQL raises it.
 ///
 /// A schema also serves older clients, down to `oldest_client` in `sql/routines/common.sql`.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 
 /// The current routines, in an order in which they can be created. Each migration replaces all of them.
 const ROUTINES: &[&str] = &[
@@ -19,6 +19,7 @@ const ROUTINES: &[&str] = &[
     include_str!("../sql/routines/lease.sql"),
     include_str!("../sql/routines/cache.sql"),
     include_str!("../sql/routines/jobs/counters.sql"),
+    include_str!("../sql/routines/jobs/wakeups.sql"),
     include_str!("../sql/routines/jobs/groups.sql"),
     include_str!("../sql/routines/jobs/transitions.sql"),
     include_str!("../sql/routines/jobs/push.sql"),
@@ -29,6 +30,7 @@ const ROUTINES: &[&str] = &[
     include_str!("../sql/routines/jobs/outcomes.sql"),
     include_str!("../sql/routines/jobs/control.sql"),
     include_str!("../sql/routines/jobs/read.sql"),
+    include_str!("../sql/routines/jobs/shortcuts.sql"),
     include_str!("../sql/routines/jobs/call.sql"),
     include_str!("../sql/routines/jobs/transactions.sql"),
 ];
@@ -67,6 +69,12 @@ const STEPS: &[Step] = &[
         create: &[include_str!("../sql/tables/3/create.sql")],
         prepare: include_str!("../sql/tables/3/prepare.sql"),
         alter: include_str!("../sql/tables/3/alter.sql"),
+    },
+    Step {
+        version: 4,
+        create: &[include_str!("../sql/tables/4/create.sql")],
+        prepare: include_str!("../sql/tables/4/prepare.sql"),
+        alter: include_str!("../sql/tables/4/alter.sql"),
     },
 ];
 
@@ -163,7 +171,9 @@ fn missing_steps(part: fn(&Step) -> String) -> String {
     guarded.collect()
 }
 
-/// Drops the comments between statements. That keeps the script within the 128 KiB that Linux allows for `psql -c`.
+/// Drops the comments. That keeps the script within the 128 KiB that Linux allows for `psql -c`.
 fn without_comments(sql: &str) -> String {
-    sql.split_inclusive('\n').filter(|line| !line.starts_with("--")).collect()
+    let code = sql.lines().filter(|line| !line.trim_start().starts_with("--"));
+    code.flat_map(|line| [line.split_once(" -- ").map_or(line, |(code, _)| code.trim_end()), "\n"])
+        .collect()
 }

@@ -19,7 +19,7 @@ use crate::migrations::later_release;
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A pool or a connection that logs its statements. It is also a driver that the crate doesn't know.
-struct Logged<T>(T, Log);
+pub(super) struct Logged<T>(T, Log);
 
 type Log = Arc<Mutex<Vec<String>>>;
 
@@ -47,7 +47,7 @@ impl Connection for Logged<deadpool_postgres::Client> {
     }
 }
 
-fn logged(setup: &Setup<'_>) -> (Logged<deadpool_postgres::Pool>, Log) {
+pub(super) fn logged(setup: &Setup<'_>) -> (Logged<deadpool_postgres::Pool>, Log) {
     let log = Log::default();
     (Logged(deadpool(&setup.server.url(), 4), Arc::clone(&log)), log)
 }
@@ -157,7 +157,7 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
     let store = store(&rt, &schema, pool.clone());
     let queue = builder().build(&rt, store.clone())?;
     let missing = format!(
-        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 3: call `migrate`, or run the script from `Schema::migration_sql`"
+        "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 4: call `migrate`, or run the script from `Schema::migration_sql`"
     );
     assert_eq!(queue.counts().await.expect_err("there is no schema").to_string(), missing);
     server.sql(&format!("create schema {name}"));
@@ -167,10 +167,10 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
 
     store.migrate().await?;
     queue.push(&1).await?;
-    server.sql(&later_release(&schema, 4, 4));
+    server.sql(&later_release(&schema, 5, 5));
     let pushed = queue.push(&2).await;
     let is_newer =
-        |error: &StoreError| matches!(error, StoreError::Newer { found: 4, supported: 3 });
+        |error: &StoreError| matches!(error, StoreError::Newer { found: 5, supported: 4 });
     assert!(
         matches!(&pushed, Err(PushError::Store { source, .. }) if is_newer(source)),
         "{pushed:?}"
