@@ -25,7 +25,7 @@ use mtaio::limit::{
 use mtaio::monitor::Monitor;
 use mtaio::observable::{Observable, ObservableMap};
 use mtaio::pipeline::pipeline;
-use mtaio::policy::{Attempt, Fallback, Hedge, Policy, Retry};
+use mtaio::policy::{Attempt, Endpoints, Fallback, Hedge, Policy, Retry};
 use mtaio::queue::{Latch, LifoQueue, Overflow, PriorityQueue, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::{Deadline, TimeoutGroup, interval, sleep, sleep_until, timeout, until_deadline};
@@ -150,6 +150,21 @@ async fn policies<R: Runtime>(rt: R) {
         assert_eq!(hedge.run(&rt, read).await.unwrap(), 4);
         assert_eq!(hedge.run_once(&rt, read).await.unwrap(), 4);
         assert_eq!(Fallback::value(7).run(database.read(&name)).await.unwrap(), 4);
+    })
+    .await;
+}
+
+async fn endpoints<R: Runtime>(rt: R) {
+    let policy = Policy::builder(&rt).retry(Retry::builder().build().unwrap()).timeout(LONG);
+    let hosts = Endpoints::in_order(["ada"]).build(&rt).unwrap();
+    let state = (hosts, policy.build().unwrap(), Arc::new(Database(1)));
+    request(&rt, &state, |(hosts, policy, database)| async move {
+        let database = &*database;
+        assert_eq!(hosts.run(&policy, async |host, _| database.read(&host).await).await, Ok(4));
+        let read = async |host: Arc<&'static str>, _| database.read(&host).await;
+        assert_eq!(hosts.run_unhedged(&policy, read).await, Ok(4));
+        assert_eq!(hosts.run_once(&policy, |host, _| database.read(*host)).await, Ok(4));
+        assert_eq!(hosts.run_once_with(&policy, |_| false, read).await, Ok(4));
     })
     .await;
 }
@@ -370,6 +385,7 @@ on_every_runtime!(
     caches,
     shared_caches,
     policies,
+    endpoints,
     limits,
     events,
     queues,

@@ -28,8 +28,8 @@ pub(super) trait Reroute: Send + Sync {
 /// Where the next attempt would go.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextEndpoint {
-    /// To an endpoint that the call hasn't tried.
-    Fresh,
+    /// To an endpoint that the call hasn't tried. If `is_free` is set, the move is exempt from the retry budget.
+    Fresh { is_free: bool },
     /// To an endpoint that has failed before.
     Failed,
     /// Nowhere until this much time has passed.

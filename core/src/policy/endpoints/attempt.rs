@@ -1,4 +1,4 @@
-//! One attempt: waits until an endpoint admits it, calls the user's function, and reports the outcome.
+//! One attempt: calls the user's function once an endpoint has admitted it, and reports the outcome.
 
 use std::any::type_name;
 use std::future::Future;
@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use mtaio_runtime::{Instant, Runtime};
 
-use super::choice::{Candidate, Choice};
+use super::admit::{Admitted, admit};
 use super::health::{Admission, Evidence, InFlight};
 use super::limits::Permits;
 use super::list::Member;
 use super::route::Route;
-use crate::limit::{AcquireError, Outcome};
-use crate::liveness::has_ended;
+use crate::limit::Outcome;
 use crate::log;
 use crate::policy::context::CallContext;
 use crate::policy::error::PolicyError;
@@ -22,8 +21,7 @@ use crate::policy::policy::Call;
 use crate::policy::progress::Queued;
 use crate::policy::retry::Verdict;
 use crate::policy::stage::{Attempt, Next, Stage};
-use crate::retryable::Retryable;
-use crate::time::{Deadline, Elapsed, timeout};
+use crate::time::{Elapsed, timeout};
 
 /// The user's function and its endpoints, inside all stages of the policy.
 pub(super) struct Attempts<'a, V, S, U, F> {
@@ -54,8 +52,9 @@ where
         let began = route.list.rt.now();
         loop {
             let members = route.list.members();
-            let admitted = Queued::new(admit(route, &members, began)).await;
-            let Some(sending) = admitted.inspect_err(|_| log::rejected())? else { continue };
+            let admitted = Queued::new(admit(route, &members)).await;
+            let Some(admitted) = admitted.inspect_err(|_| log::rejected())? else { continue };
+            let sending = Sending::start(route, admitted, began);
             let (f, value) = (f.clone(), Arc::clone(&sending.member.value));
             let call = pin!(Call(move |attempt| f(value, attempt)).call(attempt));
             let result = match route.list.settings.timeout {
@@ -88,81 +87,6 @@ where
 fn timed_out<T, E>(elapsed: Elapsed) -> Result<T, PolicyError<E>> {
     log::timed_out(elapsed.limit());
     Err(elapsed.into())
-}
-
-/// Waits until an endpoint admits the attempt. Returns `None` if the choice is out of date and must be made again.
-async fn admit<'a, V>(
-    route: &'a Route<V>,
-    members: &'a [Member<V>],
-    began: Instant,
-) -> Result<Option<Sending<'a, V>>, AcquireError> {
-    let rt = &route.list.rt;
-    let (candidates, is_forced) = match route.choose(members) {
-        Choice::Available(candidates) => (candidates, false),
-        Choice::Ejected(candidate) => (vec![candidate], true),
-        Choice::Wait(_) if has_ended(rt) => return Err(AcquireError::RuntimeGone),
-        Choice::Wait(until) => {
-            rt.sleep_until(until).await;
-            return Ok(None);
-        }
-        Choice::TooLate(until) => {
-            return Err(AcquireError::Limited { retry_after: Some(until - rt.now()) });
-        }
-    };
-    let (member, in_flight, mut permits) = acquire(route, members, &candidates).await?;
-    // The endpoint may have been ejected or paused during the wait for its limits.
-    let Some(admission) = member.health.admit(is_forced) else {
-        route.count_try(&member.health, -1);
-        return Ok(None);
-    };
-    permits.start();
-    let (number, sent_at) = (route.next_number(), rt.now());
-    Ok(Some(Sending {
-        route,
-        member,
-        admission: Some(admission),
-        permits,
-        _in_flight: in_flight,
-        number,
-        fair_from: sent_at + (sent_at - began),
-    }))
-}
-
-/// Acquires the limits of the first candidate that admits the attempt within `max_wait`. If none does, it goes through
-/// them again without that bound.
-async fn acquire<'a, V>(
-    route: &'a Route<V>,
-    members: &'a [Member<V>],
-    candidates: &[Candidate],
-) -> Result<(&'a Member<V>, InFlight<'a>, Permits<'a>), AcquireError> {
-    let rt = &route.list.rt;
-    let mut rejection = AcquireError::Limited { retry_after: None };
-    for is_bounded in [true, false] {
-        if is_bounded && candidates.len() == 1 {
-            continue;
-        }
-        for (position, candidate) in candidates.iter().enumerate() {
-            let member = &members[candidate.index];
-            // Count the try before waiting, so that a retry goes elsewhere if the policy's timeout ends the wait.
-            route.count_try(&member.health, 1);
-            let in_flight = member.health.enter();
-            let permits = pin!(member.health.limits.acquire(route.cost.as_ref()));
-            let permits = if is_bounded {
-                let deadline = Deadline::after(rt, route.list.settings.max_wait);
-                deadline.run(rt, permits).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
-            } else {
-                permits.await
-            };
-            match permits {
-                Ok(permits) => return Ok((member, in_flight, permits)),
-                Err(_) if is_bounded => route.count_try(&member.health, -1),
-                // Prefer an error that lets the call be retried.
-                Err(error) if position == 0 || !rejection.is_retryable() => rejection = error,
-                Err(_) => {}
-            }
-        }
-    }
-    Err(rejection)
 }
 
 /// What the outcome of an attempt means for its endpoint and for the endpoint's limiters.
@@ -210,7 +134,23 @@ struct Sending<'a, V> {
     fair_from: Instant,
 }
 
-impl<V> Sending<'_, V> {
+impl<'a, V> Sending<'a, V> {
+    /// `began` is when the attempt started to wait for an endpoint.
+    fn start(route: &'a Route<V>, admitted: Admitted<'a, V>, began: Instant) -> Self {
+        let Admitted { member, admission, mut permits, in_flight } = admitted;
+        permits.start();
+        let (number, sent_at) = (route.next_number(), route.list.rt.now());
+        Self {
+            route,
+            member,
+            admission: Some(admission),
+            permits,
+            _in_flight: in_flight,
+            number,
+            fair_from: sent_at + (sent_at - began),
+        }
+    }
+
     fn finish(mut self, report: Report) {
         // Pause before releasing the permits, which would admit the next waiter.
         if let Some(delay) = report.retry_after {

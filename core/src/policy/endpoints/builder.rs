@@ -37,6 +37,7 @@ impl<V: Send + Sync + 'static> EndpointsBuilder<V> {
             max_pause: Duration::from_secs(60),
             max_wait: Duration::from_secs(1),
             timeout: None,
+            has_free_failover: false,
         };
         Self { values, order, settings, configure: Box::new(|_, endpoint| Ok(endpoint)) }
     }
@@ -105,6 +106,19 @@ impl<V: Send + Sync + 'static> EndpointsBuilder<V> {
         self
     }
 
+    /// Exempts each call's first move to an untried endpoint from the policy's [`RetryBudget`]. When a host crashes,
+    /// all its calls in flight then reach another one, however many there are. Default: every retry is charged.
+    ///
+    /// Further retries are charged as usual, and so are all hedges. The attempt limit and the deadline still apply. If
+    /// all endpoints fail, they can receive one more attempt per call than the budget allows.
+    ///
+    /// [`RetryBudget`]: crate::policy::RetryBudget
+    #[doc(alias = "retry budget")]
+    pub const fn free_failover(mut self) -> Self {
+        self.settings.has_free_failover = true;
+        self
+    }
+
     /// Builds the endpoints, which all start healthy.
     ///
     /// # Errors
@@ -112,7 +126,7 @@ impl<V: Send + Sync + 'static> EndpointsBuilder<V> {
     /// [`ConfigError`] if the list is empty, a duration is zero or too long, the breaker's settings are invalid,
     /// `max_ejection` is less than the breaker's `open_for`, or [`configure`](Self::configure) fails.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<Endpoints<V>, ConfigError> {
-        let Settings { breaker, max_ejection, max_pause, max_wait, timeout } = self.settings;
+        let Settings { breaker, max_ejection, max_pause, max_wait, timeout, .. } = self.settings;
         breaker.validate()?;
         check_period("max_ejection", max_ejection)?;
         let allowed = "at least the breaker's `open_for`";

@@ -27,6 +27,7 @@ pub(super) struct Settings {
     pub(super) max_pause: Duration,
     pub(super) max_wait: Duration,
     pub(super) timeout: Option<Duration>,
+    pub(super) has_free_failover: bool,
 }
 
 /// An endpoint is ejected while its breaker rejects calls. After each ejection, the breaker's `open_for` is doubled for

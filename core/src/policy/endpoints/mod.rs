@@ -1,9 +1,10 @@
 //! Failover between the endpoints of a service.
 //!
 //! The endpoints are the innermost stage of the caller's policy, so every retry and hedge chooses again. A call passes
-//! through `attempt.rs`, which waits for an endpoint and calls it, and `route.rs`, which remembers what the call has
-//! tried. `choice.rs` ranks the endpoints by the state in `health.rs`.
+//! through `admit.rs`, which waits for an endpoint, `attempt.rs`, which calls it, and `route.rs`, which remembers what
+//! the call has tried. `choice.rs` ranks the endpoints by the state in `health.rs`.
 
+mod admit;
 mod attempt;
 mod builder;
 mod choice;
@@ -38,7 +39,8 @@ use crate::format::{clone_fields, debug_shows};
 ///
 /// The [`Policy`] decides whether there is another attempt, so its attempt limit, deadline and retry budget apply. A
 /// retry or hedge goes to an endpoint that the call hasn't tried, without a backoff. If there is none, the retry backs
-/// off as usual. The policy's retry also classifies the errors:
+/// off as usual. [`free_failover`](EndpointsBuilder::free_failover) exempts the first move from the budget. The policy's
+/// retry also classifies the errors:
 ///
 /// | the attempt | the call | the endpoint |
 /// | --- | --- | --- |
@@ -107,13 +109,17 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     /// # Cancel safety
     ///
     /// The same as [`Policy::run`].
-    pub async fn run<S, F, C, T, E>(&self, policy: &Policy<S>, f: F) -> Result<T, PolicyError<E>>
+    pub fn run<S, F, C, T, E>(
+        &self,
+        policy: &Policy<S>,
+        f: F,
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::FIRST, policy, never, f).await
+        self.run_from(Attempt::FIRST, policy, never, f)
     }
 
     /// Like [`run`](Self::run), but without hedging. See [`Policy::run_unhedged`].
@@ -125,17 +131,17 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     /// # Cancel safety
     ///
     /// The same as [`Policy::run`].
-    pub async fn run_unhedged<S, F, C, T, E>(
+    pub fn run_unhedged<S, F, C, T, E>(
         &self,
         policy: &Policy<S>,
         f: F,
-    ) -> Result<T, PolicyError<E>>
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::ALONE, policy, never, f).await
+        self.run_from(Attempt::ALONE, policy, never, f)
     }
 
     /// Like [`run`](Self::run), but calls `f` at most once. Use it for calls that are not idempotent. They still skip
@@ -149,17 +155,17 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     ///
     /// The same as [`Policy::run`].
     #[doc(alias = "idempotent")]
-    pub async fn run_once<S, F, C, T, E>(
+    pub fn run_once<S, F, C, T, E>(
         &self,
         policy: &Policy<S>,
         f: F,
-    ) -> Result<T, PolicyError<E>>
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::ONLY, policy, never, f).await
+        self.run_from(Attempt::ONLY, policy, never, f)
     }
 
     /// Like [`run_once`](Self::run_once), but moves on to an untried endpoint after an error for which `is_unsent`
@@ -174,19 +180,19 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     /// # Cancel safety
     ///
     /// The same as [`Policy::run`].
-    pub async fn run_once_with<S, U, F, C, T, E>(
+    pub fn run_once_with<S, U, F, C, T, E>(
         &self,
         policy: &Policy<S>,
         is_unsent: U,
         f: F,
-    ) -> Result<T, PolicyError<E>>
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         U: Fn(&E) -> bool + Send + Sync,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::ONLY, policy, is_unsent, f).await
+        self.run_from(Attempt::ONLY, policy, is_unsent, f)
     }
 
     async fn run_from<S, U, F, C, T, E>(

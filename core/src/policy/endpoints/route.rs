@@ -39,6 +39,8 @@ struct State {
     tried: Vec<Tried>,
     /// Whether an attempt has reached the endpoints since the last failure.
     is_entered: bool,
+    /// Whether a retry has moved to an untried endpoint.
+    has_moved: bool,
     /// The number of attempts sent. They are numbered from 1.
     sent: u32,
     /// The number of the attempt that succeeded.
@@ -163,7 +165,10 @@ impl<V: Send + Sync> Reroute for Route<V> {
             return None;
         }
         Some(match self.choose(&self.list.members()) {
-            choice if choice.is_fresh() => NextEndpoint::Fresh,
+            choice if choice.is_fresh() => {
+                let is_first = !mem::replace(&mut lock(&self.state).has_moved, true);
+                NextEndpoint::Fresh { is_free: is_first && self.list.settings.has_free_failover }
+            }
             Choice::Available(_) | Choice::Ejected(_) => NextEndpoint::Failed,
             Choice::Wait(until) | Choice::TooLate(until) => NextEndpoint::Paused(until - now),
         })

@@ -94,19 +94,19 @@ impl Attempts {
         polled
     }
 
-    /// Returns the delay after a failed attempt, or the reason for giving up. If `is_fresh` is set, the next attempt
-    /// goes to an endpoint that the call hasn't tried, so it needs no delay. `failed` names the endpoint that failed.
+    /// Returns the delay after a failed attempt, or the reason for giving up. In a call with endpoints, `endpoint` is
+    /// where the next attempt would go, and `failed` names the one that failed.
     fn pause<R: Runtime, C, L: Listener>(
         &mut self,
         retry: &Retry<C, L>,
         rt: &R,
         verdict: Result<Verdict, GaveUp>,
-        is_fresh: bool,
+        endpoint: Option<NextEndpoint>,
         (kind, text): Description<'_>,
         failed: Option<&str>,
     ) -> Result<Wait, GaveUp> {
         let now = rt.now();
-        let delay = verdict.and_then(|verdict| self.next_delay(retry, rt, now, verdict, is_fresh));
+        let delay = verdict.and_then(|verdict| self.next_delay(retry, rt, now, verdict, endpoint));
         let attempt = self.attempt.seen();
         // End the span now, so that it doesn't include the backoff.
         let span = mem::replace(&mut self.span, log::Span::none());
@@ -129,7 +129,7 @@ impl Attempts {
         rt: &R,
         now: Instant,
         verdict: Verdict,
-        is_fresh: bool,
+        endpoint: Option<NextEndpoint>,
     ) -> Result<Duration, GaveUp> {
         let settings = &retry.settings;
         if verdict == Verdict::Stop || self.attempt.is_only() {
@@ -140,7 +140,7 @@ impl Attempts {
         }
         let mut backoff = || settings.backoff.next_delay(rt, &mut self.next_delay);
         let delay = match verdict {
-            _ if is_fresh => Duration::ZERO,
+            _ if matches!(endpoint, Some(NextEndpoint::Fresh { .. })) => Duration::ZERO,
             Verdict::After(hint) if hint > settings.max_retry_after => {
                 return Err(GaveUp::RetryAfter);
             }
@@ -164,8 +164,9 @@ impl Attempts {
         };
         self.check_pause(retry, rt, now, delay)?;
         // Check the budget last, so that we don't spend a token on a retry that one of the other checks rejects.
+        let is_free = endpoint == Some(NextEndpoint::Fresh { is_free: true });
         match &retry.budget {
-            Some(budget) if !budget.try_withdraw(now) => Err(GaveUp::Budget),
+            Some(budget) if !is_free && !budget.try_withdraw(now) => Err(GaveUp::Budget),
             _ => Ok(delay),
         }
     }
@@ -236,8 +237,7 @@ impl Attempts {
             (_, Some(NextEndpoint::Failed)) if !error.is_unused() => Verdict::Again,
             _ => verdict,
         });
-        let is_fresh = endpoint == Some(NextEndpoint::Fresh);
-        match self.pause(retry, rt, verdict, is_fresh, retry.describe(&error), failed.as_deref()) {
+        match self.pause(retry, rt, verdict, endpoint, retry.describe(&error), failed.as_deref()) {
             Ok(wait) => {
                 // An attempt that never ran has no service error to report.
                 if !error.is_unused() {
@@ -325,7 +325,7 @@ where
                     Err(error) => {
                         let verdict = retry.classify.classify(&error);
                         let description = (type_name::<E>(), retry.classify.describe(&error));
-                        match attempts.pause(retry, rt, Ok(verdict), false, description, None) {
+                        match attempts.pause(retry, rt, Ok(verdict), None, description, None) {
                             Ok(wait) => State::Pausing { pause: wait.pause(rt) },
                             Err(reason) => {
                                 return Poll::Ready(Err(attempts.error(rt, reason, error, None)));
