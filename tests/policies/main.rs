@@ -10,3 +10,4 @@ mod breaker;
 mod endpoints;
 mod policy;
 mod retry;
+mod streams;

@@ -229,6 +229,16 @@ impl<R: Runtime> AdaptiveConcurrency<R> {
         AdaptivePermit { permit, begun: self.limiter.core.rt.now() }
     }
 
+    #[inline]
+    fn record(&self, begun: Instant, now: Instant, outcome: Outcome, in_use: u64) {
+        let mut controller = lock(&self.controller);
+        let before = controller.limit();
+        controller.record(begun, now, outcome, in_use);
+        if controller.limit() != before {
+            self.use_limit(controller);
+        }
+    }
+
     /// Applies the controller's limit to the semaphore. Taking the guard ensures that concurrent updates are applied in
     /// the order they were computed.
     fn use_limit(&self, controller: MutexGuard<'_, Controller>) {
@@ -261,12 +271,13 @@ impl<R: Runtime> Limiter for AdaptiveConcurrency<R> {
         }
         let now = self.limiter.core.rt.now();
         let in_use = permit.permit.give_back();
-        let mut controller = lock(&self.controller);
-        let before = controller.limit();
-        controller.record(permit.begun, now, outcome, in_use);
-        if controller.limit() != before {
-            self.use_limit(controller);
-        }
+        self.record(permit.begun, now, outcome, in_use);
+    }
+
+    fn sample(&self, permit: &AdaptivePermit<'_, R>) {
+        let now = self.limiter.core.rt.now();
+        let in_use = self.limiter.core.lock().semaphore.supply.in_use;
+        self.record(permit.begun, now, Outcome::Success, in_use);
     }
 
     fn rank(&self) -> Option<u64> {

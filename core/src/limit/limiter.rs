@@ -52,6 +52,12 @@ pub trait Limiter: Send + Sync + 'static {
         drop(permit);
     }
 
+    /// Reports a success without releasing the permit, because the call goes on as a stream.
+    #[doc(hidden)]
+    fn sample(&self, permit: &Self::Permit<'_>) {
+        let _ = permit;
+    }
+
     /// Returns this limiter's position in the lock order used by [`acquire_all`](super::acquire_all). A permit may be
     /// held while waiting for a limiter of higher rank. With `None`, the default, it is never held during a wait.
     ///

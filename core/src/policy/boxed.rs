@@ -12,6 +12,7 @@ use super::plan::Plan;
 use super::policy::Policy;
 use super::retry::Verdict;
 use super::stage::{Again, Attempt, Bare, Next, Stage, Stageable};
+use super::stream::Handover;
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::lock;
 
@@ -50,6 +51,7 @@ trait DynStages<T, E, Q: ?Sized>: Send + Sync {
 struct DynNext<'a, T, E> {
     start: &'a Start<'a, T, E>,
     context: CallContext,
+    handover: Option<Handover>,
 }
 
 type Start<'a, T, E> = dyn Fn(Attempt) -> BoxFuture<'a, Result<T, PolicyError<E>>> + Sync + 'a;
@@ -89,6 +91,10 @@ impl<'a, T: Send + 'static, E: Send + 'static> Next<T, E> for &'a DynNext<'a, T,
 
     fn call_context(&self) -> CallContext {
         self.context.clone()
+    }
+
+    fn handover(&self) -> Option<&Handover> {
+        self.handover.as_ref()
     }
 }
 
@@ -150,14 +156,14 @@ where
         attempt: Attempt,
         next: N,
     ) -> Result<T, PolicyError<E>> {
-        let context = next.call_context();
+        let (context, handover) = (next.call_context(), next.handover().cloned());
         // The mutex is needed because `next` is not `Sync`. It is uncontended, since all attempts run in one task.
         let next = Mutex::new(next);
         let start = |attempt| -> BoxFuture<'_, Result<T, PolicyError<E>>> {
             let next = lock(&next).clone();
             Box::pin(next.call(attempt))
         };
-        self.0.call(key, attempt, &DynNext { start: &start, context }).await
+        self.0.call(key, attempt, &DynNext { start: &start, context, handover }).await
     }
 }
 

@@ -18,6 +18,7 @@ use super::policy::Policy;
 use super::progress::{Observed, Progress, Queued};
 use super::retry::Verdict;
 use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
+use super::stream::Handover;
 use crate::format::debug_shows;
 use crate::limit::{AcquireError, KeyedRateLimiter, Metered, Reservation};
 use crate::sync::lock;
@@ -33,7 +34,9 @@ use crate::sync::lock;
 /// | fails, times out or is cancelled | the [`on_failure`](Self::on_failure) cost |
 /// | never starts | nothing |
 ///
-/// A `Cost` can outlive the call, so you can settle it at the end of a streamed response.
+/// A `Cost` can outlive the call, so you can settle it at the end of a streamed response. A
+/// [stream](Policy::run_stream) has succeeded once it has its first item, so one that breaks later is charged its
+/// estimate unless you settle it.
 ///
 /// # Examples
 ///
@@ -62,14 +65,25 @@ pub struct Cost(CallCost);
 pub(super) struct CallCost {
     pub(super) estimate: u32,
     on_failure: u32,
-    /// The reservations of the successful attempt.
-    unsettled: Arc<Mutex<Vec<Reservation>>>,
+    bill: Arc<Mutex<Bill>>,
+}
+
+enum Bill {
+    /// Holds the reservations of the successful attempt.
+    Open(Vec<Reservation>),
+    Settled(u32),
+}
+
+impl Default for Bill {
+    fn default() -> Self {
+        Self::Open(Vec::new())
+    }
 }
 
 impl Cost {
     /// Creates the cost of one call. A limiter rejects an `estimate` of zero, or of more than its burst.
     pub fn new(estimate: u32) -> Self {
-        Self(CallCost { estimate, on_failure: 0, unsettled: Arc::default() })
+        Self(CallCost { estimate, on_failure: 0, bill: Arc::default() })
     }
 
     /// Sets the cost of each attempt that starts but doesn't succeed, such as the tokens of a prompt that the provider
@@ -81,8 +95,20 @@ impl Cost {
 
     /// Replaces the estimate of the successful attempt with the real cost. See [`Reservation::settle`].
     pub fn settle(self, cost: u32) {
-        let unsettled = mem::take(&mut *lock(&self.0.unsettled));
-        unsettled.into_iter().for_each(|reservation| reservation.settle(cost));
+        self.settle_by_ref(cost);
+    }
+
+    /// Like [`settle`](Self::settle), but through a shared reference, such as from a closure that inspects the items of
+    /// a [stream](Policy::run_stream).
+    ///
+    /// It can be called at any time, even before the attempt has succeeded. Only the first settlement counts.
+    pub fn settle_by_ref(&self, cost: u32) {
+        let mut bill = lock(&self.0.bill);
+        let Bill::Open(reservations) = &mut *bill else { return };
+        let reservations = mem::take(reservations);
+        *bill = Bill::Settled(cost);
+        drop(bill);
+        reservations.into_iter().for_each(|reservation| reservation.settle(cost));
     }
 }
 
@@ -107,8 +133,12 @@ impl Reserved {
 
     /// Hands the reservation to the [`Cost`], because the attempt has succeeded.
     pub(super) fn keep(mut self) {
-        let kept = self.reservation.take().map(|held| held.on_failure(self.cost.estimate));
-        lock(&self.cost.unsettled).extend(kept);
+        let Some(reservation) = self.reservation.take() else { return };
+        let cost = match &mut *lock(&self.cost.bill) {
+            Bill::Open(kept) => return kept.push(reservation.on_failure(self.cost.estimate)),
+            Bill::Settled(cost) => *cost,
+        };
+        reservation.settle(cost);
     }
 }
 
@@ -185,6 +215,10 @@ impl<T, E, N: Next<T, E>> Next<T, E> for Costed<N> {
 
     fn call_context(&self) -> CallContext {
         CallContext { cost: Some(self.cost.clone()), ..self.next.call_context() }
+    }
+
+    fn handover(&self) -> Option<&Handover> {
+        self.next.handover()
     }
 }
 

@@ -21,6 +21,7 @@ use super::policy::{Call, Policy};
 use super::progress::{Observed, Progress, Queued};
 use super::retry::Verdict;
 use super::stage::{Around, Attempt, Inside, Next, Once, Stage, Stageable};
+use super::stream::Handover;
 use crate::callback::Callback;
 use crate::format::debug_shows;
 use crate::limit::KeyedRateLimiter;
@@ -169,6 +170,11 @@ where
     #[inline]
     fn call_context(&self) -> CallContext {
         self.next.call_context()
+    }
+
+    #[inline]
+    fn handover(&self) -> Option<&Handover> {
+        self.next.handover()
     }
 }
 

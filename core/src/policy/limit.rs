@@ -1,12 +1,15 @@
 //! The stage that admits calls through a limiter.
 
 use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
 
 use super::error::PolicyError;
 use super::listener::{Listener, PolicyEvent, notify};
 use super::plan::Plan;
 use super::progress::{Observed, Progress, Queued};
 use super::stage::{Attempt, Next, Once, Stage, Stageable, decide_by_function};
+use super::stream::{Ending, Handover, Hold, LastingPermit};
 use crate::format::debug_shows;
 use crate::limit::{Limiter, Outcome};
 
@@ -22,6 +25,9 @@ use crate::limit::{Limiter, Outcome};
 /// | failed | [`Outcome::Ignore`], or the result of the [`learning`](Self::learning) function |
 /// | succeeded or timed out after a wait for an inner limiter | [`Outcome::Ignore`], since its time includes the wait |
 /// | was rejected by inner stages in all attempts | a refund |
+/// | returned a [stream](super::Policy::run_stream) | [`Outcome::Ignore`] at its end, or [`Outcome::Overload`] after an idle timeout |
+///
+/// An [`AdaptiveConcurrency`](crate::limit::AdaptiveConcurrency) also learns a stream's time to its first item.
 ///
 /// # Examples
 ///
@@ -51,6 +57,10 @@ pub struct Limit<P, K = (), L = ()> {
     name: &'static str,
     judge: K,
     listener: L,
+    /// Gives a stream its own handle. The stage's bounds don't include `Clone`.
+    clone_limiter: fn(&P) -> P,
+    /// Each open stream holds a weak reference to this.
+    streams: Arc<()>,
 }
 
 impl<P: Limiter + Clone> Limit<P> {
@@ -60,7 +70,8 @@ impl<P: Limiter + Clone> Limit<P> {
     }
 
     pub(super) fn named(name: &'static str, limiter: &P) -> Self {
-        Self { limiter: limiter.clone(), weight: 1, name, judge: (), listener: () }
+        let (limiter, streams) = (limiter.clone(), Arc::default());
+        Self { limiter, weight: 1, name, judge: (), listener: (), clone_limiter: P::clone, streams }
     }
 }
 
@@ -73,13 +84,13 @@ impl<P, K> Limit<P, K> {
 
     /// Sets a function that maps a call's error to feedback for an adaptive limiter. Default: errors are ignored.
     pub fn learning<E, F: Fn(&E) -> Outcome>(self, judge: F) -> Limit<P, F> {
-        let Self { limiter, weight, name, listener, .. } = self;
-        Limit { limiter, weight, name, judge, listener }
+        let Self { limiter, weight, name, listener, clone_limiter, streams, .. } = self;
+        Limit { limiter, weight, name, judge, listener, clone_limiter, streams }
     }
 
     pub(super) fn with_listener<L>(self, listener: L) -> Limit<P, K, L> {
-        let Self { limiter, weight, name, judge, .. } = self;
-        Limit { limiter, weight, name, judge, listener }
+        let Self { limiter, weight, name, judge, clone_limiter, streams, .. } = self;
+        Limit { limiter, weight, name, judge, listener, clone_limiter, streams }
     }
 }
 
@@ -104,7 +115,8 @@ impl<P: Limiter, K: Send + Sync, L: Listener> Stageable for Limit<P, K, L> {
         // A rate limiter may appear twice: it holds no permit, so a call can't deadlock on itself.
         entry.identity = self.limiter.rank().filter(|rank| *rank != u64::MAX);
         entry.weight = self.weight;
-        plan.keep_if(self.limiter.is_recovering());
+        // A stream doesn't borrow its policy, and a new policy's limiter wouldn't count the stream's permit.
+        plan.keep_if(self.limiter.is_recovering() || Arc::weak_count(&self.streams) > 0);
     }
 }
 
@@ -122,6 +134,14 @@ where
         next: N,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send {
         async move {
+            if LastingPermit::is_needed::<P>() {
+                if let Some(handover) = next.handover().cloned() {
+                    // Boxed, so that other calls don't pay for its size.
+                    let call: Pin<Box<dyn Future<Output = _> + Send + '_>> =
+                        Box::pin(self.call_streaming(handover, attempt, next));
+                    return call.await;
+                }
+            }
             // Fast path: there is usually capacity, so avoid creating a future to wait on.
             let permit = match self.limiter.try_acquire_many(self.weight) {
                 Ok(permit) => permit,
@@ -160,7 +180,35 @@ where
     }
 }
 
-impl<P, K, L> Limit<P, K, L> {
+impl<P: Limiter, K, L: Listener> Limit<P, K, L> {
+    /// Like [`Stage::call`], but a successful attempt hands its permit over to the stream.
+    async fn call_streaming<T, E>(
+        &self,
+        handover: Handover,
+        attempt: Attempt,
+        next: impl Next<T, E>,
+    ) -> Result<T, PolicyError<E>>
+    where
+        K: Judge<E>,
+    {
+        let acquire = LastingPermit::acquire((self.clone_limiter)(&self.limiter), self.weight);
+        let permit = Queued::new(acquire).await;
+        let mut permit = permit.inspect_err(|_| notify(&self.listener, || PolicyEvent::Limited))?;
+        let mut progress = Progress::default();
+        let result = Observed::new(next.call(attempt), &mut progress).await;
+        match &result {
+            Ok(_) => {
+                if !progress.has_waited {
+                    permit.sample();
+                }
+                handover.hold(OpenStream { permit, _counted: Arc::downgrade(&self.streams) });
+            }
+            Err(error) if !progress.is_made && error.is_refused() => permit.refund(),
+            Err(error) => permit.complete(self.outcome(error, progress.has_waited)),
+        }
+        result
+    }
+
     /// Tells an adaptive limiter whether an error is a sign of overload.
     fn outcome<E>(&self, error: &PolicyError<E>, has_waited: bool) -> Outcome
     where
@@ -175,6 +223,18 @@ impl<P, K, L> Limit<P, K, L> {
             }
             _ => Outcome::Ignore,
         }
+    }
+}
+
+/// The permit of an open stream.
+struct OpenStream {
+    permit: LastingPermit,
+    _counted: Weak<()>,
+}
+
+impl Hold for OpenStream {
+    fn end(self: Box<Self>, ending: Ending) {
+        self.permit.finish(ending);
     }
 }
 

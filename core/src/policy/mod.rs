@@ -43,6 +43,7 @@
 //! | a quota of tokens, with a cost that is known only afterwards | [`Cost`], [`Builder::cost_limit`] |
 //! | a 429 response should slow every caller | [`Builder::pause_on_retry_after`] |
 //! | several regions, nodes, keys or providers | [`Endpoints`], with failover |
+//! | a streamed response outlasts its permit and its timeout | [`Policy::run_stream`], [`Builder::idle_timeout`] |
 //! | the slowest few calls take too long | [`Hedge`] |
 //! | an old or a default value is better than an error | [`Fallback`] |
 //! | many small queries | [`Batcher`] |
@@ -84,6 +85,7 @@ mod progress;
 mod retry;
 mod settings;
 mod stage;
+mod stream;
 mod timeout;
 #[cfg(feature = "tower")]
 pub mod tower;
@@ -122,4 +124,7 @@ pub use self::retry::{
 };
 pub use self::settings::{HedgeSettings, PolicySettings, RetrySettings, SettingsStage};
 pub use self::stage::{Again, Around, Attempt, Bare, Calls, Inner, Next, Once, Stage, Stageable};
+#[doc(hidden)]
+pub use self::stream::{HandingOver, Handover, Holds};
+pub use self::stream::{IdleTimeoutStage, PolicyStream};
 pub use self::timeout::{DeadlineStage, TimeoutStage};

@@ -101,7 +101,10 @@ impl Plan {
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         for (position, inner) in self.stages.iter().enumerate() {
-            if let Entry { name: "deadline" | "timeout", time: Some(time), .. } = inner {
+            if let Entry {
+                name: "deadline" | "timeout" | "idle_timeout", time: Some(time), ..
+            } = inner
+            {
                 check_period(inner.name, *time)?;
             }
             if let Entry { name: "pause_on_retry_after", time: Some(max), .. } = *inner {

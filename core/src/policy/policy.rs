@@ -39,6 +39,7 @@ use crate::config::ConfigError;
 /// | [`cost_limit`](Builder::cost_limit), [`cost_limit_by_key`](Builder::cost_limit_by_key) | limits the cost of calls over time | |
 /// | [`pause_on_retry_after`](Builder::pause_on_retry_after) | pauses a limiter when the service requests a delay | outside `retry`, where it would not see each attempt |
 /// | [`timeout`](Builder::timeout) | limits the time of an attempt | outside `retry`: use `deadline` there; with a limit above a `timeout` or `deadline` around it |
+/// | [`idle_timeout`](Builder::idle_timeout) | limits the wait for each item of a [stream](Policy::run_stream) | |
 ///
 /// - A limiter inside the retry counts attempts, and holds no permit during backoff. Outside, it counts calls. An
 ///   adaptive limiter belongs inside.

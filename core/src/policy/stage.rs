@@ -13,6 +13,7 @@ use super::error::PolicyError;
 use super::plan::Plan;
 use super::progress;
 use super::retry::Verdict;
+use super::stream::Handover;
 use crate::log;
 
 /// One stage of a [`Policy`](super::Policy), such as a retry or a timeout. Implement it for your own stage, and add
@@ -64,6 +65,12 @@ pub trait Stage<T, E>: Stageable {
     fn call_context(&self) -> CallContext {
         CallContext::default()
     }
+
+    /// Returns the handover that this stage gives to a call that streams.
+    #[doc(hidden)]
+    fn handover(&self) -> Option<&Handover> {
+        None
+    }
 }
 
 /// The properties of a [`Stage`] that don't depend on the result of the call.
@@ -89,6 +96,13 @@ pub trait Next<T, E>: Clone + Send {
     #[inline]
     fn call_context(&self) -> CallContext {
         CallContext { cost: None, route: None }
+    }
+
+    /// Returns where to leave what must outlast a successful attempt, if the call streams.
+    #[doc(hidden)]
+    #[inline]
+    fn handover(&self) -> Option<&Handover> {
+        None
     }
 }
 
@@ -369,5 +383,10 @@ impl<T, E, S: Stage<T, E>, N: Next<T, E>> Next<T, E> for Inside<'_, S, N> {
     #[inline]
     fn call_context(&self) -> CallContext {
         self.next.call_context()
+    }
+
+    #[inline]
+    fn handover(&self) -> Option<&Handover> {
+        self.next.handover()
     }
 }

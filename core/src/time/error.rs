@@ -118,6 +118,11 @@ impl WaitLimit {
         Self { began, at: deadline.map(|deadline| deadline.instant()).or(own), deadline }
     }
 
+    /// A limit that ignores the inherited deadline.
+    pub(crate) fn own(began: Instant, limit: Duration) -> Self {
+        Self { began, at: Some(began.saturating_add(limit)), deadline: None }
+    }
+
     /// The error from a wait that ends `now`.
     pub(crate) fn elapsed(self, now: Instant) -> Elapsed {
         if let Some(deadline) = self.deadline {

@@ -106,6 +106,8 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("policy::Cost::new", "a weight"),
     ("policy::Cost::on_failure", "any cost: the debt saturates"),
     ("policy::Cost::settle", "any cost: the debt saturates"),
+    ("policy::Cost::settle_by_ref", "any cost: the debt saturates"),
+    ("policy::Holds::add_idle_timeout", "hidden, and checked by `mtaio-http`"),
     ("queue::Channel::get_batch", "zero waits for none"),
     ("queue::Channel::get_batch_into", "zero waits for none"),
     ("queue::Channel::try_get_batch", "zero takes none"),

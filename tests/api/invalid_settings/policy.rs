@@ -180,6 +180,9 @@ fn policies(rt: &Sim, table: &mut Table) {
         Policy::builder(rt).deadline(d).build()
     });
     table.period("policy::Builder::timeout", "timeout", |d| Policy::builder(rt).timeout(d).build());
+    table.period("policy::Builder::idle_timeout", "idle_timeout", |d| {
+        Policy::builder(rt).idle_timeout(d).build()
+    });
     table.period("policy::Builder::build", "timeout", |d| Policy::builder(rt).timeout(d).build());
     let retry = RetrySettings { max_attempts: 0, ..RetrySettings::default() };
     let settings = PolicySettings { retry: Some(retry), ..PolicySettings::default() };

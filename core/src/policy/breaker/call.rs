@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::future::{Future, poll_fn};
+use std::mem;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
@@ -9,6 +10,7 @@ use mtaio_runtime::{Coop, DynRuntime, Runtime};
 use pin_project_lite::pin_project;
 
 use super::CircuitBreaker;
+use super::lasting::LastingCall;
 use super::state::{CallOutcome, Ticket};
 use crate::format::debug_shows;
 use crate::keyed::InUse;
@@ -46,6 +48,12 @@ impl<'a, R: Runtime> Call<'a, R> {
     /// Reports a failure.
     pub fn failure(mut self) {
         self.outcome = CallOutcome::Failure;
+    }
+
+    /// Continues the call as a stream, whose first item has arrived.
+    pub(in crate::policy) fn outlast(mut self) -> LastingCall<R> {
+        let ticket = mem::replace(&mut self.ticket, Ticket::VOID);
+        LastingCall::new(CircuitBreaker::clone(&self.breaker), ticket)
     }
 
     /// Polls the call's `future`. A panic counts as a failure.
@@ -189,6 +197,7 @@ where
         };
         // Each endpoint has its own breaker, and one that fails must not block the others.
         let has_endpoints = next.call_context().route.is_some();
+        let handover = next.handover().filter(|_| !has_endpoints).cloned();
         let mut future = pin!(next.call(attempt));
         let is_timed = call.ticket.is_timed();
         // Tracks whether the service was called, or an inner stage rejected or queued the call.
@@ -216,6 +225,9 @@ where
         match result {
             Ok(value) => {
                 call.outcome = CallOutcome::Success;
+                if let Some(handover) = &handover {
+                    handover.hold(call.outlast());
+                }
                 Ok(value)
             }
             Err(error) => {

@@ -112,9 +112,13 @@ impl<L> BreakerConfig<L> {
 impl BreakerSettings {
     /// Whether the calls in `window` should open a closed breaker.
     pub(super) fn is_tripped_by(&self, window: Tally) -> bool {
+        self.has_enough_calls(window) && self.has_too_many(window, window.calls)
+    }
+
+    /// Whether the window has reached `min_calls`.
+    pub(super) fn has_enough_calls(&self, window: Tally) -> bool {
         let max = if self.time_window.is_some() { u32::MAX } else { self.window };
-        let min_calls = self.min_calls.unwrap_or(max.min(10));
-        window.calls >= min_calls.into() && self.has_too_many(window, window.calls)
+        window.calls >= self.min_calls.unwrap_or(max.min(10)).into()
     }
 
     /// Whether the failures or slow calls in `tally` reach the threshold for a total of `calls`.

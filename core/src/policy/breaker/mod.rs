@@ -3,6 +3,7 @@
 mod builder;
 mod call;
 mod config;
+mod lasting;
 mod state;
 mod window;
 
@@ -15,6 +16,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 pub use self::builder::BreakerBuilder;
 pub use self::call::{BreakerRun, BreakerStage, Call, IsFailure};
 pub use self::config::{BreakerConfig, BreakerSettings};
+pub(super) use self::lasting::LastingCall;
 use self::state::Shared;
 pub use self::state::{BreakerState, BreakerStats};
 use super::error::Open;
@@ -41,6 +43,7 @@ use crate::format::debug_shows;
 ///   already [slow](BreakerConfig::slow_calls) counts as slow, so a service that never responds still opens the
 ///   breaker. With a timeout inside the breaker such a call is a failure.
 /// - A call that panics is a failure.
+/// - A call that returns a [stream](super::Policy::run_stream) counts when the stream ends.
 ///
 /// # Half-open
 ///

@@ -133,6 +133,14 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
+    /// A ticket that never counts, since periods start at 1.
+    pub(super) const VOID: Self = Self { period: 0, round: 0, began: None };
+
+    /// When the call began, if slow calls count.
+    pub(super) const fn began(&self) -> Option<Instant> {
+        self.began
+    }
+
     /// Whether slow calls count.
     pub(super) const fn is_timed(&self) -> bool {
         self.began.is_some()
@@ -222,14 +230,34 @@ impl<R: Runtime> Shared<R> {
         // A dropped call says nothing about the service, unless it was already slow.
         let call = (outcome != CallOutcome::Unknown || slow).then_some(call);
         let event = machine.record(now, ticket.round, call);
+        self.announce(machine, event);
+    }
+
+    /// Whether the call is a probe, and its breaker is still half-open.
+    pub(super) fn is_probe(&self, ticket: &Ticket) -> bool {
+        let machine = lock(&self.machine);
+        machine.state == BreakerState::HalfOpen && machine.period == ticket.period
+    }
+
+    /// Records the failure of a probe that has already counted as a success.
+    pub(super) fn fail_probe(&self, ticket: &Ticket) {
+        let now = self.rt.now();
+        let mut machine = lock(&self.machine);
+        let event = machine.fail_probe(now, ticket);
+        self.announce(machine, event);
+    }
+
+    /// Unlocks the machine, and reports its state transition, if any.
+    fn announce(&self, machine: MutexGuard<'_, Machine>, event: Option<PolicyEvent>) {
+        let (period, open_for) = (machine.period, machine.settings.open_for);
         self.publish_and_unlock(machine);
         if let Some(PolicyEvent::Opened { .. }) = event {
             self.notice.get().inspect(|notice| notice.give());
-            // As above, read the clock without holding the lock.
-            let until = self.rt.now() + settings.open_for;
+            // Read the clock without holding the lock.
+            let until = self.rt.now() + open_for;
             let mut machine = lock(&self.machine);
             // The breaker may have been forced into another state in the meantime.
-            if machine.period == ticket.period + 1 {
+            if machine.period == period {
                 machine.open_until = Some(until);
             }
         }
@@ -261,6 +289,8 @@ impl<R: Runtime> Shared<R> {
     pub(super) fn force(&self, state: BreakerState) {
         let mut machine = lock(&self.machine);
         machine.enter(state);
+        // A stream that was a probe must not undo this.
+        machine.probes.ended = Tally::default();
         self.publish_and_unlock(machine);
         if state != BreakerState::Closed {
             self.notice.get().inspect(|notice| notice.give());
@@ -360,14 +390,35 @@ impl Machine {
             _ => (false, false),
         };
         if opens {
-            self.enter(BreakerState::Open);
-            self.opened += 1;
-            return Some(PolicyEvent::Opened { open_for: Some(settings.open_for) });
+            return Some(self.open());
         }
         closes.then(|| {
             self.enter(BreakerState::Closed);
             PolicyEvent::Closed
         })
+    }
+
+    /// Turns a probe's success into a failure. If the probes have closed the breaker, that can open it again, until the
+    /// window has enough calls of its own to go by.
+    fn fail_probe(&mut self, now: Instant, ticket: &Ticket) -> Option<PolicyEvent> {
+        let is_closed = self.state == BreakerState::Closed && self.period == ticket.period + 1;
+        if !(is_closed || self.period == ticket.period) || self.probes.ended.calls == 0 {
+            return None;
+        }
+        self.probes.ended.failures += 1;
+        let is_proven = is_closed && self.settings.has_enough_calls(self.window.total(now));
+        if !is_proven && self.settings.has_too_many(self.probes.ended, self.settings.probes.into())
+        {
+            return Some(self.open());
+        }
+        let failure = Tally { calls: 1, failures: 1, slow: 0 };
+        if is_closed { self.record(now, ticket.round, Some(failure)) } else { None }
+    }
+
+    fn open(&mut self) -> PolicyEvent {
+        self.enter(BreakerState::Open);
+        self.opened += 1;
+        PolicyEvent::Opened { open_for: Some(self.settings.open_for) }
     }
 }
 

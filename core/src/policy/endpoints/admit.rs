@@ -67,7 +67,7 @@ async fn acquire<'a, V>(
             // Count the try before waiting, so that a retry goes elsewhere if the policy's timeout ends the wait.
             route.count_try(&member.health, 1);
             let in_flight = member.health.enter();
-            let permits = pin!(member.health.limits.acquire(route.cost.as_ref()));
+            let permits = pin!(member.health.limits.acquire(route.cost.as_ref(), route.is_stream));
             let permits = if is_bounded {
                 let deadline = Deadline::after(rt, route.list.settings.max_wait);
                 deadline.run(rt, permits).await.unwrap_or_else(|elapsed| Err(elapsed.into()))

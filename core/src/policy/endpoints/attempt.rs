@@ -21,6 +21,7 @@ use crate::policy::policy::Call;
 use crate::policy::progress::Queued;
 use crate::policy::retry::Verdict;
 use crate::policy::stage::{Attempt, Next, Stage};
+use crate::policy::stream::Handover;
 use crate::time::{Elapsed, timeout};
 
 /// The user's function and its endpoints, inside all stages of the policy.
@@ -61,6 +62,10 @@ where
                 Some(limit) => timeout(&route.list.rt, limit, call).await.unwrap_or_else(timed_out),
                 None => call.await,
             };
+            if let (Ok(_), Some(handover)) = (&result, stage.handover()) {
+                sending.hand_over(handover);
+                return result;
+            }
             let is_unsent = matches!(&result, Err(PolicyError::Failed(error)) if is_unsent(error));
             let name = sending.member.health.name.as_str();
             sending.finish(match &result {
@@ -149,6 +154,15 @@ impl<'a, V> Sending<'a, V> {
             number,
             fair_from: sent_at + (sent_at - began),
         }
+    }
+
+    /// Ends a successful attempt that goes on as a stream.
+    fn hand_over(mut self, handover: &Handover) {
+        self.route.succeeded(self.number);
+        if let Some(admission) = self.admission.take() {
+            handover.hold(admission.outlast());
+        }
+        self.permits.hand_over(handover);
     }
 
     fn finish(mut self, report: Report) {

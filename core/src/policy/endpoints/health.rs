@@ -10,7 +10,8 @@ use super::limits::Limits;
 use super::stats::EndpointStats;
 use crate::config::ConfigError;
 use crate::log;
-use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker};
+use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker, LastingCall};
+use crate::policy::stream::{Ending, Hold};
 use crate::sync::lock;
 
 /// How long an endpoint is the last choice after it has throttled a call without requesting a delay.
@@ -205,15 +206,20 @@ impl Health {
 
     /// Records an attempt. `call` is `None` if it was made despite an ejection.
     fn record(&self, call: Option<Call<'static>>, evidence: Evidence) {
-        let now = self.rt.now();
-        let is_closed = self.breaker.state() == BreakerState::Closed;
-        self.count(evidence, is_closed, now);
-        match (call, evidence) {
+        self.record_with(evidence, |is_closed| match (call, evidence) {
             (Some(call), Evidence::Healthy | Evidence::Throttling) => call.success(),
             (Some(call), Evidence::Outage) => call.failure(),
             (None, Evidence::Healthy) if !is_closed => self.breaker.reset(),
             (call, _) => drop(call),
-        }
+        });
+    }
+
+    /// Counts `evidence`, calls `judge` with whether the breaker is closed, and acts on what that did to the breaker.
+    fn record_with(&self, evidence: Evidence, judge: impl FnOnce(bool)) {
+        let now = self.rt.now();
+        let is_closed = self.breaker.state() == BreakerState::Closed;
+        self.count(evidence, is_closed, now);
+        judge(is_closed);
         let opened = self.breaker.stats().opened;
         let mut state = lock(&self.state);
         if opened > state.ejections {
@@ -276,6 +282,36 @@ pub(super) struct Admission {
 impl Admission {
     pub(super) fn report(mut self, evidence: Evidence) {
         self.evidence = evidence;
+    }
+
+    /// Continues the attempt as a stream, whose first item has arrived.
+    pub(super) fn outlast(mut self) -> impl Hold + use<> {
+        let (health, mut call) = (Arc::clone(&self.health), None);
+        health.track_streak(self.serial, Evidence::Healthy);
+        // A probe restores the endpoint here.
+        health.record_with(Evidence::None, |_| call = self.call.take().map(Call::outlast));
+        self.report(Evidence::None);
+        health.in_flight.fetch_add(1, Ordering::Relaxed);
+        OpenStream { health, call }
+    }
+}
+
+/// An attempt that counts as in flight until its stream ends, and is judged then.
+struct OpenStream {
+    health: Arc<Health>,
+    /// `None` if the attempt was made despite an ejection.
+    call: Option<LastingCall>,
+}
+
+impl Hold for OpenStream {
+    fn end(self: Box<Self>, ending: Ending) {
+        let Self { health, call } = *self;
+        let _in_flight = InFlight(&health.in_flight);
+        let evidence = if ending == Ending::Success { Evidence::Healthy } else { Evidence::Outage };
+        match call {
+            Some(call) => health.record_with(evidence, |_| call.finish(ending)),
+            None => health.record(None, evidence),
+        }
     }
 }
 

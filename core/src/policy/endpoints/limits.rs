@@ -9,6 +9,7 @@ use mtaio_runtime::DynRuntime;
 use crate::format::debug_shows;
 use crate::limit::{AcquireError, Limiter, Metered, Outcome};
 use crate::policy::cost::{CallCost, Reserved};
+use crate::policy::stream::{Handover, LastingPermit};
 
 /// The name and the limits of one endpoint. See [`EndpointsBuilder::configure`](super::EndpointsBuilder::configure).
 ///
@@ -39,7 +40,8 @@ impl EndpointBuilder {
         self
     }
 
-    /// Limits the number of concurrent attempts. An attempt holds a permit until its function returns.
+    /// Limits the number of concurrent attempts. An attempt holds a permit until its function returns, or until its
+    /// [stream](super::Endpoints::run_stream) ends.
     pub fn concurrency_limit<P: Limiter + Clone>(self, limiter: &P) -> Self {
         self.limit(PerAttempt { limiter: limiter.clone(), pause: |_, _| () })
     }
@@ -69,10 +71,11 @@ impl Limits {
     pub(super) async fn acquire(
         &self,
         cost: Option<&CallCost>,
+        is_stream: bool,
     ) -> Result<Permits<'_>, AcquireError> {
         let mut permits = Vec::with_capacity(self.0.len());
         for limit in &self.0 {
-            permits.push(limit.acquire(cost.cloned()).await?);
+            permits.push(limit.acquire(cost.cloned(), is_stream).await?);
         }
         Ok(Permits(permits))
     }
@@ -93,10 +96,15 @@ impl Permits<'_> {
     pub(super) fn complete(&mut self, outcome: Outcome) {
         self.0.drain(..).for_each(|permit| permit.complete(outcome));
     }
+
+    /// Passes the permits of a successful attempt on to its stream.
+    pub(super) fn hand_over(&mut self, handover: &Handover) {
+        self.0.drain(..).for_each(|permit| permit.hand_over(handover));
+    }
 }
 
 trait AnyLimit: Send + Sync {
-    fn acquire(&self, cost: Option<CallCost>) -> Acquiring<'_>;
+    fn acquire(&self, cost: Option<CallCost>, is_stream: bool) -> Acquiring<'_>;
 
     fn pause_for(&self, delay: Duration);
 }
@@ -108,6 +116,11 @@ trait AnyPermit: Send {
     fn start(&mut self);
 
     fn complete(self: Box<Self>, outcome: Outcome);
+
+    /// By default, a stream has no need for the permit.
+    fn hand_over(self: Box<Self>, _handover: &Handover) {
+        self.complete(Outcome::Success);
+    }
 }
 
 /// A limit in which each attempt has a weight of 1.
@@ -116,8 +129,14 @@ struct PerAttempt<P> {
     pause: fn(&P, Duration),
 }
 
-impl<P: Limiter> AnyLimit for PerAttempt<P> {
-    fn acquire(&self, _cost: Option<CallCost>) -> Acquiring<'_> {
+impl<P: Limiter + Clone> AnyLimit for PerAttempt<P> {
+    fn acquire(&self, _cost: Option<CallCost>, is_stream: bool) -> Acquiring<'_> {
+        if is_stream && LastingPermit::is_needed::<P>() {
+            return Box::pin(async {
+                let permit = Some(LastingPermit::acquire(self.limiter.clone(), 1).await?);
+                Ok(Box::new(Lasting { permit, is_started: false }) as _)
+            });
+        }
         Box::pin(async {
             let permit = Some(self.limiter.acquire().await?);
             Ok(Box::new(Held { limiter: &self.limiter, permit, is_started: false }) as _)
@@ -155,11 +174,44 @@ impl<P: Limiter> Drop for Held<'_, P> {
     }
 }
 
+/// Like [`Held`], but for an attempt that may go on as a stream.
+struct Lasting {
+    permit: Option<LastingPermit>,
+    is_started: bool,
+}
+
+impl AnyPermit for Lasting {
+    fn start(&mut self) {
+        self.is_started = true;
+    }
+
+    fn complete(mut self: Box<Self>, outcome: Outcome) {
+        if let Some(permit) = self.permit.take() {
+            permit.complete(outcome);
+        }
+    }
+
+    fn hand_over(mut self: Box<Self>, handover: &Handover) {
+        if let Some(mut permit) = self.permit.take() {
+            permit.sample();
+            handover.hold(permit);
+        }
+    }
+}
+
+impl Drop for Lasting {
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take().filter(|_| !self.is_started) {
+            permit.refund();
+        }
+    }
+}
+
 /// A limit in which each attempt weighs as much as its cost.
 struct PerCost<P>(P);
 
 impl<P: Metered> AnyLimit for PerCost<P> {
-    fn acquire(&self, cost: Option<CallCost>) -> Acquiring<'_> {
+    fn acquire(&self, cost: Option<CallCost>, _is_stream: bool) -> Acquiring<'_> {
         Box::pin(async {
             let cost = cost.unwrap_or_default();
             let reservation = self.0.reserve(cost.estimate).await?;

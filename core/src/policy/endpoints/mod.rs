@@ -17,6 +17,8 @@ mod stats;
 use std::future::Future;
 use std::sync::Arc;
 
+use futures_util::Stream;
+
 use self::attempt::Attempts;
 pub use self::builder::EndpointsBuilder;
 use self::choice::Order;
@@ -27,6 +29,7 @@ pub use self::stats::{EndpointStats, EndpointsStats};
 use super::error::PolicyError;
 use super::policy::Policy;
 use super::stage::{Attempt, Stage};
+use super::stream::{Handover, PolicyStream};
 use crate::config::ConfigError;
 use crate::format::{clone_fields, debug_shows};
 
@@ -195,6 +198,41 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
         self.run_from(Attempt::ONLY, policy, is_unsent, f)
     }
 
+    /// Like [`run`](Self::run), but for a function that returns a stream. See [`Policy::run_stream`].
+    ///
+    /// The call fails over until its first item, and never after it. Until the stream ends or is dropped, it holds its
+    /// endpoint's concurrency permits and counts as in flight there. An error or an idle timeout midway counts as that
+    /// endpoint's failure.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`run`](Self::run), if no attempt reaches its first item or its end.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`Policy::run`].
+    #[expect(clippy::manual_async_fn, reason = "callers can't prove `Send` for an async function")]
+    pub fn run_stream<'s, S, F, C, St, T, E>(
+        &self,
+        policy: &Policy<S>,
+        f: F,
+    ) -> impl Future<Output = Result<PolicyStream<'s, T, E>, PolicyError<E>>> + Send
+    where
+        S: Stage<PolicyStream<'s, T, E>, E>,
+        F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
+        C: Future<Output = Result<St, E>> + Send,
+        St: Stream<Item = Result<T, E>> + Send + 's,
+        T: Send,
+        E: Send,
+    {
+        async move {
+            let handover = &Handover::default();
+            let open = move |value, attempt| PolicyStream::open(f(value, attempt), handover);
+            let stream = self.run(&policy.handing_over(handover), open).await?;
+            Ok(stream.take_over(handover))
+        }
+    }
+
     async fn run_from<S, U, F, C, T, E>(
         &self,
         first: Attempt,
@@ -209,8 +247,9 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
         C: Future<Output = Result<T, E>> + Send,
     {
         let stage = &policy.stage;
+        let (list, is_stream) = (Arc::clone(&self.0), stage.handover().is_some());
         let route =
-            Arc::new(Route::new(Arc::clone(&self.0), stage.call_context().cost, first.is_only()));
+            Arc::new(Route::new(list, stage.call_context().cost, is_stream, first.is_only()));
         let attempts = Attempts { route: &route, stage, is_unsent: &is_unsent, f };
         let result = stage.call(first, attempts).await;
         route.finish(result.as_ref().err().and_then(PolicyError::elapsed));

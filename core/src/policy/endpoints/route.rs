@@ -30,6 +30,7 @@ use crate::time::{Elapsed, TimeLimit};
 pub(super) struct Route<V> {
     pub(super) list: Arc<List<V>>,
     pub(super) cost: Option<CallCost>,
+    pub(super) is_stream: bool,
     is_only: bool,
     state: Mutex<State>,
 }
@@ -70,8 +71,13 @@ impl State {
 }
 
 impl<V> Route<V> {
-    pub(super) fn new(list: Arc<List<V>>, cost: Option<CallCost>, is_only: bool) -> Self {
-        Self { list, cost, is_only, state: Mutex::default() }
+    pub(super) fn new(
+        list: Arc<List<V>>,
+        cost: Option<CallCost>,
+        is_stream: bool,
+        is_only: bool,
+    ) -> Self {
+        Self { list, cost, is_stream, is_only, state: Mutex::default() }
     }
 
     pub(super) fn enter(&self) {

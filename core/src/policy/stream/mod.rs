@@ -1,0 +1,182 @@
+//! Calls that return a stream.
+//!
+//! An attempt runs until its first item, so the stages retry, hedge and time out as for any call. When it succeeds,
+//! they pass what must outlast it to the stream (`handover.rs`), which releases that at its end (`holds.rs`).
+
+mod handover;
+mod holds;
+mod idle;
+mod permit;
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::stream::{FusedStream, Stream};
+
+use self::handover::Claim;
+pub use self::handover::{HandingOver, Handover};
+pub use self::holds::Holds;
+pub(super) use self::holds::{Ending, Hold};
+pub use self::idle::IdleTimeoutStage;
+pub(super) use self::permit::LastingPermit;
+use super::error::PolicyError;
+use super::policy::Policy;
+use super::stage::{Attempt, Stage};
+use crate::callback::Callback;
+use crate::format::debug_shows;
+
+impl<S> Policy<S> {
+    /// Calls `f`, which returns a stream, and keeps the policy in force until that stream ends.
+    ///
+    /// **An attempt lasts until its first item.** Until then, it is retried, hedged and timed out like any call, and an
+    /// error in place of the first item is the attempt's error. After that, nothing is retried, so no item is delivered
+    /// twice. Timeouts and deadlines no longer apply; [`idle_timeout`](super::Builder::idle_timeout) limits the wait
+    /// for each further item.
+    ///
+    /// The stream holds the call's concurrency permits, and the circuit breaker judges the call when it is over:
+    ///
+    /// | the stream | counts as |
+    /// | --- | --- |
+    /// | ends, even without an item | a success |
+    /// | is dropped | a success, since clients often stop at an end marker |
+    /// | yields an error, however the policy would classify it | a failure |
+    /// | exceeds the idle timeout, or panics | a failure |
+    ///
+    /// Adaptive limiters and [`slow_calls`](super::BreakerConfig::slow_calls) measure the time to the first item. A
+    /// half-open breaker counts a probe as a success at its first item, and takes that back if the stream then fails.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`run`](Self::run), if no attempt reaches its first item or its end.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`run`](Self::run).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use futures::{TryStreamExt, stream};
+    /// use mtaio::limit::ConcurrencyLimiter;
+    /// use mtaio::policy::Policy;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let streams = ConcurrencyLimiter::new(&rt, 8)?;
+    /// let policy = Policy::builder(&rt).concurrency_limit(&streams).idle_timeout(Duration::from_secs(30)).build()?;
+    ///
+    /// let chat = async || Ok::<_, std::io::Error>(stream::iter([Ok("hello, "), Ok("world")]));
+    /// let reply = policy.run_stream(async |_| chat().await).await?;
+    /// assert_eq!(streams.stats().in_use, 1);
+    /// assert_eq!(reply.try_collect::<String>().await?, "hello, world");
+    /// assert_eq!(streams.stats().in_use, 0);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "server-sent events")]
+    #[doc(alias = "SSE")]
+    #[expect(clippy::manual_async_fn, reason = "callers can't prove `Send` for an async function")]
+    pub fn run_stream<'s, T, E, St, F>(
+        &self,
+        f: F,
+    ) -> impl Future<Output = Result<PolicyStream<'s, T, E>, PolicyError<E>>> + Send
+    where
+        S: Stage<PolicyStream<'s, T, E>, E>,
+        F: Callback<Attempt, Output = Result<St, E>, Future: Send> + Send,
+        St: Stream<Item = Result<T, E>> + Send + 's,
+        T: Send,
+        E: Send,
+    {
+        async move {
+            let handover = &Handover::default();
+            let open = move |attempt: Attempt| PolicyStream::open(f.call(attempt), handover);
+            let stream = self.handing_over(handover).run(open).await?;
+            Ok(stream.take_over(handover))
+        }
+    }
+}
+
+/// The stream returned by [`Policy::run_stream`] and [`Endpoints::run_stream`](super::Endpoints::run_stream).
+///
+/// It yields the source's items, and ends after the first error: [`PolicyError::Failed`] from the source, or
+/// [`PolicyError::Elapsed`] after an [idle timeout](super::Builder::idle_timeout). At its end or its error, it drops
+/// the source and releases the call's permits. So does dropping it, but a stream that is kept and never polled holds
+/// them indefinitely.
+///
+/// It is `Send` and `Unpin`, and borrows only what its source does. A stored policy for streams has the type
+/// `BoxPolicy<PolicyStream<'static, T, E>, E>`.
+///
+/// # Cancel safety
+///
+/// Dropping the future of `next` loses no item, and doesn't restart the idle timeout.
+#[must_use = "streams do nothing unless polled"]
+pub struct PolicyStream<'a, T, E> {
+    first: Option<T>,
+    /// `None` once it has ended. It is declared before the fields that release permits, so that it is dropped first.
+    source: Option<Source<'a, T, E>>,
+    holds: Holds,
+    /// Set while the stream is on its way out through the stages.
+    claim: Option<Claim>,
+}
+
+type Source<'a, T, E> = Pin<Box<dyn Stream<Item = Result<T, E>> + Send + 'a>>;
+
+impl<'a, T, E> PolicyStream<'a, T, E> {
+    /// Wraps `source`, so that a [`Fallback`](super::Fallback) can return it in place of the call's stream.
+    pub fn new(source: impl Stream<Item = Result<T, E>> + Send + 'a) -> Self {
+        Self { first: None, source: Some(Box::pin(source)), holds: Holds::default(), claim: None }
+    }
+
+    /// Makes one attempt: opens the source, and waits for its first item.
+    pub(super) async fn open<C, St>(call: C, handover: &Handover) -> Result<Self, E>
+    where
+        C: Future<Output = Result<St, E>>,
+        St: Stream<Item = Result<T, E>> + Send + 'a,
+    {
+        let mut source = Box::pin(call.await?);
+        let first = poll_fn(|cx| source.as_mut().poll_next(cx)).await.transpose()?;
+        let source = first.is_some().then_some(source as Source<'a, T, E>);
+        Ok(Self { first, source, holds: Holds::default(), claim: Some(handover.claim()) })
+    }
+
+    /// Takes what the stages have handed over, now that the policy has returned this stream.
+    pub(super) fn take_over(mut self, handover: &Handover) -> Self {
+        // A fallback may have returned the stream of another policy, which has holds of its own.
+        self.holds.merge(handover.take());
+        self.claim = None;
+        if self.source.is_none() {
+            self.holds.release();
+        }
+        self
+    }
+}
+
+// The first item is never pinned.
+impl<T, E> Unpin for PolicyStream<'_, T, E> {}
+
+impl<T, E> Stream for PolicyStream<'_, T, E> {
+    type Item = Result<T, PolicyError<E>>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        if let Some(first) = this.first.take() {
+            return Poll::Ready(Some(Ok(first)));
+        }
+        let Some(source) = &mut this.source else { return Poll::Ready(None) };
+        let item = ready!(this.holds.poll_next(cx, |cx| source.as_mut().poll_next(cx)));
+        if !matches!(item, Some(Ok(_))) {
+            this.source = None;
+            this.holds.release();
+        }
+        Poll::Ready(item)
+    }
+}
+
+impl<T, E> FusedStream for PolicyStream<'_, T, E> {
+    fn is_terminated(&self) -> bool {
+        self.source.is_none()
+    }
+}
+
+debug_shows! { [T, E] PolicyStream['_, T, E] { is_terminated: is_terminated() } }
