@@ -47,6 +47,8 @@
 
 mod block_on;
 #[cfg(feature = "net")]
+mod keepalive;
+#[cfg(feature = "net")]
 mod net;
 mod runtime;
 #[cfg(feature = "signal")]

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use mtaio_runtime::{Accept, Coop, Network};
+use mtaio_runtime::{Accept, Coop, Network, connect_staggered};
 use smol::io::{AsyncRead, AsyncWrite};
-use smol::net::{TcpListener, TcpStream};
+use smol::net::{TcpListener, TcpStream, resolve};
 
-use crate::Smol;
+use crate::{Smol, keepalive};
 
 /// Requires the `net` feature.
 ///
@@ -34,7 +34,8 @@ impl Network for Smol {
     type Listener = SmolListener;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<SmolStream> {
-        TcpStream::connect((host, port)).await.map(SmolStream::new)
+        let addresses = resolve((host, port)).await?;
+        connect_staggered(self, addresses, TcpStream::connect).await.map(SmolStream::new)
     }
 
     fn bind(&self, address: SocketAddr) -> io::Result<SmolListener> {
@@ -66,9 +67,10 @@ pub struct SmolStream(TcpStream);
 
 impl SmolStream {
     fn new(stream: TcpStream) -> Self {
-        // Ignore errors: some systems reject this option if the peer has already reset the connection, and the first
+        // Ignore errors: some systems reject these options if the peer has already reset the connection, and the first
         // read reports that anyway.
         let _ = stream.set_nodelay(true);
+        let _ = keepalive::enable(&(&stream).into());
         Self(stream)
     }
 

@@ -31,6 +31,8 @@ mod block_on;
 mod current;
 mod error;
 #[cfg(feature = "net")]
+mod keepalive;
+#[cfg(feature = "net")]
 mod net;
 mod runtime;
 #[cfg(feature = "signal")]

@@ -7,12 +7,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use mtaio_runtime::{Accept, Network};
+use mtaio_runtime::{Accept, Network, Runtime, connect_staggered};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::runtime::Handle;
 
-use crate::{CurrentTokio, InvalidRuntime, Tokio};
+use crate::{CurrentTokio, InvalidRuntime, Tokio, keepalive};
 
 /// Requires the `net` feature. If the runtime was built without `enable_io` or `enable_all`, both methods
 /// fail with [`io::ErrorKind::Unsupported`].
@@ -34,7 +34,7 @@ impl Network for Tokio {
     type Listener = TokioListener;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<TokioStream> {
-        dial(self.handle(), host, port).await
+        dial(self, self.handle(), host, port).await
     }
 
     fn bind(&self, address: SocketAddr) -> io::Result<TokioListener> {
@@ -49,7 +49,7 @@ impl Network for CurrentTokio {
     type Listener = TokioListener;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<TokioStream> {
-        dial(&current()?, host, port).await
+        dial(self, &current()?, host, port).await
     }
 
     fn bind(&self, address: SocketAddr) -> io::Result<TokioListener> {
@@ -61,8 +61,15 @@ fn current() -> io::Result<Handle> {
     Handle::try_current().map_err(|_| io::Error::other(InvalidRuntime::NoContext))
 }
 
-async fn dial(handle: &Handle, host: &str, port: u16) -> io::Result<TokioStream> {
-    poll_in_context(handle, TcpStream::connect((host, port))).await.map(TokioStream::new)
+async fn dial(
+    rt: &impl Runtime,
+    handle: &Handle,
+    host: &str,
+    port: u16,
+) -> io::Result<TokioStream> {
+    let addresses = poll_in_context(handle, lookup_host((host, port))).await?.collect();
+    let connect = |address| poll_in_context(handle, TcpStream::connect(address));
+    connect_staggered(rt, addresses, connect).await.map(TokioStream::new)
 }
 
 fn bind(handle: Handle, address: SocketAddr) -> io::Result<TokioListener> {
@@ -117,9 +124,10 @@ pub struct TokioStream(TcpStream);
 
 impl TokioStream {
     fn new(stream: TcpStream) -> Self {
-        // Ignore errors: some systems reject this option if the peer has already reset the connection, and the first
+        // Ignore errors: some systems reject these options if the peer has already reset the connection, and the first
         // read reports that anyway.
         let _ = stream.set_nodelay(true);
+        let _ = keepalive::enable(&(&stream).into());
         Self(stream)
     }
 

@@ -100,6 +100,9 @@ pub use dyn_runtime::DynRuntime;
 pub use fast_clock::FastClock;
 pub use instant::Instant;
 #[cfg(feature = "net")]
+#[doc(hidden)]
+pub use net::connect_staggered;
+#[cfg(feature = "net")]
 pub use net::{Accept, DynListener, DynNetwork, DynStream, Network};
 #[doc(hidden)]
 pub use random_keys::RandomKeys;

@@ -2,6 +2,8 @@
 
 mod dyn_network;
 mod network;
+mod staggered;
 
 pub use self::dyn_network::{DynListener, DynNetwork, DynStream};
 pub use self::network::{Accept, Network};
+pub use self::staggered::connect_staggered;

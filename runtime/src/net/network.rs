@@ -50,6 +50,8 @@ use crate::Runtime;
 ///   runtime has shut down, their operations may fail, but they never panic.
 ///
 /// An adapter verifies these with `conformance::Suite::verify_network`.
+///
+/// On tokio and smol, connections also have TCP keepalive: they fail about two minutes after their peer has vanished.
 #[doc(alias = "TCP")]
 #[doc(alias = "socket")]
 #[diagnostic::on_unimplemented(
@@ -67,7 +69,8 @@ pub trait Network: Runtime {
 
     /// Connects to `port` on `host`, which is a host name or an IP address. Pass IPv6 addresses without brackets.
     ///
-    /// If a name has several addresses, they are tried in order. There is no timeout: wrap the call in one.
+    /// If a name has several addresses, the first one that connects is used. On tokio and smol, each address gets a
+    /// head start of 250 ms, alternating between IPv6 and IPv4 (RFC 8305). There is no timeout: wrap the call in one.
     ///
     /// # Errors
     ///
@@ -78,6 +81,7 @@ pub trait Network: Runtime {
     ///
     /// Dropping the future closes the connection, if one was established.
     #[doc(alias = "connect")]
+    #[doc(alias = "Happy Eyeballs")]
     fn dial(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
     /// Starts listening on `address`. For port 0, a free port is chosen: see [`Accept::local_addr`].
