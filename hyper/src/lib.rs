@@ -6,13 +6,16 @@
 //! | --- | --- |
 //! | serve an axum router, a tonic service or another tower service | [`Server`] |
 //! | get the client's address in a handler | [`Peer`] |
+//! | serve on a Unix socket, or on one that systemd has opened | [`ServerBuilder::listen`] |
 //! | call other services | [`Client`] |
+//! | connect through a proxy or a Unix socket | [`ClientBuilder::connector`] |
 //! | use hyper's own connection types on any runtime | [`rt`] |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod client;
 mod config;
+mod http2;
 pub mod rt;
 mod server;
 #[cfg(feature = "tls")]

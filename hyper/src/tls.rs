@@ -1,6 +1,6 @@
-//! TLS configurations from PEM files. Requires the `tls` feature.
+//! TLS configurations from PEM files, and the client's certificates. Requires the `tls` feature.
 //!
-//! They use the process's default crypto provider if one is installed, and ring otherwise. For anything else, such
+//! The configurations use the process's default crypto provider if one is installed, and ring otherwise. For anything else, such
 //! as client certificates, build the configuration with [`rustls`].
 //!
 //! # Examples
@@ -16,6 +16,7 @@
 //! }
 //! ```
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use futures_rustls::pki_types::pem::PemObject;
@@ -25,6 +26,42 @@ use futures_rustls::rustls::{self, ClientConfig, RootCertStore, ServerConfig};
 use mtaio_core::ConfigError;
 
 const CERTIFICATES: &str = "one or more X.509 certificates in PEM format";
+
+/// The certificate chain that the client presented, starting with its own certificate.
+///
+/// The [`Server`](crate::Server) adds it to the extensions of each request if its [`ServerConfig`] asks for client
+/// certificates and has verified them. It is never empty: without a certificate, the extension is absent.
+///
+/// # Examples
+///
+/// ```
+/// use axum::Extension;
+/// use mtaio_hyper::tls::PeerCertificates;
+///
+/// /// Returns the client's certificate in DER format.
+/// async fn whoami(Extension(chain): Extension<PeerCertificates>) -> Vec<u8> {
+///     chain[0].to_vec()
+/// }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "mTLS")]
+#[doc(alias = "client certificate")]
+pub struct PeerCertificates(Arc<[CertificateDer<'static>]>);
+
+impl PeerCertificates {
+    pub(crate) fn of(connection: &rustls::ServerConnection) -> Option<Self> {
+        let chain = connection.peer_certificates().filter(|chain| !chain.is_empty())?;
+        Some(Self(chain.into()))
+    }
+}
+
+impl Deref for PeerCertificates {
+    type Target = [CertificateDer<'static>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
 
 /// Returns a server configuration with this certificate `chain` and private `key`, both in PEM format. The server's
 /// own certificate comes first.

@@ -1,12 +1,16 @@
+use std::io;
 use std::time::Duration;
 
+use futures_io::{AsyncRead, AsyncWrite};
 #[cfg(feature = "tls")]
 use futures_rustls::rustls::ClientConfig;
 use mtaio_core::ConfigError;
 use mtaio_runtime::Network;
 
 use super::Client;
+use super::connector::Hook;
 use crate::config::{check_count, check_duration};
+use crate::http2::{Http2Settings, MIB};
 
 /// The settings of a [`Client`].
 ///
@@ -27,10 +31,10 @@ use crate::config::{check_count, check_duration};
 pub struct ClientBuilder {
     pub(super) connect_timeout: Duration,
     pub(super) idle_timeout: Duration,
-    pub(super) ping_interval: Duration,
-    pub(super) ping_timeout: Duration,
+    pub(super) http2: Http2Settings,
     pub(super) max_idle_per_host: usize,
     pub(super) max_hosts: usize,
+    pub(super) connector: Option<Hook>,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<ClientConfig>,
 }
@@ -40,10 +44,15 @@ impl ClientBuilder {
         Self {
             connect_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(30),
-            ping_interval: Duration::from_secs(10),
-            ping_timeout: Duration::from_secs(10),
+            http2: Http2Settings {
+                ping_interval: Some(Duration::from_secs(6 * 60)),
+                ping_timeout: Duration::from_secs(20),
+                stream_window: 2 * MIB,
+                connection_window: 1024 * MIB,
+            },
             max_idle_per_host: 100,
             max_hosts: 1_000,
+            connector: None,
             #[cfg(feature = "tls")]
             tls: None,
         }
@@ -63,19 +72,47 @@ impl ClientBuilder {
         self
     }
 
-    /// Pings an HTTP/2 server that has been silent for this long while a request is in flight. Default: 10 s.
+    /// Pings an HTTP/2 server that has been silent for this long while a request is in flight. Default: 6 min.
     ///
-    /// Without pings, a dead connection would stay in the pool and receive every request. Some gRPC servers close
-    /// connections that ping often: raise the interval if your streams are silent for long.
+    /// A shorter interval fails the calls on a dead connection sooner, but the server has to agree: by default, gRPC
+    /// servers disconnect a client that pings more than once in five minutes.
     #[doc(alias = "keep-alive")]
     pub const fn ping_interval(mut self, interval: Duration) -> Self {
-        self.ping_interval = interval;
+        self.http2.ping_interval = Some(interval);
         self
     }
 
-    /// Closes an HTTP/2 connection whose server doesn't acknowledge a ping within this time. Default: 10 s.
+    /// Sends no HTTP/2 pings. A call on a dead connection then waits for its own timeout, or for TCP to give up.
+    pub const fn without_pings(mut self) -> Self {
+        self.http2.ping_interval = None;
+        self
+    }
+
+    /// Limits how long an HTTP/2 server may send nothing at all after a ping or a request. Default: 20 s.
+    ///
+    /// - After a ping, the connection is closed. A ping can wait behind request data, so the time starts when that
+    ///   data would have arrived at 8 kB/s.
+    /// - After a request, calls in flight continue, since the server may just be slow, but new calls get a new
+    ///   connection. This applies even without pings.
     pub const fn ping_timeout(mut self, timeout: Duration) -> Self {
-        self.ping_timeout = timeout;
+        self.http2.ping_timeout = timeout;
+        self
+    }
+
+    /// Limits the bytes of an HTTP/2 response that the server may send ahead of its reader. Default: 2 MiB.
+    #[doc(alias = "initial_stream_window_size")]
+    pub const fn stream_window(mut self, bytes: u32) -> Self {
+        self.http2.stream_window = bytes;
+        self
+    }
+
+    /// Limits the unread bytes of all responses on an HTTP/2 connection. Default: 1 GiB.
+    ///
+    /// Keep it far above [`stream_window`](Self::stream_window): once paused responses have filled it, the others
+    /// stall too.
+    #[doc(alias = "initial_connection_window_size")]
+    pub const fn connection_window(mut self, bytes: u32) -> Self {
+        self.http2.connection_window = bytes;
         self
     }
 
@@ -89,6 +126,42 @@ impl ClientBuilder {
     /// its requests in flight finish. Default: 1,000.
     pub const fn max_hosts(mut self, limit: usize) -> Self {
         self.max_hosts = limit;
+        self
+    }
+
+    /// Opens connections with `connect` instead of [`Network::dial`]: through a proxy, over a Unix socket, or with
+    /// your own socket options.
+    ///
+    /// It gets the URL's host, without brackets, and port. The client adds TLS for `https` URLs, and applies
+    /// [`connect_timeout`](Self::connect_timeout).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::{ConfigError, Network};
+    /// use mtaio_hyper::Client;
+    ///
+    /// /// Sends all requests to a sidecar, whatever their host.
+    /// fn client(rt: &impl Network) -> Result<Client, ConfigError> {
+    ///     let network = rt.clone();
+    ///     let connect = move |_host, _port| {
+    ///         let network = network.clone();
+    ///         async move { network.dial("127.0.0.1", 15001).await }
+    ///     };
+    ///     Client::builder().connector(connect).build(rt)
+    /// }
+    /// ```
+    #[doc(alias = "proxy")]
+    #[doc(alias = "Unix socket")]
+    pub fn connector<F, S>(
+        mut self,
+        connect: impl Fn(String, u16) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = io::Result<S>> + Send + 'static,
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        self.connector = Some(Hook::new(connect));
         self
     }
 
@@ -106,12 +179,12 @@ impl ClientBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if `max_hosts` is zero, or a duration is zero or longer than a year.
+    /// [`ConfigError`] if `max_hosts` is zero, a duration is zero or longer than a year, or a window is below
+    /// 65,535 bytes or 2 GiB or more.
     pub fn build<N: Network>(self, rt: &N) -> Result<Client, ConfigError> {
         check_duration("connect_timeout", self.connect_timeout)?;
         check_duration("idle_timeout", self.idle_timeout)?;
-        check_duration("ping_interval", self.ping_interval)?;
-        check_duration("ping_timeout", self.ping_timeout)?;
+        self.http2.check()?;
         check_count("max_hosts", self.max_hosts)?;
         Ok(Client::with_settings(rt, &self))
     }

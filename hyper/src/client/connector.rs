@@ -1,8 +1,10 @@
 //! Opens connections for hyper-util's pool.
 
+use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,12 +17,40 @@ use tower_service::Service;
 
 use super::ClientBuilder;
 use super::origin::Origin;
+use crate::http2::{Http2Settings, WatchedStream};
 use crate::rt::{Io, Transport};
+
+type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
+
+/// The function that was passed to [`ClientBuilder::connector`].
+#[derive(Clone)]
+pub(super) struct Hook(Arc<dyn Fn(String, u16) -> Connecting + Send + Sync>);
+
+impl Hook {
+    pub(super) fn new<F, S>(connect: impl Fn(String, u16) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = io::Result<S>> + Send + 'static,
+        S: Transport + 'static,
+    {
+        Self(Arc::new(move |host, port| {
+            let connecting = connect(host, port);
+            Box::pin(async move { Ok(Box::new(connecting.await?) as Box<dyn Transport>) })
+        }))
+    }
+}
+
+impl fmt::Debug for Hook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hook").finish_non_exhaustive()
+    }
+}
 
 /// Opens the connections of all pools of a client.
 pub(super) struct Dialer {
     rt: DynNetwork,
     timeout: Duration,
+    http2: Http2Settings,
+    hook: Option<Hook>,
     #[cfg(feature = "tls")]
     tls: super::tls::Tls,
 }
@@ -30,6 +60,8 @@ impl Dialer {
         Self {
             rt: DynNetwork::new(rt),
             timeout: settings.connect_timeout,
+            http2: settings.http2,
+            hook: settings.connector.clone(),
             #[cfg(feature = "tls")]
             tls: super::tls::Tls::new(settings.tls.clone()),
         }
@@ -37,8 +69,8 @@ impl Dialer {
 
     /// The pool may finish a connect in the background after its caller has stopped waiting, so it needs its own
     /// timeout.
-    async fn connect_in_time(&self, origin: &Origin) -> io::Result<Stream> {
-        match select(pin!(self.connect(origin)), self.rt.sleep(self.timeout)).await {
+    async fn connect_in_time(&self, route: &Route) -> io::Result<Stream> {
+        match select(pin!(self.connect(route)), self.rt.sleep(self.timeout)).await {
             Either::Left((result, _)) => result,
             Either::Right(_) => {
                 let message = format!("timed out after {:?}", self.timeout);
@@ -47,25 +79,57 @@ impl Dialer {
         }
     }
 
-    async fn connect(&self, origin: &Origin) -> io::Result<Stream> {
-        let stream = self.rt.dial(origin.host(), origin.port).await?;
+    async fn connect(&self, route: &Route) -> io::Result<Stream> {
+        let origin = &route.origin;
+        let stream = match &self.hook {
+            Some(Hook(connect)) => connect(origin.host().to_owned(), origin.port).await?,
+            None => Box::new(self.rt.dial(origin.host(), origin.port).await?),
+        };
+        let watch = |stream| {
+            let is_suspect = Arc::clone(&route.is_suspect);
+            Io::new(WatchedStream::client(&self.rt, stream, self.http2, is_suspect))
+        };
         // Without the feature, `Origin::of` rejects `https`.
         #[cfg(feature = "tls")]
         if origin.is_https {
             let stream = self.tls.connect(&self.rt, origin.host(), stream).await?;
             let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            return Ok(Stream { io: Io::new(Box::new(stream)), negotiated_http2 });
+            return Ok(Stream {
+                io: watch(Box::new(stream) as Box<dyn Transport>),
+                negotiated_http2,
+            });
         }
-        Ok(Stream { io: Io::new(Box::new(stream)), negotiated_http2: false })
+        Ok(Stream { io: watch(stream), negotiated_http2: false })
+    }
+}
+
+/// Where a pool's connections go, and how they are doing.
+pub(super) struct Route {
+    dialer: Arc<Dialer>,
+    origin: Origin,
+    /// False from the start of a connect until one succeeds.
+    pub(super) is_connected: AtomicBool,
+    /// The number of connects that have failed.
+    pub(super) failures: AtomicU64,
+    /// Set by an HTTP/2 connection that has gone silent.
+    pub(super) is_suspect: Arc<AtomicBool>,
+}
+
+impl Route {
+    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin) -> Self {
+        Self {
+            dialer: Arc::clone(dialer),
+            origin,
+            is_connected: AtomicBool::new(false),
+            failures: AtomicU64::new(0),
+            is_suspect: Arc::default(),
+        }
     }
 }
 
 /// The connector of one pool.
 #[derive(Clone)]
-pub(super) struct Connector {
-    pub(super) dialer: Arc<Dialer>,
-    pub(super) origin: Arc<Origin>,
-}
+pub(super) struct Connector(pub(super) Arc<Route>);
 
 impl Service<Uri> for Connector {
     type Response = Stream;
@@ -77,13 +141,22 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, _: Uri) -> Self::Future {
-        let Self { dialer, origin } = self.clone();
-        Box::pin(async move { dialer.connect_in_time(&origin).await })
+        let route = Arc::clone(&self.0);
+        route.is_connected.store(false, Ordering::Relaxed);
+        Box::pin(async move {
+            let result = route.dialer.connect_in_time(&route).await;
+            if result.is_ok() {
+                route.is_connected.store(true, Ordering::Relaxed);
+            } else {
+                route.failures.fetch_add(1, Ordering::Relaxed);
+            }
+            result
+        })
     }
 }
 
 pub(super) struct Stream {
-    io: Io<Box<dyn Transport>>,
+    io: Io<WatchedStream>,
     negotiated_http2: bool,
 }
 

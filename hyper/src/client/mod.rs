@@ -1,10 +1,11 @@
-//! The client. `pools.rs` picks the pool for a request's origin (`origin.rs`), and the pool opens connections with
-//! `connector.rs`.
+//! The client. `pools.rs` picks the pool for a request's origin (`origin.rs`), and the pool (`pool.rs`) opens
+//! connections with `connector.rs`.
 
 mod builder;
 mod connector;
 mod error;
 mod origin;
+mod pool;
 mod pools;
 #[cfg(feature = "tls")]
 mod tls;

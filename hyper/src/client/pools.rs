@@ -10,20 +10,19 @@ use futures_util::future::{BoxFuture, ready};
 use http::{Request, Response, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
-use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
 use hyper_util::client::legacy;
 use mtaio_runtime::Network;
 use parking_lot::Mutex;
 use tower_service::Service;
 
-use super::connector::{Connector, Dialer};
+use super::connector::{Dialer, Route};
 use super::origin::Origin;
+use super::pool::Pool;
 use super::{ClientBuilder, RequestError};
 use crate::BoxError;
+use crate::http2::Http2Settings;
 use crate::rt::{Executor, Timer};
-
-type Pool = legacy::Client<Connector, UnsyncBoxBody<Bytes, BoxError>>;
 
 /// An HTTP/1.1 and HTTP/2 client with a connection pool, on any [`Network`]. Clones share the pool.
 ///
@@ -31,7 +30,7 @@ type Pool = legacy::Client<Connector, UnsyncBoxBody<Bytes, BoxError>>;
 /// [`Version::HTTP_2`], as it is in tonic's generated clients.
 ///
 /// The client has no request timeout and no retries: wrap it in `mtaio_http::ClientLayer` for those. It doesn't
-/// follow redirects or use proxies.
+/// follow redirects, and uses a proxy only through [`ClientBuilder::connector`].
 ///
 /// # Examples
 ///
@@ -94,8 +93,10 @@ impl Client {
             .pool_timer(Timer::new(rt))
             .pool_idle_timeout(settings.idle_timeout)
             .pool_max_idle_per_host(settings.max_idle_per_host)
-            .http2_keep_alive_interval(settings.ping_interval)
-            .http2_keep_alive_timeout(settings.ping_timeout);
+            .http2_keep_alive_interval(settings.http2.ping_interval)
+            .http2_keep_alive_timeout(Http2Settings::NO_PING_TIMEOUT)
+            .http2_initial_stream_window_size(settings.http2.stream_window)
+            .http2_initial_connection_window_size(settings.http2.connection_window);
         let dialer = Arc::new(Dialer::new(rt, settings));
         let max_hosts = settings.max_hosts;
         Self(Arc::new(Shared { builder, dialer, max_hosts, pools: Mutex::default() }))
@@ -121,7 +122,8 @@ impl Client {
         };
         let key = Key { origin, is_http2_only: request.version() == Version::HTTP_2 };
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
-        let response = self.0.pool(&key).request(request);
+        let pool = self.0.pool(&key);
+        let response = async move { pool.send(request).await };
         ResponseFuture(Box::pin(
             response.map_err(|error| RequestError::from_pool(key.origin, error)),
         ))
@@ -133,15 +135,17 @@ impl Shared {
         let mut pools = self.pools.lock();
         pools.requests += 1;
         let last_used = pools.requests;
-        if let Some(entry) = pools.by_key.get_mut(key) {
+        if let Some(entry) = pools.by_key.get_mut(key).filter(|entry| !entry.pool.is_suspect()) {
             entry.last_used = last_used;
             return Arc::clone(&entry.pool);
         }
         let is_full = pools.by_key.len() >= self.max_hosts;
-        let evicted = if is_full { pools.remove_least_recently_used() } else { None };
-        let connector =
-            Connector { dialer: Arc::clone(&self.dialer), origin: Arc::new(key.origin.clone()) };
-        let pool = Arc::new(self.builder.clone().http2_only(key.is_http2_only).build(connector));
+        let evicted = match pools.by_key.remove(key) {
+            None if is_full => pools.remove_least_recently_used(),
+            suspect => suspect,
+        };
+        let route = Route::new(&self.dialer, key.origin.clone());
+        let pool = Arc::new(Pool::new(self.builder.clone().http2_only(key.is_http2_only), route));
         pools.by_key.insert(key.clone(), Entry { pool: Arc::clone(&pool), last_used });
         // Dropping a pool wakes the tasks of its connections.
         drop(pools);

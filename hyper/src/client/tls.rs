@@ -1,38 +1,60 @@
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use futures_rustls::TlsConnector;
 use futures_rustls::client::TlsStream;
 use futures_rustls::pki_types::ServerName;
 use futures_rustls::rustls::{ClientConfig, RootCertStore};
-use mtaio_runtime::{DynNetwork, DynStream, RuntimeExt};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use mtaio_runtime::{DynNetwork, RuntimeExt};
+use parking_lot::Mutex;
 
+use crate::rt::Transport;
 use crate::tls::{default_alpn, trusting};
 
-/// The user's configuration, or else the system's, which is loaded for the first `https` request.
-pub(super) struct Tls(OnceLock<TlsConnector>);
+type Loading = Shared<BoxFuture<'static, Result<TlsConnector, Arc<io::Error>>>>;
+
+pub(super) enum Tls {
+    Configured(TlsConnector),
+    /// The system's roots are loaded for the first `https` request, and again only if that has failed.
+    System(Mutex<Option<Loading>>),
+}
 
 impl Tls {
     pub(super) fn new(config: Option<ClientConfig>) -> Self {
-        Self(config.map_or_else(OnceLock::new, |config| connector(config).into()))
+        match config {
+            Some(config) => Self::Configured(connector(config)),
+            None => Self::System(Mutex::default()),
+        }
     }
 
     pub(super) async fn connect(
         &self,
         rt: &DynNetwork,
         host: &str,
-        stream: DynStream,
-    ) -> io::Result<TlsStream<DynStream>> {
+        stream: Box<dyn Transport>,
+    ) -> io::Result<TlsStream<Box<dyn Transport>>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let tls = match self.0.get() {
-            Some(tls) => tls,
-            None => {
-                let config = rt.unblock(system_config).await.map_err(io::Error::other)??;
-                self.0.get_or_init(|| connector(config))
+        let tls = match self {
+            Self::Configured(tls) => tls.clone(),
+            Self::System(slot) => {
+                load_once(rt, slot).await.map_err(|error| io::Error::new(error.kind(), error))?
             }
         };
         tls.connect(name, stream).await
     }
+}
+
+fn load_once(rt: &DynNetwork, slot: &Mutex<Option<Loading>>) -> Loading {
+    let rt = rt.clone();
+    let load = async move {
+        let config = rt.unblock(system_config).await.map_err(io::Error::other)??;
+        Ok(connector(config))
+    };
+    let mut slot = slot.lock();
+    slot.take_if(|loading| loading.peek().is_some_and(Result::is_err));
+    slot.get_or_insert_with(|| load.boxed().shared()).clone()
 }
 
 fn connector(mut config: ClientConfig) -> TlsConnector {

@@ -8,19 +8,24 @@ use futures_util::future::poll_immediate;
 use http::{Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
-use mtaio_core::CancellationToken;
+use mtaio_core::monitor::Registry;
 use mtaio_core::time::timeout;
-use mtaio_runtime::{Accept, Coop, DynListener, DynNetwork, DynStream, Network, Runtime};
+use mtaio_core::{CancellationToken, ConfigError};
+use mtaio_runtime::{Coop, DynRuntime, Instant, Network, Runtime};
 use tower_service::Service;
 
 use super::activity::Mode;
 use super::connection::Protocols;
 use super::connections::Connections;
+use super::listener::{Accepted, Listener};
 use super::{BindError, DrainTimeout, ServerBuilder};
 use crate::BoxError;
 
 /// How long to wait for a connection to close before trying to make room again.
 const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The minimum time between two warnings that all connections are in use.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An HTTP/1.1 and HTTP/2 server for any tower service, on any [`Network`].
 ///
@@ -44,8 +49,9 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// ```
 #[must_use = "a server handles no requests until `serve` is awaited"]
 pub struct Server {
-    pub(super) rt: DynNetwork,
-    pub(super) listener: DynListener,
+    pub(super) rt: DynRuntime,
+    pub(super) listener: Box<dyn Listener>,
+    pub(super) connections: Connections,
     pub(super) address: SocketAddr,
     pub(super) settings: ServerBuilder,
 }
@@ -70,6 +76,15 @@ impl Server {
         self.address
     }
 
+    /// Exports the server's connection metrics to `registry`, labelled with `name`, until the server has stopped.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if the registry already watches a running server with this name.
+    pub fn watch(&self, registry: &Registry, name: &str) -> Result<(), ConfigError> {
+        registry.watch(name, self.connections.stats_reader()).map(drop)
+    }
+
     /// Serves requests until `stop` is cancelled, and then shuts down gracefully.
     ///
     /// Each request is handled by a clone of `service`, and has a [`Peer`](crate::Peer) extension. An error of the
@@ -81,7 +96,8 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// [`DrainTimeout`] if requests were still in flight after [`drain_within`](ServerBuilder::drain_within).
+    /// [`DrainTimeout`] if requests were still in flight after [`drain_within`](ServerBuilder::drain_within). That
+    /// includes an HTTP/2 response that was written but may not have reached its client.
     ///
     /// # Cancel safety
     ///
@@ -107,30 +123,30 @@ impl Server {
     }
 
     async fn run(self, mut start: Box<Start>, stop: CancellationToken) -> Result<(), DrainTimeout> {
-        let connections = Connections::new(&self.rt);
-        let is_full = || connections.len() >= self.settings.max_connections;
-        while let Some(accepted) = stop.run_until_cancelled(self.accept(&connections)).await {
-            while is_full() && !stop.is_cancelled() {
-                self.make_room(&connections).await;
-            }
-            start(&connections, accepted);
+        let connections = &self.connections;
+        let mut next_warning = Instant::ZERO;
+        while let Some(accepted) = stop.run_until_cancelled(self.accept()).await {
+            self.wait_for_room(&stop, &mut next_warning).await;
+            start(connections, accepted);
         }
 
         // Clients in the backlog have already connected. Closing the port would reset them.
         for _ in connections.len()..self.settings.max_connections {
-            let Some(Ok(accepted)) = poll_immediate(self.listener.accept()).await else { break };
-            start(&connections, accepted);
+            let Some(Ok(accepted)) = poll_immediate(self.listener.next_connection()).await else {
+                break;
+            };
+            start(connections, accepted);
         }
         drop(self.listener);
-        drain(&self.rt, &connections, self.settings.drain_within).await
+        drain(&self.rt, connections, self.settings.drain_within).await
     }
 
     /// Retries until a connection is accepted.
-    async fn accept(&self, connections: &Connections) -> Accepted {
+    async fn accept(&self) -> Accepted {
         let mut is_logged = false;
         loop {
             Coop::new().await;
-            let error = match self.listener.accept().await {
+            let error = match self.listener.next_connection().await {
                 Ok(accepted) => return accepted,
                 Err(error) if is_caused_by_client(&error) => continue,
                 Err(error) => error,
@@ -140,18 +156,28 @@ impl Server {
                 is_logged = true;
             }
             // The process is most likely out of file descriptors.
-            self.make_room(connections).await;
+            let open = self.connections.len();
+            self.connections.evict_longest_idle();
+            let _ = timeout(&self.rt, BACKOFF, self.connections.fewer_than(open)).await;
         }
     }
 
-    async fn make_room(&self, connections: &Connections) {
-        let open = connections.len();
-        connections.evict_longest_idle();
-        let _ = timeout(&self.rt, BACKOFF, connections.fewer_than(open)).await;
+    async fn wait_for_room(&self, stop: &CancellationToken, next_warning: &mut Instant) {
+        let (limit, mut is_delayed) = (self.settings.max_connections, false);
+        while self.connections.len() >= limit && !stop.is_cancelled() {
+            let has_evicted = self.connections.evict_longest_idle();
+            if !has_evicted && !is_delayed {
+                is_delayed = true;
+                self.connections.count_delayed();
+            }
+            if !has_evicted && self.rt.now() >= *next_warning {
+                *next_warning = self.rt.now() + WARNING_INTERVAL;
+                tracing::warn!(target: "mtaio::hyper", limit, "all connections are in use, so new clients have to wait");
+            }
+            let _ = timeout(&self.rt, BACKOFF, self.connections.fewer_than(limit)).await;
+        }
     }
 }
-
-type Accepted = (DynStream, SocketAddr);
 
 /// Spawns the task that serves a connection.
 type Start = dyn FnMut(&Connections, Accepted) + Send;

@@ -26,7 +26,7 @@ pub(super) enum Phase {
     Headers,
     /// The service is handling a request, or producing a response body.
     Handling,
-    /// Response data is waiting for the client to read it.
+    /// Every request is waiting for the client to read its response.
     Sending,
     /// Between requests.
     Idle,
@@ -36,7 +36,7 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mode {
     Open,
-    /// The server is shutting down. The next response is the last one.
+    /// The server is shutting down, or needs the slot. The next response is the last one.
     Draining,
     /// hyper has been told to close the connection after the requests in flight.
     Closing,
@@ -60,6 +60,8 @@ pub(super) struct Status {
     pub(super) phase: Phase,
     /// When the phase began or last advanced.
     pub(super) since: Instant,
+    /// When the HTTP/2 responses written so far should have arrived. Closing the socket earlier could lose them.
+    pub(super) delivered_by: Instant,
     pub(super) mode: Mode,
     pub(super) protocol: Protocol,
 }
@@ -75,6 +77,8 @@ pub(super) struct Activity {
 struct State {
     status: Status,
     requests: usize,
+    /// The requests whose response body is waiting for hyper to take the next chunk.
+    backpressured: usize,
     unsent_chunks: usize,
     is_write_blocked: bool,
     is_reading_headers: bool,
@@ -86,7 +90,8 @@ struct State {
 
 impl State {
     const fn phase(&self) -> Phase {
-        if self.unsent_chunks > 0 || self.is_write_blocked {
+        if self.is_write_blocked || (self.unsent_chunks > 0 && self.backpressured == self.requests)
+        {
             Phase::Sending
         } else if self.requests > 0 {
             Phase::Handling
@@ -106,8 +111,9 @@ impl Activity {
     pub(super) fn new(rt: &DynRuntime) -> Self {
         let (phase, mode, protocol) = (Phase::Headers, Mode::Open, Protocol::Unknown);
         let state = State {
-            status: Status { phase, since: rt.now(), mode, protocol },
+            status: Status { phase, since: rt.now(), delivered_by: Instant::ZERO, mode, protocol },
             requests: 0,
+            backpressured: 0,
             unsent_chunks: 0,
             is_write_blocked: false,
             is_reading_headers: true,
@@ -145,16 +151,27 @@ impl Activity {
         self.task.wake();
     }
 
-    pub(super) fn is_busy(&self) -> bool {
+    pub(super) fn has_requests(&self) -> bool {
         self.state.lock().is_busy()
     }
 
-    /// Returns when the connection became idle, or `None` if it can't be evicted or is already being evicted.
-    pub(super) fn evictable_since(&self) -> Option<Instant> {
+    /// Whether closing the connection now could lose a response.
+    pub(super) fn is_busy(&self) -> bool {
         let state = self.state.lock();
-        let is_current = !state.has_advanced && state.phase() == state.status.phase;
-        let is_evictable = is_current && !state.is_busy() && state.status.mode < Mode::Evicted;
-        is_evictable.then_some(state.status.since)
+        state.is_busy() || state.status.delivered_by > self.rt.now()
+    }
+
+    /// Returns when the connection became idle, or `None` if it can't be evicted or is already being evicted.
+    pub(super) fn evictable_since(&self, now: Instant) -> Option<Instant> {
+        let state = self.state.lock();
+        let Status { phase, since, delivered_by, mode, .. } = state.status;
+        let is_current = !state.has_advanced && state.phase() == phase;
+        let is_leaving = mode >= Mode::Evicted || (mode != Mode::Open && delivered_by > now);
+        (is_current && !state.is_busy() && !is_leaving).then_some(since)
+    }
+
+    pub(super) fn set_delivered_by(&self, time: Instant) {
+        self.state.lock().status.delivered_by = time;
     }
 
     pub(super) fn on_read(&self) {
@@ -188,7 +205,10 @@ impl Activity {
 }
 
 /// Counts a request as in flight, from its headers to the end of its response body.
-pub(super) struct InFlight(pub(super) Arc<Activity>);
+pub(super) struct InFlight {
+    pub(super) activity: Arc<Activity>,
+    is_backpressured: bool,
+}
 
 impl InFlight {
     pub(super) fn new(activity: &Arc<Activity>, version: Version) -> Self {
@@ -198,13 +218,30 @@ impl InFlight {
         state.requests += 1;
         state.is_reading_headers = false;
         state.has_advanced = true;
-        Self(Arc::clone(activity))
+        Self { activity: Arc::clone(activity), is_backpressured: false }
+    }
+
+    /// The response body has produced a chunk. hyper asks for the next one when the client has made room.
+    pub(super) fn on_chunk(&mut self) -> Unsent {
+        let mut state = self.activity.state.lock();
+        state.unsent_chunks += 1;
+        state.backpressured += usize::from(!std::mem::replace(&mut self.is_backpressured, true));
+        Unsent(Arc::clone(&self.activity))
+    }
+
+    /// hyper has room for a chunk, and is waiting for the response body.
+    pub(super) fn on_body_pending(&mut self) {
+        if std::mem::take(&mut self.is_backpressured) {
+            self.activity.state.lock().backpressured -= 1;
+        }
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        self.0.state.lock().requests -= 1;
+        let mut state = self.activity.state.lock();
+        state.requests -= 1;
+        state.backpressured -= usize::from(self.is_backpressured);
     }
 }
 
@@ -212,11 +249,6 @@ impl Drop for InFlight {
 pub(super) struct Unsent(Arc<Activity>);
 
 impl Unsent {
-    pub(super) fn new(activity: &Arc<Activity>) -> Self {
-        activity.state.lock().unsent_chunks += 1;
-        Self(Arc::clone(activity))
-    }
-
     pub(super) fn on_partly_sent(&self) {
         self.0.state.lock().has_advanced = true;
     }

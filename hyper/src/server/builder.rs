@@ -1,5 +1,5 @@
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 #[cfg(feature = "tls")]
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +7,12 @@ use std::time::Duration;
 #[cfg(feature = "tls")]
 use futures_rustls::rustls::ServerConfig;
 use mtaio_core::ConfigError;
-use mtaio_runtime::{Accept, DynNetwork, Network};
+use mtaio_runtime::{Accept, DynRuntime, Network, Runtime};
 
+use super::connections::Connections;
 use super::{BindError, Server};
 use crate::config::{check_count, check_duration};
+use crate::http2::{Http2Settings, MIB};
 
 /// The settings of a [`Server`].
 ///
@@ -32,6 +34,8 @@ pub struct ServerBuilder {
     pub(super) header_timeout: Duration,
     pub(super) idle_timeout: Duration,
     pub(super) drain_within: Duration,
+    pub(super) max_streams: u32,
+    pub(super) http2: Http2Settings,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<Arc<ServerConfig>>,
 }
@@ -43,6 +47,13 @@ impl ServerBuilder {
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
             drain_within: Duration::from_secs(20),
+            max_streams: 10_000,
+            http2: Http2Settings {
+                ping_interval: Some(Duration::from_secs(60)),
+                ping_timeout: Duration::from_secs(60),
+                stream_window: MIB,
+                connection_window: 16 * MIB,
+            },
             #[cfg(feature = "tls")]
             tls: None,
         }
@@ -51,7 +62,8 @@ impl ServerBuilder {
     /// Limits the number of open connections. Default: 10,000.
     ///
     /// At the limit, or when the process is out of file descriptors, a new connection replaces the one that has been
-    /// idle longest. If none has been idle for at least a second, the new connection waits.
+    /// idle longest. If none has been idle for at least a second, the new connection waits, and a warning is
+    /// logged.
     pub const fn max_connections(mut self, limit: usize) -> Self {
         self.max_connections = limit;
         self
@@ -70,6 +82,8 @@ impl ServerBuilder {
     /// Closes a connection that has had no request for this long, or whose client has stopped reading its
     /// responses for this long. Default: 75 s.
     ///
+    /// An HTTP/2 client may pause some of its responses, as long as another request is in progress.
+    ///
     /// Keep it above the idle timeout of your load balancer, so that the balancer is the one that closes.
     #[doc(alias = "keep-alive")]
     pub const fn idle_timeout(mut self, timeout: Duration) -> Self {
@@ -81,6 +95,54 @@ impl ServerBuilder {
     #[doc(alias = "graceful shutdown")]
     pub const fn drain_within(mut self, limit: Duration) -> Self {
         self.drain_within = limit;
+        self
+    }
+
+    /// Limits the concurrent requests on one HTTP/2 connection. Default: 10,000.
+    ///
+    /// At the limit, a client's further calls wait until a stream ends. gRPC clients use one connection for all their
+    /// calls, so allow for every long-lived stream that one of them keeps open.
+    #[doc(alias = "max_concurrent_streams")]
+    pub const fn max_streams(mut self, limit: u32) -> Self {
+        self.max_streams = limit;
+        self
+    }
+
+    /// Limits the bytes of an HTTP/2 request that the client may send ahead of its handler. Default: 1 MiB.
+    #[doc(alias = "initial_stream_window_size")]
+    pub const fn stream_window(mut self, bytes: u32) -> Self {
+        self.http2.stream_window = bytes;
+        self
+    }
+
+    /// Limits the unread bytes of all requests on an HTTP/2 connection, and so the memory that one client can fill
+    /// with them. Default: 16 MiB.
+    ///
+    /// Keep it well above [`stream_window`](Self::stream_window): once unread uploads have filled it, the others stall
+    /// too.
+    #[doc(alias = "initial_connection_window_size")]
+    pub const fn connection_window(mut self, bytes: u32) -> Self {
+        self.http2.connection_window = bytes;
+        self
+    }
+
+    /// Pings an HTTP/2 client that has been silent for this long, to detect that it has vanished. Default: 60 s.
+    pub const fn ping_interval(mut self, interval: Duration) -> Self {
+        self.http2.ping_interval = Some(interval);
+        self
+    }
+
+    /// Sends no HTTP/2 pings, except for the one that is part of closing a connection gracefully.
+    pub const fn without_pings(mut self) -> Self {
+        self.http2.ping_interval = None;
+        self
+    }
+
+    /// Closes an HTTP/2 connection whose client sends nothing at all for this long after a ping. Default: 60 s.
+    ///
+    /// A ping can wait behind response data, so the time starts when that data would have arrived at 8 kB/s.
+    pub const fn ping_timeout(mut self, timeout: Duration) -> Self {
+        self.http2.ping_timeout = timeout;
         self
     }
 
@@ -100,19 +162,54 @@ impl ServerBuilder {
     ///
     /// # Errors
     ///
-    /// [`BindError::Config`] if the address is malformed, a limit is zero, or a timeout is zero or longer than a
-    /// year. [`BindError::Io`] if the port can't be opened.
+    /// [`BindError::Config`] if the address is malformed, a limit is zero, a duration is zero or longer than a year,
+    /// or a window is below 65,535 bytes or 2 GiB or more. [`BindError::Io`] if the port can't be opened.
     pub fn bind<N: Network>(self, rt: &N, address: impl Display) -> Result<Server, BindError> {
+        self.check()?;
+        let address = parse_address(&address.to_string())?;
+        let listener = rt.bind(address).map_err(|source| BindError::Io { address, source })?;
+        self.build(rt, listener, address)
+    }
+
+    /// Takes connections from `listener` instead of opening a port: a Unix socket, a socket that systemd has opened,
+    /// or one with your own options. TLS, limits and shutdown work as usual.
+    ///
+    /// A listener without IP addresses can report a placeholder, which handlers see as the [`Peer`](crate::Peer).
+    /// The networking guide has an example.
+    ///
+    /// # Errors
+    ///
+    /// [`BindError::Config`] for the same settings as in [`bind`](Self::bind). [`BindError::Io`] if the listener's
+    /// `local_addr` fails.
+    #[doc(alias = "Unix socket")]
+    #[doc(alias = "socket activation")]
+    pub fn listen<R: Runtime>(self, rt: &R, listener: impl Accept) -> Result<Server, BindError> {
+        self.check()?;
+        self.build(rt, listener, (Ipv4Addr::UNSPECIFIED, 0).into())
+    }
+
+    fn check(&self) -> Result<(), ConfigError> {
         check_count("max_connections", self.max_connections)?;
         check_duration("header_timeout", self.header_timeout)?;
         check_duration("idle_timeout", self.idle_timeout)?;
         check_duration("drain_within", self.drain_within)?;
-        let address = parse_address(&address.to_string())?;
-        let rt = DynNetwork::new(rt);
-        let failed = |source| BindError::Io { address, source };
-        let listener = rt.bind(address).map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        Ok(Server { rt, listener, address, settings: self })
+        check_count("max_streams", self.max_streams as usize)?;
+        self.http2.check()
+    }
+
+    fn build(
+        self,
+        rt: &impl Runtime,
+        listener: impl Accept,
+        address: SocketAddr,
+    ) -> Result<Server, BindError> {
+        Ok(Server {
+            rt: DynRuntime::new(rt),
+            address: listener.local_addr().map_err(|source| BindError::Io { address, source })?,
+            listener: Box::new(listener),
+            connections: Connections::new(rt, self.max_connections),
+            settings: self,
+        })
     }
 }
 

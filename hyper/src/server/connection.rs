@@ -4,7 +4,6 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
@@ -13,27 +12,26 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::server::conn::auto;
 use mtaio_core::with_causes;
-use mtaio_runtime::{DynRuntime, DynStream, Runtime, TaskName};
+use mtaio_runtime::{DynRuntime, Runtime, TaskName};
 use tower_service::Service;
 
 use super::ServerBuilder;
 use super::connections::Registration;
-use super::respond::respond;
+use super::respond::{Caller, respond};
 use super::tracked::TrackedStream;
 use super::watchdog::{Timeouts, Watchdog};
 use crate::BoxError;
+use crate::http2::{Http2Settings, WatchedStream};
 use crate::rt::{Executor, Io, Timer, Transport};
 
 /// The maximum size of a request's headers, in bytes.
 const MAX_HEADER_SIZE: u32 = 64 * 1024;
 
-/// HTTP/2 pings detect a client that has vanished during a long response.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-
 /// The configuration that all connections of a server share.
 pub(super) struct Protocols {
     rt: DynRuntime,
     http: auto::Builder<Executor>,
+    http2: Http2Settings,
     timeouts: Timeouts,
     #[cfg(feature = "tls")]
     tls: Option<futures_rustls::TlsAcceptor>,
@@ -50,11 +48,16 @@ impl Protocols {
         http.http2()
             .auto_date_header(false)
             .timer(Timer::new(rt))
-            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_interval(settings.http2.ping_interval)
+            .keep_alive_timeout(Http2Settings::NO_PING_TIMEOUT)
+            .max_concurrent_streams(settings.max_streams)
+            .initial_stream_window_size(settings.http2.stream_window)
+            .initial_connection_window_size(settings.http2.connection_window)
             .max_header_list_size(MAX_HEADER_SIZE);
         Self {
             rt: DynRuntime::new(rt),
             http,
+            http2: settings.http2,
             timeouts: Timeouts { header: settings.header_timeout, idle: settings.idle_timeout },
             #[cfg(feature = "tls")]
             tls: settings.tls.clone().map(Into::into),
@@ -64,7 +67,7 @@ impl Protocols {
     pub(super) fn spawn<S, B>(
         self: &Arc<Self>,
         registration: Registration,
-        stream: DynStream,
+        stream: Box<dyn Transport>,
         peer: SocketAddr,
         service: S,
     ) where
@@ -78,8 +81,8 @@ impl Protocols {
         let this = Arc::clone(self);
         let mut watchdog = Watchdog::new(registration, self.timeouts);
         self.rt.spawn_detached(TaskName::new("http-connection"), async move {
-            if let Some(stream) = this.handshake(stream, peer, &mut watchdog).await {
-                this.serve(stream, peer, service, watchdog).await;
+            if let Some((stream, caller)) = this.handshake(stream, peer, &mut watchdog).await {
+                this.serve(stream, caller, service, watchdog).await;
             }
         });
     }
@@ -87,10 +90,10 @@ impl Protocols {
     #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
     async fn handshake(
         &self,
-        stream: DynStream,
+        stream: Box<dyn Transport>,
         peer: SocketAddr,
         watchdog: &mut Watchdog,
-    ) -> Option<Box<dyn Transport>> {
+    ) -> Option<(Box<dyn Transport>, Caller)> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let mut handshake = std::pin::pin!(tls.accept(stream));
@@ -104,16 +107,17 @@ impl Protocols {
                 }
             });
             let stream = handshake.await?.inspect_err(|error| log_failure(peer, error)).ok()?;
-            return Some(Box::new(stream));
+            let certificates = crate::tls::PeerCertificates::of(stream.get_ref().1);
+            return Some((Box::new(stream), Caller { certificates, ..Caller::new(peer) }));
         }
-        Some(Box::new(stream))
+        Some((stream, Caller::new(peer)))
     }
 
     /// Boxed, because the compiler can't prove that an `async fn` which holds hyper's connection is `Send`.
     fn serve<S, B>(
         &self,
         stream: Box<dyn Transport>,
-        peer: SocketAddr,
+        caller: Caller,
         service: S,
         mut watchdog: Watchdog,
     ) -> BoxFuture<'_, ()>
@@ -126,8 +130,10 @@ impl Protocols {
         B::Error: Into<BoxError>,
     {
         let activity = Arc::clone(&watchdog.registration.activity);
+        let (peer, stream) = (caller.address, WatchedStream::server(&self.rt, stream, self.http2));
         let io = Io::new(TrackedStream::new(stream, &activity));
-        let service = service_fn(move |request| respond(service.clone(), request, peer, &activity));
+        let service =
+            service_fn(move |request| respond(service.clone(), request, &caller, &activity));
         let mut connection = Box::pin(self.http.serve_connection_with_upgrades(io, service));
         Box::pin(poll_fn(move |cx| match connection.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => Poll::Ready(()),

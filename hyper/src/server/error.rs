@@ -16,7 +16,7 @@ pub enum BindError {
     #[error("failed to listen on {address}")]
     #[non_exhaustive]
     Io {
-        /// The requested address.
+        /// The requested address, or `0.0.0.0:0` for your own listener.
         address: SocketAddr,
         /// The operating system's error.
         source: io::Error,
@@ -29,7 +29,7 @@ pub enum BindError {
 #[error("shutdown cancelled requests in flight on {connections} connection(s) after {limit:?}")]
 #[non_exhaustive]
 pub struct DrainTimeout {
-    /// The number of connections that still had a request in flight.
+    /// The number of connections that still had a request in flight, or an HTTP/2 response in transit.
     pub connections: usize,
     /// The time that they had to finish.
     pub limit: Duration,

@@ -1,6 +1,7 @@
 //! The server. A connection passes through these files in order:
 //!
-//! - `accept.rs` accepts it and drains it at shutdown; `connections.rs` counts it against the limit.
+//! - `accept.rs` accepts it from `listener.rs`, and drains it at shutdown.
+//! - `connections.rs` counts it against the limit, and for the metrics in `stats.rs`.
 //! - `connection.rs` runs hyper on it, and `respond.rs` calls the user's service.
 //! - `tracked.rs` reports its reads, writes and response bodies to `activity.rs`.
 //! - `watchdog.rs` closes it based on that activity.
@@ -11,7 +12,9 @@ mod builder;
 mod connection;
 mod connections;
 mod error;
+mod listener;
 mod respond;
+mod stats;
 mod tracked;
 mod watchdog;
 

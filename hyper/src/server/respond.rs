@@ -43,10 +43,27 @@ impl Deref for Peer {
     }
 }
 
+/// What is known about the client of a connection.
+pub(super) struct Caller {
+    pub(super) address: SocketAddr,
+    #[cfg(feature = "tls")]
+    pub(super) certificates: Option<crate::tls::PeerCertificates>,
+}
+
+impl Caller {
+    pub(super) const fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            #[cfg(feature = "tls")]
+            certificates: None,
+        }
+    }
+}
+
 pub(super) fn respond<S, B>(
     mut service: S,
     mut request: Request<Incoming>,
-    peer: SocketAddr,
+    caller: &Caller,
     activity: &Arc<Activity>,
 ) -> impl Future<Output = Result<Response<TrackedBody<B>>, Infallible>> + Send + use<S, B>
 where
@@ -56,7 +73,11 @@ where
 {
     let version = request.version();
     let in_flight = InFlight::new(activity, version);
-    request.extensions_mut().insert(Peer(peer));
+    request.extensions_mut().insert(Peer(caller.address));
+    #[cfg(feature = "tls")]
+    if let Some(certificates) = &caller.certificates {
+        request.extensions_mut().insert(certificates.clone());
+    }
     async move {
         let ready = poll_fn(|cx| service.poll_ready(cx)).await.map_err(internal_error);
         let mut response = match ready {
@@ -66,7 +87,7 @@ where
             },
             Err(status) => with_status(status),
         };
-        add_headers(&mut response, version, &in_flight.0);
+        add_headers(&mut response, version, &in_flight.activity);
         Ok(response.map(|body| TrackedBody::new(body, in_flight)))
     }
 }

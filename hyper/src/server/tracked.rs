@@ -8,23 +8,26 @@ use std::task::{Context, Poll, ready};
 use bytes::Buf;
 use futures_io::{AsyncRead, AsyncWrite};
 use http_body::{Body, Frame, SizeHint};
+use mtaio_runtime::Instant;
 use pin_project_lite::pin_project;
 
 use super::activity::{Activity, InFlight, Mode, Protocol, Unsent};
-use crate::rt::Transport;
+use crate::http2::WatchedStream;
 
 pub(super) struct TrackedStream {
-    stream: Box<dyn Transport>,
+    stream: WatchedStream,
     activity: Arc<Activity>,
+    delivered_by: Instant,
     is_write_blocked: bool,
     is_lingering: bool,
 }
 
 impl TrackedStream {
-    pub(super) fn new(stream: Box<dyn Transport>, activity: &Arc<Activity>) -> Self {
+    pub(super) fn new(stream: WatchedStream, activity: &Arc<Activity>) -> Self {
         Self {
             stream,
             activity: Arc::clone(activity),
+            delivered_by: Instant::ZERO,
             is_write_blocked: false,
             is_lingering: false,
         }
@@ -35,7 +38,15 @@ impl TrackedStream {
             self.is_write_blocked = poll.is_pending();
             self.activity.set_write_blocked(self.is_write_blocked);
         }
+        self.track_delivery();
         poll
+    }
+
+    fn track_delivery(&mut self) {
+        if self.delivered_by != self.stream.delivered_by() {
+            self.delivered_by = self.stream.delivered_by();
+            self.activity.set_delivered_by(self.delivered_by);
+        }
     }
 
     /// Discards input until the client closes its side, or the watchdog drops the connection.
@@ -47,6 +58,7 @@ impl TrackedStream {
         match ready!(Pin::new(&mut self.stream).poll_read(cx, &mut discarded)) {
             Ok(0) | Err(_) => Poll::Ready(()),
             Ok(_) => {
+                self.track_delivery();
                 // Yields, so that the watchdog runs even if the input never stops.
                 cx.waker().wake_by_ref();
                 Poll::Pending
@@ -64,6 +76,7 @@ impl AsyncRead for TrackedStream {
         let count = ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         if count > 0 {
             self.activity.on_read();
+            self.track_delivery();
         }
         Poll::Ready(Ok(count))
     }
@@ -132,8 +145,12 @@ impl<B: Body> Body for TrackedBody<B> {
     ) -> Poll<Option<Result<Frame<Self::Data>, B::Error>>> {
         let this = self.project();
         let Some(body) = this.body.as_pin_mut() else { return Poll::Ready(None) };
-        let track = |data| TrackedChunk { data, unsent: Unsent::new(&this.request.0) };
-        body.poll_frame(cx).map_ok(|frame| frame.map_data(track))
+        let poll = body.poll_frame(cx);
+        if poll.is_pending() {
+            this.request.on_body_pending();
+        }
+        let track = |data| TrackedChunk { data, unsent: this.request.on_chunk() };
+        poll.map_ok(|frame| frame.map_data(track))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -63,6 +63,7 @@ impl Watchdog {
     /// Returns what to do if the connection stays in this state, and after how long.
     fn next_action(&self, status: Status) -> (Duration, Action) {
         let Timeouts { header, idle } = self.timeouts;
+        let in_transit = status.delivered_by.saturating_duration_since(status.since);
         match (status.mode, status.phase) {
             (Mode::Aborted, _) => (Duration::ZERO, Action::Drop),
             // HTTP/2 closes without a race: `GOAWAY` tells the client which requests were accepted.
@@ -75,8 +76,8 @@ impl Watchdog {
             (Mode::Open, Phase::Headers) => (header, Action::Close),
             (Mode::Open, Phase::Idle) => (idle, Action::Close),
             (Mode::Draining, Phase::Headers | Phase::Idle) => (GRACE, Action::Close),
-            (Mode::Closing, Phase::Headers | Phase::Idle) => (GRACE, Action::Drop),
-            (Mode::Evicted, Phase::Headers | Phase::Idle) => (Duration::ZERO, Action::Drop),
+            (Mode::Closing, Phase::Headers | Phase::Idle) => (in_transit + GRACE, Action::Drop),
+            (Mode::Evicted, Phase::Headers | Phase::Idle) => (in_transit, Action::Drop),
         }
     }
 

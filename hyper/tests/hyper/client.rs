@@ -12,8 +12,8 @@ use futures_util::{StreamExt, stream};
 use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::rt::{Executor as _, Timer as _};
-use mtaio::time::{Deadline, timeout};
-use mtaio::{Ambient, CancellationToken, Retryable, Runtime, RuntimeExt, with_causes};
+use mtaio::time::Deadline;
+use mtaio::{Ambient, CancellationToken, Retryable, RuntimeExt, with_causes};
 use mtaio_http::ClientLayer;
 use mtaio_hyper::rt::{Executor, Timer};
 use mtaio_hyper::{Client, Server};
@@ -53,30 +53,6 @@ fn the_least_recently_used_host_loses_its_pool() {
         }
         assert_eq!(peers[0], peers[4]);
         assert_ne!(peers[1], peers[5]);
-        Ok(())
-    });
-}
-
-#[test]
-fn a_silent_http2_connection_is_replaced() {
-    simulate(5, async |net| {
-        let _before = Running::simulated(&net, "api", Server::builder(), hello());
-        let host = net.host("client");
-        let client = Client::new(&host);
-        fetch(&client, Version::HTTP_2, "http://api/").await?;
-        net.partition(["client"], ["api"]);
-        // The callers give up long before a ping is due.
-        let start = host.now();
-        let error = loop {
-            let call = client.send(request(Version::HTTP_2, "http://api/"));
-            match timeout(&host, secs(3), call).await {
-                Ok(result) => break result.unwrap_err(),
-                Err(_) => assert!(host.now() - start < secs(30), "the connection is still in use"),
-            }
-        };
-        assert!(error.is_retryable() && !error.is_connect(), "{error:?}");
-        net.heal();
-        assert_eq!(fetch(&client, Version::HTTP_2, "http://api/").await?, "hello");
         Ok(())
     });
 }

@@ -3,11 +3,17 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "these are tests")]
 
 mod application;
+mod capacity;
 mod client;
 mod common;
 mod limits;
 #[cfg(unix)]
 mod peers;
+mod pings;
 mod server;
 mod shutdown;
+mod sockets;
+mod streams;
+#[path = "../../../tests/common/subscriber.rs"]
+mod subscriber;
 mod tls;

@@ -137,6 +137,39 @@ fn a_download_finishes_during_the_shutdown() {
     }
 }
 
+/// The whole response fits into the socket's buffer, so the server has written it long before it arrives.
+#[test]
+fn a_buffered_http2_download_finishes_or_is_reported() {
+    for (size, bandwidth, finishes) in
+        [(4 << 20, 400_000, true), (1 << 20, 100_000, true), (1 << 20, 30_000, false)]
+    {
+        simulate(2, async |net| {
+            net.set_all_links(LINK.bandwidth(bandwidth).buffer(8 << 20));
+            let router = Router::new().route("/", get(async move || vec![0_u8; size]));
+            let api = Running::simulated(&net, "api", Server::builder(), router);
+            let host = net.host("client");
+            let (client, start) = (Client::new(&host), host.now());
+            let download =
+                async { (fetch(&client, Version::HTTP_2, "http://api/").await, host.now()) };
+            let stop = async {
+                host.sleep(millis(100)).await;
+                (api.shut_down().await, host.now())
+            };
+            let ((body, received), (drained, stopped)) = join(download, stop).await;
+            assert_eq!(drained.is_ok(), finishes);
+            if finishes {
+                assert_eq!(body?.len(), size);
+                assert!(
+                    stopped >= received && stopped - received < secs(1),
+                    "{:?}",
+                    stopped - start
+                );
+            }
+            Ok(())
+        });
+    }
+}
+
 /// A handler that never responds, and cancels the token when it is dropped.
 fn stuck(dropped: &CancellationToken) -> Router {
     let dropped = dropped.clone();

@@ -1,12 +1,24 @@
 //! HTTPS between our own client and server.
 
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::SystemTime;
+
+use axum::routing::get;
+use axum::{Extension, Router};
 use futures_util::AsyncWriteExt;
+use futures_util::future::join_all;
 use http::Version;
+use http_body_util::BodyExt;
 use mtaio::{Runtime, with_causes};
-use mtaio_hyper::rustls::{ClientConfig, ServerConfig};
-use mtaio_hyper::tls::{client_config, server_config};
+use mtaio_hyper::rustls::pki_types::PrivateKeyDer;
+use mtaio_hyper::rustls::server::WebPkiClientVerifier;
+use mtaio_hyper::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use mtaio_hyper::tls::{PeerCertificates, client_config, server_config};
 use mtaio_hyper::{Client, Server};
-use mtaio_runtime::Network;
+use mtaio_runtime::{DynNetwork, DynRuntime, Instant, Network, TaskName};
 use rcgen::{Certificate, CertificateParams, KeyPair, PKCS_ED25519};
 
 use crate::common::*;
@@ -36,6 +48,16 @@ impl Identity {
     /// A client configuration that trusts only this certificate.
     pub(crate) fn trusted(&self) -> ClientConfig {
         client_config(self.certificate.pem()).unwrap()
+    }
+
+    fn roots(&self) -> RootCertStore {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.certificate.der().clone()).unwrap();
+        roots
+    }
+
+    fn private_key(&self) -> PrivateKeyDer<'static> {
+        self.key.serialize_der().try_into().unwrap()
     }
 }
 
@@ -91,6 +113,105 @@ async fn the_default_client_rejects_a_self_signed_certificate(
     Ok(())
 }
 on_tokio_and_smol!(the_default_client_rejects_a_self_signed_certificate);
+
+/// Counts blocking jobs.
+#[derive(Clone)]
+struct Counting(DynNetwork, Arc<AtomicUsize>);
+
+impl Runtime for Counting {
+    type Sleep = <DynRuntime as Runtime>::Sleep;
+
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn wall_clock(&self) -> SystemTime {
+        self.0.wall_clock()
+    }
+
+    fn entropy(&self) -> u64 {
+        self.0.entropy()
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
+        self.0.sleep_until(deadline)
+    }
+
+    fn spawn_detached<F: Future<Output = ()> + Send + 'static>(&self, name: TaskName, future: F) {
+        self.0.spawn_detached(name, future);
+    }
+
+    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.spawn_blocking(job);
+    }
+}
+
+impl Network for Counting {
+    type Stream = mtaio::DynStream;
+    type Listener = mtaio::DynListener;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Self::Stream> {
+        self.0.dial(host, port).await
+    }
+
+    fn bind(&self, address: SocketAddr) -> io::Result<Self::Listener> {
+        self.0.bind(address)
+    }
+}
+
+#[test]
+fn concurrent_first_requests_read_the_system_roots_once() {
+    simulate(1, async |net| {
+        // All connections are established at the same instant.
+        net.set_all_links(mtaio_sim::net::Link::new());
+        let _api = Running::simulated(&net, "api", Server::builder(), hello());
+        let rt = Counting(DynNetwork::new(&net.host("client")), Arc::default());
+        let client = Client::new(&rt);
+        let calls = (0..25).map(|_| client.send(request(Version::HTTP_11, "https://api:80/")));
+        let errors: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
+        assert_eq!(errors.len(), 25);
+        // A failed read is repeated.
+        let has_roots = !with_causes(&errors[0]).contains("no root certificates");
+        let reads = rt.1.load(Ordering::Relaxed);
+        assert!(reads == 1 || !has_roots, "{reads}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_handler_sees_the_client_certificate() {
+    simulate(1, async |net| {
+        let (api, ada) = (Identity::new("api"), Identity::new("ada"));
+        let provider = Arc::clone(api.server().crypto_provider());
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(ada.roots().into(), provider.clone());
+        let config = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(verifier.allow_unauthenticated().build()?)
+            .with_single_cert(vec![api.certificate.der().clone()], api.private_key())?;
+        let whoami = async |chain: Option<Extension<PeerCertificates>>| {
+            chain.map_or_else(|| b"nobody".to_vec(), |chain| chain[0].to_vec())
+        };
+        let router = Router::new().route("/", get(whoami));
+        let _api = Running::simulated(&net, "api", Server::builder().tls(config), router);
+
+        let as_ada = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(api.roots())
+            .with_client_auth_cert(vec![ada.certificate.der().clone()], ada.private_key())?;
+        for (config, expected) in [(as_ada, &**ada.certificate.der()), (api.trusted(), b"nobody")] {
+            for alpn in ["h2", "http/1.1"] {
+                let mut config = config.clone();
+                config.alpn_protocols = vec![alpn.into()];
+                let client = Client::builder().tls(config).build(&net.host("client"))?;
+                let response = client.send(request(Version::HTTP_11, "https://api:80/")).await?;
+                assert_eq!(response.collect().await?.to_bytes(), expected);
+            }
+        }
+        Ok(())
+    });
+}
 
 #[test]
 fn plain_text_and_tls_do_not_mix() {

@@ -1,0 +1,13 @@
+//! What the server and the client share for HTTP/2.
+//!
+//! hyper sends the pings, but it would close a connection whose ping is merely waiting behind data. So its ping
+//! timeout is disabled, and `stream.rs` enforces ours: it finds the frames in a connection's bytes with `frames.rs`,
+//! and `liveness.rs` works out from them when the peer is overdue.
+
+mod frames;
+mod liveness;
+mod settings;
+mod stream;
+
+pub(crate) use self::settings::{Http2Settings, MIB};
+pub(crate) use self::stream::WatchedStream;

@@ -1,0 +1,186 @@
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+
+use futures_io::{AsyncRead, AsyncWrite};
+use futures_util::FutureExt;
+use mtaio_runtime::{DynRuntime, Instant, Runtime};
+
+use super::Http2Settings;
+use super::frames::{Frames, NotHttp2};
+use super::liveness::Liveness;
+use crate::rt::Transport;
+
+/// A connection that fails if its HTTP/2 peer stops responding to pings. It leaves HTTP/1.1 alone.
+pub(crate) struct WatchedStream {
+    stream: Box<dyn Transport>,
+    /// `None` once the connection has turned out not to be HTTP/2.
+    watch: Option<Watch>,
+}
+
+struct Watch {
+    rt: DynRuntime,
+    incoming: Frames,
+    outgoing: Frames,
+    liveness: Liveness,
+    /// Tells a client's pool to stop using the connection. `None` on a server, and once it has been set.
+    is_suspect: Option<Arc<AtomicBool>>,
+    /// The timer and its deadline. It is replaced only for an earlier deadline, or after it has fired.
+    timer: Option<(<DynRuntime as Runtime>::Sleep, Instant)>,
+}
+
+impl WatchedStream {
+    /// Sets `is_suspect` if the server sends nothing for the ping timeout after a request.
+    pub(crate) fn client(
+        rt: &impl Runtime,
+        stream: Box<dyn Transport>,
+        settings: Http2Settings,
+        is_suspect: Arc<AtomicBool>,
+    ) -> Self {
+        let watch = Watch::new(rt, Frames::of_server(), Frames::of_client(), settings);
+        Self { stream, watch: Some(Watch { is_suspect: Some(is_suspect), ..watch }) }
+    }
+
+    pub(crate) fn server(
+        rt: &impl Runtime,
+        stream: Box<dyn Transport>,
+        settings: Http2Settings,
+    ) -> Self {
+        let watch = Watch::new(rt, Frames::of_client(), Frames::of_server(), settings);
+        Self { stream, watch: Some(watch) }
+    }
+
+    /// When the HTTP/2 data written so far should have reached the peer.
+    pub(crate) fn delivered_by(&self) -> Instant {
+        self.watch.as_ref().map_or(Instant::ZERO, |watch| watch.liveness.delivered_by())
+    }
+
+    fn after_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+        poll: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let Some(watch) = &mut self.watch else { return poll };
+        watch.set_write_blocked(poll.is_pending());
+        match poll {
+            Poll::Pending => watch.check_deadlines(cx)?,
+            Poll::Ready(Ok(count)) if watch.on_written(bufs, count).is_err() => self.watch = None,
+            Poll::Ready(_) => {}
+        }
+        poll
+    }
+}
+
+impl Watch {
+    fn new(rt: &impl Runtime, incoming: Frames, outgoing: Frames, settings: Http2Settings) -> Self {
+        let (rt, liveness) = (DynRuntime::new(rt), Liveness::new(settings));
+        Self { rt, incoming, outgoing, liveness, is_suspect: None, timer: None }
+    }
+
+    fn on_read(&mut self, bytes: &[u8]) -> Result<(), NotHttp2> {
+        let now = self.rt.now();
+        self.liveness.on_read(now);
+        self.incoming.scan(bytes, |frame| self.liveness.on_frame_received(frame, now))
+    }
+
+    fn on_written(&mut self, bufs: &[IoSlice<'_>], mut count: usize) -> Result<(), NotHttp2> {
+        let now = self.rt.now();
+        for buf in bufs {
+            let written = &buf[..count.min(buf.len())];
+            count -= written.len();
+            self.outgoing.scan(written, |frame| self.liveness.on_frame_sent(frame, now))?;
+        }
+        Ok(())
+    }
+
+    fn set_write_blocked(&mut self, is_blocked: bool) {
+        if is_blocked != self.liveness.is_write_blocked() {
+            self.liveness.set_write_blocked(is_blocked, self.rt.now());
+        }
+    }
+
+    /// Fails if the peer is dead. Otherwise, wakes the task in time for the next deadline.
+    fn check_deadlines(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let is_silent =
+            self.is_suspect.is_some() && self.has_passed(cx, self.liveness.suspect_at());
+        if let Some(is_suspect) = self.is_suspect.take_if(|_| is_silent) {
+            is_suspect.store(true, Ordering::Relaxed);
+        }
+        if self.has_passed(cx, self.liveness.dead_at()) {
+            let message = "the peer did not acknowledge an HTTP/2 ping";
+            return Err(io::Error::new(io::ErrorKind::TimedOut, message));
+        }
+        Ok(())
+    }
+
+    fn has_passed(&mut self, cx: &mut Context<'_>, deadline: Option<Instant>) -> bool {
+        let Some(deadline) = deadline else { return false };
+        loop {
+            self.timer.take_if(|(_, armed_for)| deadline < *armed_for);
+            let (timer, armed_for) =
+                self.timer.get_or_insert_with(|| (self.rt.sleep_until(deadline), deadline));
+            if timer.poll_unpin(cx).is_pending() {
+                return false;
+            }
+            let has_passed = deadline == *armed_for;
+            self.timer = None;
+            if has_passed {
+                return true;
+            }
+        }
+    }
+}
+
+impl AsyncRead for WatchedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let Some(watch) = &mut self.watch else { return poll };
+        match poll {
+            Poll::Pending => watch.check_deadlines(cx)?,
+            Poll::Ready(Ok(count)) if watch.on_read(&buf[..count]).is_err() => self.watch = None,
+            Poll::Ready(_) => {}
+        }
+        poll
+    }
+}
+
+impl AsyncWrite for WatchedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.after_write(cx, &[IoSlice::new(buf)], poll)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.after_write(cx, bufs, poll)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.stream).poll_flush(cx);
+        if let Some(watch) = &mut self.watch {
+            watch.set_write_blocked(poll.is_pending());
+            // The frames just written may have started a deadline.
+            watch.check_deadlines(cx)?;
+        }
+        poll
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_close(cx)
+    }
+}

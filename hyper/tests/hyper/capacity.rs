@@ -1,0 +1,110 @@
+//! What an operator sees when a server runs out of connections.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::routing::get;
+use futures_util::future::try_join_all;
+use http::Version;
+use mtaio::monitor::Registry;
+use mtaio::{Runtime, RuntimeExt};
+use mtaio_hyper::{Client, Server};
+use parking_lot::Mutex;
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use crate::common::*;
+use crate::subscriber::set_subscriber;
+
+#[derive(Default)]
+struct Warnings(Mutex<Vec<String>>);
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        *metadata.level() <= Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            self.0.lock().push(format!("{field}={value:?}"));
+        });
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn enter(&self, _: &Id) {}
+
+    fn exit(&self, _: &Id) {}
+}
+
+/// The values of the server's metrics, by name without the prefix.
+fn metrics(registry: &Registry) -> Vec<String> {
+    let text = registry.render();
+    let lines = text.lines().filter_map(|line| line.strip_prefix("mtaio_server_"));
+    let mut lines: Vec<_> = lines.map(|line| line.replace("{name=\"api\"}", "")).collect();
+    lines.sort();
+    lines
+}
+
+#[test]
+fn a_full_server_warns_once_and_counts_its_connections() {
+    simulate(3, async |net| {
+        let warnings = Arc::new(Warnings::default());
+        let _subscriber = set_subscriber(Arc::clone(&warnings));
+        let (api, host, registry) = (net.host("api"), net.host("client"), Registry::new());
+        let server = Server::builder().max_connections(2).bind(&api, "0.0.0.0:80")?;
+        server.watch(&registry, "api")?;
+        let rt = api.clone();
+        let running =
+            Running::start(&api, server, hello().route("/slow", get(move || rt.sleep(secs(10)))));
+
+        let clients = [(); 3].map(|()| Client::new(&host));
+        let call =
+            |client: &Client| host.spawn(client.send(request(Version::HTTP_11, "http://api/slow")));
+        let calls = clients.each_ref().map(call);
+        host.sleep(secs(5)).await;
+        let expected =
+            "accepted_total 2, busy_connections 2, connections 2, delayed_total 1, evicted_total 0";
+        assert_eq!(metrics(&registry).join(", "), format!("{expected}, max_connections 2"));
+
+        for response in try_join_all(calls).await? {
+            assert_eq!(response?.status(), 200);
+        }
+        let expected =
+            "accepted_total 3, busy_connections 0, connections 2, delayed_total 1, evicted_total 1";
+        assert_eq!(metrics(&registry).join(", "), format!("{expected}, max_connections 2"));
+        assert_eq!(
+            *warnings.0.lock(),
+            ["message=all connections are in use, so new clients have to wait", "limit=2"]
+        );
+        running.shut_down().await?;
+        host.sleep(millis(1)).await;
+        assert_eq!(metrics(&registry), [""; 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn making_room_does_not_cut_off_a_response_in_transit() {
+    simulate(2, async |net| {
+        net.set_link("api", "slow", LINK.bandwidth(100_000).buffer(4 << 20));
+        let router = hello().route("/large", get(async || vec![0_u8; 1_500_000]));
+        let _api = Running::simulated(&net, "api", Server::builder().max_connections(1), router);
+        let (slow, host) = (Client::new(&net.host("slow")), net.host("client"));
+        let start = host.now();
+        let download = host
+            .spawn(async move { (fetch(&slow, Version::HTTP_2, "http://api/large").await, slow) });
+        host.sleep(secs(2)).await;
+        assert_eq!(fetch(&Client::new(&host), Version::HTTP_11, "http://api/").await?, "hello");
+        assert_eq!(download.await?.0?.len(), 1_500_000);
+        assert!(host.now() - start < secs(16), "{:?}", host.now() - start);
+        Ok(())
+    });
+}
