@@ -52,7 +52,7 @@ fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
             for _ in 0..count {
                 let mut call = redis::cmd("EVALSHA");
                 call.arg(&sha1).arg(1).arg("theirs").arg(MANY / 1_000_000).arg(MANY);
-                let _: (i64, i64) =
+                let _: (i64, i64, i64) =
                     call.arg(1).arg(1).arg(0).arg(200_000).query_async(&mut connection).await?;
             }
             Ok(())

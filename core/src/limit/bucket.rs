@@ -88,6 +88,8 @@ pub struct TokenBucket {
     /// The end of the latest pause. A pause moves `tat` so that the next token arrives at its end, which means that
     /// taking tokens needs no extra check. This field only stops refunds and new settings from moving it back.
     paused_until: Option<Instant>,
+    /// The end of the latest suspension, during which the bucket refills but hands out nothing.
+    suspended_until: Instant,
     /// Whether a cost has exceeded its estimate. If so, a deficit beyond the burst is debt, which new settings keep.
     was_charged: bool,
 }
@@ -99,7 +101,7 @@ impl TokenBucket {
 
     #[inline]
     pub(super) const fn at(quota: Quota, tat: u64) -> Self {
-        Self { quota, tat, paused_until: None, was_charged: false }
+        Self { quota, tat, paused_until: None, suspended_until: Instant::ZERO, was_charged: false }
     }
 
     /// Replaces an `estimate` that was taken earlier with the real `cost`, which may leave the bucket in debt.
@@ -121,9 +123,21 @@ impl TokenBucket {
         }
     }
 
+    /// Hands out no tokens before `until`, but keeps them.
+    pub(super) fn suspend(&mut self, until: Instant, now: Instant) {
+        if let Some(end) = pause_end(until, now) {
+            self.suspended_until = self.suspended_until.max(end);
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_suspended(&self, now: Instant) -> bool {
+        now < self.suspended_until
+    }
+
     /// Whether `tat` alone doesn't describe the bucket.
     pub(super) fn is_paused_or_in_debt(&self, now: Instant) -> bool {
-        self.is_paused(now) || self.debt(now) > 0
+        self.is_paused(now) || self.is_suspended(now) || self.debt(now) > 0
     }
 
     /// The whole tokens that are owed at `time`.
@@ -180,6 +194,9 @@ impl Supply for TokenBucket {
 
     #[inline]
     fn take(&mut self, weight: u32, now: Instant, has_waited: bool) -> Option<()> {
+        if self.is_suspended(now) {
+            return None;
+        }
         let quota = &self.quota;
         let grace = if has_waited { GRACE } else { Duration::ZERO };
         let tat = self.tat.max(quota.parts(now - grace));
@@ -197,6 +214,7 @@ impl Supply for TokenBucket {
 
     /// Returns when the last of `weight` tokens will be available, assuming they are taken one burst at a time.
     fn due(&mut self, weight: u64, now: Instant) -> Option<Instant> {
+        let now = now.max(self.suspended_until);
         let Self { quota, tat, .. } = self;
         let next = u128::from(quota.parts(now).max(*tat)) + (u128::from(weight) << quota.token);
         let due = next.saturating_sub(quota.tokens(quota.burst).into()).min(u64::MAX.into());

@@ -57,6 +57,14 @@ pub trait Metered: Limiter {
 
     /// Admits no calls for `delay`, up to [`MAX_PAUSE`]. This never shortens an earlier pause.
     fn pause_for(&self, delay: Duration);
+
+    /// Like [`pause_for`](Self::pause_for), but keeps the capacity that is left, so that a short delay doesn't use up a
+    /// daily quota. Endpoints call this when they are paused.
+    ///
+    /// The default calls `pause_for`. Override it if that discards capacity, as it does in a token bucket.
+    fn suspend_for(&self, delay: Duration) {
+        self.pause_for(delay);
+    }
 }
 
 /// The estimated cost of a call, taken from a limiter until the real cost is known.

@@ -262,7 +262,9 @@ impl<R: Runtime> Limiter for RateLimiter<R> {
 
     fn is_recovering(&self) -> bool {
         let stats = self.stats();
-        Arc::strong_count(&self.core) == 1 && stats.available < stats.burst
+        let now = self.core.rt.now();
+        let is_suspended = self.core.lock().semaphore.supply.is_suspended(now);
+        Arc::strong_count(&self.core) == 1 && (stats.available < stats.burst || is_suspended)
     }
 }
 
@@ -273,6 +275,14 @@ impl<R: Runtime> Metered for RateLimiter<R> {
 
     fn pause_for(&self, delay: Duration) {
         self.pause_until(self.core.rt.now().saturating_add(delay));
+    }
+
+    fn suspend_for(&self, delay: Duration) {
+        let now = self.core.update(|state, now| {
+            state.semaphore.supply.suspend(now.saturating_add(delay), now);
+            now
+        });
+        log_pause(now.saturating_add(delay), now);
     }
 }
 

@@ -10,8 +10,8 @@ type BuiltIn = fn(&mut ScriptCall<'_>) -> Reply;
 pub(super) fn find(sha1: &str) -> Option<BuiltIn> {
     match sha1 {
         "3b6eb6d4891c02b33c5065b1f134447a64906801" => Some(change_if),
-        "5835736b6fc228610502ccad0643c0aefd5624ab" => Some(take_tokens),
-        "8629fdeaa58b954ce2f8311d9d1f3460aa265e40" => Some(adjust_tokens),
+        "988af7381a7b14396dbf0a87bb14da753a496c8b" => Some(take_tokens),
+        "0aabdbb644a90d01fa01989215decfa2068197aa" => Some(adjust_tokens),
         "ccf6f2c2dd00f4b70d092d4b581af7ff387f75d0" => Some(share_permits),
         "8d17a42744fc1d641cd5a5351de1fff50a8fc7e2" => Some(lowest_settings),
         "b666a33a63f17236561c5cddc01a5888f523db9d" => Some(hold),
@@ -36,6 +36,48 @@ fn change_if(call: &mut ScriptCall<'_>) -> Reply {
     }
 }
 
+/// The stored state of a shared rate limit, brought up to date. Times are in microseconds.
+#[derive(Default)]
+struct Bucket {
+    debt: f64,
+    /// When it was stored.
+    written: f64,
+    has_pause_mark: bool,
+    /// The time left of a suspension.
+    suspension: f64,
+}
+
+impl Bucket {
+    /// Returns `None` if the key holds something else.
+    fn read(call: &mut ScriptCall<'_>, key: &[u8], rate: f64, now: f64) -> Option<Self> {
+        let Reply::Bulk(held) = call.call(&[b"GET", key]) else { return Some(Self::default()) };
+        let [mut missing, written] = numbers(held.split(|byte| *byte == b' '))?;
+        let (held, elapsed) = (str::from_utf8(&held).ok()?, f64::max(now - written, 0.0));
+        let (mut has_pause_mark, mut suspension) = (held.starts_with('+'), 0.0);
+        if let Some((number, _)) = held.split_once("e0 ") {
+            let (_, decimals) = number.split_once('.')?;
+            let (length, millionths) = decimals.get(15..)?.split_at_checked(10)?;
+            suspension = f64::max(length.parse::<f64>().ok()? - elapsed, 0.0);
+            (missing, has_pause_mark) = (millionths.parse::<f64>().ok()? / 1e6, false);
+        }
+        let debt = f64::max(missing - elapsed * rate, 0.0);
+        Some(Self { debt, written, has_pause_mark, suspension })
+    }
+
+    fn write(&self, call: &mut ScriptCall<'_>, key: &[u8], [rate, burst, now]: [f64; 3]) {
+        let Self { debt, has_pause_mark, suspension, .. } = *self;
+        let (shown, entry) = if suspension > 0.0 {
+            let (shown, millionths) =
+                (debt.max(burst - 1.0 + suspension * rate), (debt * 1e6).floor());
+            (shown, format!("+{shown:.15}{suspension:010.0}{millionths:.0}e0 {now}"))
+        } else {
+            (debt, format!("{}{debt} {now}", if has_pause_mark { "+" } else { "" }))
+        };
+        let ttl = (shown / rate / 1_000.0).ceil() + 1.0;
+        call.call(&[b"SET", key, entry.as_bytes(), b"PX", ttl.to_string().as_bytes()]);
+    }
+}
+
 /// Takes tokens from a shared rate limit.
 fn take_tokens(call: &mut ScriptCall<'_>) -> Reply {
     let ([key], Some([rate, burst, wanted, least, spare, ahead])) =
@@ -44,59 +86,55 @@ fn take_tokens(call: &mut ScriptCall<'_>) -> Reply {
         return wrong_arguments();
     };
     let now = call.data.time.as_micros() as f64;
-    let (mut debt, mut at) = (0.0, 0.0);
-    if let Reply::Bulk(held) = call.call(&[b"GET", key]) {
-        let Some([missing, written]) = numbers(held.split(|byte| *byte == b' ')) else {
-            return Reply::error("WRONGTYPE the key holds no rate limit");
-        };
-        at = written;
-        debt = f64::max(missing - f64::max(now - at, 0.0) * rate, 0.0);
-    }
+    let Some(bucket) = Bucket::read(call, key, rate, now) else {
+        return Reply::error("WRONGTYPE the key holds no rate limit");
+    };
+    let Bucket { debt, written, suspension, .. } = bucket;
 
     let free = burst - debt + 0.000_001;
     let mut taken = wanted.min((free + ahead * rate).floor());
     if taken == wanted {
         taken = taken.max(free.floor().min(wanted + spare));
     }
-    if taken < least {
+    if taken < least || suspension > 0.0 {
         taken = 0.0;
     }
     let first = ((debt + 1.0 - burst) / rate).floor();
-    if taken > 0.0 || now < at {
-        debt += taken;
-        let (entry, ttl) = (format!("{debt} {now}"), (debt / rate / 1_000.0).ceil() + 1.0);
-        call.call(&[b"SET", key, entry.as_bytes(), b"PX", ttl.to_string().as_bytes()]);
+    if taken > 0.0 || now < written {
+        let bucket = Bucket { debt: debt + taken, has_pause_mark: false, ..bucket };
+        bucket.write(call, key, [rate, burst, now]);
     }
-    Reply::Array(vec![Reply::Integer(taken as i64), Reply::Integer(first as i64)])
+    Reply::Array([taken, first, suspension].map(|number| Reply::Integer(number as i64)).into())
 }
 
-/// Charges, refunds or pauses a shared rate limit.
+/// Charges, refunds, pauses or suspends a shared rate limit.
 fn adjust_tokens(call: &mut ScriptCall<'_>) -> Reply {
-    let ([key], Some([rate, burst, change, pause])) =
-        (call.keys, numbers(call.arguments.iter().copied()))
+    // The last argument is optional.
+    let arguments = call.arguments.iter().copied().chain([&b"0"[..]]).take(5);
+    let ([key], Some([rate, burst, change, mut pause, suspension])) =
+        (call.keys, numbers(arguments))
     else {
         return wrong_arguments();
     };
     let now = call.data.time.as_micros() as f64;
-    let (mut debt, mut is_paused) = (0.0, false);
-    if let Reply::Bulk(held) = call.call(&[b"GET", key]) {
-        let Some([missing, written]) = numbers(held.split(|byte| *byte == b' ')) else {
-            return Reply::error("WRONGTYPE the key holds no rate limit");
-        };
-        debt = f64::max(missing - f64::max(now - written, 0.0) * rate, 0.0);
-        is_paused = held.starts_with(b"+") && debt > burst - 1.0;
-    }
+    let Some(bucket) = Bucket::read(call, key, rate, now) else {
+        return Reply::error("WRONGTYPE the key holds no rate limit");
+    };
+    let (mut debt, mut suspension) = (bucket.debt, bucket.suspension.max(suspension));
+    let mut is_paused = bucket.has_pause_mark && debt > burst - 1.0;
 
     if change > 0.0 || !is_paused {
         debt = f64::max(debt + change, 0.0);
+    }
+    if pause > 0.0 || is_paused {
+        (pause, suspension) = (pause.max(suspension), 0.0);
     }
     if pause > 0.0 {
         (debt, is_paused) = (debt.max(burst - 1.0 + pause * rate), true);
     }
     debt = debt.min(burst + 3.15e15 * rate);
-    let entry = format!("{}{debt} {now}", if is_paused { "+" } else { "" });
-    let ttl = (debt / rate / 1_000.0).ceil() + 1.0;
-    call.call(&[b"SET", key, entry.as_bytes(), b"PX", ttl.to_string().as_bytes()]);
+    let bucket = Bucket { debt, has_pause_mark: is_paused, suspension, ..bucket };
+    bucket.write(call, key, [rate, burst, now]);
     Reply::Array(vec![Reply::Integer(((debt + 1.0 - burst) / rate).floor() as i64)])
 }
 

@@ -14,7 +14,7 @@ use super::server::Resend;
 use crate::script::Script;
 
 const ADJUST_TOKENS: Script =
-    Script::new(include_str!("adjust_tokens.lua"), "8629fdeaa58b954ce2f8311d9d1f3460aa265e40");
+    Script::new(include_str!("adjust_tokens.lua"), "0aabdbb644a90d01fa01989215decfa2068197aa");
 
 const TASK: TaskName = TaskName::new("mtaio-redis adjustment");
 
@@ -24,6 +24,7 @@ pub(super) struct Unsent {
     /// The tokens to charge, or to refund if negative.
     change: i64,
     has_pause: bool,
+    has_suspension: bool,
     is_sending: bool,
 }
 
@@ -41,6 +42,12 @@ impl Bucket {
         self.queue(|unsent| unsent.has_pause = true);
     }
 
+    /// Like [`pause`](Self::pause), but the bucket keeps its tokens.
+    pub(super) fn suspend(self: &Arc<Self>, until: Instant) {
+        self.extend_pause(until);
+        self.queue(|unsent| unsent.has_suspension = true);
+    }
+
     fn queue(self: &Arc<Self>, add: impl FnOnce(&mut Unsent)) {
         let mut unsent = self.unsent.lock();
         add(&mut unsent);
@@ -52,31 +59,33 @@ impl Bucket {
     }
 
     async fn send_all(self: Arc<Self>) {
-        while let Some((change, has_pause)) = self.take_unsent() {
+        while let Some(unsent) = self.take_unsent() {
             // During an outage the fallback sets the limit, and the changes would be stale by the time it ends.
             if !self.server.is_down() {
-                self.send(change, has_pause).await;
+                self.send(unsent).await;
             }
         }
     }
 
-    fn take_unsent(&self) -> Option<(i64, bool)> {
+    fn take_unsent(&self) -> Option<Unsent> {
         let mut unsent = self.unsent.lock();
-        let Unsent { change, has_pause, .. } = mem::take(&mut *unsent);
-        unsent.is_sending = change != 0 || has_pause;
-        unsent.is_sending.then_some((change, has_pause))
+        let taken = mem::take(&mut *unsent);
+        unsent.is_sending = taken.change != 0 || taken.has_pause || taken.has_suspension;
+        unsent.is_sending.then_some(taken)
     }
 
-    async fn send(&self, change: i64, has_pause: bool) {
+    async fn send(&self, Unsent { change, has_pause, has_suspension, .. }: Unsent) {
         let Some(terms) = self.server.lowest_terms().await else { return };
         // The server grants tokens early, and granting one clears the mark that protects the pause from refunds.
         let pause =
             self.pause_left().filter(|_| has_pause).map_or(Duration::ZERO, |left| left + AHEAD);
+        let suspension = self.pause_left().filter(|_| has_suspension).unwrap_or_default();
         let numbers = [
             (terms.rate / 1e6).to_string(),
             terms.burst.to_string(),
             change.to_string(),
             pause.as_micros().to_string(),
+            suspension.as_micros().to_string(),
         ];
         // If a reply is lost, charging twice is safe, but refunding twice would exceed the limit. A pause blocks the
         // second refund.

@@ -15,7 +15,7 @@ use super::server::Server;
 use crate::script::Script;
 
 const TAKE_TOKENS: Script =
-    Script::new(include_str!("take_tokens.lua"), "5835736b6fc228610502ccad0643c0aefd5624ab");
+    Script::new(include_str!("take_tokens.lua"), "988af7381a7b14396dbf0a87bb14da753a496c8b");
 
 /// The fixed settings. The rate and burst can change, and are in [`Terms`].
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Bucket {
     /// The sum of the weights of all waiters.
     wanted: AtomicU64,
     tokens: Mutex<Tokens>,
-    /// The end of this instance's latest pause in nanoseconds, or 0.
+    /// The end of this instance's latest pause, or of a suspension that the server has reported. In nanoseconds, or 0.
     paused_until: AtomicU64,
     pub(super) unsent: Mutex<Unsent>,
 }
@@ -108,7 +108,7 @@ impl Bucket {
         self.paused_until.fetch_max(until.as_nanos(), Ordering::Relaxed);
     }
 
-    /// The time left of a pause that this instance has requested.
+    /// The time left of a pause that this instance has requested, or of a suspension that it knows of.
     pub(super) fn pause_left(&self) -> Option<Duration> {
         let until = Some(self.paused_until.load(Ordering::Relaxed)).filter(|until| *until > 0)?;
         Instant::from_nanos(until).checked_duration_since(self.now()).filter(|left| !left.is_zero())
@@ -161,10 +161,13 @@ impl Bucket {
             spare.to_string(),
             demand.ahead.as_micros().to_string(),
         ];
-        let [count, micros] =
+        let [count, micros, suspension] =
             self.server.run(&TAKE_TOKENS, &numbers.each_ref().map(String::as_str)).await?;
         let count = u32::try_from(count).unwrap_or_default();
         let now = self.now();
+        if let Ok(micros @ 1..) = u64::try_from(suspension) {
+            self.extend_pause(now.saturating_add(Duration::from_micros(micros)));
+        }
         let due = {
             let mut tokens = self.tokens.lock();
             tokens.set(terms);

@@ -345,7 +345,8 @@ impl SharedRateLimiter {
                 _ => {}
             }
         }
-        Err(AcquireError::Limited { retry_after: bucket.retry_after(weight) })
+        let retry_after = bucket.retry_after(weight).max(bucket.pause_left());
+        Err(AcquireError::Limited { retry_after })
     }
 
     /// Takes tokens that may be due a little later. Returns `None` if the server is unreachable.
@@ -360,6 +361,7 @@ impl SharedRateLimiter {
             if bucket.server.is_down() {
                 return Ok(None);
             }
+            bucket.sleep_while_paused().await?;
             bucket.sleep_until_some_are_free().await?;
             let demand = Demand { wanted: bucket.missing(), least: 1, ahead: AHEAD };
             if let Some(granted) = self.ask(weight, demand).await? {
@@ -440,6 +442,17 @@ impl Metered for SharedRateLimiter {
 
     fn pause_for(&self, delay: Duration) {
         self.pause_until(self.bucket.server.runtime().now().saturating_add(delay));
+    }
+
+    fn suspend_for(&self, delay: Duration) {
+        let delay = delay.min(MAX_PAUSE);
+        if !delay.is_zero() {
+            self.bucket.suspend(self.bucket.server.runtime().now().saturating_add(delay));
+            log::limit_paused(self.bucket.server.name(), delay);
+        }
+        if let Fallback::Local(limiter) = self.bucket.fallback() {
+            limiter.suspend_for(delay);
+        }
     }
 }
 

@@ -1,24 +1,39 @@
 -- Takes tokens from a token bucket (GCRA). The key holds "DEBT TIME": the number of missing tokens, and
--- the server's time in microseconds at which they were missing.
+-- the server's time in microseconds at which they were missing. adjust_tokens.lua describes a suspended bucket.
 --
 -- Arguments: the tokens per microsecond, the size of the bucket, how many tokens are wanted, the least
 -- number of use, how many more to take if they are there now, and how many microseconds ahead tokens may
--- be taken. Returns the number of tokens taken, and the microseconds until the first of them comes; if
--- there are none, until the next one comes.
+-- be taken. Returns the number of tokens taken; the microseconds until the first of them comes, or if
+-- there are none, until the next one comes; and the microseconds left of a suspension.
 if redis.replicate_commands then redis.replicate_commands() end
 local rate, burst = tonumber(ARGV[1]), tonumber(ARGV[2])
 local wanted, least, spare = tonumber(ARGV[3]), tonumber(ARGV[4]), tonumber(ARGV[5])
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
 
-local debt, at = 0, 0
+local debt, at, suspension = 0, 0, 0
 local held = redis.pcall('GET', KEYS[1])
 if held then
   if type(held) == 'table' then return held end
   local missing, written = string.match(held, '^(%S+) (%d+)$')
   if not written then return redis.error_reply('WRONGTYPE the key holds no rate limit') end
   at = tonumber(written)
-  debt = math.max(missing - math.max(now - at, 0) * rate, 0)
+  local elapsed = math.max(now - at, 0)
+  local decimals = string.match(missing, '^%+%d+%.(%d+)e0$')
+  if decimals then
+    suspension = math.max(string.sub(decimals, 16, 25) - elapsed, 0)
+    missing = string.sub(decimals, 26) / 1000000
+  end
+  debt = math.max(missing - elapsed * rate, 0)
+  if suspension > 0 then
+    -- If the clock went back, the suspension counts from the present time on.
+    if now < at then
+      local entry = string.format('%s %d', string.match(held, '^%S+'), now)
+      local done = redis.pcall('SET', KEYS[1], entry, 'PX', math.ceil(math.max(debt / rate, suspension) / 1000) + 1)
+      if done.err then return done end
+    end
+    return {0, math.floor((debt + 1 - burst) / rate), suspension}
+  end
 end
 
 -- Rounding must not cost a token.
@@ -34,4 +49,4 @@ if taken > 0 or now < at then
   local done = redis.pcall('SET', KEYS[1], entry, 'PX', math.ceil(debt / rate / 1000) + 1)
   if done.err then return done end
 end
-return {taken, first}
+return {taken, first, 0}

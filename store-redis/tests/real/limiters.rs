@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use mtaio::RuntimeExt;
 use mtaio::cache::{NodeError, NodeFuture};
-use mtaio::limit::{AcquireError, Rate};
-use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedRateLimiter};
+use mtaio::limit::{AcquireError, Metered, Rate};
+use mtaio::{Retryable, RuntimeExt};
+use mtaio_redis::limit::{
+    Fallback, SharedConcurrencyLimiter, SharedRateLimiter, SharedRateLimiterBuilder,
+};
 use mtaio_redis::{RedisNode, Script, ScriptNode};
 use mtaio_runtime::Runtime;
 
@@ -22,6 +24,7 @@ on_tokio_and_smol!(
     a_lost_instance_keeps_its_permits_for_one_ttl_at_most,
     a_restart_fills_the_bucket,
     costs_and_pauses_are_stored_in_the_first_format,
+    a_suspension_keeps_the_tokens_and_pauses_the_first_release,
     a_missing_permission_is_an_outage,
     a_server_that_evicts_keys_is_reported,
     instances_of_the_first_release_share_the_limits,
@@ -52,7 +55,6 @@ async fn keys_expire_and_scripts_are_cached(on: On) {
     assert_eq!(server.say("GET mtaio:rate:calls"), "text");
 }
 
-/// The script that takes tokens hasn't changed since the first release, so `theirs` reads the key as old instances do.
 async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     let server = Server::start();
     let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("a good rate");
@@ -83,6 +85,39 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     costly.expect("it is admitted").settle(u32::MAX);
     stored(10.0 + 3.15e9 / 86_400.0, true).await;
     assert!(ours.last_error().is_none() && theirs.last_error().is_none());
+}
+
+async fn a_suspension_keeps_the_tokens_and_pauses_the_first_release(on: On) {
+    let server = Server::start();
+    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("a good rate");
+    let build = |builder: SharedRateLimiterBuilder| {
+        builder.timeout(PATIENCE).build(&on.rt).expect("settings").without_waiting()
+    };
+    let new = || build(SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10));
+    let old =
+        build(SharedRateLimiter::builder(&FirstRelease(on.node(&server)), "calls", per_day, 10));
+    let (ours, hour) = (new(), Duration::from_secs(3_600));
+    ours.acquire_many(3).await.expect("it is admitted");
+    ours.suspend_for(hour);
+    let stored = || server.say("GET mtaio:rate:calls");
+    on.until("the suspension isn't sent", async || stored().contains("e0 ")).await;
+    for limiter in [new(), old] {
+        let error = limiter.acquire().await.expect_err("it is suspended");
+        assert!(
+            error.retry_after().is_some_and(|after| after > hour / 2 && after <= hour),
+            "{error}"
+        );
+    }
+
+    // Let the hour pass.
+    let stored = stored();
+    let (number, time) = stored.split_once(' ').expect("two fields");
+    let earlier = time.parse::<u128>().expect("a number") - hour.as_micros();
+    let set = "return(redis.call('SET',KEYS[1],ARGV[1]..string.char(32)..ARGV[2]))";
+    assert_eq!(server.say(&format!("EVAL {set} 1 mtaio:rate:calls {number} {earlier}")), "+OK");
+    let later = new();
+    later.acquire_many(7).await.expect("the tokens were kept");
+    later.acquire().await.expect_err("none is left");
 }
 
 async fn leases_are_renewed_and_given_back(on: On) {
@@ -176,6 +211,11 @@ const FIRST_SHARE_PERMITS: Script = Script::new(
     "6e53fe3edf283becdc61d4e9d6eaa5c9669ba876",
 );
 
+const FIRST_TAKE_TOKENS: Script = Script::new(
+    include_str!("../common/first_take_tokens.lua"),
+    "5835736b6fc228610502ccad0643c0aefd5624ab",
+);
+
 impl ScriptNode for FirstRelease {
     fn run_script<'a>(
         &'a self,
@@ -187,7 +227,9 @@ impl ScriptNode for FirstRelease {
             return self.0.run_script(&FIRST_SHARE_PERMITS, key, arguments);
         }
         if script.text().starts_with("-- Takes tokens") {
-            return self.0.run_script(script, key, arguments);
+            let reply = self.0.run_script(&FIRST_TAKE_TOKENS, key, arguments);
+            // It never reports a suspension.
+            return Box::pin(async { Ok([reply.await?, vec![0]].concat()) });
         }
         Box::pin(async { Err(NodeError::refused("the first release has no such script")) })
     }

@@ -251,7 +251,8 @@ fn it_shares_limits_like_a_real_server() {
                 // One token per hour.
                 let take = format!("EVAL script 1 a 2.5e-10 5 {wanted} {least} {spare} 200000");
                 let (change, pause) = (draw(9) as i64 - 6, draw(10) / 9 * 3_000_000_000);
-                let adjust = format!("EVAL script 1 a 2.5e-10 5 {change} {pause}");
+                let suspension = draw(10) / 9 * 2_000_000_000;
+                let adjust = format!("EVAL script 1 a 2.5e-10 5 {change} {pause} {suspension}");
                 let (id, used, more, least) = (draw(3), draw(3), draw(4), draw(5));
                 let wanted = used + more;
                 let share = format!("EVAL script 1 b {id} {used} {wanted} {least} 4 3600000");

@@ -155,6 +155,57 @@ fn a_retry_after_on_one_instance_moves_another_to_the_backup() {
 }
 
 #[test]
+fn a_pause_of_an_endpoint_delays_all_instances_and_keeps_their_quota() {
+    explore(|rt| async move {
+        let client = Client::new(&rt);
+        let limiters = [(); 2].map(|()| instance(&client, daily()).build(&rt).unwrap());
+        let [ours, theirs] = limiters.clone().map(|limiter| {
+            let endpoints = Endpoints::in_order([0]);
+            endpoints.configure(move |_, new| Ok(new.rate_limit(&limiter))).build(&rt).unwrap()
+        });
+        let retry = Retry::builder().only_retryable().build().unwrap();
+        let policy = Policy::builder(&rt).deadline(ms(5_000)).retry(retry).build().unwrap();
+        let busy =
+            ours.run_once(&policy, async |_, _| Err::<(), _>(RetryAfter::new(ms(1_000), "429")));
+        busy.await.unwrap_err();
+        let until = rt.now() + ms(1_000);
+        rt.sleep(ms(50)).await;
+        let calls = [&ours, &theirs].repeat(10).into_iter();
+        let calls = calls.map(|on| on.run(&policy, async |_, _| Ok::<_, RetryAfter>(rt.now())));
+        for time in join_all(calls).await.into_iter().map(Result::unwrap) {
+            assert!(time >= until && time < until + ms(100), "{time:?}, not {until:?}");
+        }
+        assert!(limiters[1].stats().calls < 15, "it polls: {:?}", limiters[1].stats());
+        has_exactly(&instance(&client, daily()).build(&rt).unwrap(), 979).await;
+    });
+}
+
+#[test]
+fn a_suspension_keeps_refunds_and_is_never_shortened_but_a_pause_still_empties_the_bucket() {
+    for is_paused_too in [false, true] {
+        explore(|rt| async move {
+            let client = Client::new(&rt);
+            let new = || instance(&client, daily()).build(&rt).unwrap();
+            let (ours, theirs) = (new(), new());
+            let reservation = theirs.reserve(900).await.unwrap();
+            ours.suspend_for(ms(5_000));
+            rt.sleep(ms(50)).await;
+            if is_paused_too {
+                theirs.pause_for(ms(100))
+            } else {
+                theirs.suspend_for(ms(100))
+            }
+            reservation.settle(300);
+            rt.sleep(ms(1_000)).await;
+            let error = new().without_waiting().acquire().await.unwrap_err();
+            assert!(error.retry_after().is_some_and(|after| after > ms(3_800)), "{error}");
+            rt.sleep(ms(4_000)).await;
+            has_exactly(&new(), if is_paused_too { 1 } else { 700 }).await;
+        });
+    }
+}
+
+#[test]
 fn during_an_outage_costs_and_pauses_apply_to_the_fallback() {
     explore(|rt| async move {
         let client = Client::new(&rt);

@@ -14,8 +14,8 @@ use crate::policy::stream::{Handover, LastingPermit};
 /// The name and the limits of one endpoint. See [`EndpointsBuilder::configure`](super::EndpointsBuilder::configure).
 ///
 /// An attempt acquires the limits in the order in which they are added. When the endpoint requests a delay, its rate
-/// and cost limits are paused too, so a shared limiter passes the pause on to other instances. For that reason, put a
-/// limit that covers several endpoints in the policy instead.
+/// and cost limits are [suspended](Metered::suspend_for): they keep their tokens, and a shared limiter passes the pause
+/// on to other instances. For that reason, put a limit that covers several endpoints in the policy instead.
 #[must_use = "return it from `configure`"]
 pub struct EndpointBuilder {
     pub(super) rt: DynRuntime,
@@ -48,7 +48,7 @@ impl EndpointBuilder {
 
     /// Limits the number of attempts over time.
     pub fn rate_limit<P: Metered + Clone>(self, limiter: &P) -> Self {
-        self.limit(PerAttempt { limiter: limiter.clone(), pause: P::pause_for })
+        self.limit(PerAttempt { limiter: limiter.clone(), pause: P::suspend_for })
     }
 
     /// Limits the total [`Cost`](crate::policy::Cost) of attempts over time. A call without a cost counts as 1.
@@ -220,7 +220,7 @@ impl<P: Metered> AnyLimit for PerCost<P> {
     }
 
     fn pause_for(&self, delay: Duration) {
-        self.0.pause_for(delay);
+        self.0.suspend_for(delay);
     }
 }
 
