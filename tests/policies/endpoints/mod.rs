@@ -7,6 +7,7 @@ mod failover;
 mod health;
 mod limits;
 mod outages;
+mod waiting;
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};

@@ -91,8 +91,8 @@ impl<V: Send + Sync + 'static> EndpointsBuilder<V> {
     }
 
     /// Sets how long an attempt waits for an endpoint's limits before it spills over to the next endpoint. It spills
-    /// over immediately if a limiter knows that the wait would be longer. If no endpoint admits it in time, it waits
-    /// for its first choice. Default: 1 s.
+    /// over immediately if a limiter knows that the wait would be longer. If no endpoint admits it in time, it takes
+    /// the first one that can. Default: 1 s.
     pub const fn max_wait(mut self, max: Duration) -> Self {
         self.settings.max_wait = max;
         self

@@ -1,13 +1,8 @@
 //! Chooses the endpoints for an attempt from a snapshot of their health.
 
-use std::time::Duration;
-
 use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime};
 
 use super::health::Status;
-
-/// How often a waiting call checks whether another call's probe has succeeded.
-const PROBE_POLL: Duration = Duration::from_millis(100);
 
 /// How to choose between equally healthy endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,10 +63,7 @@ pub(super) fn choose(
         return Choice::Available(rank(least_tried, order, is_retry, rt, now));
     }
     if will_resume {
-        let returns = all.iter().map(|Candidate { status, .. }| match status.is_ejected {
-            true => status.paused_until.max(status.ejected_until).max(now + PROBE_POLL),
-            false => status.paused_until,
-        });
+        let returns = all.iter().map(|one| one.status.returns_at(now));
         return Choice::Wait(returns.min().unwrap_or(now));
     }
     if let Some(ejected) = ejected {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use super::limits::Limits;
+use super::signal::Signal;
 use super::stats::EndpointStats;
 use crate::config::ConfigError;
+use crate::limit::ConcurrencyLimiter;
 use crate::log;
 use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker, LastingCall};
 use crate::policy::stream::{Ending, Hold};
@@ -16,6 +18,9 @@ use crate::sync::lock;
 
 /// How long an endpoint is the last choice after it has throttled a call without requesting a delay.
 const AVOID_FOR: Duration = Duration::from_secs(1);
+
+/// How often a waiting call checks whether another call's probe has succeeded.
+const PROBE_POLL: Duration = Duration::from_millis(100);
 
 /// The length of a streak of abandoned attempts at which a warning is logged.
 const SUSPICIOUS_STREAK: u64 = 5;
@@ -38,6 +43,10 @@ pub(super) struct Health {
     pub(super) id: u64,
     pub(super) name: String,
     pub(super) limits: Limits,
+    /// The queue of the calls on [standby](super::standby). The first holds its only permit.
+    pub(super) standby: ConcurrencyLimiter,
+    /// Announces pauses, ejections and recoveries.
+    pub(super) changes: Signal,
     rt: DynRuntime,
     settings: Settings,
     breaker: CircuitBreaker,
@@ -78,6 +87,16 @@ pub(super) struct Status {
     pub(super) in_flight: u64,
 }
 
+impl Status {
+    /// The earliest time at which the endpoint is expected to take calls. It has passed if it does so `now`.
+    pub(super) fn returns_at(&self, now: Instant) -> Instant {
+        match self.is_ejected {
+            true => self.paused_until.max(self.ejected_until).max(now + PROBE_POLL),
+            false => self.paused_until,
+        }
+    }
+}
+
 /// An attempt's effect on its endpoint's health.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
@@ -115,7 +134,19 @@ impl Health {
             streak: 0,
             streak_grew_at: 0,
         });
-        Ok(Self { id, name, limits, rt, settings, breaker, in_flight: 0.into(), state })
+        let (standby, changes) = (ConcurrencyLimiter::with_runtime(&rt, 1)?, Signal::new());
+        Ok(Self {
+            id,
+            name,
+            limits,
+            standby,
+            changes,
+            rt,
+            settings,
+            breaker,
+            in_flight: 0.into(),
+            state,
+        })
     }
 
     pub(super) fn status(&self) -> Status {
@@ -131,6 +162,16 @@ impl Health {
             failed_at,
             in_flight: self.in_flight.load(Ordering::Relaxed),
         }
+    }
+
+    /// Whether [`admit`](Self::admit) would accept an attempt.
+    pub(super) fn is_available(&self, is_forced: bool) -> bool {
+        let Status { is_ejected, paused_until, .. } = self.status();
+        paused_until <= self.rt.now() && (is_forced || !is_ejected)
+    }
+
+    pub(super) fn has_standbys(&self) -> bool {
+        self.standby.stats().in_use > 0
     }
 
     pub(super) fn stats(&self) -> EndpointStats {
@@ -183,6 +224,7 @@ impl Health {
             log::endpoint_paused(&self.name, delay);
         }
         self.limits.pause_for(delay);
+        self.changes.notify();
     }
 
     /// Warns once per streak of abandoned attempts. The breaker ignores them, so nothing else would reveal an endpoint
@@ -230,6 +272,10 @@ impl Health {
             self.set_open_for(&mut state, next, now);
             drop(state);
             log::endpoint_ejected(&self.name, ejected_for);
+            self.changes.notify();
+        } else if !is_closed {
+            drop(state);
+            self.changes.notify();
         }
     }
 

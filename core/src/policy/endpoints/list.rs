@@ -9,6 +9,7 @@ use mtaio_runtime::DynRuntime;
 use super::choice::Order;
 use super::health::{Health, Settings};
 use super::limits::EndpointBuilder;
+use super::signal::Signal;
 use crate::config::{ConfigError, check};
 use crate::sync::lock;
 
@@ -24,6 +25,7 @@ pub(super) struct List<V> {
     /// Never empty once the endpoints are built.
     members: Mutex<Arc<[Member<V>]>>,
     next_id: AtomicU64,
+    replacements: Signal,
 }
 
 /// An endpoint.
@@ -39,11 +41,23 @@ impl<V> List<V> {
         settings: Settings,
         configure: Box<Configure<V>>,
     ) -> Self {
-        Self { rt, order, settings, configure, members: Mutex::default(), next_id: 0.into() }
+        let (members, next_id) = Default::default();
+        Self { rt, order, settings, configure, members, next_id, replacements: Signal::new() }
     }
 
     pub(super) fn members(&self) -> Arc<[Member<V>]> {
         Arc::clone(&lock(&self.members))
+    }
+
+    /// Waits until the list has other endpoints than `known`. A reload of the same ones doesn't count, so that waiting
+    /// calls keep their places.
+    pub(super) async fn replaced(&self, known: &[Member<V>]) {
+        let is_known = |new: &Member<V>| known.iter().any(|old| old.health.id == new.health.id);
+        let has_changed = || {
+            let members = self.members();
+            members.len() != known.len() || !members.iter().all(is_known)
+        };
+        self.replacements.until(has_changed).await;
     }
 
     /// Builds the new list without holding the lock, since that runs user code. Of concurrent calls, the last wins.
@@ -68,6 +82,7 @@ impl<V> List<V> {
         }
         let replaced = mem::replace(&mut *lock(&self.members), members.into());
         drop(replaced);
+        self.replacements.notify();
         Ok(())
     }
 

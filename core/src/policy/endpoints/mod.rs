@@ -12,6 +12,8 @@ mod health;
 mod limits;
 mod list;
 mod route;
+mod signal;
+mod standby;
 mod stats;
 
 use std::future::Future;
@@ -258,7 +260,8 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
 
     /// Replaces the list while it is in use. Endpoints that remain keep their name, health and limits.
     ///
-    /// Attempts in flight continue, and all later attempts use the new list.
+    /// Attempts in flight continue, and all later attempts use the new list. If it adds or removes an endpoint, so do
+    /// the attempts that are waiting.
     ///
     /// # Errors
     ///

@@ -60,6 +60,10 @@ struct Tried {
 }
 
 impl State {
+    fn find(&self, endpoint: &Health) -> Option<&Tried> {
+        self.tried.iter().find(|tried| tried.id == endpoint.id)
+    }
+
     fn tried(&mut self, endpoint: &Health) -> &mut Tried {
         let index = self.tried.iter().position(|tried| tried.id == endpoint.id);
         let index = index.unwrap_or_else(|| {
@@ -87,7 +91,7 @@ impl<V> Route<V> {
     pub(super) fn choose(&self, members: &[Member<V>]) -> Choice {
         let candidate = |(index, Member { health, .. }): (usize, &Member<V>)| {
             let mut candidate = Candidate { index, tries: 0, status: health.status() };
-            if let Some(tried) = lock(&self.state).tried.iter().find(|one| one.id == health.id) {
+            if let Some(tried) = lock(&self.state).find(health) {
                 candidate.tries = tried.tries;
                 candidate.status.paused_until = candidate.status.paused_until.max(tried.not_before);
             }
@@ -95,6 +99,16 @@ impl<V> Route<V> {
         };
         let all: Vec<_> = members.iter().enumerate().map(candidate).collect();
         choose(&all, self.list.order, self.is_only, &self.list.rt, self.list.rt.now())
+    }
+
+    /// How often the call has tried `endpoint`.
+    pub(super) fn tries(&self, endpoint: &Health) -> u32 {
+        lock(&self.state).find(endpoint).map_or(0, |tried| tried.tries)
+    }
+
+    /// The end of the delay that `endpoint` has requested from this call.
+    pub(super) fn not_before(&self, endpoint: &Health) -> Instant {
+        lock(&self.state).find(endpoint).map_or(Instant::ZERO, |tried| tried.not_before)
     }
 
     /// Adds `change` to the number of times the call has tried `endpoint`.
