@@ -16,7 +16,8 @@ impl FromStr for Endpoint {
     type Err = ConfigError;
 
     fn from_str(url: &str) -> Result<Self, ConfigError> {
-        parse(url).map_err(|error| {
+        // A URL from a file or a secret store often ends with a line break.
+        parse(url.trim()).map_err(|error| {
             // An unescaped `&` or `#` can move part of a password parameter into any later field.
             let lowercase = url.to_ascii_lowercase();
             if ["pass=", "password=", "pwd="].iter().any(|name| lowercase.contains(name)) {

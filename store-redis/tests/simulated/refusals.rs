@@ -123,6 +123,14 @@ fn missing_parts_have_defaults() {
 }
 
 #[test]
+fn whitespace_around_a_url_is_ignored() {
+    let endpoint = Endpoint::new("h", 6380).with_login("default", "pw");
+    for url in ["redis://:pw@h:6380\n", "redis://:pw@h:6380/0\r\n", " redis://:pw@h:6380 "] {
+        assert_eq!(parsed(url), endpoint, "{url:?}");
+    }
+}
+
+#[test]
 fn all_parts_are_parsed() {
     let all = Endpoint::new("::1", 65_535).with_login("a@b", "c:d/€%").with_database(15);
     assert_eq!(parsed("redis://a%40b:c%3Ad%2F%e2%82%AC%25@[::1]:65535/15"), all);
