@@ -209,6 +209,9 @@ impl IdempotencyLayer {
     /// The lease is renewed every third of this time while the handler runs, so a key can be released after as little
     /// as two thirds of the lease. This is also the longest time that a response is buffered while its body is read.
     ///
+    /// The handler's task renews the lease, so a handler that blocks its thread for that long loses the key, and a
+    /// retry runs it again. Move blocking code into [`unblock`](mtaio_core::RuntimeExt::unblock).
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] if `time` is less than a second.
@@ -249,7 +252,8 @@ impl IdempotencyLayer {
     /// Default: the query and the body.
     ///
     /// Use it if a retry isn't identical byte for byte, like a multipart form with a new random boundary. `identify`
-    /// gets the head and the whole body. Its result is hashed, so it can have any length.
+    /// gets the head and the whole body. Its result is hashed, so it can have any length. It replaces the default, so
+    /// include the query: otherwise a request with another query gets the stored response.
     ///
     /// # Examples
     ///
@@ -261,15 +265,15 @@ impl IdempotencyLayer {
     /// # let user = |_: &http::request::Parts| None;
     /// let layer = IdempotencyLayer::new(&rt, MemoryNode::new(&rt, 64 << 20)?, user).fingerprint(|head, body| {
     ///     let content_type = head.headers.get("content-type").and_then(|value| value.to_str().ok());
-    ///     match content_type.and_then(|value| value.split_once("boundary=")) {
-    ///         // Leave out the lines with the boundary.
-    ///         Some((_, boundary)) => {
-    ///             let delimiter = format!("--{}", boundary.trim_matches('"'));
-    ///             let lines = body.split_inclusive(|&byte| byte == b'\n');
-    ///             lines.filter(|line| !line.starts_with(delimiter.as_bytes())).flatten().copied().collect()
-    ///         }
-    ///         None => body.to_vec(),
-    ///     }
+    ///     let boundary = content_type.and_then(|value| value.split_once("boundary="));
+    ///     let delimiter = boundary.map(|(_, boundary)| format!("--{}", boundary.trim_matches('"')));
+    ///     let is_delimiter = |line: &[u8]| delimiter.as_ref().is_some_and(|text| line.starts_with(text.as_bytes()));
+    ///
+    ///     // The query, then the body without the lines that hold the boundary.
+    ///     let mut identity = format!("{}\n", head.uri.query().unwrap_or("")).into_bytes();
+    ///     let lines = body.split_inclusive(|&byte| byte == b'\n');
+    ///     identity.extend(lines.filter(|line| !is_delimiter(line)).flatten());
+    ///     identity
     /// });
     /// # let _ = layer;
     /// # Ok::<(), mtaio::ConfigError>(())
