@@ -26,7 +26,6 @@ const ORDER: &[&[&str]] = &[
     &["monitor"],
     &["lease"],
     &["error"],
-    &["any_error"],
 ];
 
 const MAX_LINES: usize = 500;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 /// A builder rejected a setting. The error has the field, the value and the expected range.
 ///
@@ -33,7 +34,11 @@ impl fmt::Display for ConfigError {
     }
 }
 
-impl Error for ConfigError {}
+impl Error for ConfigError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl ConfigError {
     /// Creates an error for an invalid `value` of the setting `field`. You can use it in your own builders too.

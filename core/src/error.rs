@@ -22,6 +22,7 @@ use crate::observable::Conflict;
 use crate::pipeline::{PipelineError, ServeError};
 use crate::policy::{BatcherError, BreakerError, GaveUp, Open, PolicyError, RetryError};
 use crate::queue::{Closed, PutError, TaskDoneError, TryGetError};
+use crate::retryable::verdict::forward_verdict;
 use crate::retryable::{RetryAfter, Retryable, retryable_as};
 use crate::scope::{CloseError, CloseErrors, CloseFailure, ScopeError, StillShared};
 use crate::settings::SettingsFileError;
@@ -126,7 +127,7 @@ impl fmt::Display for Error {
 impl error::Error for Error {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
         let error: &dyn error::Error = any_of!(self);
-        error.source()
+        forward_verdict(self, error)
     }
 }
 

@@ -63,7 +63,6 @@
     allow(dead_code, unreachable_pub, unused_imports, unused_macros)
 )]
 
-mod any_error;
 #[cfg(feature = "cache")]
 pub mod cache;
 pub mod callback;

@@ -5,6 +5,7 @@ use mtaio_runtime::Panic;
 
 use super::listener::ListenerId;
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -53,10 +54,11 @@ impl fmt::Display for HandlerError {
 
 impl Error for HandlerError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
+        let source: Option<&(dyn Error + 'static)> = match self {
             Self::Failed(error) => Some(&**error),
             _ => None,
-        }
+        };
+        provide_verdict(self, source)
     }
 }
 
@@ -123,7 +125,11 @@ impl<T> fmt::Display for PublishError<T> {
     }
 }
 
-impl<T> Error for PublishError<T> {}
+impl<T> Error for PublishError<T> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl<T> PublishError<T> {
     /// Returns the value that was not published.

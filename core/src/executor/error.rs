@@ -5,6 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::{JoinError, Panic};
 
 use crate::causes::with_causes;
+use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
 use crate::time::Elapsed;
 
@@ -71,7 +72,7 @@ impl Error for RunError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Elapsed(elapsed) => elapsed.source(),
-            _ => None,
+            _ => provide_verdict(self, None),
         }
     }
 }

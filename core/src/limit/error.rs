@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::Instant;
 
 use crate::retryable::Retryable;
-use crate::retryable::verdict::Deferral;
+use crate::retryable::verdict::{Deferral, provide_verdict};
 use crate::time::Elapsed;
 
 /// A weight that a limiter never admits: zero, or more than its limit.
@@ -22,7 +22,11 @@ impl fmt::Display for WeightError {
     }
 }
 
-impl Error for WeightError {}
+impl Error for WeightError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl WeightError {
     /// Creates an error for `weight`, where `max` is the largest weight that can be admitted. Custom limiters can use

@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 /// Reads the [`System`] for a [`Monitor`](super::Monitor): [`Proc`](super::Proc), a closure, or your own.
 ///
@@ -126,7 +127,11 @@ impl fmt::Display for Unsupported {
     }
 }
 
-impl Error for Unsupported {}
+impl Error for Unsupported {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl Unsupported {
     /// Creates an error for the missing field `what`, with a reason.

@@ -10,6 +10,7 @@ use crate::config::ConfigError;
 use crate::contain::{contain, discard};
 use crate::format::{clone_fields, debug_shows};
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 /// A shared value that notifies its subscribers of changes.
 ///
@@ -185,7 +186,11 @@ impl<T> fmt::Display for Conflict<T> {
     }
 }
 
-impl<T> Error for Conflict<T> {}
+impl<T> Error for Conflict<T> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl<T: Send + Sync + 'static> Transaction<T> {
     /// Sets the value to the changed copy and notifies subscribers once.

@@ -8,7 +8,7 @@ use mtaio_runtime::JoinError;
 
 use crate::causes::Erased;
 use crate::limit::AcquireError;
-use crate::retryable::verdict::Deferral;
+use crate::retryable::verdict::{Deferral, provide_verdict};
 use crate::retryable::{Retryable, retryable_as};
 use crate::time::Elapsed;
 
@@ -301,7 +301,11 @@ impl<E: fmt::Display> fmt::Display for RetryError<E> {
 
 impl<E: Error + 'static> Error for RetryError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(self.failure())
+        match &self.failure {
+            // The last attempt decides, although it is not the source.
+            Some(failure) => provide_verdict(&(&self.last as &dyn Error), Some(failure)),
+            None => Some(&self.last),
+        }
     }
 }
 

@@ -2,6 +2,7 @@ use std::error::Error;
 use std::fmt;
 
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 /// An item could not be put into a queue. The error contains the item.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,7 +22,11 @@ impl<T> fmt::Display for PutError<T> {
     }
 }
 
-impl<T> Error for PutError<T> {}
+impl<T> Error for PutError<T> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl<T> PutError<T> {
     /// Returns the item.
@@ -66,7 +71,11 @@ impl fmt::Display for Closed {
     }
 }
 
-impl Error for Closed {}
+impl Error for Closed {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl Retryable for Closed {
     /// Always `false`, since a closed queue stays closed.
@@ -93,7 +102,11 @@ impl fmt::Display for TryGetError {
     }
 }
 
-impl Error for TryGetError {}
+impl Error for TryGetError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl TryGetError {
     /// Returns whether the queue is empty and open.
@@ -130,7 +143,11 @@ impl fmt::Display for TaskDoneError {
     }
 }
 
-impl Error for TaskDoneError {}
+impl Error for TaskDoneError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl Retryable for TaskDoneError {
     /// Always `false`, since this is a programming error.

@@ -1,5 +1,6 @@
 //! Classifies errors as retryable or permanent.
 
+mod any_error;
 pub(crate) mod verdict;
 
 use std::convert::Infallible;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use mtaio_runtime::JoinError;
 
-use self::verdict::{Verdict, chain, provide_verdict};
+use self::verdict::{Verdict, provide_verdict, verdicts};
 
 /// An error that knows whether a retry of the same call may succeed.
 ///
@@ -19,9 +20,8 @@ use self::verdict::{Verdict, chain, provide_verdict};
 ///
 /// It is also implemented for `dyn Error`, with or without `Send + Sync`, boxed or not. That implementation delegates
 /// to the first mtaio error in the chain of [sources](std::error::Error::source). If there is none, the error is not
-/// retryable. [`GiveUp`], [`RetryAfter`], timeouts, and rejections by limiters and breakers are also detected inside
-/// `anyhow::Error` and `#[error(transparent)]` variants. Other errors may be hidden by such wrappers. In that case,
-/// implement this trait for your own error type.
+/// retryable. The errors of all mtaio crates are also detected inside `anyhow::Error` and `#[error(transparent)]`
+/// variants. A box hides your own implementation of this trait: use [`RetryAfter`] to mark a boxed error as retryable.
 ///
 /// # Examples
 ///
@@ -194,7 +194,7 @@ impl GiveUp {
 
     /// Returns whether `error` or one of its sources is a `GiveUp`, however it is wrapped.
     pub fn is_in(error: &(dyn Error + 'static)) -> bool {
-        chain(error).any(|(_, verdict)| verdict.is_some_and(|verdict| verdict.is_give_up))
+        verdicts(error).any(|verdict| verdict.is_give_up)
     }
 }
 

@@ -2,9 +2,12 @@
 //!
 //! A downcast can't find an error whose type this crate doesn't know, nor one inside `anyhow::Error`, `io::Error`,
 //! `Arc` or a `#[error(transparent)]` variant. All of these forward [`Error::source`], though. So our errors record
-//! their verdict in a thread-local whenever `source` is called, and [`chain`] reads it right after the call. This
+//! their verdict in a thread-local whenever `source` is called, and [`verdicts`] reads it right after the call. This
 //! stands in for the unstable `Error::provide`. Unlike a marker error, it leaves the source chain and its messages
 //! unchanged.
+//!
+//! Every error that implements [`Retryable`] has to provide its verdict, unless its source has the same one. An error
+//! without a source that is never retryable, such as `JoinError`, may also rely on the default for unknown errors.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -56,6 +59,20 @@ pub fn provide_verdict<'a>(
     source
 }
 
+/// Like [`provide_verdict`], for a transparent wrapper of `inner`. It remains a `GiveUp` or a deferral if `inner` is.
+pub(crate) fn forward_verdict<'a>(
+    error: &impl Retryable,
+    inner: &'a (dyn Error + 'static),
+) -> Option<&'a (dyn Error + 'static)> {
+    let (source, provided) = ask(inner);
+    let mut verdict = Verdict::of(error);
+    if let Some(Verdict { is_give_up, deferral, .. }) = provided {
+        verdict = Verdict { is_give_up, deferral, ..verdict };
+    }
+    verdict.provide();
+    source
+}
+
 /// Why an error means that work has to wait, rather than that it failed. `mtaio-jobs` uses it to snooze jobs.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +88,7 @@ pub enum Deferral {
 impl Deferral {
     /// Returns the first deferral among `error` and its sources, however it is wrapped.
     pub fn find(error: &(dyn Error + 'static)) -> Option<Self> {
-        chain(error).find_map(|(_, verdict)| verdict?.deferral)
+        verdicts(error).find_map(|verdict| verdict.deferral)
     }
 
     /// Like [`provide_verdict`], for an error that may be a deferral.
@@ -85,15 +102,22 @@ impl Deferral {
     }
 }
 
-/// Iterates over `error` and its sources, each with the verdict that it provides.
-pub(crate) fn chain<'a>(
-    error: &'a (dyn Error + 'static),
-) -> impl Iterator<Item = (&'a (dyn Error + 'static), Option<Verdict>)> {
+/// Iterates over the verdicts that `error` and its sources provide, outermost first.
+pub(crate) fn verdicts(error: &(dyn Error + 'static)) -> impl Iterator<Item = Verdict> {
     let mut next = Some(error);
-    from_fn(move || {
-        let error = next?;
-        PROVIDED.set(None);
-        next = error.source();
-        Some((error, PROVIDED.take()))
-    })
+    let provided = from_fn(move || {
+        let (source, verdict) = ask(next?);
+        next = source;
+        Some(verdict)
+    });
+    provided.flatten()
+}
+
+/// Returns the source of `error`, and its verdict if it provides one.
+fn ask<'a>(
+    error: &'a (dyn Error + 'static),
+) -> (Option<&'a (dyn Error + 'static)>, Option<Verdict>) {
+    PROVIDED.set(None);
+    let source = error.source();
+    (source, PROVIDED.take())
 }

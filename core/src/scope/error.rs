@@ -7,6 +7,7 @@ use std::{slice, vec};
 
 use mtaio_runtime::{JoinError, Panic};
 
+use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
 
 /// A resource did not close.
@@ -25,7 +26,7 @@ impl fmt::Display for CloseError {
 
 impl Error for CloseError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.failure)
+        provide_verdict(self, Some(&self.failure))
     }
 }
 
@@ -135,7 +136,7 @@ impl fmt::Display for CloseErrors {
 impl Error for CloseErrors {
     /// The first error.
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.0.first().map(|first| first as _)
+        provide_verdict(self, self.0.first().map(|first| first as _))
     }
 }
 
@@ -202,7 +203,8 @@ impl<E: Error + 'static> Error for ScopeError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Failed { error, .. } => Some(error),
-            Self::NotClosed(error) => error.source(),
+            // The body has run, so the scope is not retryable even if closing is.
+            Self::NotClosed(error) => provide_verdict(&JoinError::RuntimeGone, error.source()),
             _ => None,
         }
     }

@@ -18,6 +18,7 @@ use crate::config::{ConfigError, check};
 use crate::contain::{Contained, contain};
 use crate::format::debug_shows;
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 use crate::sync::{Shrink, SlotSet};
 
 /// The result of [`MapAsync`] for an item of `S`.
@@ -335,7 +336,11 @@ impl fmt::Display for CallPanicked {
     }
 }
 
-impl Error for CallPanicked {}
+impl Error for CallPanicked {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl CallPanicked {
     /// Returns the position of the item in the source, from zero.

@@ -10,6 +10,7 @@ use super::error::Elapsed;
 use crate::config::{ConfigError, check_period};
 use crate::format::debug_shows;
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 /// Runs several tasks under one deadline and cancels those that are late.
 ///
@@ -68,7 +69,7 @@ impl Error for GroupError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Elapsed(elapsed) => elapsed.source(),
-            Self::Join(error) => error.source(),
+            Self::Join(error) => provide_verdict(self, error.source()),
         }
     }
 }

@@ -2,6 +2,7 @@ use std::error::Error;
 use std::fmt;
 
 use crate::retryable::Retryable;
+use crate::retryable::verdict::provide_verdict;
 
 /// The error from a [`Codec`](super::Codec). `?` converts any error or string into it.
 #[derive(Debug)]
@@ -78,7 +79,11 @@ impl fmt::Display for EnvelopeError {
     }
 }
 
-impl Error for EnvelopeError {}
+impl Error for EnvelopeError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(self, None)
+    }
+}
 
 impl Retryable for EnvelopeError {
     /// Always `false`, since the invalid data remains until it is overwritten.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cache::codec::EnvelopeError;
 use crate::cache::node::NodeError;
 use crate::policy::PolicyError;
+use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
 
 /// The error from a [`DistributedCache`](super::DistributedCache). Messages show keys as text, with unprintable bytes
@@ -59,12 +60,13 @@ impl fmt::Display for DistributedError {
 
 impl Error for DistributedError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
+        let source: Option<&(dyn Error + 'static)> = match self {
             Self::Quorum(error) => Some(error),
             Self::Decode { source, .. } => Some(&**source),
             Self::Encode { source, .. } => Some(&**source),
             _ => None,
-        }
+        };
+        provide_verdict(self, source)
     }
 }
 
@@ -102,7 +104,7 @@ impl fmt::Display for ReplicaError {
 
 impl Error for ReplicaError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.reason)
+        provide_verdict(self, Some(&self.reason))
     }
 }
 
@@ -212,7 +214,7 @@ impl fmt::Display for QuorumError {
 
 impl Error for QuorumError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.failures.first().map(|failure| failure as _)
+        provide_verdict(self, self.failures.first().map(|failure| failure as _))
     }
 }
 

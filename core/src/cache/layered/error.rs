@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::cache::distributed::DistributedError;
 use crate::cache::error::LoadError;
+use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
 use crate::time::Elapsed;
 
@@ -38,8 +39,9 @@ impl<E: fmt::Display> fmt::Display for LayeredError<E> {
 impl<E: fmt::Debug + fmt::Display> Error for LayeredError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
+            Self::Remote(error) => provide_verdict(error, None),
             Self::Elapsed(elapsed) => Some(elapsed),
-            _ => None,
+            Self::Failed(_) => None,
         }
     }
 }

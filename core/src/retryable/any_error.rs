@@ -1,0 +1,31 @@
+//! Decides whether a `dyn Error` is retryable, based on the first mtaio error in its chain of sources.
+
+use std::error::Error;
+use std::time::Duration;
+
+use super::verdict::{Verdict, verdicts};
+use super::{Retryable, retryable_as};
+
+/// Returns the first verdict that `error` or one of its sources provides.
+fn verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
+    verdicts(error).next()
+}
+
+impl Retryable for dyn Error {
+    fn is_retryable(&self) -> bool {
+        verdict(self).is_some_and(|verdict| verdict.is_retryable)
+    }
+
+    fn retry_after(&self) -> Option<Duration> {
+        verdict(self)?.retry_after
+    }
+
+    /// True for third-party errors.
+    fn is_outage(&self) -> bool {
+        verdict(self).is_none_or(|verdict| verdict.is_outage)
+    }
+}
+
+retryable_as! {
+    [] dyn Error + Send + Sync: |error| error as &(dyn Error + 'static);
+}
