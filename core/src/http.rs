@@ -1,13 +1,14 @@
-//! Why an `mtaio-http` request failed. It is defined here because the [`Retryable`] impl for `dyn Error` needs to know
-//! the type.
+//! What `mtaio-http` shares with `mtaio-hyper` and with policies.
 
 use std::error::Error;
 use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::StatusCode;
 
 use crate::retryable::Retryable;
+use crate::sync::lock;
 
 /// Why an attempt failed, as seen by the client's policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum Failure {
     },
     /// There was no response: the inner client returned an error.
     NoResponse,
-    /// There was no response, and the `ClientLayer`'s `permanent_if` decided that a retry would not help.
+    /// There was no response, and a retry would not help: see `ClientLayer::permanent_if`.
     Permanent,
     /// A policy stage tried to resend a request that may only be sent once. It was not sent.
     NotRepeated,
@@ -63,5 +64,51 @@ impl Retryable for Failure {
             Self::NoResponse | Self::Permanent => true,
             Self::NotRepeated => false,
         }
+    }
+}
+
+/// A request extension through which a client tells `ClientLayer` why a request got no response.
+///
+/// The error can't carry this: the layer accepts any error type, and an attempt that times out has no error. Nor does
+/// an error say whether a layer in between, such as one that follows redirects, has already sent another request.
+#[derive(Clone, Debug, Default)]
+pub struct Delivery(Arc<Mutex<Sends>>);
+
+#[derive(Debug, Default)]
+struct Sends {
+    count: u32,
+    undelivered: Option<Undelivered>,
+}
+
+/// Why a request certainly wasn't processed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Undelivered {
+    /// The request can't be sent to any host.
+    Invalid,
+    /// No connection was opened.
+    Unreachable,
+    /// No connection was opened, and a retry at the same host would fail the same way.
+    Untrusted,
+    /// The connection didn't take the request, but a new one may.
+    Declined,
+}
+
+impl Delivery {
+    /// Records that the client has been given the request.
+    pub fn begin(&self) {
+        let mut sends = lock(&self.0);
+        sends.count = sends.count.saturating_add(1);
+    }
+
+    /// Records that the request wasn't processed, and never will be.
+    pub fn fail(&self, reason: Undelivered) {
+        lock(&self.0).undelivered = Some(reason);
+    }
+
+    /// Returns why the request wasn't processed, or `None` if it may have been. A request that the client was given
+    /// more than once may always have been.
+    pub fn undelivered(&self) -> Option<Undelivered> {
+        let sends = lock(&self.0);
+        sends.undelivered.filter(|_| sends.count == 1)
     }
 }

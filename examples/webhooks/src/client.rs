@@ -23,9 +23,7 @@ fn customer(request: &Parts) -> String {
 
 impl HookClient {
     pub(crate) fn new(rt: &impl Network, settings: &ServiceSettings) -> Result<Self, AnyError> {
-        let layer = ClientLayer::with_settings(rt, settings.policy("customer")?)?
-            .key_by(customer)
-            .permanent_if(RequestError::is_permanent);
+        let layer = ClientLayer::with_settings(rt, settings.policy("customer")?)?.key_by(customer);
         Ok(Self(layer.wrap(Client::new(rt))))
     }
 

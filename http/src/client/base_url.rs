@@ -4,7 +4,7 @@ use std::str::FromStr;
 use http::Uri;
 use mtaio_core::ConfigError;
 
-/// The scheme, host and path prefix of one of a service's [endpoints](super::ClientLayer::endpoints).
+/// The scheme, host and path prefix of one of a service's [endpoints](super::ClientLayer::upstream_endpoints).
 ///
 /// A request's path and query are appended to it. A request for `/` goes to the base URL exactly as written. `Debug`
 /// shows only the host, because some providers put an API key in the path.

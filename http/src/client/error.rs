@@ -2,9 +2,9 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use mtaio_core::Retryable;
 pub use mtaio_core::http::Failure;
 use mtaio_core::policy::PolicyError;
+use mtaio_core::{Retryable, provide_verdict};
 use thiserror::Error;
 
 /// Why a request wasn't retried even though the policy has retries.
@@ -24,8 +24,7 @@ pub enum SentOnce {
 /// The cause is the error's [`source`](Error::source). Print it with [`with_causes`](mtaio_core::with_causes) or
 /// anyhow's `{:#}`.
 ///
-/// Check whether the error is [`Retryable`] before you box it, because a `Box<dyn Error>` only sees the inner client's
-/// error. To preserve the retry delay in a boxed error, use [`RetryAfter`](mtaio_core::RetryAfter).
+/// It stays [`Retryable`] in a `Box<dyn Error>` or an `anyhow::Error`.
 #[derive(Clone, Debug)]
 pub struct ClientError<E> {
     /// Boxed to keep the error small.
@@ -86,10 +85,11 @@ impl<E: fmt::Display> fmt::Display for ClientError<E> {
 
 impl<E: Error + 'static> Error for ClientError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match &self.error {
-            Some(error) => Some(error),
-            None => Some(&*self.policy),
-        }
+        let source: &(dyn Error + 'static) = match &self.error {
+            Some(error) => error,
+            None => &*self.policy,
+        };
+        provide_verdict(self, Some(source))
     }
 }
 
@@ -101,5 +101,9 @@ impl<E> Retryable for ClientError<E> {
 
     fn retry_after(&self) -> Option<Duration> {
         self.policy.retry_after()
+    }
+
+    fn is_outage(&self) -> bool {
+        self.policy.is_outage()
     }
 }

@@ -10,7 +10,8 @@ use http::{Response, StatusCode};
 use mtaio_core::keyed::{InUse, KeyPart, PerKey};
 use mtaio_core::monitor::{Collection, PolicyCounts, Registry, Stats};
 use mtaio_core::policy::{
-    BoxPolicy, BreakerStats, Endpoints, LogErrors, OnlyRetryable, Policy, PolicySettings, Stage,
+    BoxPolicy, BreakerStats, Endpoints, EndpointsBuilder, LogErrors, OnlyRetryable, Policy,
+    PolicySettings, Stage,
 };
 use mtaio_core::settings::{Change, Reload, ServiceSettings};
 use mtaio_core::{ConfigError, DynRuntime, Runtime};
@@ -50,6 +51,8 @@ pub(super) struct Shared {
     pub(super) is_unsent: Option<Arc<IsKind>>,
     /// Where requests without a host go.
     pub(super) endpoints: Option<Endpoints<BaseUrl>>,
+    /// Whether requests with a host go there too.
+    pub(super) routes_all: bool,
 }
 
 /// The most recently applied settings and their version. Each policy picks them up on its next use.
@@ -207,6 +210,7 @@ impl ClientLayer {
             is_permanent: None,
             is_unsent: None,
             endpoints: None,
+            routes_all: false,
         };
         Ok(Self { shared, body: PhantomData })
     }
@@ -282,7 +286,7 @@ impl<C> ClientLayer<C> {
     /// [`PolicyCounts`], and circuit breaker metrics such as `mtaio_breaker_state`.
     ///
     /// For custom policies from [`with_policy`](ClientLayer::with_policy), only the circuit breakers are exported. Set
-    /// a `PolicyCounts` as their listener to get the rest. The layer's [endpoints](Self::endpoints) are exported too.
+    /// a `PolicyCounts` as their listener to get the rest. The layer's [upstreams](Self::upstreams) are exported too.
     ///
     /// # Errors
     ///
@@ -297,8 +301,10 @@ impl<C> ClientLayer<C> {
         Ok(())
     }
 
-    /// Fails over between `urls`, in order of preference. This is shorthand for [`endpoints`](Self::endpoints) with the
-    /// defaults of [`Endpoints::in_order`], where each endpoint is named after its host.
+    /// Sends every request to one of `urls`, and fails over between them in order of preference.
+    ///
+    /// This is shorthand for [`upstream_endpoints`](Self::upstream_endpoints) with [`Endpoints::in_order`] and
+    /// [`free_failover`](EndpointsBuilder::free_failover). Each endpoint is named after its host.
     ///
     /// # Errors
     ///
@@ -311,33 +317,65 @@ impl<C> ClientLayer<C> {
     /// use mtaio_http::ClientLayer;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
-    /// let layer = ClientLayer::new(&rt)?.base_urls(["https://eu.example/v1", "https://us.example/v1"])?;
+    /// let layer = ClientLayer::new(&rt)?.upstreams(["https://eu.example/v1", "https://us.example/v1"])?;
     /// let request = Request::get("/users/1").body(())?;
     /// # let _ = (layer, request);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     #[doc(alias = "failover")]
+    #[doc(alias = "gateway")]
+    #[doc(alias = "reverse proxy")]
+    pub fn upstreams<U: AsRef<str>>(
+        self,
+        urls: impl IntoIterator<Item = U>,
+    ) -> Result<Self, ConfigError> {
+        let endpoints = in_order(urls)?.free_failover().build(&self.shared.rt)?;
+        Ok(self.upstream_endpoints(&endpoints))
+    }
+
+    /// Sends every request to one of `endpoints`, whatever host it names. Keep a clone of the endpoints to
+    /// [replace](Endpoints::replace) the list later.
+    ///
+    /// The request's path and query are appended to the endpoint's [`BaseUrl`]. Its scheme, authority and `Host` header
+    /// are dropped, and its version is reset to HTTP/1.1, which lets the inner client negotiate. So a gateway can pass
+    /// on a request that it has received. All other headers go to every endpoint, including credentials.
+    ///
+    /// The requests share one policy, with the key `endpoints`. A request that must not be retried moves on to another
+    /// endpoint only if [nothing was sent](Self::unsent_if).
+    #[doc(alias = "failover")]
+    pub fn upstream_endpoints(mut self, endpoints: &Endpoints<BaseUrl>) -> Self {
+        self.shared.endpoints = Some(endpoints.clone());
+        self.shared.routes_all = true;
+        self
+    }
+
+    /// Fails over between `urls` for requests that have only a path. This is shorthand for
+    /// [`endpoints`](Self::endpoints) with the defaults of [`Endpoints::in_order`].
+    ///
+    /// **Prefer [`upstreams`](Self::upstreams).** Here, a request that names a host goes to that host. If you pass on
+    /// a request that you have received, its sender chooses where it goes, along with any credentials that you add.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if the list is empty, or if a URL is not a valid [`BaseUrl`].
     pub fn base_urls<U: AsRef<str>>(
         self,
         urls: impl IntoIterator<Item = U>,
     ) -> Result<Self, ConfigError> {
-        let urls = urls.into_iter().map(|url| url.as_ref().parse());
-        let endpoints = Endpoints::in_order(urls.collect::<Result<Vec<BaseUrl>, _>>()?)
-            .configure(|url, endpoint| Ok(endpoint.name(url.authority())))
-            .build(&self.shared.rt)?;
+        let endpoints = in_order(urls)?.build(&self.shared.rt)?;
         Ok(self.endpoints(&endpoints))
     }
 
-    /// Sends each request that has only a path, such as `/users/1`, to one of `endpoints`. Requests that name a host
-    /// are unaffected. Keep a clone of the endpoints to [replace](Endpoints::replace) the list later.
+    /// Sends each request that has only a path, such as `/users/1`, to one of `endpoints`, without its `Host` header.
+    /// Requests that name a host are unaffected.
     ///
-    /// These requests share one policy, with the key `endpoints`. Their `Host` header is removed, and all other headers
-    /// go to every endpoint, including credentials. A request that must not be retried moves on to another endpoint
-    /// only if [nothing was sent](Self::unsent_if).
-    #[doc(alias = "failover")]
+    /// **Prefer [`upstream_endpoints`](Self::upstream_endpoints).** A request that a server has received can name any
+    /// host, and always names one on HTTP/2. If you pass it on, its sender chooses where it goes, along with any
+    /// credentials that you add.
     pub fn endpoints(mut self, endpoints: &Endpoints<BaseUrl>) -> Self {
         self.shared.endpoints = Some(endpoints.clone());
+        self.shared.routes_all = false;
         self
     }
 
@@ -400,7 +438,9 @@ impl<C> ClientLayer<C> {
     }
 
     /// Sets which errors aren't worth retrying, such as an invalid URL. `E` is the inner client's error type. Default:
-    /// none.
+    /// none. `mtaio_hyper::Client` reports such errors by itself.
+    ///
+    /// With [`upstreams`](Self::upstreams), a request that [wasn't sent](Self::unsent_if) still moves on.
     pub fn permanent_if<E, F>(mut self, is_permanent: F) -> Self
     where
         E: 'static,
@@ -411,10 +451,10 @@ impl<C> ClientLayer<C> {
     }
 
     /// Sets which errors prove that nothing was sent, such as a refused connection. `E` is the inner client's error
-    /// type. Default: none.
+    /// type. Default: none. `mtaio_hyper::Client` reports unsent requests by itself.
     ///
     /// After such an error, even a non-idempotent request is resent: up to twice, each after at most 200 ms, and within
-    /// the attempt's timeout. With [`endpoints`](Self::endpoints), it goes to the next endpoint instead.
+    /// the attempt's timeout. With [`upstreams`](Self::upstreams), it goes to the next endpoint instead.
     ///
     /// The client must not follow redirects, which reqwest does by default. If a `POST` is redirected to a host that
     /// refuses the connection, the error looks the same even though the first host has executed the request.
@@ -437,6 +477,15 @@ impl<C> ClientLayer<C> {
         self.shared.is_unsent = Some(is_kind(is_unsent));
         self
     }
+}
+
+/// Endpoints in the order of `urls`, each named after its host.
+fn in_order<U: AsRef<str>>(
+    urls: impl IntoIterator<Item = U>,
+) -> Result<EndpointsBuilder<BaseUrl>, ConfigError> {
+    let urls = urls.into_iter().map(|url| url.as_ref().parse());
+    let endpoints = Endpoints::in_order(urls.collect::<Result<Vec<BaseUrl>, _>>()?);
+    Ok(endpoints.configure(|url, endpoint| Ok(endpoint.name(url.authority()))))
 }
 
 fn is_transient(status: StatusCode) -> bool {

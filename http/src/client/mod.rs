@@ -46,8 +46,7 @@
 //!
 //! # Failover
 //!
-//! With [`base_urls`](ClientLayer::base_urls), a request that has only a path goes to one of several hosts, and a retry
-//! goes to another.
+//! With [`upstreams`](ClientLayer::upstreams), every request goes to one of several hosts, and a retry goes to another.
 //!
 //! # Bodies
 //!
@@ -69,6 +68,7 @@ mod error;
 mod layer;
 mod repeat;
 mod service;
+mod unsent;
 
 pub use self::base_url::BaseUrl;
 pub use self::convert::Convert;

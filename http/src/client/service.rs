@@ -5,14 +5,14 @@ use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use http::header::HOST;
 use http::request::Parts;
 use http::uri::Authority;
-use http::{Request, Response, StatusCode, Uri};
+use http::{Request, Response, StatusCode, Uri, Version};
+use mtaio_core::RuntimeExt;
+use mtaio_core::http::{Delivery, Undelivered};
 use mtaio_core::policy::{BoxPolicy, Endpoints, PolicyError};
-use mtaio_core::{Runtime, RuntimeExt};
 use parking_lot::Mutex;
 use tower_service::Service;
 
@@ -20,6 +20,7 @@ use super::base_url::BaseUrl;
 use super::error::{ClientError, Failure};
 use super::layer::Shared;
 use super::repeat::{Cloned, RepeatBody, Repeats, has_key};
+use super::unsent::{Resends, Status, Tracker, blames_host};
 use crate::{ResponseFuture, span};
 
 /// A client wrapped by a [`ClientLayer`](super::ClientLayer).
@@ -92,8 +93,13 @@ where
         let service = mem::replace(&mut self.inner, clone);
         let shared = self.shared.clone();
         Box::pin(async move {
-            let (head, body) = request.into_parts();
-            let endpoints = shared.endpoints.as_ref().filter(|_| head.uri.authority().is_none());
+            let (mut head, body) = request.into_parts();
+            let is_routed = shared.routes_all || head.uri.authority().is_none();
+            let endpoints = shared.endpoints.as_ref().filter(|_| is_routed);
+            if shared.routes_all {
+                // The version of a received request says nothing about what the endpoints speak.
+                head.version = Version::default();
+            }
             let name =
                 if endpoints.is_some() { Cow::Borrowed(ENDPOINTS) } else { authority(&head) };
             let host = shared.host(&head, &name);
@@ -108,6 +114,7 @@ where
                 repeat_body: C::repeat,
                 may_repeat: sent_once.is_none(),
                 has_key: has_key(&head),
+                tracker: endpoints.and(sent_once).map(|_| Tracker::default()),
                 state: Mutex::new(State {
                     next: Some((service, head, body)),
                     is_reserved: true,
@@ -116,7 +123,7 @@ where
                     last: None,
                 }),
             };
-            let attempt = |_attempt| exchange.attempt();
+            let attempt = |_attempt| exchange.attempt(None);
             let call = async {
                 if let Some(endpoints) = endpoints {
                     // Boxed, so that other requests don't pay for its size.
@@ -167,6 +174,8 @@ struct Exchange<'a, I, B, R, E> {
     may_repeat: bool,
     /// Whether it has an `Idempotency-Key`.
     has_key: bool,
+    /// Present if the request goes to the endpoints, and may only be sent once.
+    tracker: Option<Tracker>,
     state: Mutex<State<I, B, R, E>>,
 }
 
@@ -196,10 +205,11 @@ impl<I, B, R, E> Drop for InFlight<'_, I, B, R, E> {
     }
 }
 
-/// How many times a request is resent after an error proves that nothing was sent, and the maximum delay before each
-/// resend.
-const RESENDS: u32 = 2;
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+/// The inner client's error, and why the request wasn't processed if that is certain.
+struct NoResponse<E> {
+    error: E,
+    reason: Option<Undelivered>,
+}
 
 impl<I, B, R, E> Exchange<'_, I, B, R, E>
 where
@@ -237,11 +247,14 @@ where
         }
     }
 
-    /// Takes the request for an attempt, and puts a copy in its place if it may be retried.
+    /// Takes the request for an attempt, and puts a copy in its place if its body can be replayed.
     fn begin(&self) -> Option<(I, Parts, B)> {
+        let is_unsent = self.tracker.as_ref().is_some_and(Tracker::is_unsent);
+        if !self.may_repeat && !is_unsent && self.state.lock().sent > 0 {
+            return None;
+        }
         let (service, head, body) = self.state.lock().next.take()?;
-        let copy = if self.may_repeat { (self.repeat_body)(&body) } else { None };
-        let copy = copy.map(|copy| (service.clone(), head.clone(), copy));
+        let copy = (self.repeat_body)(&body).map(|copy| (service.clone(), head.clone(), copy));
         let mut state = self.state.lock();
         state.next = copy;
         state.is_reserved = false;
@@ -254,14 +267,34 @@ where
         Some((service, head, body))
     }
 
-    /// Makes an attempt: the first one, or a retry if the request allows it.
-    async fn attempt(&self) -> Result<(), Failure> {
-        let Some((service, head, body)) = self.begin() else { return Err(Failure::NotRepeated) };
-        let in_flight = InFlight(&self.state);
+    /// Copies the request for a resend within an attempt.
+    fn copy(&self) -> Option<(Parts, B)> {
+        let (service, head, body) = self.state.lock().next.take()?;
+        let copy = (self.repeat_body)(&body).map(|copy| (head.clone(), copy));
+        self.state.lock().next = Some((service, head, body));
+        copy
+    }
 
-        let resends = if self.may_repeat { 0 } else { RESENDS };
-        let result = self.send(service, head, body, resends).await;
-        self.end(result, in_flight)
+    /// Makes an attempt: the first one, or a retry if the request allows it. `endpoint` is the request's URL at the
+    /// endpoint that was chosen for it.
+    async fn attempt(&self, endpoint: Option<Uri>) -> Result<(), Failure> {
+        let (service, head, body) = self.begin().ok_or(Failure::NotRepeated)?;
+        let in_flight = InFlight(&self.state);
+        let result = self.send(service, head, body, endpoint.as_ref()).await;
+        let failure = match &result {
+            Ok(response) => self.failure(response),
+            // Even a permanent error, such as an expired certificate, is then an outage of this endpoint only.
+            Err(failed) if endpoint.is_some() && blames_host(failed.reason) => {
+                Some(Failure::NoResponse)
+            }
+            Err(failed) if self.is_permanent(failed) => Some(Failure::Permanent),
+            Err(_) => Some(Failure::NoResponse),
+        };
+        let result = result.map_err(|failed| failed.error);
+        let before = self.state.lock().last.replace(Last { result, has_failed: failure.is_some() });
+        drop(before);
+        drop(in_flight);
+        failure.map_or(Ok(()), Err)
     }
 
     /// Runs the policy with an endpoint for each attempt.
@@ -280,51 +313,37 @@ where
         let target = self.state.lock().next.as_ref().map(|(_, head, _)| head.uri.clone());
         let target = target.ok_or(PolicyError::Failed(Failure::NotRepeated))?;
         let attempt = |base: Arc<BaseUrl>, _attempt| self.attempt_at(base.join(&target));
-        // A request that must not be retried is put back only if it was never sent.
-        let is_unsent =
-            |failure: &Failure| *failure == Failure::NoResponse && self.state.lock().next.is_some();
         match repeats {
             Repeats::AnyTime => endpoints.run(policy, attempt).await,
             Repeats::AfterFailure => endpoints.run_unhedged(policy, attempt).await,
-            Repeats::Never(_) => endpoints.run_once_with(policy, is_unsent, attempt).await,
+            Repeats::Never(_) => {
+                let tracker = self.tracker.clone();
+                let is_unsent = move || tracker.as_ref().is_some_and(Tracker::is_unsent);
+                endpoints.run_until_sent(policy, Box::new(is_unsent), attempt).await
+            }
         }
     }
 
     /// Makes an attempt at an endpoint. `uri` is `None` if the request's path can't be appended to its base URL.
     async fn attempt_at(&self, uri: Option<Uri>) -> Result<(), Failure> {
-        let uri = uri.ok_or(Failure::Permanent)?;
-        let (service, mut head, body) = self.begin().ok_or(Failure::NotRepeated)?;
-        let in_flight = InFlight(&self.state);
-        head.uri = uri;
-        head.headers.remove(HOST);
-
-        let is_unsent = self.shared.is_unsent.as_ref().filter(|_| !self.may_repeat);
-        let copy = is_unsent.and_then(|_| (self.repeat_body)(&body));
-        let copy = copy.map(|copy| (service.clone(), head.clone(), copy));
-        let result = self.send(service, head, body, 0).await;
-        if result.as_ref().is_err_and(|error| is_unsent.is_some_and(|is_unsent| is_unsent(error))) {
-            self.state.lock().next = copy;
+        if uri.is_none() {
+            self.track(|| Status::Final);
+            return Err(Failure::Permanent);
         }
-        self.end(result, in_flight)
+        self.attempt(uri).await
     }
 
-    /// Classifies the result of an attempt, and keeps it for the caller.
-    fn end(
-        &self,
-        result: Result<Response<R>, E>,
-        in_flight: InFlight<'_, I, B, R, E>,
-    ) -> Result<(), Failure> {
-        let is_permanent = |error| self.shared.is_permanent.as_ref().is_some_and(|is| is(error));
-        let failure = match &result {
-            Ok(response) => self.failure(response),
-            Err(error) if is_permanent(error) => Some(Failure::Permanent),
-            Err(_) => Some(Failure::NoResponse),
-        };
-        let last = Last { result, has_failed: failure.is_some() };
-        let before = self.state.lock().last.replace(last);
-        drop(before);
-        drop(in_flight);
-        failure.map_or(Ok(()), Err)
+    /// Updates the tracker. A request whose body can't be replayed never moves on.
+    fn track(&self, status: impl FnOnce() -> Status) {
+        if let Some(tracker) = &self.tracker {
+            let has_copy = self.state.lock().next.is_some();
+            tracker.set(if has_copy { status() } else { Status::Final });
+        }
+    }
+
+    fn is_permanent(&self, failed: &NoResponse<E>) -> bool {
+        matches!(failed.reason, Some(Undelivered::Invalid | Undelivered::Untrusted))
+            || self.shared.is_permanent.as_ref().is_some_and(|is| is(&failed.error))
     }
 
     fn failure(&self, response: &Response<R>) -> Option<Failure> {
@@ -336,28 +355,52 @@ where
         self.shared.failure(response)
     }
 
+    /// Sends the request, and resends it to the same host while that is known to be safe.
     async fn send(
         &self,
         mut service: I,
         mut head: Parts,
         mut body: B,
-        mut resends: u32,
-    ) -> Result<Response<R>, E> {
+        endpoint: Option<&Uri>,
+    ) -> Result<Response<R>, NoResponse<E>> {
+        let mut resends = Resends::new(!self.may_repeat && endpoint.is_none());
         loop {
-            let is_unsent = self.shared.is_unsent.as_ref().filter(|_| resends > 0);
-            let again = is_unsent
-                .and_then(|is_unsent| Some((is_unsent, head.clone(), (self.repeat_body)(&body)?)));
-            poll_fn(|cx| service.poll_ready(cx)).await?;
-            let result = service.call(Request::from_parts(head, body)).await;
-            match (result, again) {
-                (Err(error), Some((is_unsent, same_head, same_body))) if is_unsent(&error) => {
-                    (head, body) = (same_head, same_body);
-                }
-                (result, _) => return result,
+            if let Some(uri) = endpoint {
+                head.uri = uri.clone();
+                head.headers.remove(HOST);
             }
-            resends -= 1;
-            let rt = &self.shared.rt;
-            rt.sleep(LONGEST_PAUSE.mul_f64(rt.entropy() as f64 / u64::MAX as f64)).await;
+            self.track(|| Status::Unsent);
+            poll_fn(|cx| service.poll_ready(cx))
+                .await
+                .map_err(|error| self.no_response(error, None))?;
+
+            let delivery = Delivery::default();
+            head.extensions.insert(delivery.clone());
+            self.track(|| Status::InFlight(delivery.clone()));
+            let failed = match service.call(Request::from_parts(head, body)).await {
+                Ok(response) => {
+                    self.track(|| Status::Final);
+                    return Ok(response);
+                }
+                Err(error) => self.no_response(error, delivery.undelivered()),
+            };
+            let delay = failed.reason.and_then(|reason| resends.next(&self.shared.rt, reason));
+            let Some((delay, copy)) = delay.and_then(|delay| Some((delay, self.copy()?))) else {
+                return Err(failed);
+            };
+            drop(failed);
+            (head, body) = copy;
+            if !delay.is_zero() {
+                self.shared.rt.sleep(delay).await;
+            }
         }
+    }
+
+    /// Combines what the inner client has reported about an error with `unsent_if`.
+    fn no_response(&self, error: E, reported: Option<Undelivered>) -> NoResponse<E> {
+        let is_unsent = || self.shared.is_unsent.as_ref().is_some_and(|is| is(&error));
+        let reason = reported.or_else(|| is_unsent().then_some(Undelivered::Unreachable));
+        self.track(|| if blames_host(reason) { Status::Unsent } else { Status::Final });
+        NoResponse { error, reason }
     }
 }

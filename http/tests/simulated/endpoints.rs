@@ -3,7 +3,7 @@
 use std::io;
 
 use http::header::HOST;
-use http::{Method, Request};
+use http::{Method, Request, Version};
 use mtaio::monitor::Registry;
 use mtaio::policy::Endpoints;
 use mtaio::{Runtime, RuntimeExt};
@@ -64,6 +64,43 @@ fn only_paths_are_routed_and_none_can_change_the_host() {
             assert_eq!(error.policy().failed(), Some(&Failure::Permanent));
         }
         assert_eq!(server.requests().len(), 4);
+    });
+}
+
+#[test]
+fn upstreams_get_every_request_whatever_host_it_names() {
+    Sim::run(0, |rt| async move {
+        let server = Server::new(&rt, &[]);
+        let layer = ClientLayer::new(&rt).unwrap().upstreams(["https://a.test/v1"]).unwrap();
+        let client = layer.wrap(server.clone());
+        for target in ["/x?a=1", "http://b.test/x?a=1", "https://me:pw@b.test:81/x?a=1"] {
+            let mut request = get(target);
+            *request.version_mut() = Version::HTTP_2;
+            request.headers_mut().insert(HOST, "b.test".parse().unwrap());
+            client.send(request).await.unwrap();
+        }
+        let error = client.send(request(Method::CONNECT, "b.test:443")).await.unwrap_err();
+        assert_eq!(error.policy().failed(), Some(&Failure::Permanent));
+
+        assert_eq!(urls(&server), ["https://a.test/v1/x?a=1"; 3]);
+        for request in server.requests() {
+            assert_eq!((request.version(), request.headers().len()), (Version::HTTP_11, 0));
+        }
+    });
+}
+
+#[test]
+fn a_permanent_error_moves_on_only_if_nothing_was_sent() {
+    Sim::run(0, |rt| async move {
+        for method in [Method::GET, Method::POST] {
+            for (is_unsent, asked) in [(true, "ab"), (false, "a")] {
+                let layer = layer(&rt).permanent_if(|_: &io::Error| true);
+                let server = Server::new(&rt, &[Breaks]);
+                let client = layer.unsent_if(move |_: &io::Error| is_unsent).wrap(server.clone());
+                let result = client.send(request(method.clone(), "/")).await;
+                assert_eq!((result.is_ok(), &*hosts(&server)), (is_unsent, asked));
+            }
+        }
     });
 }
 

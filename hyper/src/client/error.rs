@@ -1,7 +1,9 @@
 use std::error::Error as StdError;
+use std::fmt;
 
 use hyper_util::client::legacy;
-use mtaio_core::Retryable;
+use mtaio_core::http::Undelivered;
+use mtaio_core::{Retryable, provide_verdict};
 use thiserror::Error;
 
 use super::origin::Origin;
@@ -10,8 +12,7 @@ use crate::BoxError;
 /// A request got no response. A response with an error status is not an error.
 ///
 /// The message names the host, but not the path or the query, which may hold secrets.
-#[derive(Debug, Error)]
-#[error(transparent)]
+#[derive(Debug)]
 pub struct RequestError(Kind);
 
 #[derive(Debug, Error)]
@@ -21,7 +22,7 @@ enum Kind {
     #[error("failed to connect to {origin}")]
     Connect { origin: Origin, source: BoxError },
     #[error("request to {origin} failed")]
-    Exchange { origin: Origin, source: BoxError },
+    Exchange { origin: Origin, source: BoxError, is_unsent: bool },
 }
 
 impl RequestError {
@@ -33,18 +34,43 @@ impl RequestError {
         if error.is_connect() {
             Self(Kind::Connect { origin, source: error.into() })
         } else {
-            Self(Kind::Exchange { origin, source: error.into() })
+            let is_unsent = is_declined(&error);
+            Self(Kind::Exchange { origin, source: error.into(), is_unsent })
         }
     }
 
-    /// Returns whether no connection could be opened. The request was not sent, so it is safe to retry even if it
-    /// is not idempotent. Pass this method to `mtaio_http::ClientLayer::unsent_if`.
+    pub(super) const fn mark_unsent(&mut self) {
+        if let Kind::Exchange { is_unsent, .. } = &mut self.0 {
+            *is_unsent = true;
+        }
+    }
+
+    /// Returns why the request wasn't processed, or `None` if it may have been.
+    pub(super) fn undelivered(&self) -> Option<Undelivered> {
+        match &self.0 {
+            Kind::Url { .. } => Some(Undelivered::Invalid),
+            Kind::Connect { .. } if self.is_permanent() => Some(Undelivered::Untrusted),
+            Kind::Connect { .. } => Some(Undelivered::Unreachable),
+            Kind::Exchange { is_unsent, .. } => is_unsent.then_some(Undelivered::Declined),
+        }
+    }
+
+    /// Returns whether the server has certainly not processed the request, so that it is safe to resend even if it is
+    /// not idempotent. `mtaio_http::ClientLayer` does so by itself.
+    ///
+    /// That is the case if no connection could be opened, if the connection closed before the request was written, or
+    /// if an HTTP/2 server declined it with `GOAWAY` or `REFUSED_STREAM`.
+    pub fn is_unsent(&self) -> bool {
+        self.undelivered().is_some()
+    }
+
+    /// Returns whether no connection could be opened, which includes a failed TLS handshake.
     pub const fn is_connect(&self) -> bool {
         matches!(self.0, Kind::Connect { .. })
     }
 
     /// Returns whether a retry would fail the same way, because the URL is invalid or the server's certificate was
-    /// rejected. Pass this method to `mtaio_http::ClientLayer::permanent_if`.
+    /// rejected.
     pub fn is_permanent(&self) -> bool {
         match &self.0 {
             Kind::Url { .. } => true,
@@ -52,6 +78,20 @@ impl RequestError {
             Kind::Exchange { .. } => false,
         }
     }
+}
+
+/// Whether an HTTP/2 server has declined the request (RFC 9113, section 8.7).
+fn is_declined(error: &legacy::Error) -> bool {
+    let hyper = error.source().and_then(|source| source.downcast_ref::<hyper::Error>());
+    // Look no deeper: a request body that is relayed from another connection can fail with that connection's error.
+    let h2 = hyper
+        .filter(|error| !error.is_user())
+        .and_then(|error| error.source()?.downcast_ref::<h2::Error>());
+    // h2 fails a stream with the server's `GOAWAY` only if it comes after the last one that the server accepted.
+    h2.is_some_and(|error| {
+        error.is_remote()
+            && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
+    })
 }
 
 #[cfg(feature = "tls")]
@@ -64,6 +104,18 @@ fn is_bad_certificate(error: &(dyn StdError + 'static)) -> bool {
 #[cfg(not(feature = "tls"))]
 fn is_bad_certificate(_: &(dyn StdError + 'static)) -> bool {
     false
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl StdError for RequestError {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        provide_verdict(self, self.0.source())
+    }
 }
 
 /// Whether the request is idempotent is for the caller to decide.

@@ -9,6 +9,7 @@ mod pool;
 mod pools;
 #[cfg(feature = "tls")]
 mod tls;
+mod watch;
 
 pub use self::builder::ClientBuilder;
 pub use self::error::RequestError;

@@ -19,6 +19,7 @@ use tower_service::Service;
 use super::connector::{Dialer, Route};
 use super::origin::Origin;
 use super::pool::Pool;
+use super::watch::Watch;
 use super::{ClientBuilder, RequestError};
 use crate::BoxError;
 use crate::http2::Http2Settings;
@@ -116,17 +117,19 @@ impl Client {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
+        let (watch, request) = Watch::begin(request);
         let origin = match Origin::of(request.uri()) {
             Ok(origin) => origin,
-            Err(error) => return ResponseFuture(Box::pin(ready(Err(error)))),
+            Err(error) => return ResponseFuture(Box::pin(ready(Err(error))), watch),
         };
         let key = Key { origin, is_http2_only: request.version() == Version::HTTP_2 };
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         let pool = self.0.pool(&key);
         let response = async move { pool.send(request).await };
-        ResponseFuture(Box::pin(
-            response.map_err(|error| RequestError::from_pool(key.origin, error)),
-        ))
+        ResponseFuture(
+            Box::pin(response.map_err(|error| RequestError::from_pool(key.origin, error))),
+            watch,
+        )
     }
 }
 
@@ -187,13 +190,13 @@ impl fmt::Debug for Client {
 
 /// The future returned by [`Client::send`].
 #[must_use = "a request is not sent unless its future is awaited"]
-pub struct ResponseFuture(BoxFuture<'static, Result<Response<Incoming>, RequestError>>);
+pub struct ResponseFuture(BoxFuture<'static, Result<Response<Incoming>, RequestError>>, Watch);
 
 impl Future for ResponseFuture {
     type Output = Result<Response<Incoming>, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.as_mut().poll(cx)
+        self.0.as_mut().poll(cx).map_err(|error| self.1.fail(error))
     }
 }
 

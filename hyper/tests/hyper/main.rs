@@ -6,6 +6,8 @@ mod application;
 mod capacity;
 mod client;
 mod common;
+mod declined;
+mod failover;
 mod limits;
 #[cfg(unix)]
 mod peers;
@@ -17,3 +19,4 @@ mod streams;
 #[path = "../../../tests/common/subscriber.rs"]
 mod subscriber;
 mod tls;
+mod verdicts;

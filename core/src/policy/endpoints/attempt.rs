@@ -13,6 +13,7 @@ use super::health::{Admission, Evidence, InFlight};
 use super::limits::Permits;
 use super::list::Member;
 use super::route::Route;
+use super::unsent::Unsent;
 use crate::limit::Outcome;
 use crate::log;
 use crate::policy::context::CallContext;
@@ -76,7 +77,8 @@ where
                 // A deadline has ended the attempt, so the route judges it like a dropped one.
                 Err(_) => return result,
             });
-            if !(is_unsent && route.choose(&route.list.members()).is_fresh()) {
+            let moves_here = is_unsent && !route.unsent.as_ref().is_some_and(Unsent::has_retry);
+            if !(moves_here && route.choose(&route.list.members()).is_fresh()) {
                 return result;
             }
             // The policy sees only one attempt, so its retry can't log this.

@@ -15,6 +15,7 @@ mod route;
 mod signal;
 mod standby;
 mod stats;
+mod unsent;
 
 use std::future::Future;
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use mtaio_runtime::{Ambient, Instant, Runtime};
 use super::choice::{Candidate, Choice, choose};
 use super::health::{Admission, Evidence, Health};
 use super::list::{List, Member};
+use super::unsent::Unsent;
 use crate::log;
 use crate::policy::context::{NextEndpoint, Reroute};
 use crate::policy::cost::CallCost;
@@ -32,6 +33,7 @@ pub(super) struct Route<V> {
     pub(super) cost: Option<CallCost>,
     pub(super) is_stream: bool,
     is_only: bool,
+    pub(super) unsent: Option<Unsent>,
     state: Mutex<State>,
 }
 
@@ -81,7 +83,7 @@ impl<V> Route<V> {
         is_stream: bool,
         is_only: bool,
     ) -> Self {
-        Self { list, cost, is_stream, is_only, state: Mutex::default() }
+        Self { list, cost, is_stream, is_only, unsent: None, state: Mutex::default() }
     }
 
     pub(super) fn enter(&self) {
@@ -197,5 +199,13 @@ impl<V: Send + Sync> Reroute for Route<V> {
     fn take_failed(&self) -> Option<String> {
         let names = mem::take(&mut lock(&self.state).failed);
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    fn enter_retry(&self) {
+        self.unsent.iter().for_each(Unsent::leave_to_retry);
+    }
+
+    fn is_unsent(&self) -> bool {
+        self.unsent.as_ref().is_some_and(Unsent::is_unsent)
     }
 }

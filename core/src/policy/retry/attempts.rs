@@ -224,6 +224,16 @@ impl Attempts {
     ) -> Result<(Wait, bool), PolicyError<E>> {
         let endpoint = route.and_then(Reroute::after_failure);
         let failed = route.and_then(Reroute::take_failed);
+        let is_untried = matches!(endpoint, Some(NextEndpoint::Fresh { .. }));
+        if is_untried && !error.is_unused() && route.is_some_and(Reroute::is_unsent) {
+            let (now, delay) = (rt.now(), Duration::ZERO);
+            if self.check_pause(retry, rt, now, delay).is_ok() {
+                let (kind, text) = retry.describe(&error);
+                log::retry(self.attempt.number(), delay, kind, text, failed.as_deref());
+                // Nothing was sent, so the attempt doesn't count.
+                return Ok((Wait { now, delay }, false));
+            }
+        }
         if let PolicyError::Open(open) = &error {
             if let Some(wait) = self.wait_for_breaker(retry, rt, open) {
                 // The attempt never ran, so it doesn't count.
@@ -405,6 +415,9 @@ where
             let mut attempts = Attempts::begin(retry, attempt.is_only());
             // Stop an inner hedge from making a second call if the caller has disabled hedging.
             attempts.attempt = attempts.attempt.within(attempt);
+            if let Some(route) = attempt.is_only().then(|| next.call_context().route).flatten() {
+                route.enter_retry();
+            }
             // The error of the last attempt that no inner stage rejected.
             let mut failure = None;
             loop {

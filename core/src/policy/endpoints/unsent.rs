@@ -1,0 +1,67 @@
+//! Failover for a call that may only be sent once, and that can tell at any time whether it has been.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::Endpoints;
+use super::attempt::Attempts;
+use super::route::Route;
+use crate::policy::error::PolicyError;
+use crate::policy::policy::Policy;
+use crate::policy::stage::{Attempt, Stage};
+
+pub(super) struct Unsent {
+    is_unsent: Box<dyn Fn() -> bool + Send + Sync>,
+    has_retry: AtomicBool,
+}
+
+impl Unsent {
+    pub(super) fn is_unsent(&self) -> bool {
+        (self.is_unsent)()
+    }
+
+    pub(super) fn leave_to_retry(&self) {
+        self.has_retry.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the policy's retry moves the call on. Otherwise the call moves within its only attempt.
+    pub(super) fn has_retry(&self) -> bool {
+        self.has_retry.load(Ordering::Relaxed)
+    }
+}
+
+impl<V: Send + Sync + 'static> Endpoints<V> {
+    /// Like [`run_once_with`](Self::run_once_with), but `is_unsent` needs no error. `mtaio-http` uses it.
+    ///
+    /// If the policy has a retry, the call also moves on when it times out unsent, and each endpoint gets the whole
+    /// timeout. These moves count neither as attempts nor against the retry budget.
+    #[doc(hidden)]
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "callers can't prove that an async function is `Send`"
+    )]
+    pub fn run_until_sent<S, F, C, T, E>(
+        &self,
+        policy: &Policy<S>,
+        is_unsent: Box<dyn Fn() -> bool + Send + Sync>,
+        f: F,
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
+    where
+        S: Stage<T, E>,
+        F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
+        C: Future<Output = Result<T, E>> + Send,
+    {
+        async move {
+            let stage = &policy.stage;
+            let (list, is_stream) = (Arc::clone(&self.0), stage.handover().is_some());
+            let mut route = Route::new(list, stage.call_context().cost, is_stream, true);
+            route.unsent = Some(Unsent { is_unsent, has_retry: AtomicBool::new(false) });
+            let route = Arc::new(route);
+            let is_unsent = |_: &E| route.unsent.as_ref().is_some_and(Unsent::is_unsent);
+            let attempts = Attempts { route: &route, stage, is_unsent: &is_unsent, f };
+            let result = stage.call(Attempt::ONLY, attempts).await;
+            route.finish(result.as_ref().err().and_then(PolicyError::elapsed));
+            result
+        }
+    }
+}
