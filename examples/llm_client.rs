@@ -1,5 +1,5 @@
-//! An LLM-style client for any runtime. It fails over between two providers, keeps within each one's request and token
-//! limits, and times out a stream that doesn't start or that stalls.
+//! An LLM-style client for any runtime. It fails over between two providers, keeps within each one's stream, request
+//! and token limits, and times out a stream that doesn't start or that stalls.
 //!
 //! ```text
 //! cargo run --example llm_client -- --runtime smol
@@ -7,30 +7,27 @@
 //!
 //! The providers are simulated. It prints the results, and exits with an error if they are wrong.
 
-use std::error::Error;
-use std::future::pending;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt};
-use mtaio::limit::{Rate, RateLimiter};
-use mtaio::policy::{BoxPolicy, Cost, Endpoints, Policy, Retry};
-use mtaio::time::Elapsed;
-use mtaio::{ConfigError, DynRuntime, Retryable, Runtime, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
+use mtaio::policy::{BoxPolicy, Cost, Endpoints, Policy, PolicyError, PolicyStream, Retry};
+use mtaio::{ConfigError, Retryable, Runtime};
 
 #[path = "common/mod.rs"]
 mod common;
 
 // Short, so that the example ends quickly.
-const FIRST_BYTE: Duration = Duration::from_millis(300);
+const FIRST_CHUNK: Duration = Duration::from_millis(300);
 const IDLE: Duration = Duration::from_millis(100);
 
+const MAX_STREAMS: u32 = 8;
 const MAX_OUTPUT_TOKENS: u32 = 500;
 
 struct Client {
-    rt: DynRuntime,
     providers: Endpoints<Provider>,
-    policy: BoxPolicy<Chunks, ApiError>,
+    policy: BoxPolicy<PolicyStream<'static, Chunk, ApiError>, ApiError>,
 }
 
 impl Client {
@@ -40,33 +37,32 @@ impl Client {
                 let per_minute = |n| RateLimiter::new(endpoint.runtime(), Rate::per_minute(n)?, n);
                 let requests = per_minute(provider.requests_per_minute)?;
                 let tokens = per_minute(provider.tokens_per_minute)?;
-                Ok(endpoint.name(provider.name).rate_limit(&requests).cost_limit(&tokens))
+                let streams = ConcurrencyLimiter::new(endpoint.runtime(), MAX_STREAMS)?;
+                let endpoint = endpoint.name(provider.name).concurrency_limit(&streams);
+                Ok(endpoint.rate_limit(&requests).cost_limit(&tokens))
             })
-            .timeout(FIRST_BYTE)
+            .timeout(FIRST_CHUNK)
             .build(rt)?;
         let retry = Retry::builder().only_retryable().build()?;
-        let policy = Policy::builder(rt).deadline(Duration::from_secs(60)).retry(retry).build()?;
-        Ok(Self { rt: DynRuntime::new(rt), providers, policy: policy.boxed() })
+        let policy = Policy::builder(rt).deadline(Duration::from_secs(60)).retry(retry);
+        Ok(Self { providers, policy: policy.idle_timeout(IDLE).build()?.boxed() })
     }
 
-    /// Fails over until a stream starts. After that, an error ends the call, since its text may have been shown.
-    async fn complete(&self, prompt: &str) -> Result<String, Box<dyn Error>> {
+    /// Fails over until the first chunk. After that, an error ends the call, since its text may have been shown.
+    async fn complete(&self, prompt: &str) -> Result<String, PolicyError<ApiError>> {
         let cost = Cost::new(tokens_in(prompt) + MAX_OUTPUT_TOKENS).on_failure(tokens_in(prompt));
         let policy = self.policy.with_cost(&cost);
-        let chunks = self.providers.run(&policy, async |api, _| api.stream(prompt).await).await?;
+        let mut reply =
+            self.providers.run_stream(&policy, async |api, _| api.chat(prompt).await).await?;
 
-        let mut chunks = Box::pin(chunks.timed(&self.rt).timeout_each(IDLE)?);
         let mut text = String::new();
-        while let Some(chunk) = chunks.try_next().await? {
+        while let Some(chunk) = reply.try_next().await? {
             match chunk {
                 Chunk::Text(more) => text += more,
-                Chunk::Done { total_tokens } => {
-                    cost.settle(total_tokens);
-                    return Ok(text);
-                }
+                Chunk::Usage { total_tokens } => cost.settle_by_ref(total_tokens),
             }
         }
-        Err("the stream ended early".into())
+        Ok(text)
     }
 }
 
@@ -74,11 +70,11 @@ fn tokens_in(text: &str) -> u32 {
     u32::try_from(text.len().div_ceil(4)).unwrap_or(u32::MAX / 2)
 }
 
-type Chunks = BoxStream<'static, Chunk>;
+type Chunks = BoxStream<'static, Result<Chunk, ApiError>>;
 
 enum Chunk {
     Text(&'static str),
-    Done { total_tokens: u32 },
+    Usage { total_tokens: u32 },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -110,14 +106,16 @@ struct Provider {
 }
 
 impl Provider {
-    /// Returns once the first byte has arrived. The prompt tells the primary provider how to misbehave.
-    async fn stream(&self, prompt: &str) -> Result<Chunks, ApiError> {
-        let start = stream::iter([Chunk::Text("hello from "), Chunk::Text(self.name)]);
-        let end = |total_tokens| stream::iter([Chunk::Done { total_tokens }]);
+    /// Returns once the headers have arrived. The prompt tells the primary provider how to misbehave.
+    async fn chat(&self, prompt: &str) -> Result<Chunks, ApiError> {
+        let start = stream::iter([Chunk::Text("hello from "), Chunk::Text(self.name)].map(Ok));
+        let end = |total_tokens| stream::iter([Ok(Chunk::Usage { total_tokens })]);
+        let overloaded = ApiError { status: 503, retry_after: None };
         match (self.name, prompt) {
-            ("primary", "fail") => Err(ApiError { status: 503, retry_after: None }),
-            ("primary", "hang") => pending().await,
+            ("primary", "fail") => Err(overloaded),
+            ("primary", "hang") => Ok(stream::pending().boxed()),
             ("primary", "stall") => Ok(start.chain(stream::pending()).boxed()),
+            ("primary", "break") => Ok(start.chain(stream::iter([Err(overloaded)])).boxed()),
             ("primary", "ramble") => Ok(start.chain(end(5_000)).boxed()),
             ("primary", "throttle") => {
                 Err(ApiError { status: 429, retry_after: Some(Duration::from_secs(60)) })
@@ -134,7 +132,7 @@ const BACKUP: &str = "hello from backup";
 const CONVERSATIONS: [&[(&str, &str)]; 4] = [
     // Three estimates would exceed the token limit, but each is settled at its real cost.
     &[("hi", PRIMARY), ("hi", PRIMARY), ("hi", PRIMARY), ("stall", "timed out")],
-    &[("fail", BACKUP), ("hang", BACKUP), ("hi", PRIMARY)],
+    &[("fail", BACKUP), ("hang", BACKUP), ("hi", PRIMARY), ("break", "status 503")],
     // A 429 pauses the provider for later calls too, and so does a reply that puts it into debt.
     &[("throttle", BACKUP), ("hi", BACKUP)],
     &[("ramble", PRIMARY), ("hi", BACKUP)],
@@ -149,7 +147,7 @@ async fn chat<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
         for (prompt, expected) in conversation {
             let reply = match client.complete(prompt).await {
                 Ok(text) => text,
-                Err(error) if error.is::<Elapsed>() => "timed out".to_owned(),
+                Err(PolicyError::Elapsed(_)) => "timed out".to_owned(),
                 Err(error) => error.to_string(),
             };
             println!("{prompt}: {reply}");
