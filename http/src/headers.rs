@@ -32,16 +32,17 @@ const GRPC_CODES: [u16; 17] =
 /// The status of a response. A gRPC call that fails before its first message has status 200, so its code is mapped to
 /// an HTTP status instead.
 pub(crate) fn status_of<B>(response: &Response<B>) -> StatusCode {
-    let code = response.headers().get(GRPC_STATUS).and_then(|code| code.to_str().ok());
-    match code.filter(|code| is_number(code)) {
-        None | Some("0") => response.status(),
-        Some(code) => {
-            let code = code.parse().ok().and_then(|code: usize| GRPC_CODES.get(code));
-            // A code that gRPC doesn't define counts as `UNKNOWN`.
-            let status = code.and_then(|status| StatusCode::from_u16(*status).ok());
-            status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
-        }
-    }
+    grpc_failure(response.headers()).unwrap_or(response.status())
+}
+
+/// The HTTP status for the gRPC code in headers or trailers, unless there is none or it is `OK`.
+pub(crate) fn grpc_failure(fields: &HeaderMap) -> Option<StatusCode> {
+    let code =
+        fields.get(GRPC_STATUS)?.to_str().ok().filter(|code| is_number(code) && *code != "0")?;
+    let code = code.parse().ok().and_then(|code: usize| GRPC_CODES.get(code));
+    // A code that gRPC doesn't define counts as `UNKNOWN`.
+    let status = code.and_then(|status| StatusCode::from_u16(*status).ok());
+    Some(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
 }
 
 /// The gRPC code for a rejection with this status.

@@ -12,9 +12,11 @@
 //!
 //! # Limitations
 //!
-//! This crate is middleware only: bring your own client or server. Timeouts, permits and metrics cover a request up
-//! to the response head, so a slow response body isn't cut off.
+//! This crate is middleware only: bring your own client or server. Deadlines and metrics cover a request up to the
+//! response head. So do permits, unless you set `cover_bodies` on the [client](ClientLayer::cover_bodies) or the
+//! [server](server::LimitLayer::cover_bodies).
 
+mod body;
 pub mod client;
 pub mod deadline;
 mod headers;
@@ -26,6 +28,7 @@ use std::pin::Pin;
 
 use http::Response;
 
+pub use self::body::CoveredBody;
 pub use self::client::{ClientLayer, ClientService, Convert};
 pub use self::deadline::{ReceiveDeadline, SendDeadline};
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use http::request::Parts;
 use http::{Response, StatusCode};
@@ -32,7 +33,7 @@ use crate::headers::{retry_after, status_of};
 #[doc(alias = "retry")]
 #[doc(alias = "resilience")]
 #[doc(alias = "circuit breaker")]
-pub struct ClientLayer<C = Cloned> {
+pub struct ClientLayer<C = Cloned, const COVERS_BODIES: bool = false> {
     shared: Shared,
     body: PhantomData<fn(C)>,
 }
@@ -46,13 +47,15 @@ pub(super) struct Shared {
     latest: Arc<Latest>,
     /// The function that groups requests, if they aren't grouped by authority.
     key: Option<Arc<Key>>,
-    is_failure: Arc<IsFailure>,
+    pub(super) is_failure: Arc<IsFailure>,
     pub(super) is_permanent: Option<Arc<IsKind>>,
     pub(super) is_unsent: Option<Arc<IsKind>>,
     /// Where requests without a host go.
     pub(super) endpoints: Option<Endpoints<BaseUrl>>,
     /// Whether requests with a host go there too.
     pub(super) routes_all: bool,
+    /// The longest wait for a frame of a covered body.
+    pub(super) idle_timeout: Option<Duration>,
 }
 
 /// The most recently applied settings and their version. Each policy picks them up on its next use.
@@ -110,7 +113,7 @@ impl ClientLayer {
     /// Creates a layer with these settings for each authority. They can be loaded from a
     /// [file](mtaio_core::settings::ServiceSettings), and [changed](Self::apply) while the client is in use.
     ///
-    /// Timeouts cover a request up to the response head. They don't apply to reading the body.
+    /// Timeouts cover a request up to the response head. For the body, see [`cover_bodies`](Self::cover_bodies).
     ///
     /// # Errors
     ///
@@ -211,6 +214,7 @@ impl ClientLayer {
             is_unsent: None,
             endpoints: None,
             routes_all: false,
+            idle_timeout: None,
         };
         Ok(Self { shared, body: PhantomData })
     }
@@ -260,7 +264,7 @@ impl fmt::Debug for Shared {
     }
 }
 
-impl<C> ClientLayer<C> {
+impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// Updates the settings of all policies. Requests in flight keep the settings that they started with, and circuit
     /// breakers and retry budgets keep their counts.
     ///
@@ -380,15 +384,55 @@ impl<C> ClientLayer<C> {
     }
 
     /// Wraps `client`. This is the same as [`Layer::layer`], without having to import that trait.
-    pub fn wrap<I>(&self, client: I) -> ClientService<I, C> {
+    pub fn wrap<I>(&self, client: I) -> ClientService<I, C, COVERS_BODIES> {
         ClientService::new(client, self.shared.clone())
     }
 
     /// Accepts bodies that don't implement `Clone`. A request is then retried only if its body is empty.
     ///
     /// Use it for `BoxBody`, and for the body types of axum, reqwest and tonic.
-    pub fn streaming(self) -> ClientLayer<Streaming> {
+    pub fn streaming(self) -> ClientLayer<Streaming, COVERS_BODIES> {
         ClientLayer { shared: self.shared, body: PhantomData }
+    }
+
+    /// Keeps a request's policy in force until its response body ends or is dropped, and limits the wait for each frame
+    /// to `idle_timeout`, which may be `None`. Default: the policy ends at the response head.
+    ///
+    /// The body becomes a [`CoveredBody`](crate::CoveredBody), which holds the concurrency permits of the policy and of
+    /// the endpoint. A broken body counts as a failure of its host, and so do an idle timeout and gRPC trailers that
+    /// report an outage. A body that is dropped early counts as a success.
+    ///
+    /// Retries and the policy's timeouts still end at the head. A response with a [failed](Self::failure_if) status has
+    /// already been counted, and holds no permit.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `idle_timeout` is zero or more than 100 years.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio_http::ClientLayer;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let layer = ClientLayer::new(&rt)?.cover_bodies(Duration::from_secs(30))?;
+    /// # let _ = layer;
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "read timeout")]
+    #[doc(alias = "server-sent events")]
+    pub fn cover_bodies(
+        mut self,
+        idle_timeout: impl Into<Option<Duration>>,
+    ) -> Result<ClientLayer<C, true>, ConfigError> {
+        self.shared.idle_timeout = idle_timeout.into();
+        if let Some(limit) = self.shared.idle_timeout {
+            // The policy's setting has the same range.
+            let _checked = Policy::builder(&self.shared.rt).idle_timeout(limit).build()?;
+        }
+        Ok(ClientLayer { shared: self.shared, body: PhantomData })
     }
 
     /// Groups requests by `key` instead of by host and port. Each key has its own policy and circuit breaker.
@@ -492,7 +536,7 @@ fn is_transient(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 425 | 429 | 500 | 502 | 503 | 504)
 }
 
-impl<C> Reload for ClientLayer<C> {
+impl<C, const COVERS_BODIES: bool> Reload for ClientLayer<C, COVERS_BODIES> {
     fn prepare<'a>(
         &'a self,
         settings: &'a ServiceSettings,
@@ -504,10 +548,10 @@ impl<C> Reload for ClientLayer<C> {
     }
 }
 
-impl<I, C> Layer<I> for ClientLayer<C> {
-    type Service = ClientService<I, C>;
+impl<I, C, const COVERS_BODIES: bool> Layer<I> for ClientLayer<C, COVERS_BODIES> {
+    type Service = ClientService<I, C, COVERS_BODIES>;
 
-    fn layer(&self, inner: I) -> ClientService<I, C> {
+    fn layer(&self, inner: I) -> Self::Service {
         self.wrap(inner)
     }
 }

@@ -53,6 +53,8 @@
 //! A body that implements `Clone`, such as `Full<Bytes>`, `Empty<Bytes>` or `String`, is cloned for each attempt. Other
 //! bodies need [`streaming`](ClientLayer::streaming), which retries a request only if its body is empty.
 //!
+//! The policy ends at the response head. [`cover_bodies`](ClientLayer::cover_bodies) extends it to the response body.
+//!
 //! # gRPC
 //!
 //! If a call fails before its first message, its code is mapped to an HTTP status: `UNAVAILABLE` to 503,
@@ -64,6 +66,7 @@
 
 mod base_url;
 mod convert;
+mod covered;
 mod error;
 mod layer;
 mod repeat;

@@ -12,7 +12,7 @@ use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri, Version};
 use mtaio_core::RuntimeExt;
 use mtaio_core::http::{Delivery, Undelivered};
-use mtaio_core::policy::{BoxPolicy, Endpoints, PolicyError};
+use mtaio_core::policy::{Endpoints, Handover, Policy, PolicyError, Stage};
 use parking_lot::Mutex;
 use tower_service::Service;
 
@@ -25,17 +25,28 @@ use crate::{ResponseFuture, span};
 
 /// A client wrapped by a [`ClientLayer`](super::ClientLayer).
 #[derive(Clone, Debug)]
-pub struct ClientService<I, C = Cloned> {
+pub struct ClientService<I, C = Cloned, const COVERS_BODIES: bool = false> {
     inner: I,
-    shared: Shared,
+    pub(super) shared: Shared,
     body: PhantomData<fn(C)>,
 }
 
-impl<I, C> ClientService<I, C> {
+impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
     pub(super) const fn new(inner: I, shared: Shared) -> Self {
         Self { inner, shared, body: PhantomData }
     }
 
+    /// Converts `response` into an error, or returns `None` if its status isn't a
+    /// [failure](super::ClientLayer::failure_if).
+    ///
+    /// The error is [`Retryable`](mtaio_core::Retryable) and carries `Retry-After`, so it makes a good source for your
+    /// own error type.
+    pub fn failure<R>(&self, response: &Response<R>) -> Option<Failure> {
+        self.shared.failure(response)
+    }
+}
+
+impl<I, C> ClientService<I, C> {
     /// Sends a request. This is shorthand for tower's `poll_ready` followed by `call`.
     ///
     /// # Errors
@@ -58,15 +69,6 @@ impl<I, C> ClientService<I, C> {
         poll_fn(|cx| service.poll_ready(cx)).await?;
         service.call(request).await
     }
-
-    /// Converts `response` into an error, or returns `None` if its status isn't a
-    /// [failure](super::ClientLayer::failure_if).
-    ///
-    /// The error is [`Retryable`](mtaio_core::Retryable) and carries `Retry-After`, so it makes a good source for your
-    /// own error type.
-    pub fn failure<R>(&self, response: &Response<R>) -> Option<Failure> {
-        self.shared.failure(response)
-    }
 }
 
 impl<I, C, B, R> Service<Request<B>> for ClientService<I, C>
@@ -82,12 +84,40 @@ where
     type Future = ResponseFuture<R, Self::Error>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.poll_inner(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        self.start(request, None)
+    }
+}
+
+impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
+    pub(super) fn poll_inner<B>(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), ClientError<I::Error>>>
+    where
+        I: Service<Request<B>>,
+    {
         let failed =
             |error| ClientError::new(PolicyError::Failed(Failure::NoResponse), Some(error), None);
         self.inner.poll_ready(cx).map_err(failed)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    /// Starts a request. If it succeeds, its permits end with the response head or go to `handover`.
+    pub(super) fn start<B, R>(
+        &mut self,
+        request: Request<B>,
+        handover: Option<Handover>,
+    ) -> ResponseFuture<R, ClientError<I::Error>>
+    where
+        I: Service<Request<B>, Response = Response<R>, Error: Send + 'static, Future: Send>,
+        I: Clone + Send + 'static,
+        C: RepeatBody<B>,
+        B: Send + 'static,
+        R: Send + 'static,
+    {
         // Send the request with the service that was polled ready, and leave a clone in its place.
         let clone = self.inner.clone();
         let service = mem::replace(&mut self.inner, clone);
@@ -124,16 +154,17 @@ where
                 }),
             };
             let attempt = |_attempt| exchange.attempt(None);
+            let policy = host.policy.handing_over(handover.as_ref());
             let call = async {
                 if let Some(endpoints) = endpoints {
                     // Boxed, so that other requests don't pay for its size.
-                    let call = exchange.fail_over(endpoints, &host.policy, repeats);
+                    let call = exchange.fail_over(endpoints, &policy, repeats);
                     return Box::pin(call).await;
                 }
                 match repeats {
-                    Repeats::AnyTime => host.policy.run(attempt).await,
-                    Repeats::AfterFailure => host.policy.run_unhedged(attempt).await,
-                    Repeats::Never(_) => host.policy.run_once(attempt).await,
+                    Repeats::AnyTime => policy.run(attempt).await,
+                    Repeats::AfterFailure => policy.run_unhedged(attempt).await,
+                    Repeats::Never(_) => policy.run_once(attempt).await,
                 }
             };
             let result = span::within(span, exchange.release_at_waits(call)).await;
@@ -301,7 +332,7 @@ where
     async fn fail_over(
         &self,
         endpoints: &Endpoints<BaseUrl>,
-        policy: &BoxPolicy<(), Failure>,
+        policy: &Policy<impl Stage<(), Failure>>,
         repeats: Repeats,
     ) -> Result<(), PolicyError<Failure>>
     where

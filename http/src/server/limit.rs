@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode};
+use http_body::Body;
 use mtaio_core::keyed::PerKey;
 use mtaio_core::limit::{ConcurrencyLimiter, KeyedRateLimiter, OwnedPermit, Rate, RateSettings};
 use mtaio_core::{ConfigError, Retryable, Runtime};
@@ -16,6 +17,7 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::reject::Rejection;
+use crate::CoveredBody;
 use crate::headers::is_grpc;
 
 /// Limits requests per client, tenant or path.
@@ -55,7 +57,7 @@ use crate::headers::is_grpc;
 #[doc(alias = "throttle")]
 #[doc(alias = "bulkhead")]
 #[derive(Clone)]
-pub struct LimitLayer(Arc<Admit>);
+pub struct LimitLayer<const COVERS_BODIES: bool = false>(Arc<Admit>);
 
 /// Decides from the request head whether to admit a request. Returns a permit if concurrency is limited.
 type Admit = dyn Fn(&Parts) -> Result<Option<OwnedPermit>, Refused> + Send + Sync;
@@ -65,7 +67,7 @@ type Refused = (Option<Duration>, String);
 
 /// The service of a [`LimitLayer`].
 #[derive(Clone)]
-pub struct LimitService<I> {
+pub struct LimitService<I, const COVERS_BODIES: bool = false> {
     inner: I,
     admit: Arc<Admit>,
 }
@@ -114,8 +116,8 @@ impl LimitLayer {
         }))
     }
 
-    /// Limits each key to `limit` concurrent requests. A request counts until its response head is ready. All keys
-    /// beyond the first 10,000 share one limit.
+    /// Limits each key to `limit` concurrent requests. A request counts until its response head is ready, or until its
+    /// body ends with [`cover_bodies`](Self::cover_bodies). All keys beyond the first 10,000 share one limit.
     ///
     /// There is no way to know when a request will finish, so rejections have `Retry-After: 1`.
     ///
@@ -136,6 +138,29 @@ impl LimitLayer {
             permit.map(Some).map_err(|_| (None, policy.clone()))
         })))
     }
+
+    /// Counts a request against the [concurrency limit](Self::concurrency) until its response body ends, fails or is
+    /// dropped, which limits open streams and downloads. Default: until the response head is ready.
+    ///
+    /// The response body becomes a [`CoveredBody`]. A rate limit is unaffected.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio_http::server::LimitLayer;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let streams = LimitLayer::concurrency(&rt, 1_000, |_| "all clients")?.cover_bodies();
+    /// let router: axum::Router = axum::Router::new().layer(streams);
+    /// # let _ = router;
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "server-sent events")]
+    #[must_use]
+    pub fn cover_bodies(self) -> LimitLayer<true> {
+        LimitLayer(self.0)
+    }
 }
 
 /// The value of `RateLimit-Policy`. The window is the burst's refill time in whole seconds, and the quota is the number
@@ -149,10 +174,10 @@ fn rate_policy(RateSettings { rate, burst }: RateSettings) -> String {
     format!("\"default\";q={quota};w={window}")
 }
 
-impl<I> Layer<I> for LimitLayer {
-    type Service = LimitService<I>;
+impl<I, const COVERS_BODIES: bool> Layer<I> for LimitLayer<COVERS_BODIES> {
+    type Service = LimitService<I, COVERS_BODIES>;
 
-    fn layer(&self, inner: I) -> LimitService<I> {
+    fn layer(&self, inner: I) -> Self::Service {
         LimitService { inner, admit: Arc::clone(&self.0) }
     }
 }
@@ -171,6 +196,34 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
+        self.start(request)
+    }
+}
+
+impl<I, B, R> Service<Request<B>> for LimitService<I, true>
+where
+    I: Service<Request<B>, Response = Response<R>>,
+    R: Body + Default,
+{
+    type Response = Response<CoveredBody<R>>;
+    type Error = I::Error;
+    type Future = CoveredFuture<I::Future, R>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), I::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let mut response = self.start(request);
+        CoveredFuture { permit: response.permit.take(), response }
+    }
+}
+
+impl<I, const COVERS_BODIES: bool> LimitService<I, COVERS_BODIES> {
+    fn start<B, R: Default>(&mut self, request: Request<B>) -> LimitFuture<I::Future, R>
+    where
+        I: Service<Request<B>>,
+    {
         let (head, body) = request.into_parts();
         match (self.admit)(&head) {
             Ok(permit) => {
@@ -207,7 +260,30 @@ where
     }
 }
 
-impl fmt::Debug for LimitLayer {
+pin_project! {
+    /// The future of a [`LimitService`] that [covers bodies](LimitLayer::cover_bodies).
+    #[must_use = "futures do nothing unless polled"]
+    pub struct CoveredFuture<F, R> {
+        #[pin]
+        response: LimitFuture<F, R>,
+        permit: Option<OwnedPermit>,
+    }
+}
+
+impl<F, R: Body, E> Future for CoveredFuture<F, R>
+where
+    F: Future<Output = Result<Response<R>, E>>,
+{
+    type Output = Result<Response<CoveredBody<R>>, E>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.project();
+        let (result, permit) = (ready!(this.response.poll(cx)), this.permit.take());
+        Poll::Ready(Ok(result?.map(|body| CoveredBody::with_permit(body, permit))))
+    }
+}
+
+impl<const COVERS_BODIES: bool> fmt::Debug for LimitLayer<COVERS_BODIES> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LimitLayer").finish_non_exhaustive()
     }

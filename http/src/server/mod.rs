@@ -24,7 +24,7 @@ mod text;
 pub use self::idempotency::{
     IdempotencyBody, IdempotencyKey, IdempotencyLayer, IdempotencyService,
 };
-pub use self::limit::{LimitFuture, LimitLayer, LimitService};
+pub use self::limit::{CoveredFuture, LimitFuture, LimitLayer, LimitService};
 pub use self::metrics::{MetricsFuture, MetricsLayer, MetricsService};
 pub use self::proxies::{TrustedProxies, client_network, peer_network};
 pub use self::reject::{RejectFuture, RejectLayer, RejectService, Rejection};

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
+mod bodies;
 mod breakers;
 mod client;
 mod common;

@@ -7,6 +7,7 @@ mod capacity;
 mod client;
 mod common;
 mod declined;
+mod events;
 mod failover;
 mod limits;
 #[cfg(unix)]

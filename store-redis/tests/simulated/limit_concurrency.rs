@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use mtaio::limit::{AcquireError, TryAcquireError};
+use mtaio::policy::Policy;
 use mtaio::time::Deadline;
 use mtaio::{Instant, RuntimeExt};
 use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedConcurrencyLimiterBuilder};
@@ -44,6 +46,27 @@ impl Gauge {
 async fn check_released(rt: &Sim, client: &Client) {
     rt.sleep(ms(700)).await;
     assert_eq!(client.redis.call(&[b"EXISTS", b"mtaio:permits:calls"]), Reply::Integer(0));
+}
+
+#[test]
+fn a_stream_keeps_its_permit_for_longer_than_the_ttl() {
+    explore_seeds(2, |rt| async move {
+        let client = Client::new(&rt);
+        let [own, other] = [(); 2].map(|()| {
+            builder(&client.another(), 1).ttl(ms(3_000)).build(&rt).expect("good settings")
+        });
+        let policy = Policy::builder(&rt).concurrency_limit(&own).build().expect("good settings");
+        let reply = policy.run_stream(async |_| Ok(stream::iter([Ok(1), Err("broken")]))).await;
+        let mut reply = reply.expect("it is admitted");
+        drop((policy, own));
+
+        let mut waiting = pin!(other.acquire());
+        assert!(mtaio::time::timeout(&rt, ms(10_000), &mut waiting).await.is_err());
+        assert_eq!(reply.by_ref().count().await, 2);
+        let permit = mtaio::time::timeout(&rt, ms(1_000), waiting).await;
+        drop(permit.expect("the error has released the permit").expect("it is admitted"));
+        check_released(&rt, &client).await;
+    });
 }
 
 #[test]

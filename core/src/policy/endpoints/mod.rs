@@ -231,7 +231,7 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
         async move {
             let handover = &Handover::default();
             let open = move |value, attempt| PolicyStream::open(f(value, attempt), handover);
-            let stream = self.run(&policy.handing_over(handover), open).await?;
+            let stream = self.run(&policy.handing_over(Some(handover)), open).await?;
             Ok(stream.take_over(handover))
         }
     }

@@ -65,9 +65,12 @@ impl Drop for Claim {
 }
 
 impl<S> Policy<S> {
-    /// Returns this policy for one call whose successful attempt leaves its holds in `handover`.
+    /// Returns this policy for one call whose successful attempt leaves its holds in `handover`, if there is one.
     #[doc(hidden)]
-    pub fn handing_over<'a>(&'a self, handover: &'a Handover) -> Policy<HandingOver<'a, &'a S>> {
+    pub fn handing_over<'a>(
+        &'a self,
+        handover: Option<&'a Handover>,
+    ) -> Policy<HandingOver<'a, &'a S>> {
         Policy { stage: HandingOver { inner: &self.stage, handover } }
     }
 }
@@ -77,7 +80,7 @@ impl<S> Policy<S> {
 #[doc(hidden)]
 pub struct HandingOver<'a, I> {
     inner: I,
-    handover: &'a Handover,
+    handover: Option<&'a Handover>,
 }
 
 impl<S: Stageable> Stageable for HandingOver<'_, &S> {
@@ -106,7 +109,7 @@ impl<T, E, S: Stage<T, E>> Stage<T, E> for HandingOver<'_, &S> {
     }
 
     fn handover(&self) -> Option<&Handover> {
-        Some(self.handover)
+        self.handover
     }
 }
 
@@ -120,7 +123,7 @@ impl<T, E, N: Next<T, E>> Next<T, E> for HandingOver<'_, N> {
     }
 
     fn handover(&self) -> Option<&Handover> {
-        Some(self.handover)
+        self.handover
     }
 }
 

@@ -63,6 +63,11 @@ impl Holds {
         polled.map_err(PolicyError::Failed)
     }
 
+    /// Counts the stream as a failure, although its source has yielded no error.
+    pub const fn fail(&mut self) {
+        self.ending = Ending::Failure;
+    }
+
     /// Ends the holds, and reports to each how the stream ended.
     pub fn release(&mut self) {
         self.idle = None;

@@ -45,6 +45,7 @@ impl<S> Policy<S> {
     ///
     /// Adaptive limiters and [`slow_calls`](super::BreakerConfig::slow_calls) measure the time to the first item. A
     /// half-open breaker counts a probe as a success at its first item, and takes that back if the stream then fails.
+    /// For a custom [`Stage`], the call ends at the first item.
     ///
     /// # Errors
     ///
@@ -91,7 +92,7 @@ impl<S> Policy<S> {
         async move {
             let handover = &Handover::default();
             let open = move |attempt: Attempt| PolicyStream::open(f.call(attempt), handover);
-            let stream = self.handing_over(handover).run(open).await?;
+            let stream = self.handing_over(Some(handover)).run(open).await?;
             Ok(stream.take_over(handover))
         }
     }

@@ -1,0 +1,135 @@
+//! Response bodies that hold a request's permits until they end.
+
+use std::error::Error;
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use http::HeaderMap;
+use http_body::{Body, Frame, SizeHint};
+use mtaio_core::limit::OwnedPermit;
+use mtaio_core::policy::{Holds, PolicyError};
+use parking_lot::Mutex;
+use pin_project_lite::pin_project;
+
+pin_project! {
+    /// A response body that holds its request's permits until it ends, fails or is dropped. Returned after
+    /// [`ClientLayer::cover_bodies`](crate::ClientLayer::cover_bodies) and
+    /// [`LimitLayer::cover_bodies`](crate::server::LimitLayer::cover_bodies).
+    ///
+    /// Its error is the inner body's, or [`Elapsed`](mtaio_core::time::Elapsed) after an idle timeout. Both are boxed,
+    /// and end the body.
+    pub struct CoveredBody<B> {
+        // `None` once it has ended. It is declared first, so that it is dropped before the permits.
+        #[pin]
+        body: Option<B>,
+        cover: Cover,
+    }
+}
+
+/// What lasts as long as the body.
+enum Cover {
+    Permit(#[expect(dead_code, reason = "it is only dropped")] Option<OwnedPermit>),
+    /// The lock is never taken. It only keeps the body `Sync`.
+    Policy(Mutex<Holds>, Box<IsFailure>),
+}
+
+/// Decides whether a body's trailers report a failure.
+type IsFailure = dyn Fn(&HeaderMap) -> bool + Send + Sync;
+
+impl Cover {
+    const NONE: Self = Self::Permit(None);
+}
+
+impl<B: Body> CoveredBody<B> {
+    pub(crate) fn with_permit(body: B, permit: Option<OwnedPermit>) -> Self {
+        Self::new(body, Cover::Permit(permit))
+    }
+
+    pub(crate) fn with_holds(
+        body: B,
+        holds: Holds,
+        is_failure: impl Fn(&HeaderMap) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(body, Cover::Policy(Mutex::new(holds), Box::new(is_failure)))
+    }
+
+    fn new(body: B, cover: Cover) -> Self {
+        // An empty body may never be polled.
+        let cover = if body.is_end_stream() { Cover::NONE } else { cover };
+        Self { body: Some(body), cover }
+    }
+}
+
+impl<B: Body<Error: Into<Box<dyn Error + Send + Sync>>>> Body for CoveredBody<B> {
+    type Data = B::Data;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<B::Data>, Self::Error>>> {
+        let mut this = self.project();
+        let Some(mut body) = this.body.as_mut().as_pin_mut() else { return Poll::Ready(None) };
+        let frame = ready!(match this.cover {
+            Cover::Permit(_) => body.as_mut().poll_frame(cx).map_err(Into::into),
+            Cover::Policy(holds, _) => {
+                holds.get_mut().poll_next(cx, |cx| body.as_mut().poll_frame(cx)).map_err(boxed)
+            }
+        });
+        let Some(Ok(received)) = &frame else {
+            this.body.set(None);
+            *this.cover = Cover::NONE;
+            return Poll::Ready(frame);
+        };
+        if let (Some(trailers), Cover::Policy(holds, is_failure)) =
+            (received.trailers_ref(), &mut *this.cover)
+            && is_failure(trailers)
+        {
+            holds.get_mut().fail();
+        }
+        // A consumer that knows this is the last frame doesn't poll again.
+        if received.is_trailers() || body.is_end_stream() {
+            *this.cover = Cover::NONE;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(B::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map_or_else(|| SizeHint::with_exact(0), B::size_hint)
+    }
+}
+
+fn boxed<E: Into<Box<dyn Error + Send + Sync>>>(
+    error: PolicyError<E>,
+) -> Box<dyn Error + Send + Sync> {
+    match error {
+        PolicyError::Failed(error) => error.into(),
+        PolicyError::Elapsed(elapsed) => elapsed.into(),
+        other => other.into_std().into(),
+    }
+}
+
+/// For the rejections of outer layers.
+impl<B: Default> Default for CoveredBody<B> {
+    fn default() -> Self {
+        Self { body: Some(B::default()), cover: Cover::NONE }
+    }
+}
+
+/// For [`RejectionText`](crate::server::RejectionText).
+impl<B: From<&'static str>> From<&'static str> for CoveredBody<B> {
+    fn from(text: &'static str) -> Self {
+        Self { body: Some(text.into()), cover: Cover::NONE }
+    }
+}
+
+impl<B: fmt::Debug> fmt::Debug for CoveredBody<B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CoveredBody").field("body", &self.body).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,79 @@
+//! The client whose policy lasts until the response body ends.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use http::{HeaderMap, Request, Response};
+use http_body::Body;
+use mtaio_core::policy::Handover;
+use tower_service::Service;
+
+use super::error::ClientError;
+use super::repeat::RepeatBody;
+use super::service::ClientService;
+use crate::headers::grpc_failure;
+use crate::{CoveredBody, ResponseFuture};
+
+impl<I, C> ClientService<I, C, true> {
+    /// Sends a request, and returns a response whose body is [covered](super::ClientLayer::cover_bodies).
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`] if there is no response. A response with any status is `Ok`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the attempt in flight and any retries. The server may already have received the
+    /// request.
+    pub async fn send<B, R>(
+        &self,
+        request: Request<B>,
+    ) -> Result<Response<CoveredBody<R>>, ClientError<I::Error>>
+    where
+        I: Service<Request<B>, Response = Response<R>>,
+        Self:
+            Service<Request<B>, Response = Response<CoveredBody<R>>, Error = ClientError<I::Error>>,
+        Self: Clone,
+    {
+        let mut service = self.clone();
+        poll_fn(|cx| service.poll_ready(cx)).await?;
+        service.call(request).await
+    }
+}
+
+impl<I, C, B, R> Service<Request<B>> for ClientService<I, C, true>
+where
+    I: Service<Request<B>, Response = Response<R>, Error: Send + 'static, Future: Send>,
+    I: Clone + Send + 'static,
+    C: RepeatBody<B>,
+    B: Send + 'static,
+    R: Body + Send + 'static,
+{
+    type Response = Response<CoveredBody<R>>;
+    type Error = ClientError<I::Error>;
+    type Future = ResponseFuture<CoveredBody<R>, Self::Error>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.poll_inner(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let handover = Handover::default();
+        let response = self.start(request, Some(handover.clone()));
+        let (rt, idle_timeout) = (self.shared.rt.clone(), self.shared.idle_timeout);
+        let is_failure = self.shared.is_failure.clone();
+        Box::pin(async move {
+            let response = response.await?;
+            let mut holds = handover.take();
+            if let Some(limit) = idle_timeout {
+                holds.add_idle_timeout(&rt, limit);
+            }
+            // As in a response head, only a 5xx status counts against the host.
+            let is_outage = move |trailers: &HeaderMap| {
+                grpc_failure(trailers)
+                    .is_some_and(|status| status.is_server_error() && is_failure(status))
+            };
+            Ok(response.map(|body| CoveredBody::with_holds(body, holds, is_outage)))
+        })
+    }
+}

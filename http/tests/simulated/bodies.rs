@@ -1,0 +1,230 @@
+//! Permits and failure counts that last until the response body ends.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{HeaderMap, Method, Request, Response};
+use http_body::{Body as _, Frame};
+use http_body_util::{BodyExt, Full};
+use mtaio::limit::ConcurrencyLimiter;
+use mtaio::policy::{CircuitBreaker, Endpoints, Policy};
+use mtaio::time::Elapsed;
+use mtaio::{Retryable, Runtime, RuntimeExt};
+use mtaio_http::client::{BaseUrl, Failure};
+use mtaio_http::server::{LimitLayer, RejectLayer, RejectionText};
+use mtaio_http::{ClientLayer, CoveredBody};
+use mtaio_sim::Sim;
+use tower::{Layer, ServiceBuilder, ServiceExt, service_fn};
+
+use crate::common::{Body, ms, request, seconds, survives};
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Data,
+    Break,
+    Stall,
+    /// Trailers with this gRPC code.
+    Grpc(&'static str),
+}
+
+/// A body of unknown length that follows its steps.
+#[derive(Debug, Default)]
+struct Scripted(VecDeque<Step>);
+
+impl http_body::Body for Scripted {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        if matches!(self.0.front(), Some(Step::Stall)) {
+            return Poll::Pending;
+        }
+        Poll::Ready(self.0.pop_front().map(|step| match step {
+            Step::Data => Ok(Frame::data("data".into())),
+            Step::Grpc(code) => {
+                let mut trailers = HeaderMap::new();
+                trailers.insert("grpc-status", code.parse().unwrap());
+                Ok(Frame::trailers(trailers))
+            }
+            Step::Break | Step::Stall => Err(io::ErrorKind::ConnectionReset.into()),
+        }))
+    }
+}
+
+/// Responds with some data, and then does what the host's name says.
+async fn respond(request: Request<Body>) -> io::Result<Response<Scripted>> {
+    let last = match request.uri().host() {
+        Some("breaks") => Step::Break,
+        Some("stalls") => Step::Stall,
+        Some("unavailable") => Step::Grpc("14"),
+        Some("not-found") => Step::Grpc("5"),
+        _ => Step::Data,
+    };
+    Ok(Response::new(Scripted([Step::Data, last].into())))
+}
+
+fn to(host: &str) -> Request<Body> {
+    request(Method::GET, &format!("http://{host}/"))
+}
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Reads a body to its end without dropping it, and returns its error.
+async fn read(body: &mut CoveredBody<Scripted>) -> Option<BoxError> {
+    let error = (&mut *body).collect().await.err();
+    assert!(body.frame().await.is_none() && body.is_end_stream());
+    error
+}
+
+fn guarded(rt: &Sim) -> (ClientLayer, ConcurrencyLimiter, CircuitBreaker) {
+    let permits = ConcurrencyLimiter::new(rt, 1).unwrap();
+    let breaker = CircuitBreaker::builder(rt).build().unwrap();
+    let shared = (permits.clone(), breaker.clone());
+    let layer = ClientLayer::with_policy(rt, move |rt, _| {
+        let policy = Policy::builder(rt).breaker_with(&shared.1, Failure::is_outage);
+        policy.concurrency_limit(&shared.0).timeout(seconds(1)).build()
+    });
+    (layer.unwrap(), permits, breaker)
+}
+
+#[test]
+fn a_client_holds_its_permit_and_judges_the_host_when_the_body_ends() {
+    Sim::run(0, async |rt| {
+        for (host, method, failures) in [
+            ("whole", Method::GET, 0),
+            ("not-found", Method::POST, 0),
+            ("breaks", Method::GET, 1),
+            ("breaks", Method::PUT, 1),
+            ("stalls", Method::GET, 1),
+            ("unavailable", Method::POST, 1),
+        ] {
+            let (layer, permits, breaker) = guarded(&rt);
+            let client = layer.cover_bodies(seconds(5)).unwrap().wrap(service_fn(respond));
+            let response = client.send(request(method, &format!("http://{host}/"))).await;
+            let mut body = response.unwrap().into_body();
+            rt.sleep(seconds(60)).await;
+            assert_eq!((permits.stats().in_use, breaker.stats().calls), (1, 0));
+
+            let (began, error) = (rt.now(), read(&mut body).await);
+            match host {
+                "breaks" => assert!(error.unwrap().is::<io::Error>()),
+                "stalls" => {
+                    assert!(error.unwrap().is::<Elapsed>());
+                    assert_eq!(rt.now() - began, seconds(5));
+                }
+                _ => assert!(error.is_none()),
+            }
+            let stats = breaker.stats();
+            assert_eq!((permits.stats().in_use, stats.calls, stats.failures), (0, 1, failures));
+        }
+    });
+}
+
+#[test]
+fn a_permit_ends_at_the_head_without_the_setting_and_with_the_last_byte_of_a_known_length() {
+    Sim::run(0, async |rt| {
+        let (layer, permits, _) = guarded(&rt);
+        let _open = layer.wrap(service_fn(respond)).send(to("stalls")).await.unwrap();
+        assert_eq!(permits.stats().in_use, 0);
+
+        let echo = service_fn(async |request: Request<Body>| {
+            io::Result::Ok(Response::new(request.into_body()))
+        });
+        let client = layer.cover_bodies(None).unwrap().wrap(echo);
+        let _empty = client.send(to("a").map(|_| Full::default())).await.unwrap();
+        assert_eq!(permits.stats().in_use, 0);
+        let mut body = client.send(to("a")).await.unwrap().into_body();
+        assert_eq!((permits.stats().in_use, body.size_hint().exact()), (1, Some(7)));
+        body.frame().await.unwrap().unwrap();
+        assert_eq!(permits.stats().in_use, 0);
+    });
+}
+
+#[test]
+fn broken_bodies_open_the_default_breaker_and_eject_an_upstream() {
+    Sim::run(0, async |rt| {
+        let layer = ClientLayer::new(&rt).unwrap().cover_bodies(None).unwrap();
+        let client = layer.wrap(service_fn(respond));
+        for _ in 0..10 {
+            read(client.send(to("breaks")).await.unwrap().body_mut()).await.unwrap();
+        }
+        assert!(client.send(to("breaks")).await.unwrap_err().policy().is_refused());
+
+        let urls = ["http://breaks", "http://whole"].map(|url| url.parse::<BaseUrl>().unwrap());
+        let endpoints = Endpoints::in_order(urls).build(&rt).unwrap();
+        let client = layer.upstream_endpoints(&endpoints).wrap(service_fn(respond));
+        let mut broken = 0;
+        for method in [Method::GET, Method::POST].iter().cycle().take(20) {
+            let mut response = client.send(request(method.clone(), "/")).await.unwrap();
+            assert_eq!(endpoints.stats().endpoints.iter().map(|one| one.in_flight).sum::<u64>(), 1);
+            broken += u32::from(read(response.body_mut()).await.is_some());
+        }
+        assert_eq!((broken, endpoints.stats().endpoints[0].is_ejected), (5, true));
+    });
+}
+
+#[test]
+fn a_cancelled_download_leaks_no_permit() {
+    survives(|rt| async move {
+        let (layer, permits, _) = guarded(&rt);
+        let client = layer.cover_bodies(ms(50)).unwrap().wrap(service_fn(respond));
+        let first = client.send(to("whole")).await.unwrap();
+        let worker = rt.spawn_named("worker", async move {
+            read(client.send(to("stalls")).await.unwrap().body_mut()).await;
+        });
+        rt.sleep(ms(5)).await;
+        drop(first);
+        assert!(!worker.await.is_err_and(|error| error.is_panicked()));
+        assert_eq!((permits.stats().in_use, permits.stats().waiting), (0, 0));
+    });
+}
+
+#[test]
+fn an_idle_timeout_must_be_in_range() {
+    Sim::run(0, async |rt| {
+        for limit in [ms(0), seconds(u64::MAX)] {
+            let error = ClientLayer::new(&rt).unwrap().cover_bodies(limit).unwrap_err();
+            assert_eq!(error.field(), "idle_timeout");
+        }
+    });
+}
+
+#[test]
+fn a_server_counts_a_request_until_its_body_ends_fails_or_is_dropped() {
+    Sim::run(0, async |rt| {
+        let limit = LimitLayer::concurrency(&rt, 1, |_| ()).unwrap().cover_bodies();
+        let server = limit.layer(service_fn(respond));
+        let mut ended = Vec::new();
+        for host in ["whole", "breaks", "stalls", "whole"] {
+            let mut response = server.clone().oneshot(to(host)).await.unwrap();
+            assert_eq!(response.status(), 200);
+            assert_eq!(server.clone().oneshot(to(host)).await.unwrap().status(), 429);
+            if host != "stalls" {
+                assert_eq!(read(response.body_mut()).await.is_some(), host == "breaks");
+                ended.push(response);
+            }
+        }
+    });
+}
+
+#[test]
+fn the_other_server_layers_accept_a_covered_body() {
+    Sim::run(0, async |rt| {
+        let server = ServiceBuilder::new()
+            .layer(RejectionText)
+            .layer(RejectLayer::new())
+            .layer(Policy::builder(&rt).timeout(seconds(1)).build().unwrap().layer())
+            .layer(LimitLayer::concurrency(&rt, 1, |_| ()).unwrap().cover_bodies())
+            .service_fn(async |_| io::Result::Ok(Response::new(String::from("hello"))));
+        let _open = server.clone().oneshot(to("a")).await.unwrap();
+        // `boxed` requires a body that is `Send` and `Sync`.
+        let body = server.oneshot(to("a")).await.unwrap().into_body().boxed();
+        assert_eq!(body.collect().await.unwrap().to_bytes(), "Too Many Requests");
+    });
+}
