@@ -15,9 +15,9 @@ use source::{Token, exports, globs, paths, tokens};
 /// The modules of the core. Each may import only from lines above its own.
 const ORDER: &[&[&str]] = &[
     &["retryable"],
-    &["callback", "causes", "config", "contain", "http", "liveness"],
+    &["callback", "causes", "config", "contain", "liveness"],
     &["log", "sync", "format"],
-    &["time"],
+    &["http", "time"],
     &["queue"],
     &["scope", "executor", "event", "observable", "stream", "limit", "keyed"],
     &["policy", "supervisor"],

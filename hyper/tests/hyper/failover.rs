@@ -234,9 +234,11 @@ fn a_post_that_timed_out_unsent_is_not_sent_when_its_connect_succeeds() {
             net.heal();
         };
         let post = client.send(Request::post("/").body("1".to_owned())?);
-        let _ = futures_util::future::join(heal, post).await;
+        let ((), result) = futures_util::future::join(heal, post).await;
         host.sleep(secs(10)).await;
-        assert_eq!(regions.eu.count("1") + regions.us.count("1"), 1);
+        // It may fail if the connection takes it at the very moment of the timeout.
+        let seen = regions.eu.count("1") + regions.us.count("1");
+        assert!(seen == 1 || (seen == 0 && result.is_err()), "{seen}: {result:?}");
         Ok(())
     });
 }
