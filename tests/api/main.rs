@@ -8,3 +8,4 @@ mod from_python;
 mod invalid_settings;
 mod paths;
 mod spawnable;
+mod spawnable_lifetimes;

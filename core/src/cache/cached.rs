@@ -76,13 +76,22 @@ where
     {
         let key = (self.key)(&arg);
         let f = self.f.clone();
-        self.cache.get_or_refresh(&key, move || f.call(arg)).await
+        self.cache.get_or_refresh(&key, move || call(f, arg)).await
     }
 
     /// Returns the cache.
     pub const fn cache(&self) -> &Arc<TtlCache<K, V, R, S>> {
         &self.cache
     }
+}
+
+/// Hides the type of the callback's future. The compiler can't prove that a caller that holds it is `Send` if `A` has a
+/// lifetime.
+fn call<F, A, T>(f: F, arg: A) -> impl Future<Output = T> + Send
+where
+    F: Callback<A, Output = T, Future: Send>,
+{
+    f.call(arg)
 }
 
 clone_fields! { [K, V, Key: Clone, F: Clone, R: Runtime, S] Cached[K, V, Key, F, R, S] { cache, key, f } }

@@ -1,6 +1,6 @@
 use std::convert::Infallible;
 use std::future::{Future, IntoFuture};
-use std::iter::{Enumerate, Peekable};
+use std::iter::Enumerate;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -60,7 +60,8 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> Gather<I, L> {
         let (expected, _) = self.futures.size_hint();
         let values = Ok(Vec::with_capacity(expected));
         Gathering {
-            futures: Some(self.futures.enumerate().peekable()),
+            futures: Some(self.futures.enumerate()),
+            next: None,
             launch: self.launch,
             turn: None,
             in_flight: InFlight::new(),
@@ -130,14 +131,23 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> IntoFuture for Settle<I, L> 
 /// # Cancel safety
 ///
 /// Dropping it cancels the futures in flight.
+// `F` and `Running` are parameters so that the compiler can prove `Send` even if the types have lifetimes.
 #[must_use = "futures do nothing unless polled"]
-pub struct Gathering<I: Iterator<Item: Future>, L: Launch<I::Item>, C> {
+pub struct Gathering<
+    I: Iterator<Item: Future>,
+    L: Launch<I::Item>,
+    C,
+    F = <I as Iterator>::Item,
+    Running = <L as Launch<<I as Iterator>::Item>>::Running,
+> {
     /// The futures that have not started. `None` once the last one has started, or after the first error.
-    futures: Option<Peekable<Enumerate<I>>>,
+    futures: Option<Enumerate<I>>,
+    /// The one to start next, once it has been taken from `futures`.
+    next: Option<(usize, F)>,
     launch: L,
     /// The pending permit request, while this gather is waiting for other work to release a permit.
     turn: Option<Acquire>,
-    in_flight: InFlight<L::Running>,
+    in_flight: InFlight<Running>,
     /// `None` once this future has completed.
     collect: Option<C>,
     coop: Coop,
@@ -200,7 +210,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
     fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Option<IndexedResult<I>>> {
         while self.has_next() {
             let Poll::Ready(permit) = self.poll_permit(cx) else { break };
-            let Some((index, future)) = self.futures.as_mut().and_then(Iterator::next) else {
+            let Some((index, future)) = self.next.take() else {
                 break;
             };
             let started = match self.launch.launch(Limited::admitted(future, permit)) {
@@ -220,7 +230,10 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
 
     /// Whether there is a future to start.
     fn has_next(&mut self) -> bool {
-        let has_next = self.futures.as_mut().is_some_and(|futures| futures.peek().is_some());
+        if self.next.is_none() {
+            self.next = self.futures.as_mut().and_then(Iterator::next);
+        }
+        let has_next = self.next.is_some();
         if !has_next {
             self.stop();
         }
@@ -229,7 +242,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
 
     /// Stops starting futures: drops the iterator and everything it holds, and releases the permits.
     fn stop(&mut self) {
-        (self.futures, self.turn) = (None, None);
+        (self.futures, self.next, self.turn) = (None, None, None);
     }
 
     /// Waits for a permit to start one more future.

@@ -104,7 +104,8 @@ where
     ///
     /// The body may borrow from its environment, but then the run can't be [spawned](mtaio_runtime::RuntimeExt::spawn):
     /// the compiler reports that an implementation `is not general enough`. To spawn it, move clones into an
-    /// `async move` body, or use [`collect`](Self::collect).
+    /// `async move` body, or use [`collect`](Self::collect). If the results have a type with a lifetime, such as
+    /// `&'static str`, [box](Pipeline::boxed) the pipeline.
     ///
     /// # Examples
     ///

@@ -108,7 +108,7 @@ impl<A> Fallback<A> {
                 self.answer.learn(&value);
                 Ok(value)
             }
-            Err(error) => self.answer.answer(error).await,
+            Err(error) => answer(&self.answer, error).await,
         }
     }
 
@@ -133,6 +133,12 @@ impl<A> Fallback<A> {
             Box::pin(async move { fallback.run(f.call(argument)).await })
         }
     }
+}
+
+/// Hides the type of the answer's future. The compiler can't prove that a caller that holds it is `Send` if `T` or `E`
+/// has a lifetime.
+fn answer<A: Answer<T, E>, T, E>(with: &A, error: E) -> impl Future<Output = Result<T, E>> + Send {
+    with.answer(error)
 }
 
 /// The result that a [`Fallback`] returns instead of an error.

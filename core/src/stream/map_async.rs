@@ -36,15 +36,22 @@ pin_project! {
     ///
     /// Dropping a future that waits for the next result loses nothing. Dropping the stream drops the
     /// calls in flight and the results that were not taken.
+    // `Fut` and `Out` are parameters so that the compiler can prove `Send` even if the types have lifetimes.
     #[must_use = "streams do nothing unless polled"]
-    pub struct MapAsync<S: Stream, F: Callback<S::Item>, O = InOrder<Called<S, F>>> {
+    pub struct MapAsync<
+        S: Stream,
+        F: Callback<S::Item>,
+        O = InOrder<Called<S, F>>,
+        Fut = <F as Callback<<S as Stream>::Item>>::Future,
+        Out = Called<S, F>,
+    > {
         #[pin]
         source: Fuse<S>,
         f: F,
         limit: usize,
-        in_flight: SlotSet<u64, Contained<F::Future>>,
+        in_flight: SlotSet<u64, Contained<Fut>>,
         // Results of finished calls. In ordered mode, it also has placeholders for the calls in flight.
-        results: VecDeque<Option<Called<S, F>>>,
+        results: VecDeque<Option<Out>>,
         order: O,
         // How many items were taken from the source, and how many results were returned.
         taken: u64,
@@ -120,8 +127,8 @@ impl<S: Stream, F: Callback<S::Item>, O: Order<S::Item, Called<S, F>>> MapAsync<
     /// its calls are not polled while the body runs.)
     ///
     /// To spawn the future, let the body own its captures with `async move |result| ..`. The compiler can't yet prove
-    /// that a future with a borrowing body is `Send`. If the body has to borrow, write a loop with
-    /// [`beside`](Self::beside).
+    /// that a future with a borrowing body is `Send`. If the body has to borrow, or if the items or results have a type
+    /// with a lifetime, such as `&str` or `Box<dyn Error>`, write a loop with [`beside`](Self::beside).
     ///
     /// # Cancel safety
     ///
@@ -162,6 +169,8 @@ impl<S: Stream, F: Callback<S::Item>, O: Order<S::Item, Called<S, F>>> MapAsync<
 
     /// Runs `body` and polls the calls while it waits. [`for_each`](Self::for_each) does this for each
     /// result; use `beside` in your own loops.
+    ///
+    /// To spawn such a loop over references, write their type in the callback, as in `async |name: &str| ..`.
     ///
     /// # Cancel safety
     ///

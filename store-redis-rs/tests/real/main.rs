@@ -155,7 +155,10 @@ fn a_dead_connection_is_replaced() {
                 let opener = opener.clone();
                 move || opener.open()
             };
-            let node = RedisRsNode::connect(&on.rt, connect).await.expect("it is there");
+            // In a task, to check that the future is `Send`.
+            let rt = on.rt.clone();
+            let node = on.rt.spawn(async move { RedisRsNode::connect(&rt, connect).await });
+            let node = node.await.expect("no panic").expect("it is there");
             let node = node.with_timeout(PATIENCE);
             node.insert(b"ada", b"36", None).await.expect("it is there");
             let node = node.with_timeout(ms(200));

@@ -175,6 +175,9 @@ impl<C, L: Listener> Retry<C, L> {
 
     /// Returns a function that calls `f` under this retry, with a clone of its argument each time.
     ///
+    /// If that argument is a reference, write its type, as in `async |name: &str| ..`. Otherwise the compiler can't
+    /// prove that a task that calls the function is `Send`.
+    ///
     /// # Cancel safety
     ///
     /// Dropping a future returned by the wrapped function drops the running attempt and makes no further attempts.
