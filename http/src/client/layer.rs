@@ -4,13 +4,15 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use http::request::Parts;
 use http::{Response, StatusCode};
 use mtaio_core::keyed::{InUse, KeyPart, PerKey};
 use mtaio_core::monitor::{Collection, PolicyCounts, Registry, Stats};
 use mtaio_core::policy::{
-    BoxPolicy, BreakerStats, Endpoints, LogErrors, OnlyRetryable, Policy, PolicySettings, Stage,
+    BoxPolicy, BreakerStats, Endpoints, EndpointsBuilder, LogErrors, OnlyRetryable, Policy,
+    PolicySettings, Stage,
 };
 use mtaio_core::settings::{Change, Reload, ServiceSettings};
 use mtaio_core::{ConfigError, DynRuntime, Runtime};
@@ -31,7 +33,7 @@ use crate::headers::{retry_after, status_of};
 #[doc(alias = "retry")]
 #[doc(alias = "resilience")]
 #[doc(alias = "circuit breaker")]
-pub struct ClientLayer<C = Cloned> {
+pub struct ClientLayer<C = Cloned, const COVERS_BODIES: bool = false> {
     shared: Shared,
     body: PhantomData<fn(C)>,
 }
@@ -45,11 +47,15 @@ pub(super) struct Shared {
     latest: Arc<Latest>,
     /// The function that groups requests, if they aren't grouped by authority.
     key: Option<Arc<Key>>,
-    is_failure: Arc<IsFailure>,
+    pub(super) is_failure: Arc<IsFailure>,
     pub(super) is_permanent: Option<Arc<IsKind>>,
     pub(super) is_unsent: Option<Arc<IsKind>>,
     /// Where requests without a host go.
     pub(super) endpoints: Option<Endpoints<BaseUrl>>,
+    /// Whether requests with a host go there too.
+    pub(super) routes_all: bool,
+    /// The longest wait for a frame of a covered body.
+    pub(super) idle_timeout: Option<Duration>,
 }
 
 /// The most recently applied settings and their version. Each policy picks them up on its next use.
@@ -107,7 +113,7 @@ impl ClientLayer {
     /// Creates a layer with these settings for each authority. They can be loaded from a
     /// [file](mtaio_core::settings::ServiceSettings), and [changed](Self::apply) while the client is in use.
     ///
-    /// Timeouts cover a request up to the response head. They don't apply to reading the body.
+    /// Timeouts cover a request up to the response head. For the body, see [`cover_bodies`](Self::cover_bodies).
     ///
     /// # Errors
     ///
@@ -207,6 +213,8 @@ impl ClientLayer {
             is_permanent: None,
             is_unsent: None,
             endpoints: None,
+            routes_all: false,
+            idle_timeout: None,
         };
         Ok(Self { shared, body: PhantomData })
     }
@@ -256,7 +264,7 @@ impl fmt::Debug for Shared {
     }
 }
 
-impl<C> ClientLayer<C> {
+impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// Updates the settings of all policies. Requests in flight keep the settings that they started with, and circuit
     /// breakers and retry budgets keep their counts.
     ///
@@ -282,7 +290,7 @@ impl<C> ClientLayer<C> {
     /// [`PolicyCounts`], and circuit breaker metrics such as `mtaio_breaker_state`.
     ///
     /// For custom policies from [`with_policy`](ClientLayer::with_policy), only the circuit breakers are exported. Set
-    /// a `PolicyCounts` as their listener to get the rest. The layer's [endpoints](Self::endpoints) are exported too.
+    /// a `PolicyCounts` as their listener to get the rest. The layer's [upstreams](Self::upstreams) are exported too.
     ///
     /// # Errors
     ///
@@ -297,8 +305,10 @@ impl<C> ClientLayer<C> {
         Ok(())
     }
 
-    /// Fails over between `urls`, in order of preference. This is shorthand for [`endpoints`](Self::endpoints) with the
-    /// defaults of [`Endpoints::in_order`], where each endpoint is named after its host.
+    /// Sends every request to one of `urls`, and fails over between them in order of preference.
+    ///
+    /// This is shorthand for [`upstream_endpoints`](Self::upstream_endpoints) with [`Endpoints::in_order`] and
+    /// [`free_failover`](EndpointsBuilder::free_failover). Each endpoint is named after its host.
     ///
     /// # Errors
     ///
@@ -311,46 +321,118 @@ impl<C> ClientLayer<C> {
     /// use mtaio_http::ClientLayer;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
-    /// let layer = ClientLayer::new(&rt)?.base_urls(["https://eu.example/v1", "https://us.example/v1"])?;
+    /// let layer = ClientLayer::new(&rt)?.upstreams(["https://eu.example/v1", "https://us.example/v1"])?;
     /// let request = Request::get("/users/1").body(())?;
     /// # let _ = (layer, request);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
     #[doc(alias = "failover")]
+    #[doc(alias = "gateway")]
+    #[doc(alias = "reverse proxy")]
+    pub fn upstreams<U: AsRef<str>>(
+        self,
+        urls: impl IntoIterator<Item = U>,
+    ) -> Result<Self, ConfigError> {
+        let endpoints = in_order(urls)?.free_failover().build(&self.shared.rt)?;
+        Ok(self.upstream_endpoints(&endpoints))
+    }
+
+    /// Sends every request to one of `endpoints`, whatever host it names. Keep a clone of the endpoints to
+    /// [replace](Endpoints::replace) the list later.
+    ///
+    /// The request's path and query are appended to the endpoint's [`BaseUrl`]. Its scheme, authority and `Host` header
+    /// are dropped, and its version is reset to HTTP/1.1, which lets the inner client negotiate. So a gateway can pass
+    /// on a request that it has received. All other headers go to every endpoint, including credentials.
+    ///
+    /// The requests share one policy, with the key `endpoints`. A request that must not be retried moves on to another
+    /// endpoint only if [nothing was sent](Self::unsent_if).
+    #[doc(alias = "failover")]
+    pub fn upstream_endpoints(mut self, endpoints: &Endpoints<BaseUrl>) -> Self {
+        self.shared.endpoints = Some(endpoints.clone());
+        self.shared.routes_all = true;
+        self
+    }
+
+    /// Fails over between `urls` for requests that have only a path. This is shorthand for
+    /// [`endpoints`](Self::endpoints) with the defaults of [`Endpoints::in_order`].
+    ///
+    /// **Prefer [`upstreams`](Self::upstreams).** Here, a request that names a host goes to that host. If you pass on
+    /// a request that you have received, its sender chooses where it goes, along with any credentials that you add.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if the list is empty, or if a URL is not a valid [`BaseUrl`].
     pub fn base_urls<U: AsRef<str>>(
         self,
         urls: impl IntoIterator<Item = U>,
     ) -> Result<Self, ConfigError> {
-        let urls = urls.into_iter().map(|url| url.as_ref().parse());
-        let endpoints = Endpoints::in_order(urls.collect::<Result<Vec<BaseUrl>, _>>()?)
-            .configure(|url, endpoint| Ok(endpoint.name(url.authority())))
-            .build(&self.shared.rt)?;
+        let endpoints = in_order(urls)?.build(&self.shared.rt)?;
         Ok(self.endpoints(&endpoints))
     }
 
-    /// Sends each request that has only a path, such as `/users/1`, to one of `endpoints`. Requests that name a host
-    /// are unaffected. Keep a clone of the endpoints to [replace](Endpoints::replace) the list later.
+    /// Sends each request that has only a path, such as `/users/1`, to one of `endpoints`, without its `Host` header.
+    /// Requests that name a host are unaffected.
     ///
-    /// These requests share one policy, with the key `endpoints`. Their `Host` header is removed, and all other headers
-    /// go to every endpoint, including credentials. A request that must not be retried moves on to another endpoint
-    /// only if [nothing was sent](Self::unsent_if).
-    #[doc(alias = "failover")]
+    /// **Prefer [`upstream_endpoints`](Self::upstream_endpoints).** A request that a server has received can name any
+    /// host, and always names one on HTTP/2. If you pass it on, its sender chooses where it goes, along with any
+    /// credentials that you add.
     pub fn endpoints(mut self, endpoints: &Endpoints<BaseUrl>) -> Self {
         self.shared.endpoints = Some(endpoints.clone());
+        self.shared.routes_all = false;
         self
     }
 
     /// Wraps `client`. This is the same as [`Layer::layer`], without having to import that trait.
-    pub fn wrap<I>(&self, client: I) -> ClientService<I, C> {
+    pub fn wrap<I>(&self, client: I) -> ClientService<I, C, COVERS_BODIES> {
         ClientService::new(client, self.shared.clone())
     }
 
     /// Accepts bodies that don't implement `Clone`. A request is then retried only if its body is empty.
     ///
     /// Use it for `BoxBody`, and for the body types of axum, reqwest and tonic.
-    pub fn streaming(self) -> ClientLayer<Streaming> {
+    pub fn streaming(self) -> ClientLayer<Streaming, COVERS_BODIES> {
         ClientLayer { shared: self.shared, body: PhantomData }
+    }
+
+    /// Keeps a request's policy in force until its response body ends or is dropped, and limits the wait for each frame
+    /// to `idle_timeout`, which may be `None`. Default: the policy ends at the response head.
+    ///
+    /// The body becomes a [`CoveredBody`](crate::CoveredBody), which holds the concurrency permits of the policy and of
+    /// the endpoint. A broken body counts as a failure of its host, and so do an idle timeout and gRPC trailers that
+    /// report an outage. A body that is dropped early counts as a success.
+    ///
+    /// Retries and the policy's timeouts still end at the head. A response with a [failed](Self::failure_if) status has
+    /// already been counted, and holds no permit.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `idle_timeout` is zero or more than 100 years.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio_http::ClientLayer;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let layer = ClientLayer::new(&rt)?.cover_bodies(Duration::from_secs(30))?;
+    /// # let _ = layer;
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "read timeout")]
+    #[doc(alias = "server-sent events")]
+    pub fn cover_bodies(
+        mut self,
+        idle_timeout: impl Into<Option<Duration>>,
+    ) -> Result<ClientLayer<C, true>, ConfigError> {
+        self.shared.idle_timeout = idle_timeout.into();
+        if let Some(limit) = self.shared.idle_timeout {
+            // The policy's setting has the same range.
+            let _checked = Policy::builder(&self.shared.rt).idle_timeout(limit).build()?;
+        }
+        Ok(ClientLayer { shared: self.shared, body: PhantomData })
     }
 
     /// Groups requests by `key` instead of by host and port. Each key has its own policy and circuit breaker.
@@ -400,7 +482,9 @@ impl<C> ClientLayer<C> {
     }
 
     /// Sets which errors aren't worth retrying, such as an invalid URL. `E` is the inner client's error type. Default:
-    /// none.
+    /// none. `mtaio_hyper::Client` reports such errors by itself.
+    ///
+    /// With [`upstreams`](Self::upstreams), a request that [wasn't sent](Self::unsent_if) still moves on.
     pub fn permanent_if<E, F>(mut self, is_permanent: F) -> Self
     where
         E: 'static,
@@ -411,10 +495,10 @@ impl<C> ClientLayer<C> {
     }
 
     /// Sets which errors prove that nothing was sent, such as a refused connection. `E` is the inner client's error
-    /// type. Default: none.
+    /// type. Default: none. `mtaio_hyper::Client` reports unsent requests by itself.
     ///
     /// After such an error, even a non-idempotent request is resent: up to twice, each after at most 200 ms, and within
-    /// the attempt's timeout. With [`endpoints`](Self::endpoints), it goes to the next endpoint instead.
+    /// the attempt's timeout. With [`upstreams`](Self::upstreams), it goes to the next endpoint instead.
     ///
     /// The client must not follow redirects, which reqwest does by default. If a `POST` is redirected to a host that
     /// refuses the connection, the error looks the same even though the first host has executed the request.
@@ -439,11 +523,20 @@ impl<C> ClientLayer<C> {
     }
 }
 
+/// Endpoints in the order of `urls`, each named after its host.
+fn in_order<U: AsRef<str>>(
+    urls: impl IntoIterator<Item = U>,
+) -> Result<EndpointsBuilder<BaseUrl>, ConfigError> {
+    let urls = urls.into_iter().map(|url| url.as_ref().parse());
+    let endpoints = Endpoints::in_order(urls.collect::<Result<Vec<BaseUrl>, _>>()?);
+    Ok(endpoints.configure(|url, endpoint| Ok(endpoint.name(url.authority()))))
+}
+
 fn is_transient(status: StatusCode) -> bool {
     matches!(status.as_u16(), 408 | 425 | 429 | 500 | 502 | 503 | 504)
 }
 
-impl<C> Reload for ClientLayer<C> {
+impl<C, const COVERS_BODIES: bool> Reload for ClientLayer<C, COVERS_BODIES> {
     fn prepare<'a>(
         &'a self,
         settings: &'a ServiceSettings,
@@ -455,10 +548,10 @@ impl<C> Reload for ClientLayer<C> {
     }
 }
 
-impl<I, C> Layer<I> for ClientLayer<C> {
-    type Service = ClientService<I, C>;
+impl<I, C, const COVERS_BODIES: bool> Layer<I> for ClientLayer<C, COVERS_BODIES> {
+    type Service = ClientService<I, C, COVERS_BODIES>;
 
-    fn layer(&self, inner: I) -> ClientService<I, C> {
+    fn layer(&self, inner: I) -> Self::Service {
         self.wrap(inner)
     }
 }

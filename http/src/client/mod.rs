@@ -46,13 +46,14 @@
 //!
 //! # Failover
 //!
-//! With [`base_urls`](ClientLayer::base_urls), a request that has only a path goes to one of several hosts, and a retry
-//! goes to another.
+//! With [`upstreams`](ClientLayer::upstreams), every request goes to one of several hosts, and a retry goes to another.
 //!
 //! # Bodies
 //!
 //! A body that implements `Clone`, such as `Full<Bytes>`, `Empty<Bytes>` or `String`, is cloned for each attempt. Other
 //! bodies need [`streaming`](ClientLayer::streaming), which retries a request only if its body is empty.
+//!
+//! The policy ends at the response head. [`cover_bodies`](ClientLayer::cover_bodies) extends it to the response body.
 //!
 //! # gRPC
 //!
@@ -65,10 +66,12 @@
 
 mod base_url;
 mod convert;
+mod covered;
 mod error;
 mod layer;
 mod repeat;
 mod service;
+mod unsent;
 
 pub use self::base_url::BaseUrl;
 pub use self::convert::Convert;

@@ -10,20 +10,20 @@ use futures_util::future::{BoxFuture, ready};
 use http::{Request, Response, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
-use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
 use hyper_util::client::legacy;
 use mtaio_runtime::Network;
 use parking_lot::Mutex;
 use tower_service::Service;
 
-use super::connector::{Connector, Dialer};
+use super::connector::{Dialer, Route};
 use super::origin::Origin;
+use super::pool::Pool;
+use super::watch::Watch;
 use super::{ClientBuilder, RequestError};
 use crate::BoxError;
+use crate::http2::Http2Settings;
 use crate::rt::{Executor, Timer};
-
-type Pool = legacy::Client<Connector, UnsyncBoxBody<Bytes, BoxError>>;
 
 /// An HTTP/1.1 and HTTP/2 client with a connection pool, on any [`Network`]. Clones share the pool.
 ///
@@ -31,7 +31,7 @@ type Pool = legacy::Client<Connector, UnsyncBoxBody<Bytes, BoxError>>;
 /// [`Version::HTTP_2`], as it is in tonic's generated clients.
 ///
 /// The client has no request timeout and no retries: wrap it in `mtaio_http::ClientLayer` for those. It doesn't
-/// follow redirects or use proxies.
+/// follow redirects, and uses a proxy only through [`ClientBuilder::connector`].
 ///
 /// # Examples
 ///
@@ -94,8 +94,10 @@ impl Client {
             .pool_timer(Timer::new(rt))
             .pool_idle_timeout(settings.idle_timeout)
             .pool_max_idle_per_host(settings.max_idle_per_host)
-            .http2_keep_alive_interval(settings.ping_interval)
-            .http2_keep_alive_timeout(settings.ping_timeout);
+            .http2_keep_alive_interval(settings.http2.ping_interval)
+            .http2_keep_alive_timeout(Http2Settings::NO_PING_TIMEOUT)
+            .http2_initial_stream_window_size(settings.http2.stream_window)
+            .http2_initial_connection_window_size(settings.http2.connection_window);
         let dialer = Arc::new(Dialer::new(rt, settings));
         let max_hosts = settings.max_hosts;
         Self(Arc::new(Shared { builder, dialer, max_hosts, pools: Mutex::default() }))
@@ -115,16 +117,19 @@ impl Client {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
+        let (watch, request) = Watch::begin(request);
         let origin = match Origin::of(request.uri()) {
             Ok(origin) => origin,
-            Err(error) => return ResponseFuture(Box::pin(ready(Err(error)))),
+            Err(error) => return ResponseFuture(Box::pin(ready(Err(error))), watch),
         };
         let key = Key { origin, is_http2_only: request.version() == Version::HTTP_2 };
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
-        let response = self.0.pool(&key).request(request);
-        ResponseFuture(Box::pin(
-            response.map_err(|error| RequestError::from_pool(key.origin, error)),
-        ))
+        let pool = self.0.pool(&key);
+        let response = async move { pool.send(request).await };
+        ResponseFuture(
+            Box::pin(response.map_err(|error| RequestError::from_pool(key.origin, error))),
+            watch,
+        )
     }
 }
 
@@ -133,15 +138,17 @@ impl Shared {
         let mut pools = self.pools.lock();
         pools.requests += 1;
         let last_used = pools.requests;
-        if let Some(entry) = pools.by_key.get_mut(key) {
+        if let Some(entry) = pools.by_key.get_mut(key).filter(|entry| !entry.pool.is_suspect()) {
             entry.last_used = last_used;
             return Arc::clone(&entry.pool);
         }
         let is_full = pools.by_key.len() >= self.max_hosts;
-        let evicted = if is_full { pools.remove_least_recently_used() } else { None };
-        let connector =
-            Connector { dialer: Arc::clone(&self.dialer), origin: Arc::new(key.origin.clone()) };
-        let pool = Arc::new(self.builder.clone().http2_only(key.is_http2_only).build(connector));
+        let evicted = match pools.by_key.remove(key) {
+            None if is_full => pools.remove_least_recently_used(),
+            suspect => suspect,
+        };
+        let route = Route::new(&self.dialer, key.origin.clone());
+        let pool = Arc::new(Pool::new(self.builder.clone().http2_only(key.is_http2_only), route));
         pools.by_key.insert(key.clone(), Entry { pool: Arc::clone(&pool), last_used });
         // Dropping a pool wakes the tasks of its connections.
         drop(pools);
@@ -183,13 +190,13 @@ impl fmt::Debug for Client {
 
 /// The future returned by [`Client::send`].
 #[must_use = "a request is not sent unless its future is awaited"]
-pub struct ResponseFuture(BoxFuture<'static, Result<Response<Incoming>, RequestError>>);
+pub struct ResponseFuture(BoxFuture<'static, Result<Response<Incoming>, RequestError>>, Watch);
 
 impl Future for ResponseFuture {
     type Output = Result<Response<Incoming>, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.as_mut().poll(cx)
+        self.0.as_mut().poll(cx).map_err(|error| self.1.fail(error))
     }
 }
 

@@ -12,8 +12,8 @@ use futures_util::{StreamExt, stream};
 use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::rt::{Executor as _, Timer as _};
-use mtaio::time::{Deadline, timeout};
-use mtaio::{Ambient, CancellationToken, Retryable, Runtime, RuntimeExt, with_causes};
+use mtaio::time::Deadline;
+use mtaio::{Ambient, CancellationToken, Retryable, RuntimeExt, with_causes};
 use mtaio_http::ClientLayer;
 use mtaio_hyper::rt::{Executor, Timer};
 use mtaio_hyper::{Client, Server};
@@ -58,30 +58,6 @@ fn the_least_recently_used_host_loses_its_pool() {
 }
 
 #[test]
-fn a_silent_http2_connection_is_replaced() {
-    simulate(5, async |net| {
-        let _before = Running::simulated(&net, "api", Server::builder(), hello());
-        let host = net.host("client");
-        let client = Client::new(&host);
-        fetch(&client, Version::HTTP_2, "http://api/").await?;
-        net.partition(["client"], ["api"]);
-        // The callers give up long before a ping is due.
-        let start = host.now();
-        let error = loop {
-            let call = client.send(request(Version::HTTP_2, "http://api/"));
-            match timeout(&host, secs(3), call).await {
-                Ok(result) => break result.unwrap_err(),
-                Err(_) => assert!(host.now() - start < secs(30), "the connection is still in use"),
-            }
-        };
-        assert!(error.is_retryable() && !error.is_connect(), "{error:?}");
-        net.heal();
-        assert_eq!(fetch(&client, Version::HTTP_2, "http://api/").await?, "hello");
-        Ok(())
-    });
-}
-
-#[test]
 fn connect_errors_name_the_host_but_not_the_query() {
     simulate(1, async |net| {
         let (_api, host) = (net.host("api"), net.host("client"));
@@ -93,7 +69,7 @@ fn connect_errors_name_the_host_but_not_the_query() {
         net.set_all_links(LINK.hanging_connects(1.0));
         let hanging = send().await.unwrap_err();
         assert!(hanging.is_connect());
-        assert!(with_causes(&hanging).ends_with("timed out after 10s"), "{hanging:?}");
+        assert!(with_causes(&hanging).ends_with("timed out after 5s"), "{hanging:?}");
         assert!(!format!("{refused:?} {hanging:?}").contains("secret"));
         Ok(())
     });

@@ -2,10 +2,12 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 
+mod budget;
 mod failover;
 mod health;
 mod limits;
 mod outages;
+mod waiting;
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};

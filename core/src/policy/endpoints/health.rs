@@ -7,14 +7,20 @@ use std::time::Duration;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use super::limits::Limits;
+use super::signal::Signal;
 use super::stats::EndpointStats;
 use crate::config::ConfigError;
+use crate::limit::ConcurrencyLimiter;
 use crate::log;
-use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker};
+use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker, LastingCall};
+use crate::policy::stream::{Ending, Hold};
 use crate::sync::lock;
 
 /// How long an endpoint is the last choice after it has throttled a call without requesting a delay.
 const AVOID_FOR: Duration = Duration::from_secs(1);
+
+/// How often a waiting call checks whether another call's probe has succeeded.
+const PROBE_POLL: Duration = Duration::from_millis(100);
 
 /// The length of a streak of abandoned attempts at which a warning is logged.
 const SUSPICIOUS_STREAK: u64 = 5;
@@ -27,6 +33,7 @@ pub(super) struct Settings {
     pub(super) max_pause: Duration,
     pub(super) max_wait: Duration,
     pub(super) timeout: Option<Duration>,
+    pub(super) has_free_failover: bool,
 }
 
 /// An endpoint is ejected while its breaker rejects calls. After each ejection, the breaker's `open_for` is doubled for
@@ -36,6 +43,10 @@ pub(super) struct Health {
     pub(super) id: u64,
     pub(super) name: String,
     pub(super) limits: Limits,
+    /// The queue of the calls on [standby](super::standby). The first holds its only permit.
+    pub(super) standby: ConcurrencyLimiter,
+    /// Announces pauses, ejections and recoveries.
+    pub(super) changes: Signal,
     rt: DynRuntime,
     settings: Settings,
     breaker: CircuitBreaker,
@@ -76,6 +87,16 @@ pub(super) struct Status {
     pub(super) in_flight: u64,
 }
 
+impl Status {
+    /// The earliest time at which the endpoint is expected to take calls. It has passed if it does so `now`.
+    pub(super) fn returns_at(&self, now: Instant) -> Instant {
+        match self.is_ejected {
+            true => self.paused_until.max(self.ejected_until).max(now + PROBE_POLL),
+            false => self.paused_until,
+        }
+    }
+}
+
 /// An attempt's effect on its endpoint's health.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
@@ -113,7 +134,19 @@ impl Health {
             streak: 0,
             streak_grew_at: 0,
         });
-        Ok(Self { id, name, limits, rt, settings, breaker, in_flight: 0.into(), state })
+        let (standby, changes) = (ConcurrencyLimiter::with_runtime(&rt, 1)?, Signal::new());
+        Ok(Self {
+            id,
+            name,
+            limits,
+            standby,
+            changes,
+            rt,
+            settings,
+            breaker,
+            in_flight: 0.into(),
+            state,
+        })
     }
 
     pub(super) fn status(&self) -> Status {
@@ -129,6 +162,16 @@ impl Health {
             failed_at,
             in_flight: self.in_flight.load(Ordering::Relaxed),
         }
+    }
+
+    /// Whether [`admit`](Self::admit) would accept an attempt.
+    pub(super) fn is_available(&self, is_forced: bool) -> bool {
+        let Status { is_ejected, paused_until, .. } = self.status();
+        paused_until <= self.rt.now() && (is_forced || !is_ejected)
+    }
+
+    pub(super) fn has_standbys(&self) -> bool {
+        self.standby.stats().in_use > 0
     }
 
     pub(super) fn stats(&self) -> EndpointStats {
@@ -181,6 +224,7 @@ impl Health {
             log::endpoint_paused(&self.name, delay);
         }
         self.limits.pause_for(delay);
+        self.changes.notify();
     }
 
     /// Warns once per streak of abandoned attempts. The breaker ignores them, so nothing else would reveal an endpoint
@@ -204,15 +248,20 @@ impl Health {
 
     /// Records an attempt. `call` is `None` if it was made despite an ejection.
     fn record(&self, call: Option<Call<'static>>, evidence: Evidence) {
-        let now = self.rt.now();
-        let is_closed = self.breaker.state() == BreakerState::Closed;
-        self.count(evidence, is_closed, now);
-        match (call, evidence) {
+        self.record_with(evidence, |is_closed| match (call, evidence) {
             (Some(call), Evidence::Healthy | Evidence::Throttling) => call.success(),
             (Some(call), Evidence::Outage) => call.failure(),
             (None, Evidence::Healthy) if !is_closed => self.breaker.reset(),
             (call, _) => drop(call),
-        }
+        });
+    }
+
+    /// Counts `evidence`, calls `judge` with whether the breaker is closed, and acts on what that did to the breaker.
+    fn record_with(&self, evidence: Evidence, judge: impl FnOnce(bool)) {
+        let now = self.rt.now();
+        let is_closed = self.breaker.state() == BreakerState::Closed;
+        self.count(evidence, is_closed, now);
+        judge(is_closed);
         let opened = self.breaker.stats().opened;
         let mut state = lock(&self.state);
         if opened > state.ejections {
@@ -223,6 +272,10 @@ impl Health {
             self.set_open_for(&mut state, next, now);
             drop(state);
             log::endpoint_ejected(&self.name, ejected_for);
+            self.changes.notify();
+        } else if !is_closed {
+            drop(state);
+            self.changes.notify();
         }
     }
 
@@ -275,6 +328,36 @@ pub(super) struct Admission {
 impl Admission {
     pub(super) fn report(mut self, evidence: Evidence) {
         self.evidence = evidence;
+    }
+
+    /// Continues the attempt as a stream, whose first item has arrived.
+    pub(super) fn outlast(mut self) -> impl Hold + use<> {
+        let (health, mut call) = (Arc::clone(&self.health), None);
+        health.track_streak(self.serial, Evidence::Healthy);
+        // A probe restores the endpoint here.
+        health.record_with(Evidence::None, |_| call = self.call.take().map(Call::outlast));
+        self.report(Evidence::None);
+        health.in_flight.fetch_add(1, Ordering::Relaxed);
+        OpenStream { health, call }
+    }
+}
+
+/// An attempt that counts as in flight until its stream ends, and is judged then.
+struct OpenStream {
+    health: Arc<Health>,
+    /// `None` if the attempt was made despite an ejection.
+    call: Option<LastingCall>,
+}
+
+impl Hold for OpenStream {
+    fn end(self: Box<Self>, ending: Ending) {
+        let Self { health, call } = *self;
+        let _in_flight = InFlight(&health.in_flight);
+        let evidence = if ending == Ending::Success { Evidence::Healthy } else { Evidence::Outage };
+        match call {
+            Some(call) => health.record_with(evidence, |_| call.finish(ending)),
+            None => health.record(None, evidence),
+        }
     }
 }
 

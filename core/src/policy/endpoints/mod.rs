@@ -1,9 +1,10 @@
 //! Failover between the endpoints of a service.
 //!
 //! The endpoints are the innermost stage of the caller's policy, so every retry and hedge chooses again. A call passes
-//! through `attempt.rs`, which waits for an endpoint and calls it, and `route.rs`, which remembers what the call has
-//! tried. `choice.rs` ranks the endpoints by the state in `health.rs`.
+//! through `admit.rs`, which waits for an endpoint, `attempt.rs`, which calls it, and `route.rs`, which remembers what
+//! the call has tried. `choice.rs` ranks the endpoints by the state in `health.rs`.
 
+mod admit;
 mod attempt;
 mod builder;
 mod choice;
@@ -11,10 +12,15 @@ mod health;
 mod limits;
 mod list;
 mod route;
+mod signal;
+mod standby;
 mod stats;
+mod unsent;
 
 use std::future::Future;
 use std::sync::Arc;
+
+use futures_util::Stream;
 
 use self::attempt::Attempts;
 pub use self::builder::EndpointsBuilder;
@@ -26,6 +32,7 @@ pub use self::stats::{EndpointStats, EndpointsStats};
 use super::error::PolicyError;
 use super::policy::Policy;
 use super::stage::{Attempt, Stage};
+use super::stream::{Handover, PolicyStream};
 use crate::config::ConfigError;
 use crate::format::{clone_fields, debug_shows};
 
@@ -38,7 +45,8 @@ use crate::format::{clone_fields, debug_shows};
 ///
 /// The [`Policy`] decides whether there is another attempt, so its attempt limit, deadline and retry budget apply. A
 /// retry or hedge goes to an endpoint that the call hasn't tried, without a backoff. If there is none, the retry backs
-/// off as usual. The policy's retry also classifies the errors:
+/// off as usual. [`free_failover`](EndpointsBuilder::free_failover) exempts the first move from the budget. The policy's
+/// retry also classifies the errors:
 ///
 /// | the attempt | the call | the endpoint |
 /// | --- | --- | --- |
@@ -107,13 +115,17 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     /// # Cancel safety
     ///
     /// The same as [`Policy::run`].
-    pub async fn run<S, F, C, T, E>(&self, policy: &Policy<S>, f: F) -> Result<T, PolicyError<E>>
+    pub fn run<S, F, C, T, E>(
+        &self,
+        policy: &Policy<S>,
+        f: F,
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::FIRST, policy, never, f).await
+        self.run_from(Attempt::FIRST, policy, never, f)
     }
 
     /// Like [`run`](Self::run), but without hedging. See [`Policy::run_unhedged`].
@@ -125,17 +137,17 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     /// # Cancel safety
     ///
     /// The same as [`Policy::run`].
-    pub async fn run_unhedged<S, F, C, T, E>(
+    pub fn run_unhedged<S, F, C, T, E>(
         &self,
         policy: &Policy<S>,
         f: F,
-    ) -> Result<T, PolicyError<E>>
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::ALONE, policy, never, f).await
+        self.run_from(Attempt::ALONE, policy, never, f)
     }
 
     /// Like [`run`](Self::run), but calls `f` at most once. Use it for calls that are not idempotent. They still skip
@@ -149,17 +161,17 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     ///
     /// The same as [`Policy::run`].
     #[doc(alias = "idempotent")]
-    pub async fn run_once<S, F, C, T, E>(
+    pub fn run_once<S, F, C, T, E>(
         &self,
         policy: &Policy<S>,
         f: F,
-    ) -> Result<T, PolicyError<E>>
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::ONLY, policy, never, f).await
+        self.run_from(Attempt::ONLY, policy, never, f)
     }
 
     /// Like [`run_once`](Self::run_once), but moves on to an untried endpoint after an error for which `is_unsent`
@@ -174,19 +186,54 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     /// # Cancel safety
     ///
     /// The same as [`Policy::run`].
-    pub async fn run_once_with<S, U, F, C, T, E>(
+    pub fn run_once_with<S, U, F, C, T, E>(
         &self,
         policy: &Policy<S>,
         is_unsent: U,
         f: F,
-    ) -> Result<T, PolicyError<E>>
+    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
         U: Fn(&E) -> bool + Send + Sync,
         F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
-        self.run_from(Attempt::ONLY, policy, is_unsent, f).await
+        self.run_from(Attempt::ONLY, policy, is_unsent, f)
+    }
+
+    /// Like [`run`](Self::run), but for a function that returns a stream. See [`Policy::run_stream`].
+    ///
+    /// The call fails over until its first item, and never after it. Until the stream ends or is dropped, it holds its
+    /// endpoint's concurrency permits and counts as in flight there. An error or an idle timeout midway counts as that
+    /// endpoint's failure.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`run`](Self::run), if no attempt reaches its first item or its end.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`Policy::run`].
+    #[expect(clippy::manual_async_fn, reason = "callers can't prove `Send` for an async function")]
+    pub fn run_stream<'s, S, F, C, St, T, E>(
+        &self,
+        policy: &Policy<S>,
+        f: F,
+    ) -> impl Future<Output = Result<PolicyStream<'s, T, E>, PolicyError<E>>> + Send
+    where
+        S: Stage<PolicyStream<'s, T, E>, E>,
+        F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
+        C: Future<Output = Result<St, E>> + Send,
+        St: Stream<Item = Result<T, E>> + Send + 's,
+        T: Send,
+        E: Send,
+    {
+        async move {
+            let handover = &Handover::default();
+            let open = move |value, attempt| PolicyStream::open(f(value, attempt), handover);
+            let stream = self.run(&policy.handing_over(Some(handover)), open).await?;
+            Ok(stream.take_over(handover))
+        }
     }
 
     async fn run_from<S, U, F, C, T, E>(
@@ -203,8 +250,9 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
         C: Future<Output = Result<T, E>> + Send,
     {
         let stage = &policy.stage;
+        let (list, is_stream) = (Arc::clone(&self.0), stage.handover().is_some());
         let route =
-            Arc::new(Route::new(Arc::clone(&self.0), stage.call_context().cost, first.is_only()));
+            Arc::new(Route::new(list, stage.call_context().cost, is_stream, first.is_only()));
         let attempts = Attempts { route: &route, stage, is_unsent: &is_unsent, f };
         let result = stage.call(first, attempts).await;
         route.finish(result.as_ref().err().and_then(PolicyError::elapsed));
@@ -213,7 +261,8 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
 
     /// Replaces the list while it is in use. Endpoints that remain keep their name, health and limits.
     ///
-    /// Attempts in flight continue, and all later attempts use the new list.
+    /// Attempts in flight continue, and all later attempts use the new list. If it adds or removes an endpoint, so do
+    /// the attempts that are waiting.
     ///
     /// # Errors
     ///

@@ -9,6 +9,7 @@ use mtaio_runtime::{Ambient, Instant, Runtime};
 use super::choice::{Candidate, Choice, choose};
 use super::health::{Admission, Evidence, Health};
 use super::list::{List, Member};
+use super::unsent::Unsent;
 use crate::log;
 use crate::policy::context::{NextEndpoint, Reroute};
 use crate::policy::cost::CallCost;
@@ -30,7 +31,9 @@ use crate::time::{Elapsed, TimeLimit};
 pub(super) struct Route<V> {
     pub(super) list: Arc<List<V>>,
     pub(super) cost: Option<CallCost>,
+    pub(super) is_stream: bool,
     is_only: bool,
+    pub(super) unsent: Option<Unsent>,
     state: Mutex<State>,
 }
 
@@ -39,6 +42,8 @@ struct State {
     tried: Vec<Tried>,
     /// Whether an attempt has reached the endpoints since the last failure.
     is_entered: bool,
+    /// Whether a retry has moved to an untried endpoint.
+    has_moved: bool,
     /// The number of attempts sent. They are numbered from 1.
     sent: u32,
     /// The number of the attempt that succeeded.
@@ -57,6 +62,10 @@ struct Tried {
 }
 
 impl State {
+    fn find(&self, endpoint: &Health) -> Option<&Tried> {
+        self.tried.iter().find(|tried| tried.id == endpoint.id)
+    }
+
     fn tried(&mut self, endpoint: &Health) -> &mut Tried {
         let index = self.tried.iter().position(|tried| tried.id == endpoint.id);
         let index = index.unwrap_or_else(|| {
@@ -68,8 +77,13 @@ impl State {
 }
 
 impl<V> Route<V> {
-    pub(super) fn new(list: Arc<List<V>>, cost: Option<CallCost>, is_only: bool) -> Self {
-        Self { list, cost, is_only, state: Mutex::default() }
+    pub(super) fn new(
+        list: Arc<List<V>>,
+        cost: Option<CallCost>,
+        is_stream: bool,
+        is_only: bool,
+    ) -> Self {
+        Self { list, cost, is_stream, is_only, unsent: None, state: Mutex::default() }
     }
 
     pub(super) fn enter(&self) {
@@ -79,7 +93,7 @@ impl<V> Route<V> {
     pub(super) fn choose(&self, members: &[Member<V>]) -> Choice {
         let candidate = |(index, Member { health, .. }): (usize, &Member<V>)| {
             let mut candidate = Candidate { index, tries: 0, status: health.status() };
-            if let Some(tried) = lock(&self.state).tried.iter().find(|one| one.id == health.id) {
+            if let Some(tried) = lock(&self.state).find(health) {
                 candidate.tries = tried.tries;
                 candidate.status.paused_until = candidate.status.paused_until.max(tried.not_before);
             }
@@ -87,6 +101,16 @@ impl<V> Route<V> {
         };
         let all: Vec<_> = members.iter().enumerate().map(candidate).collect();
         choose(&all, self.list.order, self.is_only, &self.list.rt, self.list.rt.now())
+    }
+
+    /// How often the call has tried `endpoint`.
+    pub(super) fn tries(&self, endpoint: &Health) -> u32 {
+        lock(&self.state).find(endpoint).map_or(0, |tried| tried.tries)
+    }
+
+    /// The end of the delay that `endpoint` has requested from this call.
+    pub(super) fn not_before(&self, endpoint: &Health) -> Instant {
+        lock(&self.state).find(endpoint).map_or(Instant::ZERO, |tried| tried.not_before)
     }
 
     /// Adds `change` to the number of times the call has tried `endpoint`.
@@ -163,7 +187,10 @@ impl<V: Send + Sync> Reroute for Route<V> {
             return None;
         }
         Some(match self.choose(&self.list.members()) {
-            choice if choice.is_fresh() => NextEndpoint::Fresh,
+            choice if choice.is_fresh() => {
+                let is_first = !mem::replace(&mut lock(&self.state).has_moved, true);
+                NextEndpoint::Fresh { is_free: is_first && self.list.settings.has_free_failover }
+            }
             Choice::Available(_) | Choice::Ejected(_) => NextEndpoint::Failed,
             Choice::Wait(until) | Choice::TooLate(until) => NextEndpoint::Paused(until - now),
         })
@@ -172,5 +199,13 @@ impl<V: Send + Sync> Reroute for Route<V> {
     fn take_failed(&self) -> Option<String> {
         let names = mem::take(&mut lock(&self.state).failed);
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    fn enter_retry(&self) {
+        self.unsent.iter().for_each(Unsent::leave_to_retry);
+    }
+
+    fn is_unsent(&self) -> bool {
+        self.unsent.as_ref().is_some_and(Unsent::is_unsent)
     }
 }
