@@ -100,7 +100,7 @@ impl Drop for PostgresServer {
 
 /// Returns a migrated store with wakeups, as in the guide.
 pub(crate) async fn postgres_jobs(pool: PgPool) -> Outcome<PostgresJobs> {
-    let store = PostgresJobs::builder(pool).build(&Tokio::current()?)?;
+    let store = PostgresJobs::builder(pool).listen().build(&Tokio::current()?)?;
     store.migrate().await?;
     Ok(store)
 }
