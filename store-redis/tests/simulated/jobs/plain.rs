@@ -92,6 +92,26 @@ fn a_plain_push_stores_what_a_push_with_options_does() {
 }
 
 #[test]
+fn a_plain_push_forgets_an_expired_id_that_upkeep_has_not_reached() {
+    Sim::run(0, |sim| async move {
+        let (world, store, info) = open(&sim);
+        store.push(&info, job("a")).await.unwrap();
+        world.redis.call(&[b"ZADD", b"mtaio:jobs:{jobs}:ended", b"1", b"b"]);
+        assert_eq!(store.push(&info, job("b")).await.unwrap().counts.remembered, 0);
+    });
+}
+
+#[test]
+fn a_plain_push_to_a_queue_with_a_cap_raises_the_format() {
+    Sim::run(0, |sim| async move {
+        let (world, store, _) = open(&sim);
+        let capped = JobQueue::builder("jobs").max_running(1).build(&sim, store.clone()).unwrap();
+        store.push(&formats::info(&capped), job("a")).await.unwrap();
+        assert_eq!(stored(&world)[&("mtaio:jobs:{jobs}".into(), "format".into())], "2");
+    });
+}
+
+#[test]
 fn plain_jobs_start_and_finish_as_in_the_second_release() {
     Sim::run(0, |sim| async move {
         let ((world, new, info), (old_world, pusher, _)) = (open(&sim), open(&sim));
