@@ -70,9 +70,9 @@ impl PostgresServer {
         Ok(PgConnection::connect(&self.url).await?)
     }
 
-    /// Returns a pool with sqlx's default settings.
+    /// Returns a pool with sqlx's default settings, except that it doesn't ping before each call.
     pub(crate) async fn pool(&self) -> Outcome<PgPool> {
-        Ok(PgPoolOptions::new().connect(&self.url).await?)
+        Ok(PgPoolOptions::new().test_before_acquire(false).connect(&self.url).await?)
     }
 
     /// Returns a migrated store with its own pool.
