@@ -154,6 +154,11 @@ begin
       from unnest(groups)) status);
 end $$;
 
+-- Returns the earliest time at which a job may become ready without a call.
+create or replace function mtaio._next_timer(q mtaio.queue_state) returns bigint language sql immutable as $$
+  select least(q.first_due, q.first_lease, q.first_unblock)
+$$;
+
 -- Returns what every reply says about the queue. `ready_since` is when the next job became ready.
 create or replace function mtaio._summary(q mtaio.queue_state, ready_since bigint) returns json language sql as $$
   select json_build_object(
@@ -167,10 +172,10 @@ create or replace function mtaio._summary(q mtaio.queue_state, ready_since bigin
     'is_paused', q.is_paused,
     'groups', q.groups,
     'blocked_groups', q.blocked_groups,
-    'has_backlog', q.backlog > 0 or (least(least(q.first_due, q.first_lease, q.first_unblock), q.first_forget, q.first_group_expiry) < q.now) is true,
+    'has_backlog', q.backlog > 0 or (least(mtaio._next_timer(q), q.first_forget, q.first_group_expiry) < q.now) is true,
     'next_due', case
       when ready_since is not null and not q.is_paused and (q.running >= q.max_running) is not true then 0
-      when least(q.first_due, q.first_lease, q.first_unblock) is not null then greatest(least(q.first_due, q.first_lease, q.first_unblock) - q.now, 1000)
+      when mtaio._next_timer(q) is not null then greatest(mtaio._next_timer(q) - q.now, 1000)
     end)
 $$;
 

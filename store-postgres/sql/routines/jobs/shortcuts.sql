@@ -69,7 +69,7 @@ begin
   if q.groups + q.eligible[1] + q.eligible[3] + q.backlog > 0 or ended + coalesce(q.plain_ready, q.eligible[normal]) = 0
     or q.is_paused or q.rate_interval is not null or q.result_bytes > q.max_result_bytes
     or request @? '$.outcomes[*] ? (@.kind != "succeeded" || @.result != null)'
-    or least(q.first_due, q.first_lease, q.first_unblock, q.first_group_expiry) <= q.now
+    or least(mtaio._next_timer(q), q.first_group_expiry) <= q.now
   then
     return null;
   elsif q.plain_ready is null then
@@ -81,6 +81,7 @@ begin
   end if;
 
   if ended > 0 then
+    -- An outcome is left out if its attempt is over, is in a transaction of `finish_in`, or needs more than this does.
     select count(distinct o.fence) as jobs, array_agg(attempt.ctid) as attempts, array_agg(j.ctid) as rows,
       array_agg(body) as bodies, min(remember) as remember, count(place) as keys
     into ending
@@ -115,7 +116,7 @@ begin
   wanted := greatest(0, least(
     (request->'limit')::bigint, q.plain_ready, mtaio._batch_size(), least(q.max_running, q.max_running_per_group) - q.running));
   last_fence := greatest(q.fence, q.now - 1);
-  -- The job after the wanted ones is only needed for the summary.
+  -- The job after the wanted ones is only for the summary. `format` is far cheaper than `json_agg`, and omits the nulls.
   select count(payload) = wanted as is_plain, array_agg(id) as ids, max(turn) filter (where n <= wanted) as last_turn,
     min(since) filter (where n > wanted) as ready_since,
     string_agg(format(
@@ -137,6 +138,7 @@ begin
     return null;
   end if;
 
+  -- Writing the rows now and then keeps the queue's own row small, and its bound close to the leases.
   if q.running = 0 then
     q.unwritten_takes := null;
     q.first_lease := null;
@@ -161,9 +163,11 @@ begin
     q := mtaio._forget(q);
   end if;
   perform mtaio._store_queue(q, stored), mtaio._wake_after_call(q, stored);
+  -- The outcomes were plain, but one of the next jobs has run before, or is large. The general path takes them.
   if not taking.is_plain then
     return mtaio._run_locked(q.queue, request || '{"outcomes": []}');
   end if;
+  -- Clients of versions 1 and 2 get only the jobs.
   return convert_to(format(
     case when request ? 'wants_overruled' then '{"value":{"jobs":[%s],"overruled":[]},"summary":%s}'
       else '{"value":[%s],"summary":%s}' end,
@@ -198,7 +202,8 @@ begin
         attempts, has_steps, is_cancelling, is_removed, is_result_evicted)
       select q.queue, id, number, 'waiting', number,
         case when key is null or row_number() over (partition by key order by number) = 1 and (
-          select state < 'dead' from mtaio.job where queue = q.queue and key = n.key and place is not null order by place desc limit 1
+          select state < 'dead' from mtaio.job
+          where queue = q.queue and key = n.key and place is not null order by place desc limit 1
         ) is not true then number end,
         case when key is not null then number end, q.now, key, group_name, priority, body, size, pushed_at, remember,
         0, false, false, false, false

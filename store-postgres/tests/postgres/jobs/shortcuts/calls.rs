@@ -14,6 +14,7 @@ enum Oddity {
     KnownIds,
     LargeJobs,
     Failures,
+    RepeatedOutcomes,
     Results,
     Transactions,
     Updates,
@@ -22,6 +23,8 @@ enum Oddity {
     Limits,
     TimeJumps,
 }
+
+pub(super) const ODDITIES: u64 = Oddity::TimeJumps as u64 + 1;
 
 pub(super) enum Call {
     Store(Value),
@@ -50,7 +53,9 @@ impl Calls {
             pushed: 0,
             held: Vec::new(),
         };
-        calls.oddities = calls.below(u64::MAX) & calls.below(u64::MAX) | seed & 1;
+        // Each oddity has a seed, half of the seeds have keys, and a few more oddities join by chance.
+        let by_chance = (0..3).fold(u64::MAX, |bits, _| bits & calls.below(1 << ODDITIES));
+        calls.oddities = (1 << (seed % ODDITIES)) | ((seed % 2) << Oddity::Keys as u32) | by_chance;
         calls.settings = calls.settings();
         calls
     }
@@ -87,8 +92,8 @@ impl Calls {
     fn store_call(&mut self) -> Value {
         if !self.held.is_empty() && self.is_odd(Oddity::Updates, 6) {
             self.update()
-        } else if self.is_odd(Oddity::Commands, 6) {
-            let op = self.pick(&["cancel", "cancel", "remove", "retry", "run_now", "displace"]);
+        } else if self.is_odd(Oddity::Commands, 4) {
+            let op = self.pick(&["cancel", "remove", "remove", "retry", "run_now", "displace"]);
             json!({ "op": op, "ids": [self.known_id(), self.known_id()], "compensates": true })
         } else if self.is_odd(Oddity::Pauses, 6) {
             let op = self.pick(&["pause", "pause_group", "delay_group"]);
@@ -162,7 +167,7 @@ impl Calls {
 
     fn outcome(&mut self) -> Value {
         let (id, fence) = self.attempt();
-        if !self.is_odd(Oddity::Failures, 8) {
+        if !self.is_odd(Oddity::RepeatedOutcomes, 3) {
             self.held.retain(|held| held.1 != fence);
         }
         if !self.is_odd(Oddity::Failures, 5) {
@@ -196,7 +201,7 @@ impl Calls {
     }
 
     fn is_odd(&mut self, oddity: Oddity, one_in: u64) -> bool {
-        self.oddities >> oddity as u32 & 1 == 1 && self.below(one_in) == 0
+        (self.oddities >> oddity as u32) & 1 == 1 && self.below(one_in) == 0
     }
 
     fn pick<T: Clone>(&mut self, values: &[T]) -> T {

@@ -16,8 +16,8 @@ use self::calls::{Call, Calls};
 use super::{Setup, soak};
 use crate::server::{Server, deadpool, unique_schema};
 
-const SEEDS: u64 = 12;
-const STEPS: u32 = 60;
+const SEEDS: u64 = calls::ODDITIES;
+const STEPS: u32 = 50;
 
 const NO_SHORTCUTS: &str = "
     create or replace function mtaio._take_plain(q mtaio.queue_state, stored mtaio.queue_state, request jsonb)
