@@ -137,6 +137,26 @@ fn plain_jobs_start_and_finish_as_in_the_second_release() {
 }
 
 #[test]
+fn a_job_with_marks_takes_no_shortcut() {
+    Sim::run(0, |sim| async move {
+        let (world, store, info) = open(&sim);
+        let has_history = || stored(&world).values().any(|value| value == "slept once");
+        store.push(&info, job("a")).await.unwrap();
+        let mut ended = finished(&store.take(&info, Vec::new(), 1).await.unwrap().jobs[0]);
+        ended.end = End::sleeping(SECOND).with_history(b"slept once".into());
+        store.take(&info, vec![ended], 0).await.unwrap();
+        assert!(has_history());
+        sim.sleep(SECOND).await;
+        // The job becomes ready in a call of its own, so that the next one has to read its row.
+        store.take(&info, Vec::new(), 0).await.unwrap();
+        let started = store.take(&info, Vec::new(), 1).await.unwrap().jobs.remove(0);
+        assert_eq!(started.history, b"slept once");
+        store.take(&info, vec![finished(&started)], 0).await.unwrap();
+        assert!(!has_history());
+    });
+}
+
+#[test]
 fn a_plain_job_gets_a_new_push_time_while_the_clock_stands_still() {
     Sim::run(0, |sim| async move {
         let (_world, store, info) = open(&sim);
