@@ -94,21 +94,33 @@ impl Task {
             Ok(notifications) => notifications,
             Err(end) => return end,
         };
-        if self.backoff.take().is_some() {
+        self.backoff = None;
+        if self.with_watch(|watch| watch.replace_has_outage(false)) == Some(true) {
             log::wakeups_recovered(self.database.schema.name());
         }
         self.with_watch(|watch| watch.set_listening(true));
         loop {
-            let result = match self.receive(&mut notifications, self.max_silence).await {
-                Ok(true) => Ok(()),
-                Ok(false) if self.was_awaited() => self.probe(&mut notifications).await.map(drop),
-                Ok(false) => Err(End::Unused),
-                Err(end) => Err(end),
-            };
-            if let Err(end) = result {
+            if let Err(end) = self.relay(&mut notifications).await {
                 return end;
             }
         }
+    }
+
+    /// Passes on notifications for at least `max_silence`, and then checks that the connection is needed and works.
+    async fn relay(&self, notifications: &mut Notifications) -> Result<(), End> {
+        let rt = &self.database.rt;
+        let check_at = rt.now().saturating_add(self.max_silence);
+        let mut is_alive = true;
+        while is_alive && rt.now() < check_at {
+            is_alive = self.receive(notifications, self.max_silence).await?;
+        }
+        if !self.was_awaited() {
+            return Err(End::Unused);
+        }
+        if !is_alive {
+            self.probe(notifications).await?;
+        }
+        Ok(())
     }
 
     async fn connect(&self) -> Result<Notifications, End> {
@@ -159,7 +171,7 @@ impl Task {
     }
 
     fn back_off(&mut self, error: &DriverError) -> Duration {
-        if self.backoff.is_none() {
+        if self.with_watch(|watch| watch.replace_has_outage(true)) == Some(false) {
             log::wakeups_unavailable(self.database.schema.name(), error);
         }
         let delay = self.backoff.map_or(MIN_BACKOFF, |delay| (delay * 2).min(MAX_BACKOFF));

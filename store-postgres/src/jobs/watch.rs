@@ -1,6 +1,6 @@
 //! Wakes idle workers. One task polls for all queues, and backs off while nothing happens.
 //!
-//! With a listener, each poll also asks the server for one notification. That wakes the workers of the queue that it names.
+//! With a listener, each poll also asks the server for one notification per queue, which wakes that queue's workers.
 //! Other transactions may have been committing meanwhile without notifying, so quick polls follow it.
 
 use std::collections::HashMap;
@@ -49,6 +49,8 @@ struct State {
     listener_task: Option<oneshot::Sender<()>>,
     /// Whether notifications are known to arrive.
     is_listening: bool,
+    /// Whether the listener's latest connection or attempt has failed. An outage can outlast its task.
+    has_outage: bool,
     /// Whether a worker has begun to wait since the listener's task last asked.
     was_awaited: bool,
 }
@@ -84,6 +86,7 @@ impl Watch {
             invalidations: 0,
             listener_task: None,
             is_listening: false,
+            has_outage: false,
             was_awaited: false,
         });
         Self { database, max_interval, listener, state, activity: Event::new() }
@@ -138,6 +141,10 @@ impl Watch {
         if std::mem::replace(&mut self.state.lock().is_listening, is_listening) != is_listening {
             self.record_activity();
         }
+    }
+
+    pub(super) fn replace_has_outage(&self, has_outage: bool) -> bool {
+        std::mem::replace(&mut self.state.lock().has_outage, has_outage)
     }
 
     /// Returns whether any worker has waited since the last call.

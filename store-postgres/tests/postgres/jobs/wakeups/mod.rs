@@ -1,6 +1,9 @@
 //! Wakeups by `LISTEN`. The workers' clock stands still unless a test moves it, so a job can't be found by a lucky poll.
 
 mod clock;
+mod connection;
+#[cfg(feature = "tracing")]
+mod logs;
 mod server;
 
 use std::future::ready;
