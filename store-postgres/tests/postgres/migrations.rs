@@ -55,7 +55,7 @@ fn a_change_to_the_sql_raises_the_version() {
         script.lines().flat_map(|line| line.split("--").next()).flat_map(str::split_whitespace);
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let hash = code.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fnv);
-    assert_eq!(hash, 0xad4f_5c2a_9f86_df85, "raise `VERSION` in schema.rs, and update this hash");
+    assert_eq!(hash, 0xf47c_2241_27d4_ccb5, "raise `VERSION` in schema.rs, and update this hash");
 }
 
 #[test]

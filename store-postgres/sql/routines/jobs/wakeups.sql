@@ -1,9 +1,10 @@
 -- Wakes idle workers with NOTIFY. Transactions that notify commit one by one, each with its own disk flush, so few may.
 --
--- A listener's poll sets the sequence `job_wakeup` to 0, and only the transaction that then draws 1 notifies. All listeners
--- of the schema receive that, and poll again. A notification that is lost or left out only delays a job until the next poll.
+-- The sequence `job_wakeup` holds a bit for each queue that has notified since a listener last polled. Only a commit that
+-- finds its bit unset notifies. All listeners of the schema receive that, and poll again. A notification that is lost or
+-- left out only delays a job until the next poll.
 
--- Asks the next commit that has work for idle workers to notify. The caller looks for work afterwards.
+-- Asks each queue's next commit that has work for idle workers to notify. The caller looks for work afterwards.
 create or replace function mtaio._request_wakeup() returns void language plpgsql as $$
 begin
   if pg_sequence_last_value('mtaio.job_wakeup') is distinct from 0 then
@@ -11,16 +12,25 @@ begin
   end if;
 end $$;
 
--- Notifies at commit, if this is the first transaction since a request. The payload is the queue's name in the hex
+-- Notifies at commit, if this is the queue's first transaction since a request. The payload is the queue's name in the hex
 -- format, and its new version if there is one.
 --
--- The advisory lock keeps frequent requests from lining up notifiers behind one flush: its holder's notification serves for
--- both. And a full notification queue would fail the commit, so it stops where the server begins to warn.
+-- The advisory lock keeps notifiers from lining up behind one flush: the polls that follow its holder's notification serve
+-- for both. They also repeat a request that `setval` overwrites here. A full notification queue would fail the commit, so
+-- this stops where the server begins to warn.
 create or replace function mtaio._wake(queue_name bytea, version bigint) returns void language plpgsql as $$
+declare
+  hex constant text := encode(queue_name, 'hex');
+  queue_bit constant bigint := 1::bigint << abs(hashtext(hex) % 63);
+  -- Null until the first request.
+  notified constant bigint := pg_sequence_last_value('mtaio.job_wakeup');
 begin
-  if nextval('mtaio.job_wakeup') = 1 then
-    if pg_notification_queue_usage() < 0.5 and pg_try_advisory_xact_lock('mtaio.job_wakeup'::regclass::oid::int, 0) then
-      perform pg_notify(left('mtaio_{name}', 63), concat_ws(' ', chr(92) || 'x' || encode(queue_name, 'hex'), version));
+  if notified & queue_bit = 0 then
+    if pg_try_advisory_xact_lock('mtaio.job_wakeup'::regclass::oid::int, 0) then
+      perform setval('mtaio.job_wakeup', notified | queue_bit);
+      if pg_notification_queue_usage() < 0.5 then
+        perform pg_notify(left('mtaio_{name}', 63), concat_ws(' ', chr(92) || 'x' || hex, version));
+      end if;
     end if;
   end if;
 end $$;

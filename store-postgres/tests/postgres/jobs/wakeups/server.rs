@@ -122,3 +122,44 @@ async fn a_transaction_that_has_pushed_can_be_prepared() -> anyhow::Result<()> {
     assert_eq!(run_all(&queue).await?, [1, 2]);
     Ok(())
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_busy_queue_leaves_the_wakeups_of_other_queues() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let mut observer = Observer::start(&setup).await?;
+    for _ in 0..2 {
+        request_wakeup(&setup).await?;
+        for (queue, count) in [("other", 1), ("other", 0), ("jobs", 1), ("other", 0), ("jobs", 0)] {
+            setup.execute(&format!("select mtaio.push('{queue}', '1')")).await?;
+            assert_eq!(observer.count().await?, count, "{queue}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_transaction_notifies_each_queue_that_it_pushes_to() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let mut observer = Observer::start(&setup).await?;
+    request_wakeup(&setup).await?;
+    setup.execute("select mtaio.push('other', '1'), mtaio.push('jobs', '1')").await?;
+    assert_eq!(observer.count().await?, 2);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_commit_that_yields_to_another_notifier_leaves_the_request() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let (push, mut observer) = ("select mtaio.push('jobs', '1')", Observer::start(&setup).await?);
+    request_wakeup(&setup).await?;
+    let slow = begin_commit(&setup, "other").await?;
+    setup.execute(push).await?;
+    slow.rollback().await?;
+    assert_eq!(observer.count().await?, 0);
+    setup.execute(push).await?;
+    assert_eq!(observer.count().await?, 1);
+    Ok(())
+}
