@@ -17,7 +17,7 @@ use tower_service::Service;
 
 use super::ClientBuilder;
 use super::origin::Origin;
-use crate::http2::{Http2Settings, WatchedStream};
+use crate::http2::{Http2Settings, StreamIds, WatchedStream};
 use crate::rt::{Io, Transport};
 
 type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
@@ -85,21 +85,21 @@ impl Dialer {
             Some(Hook(connect)) => connect(origin.host().to_owned(), origin.port).await?,
             None => Box::new(self.rt.dial(origin.host(), origin.port).await?),
         };
-        let watch = |stream| {
-            let is_suspect = Arc::clone(&route.is_suspect);
-            Io::new(WatchedStream::client(&self.rt, stream, self.http2, is_suspect))
+        let watch = |stream, negotiated_http2: bool| {
+            let (is_suspect, ids) = (Arc::clone(&route.is_suspect), StreamIds::new());
+            let stream =
+                WatchedStream::client(&self.rt, stream, self.http2, is_suspect, ids.clone());
+            let ids = (negotiated_http2 || route.is_http2_only).then_some(ids);
+            Stream { io: Io::new(stream), negotiated_http2, ids }
         };
         // Without the feature, `Origin::of` rejects `https`.
         #[cfg(feature = "tls")]
         if origin.is_https {
             let stream = self.tls.connect(&self.rt, origin.host(), stream).await?;
             let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            return Ok(Stream {
-                io: watch(Box::new(stream) as Box<dyn Transport>),
-                negotiated_http2,
-            });
+            return Ok(watch(Box::new(stream) as Box<dyn Transport>, negotiated_http2));
         }
-        Ok(Stream { io: watch(stream), negotiated_http2: false })
+        Ok(watch(stream, false))
     }
 }
 
@@ -107,6 +107,7 @@ impl Dialer {
 pub(super) struct Route {
     dialer: Arc<Dialer>,
     origin: Origin,
+    is_http2_only: bool,
     /// False from the start of a connect until one succeeds.
     pub(super) is_connected: AtomicBool,
     /// The number of connects that have failed.
@@ -116,10 +117,11 @@ pub(super) struct Route {
 }
 
 impl Route {
-    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin) -> Self {
+    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin, is_http2_only: bool) -> Self {
         Self {
             dialer: Arc::clone(dialer),
             origin,
+            is_http2_only,
             is_connected: AtomicBool::new(false),
             failures: AtomicU64::new(0),
             is_suspect: Arc::default(),
@@ -158,11 +160,15 @@ impl Service<Uri> for Connector {
 pub(super) struct Stream {
     io: Io<WatchedStream>,
     negotiated_http2: bool,
+    /// `None` for HTTP/1.1.
+    ids: Option<StreamIds>,
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        if self.negotiated_http2 { Connected::new().negotiated_h2() } else { Connected::new() }
+        let connected =
+            self.ids.clone().map_or_else(Connected::new, |ids| Connected::new().extra(ids));
+        if self.negotiated_http2 { connected.negotiated_h2() } else { connected }
     }
 }
 

@@ -34,7 +34,7 @@ impl RequestError {
         if error.is_connect() {
             Self(Kind::Connect { origin, source: error.into() })
         } else {
-            let is_unsent = is_declined(&error);
+            let is_unsent = is_refused(&error);
             Self(Kind::Exchange { origin, source: error.into(), is_unsent })
         }
     }
@@ -80,17 +80,15 @@ impl RequestError {
     }
 }
 
-/// Whether an HTTP/2 server has declined the request (RFC 9113, section 8.7).
-fn is_declined(error: &legacy::Error) -> bool {
+/// Whether an HTTP/2 server has reset the request with `REFUSED_STREAM` (RFC 9113, section 8.7).
+fn is_refused(error: &legacy::Error) -> bool {
     let hyper = error.source().and_then(|source| source.downcast_ref::<hyper::Error>());
     // Look no deeper: a request body that is relayed from another connection can fail with that connection's error.
     let h2 = hyper
         .filter(|error| !error.is_user())
         .and_then(|error| error.source()?.downcast_ref::<h2::Error>());
-    // h2 fails a stream with the server's `GOAWAY` only if it comes after the last one that the server accepted.
     h2.is_some_and(|error| {
-        error.is_remote()
-            && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM))
+        error.is_remote() && error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM)
     })
 }
 

@@ -147,7 +147,7 @@ impl Shared {
             None if is_full => pools.remove_least_recently_used(),
             suspect => suspect,
         };
-        let route = Route::new(&self.dialer, key.origin.clone());
+        let route = Route::new(&self.dialer, key.origin.clone(), key.is_http2_only);
         let pool = Arc::new(Pool::new(self.builder.clone().http2_only(key.is_http2_only), route));
         pools.by_key.insert(key.clone(), Entry { pool: Arc::clone(&pool), last_used });
         // Dropping a pool wakes the tasks of its connections.

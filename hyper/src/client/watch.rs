@@ -1,24 +1,30 @@
 //! Finds out whether a request was ever sent, and reports it to `mtaio_http::ClientLayer`.
 //!
 //! hyper can't write a request's head without asking its body for its length. So a body that is dropped before anyone
-//! has looked at it proves that nothing was sent, and that nothing will be.
+//! has looked at it proves that nothing was sent, and that nothing will be. On HTTP/2, hyper opens the request's stream
+//! right after that first look, so the order of the looks gives the stream ids.
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use http::Request;
+use http::uri::Scheme;
+use http::{Extensions, Method, Request, Version};
 use http_body::{Body, Frame, SizeHint};
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
 use mtaio_core::http::{Delivery, Undelivered};
 use pin_project_lite::pin_project;
 
 use super::RequestError;
+use crate::http2::{StreamId, StreamIds};
+
+/// Set at the first look at a body, to the request's HTTP/2 stream if it has one.
+type Touch = OnceLock<Option<StreamId>>;
 
 /// Watches one request. Drop it after the future that holds the request.
 pub(super) struct Watch {
     /// Shared with the body.
-    is_touched: Arc<AtomicBool>,
+    touch: Arc<Touch>,
     /// `None` without a `ClientLayer`, and once an error has been reported.
     delivery: Option<Delivery>,
 }
@@ -26,18 +32,23 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) fn begin<B>(mut request: Request<B>) -> (Self, Request<Watched<B>>) {
         let delivery = request.extensions_mut().remove::<Delivery>().inspect(Delivery::begin);
-        let is_touched = Arc::default();
-        let watch = Self { is_touched: Arc::clone(&is_touched), delivery };
-        (watch, request.map(|body| Watched { body, is_touched }))
+        let connection = may_open_stream(&request).then(|| capture_connection(&mut request));
+        let touch = Arc::default();
+        let watch = Self { touch: Arc::clone(&touch), delivery };
+        (watch, request.map(|body| Watched { body, touch, connection }))
     }
 
     fn is_unsent(&mut self) -> bool {
-        Arc::get_mut(&mut self.is_touched).is_some_and(|is_touched| !*is_touched.get_mut())
+        Arc::get_mut(&mut self.touch).is_some_and(|touch| touch.get().is_none())
+    }
+
+    fn is_declined(&self) -> bool {
+        self.touch.get().and_then(Option::as_ref).is_some_and(StreamId::is_declined)
     }
 
     /// Adds what the watch knows to the request's error, and reports the result.
     pub(super) fn fail(&mut self, mut error: RequestError) -> RequestError {
-        if self.is_unsent() {
+        if self.is_unsent() || self.is_declined() {
             error.mark_unsent();
         }
         if let Some((delivery, reason)) = self.delivery.take().zip(error.undelivered()) {
@@ -56,19 +67,29 @@ impl Drop for Watch {
     }
 }
 
+/// Excludes `CONNECT`, which hyper may reject after it has looked at the body.
+fn may_open_stream<B>(request: &Request<B>) -> bool {
+    let is_https = request.uri().scheme() == Some(&Scheme::HTTPS);
+    (is_https || request.version() == Version::HTTP_2) && request.method() != Method::CONNECT
+}
+
 pin_project! {
     /// A request body that records whether it has been looked at.
     pub(super) struct Watched<B> {
         #[pin]
         body: B,
-        is_touched: Arc<AtomicBool>,
+        touch: Arc<Touch>,
+        connection: Option<CaptureConnection>,
     }
 }
 
 impl<B> Watched<B> {
     fn touch(&self) {
-        // `Arc::get_mut` synchronizes with the drop of the body.
-        self.is_touched.store(true, Ordering::Relaxed);
+        self.touch.get_or_init(|| {
+            let mut extras = Extensions::new();
+            self.connection.as_ref()?.connection_metadata().as_ref()?.get_extras(&mut extras);
+            extras.remove().map(StreamIds::open)
+        });
     }
 }
 

@@ -3,19 +3,23 @@
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADER_SIZE: usize = 9;
+/// The last stream id of a `GOAWAY` is read as part of its header.
+const GOAWAY_HEADER_SIZE: usize = HEADER_SIZE + 4;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const PING: u8 = 6;
+const GOAWAY: u8 = 7;
 const ACK: u8 = 1;
 
-/// The frames that matter for liveness.
+/// The frames that matter for liveness, and for resending requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Frame {
     Data { len: u32 },
     Headers { stream: u32 },
     Ping,
     PingAck,
+    GoAway { last_stream: u32 },
 }
 
 /// The client did not start with the HTTP/2 preface.
@@ -24,7 +28,7 @@ pub(super) struct NotHttp2;
 pub(super) struct Frames {
     /// The part of the preface that is still to come.
     preface: &'static [u8],
-    header: [u8; HEADER_SIZE],
+    header: [u8; GOAWAY_HEADER_SIZE],
     header_len: usize,
     payload_left: usize,
 }
@@ -35,7 +39,7 @@ impl Frames {
     }
 
     pub(super) const fn of_server() -> Self {
-        Self { preface: &[], header: [0; HEADER_SIZE], header_len: 0, payload_left: 0 }
+        Self { preface: &[], header: [0; GOAWAY_HEADER_SIZE], header_len: 0, payload_left: 0 }
     }
 
     /// Calls `on_frame` for each frame whose header ends within `bytes`.
@@ -50,26 +54,33 @@ impl Frames {
         }
         while !bytes.is_empty() {
             self.payload_left -= take(&mut bytes, self.payload_left).len();
-            let part = take(&mut bytes, HEADER_SIZE - self.header_len);
+            let part = take(&mut bytes, self.header_size() - self.header_len);
             self.header[self.header_len..][..part.len()].copy_from_slice(part);
             self.header_len += part.len();
-            if self.header_len == HEADER_SIZE {
+            if self.header_len == self.header_size() {
                 self.finish_header().into_iter().for_each(&mut on_frame);
             }
         }
         Ok(())
     }
 
+    const fn header_size(&self) -> usize {
+        let is_go_away = matches!(self.header, [_, _, _, GOAWAY, ..]);
+        if is_go_away && self.header_len >= HEADER_SIZE { GOAWAY_HEADER_SIZE } else { HEADER_SIZE }
+    }
+
     fn finish_header(&mut self) -> Option<Frame> {
-        let [high, middle, low, kind, flags, stream @ ..] = self.header;
+        let [high, middle, low, kind, flags, ids @ ..] = self.header;
+        let ids = u64::from_be_bytes(ids);
+        // The highest bit of each id is reserved.
+        let [stream, last_stream] = [ids >> 32, ids].map(|id| id as u32 & (u32::MAX >> 1));
         let len = u32::from_be_bytes([0, high, middle, low]);
-        (self.header_len, self.payload_left) = (0, len as usize);
+        self.payload_left = (len as usize).saturating_sub(self.header_len - HEADER_SIZE);
+        self.header_len = 0;
         match kind {
             DATA => Some(Frame::Data { len }),
-            // The highest bit is reserved.
-            HEADERS => {
-                Some(Frame::Headers { stream: u32::from_be_bytes(stream) & (u32::MAX >> 1) })
-            }
+            HEADERS => Some(Frame::Headers { stream }),
+            GOAWAY if len >= 8 && stream == 0 => Some(Frame::GoAway { last_stream }),
             PING if flags & ACK == 0 => Some(Frame::Ping),
             PING => Some(Frame::PingAck),
             _ => None,

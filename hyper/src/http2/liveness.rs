@@ -78,7 +78,7 @@ impl Liveness {
                 let delivered_by = self.delivered_by.max(now);
                 self.pings.push_back(Ping { offset: self.sent, delivered_by });
             }
-            Frame::Headers { .. } | Frame::PingAck => {}
+            Frame::Headers { .. } | Frame::PingAck | Frame::GoAway { .. } => {}
         }
     }
 
@@ -89,7 +89,7 @@ impl Liveness {
                 self.last_stream = self.last_stream.max(stream);
                 self.probe.take_if(|probe| probe.stream <= stream).map(|probe| probe.offset)
             }
-            Frame::Data { .. } | Frame::Ping => None,
+            Frame::Data { .. } | Frame::Ping | Frame::GoAway { .. } => None,
         };
         if let Some(offset) = received {
             self.delivered_by = self.delivered_by.min(now + transfer_time(self.sent - offset));

@@ -8,6 +8,8 @@ mod frames;
 mod liveness;
 mod settings;
 mod stream;
+mod stream_ids;
 
 pub(crate) use self::settings::{Http2Settings, MIB};
 pub(crate) use self::stream::WatchedStream;
+pub(crate) use self::stream_ids::{StreamId, StreamIds};

@@ -8,9 +8,9 @@ use futures_io::{AsyncRead, AsyncWrite};
 use futures_util::FutureExt;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::Http2Settings;
-use super::frames::{Frames, NotHttp2};
+use super::frames::{Frame, Frames, NotHttp2};
 use super::liveness::Liveness;
+use super::{Http2Settings, StreamIds};
 use crate::rt::Transport;
 
 /// A connection that fails if its HTTP/2 peer stops responding to pings. It leaves HTTP/1.1 alone.
@@ -27,6 +27,8 @@ struct Watch {
     liveness: Liveness,
     /// Tells a client's pool to stop using the connection. `None` on a server, and once it has been set.
     is_suspect: Option<Arc<AtomicBool>>,
+    /// `None` on a server.
+    ids: Option<StreamIds>,
     /// The timer and its deadline. It is replaced only for an earlier deadline, or after it has fired.
     timer: Option<(<DynRuntime as Runtime>::Sleep, Instant)>,
 }
@@ -38,9 +40,13 @@ impl WatchedStream {
         stream: Box<dyn Transport>,
         settings: Http2Settings,
         is_suspect: Arc<AtomicBool>,
+        ids: StreamIds,
     ) -> Self {
         let watch = Watch::new(rt, Frames::of_server(), Frames::of_client(), settings);
-        Self { stream, watch: Some(Watch { is_suspect: Some(is_suspect), ..watch }) }
+        Self {
+            stream,
+            watch: Some(Watch { is_suspect: Some(is_suspect), ids: Some(ids), ..watch }),
+        }
     }
 
     pub(crate) fn server(
@@ -77,13 +83,18 @@ impl WatchedStream {
 impl Watch {
     fn new(rt: &impl Runtime, incoming: Frames, outgoing: Frames, settings: Http2Settings) -> Self {
         let (rt, liveness) = (DynRuntime::new(rt), Liveness::new(settings));
-        Self { rt, incoming, outgoing, liveness, is_suspect: None, timer: None }
+        Self { rt, incoming, outgoing, liveness, is_suspect: None, ids: None, timer: None }
     }
 
     fn on_read(&mut self, bytes: &[u8]) -> Result<(), NotHttp2> {
         let now = self.rt.now();
         self.liveness.on_read(now);
-        self.incoming.scan(bytes, |frame| self.liveness.on_frame_received(frame, now))
+        self.incoming.scan(bytes, |frame| {
+            if let (Frame::GoAway { last_stream }, Some(ids)) = (frame, &self.ids) {
+                ids.on_go_away(last_stream);
+            }
+            self.liveness.on_frame_received(frame, now);
+        })
     }
 
     fn on_written(&mut self, bufs: &[IoSlice<'_>], mut count: usize) -> Result<(), NotHttp2> {

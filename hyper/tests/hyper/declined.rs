@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use http::{Request, Version};
 use mtaio::policy::Endpoints;
-use mtaio::{RuntimeExt, Task};
+use mtaio::{Runtime, RuntimeExt, Task};
 use mtaio_http::ClientLayer;
 use mtaio_hyper::Client;
 use mtaio_sim::net::Net;
@@ -22,6 +22,7 @@ const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 const END_STREAM_AND_HEADERS: u8 = 5;
 const STATUS_200: &[u8] = &[0x88];
+const MAX_ONE_STREAM: &[u8] = &[0, 3, 0, 0, 0, 1];
 const INTERNAL_ERROR: u32 = 2;
 const REFUSED_STREAM: u32 = 7;
 
@@ -33,6 +34,10 @@ enum Script {
     Reset(u32),
     /// Sends a `GOAWAY` that includes the request, and closes without a response.
     AcceptAndClose,
+    /// Allows one stream at a time. Sends `GOAWAY` at the second request of a connection, and responds a bit later.
+    OneAtATime,
+    /// Like `OneAtATime`, but the `GOAWAY` includes all later streams, as the first of two does.
+    OneAtATimeWithWarning,
 }
 
 /// A server that speaks just enough HTTP/2.
@@ -48,7 +53,7 @@ impl Scripted {
         let (listener, counter) = (host.listen(80).unwrap(), Arc::clone(&handled));
         let _task = host.clone().spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                host.spawn(serve(stream, script, Arc::clone(&counter))).detach();
+                host.spawn(serve(host.clone(), stream, script, Arc::clone(&counter))).detach();
             }
         });
         Self { handled, _task }
@@ -64,12 +69,14 @@ fn frame(kind: u8, flags: u8, id: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 async fn serve(
+    rt: impl Runtime,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     script: Script,
     handled: Arc<AtomicUsize>,
 ) -> io::Result<()> {
     stream.read_exact(&mut [0; 24]).await?;
-    stream.write_all(&frame(SETTINGS, 0, 0, &[])).await?;
+    let is_limited = matches!(script, Script::OneAtATime | Script::OneAtATimeWithWarning);
+    stream.write_all(&frame(SETTINGS, 0, 0, if is_limited { MAX_ONE_STREAM } else { &[] })).await?;
     let mut requests = 0;
     loop {
         let mut head = [0; 9];
@@ -81,7 +88,8 @@ async fn serve(
         }
         requests += 1;
         handled.fetch_add(1, Ordering::Relaxed);
-        let go_away = frame(GOAWAY, 0, 0, &[id.to_be_bytes(), [0; 4]].concat());
+        let last = if matches!(script, Script::OneAtATimeWithWarning) { u32::MAX >> 1 } else { id };
+        let go_away = frame(GOAWAY, 0, 0, &[last.to_be_bytes(), [0; 4]].concat());
         match script {
             Script::GoAwayAfter(max) => {
                 if requests == max {
@@ -93,6 +101,16 @@ async fn serve(
                 stream.write_all(&frame(RST_STREAM, 0, id, &code.to_be_bytes())).await?;
             }
             Script::AcceptAndClose => return stream.write_all(&go_away).await,
+            Script::OneAtATime | Script::OneAtATimeWithWarning => {
+                if requests == 2 {
+                    // The frame arrives in pieces.
+                    for byte in go_away {
+                        stream.write_all(&[byte]).await?;
+                        rt.sleep(millis(5)).await;
+                    }
+                }
+                stream.write_all(&frame(HEADERS, END_STREAM_AND_HEADERS, id, STATUS_200)).await?;
+            }
         }
     }
 }
@@ -122,6 +140,34 @@ fn a_routine_goaway_fails_no_post_and_no_endpoint() {
         join_all((0..16).map(caller)).await;
         assert_eq!(api.handled(), 80);
         assert_eq!(endpoints.stats().endpoints[0].failures, 0);
+        Ok(())
+    });
+}
+
+/// Sends one `POST` to learn the server's stream limit, and then two at once. Returns how many of those succeeded, and
+/// how many requests the server has handled.
+async fn exceed_the_stream_limit(net: &Net, script: Script) -> anyhow::Result<(usize, usize)> {
+    let (api, host) = (Scripted::start(net, "a", script), net.host("client"));
+    let client = ClientLayer::new(&host)?.wrap(Client::new(&host));
+    client.send(post("http://a/")).await?;
+    let results = join_all([(); 2].map(|()| client.send(post("http://a/")))).await;
+    host.sleep(secs(1)).await;
+    Ok((results.iter().flatten().count(), api.handled()))
+}
+
+#[test]
+fn a_post_that_waits_for_a_stream_survives_a_goaway() {
+    simulate(20, async |net| {
+        assert_eq!(exceed_the_stream_limit(&net, Script::OneAtATime).await?, (2, 3));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_waiting_post_that_a_goaway_includes_is_not_sent_twice() {
+    simulate(20, async |net| {
+        let (_, handled) = exceed_the_stream_limit(&net, Script::OneAtATimeWithWarning).await?;
+        assert!(handled <= 3, "{handled}");
         Ok(())
     });
 }
