@@ -4,10 +4,15 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::future::pending;
 use std::io;
+use std::panic::resume_unwind;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use http::Version;
-use mtaio::cache::{DistributedCache, EnvelopeError, LayeredError, LoadError, NodeError};
+use mtaio::cache::{
+    DistributedCache, DistributedError, EnvelopeError, LayeredError, LoadError, NodeError,
+};
 use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::lease::LeaseError;
@@ -17,14 +22,15 @@ use mtaio::observable::Conflict;
 use mtaio::pipeline::{PipelineError, ServeError};
 use mtaio::policy::{BatcherError, BreakerError, CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::queue::{Closed, PutError, TaskDoneError, TryGetError};
-use mtaio::scope::ScopeError;
+use mtaio::scope::{ResourceScope, ScopeError};
+use mtaio::stream::StreamExt as _;
 use mtaio::time::{CascadeError, GroupError, timeout};
 use mtaio::{ConfigError, GiveUp, JoinError, RetryAfter, Retryable};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::Failure;
 use mtaio_hyper::Client;
-use mtaio_jobs::store::StoreError;
-use mtaio_jobs::{PushError, WaitError};
+use mtaio_jobs::store::{MemoryStore, StoreError};
+use mtaio_jobs::{JobQueue, PushError, WaitError};
 use mtaio_redis::stream::{FieldError, StreamError};
 
 use crate::common::*;
@@ -99,6 +105,35 @@ fn every_error_keeps_its_verdict() {
         check(WaitError::Elapsed(elapsed), true);
         check(mtaio::Error::from(LoadError::Failed(mtaio::Error::from(busy()).into())), true);
 
+        // A failed close is final, whatever its cause. A resource that is in use can still be closed later.
+        let not_closed = async |is_in_use: bool| {
+            let scope = ResourceScope::new(&rt);
+            let guard =
+                scope.defer("file", async || Err::<(), _>(RetryAfter::new(secs(7), "busy")));
+            let _guard = is_in_use.then_some(guard);
+            scope.close_all().await.unwrap_err()
+        };
+        for is_in_use in [false, true] {
+            check(not_closed(is_in_use).await, is_in_use);
+            check(not_closed(is_in_use).await.into_vec().remove(0), is_in_use);
+            check(ScopeError::<Infallible>::NotClosed(not_closed(is_in_use).await), false);
+        }
+
+        let panics = async |()| -> u8 { resume_unwind(Box::new("a bug")) };
+        check(
+            pin!(stream::iter([()]).map_async(1, panics)?).next().await.unwrap().unwrap_err(),
+            false,
+        );
+
+        let [queue, other] =
+            ["a", "b"].map(|name| JobQueue::<u8>::builder(name).build(&rt, MemoryStore::new()));
+        let (queue, other) = (queue?, other?);
+        let misdirected = async || queue.push_all([other.push(&1)]).await.unwrap_err();
+        check(misdirected().await, false);
+        let mut error = misdirected().await;
+        error.source = PushError::Store { id: "1".into(), source: StoreError::unavailable("down") };
+        check(error, true);
+
         // The last attempt was rejected, so the error's source is that of an earlier one.
         let breaker = CircuitBreaker::builder(&rt).window(1).min_calls(1).build()?;
         let policy =
@@ -110,6 +145,10 @@ fn every_error_keeps_its_verdict() {
             DistributedCache::<String, String>::builder().node("api", unreachable).build(&rt)?;
         let key = "key".to_owned();
         check(cache.get(&key).await.unwrap_err(), true);
+        let DistributedError::Quorum(quorum) = cache.get(&key).await.unwrap_err() else {
+            anyhow::bail!("expected a missed quorum");
+        };
+        check(quorum, true);
         check(LayeredError::<Infallible>::Remote(cache.get(&key).await.unwrap_err().into()), true);
 
         let http = Client::new(&rt);
