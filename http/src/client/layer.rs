@@ -343,7 +343,11 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     ///
     /// The request's path and query are appended to the endpoint's [`BaseUrl`]. Its scheme, authority and `Host` header
     /// are dropped, and its version is reset to HTTP/1.1, which lets the inner client negotiate. So a gateway can pass
-    /// on a request that it has received. All other headers go to every endpoint, including credentials.
+    /// on a request that it has received. `Connection` is dropped too, except for `upgrade`. All other headers go to
+    /// every endpoint, including credentials.
+    ///
+    /// A path with a `..` segment, even an encoded one, could leave the base path. Such a request isn't sent, and fails
+    /// with [`Failure::Permanent`].
     ///
     /// The requests share one policy, with the key `endpoints`. A request that must not be retried moves on to another
     /// endpoint only if [nothing was sent](Self::unsent_if).

@@ -68,6 +68,7 @@ mod base_url;
 mod convert;
 mod covered;
 mod error;
+mod forward;
 mod layer;
 mod repeat;
 mod service;

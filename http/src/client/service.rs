@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use http::header::HOST;
 use http::request::Parts;
 use http::uri::Authority;
-use http::{Request, Response, StatusCode, Uri, Version};
+use http::{Request, Response, StatusCode, Uri};
 use mtaio_core::RuntimeExt;
 use mtaio_core::http::{Delivery, Undelivered};
 use mtaio_core::policy::{Endpoints, Handover, Policy, PolicyError, Stage};
@@ -18,6 +18,7 @@ use tower_service::Service;
 
 use super::base_url::BaseUrl;
 use super::error::{ClientError, Failure};
+use super::forward;
 use super::layer::Shared;
 use super::repeat::{Cloned, RepeatBody, Repeats, has_key};
 use super::unsent::{Resends, Status, Tracker, blames_host};
@@ -127,8 +128,7 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
             let is_routed = shared.routes_all || head.uri.authority().is_none();
             let endpoints = shared.endpoints.as_ref().filter(|_| is_routed);
             if shared.routes_all {
-                // The version of a received request says nothing about what the endpoints speak.
-                head.version = Version::default();
+                forward::reset_connection(&mut head);
             }
             let name =
                 if endpoints.is_some() { Cow::Borrowed(ENDPOINTS) } else { authority(&head) };
@@ -343,6 +343,10 @@ where
     {
         let target = self.state.lock().next.as_ref().map(|(_, head, _)| head.uri.clone());
         let target = target.ok_or(PolicyError::Failed(Failure::NotRepeated))?;
+        // Checked outside the policy, so that a bad request uses no quota and says nothing about an endpoint's health.
+        if self.shared.routes_all && !forward::is_confined(target.path()) {
+            return Err(PolicyError::Failed(Failure::Permanent));
+        }
         let attempt = |base: Arc<BaseUrl>, _attempt| self.attempt_at(base.join(&target));
         match repeats {
             Repeats::AnyTime => endpoints.run(policy, attempt).await,

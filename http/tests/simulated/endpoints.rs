@@ -2,7 +2,7 @@
 
 use std::io;
 
-use http::header::HOST;
+use http::header::{CONNECTION, HOST};
 use http::{Method, Request, Version};
 use mtaio::monitor::Registry;
 use mtaio::policy::Endpoints;
@@ -85,6 +85,58 @@ fn upstreams_get_every_request_whatever_host_it_names() {
         assert_eq!(urls(&server), ["https://a.test/v1/x?a=1"; 3]);
         for request in server.requests() {
             assert_eq!((request.version(), request.headers().len()), (Version::HTTP_11, 0));
+        }
+    });
+}
+
+#[test]
+fn no_path_leaves_the_base_path_of_an_upstream() {
+    Sim::run(0, |rt| async move {
+        let server = Server::new(&rt, &[]);
+        let endpoints = Endpoints::in_order(["https://a.test/v1".parse().unwrap()]);
+        let endpoints = endpoints.build(&rt).unwrap();
+        let layer = ClientLayer::new(&rt).unwrap().upstream_endpoints(&endpoints);
+        let client = layer.wrap(server.clone());
+        for target in [
+            "/../admin",
+            "/x/../..",
+            "http://b.test/../admin",
+            "/%2e%2E/admin",
+            "/.%2e?a=1",
+            "/..%2Fadmin",
+            "/x%2f..%2f..%2fadmin",
+            "/..\\admin",
+            "/..%5cadmin",
+            "/..;x/admin",
+            "*",
+        ] {
+            let error = client.send(get(target)).await.expect_err(target);
+            assert_eq!(error.policy().failed(), Some(&Failure::Permanent), "{target}");
+        }
+        assert_eq!((server.requests().len(), endpoints.stats().endpoints[0].attempts), (0, 0));
+
+        let harmless = ["/a..b/...", "/.well-known/..x", "/a%2Fb/%", "/x?up=/../", "//b.test/@c"];
+        for target in harmless {
+            client.send(get(target)).await.unwrap();
+        }
+        assert_eq!(urls(&server), harmless.map(|path| format!("https://a.test/v1{path}")));
+    });
+}
+
+/// The next hop would drop the headers that `Connection` names, including those that a gateway has added.
+#[test]
+fn upstreams_get_a_connection_header_only_for_an_upgrade() {
+    Sim::run(0, |rt| async move {
+        let layer = ClientLayer::new(&rt).unwrap().upstreams(["https://a.test"]).unwrap();
+        for (received, sent) in [("close, x-user", None), ("x-user, Upgrade", Some("upgrade"))] {
+            let server = Server::new(&rt, &[]);
+            let mut request = get("/");
+            request.headers_mut().insert(CONNECTION, received.parse().unwrap());
+            request.headers_mut().insert("x-user", "ada".parse().unwrap());
+            layer.wrap(server.clone()).send(request).await.unwrap();
+            let headers = server.requests()[0].headers().clone();
+            assert_eq!(headers.get(CONNECTION).map(|value| value.to_str().unwrap()), sent);
+            assert_eq!(headers["x-user"], "ada");
         }
     });
 }
