@@ -91,9 +91,9 @@ impl ClientBuilder {
     /// Limits how long an HTTP/2 server may send nothing at all after a ping or a request. Default: 20 s.
     ///
     /// - After a ping, the connection is closed. A ping can wait behind request data, so the time starts when that
-    ///   data would have arrived at 8 kB/s.
-    /// - After a request, calls in flight continue, since the server may just be slow, but new calls get a new
-    ///   connection. This applies even without pings.
+    ///   data would have arrived at 8 kB/s, which is at most 18 minutes later.
+    /// - After a request, or while an upload is stuck, calls in flight continue, since the server may just be slow, but
+    ///   new calls get a new connection. This applies even without pings.
     pub const fn ping_timeout(mut self, timeout: Duration) -> Self {
         self.http2.ping_timeout = timeout;
         self
@@ -108,8 +108,8 @@ impl ClientBuilder {
 
     /// Limits the unread bytes of all responses on an HTTP/2 connection. Default: 1 GiB.
     ///
-    /// Keep it far above [`stream_window`](Self::stream_window): once paused responses have filled it, the others
-    /// stall too.
+    /// No memory is reserved: a server can only fill the [`stream_window`](Self::stream_window) of each response that
+    /// you hold. Keep it far above that, because once paused responses have filled it, the others stall too.
     #[doc(alias = "initial_connection_window_size")]
     pub const fn connection_window(mut self, bytes: u32) -> Self {
         self.http2.connection_window = bytes;

@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,9 +14,11 @@ use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use mtaio_runtime::{DynNetwork, Network, RuntimeExt};
+use parking_lot::Mutex;
 use tower_service::Service;
 
 use super::ClientBuilder;
+use super::failure::Failure;
 use super::origin::Origin;
 use crate::http2::{Http2Settings, StreamIds, WatchedStream};
 use crate::rt::{Io, Transport};
@@ -38,6 +41,10 @@ impl Hook {
         }))
     }
 }
+
+// The builder never calls the hook, so it is unwind safe with or without one.
+impl UnwindSafe for Hook {}
+impl RefUnwindSafe for Hook {}
 
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -110,8 +117,7 @@ pub(super) struct Route {
     is_http2_only: bool,
     /// False from the start of a connect until one succeeds.
     pub(super) is_connected: AtomicBool,
-    /// The number of connects that have failed.
-    pub(super) failures: AtomicU64,
+    last_failure: Mutex<Option<Failure>>,
     /// Set by an HTTP/2 connection that has gone silent.
     pub(super) is_suspect: Arc<AtomicBool>,
 }
@@ -123,9 +129,17 @@ impl Route {
             origin,
             is_http2_only,
             is_connected: AtomicBool::new(false),
-            failures: AtomicU64::new(0),
+            last_failure: Mutex::default(),
             is_suspect: Arc::default(),
         }
+    }
+
+    pub(super) const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    pub(super) fn last_failure(&self) -> Option<Failure> {
+        self.last_failure.lock().clone()
     }
 }
 
@@ -147,10 +161,9 @@ impl Service<Uri> for Connector {
         route.is_connected.store(false, Ordering::Relaxed);
         Box::pin(async move {
             let result = route.dialer.connect_in_time(&route).await;
-            if result.is_ok() {
-                route.is_connected.store(true, Ordering::Relaxed);
-            } else {
-                route.failures.fetch_add(1, Ordering::Relaxed);
+            match result.as_ref().map_err(Failure::of) {
+                Ok(_) => route.is_connected.store(true, Ordering::Relaxed),
+                Err(failure) => *route.last_failure.lock() = Some(failure),
             }
             result
         })

@@ -30,6 +30,10 @@ impl RequestError {
         Self(Kind::Url { problem: problem.into(), expected })
     }
 
+    pub(super) fn connect(origin: Origin, source: impl Into<BoxError>) -> Self {
+        Self(Kind::Connect { origin, source: source.into() })
+    }
+
     pub(super) fn from_pool(origin: Origin, error: legacy::Error) -> Self {
         if error.is_connect() {
             Self(Kind::Connect { origin, source: error.into() })

@@ -4,6 +4,7 @@
 mod builder;
 mod connector;
 mod error;
+mod failure;
 mod origin;
 mod pool;
 mod pools;

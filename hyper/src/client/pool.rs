@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy;
 use parking_lot::Mutex;
 
+use super::RequestError;
 use super::connector::{Connector, Route};
 use crate::BoxError;
 
@@ -39,9 +40,9 @@ impl Pool {
     pub(super) async fn send(
         &self,
         request: Request<BoxBody>,
-    ) -> Result<Response<Incoming>, legacy::Error> {
+    ) -> Result<Response<Incoming>, RequestError> {
         if self.route.is_connected.load(Ordering::Relaxed) {
-            self.client.request(request).await
+            self.client.request(request).await.map_err(|error| self.error(error))
         } else {
             Box::pin(self.send_while_connecting(request)).await
         }
@@ -55,20 +56,26 @@ impl Pool {
     async fn send_while_connecting(
         &self,
         request: Request<BoxBody>,
-    ) -> Result<Response<Incoming>, legacy::Error> {
+    ) -> Result<Response<Incoming>, RequestError> {
         let (head, body) = request.into_parts();
         let body = Arc::new(Mutex::new(body));
-        let failures = || self.route.failures.load(Ordering::Relaxed);
-        let failures_before = failures();
+        let earlier_failure = self.route.last_failure();
         loop {
             let request = Request::from_parts(head.clone(), LentBody::new(&body).boxed_unsync());
-            let result = self.client.request(request).await;
-            match result {
-                // If the connect has failed, each waiting request would repeat it in turn.
-                Err(error) if was_waiting(&error) && failures() == failures_before => {}
-                result => return result,
+            match self.client.request(request).await {
+                Err(error) if was_waiting(&error) => {}
+                result => return result.map_err(|error| self.error(error)),
+            }
+            // If the connect has failed, each waiting request would repeat it in turn.
+            let failure = self.route.last_failure();
+            if let Some(failure) = failure.filter(|last| Some(last) != earlier_failure.as_ref()) {
+                return Err(RequestError::connect(self.route.origin().clone(), failure));
             }
         }
+    }
+
+    fn error(&self, error: legacy::Error) -> RequestError {
+        RequestError::from_pool(self.route.origin().clone(), error)
     }
 }
 

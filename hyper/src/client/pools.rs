@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures_util::TryFutureExt;
 use futures_util::future::{BoxFuture, ready};
 use http::{Request, Response, Version};
 use http_body::Body;
@@ -125,11 +124,7 @@ impl Client {
         let key = Key { origin, is_http2_only: request.version() == Version::HTTP_2 };
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         let pool = self.0.pool(&key);
-        let response = async move { pool.send(request).await };
-        ResponseFuture(
-            Box::pin(response.map_err(|error| RequestError::from_pool(key.origin, error))),
-            watch,
-        )
+        ResponseFuture(Box::pin(async move { pool.send(request).await }), watch)
     }
 }
 

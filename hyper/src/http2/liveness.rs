@@ -131,7 +131,10 @@ impl Liveness {
 
     /// When to stop sending requests on the connection, unless the server sends something first.
     pub(super) fn suspect_at(&self) -> Option<Instant> {
-        Some(self.unanswered_since? + self.settings.ping_timeout)
+        // A request can't even be written while the socket is full.
+        let stuck_since = self.blocked_since.map(|since| since.max(self.progress_at));
+        let since = self.unanswered_since.into_iter().chain(stuck_since).min()?;
+        Some(since + self.settings.ping_timeout)
     }
 }
 

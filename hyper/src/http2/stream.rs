@@ -34,7 +34,7 @@ struct Watch {
 }
 
 impl WatchedStream {
-    /// Sets `is_suspect` if the server sends nothing for the ping timeout after a request.
+    /// Sets `is_suspect` if the server sends nothing for the ping timeout after a request, or while the socket is full.
     pub(crate) fn client(
         rt: &impl Runtime,
         stream: Box<dyn Transport>,

@@ -102,6 +102,9 @@ impl ServerBuilder {
     ///
     /// At the limit, a client's further calls wait until a stream ends. gRPC clients use one connection for all their
     /// calls, so allow for every long-lived stream that one of them keeps open.
+    ///
+    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response. If clients aren't trusted, lower
+    /// the limit: browsers need about 100.
     #[doc(alias = "max_concurrent_streams")]
     pub const fn max_streams(mut self, limit: u32) -> Self {
         self.max_streams = limit;
@@ -140,7 +143,8 @@ impl ServerBuilder {
 
     /// Closes an HTTP/2 connection whose client sends nothing at all for this long after a ping. Default: 60 s.
     ///
-    /// A ping can wait behind response data, so the time starts when that data would have arrived at 8 kB/s.
+    /// A ping can wait behind response data, so the time starts when that data would have arrived at 8 kB/s,
+    /// which is at most 18 minutes later.
     pub const fn ping_timeout(mut self, timeout: Duration) -> Self {
         self.http2.ping_timeout = timeout;
         self

@@ -206,3 +206,31 @@ fn the_server_cancels_the_request_of_a_client_that_has_vanished() {
         Ok(())
     });
 }
+
+#[test]
+fn a_connection_that_dies_during_an_upload_gets_no_new_calls() {
+    for builder in [Client::builder(), Client::builder().without_pings()] {
+        simulate(3, async |net| {
+            net.set_all_links(LINK.bandwidth(100_000));
+            let discard = async |body: Body| drop(body.collect().await);
+            let router = hello().route("/upload", post(discard));
+            let _api = Running::simulated(&net, "api", Server::builder(), router);
+            let host = net.host("client");
+            let client = builder.clone().build(&host)?;
+            let first = fetch(&client, Version::HTTP_2, "http://api/peer").await?;
+            let upload = Request::post("http://api/upload").version(Version::HTTP_2);
+            let upload = host.spawn(client.send(upload.body("x".repeat(900_000))?));
+            assert_eq!(fetch(&client, Version::HTTP_2, "http://api/peer").await?, first);
+
+            // The socket is full, so no further request can even be written.
+            net.partition(["client"], ["api"]);
+            host.sleep(secs(22)).await;
+            let call = host.spawn(client.send(request(Version::HTTP_2, "http://api/peer")));
+            host.sleep(secs(1)).await;
+            net.heal();
+            assert_ne!(call.await??.collect().await?.to_bytes(), first);
+            assert_eq!(upload.await??.status(), 200);
+            Ok(())
+        });
+    }
+}

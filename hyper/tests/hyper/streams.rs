@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use http::{Request, Version};
 use http_body_util::BodyExt;
 use mtaio::time::timeout;
-use mtaio::{Runtime, RuntimeExt};
+use mtaio::{Runtime, RuntimeExt, with_causes};
 use mtaio_hyper::{Client, ResponseFuture, Server};
 
 use crate::common::*;
@@ -222,4 +222,23 @@ fn invalid_http2_settings_are_rejected() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn callers_who_wait_for_a_failing_connect_learn_its_cause() {
+    for (link, cause) in
+        [(LINK.hanging_connects(1.0), "timed out"), (LINK.refused_connects(1.0), "refuses")]
+    {
+        simulate(3, async |net| {
+            net.set_all_links(link);
+            let _api = Running::simulated(&net, "api", Server::builder(), hello());
+            let client = Client::new(&net.host("client"));
+            for result in join_all((0..3).map(|_| get_h2(&client, "/"))).await {
+                let error = result.unwrap_err();
+                assert!(error.is_connect() && !error.is_permanent(), "{error:?}");
+                assert!(with_causes(&error).contains(cause), "{error:?}");
+            }
+            Ok(())
+        });
+    }
 }

@@ -257,3 +257,20 @@ fn invalid_pem_is_rejected_without_quoting_the_key() {
         assert!(error.to_string().starts_with(expected), "{error}");
     }
 }
+
+#[test]
+fn a_wrong_certificate_is_permanent_for_all_who_share_the_connect() {
+    simulate(1, async |net| {
+        let server = Server::builder().tls(Identity::new("api").server());
+        let _api = Running::simulated(&net, "api", server, hello());
+        let client = Client::builder().tls(Identity::new("api").trusted());
+        let client = client.build(&net.host("client"))?;
+        let call = |_| client.send(request(Version::HTTP_2, "https://api:80/"));
+        for result in join_all((0..3).map(call)).await {
+            let error = result.unwrap_err();
+            assert!(error.is_connect() && error.is_permanent(), "{error:?}");
+            assert!(with_causes(&error).contains("invalid peer certificate"), "{error:?}");
+        }
+        Ok(())
+    });
+}
