@@ -86,6 +86,11 @@ pub trait Stageable: Send + Sync {
 }
 
 /// The inner stages and the call. A stage that runs them several times clones this.
+///
+/// A custom stage that contains another stage should pass it `next` itself. If it passes its own implementation of this
+/// trait, the contained stage can't tell that the call [streams](super::Policy::run_stream): it releases its permit and
+/// judges the call at the first item, and an idle timeout has no effect. Nor does it see the call's
+/// [cost](super::Cost) or endpoints. The stages inside `next` are unaffected.
 #[must_use = "the call is not made"]
 pub trait Next<T, E>: Clone + Send {
     /// Runs the inner stages and the call for the given attempt.

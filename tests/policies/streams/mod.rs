@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 
 mod attempts;
+mod consumers;
 mod health;
 mod limits;
 

@@ -338,7 +338,8 @@ impl Admission {
         health.record_with(Evidence::None, |_| call = self.call.take().map(Call::outlast));
         self.report(Evidence::None);
         health.in_flight.fetch_add(1, Ordering::Relaxed);
-        OpenStream { health, call }
+        let ejections = lock(&health.state).ejections;
+        OpenStream { health, call, ejections }
     }
 }
 
@@ -347,15 +348,20 @@ struct OpenStream {
     health: Arc<Health>,
     /// `None` if the attempt was made despite an ejection.
     call: Option<LastingCall>,
+    /// The endpoint's number of ejections at the first item.
+    ejections: u64,
 }
 
 impl Hold for OpenStream {
     fn end(self: Box<Self>, ending: Ending) {
-        let Self { health, call } = *self;
+        let Self { health, call, ejections } = *self;
         let _in_flight = InFlight(&health.in_flight);
         let evidence = if ending == Ending::Success { Evidence::Healthy } else { Evidence::Outage };
+        let is_outdated = lock(&health.state).ejections != ejections;
         match call {
             Some(call) => health.record_with(evidence, |_| call.finish(ending)),
+            // An old stream must not lift an ejection that newer calls have caused.
+            None if is_outdated => health.record_with(evidence, |_| ()),
             None => health.record(None, evidence),
         }
     }

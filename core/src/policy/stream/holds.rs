@@ -47,20 +47,19 @@ impl Holds {
     ) -> Poll<Option<Result<T, PolicyError<E>>>> {
         // Assume failure, in case the poll panics.
         let before = mem::replace(&mut self.ending, Ending::Failure);
-        let polled = poll(cx);
-        if !matches!(polled, Poll::Ready(Some(Err(_)))) {
-            self.ending = before;
-        }
-        match (&polled, &mut self.idle) {
-            (Poll::Pending, Some(idle)) => {
-                let elapsed = ready!(idle.poll_elapsed(cx));
-                self.ending = Ending::Stalled;
-                return Poll::Ready(Some(Err(elapsed.into())));
-            }
-            (Poll::Ready(_), Some(idle)) => idle.stop(),
-            (_, None) => {}
-        }
-        polled.map_err(PolicyError::Failed)
+        let polled = match &mut self.idle {
+            Some(idle) => idle.poll(cx, poll),
+            None => poll(cx).map(Ok),
+        };
+        self.ending = match polled {
+            Poll::Ready(Ok(Some(Err(_)))) => Ending::Failure,
+            Poll::Ready(Err(_)) => Ending::Stalled,
+            _ => before,
+        };
+        Poll::Ready(match ready!(polled) {
+            Ok(next) => next.map(|item| item.map_err(PolicyError::Failed)),
+            Err(elapsed) => Some(Err(elapsed.into())),
+        })
     }
 
     /// Counts the stream as a failure, although its source has yielded no error.

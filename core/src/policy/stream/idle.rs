@@ -3,9 +3,11 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
+use futures_util::task::AtomicWaker;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use crate::format::debug_shows;
@@ -20,8 +22,10 @@ impl<S, R: Runtime, L: Listener + Clone + 'static> Builder<S, R, L> {
     /// Limits how long a stream from [`run_stream`](crate::policy::Policy::run_stream) waits for each item after its
     /// first. When the time is up, the stream yields [`PolicyError::Elapsed`] and ends. Default: no limit.
     ///
-    /// The time starts when the consumer asks for an item, so a slow consumer never causes a timeout. The stage can go
-    /// anywhere in the policy, and has no effect on calls that don't stream.
+    /// The time starts when the consumer asks for an item, so time spent between items doesn't count. It starts over
+    /// if the consumer leaves a wait for longer than `limit`, and the source was ready to continue meanwhile.
+    ///
+    /// The stage can go anywhere in the policy, and has no effect on calls that don't stream.
     #[doc(alias = "read timeout")]
     pub fn idle_timeout(self, limit: Duration) -> Builder<Around<S, IdleTimeoutStage>, R, L> {
         let (rt, listener) = (DynRuntime::new(&self.rt), Arc::new(self.listener.clone()));
@@ -73,29 +77,75 @@ impl IdleTimeout {
 pub(super) struct IdleTimer {
     timeout: IdleTimeout,
     timer: Timer<<DynRuntime as Runtime>::Sleep>,
-    /// When the current wait began.
-    began: Option<Instant>,
+    wait: Option<Wait>,
+    relay: Arc<Relay>,
+    /// The waker of `relay`.
+    waker: Waker,
+}
+
+/// The wait for one item.
+#[derive(Clone, Copy)]
+struct Wait {
+    began: Instant,
+    polled_at: Instant,
+}
+
+/// Passes the source's wake-ups on to the consumer, and remembers them.
+#[derive(Default)]
+struct Relay {
+    consumer: AtomicWaker,
+    is_woken: AtomicBool,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.store(true, Ordering::Relaxed);
+        self.consumer.wake();
+    }
 }
 
 impl IdleTimer {
-    pub(super) const fn new(timeout: IdleTimeout) -> Self {
-        Self { timeout, timer: Timer::new(), began: None }
+    pub(super) fn new(timeout: IdleTimeout) -> Self {
+        let relay = Arc::<Relay>::default();
+        let waker = Waker::from(Arc::clone(&relay));
+        Self { timeout, timer: Timer::new(), wait: None, relay, waker }
     }
 
     pub(super) const fn limit(&self) -> Duration {
         self.timeout.limit
     }
 
-    /// Ends the current wait.
-    pub(super) const fn stop(&mut self) {
-        self.began = None;
+    /// Polls the source with `poll`, and fails if it has been pending for too long.
+    pub(super) fn poll<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<Result<T, Elapsed>> {
+        self.relay.consumer.register(cx.waker());
+        let was_woken = self.relay.is_woken.swap(false, Ordering::Relaxed);
+        match poll(&mut Context::from_waker(&self.waker)) {
+            Poll::Ready(item) => {
+                self.wait = None;
+                Poll::Ready(Ok(item))
+            }
+            Poll::Pending => self.poll_elapsed(cx, was_woken).map(Err),
+        }
     }
 
     /// Begins a wait if there is none, and polls for its timeout.
-    pub(super) fn poll_elapsed(&mut self, cx: &mut Context<'_>) -> Poll<Elapsed> {
+    fn poll_elapsed(&mut self, cx: &mut Context<'_>, was_woken: bool) -> Poll<Elapsed> {
         let IdleTimeout { rt, limit, listener } = &self.timeout;
+        let now = rt.now();
+        // A source makes no progress unless it is polled. If it asked for that in vain, the consumer is to blame.
+        let was_neglected = |wait: &Wait| was_woken && now - wait.polled_at > *limit;
+        let began = self.wait.filter(|wait| !was_neglected(wait)).map_or(now, |wait| wait.began);
+        self.wait = Some(Wait { began, polled_at: now });
         // The consumer's deadline is left out, since it says nothing about the source.
-        let wait = WaitLimit::own(*self.began.get_or_insert_with(|| rt.now()), *limit);
+        let wait = WaitLimit::own(began, *limit);
         ready!(Pin::new(&mut self.timer).poll_until(cx, rt, wait.at.unwrap_or(Instant::MAX)));
         notify(listener.as_deref().unwrap_or(&()), || PolicyEvent::TimedOut { limit: *limit });
         Poll::Ready(wait.elapsed(rt.now()))

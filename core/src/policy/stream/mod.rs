@@ -45,7 +45,7 @@ impl<S> Policy<S> {
     ///
     /// Adaptive limiters and [`slow_calls`](super::BreakerConfig::slow_calls) measure the time to the first item. A
     /// half-open breaker counts a probe as a success at its first item, and takes that back if the stream then fails.
-    /// For a custom [`Stage`], the call ends at the first item.
+    /// For a custom [`Stage`], the call ends at the first item; see also [`Next`](super::Next).
     ///
     /// # Errors
     ///
