@@ -72,6 +72,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("limit::RateLimiter::try_acquire_many_at", "a weight"),
     ("limit::KeyedRateLimiter::reserve", "a weight"),
     ("limit::Metered::pause_for", "zero is no pause; capped at `MAX_PAUSE`"),
+    ("limit::Metered::suspend_for", "as of `pause_for`"),
     ("limit::Metered::reserve", "a weight"),
     ("limit::RateLimiter::reserve", "a weight"),
     ("limit::RateLimiter::settle", "any cost: the debt saturates"),
