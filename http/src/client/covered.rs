@@ -1,9 +1,8 @@
 //! The client whose policy lasts until the response body ends.
 
-use std::future::poll_fn;
 use std::task::{Context, Poll};
 
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Body;
 use mtaio_core::policy::Handover;
 use tower_service::Service;
@@ -13,33 +12,6 @@ use super::repeat::RepeatBody;
 use super::service::ClientService;
 use crate::headers::grpc_failure;
 use crate::{CoveredBody, ResponseFuture};
-
-impl<I, C> ClientService<I, C, true> {
-    /// Sends a request, and returns a response whose body is [covered](super::ClientLayer::cover_bodies).
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError`] if there is no response. A response with any status is `Ok`.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future cancels the attempt in flight and any retries. The server may already have received the
-    /// request.
-    pub async fn send<B, R>(
-        &self,
-        request: Request<B>,
-    ) -> Result<Response<CoveredBody<R>>, ClientError<I::Error>>
-    where
-        I: Service<Request<B>, Response = Response<R>>,
-        Self:
-            Service<Request<B>, Response = Response<CoveredBody<R>>, Error = ClientError<I::Error>>,
-        Self: Clone,
-    {
-        let mut service = self.clone();
-        poll_fn(|cx| service.poll_ready(cx)).await?;
-        service.call(request).await
-    }
-}
 
 impl<I, C, B, R> Service<Request<B>> for ClientService<I, C, true>
 where
@@ -58,7 +30,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let handover = Handover::default();
+        let (handover, is_head) = (Handover::default(), request.method() == Method::HEAD);
         let response = self.start(request, Some(handover.clone()));
         let (rt, idle_timeout) = (self.shared.rt.clone(), self.shared.idle_timeout);
         let is_failure = self.shared.is_failure.clone();
@@ -67,6 +39,11 @@ where
             let mut holds = handover.take();
             if let Some(limit) = idle_timeout {
                 holds.add_idle_timeout(&rt, limit);
+            }
+            // Nobody reads such a body, and not every body type knows that it is empty.
+            let status = response.status();
+            if is_head || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+                holds.release();
             }
             // As in a response head, only a 5xx status counts against the host.
             let is_outage = move |trailers: &HeaderMap| {

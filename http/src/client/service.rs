@@ -45,9 +45,7 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
     pub fn failure<R>(&self, response: &Response<R>) -> Option<Failure> {
         self.shared.failure(response)
     }
-}
 
-impl<I, C> ClientService<I, C> {
     /// Sends a request. This is shorthand for tower's `poll_ready` followed by `call`.
     ///
     /// # Errors
@@ -63,7 +61,7 @@ impl<I, C> ClientService<I, C> {
         request: Request<B>,
     ) -> Result<Response<R>, ClientError<I::Error>>
     where
-        I: Service<Request<B>, Response = Response<R>>,
+        I: Service<Request<B>>,
         Self: Service<Request<B>, Response = Response<R>, Error = ClientError<I::Error>> + Clone,
     {
         let mut service = self.clone();

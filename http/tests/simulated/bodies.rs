@@ -228,3 +228,52 @@ fn the_other_server_layers_accept_a_covered_body() {
         assert_eq!(body.collect().await.unwrap().to_bytes(), "Too Many Requests");
     });
 }
+
+#[test]
+fn a_response_that_cannot_have_a_body_holds_no_permit() {
+    Sim::run(0, async |rt| {
+        for (method, status) in [(Method::HEAD, 200), (Method::GET, 204), (Method::GET, 304)] {
+            let (layer, permits, breaker) = guarded(&rt);
+            // Like a body that wraps a stream, this one doesn't know that it is empty.
+            let empty = service_fn(move |_| async move {
+                Response::builder().status(status).body(Scripted::default())
+            });
+            let client = layer.cover_bodies(None).unwrap().wrap(empty);
+            let _kept = client.send(request(method, "http://a/")).await.unwrap();
+            assert_eq!((permits.stats().in_use, breaker.stats().calls), (0, 1), "{status}");
+        }
+    });
+}
+
+#[test]
+fn open_bodies_keep_their_limits_however_long_they_last() {
+    Sim::run(0, async |rt| {
+        let by_host = |head: &http::request::Parts| head.uri.host().map(str::to_owned);
+        let limit = LimitLayer::concurrency(&rt, 1, by_host).unwrap().cover_bodies();
+        let server = limit.layer(service_fn(respond));
+        let layer = ClientLayer::with_policy(&rt, |rt, _| {
+            let permits = ConcurrencyLimiter::new(rt, 1)?.max_waiting(0);
+            Policy::builder(rt).concurrency_limit(&permits).build()
+        });
+        let client = layer.unwrap().cover_bodies(None).unwrap().wrap(service_fn(respond));
+        let _served = server.clone().oneshot(to("stalls")).await.unwrap();
+        let _received = client.send(to("stalls")).await.unwrap();
+        // New keys evict the idle ones.
+        for host in (0..100).map(|number| format!("host-{number}")) {
+            rt.sleep(seconds(3_600)).await;
+            server.clone().oneshot(to(&host)).await.unwrap();
+            client.send(to(&host)).await.unwrap();
+        }
+        assert_eq!(server.oneshot(to("stalls")).await.unwrap().status(), 429);
+        assert!(client.send(to("stalls")).await.unwrap_err().policy().is_refused());
+    });
+}
+
+#[test]
+fn send_can_be_called_by_its_path() {
+    Sim::run(0, async |rt| {
+        let client = ClientLayer::new(&rt).unwrap().wrap(service_fn(respond));
+        let response = mtaio_http::ClientService::send(&client, to("whole")).await;
+        assert_eq!(response.unwrap().status(), 200);
+    });
+}
