@@ -31,6 +31,8 @@ pub struct ClientError<E> {
     policy: Box<PolicyError<Failure>>,
     error: Option<E>,
     sent_once: Option<SentOnce>,
+    /// Whether it could only be sent once, and no endpoint has received it.
+    is_unsent: bool,
 }
 
 impl<E> ClientError<E> {
@@ -39,7 +41,11 @@ impl<E> ClientError<E> {
         error: Option<E>,
         sent_once: Option<SentOnce>,
     ) -> Self {
-        Self { policy: Box::new(policy), error, sent_once }
+        Self { policy: Box::new(policy), error, sent_once, is_unsent: false }
+    }
+
+    pub(super) fn unsent_if(self, is_unsent: bool) -> Self {
+        Self { is_unsent, ..self }
     }
 
     /// Returns the inner client's error, if the last attempt ended with one.
@@ -77,8 +83,10 @@ impl<E: fmt::Display> fmt::Display for ClientError<E> {
             None => f.write_str("the request failed")?,
         }
         match self.sent_once {
-            Some(reason) if !self.policy.is_refused() => write!(f, " (not retried: {reason})"),
-            _ => Ok(()),
+            _ if self.policy.is_refused() => Ok(()),
+            Some(_) if self.is_unsent => f.write_str(" (no host has received the request)"),
+            Some(reason) => write!(f, " (not retried: {reason})"),
+            None => Ok(()),
         }
     }
 }

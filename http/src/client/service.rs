@@ -173,7 +173,8 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
             };
             // If a stage such as a fallback swallowed the error, there is still no response to return.
             let policy = result.err().unwrap_or(PolicyError::Failed(Failure::NoResponse));
-            Err(ClientError::new(policy, error, sent_once))
+            let is_unsent = exchange.tracker.as_ref().is_some_and(Tracker::is_unsent);
+            Err(ClientError::new(policy, error, sent_once).unsent_if(is_unsent))
         })
     }
 }

@@ -193,6 +193,21 @@ fn a_post_moves_on_only_if_it_was_never_sent() {
 }
 
 #[test]
+fn the_error_of_a_post_says_if_no_host_has_received_it() {
+    Sim::run(0, |rt| async move {
+        for (is_unsent, note) in [
+            (true, "(no host has received the request)"),
+            (false, "(not retried: the request is not idempotent)"),
+        ] {
+            let layer = layer(&rt).unsent_if(move |_: &io::Error| is_unsent);
+            let client = layer.wrap(Server::new(&rt, &[Breaks; 9]));
+            let error = client.send(request(Method::POST, "/orders")).await.unwrap_err();
+            assert!(error.to_string().ends_with(note), "{error}");
+        }
+    });
+}
+
+#[test]
 fn the_list_can_be_replaced_and_its_metrics_name_only_the_hosts() {
     Sim::run(0, |rt| async move {
         let url = |text: &str| text.parse::<BaseUrl>().unwrap();
