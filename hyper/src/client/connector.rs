@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,11 +14,13 @@ use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use mtaio_runtime::{DynNetwork, Network, RuntimeExt};
+use parking_lot::Mutex;
 use tower_service::Service;
 
 use super::ClientBuilder;
+use super::failure::Failure;
 use super::origin::Origin;
-use crate::http2::{Http2Settings, WatchedStream};
+use crate::http2::{Http2Settings, StreamIds, WatchedStream};
 use crate::rt::{Io, Transport};
 
 type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
@@ -38,6 +41,10 @@ impl Hook {
         }))
     }
 }
+
+// The builder never calls the hook, so it is unwind safe with or without one.
+impl UnwindSafe for Hook {}
+impl RefUnwindSafe for Hook {}
 
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,21 +92,21 @@ impl Dialer {
             Some(Hook(connect)) => connect(origin.host().to_owned(), origin.port).await?,
             None => Box::new(self.rt.dial(origin.host(), origin.port).await?),
         };
-        let watch = |stream| {
-            let is_suspect = Arc::clone(&route.is_suspect);
-            Io::new(WatchedStream::client(&self.rt, stream, self.http2, is_suspect))
+        let watch = |stream, negotiated_http2: bool| {
+            let (is_suspect, ids) = (Arc::clone(&route.is_suspect), StreamIds::new());
+            let stream =
+                WatchedStream::client(&self.rt, stream, self.http2, is_suspect, ids.clone());
+            let ids = (negotiated_http2 || route.is_http2_only).then_some(ids);
+            Stream { io: Io::new(stream), negotiated_http2, ids }
         };
         // Without the feature, `Origin::of` rejects `https`.
         #[cfg(feature = "tls")]
         if origin.is_https {
             let stream = self.tls.connect(&self.rt, origin.host(), stream).await?;
             let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            return Ok(Stream {
-                io: watch(Box::new(stream) as Box<dyn Transport>),
-                negotiated_http2,
-            });
+            return Ok(watch(Box::new(stream) as Box<dyn Transport>, negotiated_http2));
         }
-        Ok(Stream { io: watch(stream), negotiated_http2: false })
+        Ok(watch(stream, false))
     }
 }
 
@@ -107,23 +114,32 @@ impl Dialer {
 pub(super) struct Route {
     dialer: Arc<Dialer>,
     origin: Origin,
+    is_http2_only: bool,
     /// False from the start of a connect until one succeeds.
     pub(super) is_connected: AtomicBool,
-    /// The number of connects that have failed.
-    pub(super) failures: AtomicU64,
+    last_failure: Mutex<Option<Failure>>,
     /// Set by an HTTP/2 connection that has gone silent.
     pub(super) is_suspect: Arc<AtomicBool>,
 }
 
 impl Route {
-    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin) -> Self {
+    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin, is_http2_only: bool) -> Self {
         Self {
             dialer: Arc::clone(dialer),
             origin,
+            is_http2_only,
             is_connected: AtomicBool::new(false),
-            failures: AtomicU64::new(0),
+            last_failure: Mutex::default(),
             is_suspect: Arc::default(),
         }
+    }
+
+    pub(super) const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    pub(super) fn last_failure(&self) -> Option<Failure> {
+        self.last_failure.lock().clone()
     }
 }
 
@@ -145,10 +161,9 @@ impl Service<Uri> for Connector {
         route.is_connected.store(false, Ordering::Relaxed);
         Box::pin(async move {
             let result = route.dialer.connect_in_time(&route).await;
-            if result.is_ok() {
-                route.is_connected.store(true, Ordering::Relaxed);
-            } else {
-                route.failures.fetch_add(1, Ordering::Relaxed);
+            match result.as_ref().map_err(Failure::of) {
+                Ok(_) => route.is_connected.store(true, Ordering::Relaxed),
+                Err(failure) => *route.last_failure.lock() = Some(failure),
             }
             result
         })
@@ -158,11 +173,15 @@ impl Service<Uri> for Connector {
 pub(super) struct Stream {
     io: Io<WatchedStream>,
     negotiated_http2: bool,
+    /// `None` for HTTP/1.1.
+    ids: Option<StreamIds>,
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        if self.negotiated_http2 { Connected::new().negotiated_h2() } else { Connected::new() }
+        let connected =
+            self.ids.clone().map_or_else(Connected::new, |ids| Connected::new().extra(ids));
+        if self.negotiated_http2 { connected.negotiated_h2() } else { connected }
     }
 }
 

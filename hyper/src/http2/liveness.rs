@@ -78,7 +78,7 @@ impl Liveness {
                 let delivered_by = self.delivered_by.max(now);
                 self.pings.push_back(Ping { offset: self.sent, delivered_by });
             }
-            Frame::Headers { .. } | Frame::PingAck => {}
+            Frame::Headers { .. } | Frame::PingAck | Frame::GoAway { .. } => {}
         }
     }
 
@@ -89,7 +89,7 @@ impl Liveness {
                 self.last_stream = self.last_stream.max(stream);
                 self.probe.take_if(|probe| probe.stream <= stream).map(|probe| probe.offset)
             }
-            Frame::Data { .. } | Frame::Ping => None,
+            Frame::Data { .. } | Frame::Ping | Frame::GoAway { .. } => None,
         };
         if let Some(offset) = received {
             self.delivered_by = self.delivered_by.min(now + transfer_time(self.sent - offset));
@@ -131,7 +131,10 @@ impl Liveness {
 
     /// When to stop sending requests on the connection, unless the server sends something first.
     pub(super) fn suspect_at(&self) -> Option<Instant> {
-        Some(self.unanswered_since? + self.settings.ping_timeout)
+        // A request can't even be written while the socket is full.
+        let stuck_since = self.blocked_since.map(|since| since.max(self.progress_at));
+        let since = self.unanswered_since.into_iter().chain(stuck_since).min()?;
+        Some(since + self.settings.ping_timeout)
     }
 }
 
