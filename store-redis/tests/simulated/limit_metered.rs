@@ -191,9 +191,9 @@ fn a_suspension_keeps_refunds_and_is_never_shortened_but_a_pause_still_empties_t
             ours.suspend_for(ms(5_000));
             rt.sleep(ms(50)).await;
             if is_paused_too {
-                theirs.pause_for(ms(100))
+                theirs.pause_for(ms(100));
             } else {
-                theirs.suspend_for(ms(100))
+                theirs.suspend_for(ms(100));
             }
             reservation.settle(300);
             rt.sleep(ms(1_000)).await;
