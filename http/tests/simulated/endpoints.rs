@@ -200,7 +200,7 @@ fn the_error_of_a_post_says_if_no_host_has_received_it() {
             (false, "(not retried: the request is not idempotent)"),
         ] {
             let layer = layer(&rt).unsent_if(move |_: &io::Error| is_unsent);
-            let client = layer.wrap(Server::new(&rt, &[Breaks; 9]));
+            let client = layer.wrap(Server::new(&rt, &[Breaks, Breaks, Breaks]));
             let error = client.send(request(Method::POST, "/orders")).await.unwrap_err();
             assert!(error.to_string().ends_with(note), "{error}");
         }

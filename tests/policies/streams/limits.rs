@@ -173,7 +173,7 @@ fn a_cost_can_be_settled_from_inside_the_source() {
             let (cost, before) = (Cost::new(400), used(&tokens));
             let settle = |item: &u32| {
                 if *item > 9 {
-                    cost.settle_by_ref(*item)
+                    cost.settle_by_ref(*item);
                 }
             };
             let open = async |_| Ok(server.source(script).inspect_ok(settle));

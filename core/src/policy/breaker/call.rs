@@ -50,8 +50,8 @@ impl<'a, R: Runtime> Call<'a, R> {
         self.outcome = CallOutcome::Failure;
     }
 
-    /// Continues the call as a stream, whose first item has arrived.
-    pub(in crate::policy) fn outlast(mut self) -> LastingCall<R> {
+    /// Continues the call as a stream, whose first item has arrived. Dropping `self` then reports nothing.
+    pub(in crate::policy) fn outlast(&mut self) -> LastingCall<R> {
         let ticket = mem::replace(&mut self.ticket, Ticket::VOID);
         LastingCall::new(CircuitBreaker::clone(&self.breaker), ticket)
     }

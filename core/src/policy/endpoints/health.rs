@@ -335,7 +335,9 @@ impl Admission {
         let (health, mut call) = (Arc::clone(&self.health), None);
         health.track_streak(self.serial, Evidence::Healthy);
         // A probe restores the endpoint here.
-        health.record_with(Evidence::None, |_| call = self.call.take().map(Call::outlast));
+        health.record_with(Evidence::None, |_| {
+            call = self.call.take().map(|mut call| call.outlast())
+        });
         self.report(Evidence::None);
         health.in_flight.fetch_add(1, Ordering::Relaxed);
         let ejections = lock(&health.state).ejections;
