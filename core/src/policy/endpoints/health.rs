@@ -336,7 +336,7 @@ impl Admission {
         health.track_streak(self.serial, Evidence::Healthy);
         // A probe restores the endpoint here.
         health.record_with(Evidence::None, |_| {
-            call = self.call.take().map(|mut call| call.outlast())
+            call = self.call.take().map(|mut call| call.outlast());
         });
         self.report(Evidence::None);
         health.in_flight.fetch_add(1, Ordering::Relaxed);
