@@ -1,7 +1,6 @@
 //! The stage that admits calls through a limiter.
 
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
 use super::error::PolicyError;
@@ -11,7 +10,7 @@ use super::progress::{Observed, Progress, Queued};
 use super::stage::{Attempt, Next, Once, Stage, Stageable, decide_by_function};
 use super::stream::{Ending, Handover, Hold, LastingPermit};
 use crate::format::debug_shows;
-use crate::limit::{Limiter, Outcome};
+use crate::limit::{AcquireError, Limiter, Outcome};
 
 /// A limiter as a stage of a policy, with a weight or with feedback for an adaptive limiter. For
 /// [`Builder::limit`](super::Builder::limit).
@@ -134,23 +133,20 @@ where
         next: N,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send {
         async move {
-            if LastingPermit::is_needed::<P>() {
-                if let Some(handover) = next.handover().cloned() {
-                    // Boxed, so that other calls don't pay for its size.
-                    let call: Pin<Box<dyn Future<Output = _> + Send + '_>> =
-                        Box::pin(self.call_streaming(handover, attempt, next));
-                    return call.await;
-                }
-            }
-            // Fast path: there is usually capacity, so avoid creating a future to wait on.
-            let permit = match self.limiter.try_acquire_many(self.weight) {
-                Ok(permit) => permit,
-                Err(_) => match Queued::new(self.limiter.acquire_many(self.weight)).await {
-                    Ok(permit) => permit,
-                    Err(error) => {
-                        notify(&self.listener, || PolicyEvent::Limited);
-                        return Err(PolicyError::Limited(error));
-                    }
+            let permit = match next.handover().filter(|_| LastingPermit::is_needed::<P>()).cloned()
+            {
+                // Fast path: there is usually capacity, so avoid creating a future to wait on.
+                None => match self.limiter.try_acquire_many(self.weight) {
+                    Ok(permit) => Permit::Call(permit),
+                    Err(_) => match Queued::new(self.limiter.acquire_many(self.weight)).await {
+                        Ok(permit) => Permit::Call(permit),
+                        Err(error) => return Err(self.rejected(error)),
+                    },
+                },
+                // Boxed, so that other calls don't pay for its size.
+                Some(handover) => match Box::pin(self.acquire_for_stream(handover)).await {
+                    Ok(permit) => Permit::Stream(permit),
+                    Err(error) => return Err(self.rejected(error)),
                 },
             };
             // An inner stage may reject or queue the call, which says nothing about the service.
@@ -162,16 +158,25 @@ where
                     // An adaptive limiter would mistake time spent waiting for an inner limiter for a slow service.
                     let has_waited = progress.has_waited;
                     let outcome = if has_waited { Outcome::Ignore } else { Outcome::Success };
-                    self.limiter.complete(permit, outcome);
+                    match permit {
+                        Permit::Call(permit) => self.limiter.complete(permit, outcome),
+                        Permit::Stream(permit) => permit.hand_over(outcome),
+                    }
                     Ok(value)
                 }
                 Err(error) => {
-                    // The service was never called, so refund the permit.
-                    if !progress.is_made && error.is_refused() {
-                        self.limiter.refund(permit, self.weight);
-                    } else {
-                        let outcome = self.outcome(&error, progress.has_waited);
-                        self.limiter.complete(permit, outcome);
+                    // If the service was never called, refund the permit.
+                    let is_unused = !progress.is_made && error.is_refused();
+                    let outcome = (!is_unused).then(|| self.outcome(&error, progress.has_waited));
+                    match (permit, outcome) {
+                        (Permit::Call(permit), None) => self.limiter.refund(permit, self.weight),
+                        (Permit::Call(permit), Some(outcome)) => {
+                            self.limiter.complete(permit, outcome)
+                        }
+                        (Permit::Stream(stream), None) => stream.open.permit.refund(),
+                        (Permit::Stream(stream), Some(outcome)) => {
+                            stream.open.permit.complete(outcome)
+                        }
                     }
                     Err(error)
                 }
@@ -181,32 +186,19 @@ where
 }
 
 impl<P: Limiter, K, L: Listener> Limit<P, K, L> {
-    /// Like [`Stage::call`], but a successful attempt hands its permit over to the stream.
-    async fn call_streaming<T, E>(
+    async fn acquire_for_stream(
         &self,
         handover: Handover,
-        attempt: Attempt,
-        next: impl Next<T, E>,
-    ) -> Result<T, PolicyError<E>>
-    where
-        K: Judge<E>,
-    {
+    ) -> Result<Box<StreamPermit>, AcquireError> {
         let acquire = LastingPermit::acquire((self.clone_limiter)(&self.limiter), self.weight);
-        let permit = Queued::new(acquire).await;
-        let mut permit = permit.inspect_err(|_| notify(&self.listener, || PolicyEvent::Limited))?;
-        let mut progress = Progress::default();
-        let result = Observed::new(next.call(attempt), &mut progress).await;
-        match &result {
-            Ok(_) => {
-                if !progress.has_waited {
-                    permit.sample();
-                }
-                handover.hold(OpenStream { permit, _counted: Arc::downgrade(&self.streams) });
-            }
-            Err(error) if !progress.is_made && error.is_refused() => permit.refund(),
-            Err(error) => permit.complete(self.outcome(error, progress.has_waited)),
-        }
-        result
+        let permit = Queued::new(acquire).await?;
+        let open = OpenStream { permit, _counted: Arc::downgrade(&self.streams) };
+        Ok(Box::new(StreamPermit { open, handover }))
+    }
+
+    fn rejected<E>(&self, error: AcquireError) -> PolicyError<E> {
+        notify(&self.listener, || PolicyEvent::Limited);
+        PolicyError::Limited(error)
     }
 
     /// Tells an adaptive limiter whether an error is a sign of overload.
@@ -223,6 +215,27 @@ impl<P: Limiter, K, L: Listener> Limit<P, K, L> {
             }
             _ => Outcome::Ignore,
         }
+    }
+}
+
+/// The permit of an attempt.
+enum Permit<P> {
+    Call(P),
+    Stream(Box<StreamPermit>),
+}
+
+/// A permit that outlasts its attempt, if that succeeds.
+struct StreamPermit {
+    open: OpenStream,
+    handover: Handover,
+}
+
+impl StreamPermit {
+    fn hand_over(mut self, outcome: Outcome) {
+        if outcome == Outcome::Success {
+            self.open.permit.sample();
+        }
+        self.handover.hold(self.open);
     }
 }
 
