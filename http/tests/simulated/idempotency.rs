@@ -134,7 +134,7 @@ fn a_duplicate_gets_the_first_response() {
             (change(|request| *request.uri_mut() = "/orders?more".parse().unwrap()), "422"),
             (change(|request| *request.method_mut() = Method::PATCH), "422"),
             (post("\"b\"", "book"), "201 /2 order 2"),
-            // Each user has keys of his or her own, and nobody can write that of another.
+            // Keys are scoped by user, so nobody can write another user's key.
             (
                 change(|request| {
                     drop(request.headers_mut().insert("user", "bob".parse().unwrap()));
@@ -192,7 +192,7 @@ fn a_key_is_text_of_up_to_255_characters() {
     });
 }
 
-/// The lease is renewed while the handler runs, also if that takes many times as long.
+/// The lease is renewed while the handler runs, even if that takes several lease periods.
 #[test]
 fn a_duplicate_is_rejected_while_the_first_request_runs() {
     Sim::run(0, |rt| async move {
@@ -359,7 +359,7 @@ fn an_answer_without_an_end_is_passed_on() {
             assert_eq!((rt.now() - begun).as_secs(), 40, "{of_type}");
             drop(body);
 
-            // If the client goes away first, nobody reads for ever.
+            // If the client goes away first, the body is not read forever.
             let gone = service.clone().oneshot(post("b", "book"));
             assert_eq!(mtaio::time::timeout(&rt, ms(1), gone).await.is_err(), wait > 0);
             rt.sleep(seconds(31)).await;
@@ -371,7 +371,7 @@ fn an_answer_without_an_end_is_passed_on() {
     }
 }
 
-/// As in the guide. Inside of `nest`, both requests have the path `/`.
+/// As in the guide. Inside `nest`, both requests have the path `/`.
 #[test]
 fn nested_routers_tell_their_paths_apart() {
     fn user(request: &Parts) -> Option<String> {

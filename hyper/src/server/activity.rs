@@ -38,7 +38,7 @@ pub(super) enum Mode {
     Open,
     /// The server is shutting down, or needs the slot. The next response is the last one.
     Draining,
-    /// hyper has been told to close the connection after the requests in flight.
+    /// hyper has been asked to close the connection after the requests in flight.
     Closing,
     /// Another connection needs the slot. This one ends as soon as it has no request in flight.
     Evicted,
@@ -179,7 +179,7 @@ impl Activity {
         // Between requests, HTTP/2 also exchanges pings and settings.
         if state.status.protocol == Protocol::Http1 && state.requests == 0 {
             state.is_reading_headers = true;
-            // If hyper keeps reading after it was told to close, this is a request body that has outlived its
+            // If hyper keeps reading after it was asked to close, this is a request body that has outlived its
             // response.
             state.has_advanced |= state.status.mode == Mode::Closing;
         }

@@ -144,7 +144,7 @@ fn a_routine_goaway_fails_no_post_and_no_endpoint() {
     });
 }
 
-/// Sends one `POST` to learn the server's stream limit, and then two at once. Returns how many of those succeeded, and
+/// Sends one `POST` to learn the server's stream limit, and then two concurrently. Returns how many of those succeeded, and
 /// how many requests the server has handled.
 async fn exceed_the_stream_limit(net: &Net, script: Script) -> anyhow::Result<(usize, usize)> {
     let (api, host) = (Scripted::start(net, "a", script), net.host("client"));

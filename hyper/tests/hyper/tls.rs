@@ -171,7 +171,7 @@ fn concurrent_first_requests_read_the_system_roots_once() {
         let calls = (0..25).map(|_| client.send(request(Version::HTTP_11, "https://api:80/")));
         let errors: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
         assert_eq!(errors.len(), 25);
-        // A failed read is repeated.
+        // A failed read is retried.
         let has_roots = !with_causes(&errors[0]).contains("no root certificates");
         let reads = rt.1.load(Ordering::Relaxed);
         assert!(reads == 1 || !has_roots, "{reads}");

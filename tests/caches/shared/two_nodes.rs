@@ -174,7 +174,7 @@ fn nothing_is_handed_over_after_a_clear() {
     }
 }
 
-/// A node with so many keys that clearing it is slow.
+/// A node whose `clear` is slow, because it has many keys.
 struct Large<R: Runtime>(Node<R>, R);
 
 impl<R: Runtime> CacheNode for Large<R> {
@@ -219,7 +219,7 @@ fn a_large_node_is_emptied_once() {
         cache.insert(&1, &1).await.expect("both are there");
         nodes[0].set_link(Link::Down);
         cache.clear().await.expect("one is there");
-        // What it misses after the `clear` is not forgotten.
+        // Changes that it misses after the `clear` are still remembered.
         cache.insert_with_ttl(&2, &2, None).await.expect("one is there");
         nodes[0].set_link(Link::Up);
         rt.sleep(Duration::from_secs(30)).await;
