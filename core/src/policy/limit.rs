@@ -171,11 +171,11 @@ where
                     match (permit, outcome) {
                         (Permit::Call(permit), None) => self.limiter.refund(permit, self.weight),
                         (Permit::Call(permit), Some(outcome)) => {
-                            self.limiter.complete(permit, outcome)
+                            self.limiter.complete(permit, outcome);
                         }
                         (Permit::Stream(stream), None) => stream.open.permit.refund(),
                         (Permit::Stream(stream), Some(outcome)) => {
-                            stream.open.permit.complete(outcome)
+                            stream.open.permit.complete(outcome);
                         }
                     }
                     Err(error)
