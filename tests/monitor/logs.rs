@@ -1,6 +1,7 @@
 //! The events and spans that each component sends to `tracing`.
 
 use std::fmt::{self, Write};
+use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +12,9 @@ use mtaio::executor::Drain;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter, Window, WindowLimiter};
 use mtaio::monitor::Registry;
 use mtaio::pipeline::{Outcome, Parallel, Source, pipeline};
-use mtaio::policy::{Attempt, BreakerConfig, CircuitBreaker, Endpoints, Hedge, Policy, Retry};
+use mtaio::policy::{
+    Attempt, BreakerConfig, BreakerSettings, CircuitBreaker, Endpoints, Hedge, Policy, Retry,
+};
 use mtaio::supervisor::{Restart, Supervisor};
 use mtaio::time::Backoff;
 use mtaio::{
@@ -248,6 +251,27 @@ fn failovers_and_pauses_name_the_endpoint() {
     ] {
         assert_eq!(count(text), expected, "{text} in {lines:#?}");
     }
+}
+
+#[test]
+fn an_ejection_and_a_recovery_are_each_logged_once_with_the_endpoint() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let defaults = BreakerSettings::default();
+        let breaker = BreakerSettings { window: 1, open_for: ms(100), probes: 1, ..defaults };
+        let endpoints = Endpoints::in_order(["main", "spare"]).breaker(breaker).build(&rt).unwrap();
+        let policy = Policy::builder(&rt).build().unwrap();
+        let down = async |_, _| Err::<(), _>(io::Error::from(io::ErrorKind::ConnectionRefused));
+        let up = async |_, _| Ok::<_, io::Error>(());
+        endpoints.run(&policy, down).await.unwrap_err();
+        endpoints.run(&policy, up).await.unwrap();
+        rt.sleep(ms(100)).await;
+        endpoints.run(&policy, up).await.unwrap();
+    });
+    let expected = [
+        "WARN [policy] an endpoint was ejected endpoint=\"0\" ejected_for=100ms",
+        "INFO [policy] an endpoint recovered endpoint=\"0\"",
+    ];
+    assert_eq!(lines, expected);
 }
 
 #[test]

@@ -71,6 +71,8 @@ events! {
     fn breaker_closed() => info!(target: "mtaio::policy", "a circuit breaker closed");
     fn endpoint_ejected(endpoint: &str, ejected_for: Duration) =>
         warn!(target: "mtaio::policy", endpoint, ?ejected_for, "an endpoint was ejected");
+    fn endpoint_recovered(endpoint: &str) =>
+        info!(target: "mtaio::policy", endpoint, "an endpoint recovered");
     fn endpoint_paused(endpoint: &str, paused_for: Duration) =>
         info!(target: "mtaio::policy", endpoint, ?paused_for, "an endpoint was paused");
     fn endpoint_abandoned(endpoint: &str) => warn!(

@@ -28,6 +28,8 @@ pub struct Elapsed {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Timeout,
+    /// A timeout between the items of a stream. Only its message differs.
+    Idle,
     Deadline,
     Inherited,
 }
@@ -59,8 +61,13 @@ impl Elapsed {
     pub(super) const fn of_own_deadline(self) -> Self {
         match self.kind {
             Kind::Inherited => Self { kind: Kind::Deadline, ..self },
-            Kind::Timeout | Kind::Deadline => self,
+            Kind::Timeout | Kind::Idle | Kind::Deadline => self,
         }
+    }
+
+    /// Marks a timeout as the wait for a stream's next item.
+    pub(crate) const fn of_idle_stream(self) -> Self {
+        Self { kind: Kind::Idle, ..self }
     }
 
     /// Records whether the call was still waiting for a limiter, and so was never made.
@@ -87,7 +94,7 @@ impl Elapsed {
     /// Returns the limit that ended the wait.
     pub const fn by(&self) -> TimeLimit {
         match self.kind {
-            Kind::Timeout => TimeLimit::Timeout,
+            Kind::Timeout | Kind::Idle => TimeLimit::Timeout,
             Kind::Deadline => TimeLimit::Deadline(self.name),
             Kind::Inherited => TimeLimit::Inherited(self.name),
         }
@@ -152,13 +159,14 @@ impl std::error::Error for Elapsed {
 
 impl fmt::Display for Elapsed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name) = match self.by() {
-            TimeLimit::Timeout => return write!(f, "not done within {:?}", self.limit()),
-            TimeLimit::Deadline(name) => ("deadline", name),
-            TimeLimit::Inherited(name) => ("inherited deadline", name),
+        let kind = match self.kind {
+            Kind::Timeout => return write!(f, "not done within {:?}", self.limit()),
+            Kind::Idle => return write!(f, "the stream was idle for {:?}", self.limit()),
+            Kind::Deadline => "deadline",
+            Kind::Inherited => "inherited deadline",
         };
         write!(f, "not done by the {kind}")?;
-        if let Some(name) = name {
+        if let Some(name) = self.name {
             write!(f, " `{name}`")?;
         }
         write!(f, ", after {:?}", self.waited())

@@ -177,6 +177,7 @@ fn an_idle_timeout_yields_one_error_and_ends_the_stream() {
 
         let elapsed = *reply.next().await.unwrap().unwrap_err().elapsed().unwrap();
         assert_eq!((elapsed.by(), elapsed.limit()), (TimeLimit::Timeout, ms(50)));
+        assert_eq!(elapsed.to_string(), "the stream was idle for 50ms");
         assert_eq!((rt.now() - began, timeouts.load(Ordering::SeqCst)), (ms(50), 1));
         assert_eq!((permits.stats().in_use, server.open.now()), (0, 0));
         assert_eq!(reply.next().await, None);

@@ -105,6 +105,18 @@ impl<R: Runtime> CircuitBreaker<R> {
         Ok(Self(Arc::new(Shared::new(rt, settings, Arc::new(listener)))))
     }
 
+    /// Creates a breaker that leaves logging to `listener`.
+    pub(super) fn unlogged(
+        rt: &R,
+        settings: BreakerSettings,
+        listener: impl Listener + 'static,
+    ) -> Result<Self, ConfigError> {
+        settings.validate()?;
+        let mut shared = Shared::new(rt, settings, Arc::new(listener));
+        shared.is_logged = false;
+        Ok(Self(Arc::new(shared)))
+    }
+
     /// Runs `future` if the breaker admits it. Any error is a failure.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use super::config::BreakerSettings;
 use super::window::{Tally, Window};
 use crate::keyed::Notice;
 use crate::policy::error::Open;
-use crate::policy::listener::{Listener, PolicyEvent, notify};
+use crate::policy::listener::{Listener, PolicyEvent, deliver, notify};
 use crate::sync::lock;
 
 /// The state of a circuit breaker.
@@ -67,6 +67,8 @@ impl BreakerStats {
 pub(in crate::policy) struct Shared<R> {
     pub(super) rt: R,
     listener: Arc<dyn Listener>,
+    /// False for an endpoint's breaker, whose events are logged with the endpoint's name instead.
+    pub(super) is_logged: bool,
     /// Set if the breaker is stored in a `PerKey`.
     pub(in crate::policy) notice: OnceLock<Notice>,
     machine: Mutex<Machine>,
@@ -167,7 +169,22 @@ impl<R: Runtime> Shared<R> {
         };
         let summary = AtomicU64::new(machine.summary().0);
         let machine = Mutex::new(machine);
-        Self { rt: rt.clone(), listener, notice: OnceLock::new(), machine, summary }
+        Self {
+            rt: rt.clone(),
+            listener,
+            is_logged: true,
+            notice: OnceLock::new(),
+            machine,
+            summary,
+        }
+    }
+
+    fn notify(&self, event: impl FnOnce() -> PolicyEvent) {
+        if self.is_logged {
+            notify(&*self.listener, event);
+        } else {
+            deliver(&*self.listener, &event());
+        }
     }
 
     #[inline]
@@ -194,10 +211,10 @@ impl<R: Runtime> Shared<R> {
         let is_half_open = machine.state != before;
         self.publish_and_unlock(machine);
         if is_half_open {
-            notify(&*self.listener, || PolicyEvent::HalfOpen);
+            self.notify(|| PolicyEvent::HalfOpen);
         }
         if admitted.is_err() {
-            notify(&*self.listener, || PolicyEvent::Limited);
+            self.notify(|| PolicyEvent::Limited);
         }
         admitted
     }
@@ -262,7 +279,7 @@ impl<R: Runtime> Shared<R> {
             }
         }
         if let Some(event) = event {
-            notify(&*self.listener, || event);
+            self.notify(|| event);
         }
     }
 
@@ -295,7 +312,7 @@ impl<R: Runtime> Shared<R> {
         if state != BreakerState::Closed {
             self.notice.get().inspect(|notice| notice.give());
         }
-        notify(&*self.listener, || match state {
+        self.notify(|| match state {
             BreakerState::ForcedOpen => PolicyEvent::Opened { open_for: None },
             _ => PolicyEvent::Closed,
         });

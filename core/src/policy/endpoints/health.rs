@@ -13,6 +13,7 @@ use crate::config::ConfigError;
 use crate::limit::ConcurrencyLimiter;
 use crate::log;
 use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker, LastingCall};
+use crate::policy::listener::PolicyEvent;
 use crate::policy::stream::{Ending, Hold};
 use crate::sync::lock;
 
@@ -119,7 +120,13 @@ impl Health {
         limits: Limits,
         settings: Settings,
     ) -> Result<Self, ConfigError> {
-        let breaker = CircuitBreaker::with_runtime(&rt, settings.breaker.into())?;
+        let endpoint = name.clone();
+        let breaker =
+            CircuitBreaker::unlogged(&rt, settings.breaker, move |event: &PolicyEvent| {
+                if matches!(event, PolicyEvent::Closed) {
+                    log::endpoint_recovered(&endpoint);
+                }
+            })?;
         let state = Mutex::new(State {
             open_for: settings.breaker.open_for,
             ejected_until: Instant::ZERO,

@@ -148,7 +148,7 @@ impl IdleTimer {
         let wait = WaitLimit::own(began, *limit);
         ready!(Pin::new(&mut self.timer).poll_until(cx, rt, wait.at.unwrap_or(Instant::MAX)));
         notify(listener.as_deref().unwrap_or(&()), || PolicyEvent::TimedOut { limit: *limit });
-        Poll::Ready(wait.elapsed(rt.now()))
+        Poll::Ready(wait.elapsed(rt.now()).of_idle_stream())
     }
 }
 
