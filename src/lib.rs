@@ -1,4 +1,4 @@
-//! mtaio is the resilience layer of an async service: timeouts, retries, circuit breakers, rate limits, caches, queues,
+//! mtaio is a resilience toolkit for async services: timeouts, retries, circuit breakers, rate limits, caches, queues,
 //! events and metrics. It runs on tokio or smol, or in a library that lets its users choose the runtime. One deadline
 //! covers every wait for a retry, a limiter or a cache load, and a deterministic simulator replays any failed test from
 //! its seed.
@@ -37,7 +37,7 @@
 //! ```
 //!
 //! The [guide] has a page for each topic, plus reference pages for settings, errors, metrics, formats and features.
-//! Durable jobs, HTTP, Redis and OpenTelemetry are in [separate crates](guide::getting_started).
+//! Durable jobs, HTTP, PostgreSQL, Redis and OpenTelemetry are in [separate crates](guide::getting_started).
 //!
 //! # Where `rt` comes from
 //!

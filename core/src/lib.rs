@@ -7,7 +7,7 @@
 //! mtaio-core = { path = "../mtaio/core", features = ["policy"] }
 //! ```
 //!
-//! Each module needs the feature of the same name, except for [`time`], which is always available.
+//! Each component needs the feature of the same name, except for [`time`], which is always available.
 //! `mtaio::guide::features` lists them all.
 //!
 //! Features are additive, none is enabled by default, and none selects a runtime. A library takes the runtime as a

@@ -1,13 +1,13 @@
 //! Durable jobs for async services: work that must get done even if the process dies.
 //!
-//! A job is a value that is stored before it is processed: deliver a webhook, send a mail, import a file. It is retried
+//! A job is a value that is stored before it is processed: deliver a webhook, send an email, import a file. It is retried
 //! until it succeeds, runs out of attempts or is removed. On a single machine, jobs are stored in a file and no server is
-//! needed.
+//! needed. Several instances can share them on Redis or PostgreSQL, with `mtaio-redis` or `mtaio-postgres`.
 //!
 //! An application registers its kinds of job with [`Jobs`], and runs them on one pool of workers. A lone [`JobQueue`] is
 //! enough for one kind.
 //!
-//! # Modules
+//! Start with the guide, `mtaio::guide::jobs`, which has a complete program. `mtaio::guide::features` lists the Cargo features.
 
 #[cfg(feature = "admin")]
 pub mod admin;

@@ -63,7 +63,7 @@
 //! because a task may own a handle to its own runtime. Wrap each future in [`Detached`], including the one passed to
 //! `block_on`. Otherwise the future inherits the context of the code that drives the executor.
 //!
-//! The tokio and smol adapters are about a hundred lines each, and use the same file layout. The `conformance` feature
+//! The tokio and smol adapters are short, and use the same file layout. The `conformance` feature
 //! has the test suite that they pass: `mtaio_runtime::conformance`. Run it against yours.
 //!
 //! # Limitations

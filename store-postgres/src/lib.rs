@@ -10,8 +10,8 @@
 //! # Drivers
 //!
 //! The logic lives in SQL functions, and your driver does the connecting, TLS, login and pooling. Enable the feature that
-//! names your driver's version: `sqlx-0_9`, `sqlx-0_8`, `diesel-async-0_10`, `deadpool-postgres-0_15` or `tokio-postgres-0_7`.
-//! For any other, implement the traits in [`driver`].
+//! names your driver's version, such as `sqlx-0_9`: `mtaio::guide::features` lists them all. For any other driver,
+//! implement the traits in [`driver`].
 
 mod abandoned;
 mod database;
