@@ -32,7 +32,7 @@ use mtaio_jobs::{Job, JobQueue};
 use mtaio_postgres::{PostgresJobs, PostgresNode};
 use mtaio_tokio::Tokio;
 
-/// A time that even an overloaded machine does not need.
+/// A timeout that is long enough even for an overloaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Short enough for the test to wait for a renewal.
@@ -158,7 +158,7 @@ impl App {
         Ok(())
     }
 
-    /// Acquires and releases a second lease, since the first is renewed too seldom to meet the migration.
+    /// Acquires and releases a second lease, since the first is renewed too rarely to overlap the migration.
     async fn take_turns(&self, lock: &Lease) {
         let last_fence = Cell::new(0);
         let turn = async || {

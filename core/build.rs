@@ -1,4 +1,4 @@
-//! Tells the compilers apart that accept `use<..>` in a trait, from Rust 1.87: `LimiterExt::wrap` needs it.
+//! Detects Rust 1.87 or later, which accepts `use<..>` in a trait. `LimiterExt::wrap` needs that.
 
 use std::env;
 use std::process::Command;
@@ -11,7 +11,7 @@ fn main() {
     }
 }
 
-/// The 87 of `rustc 1.87.0 (17067e9ac 2025-05-09)`.
+/// The compiler's minor version: 87 for `rustc 1.87.0 (17067e9ac 2025-05-09)`.
 fn minor_version() -> Option<u32> {
     let version = Command::new(env::var_os("RUSTC")?).arg("--version").output().ok()?;
     String::from_utf8(version.stdout).ok()?.split('.').nth(1)?.parse().ok()

@@ -27,7 +27,7 @@ jobs:
     # Debian, as root: the scripts install servers and other compilers from its packages.
     container:
       image: rust:1.95-bookworm
-      options: --privileged # The full-disk test mounts a tmpfs in a namespace of its own.
+      options: --privileged # The full-disk test mounts a tmpfs in its own namespace.
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
