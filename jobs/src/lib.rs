@@ -9,6 +9,8 @@
 //!
 //! Start with the guide, `mtaio::guide::jobs`, which has a complete program. `mtaio::guide::features` lists the Cargo features.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 #[cfg(feature = "admin")]
 pub mod admin;
 mod attributes;

@@ -13,6 +13,8 @@
 //! names your driver's version, such as `sqlx-0_9`: `mtaio::guide::features` lists them all. For any other driver,
 //! implement the traits in [`driver`].
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod abandoned;
 mod database;
 pub mod driver;

@@ -66,6 +66,8 @@
 //! A node talks to one server, which may be a single-shard cluster or a cluster behind one endpoint. Calls for keys
 //! on other shards fail, so use `mtaio-redis-rs` for sharded clusters.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod builder;
 #[doc(hidden)]
 pub mod commands;
