@@ -36,7 +36,7 @@ fn every_call_is_answered_although_the_store_fails() {
 }
 
 #[test]
-fn a_change_is_visible_at_once() {
+fn a_change_is_visible_immediately() {
     simulated(async |_, _, backend| {
         assert_eq!(backend.seats("N10156").await.unwrap(), Some(55));
         assert_eq!(backend.change("N10156", 60).await, Ok(Some(60)));

@@ -49,7 +49,7 @@ const FILE: &str = r#"{
 }"#;
 
 #[test]
-fn a_refusal_has_the_line_of_its_value() {
+fn an_error_names_the_line_of_the_invalid_value() {
     let file = Saved::new("lines", FILE);
     for (text, message) in [
         (

@@ -26,9 +26,9 @@ use self::january::sums_up_a_week_although_lookups_fail;
 use self::metrics::serves_metrics_while_it_runs;
 use self::resume::{goes_on_where_it_was_killed, goes_on_with_a_journal_of_the_first_release};
 use self::rows::{
-    numbers_lines_whatever_ends_them, reports_malformed_rows_and_goes_on,
-    reports_malformed_rows_of_the_tables, sums_up_more_than_a_chunk, sums_up_no_rows,
-    tells_of_airports_that_are_late,
+    numbers_lines_whatever_ends_them, reports_airports_with_delays,
+    reports_malformed_rows_and_goes_on, reports_malformed_rows_of_the_tables,
+    sums_up_more_than_a_chunk, sums_up_no_rows,
 };
 
 #[allow(dead_code)] // The example's `main` is called by the tests of the binary alone.
@@ -60,7 +60,7 @@ on_every_runtime!(
     numbers_lines_whatever_ends_them,
     sums_up_no_rows,
     sums_up_more_than_a_chunk,
-    tells_of_airports_that_are_late,
+    reports_airports_with_delays,
     goes_on_where_it_was_killed,
     serves_metrics_while_it_runs,
     reports_malformed_rows_of_the_tables,

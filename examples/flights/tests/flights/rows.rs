@@ -112,7 +112,7 @@ pub fn sums_up_more_than_a_chunk(runtime: &str) {
 }
 
 /// One alert for each episode, above the table, once the window is full. The other airport is on time.
-pub fn tells_of_airports_that_are_late(runtime: &str) {
+pub fn reports_airports_with_delays(runtime: &str) {
     let mut rows = String::from("carrier,dep_time,dep_delay,tailnum,origin\n");
     let delays = [(49, 100), (2, 100), (50, 0), (31, 100), (100, 61), (1, 61)];
     for (count, delay) in delays {

@@ -64,7 +64,7 @@ fn an_expired_answer_is_returned_if_the_service_fails() {
 }
 
 #[test]
-fn a_change_is_cached_at_once() {
+fn a_change_is_cached_immediately() {
     simulated(
         |number| match number {
             2 => Reaction::Answer(404),
