@@ -110,8 +110,9 @@ impl<K, V, S> TtlCacheBuilder<K, V, S> {
     /// capacity, and applies the eviction policy to its own entries. With a single shard, the policy is exact across
     /// the whole cache.
     ///
-    /// Default: one per 512 entries, up to 64, and more for caches of a million entries or more. With a
-    /// [weigher](Self::weigher), the default is at most 4, so that each shard has room for heavy entries.
+    /// Default: one per 512 entries, up to 64, or one per 16,384 entries if that is more, up to 1,024. The number is
+    /// rounded down to a power of two. With a [weigher](Self::weigher), the default is at most 4, so that each shard
+    /// has room for heavy entries.
     pub const fn shards(mut self, shards: usize) -> Self {
         self.shards = Some(shards);
         self

@@ -83,7 +83,7 @@ impl Backoff {
         self
     }
 
-    /// Sets the longest delay. Default: 60 s for exponential backoff.
+    /// Sets the longest delay. Default: 60 s for exponential backoff, or the first delay if that is longer.
     pub const fn with_max(mut self, max: Duration) -> Self {
         self.max = max;
         self
