@@ -85,7 +85,11 @@ async fn measure(
     });
     let latency = async || {
         let began = push().await?;
-        Outcome::Ok(starts.recv().await??.parse::<f64>()? - began)
+        let millis = starts.recv().await??.parse::<f64>()? - began;
+        if millis < 0.0 {
+            return Err("a job started before its push, so an earlier job has run twice".into());
+        }
+        Outcome::Ok(millis)
     };
     // The first job waits for the worker's startup.
     latency().await?;
@@ -126,8 +130,12 @@ pub(crate) async fn worker(url: &str) -> Outcome {
         println!("{}", monotonic_millis());
         Outcome::Ok(())
     });
-    // A graceful stop would wait for a server that may be gone.
-    if let Either::Left((report, _)) = select(run.into_future(), pin!(stop.cancelled())).await {
+    // Stop gracefully, or the last job would run again in a later measurement. But the server may be gone.
+    let overdue = async {
+        stop.cancelled().await;
+        sleep(Duration::from_secs(2)).await;
+    };
+    if let Either::Left((report, _)) = select(run.until(&stop).into_future(), pin!(overdue)).await {
         report.into_result()?;
     }
     Ok(())
