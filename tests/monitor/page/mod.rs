@@ -144,8 +144,8 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     let rate = browser.text(".metrics tbody td:nth-last-child(2)");
     assert!(rate.ends_with("/s") && !rate.contains('-'), "{rate}");
     let errors = browser.take_errors();
-    // Refused or reset, as the server may end during a request.
-    let is_lost = |error: &String| error.contains("ERR_CONNECTION_");
+    // The kind of network error depends on how far a request had got when the server stopped.
+    let is_lost = |error: &String| error.contains("net::ERR_") && error.contains("/live.json");
     assert!(errors.iter().all(is_lost), "{errors:#?}");
 
     // The same page from a file.
