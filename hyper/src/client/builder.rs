@@ -42,7 +42,7 @@ pub struct ClientBuilder {
 impl ClientBuilder {
     pub(super) const fn new() -> Self {
         Self {
-            connect_timeout: Duration::from_secs(5),
+            connect_timeout: Duration::from_secs(8),
             idle_timeout: Duration::from_secs(30),
             http2: Http2Settings {
                 ping_interval: Some(Duration::from_secs(6 * 60)),
@@ -58,7 +58,9 @@ impl ClientBuilder {
         }
     }
 
-    /// Limits the time to open a connection, including name resolution and the TLS handshake. Default: 5 s.
+    /// Limits the time to open a connection, including name resolution and the TLS handshake. Default: 8 s.
+    ///
+    /// The default outlasts one silent name server, which costs 5 s, and ends before `ClientLayer`'s attempt of 10 s.
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self

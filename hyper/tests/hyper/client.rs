@@ -69,7 +69,7 @@ fn connect_errors_name_the_host_but_not_the_query() {
         net.set_all_links(LINK.hanging_connects(1.0));
         let hanging = send().await.unwrap_err();
         assert!(hanging.is_connect());
-        assert!(with_causes(&hanging).ends_with("timed out after 5s"), "{hanging:?}");
+        assert!(with_causes(&hanging).ends_with("timed out after 8s"), "{hanging:?}");
         assert!(!format!("{refused:?} {hanging:?}").contains("secret"));
         Ok(())
     });
