@@ -5,9 +5,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 
 use crate::retryable::Retryable;
+pub use crate::retryable::verdict::provide_unrepeatable;
 use crate::sync::lock;
 
 /// Why an attempt failed, as seen by the client's policy.
@@ -18,7 +19,7 @@ pub enum Failure {
     Status {
         /// The status.
         status: StatusCode,
-        /// The retry delay that the server requested.
+        /// The retry delay that the server requested, or [`Duration::MAX`] if it asked not to retry.
         retry_after: Option<Duration>,
     },
     /// There was no response: the inner client returned an error.
@@ -27,6 +28,15 @@ pub enum Failure {
     Permanent,
     /// A policy stage tried to resend a request that may only be sent once. It was not sent.
     NotRepeated,
+    /// The request's own body failed, which says nothing about the host: see `ClientLayer::body_error_if`.
+    RequestBody,
+}
+
+impl Failure {
+    /// Whether the server has asked not to retry this call. It hasn't asked other calls to wait.
+    const fn forbids_retry(&self) -> bool {
+        matches!(self, Self::Status { retry_after: Some(Duration::MAX), .. })
+    }
 }
 
 impl fmt::Display for Failure {
@@ -35,6 +45,7 @@ impl fmt::Display for Failure {
             Self::Status { status, .. } => write!(f, "status {status}"),
             Self::NoResponse | Self::Permanent => f.write_str("no response"),
             Self::NotRepeated => f.write_str("the request must not be sent again"),
+            Self::RequestBody => f.write_str("the request's body failed"),
         }
     }
 }
@@ -47,13 +58,13 @@ impl Error for Failure {
 
 impl Retryable for Failure {
     fn is_retryable(&self) -> bool {
-        !matches!(self, Self::Permanent | Self::NotRepeated)
+        !matches!(self, Self::Permanent | Self::NotRepeated) && !self.forbids_retry()
     }
 
     fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Status { retry_after, .. } => *retry_after,
-            Self::NoResponse | Self::Permanent | Self::NotRepeated => None,
+            Self::NoResponse | Self::Permanent | Self::NotRepeated | Self::RequestBody => None,
         }
     }
 
@@ -62,9 +73,21 @@ impl Retryable for Failure {
         match self {
             Self::Status { status, .. } => status.is_server_error(),
             Self::NoResponse | Self::Permanent => true,
-            Self::NotRepeated => false,
+            Self::NotRepeated | Self::RequestBody => false,
         }
     }
+
+    fn is_service_at_fault(&self) -> Option<bool> {
+        match self {
+            Self::RequestBody => Some(false),
+            _ => self.forbids_retry().then(|| self.is_outage()),
+        }
+    }
+}
+
+/// Whether a request has an `Idempotency-Key`, which makes it safe to resend.
+pub fn has_idempotency_key(headers: &HeaderMap) -> bool {
+    headers.get("idempotency-key").is_some_and(|key| !key.is_empty())
 }
 
 /// A request extension through which a client tells `ClientLayer` why a request got no response.
@@ -78,6 +101,7 @@ pub struct Delivery(Arc<Mutex<Sends>>);
 struct Sends {
     count: u32,
     undelivered: Option<Undelivered>,
+    has_body_failed: bool,
 }
 
 /// Why a request certainly wasn't processed.
@@ -103,6 +127,16 @@ impl Delivery {
     /// Records that the request wasn't processed, and never will be.
     pub fn fail(&self, reason: Undelivered) {
         lock(&self.0).undelivered = Some(reason);
+    }
+
+    /// Records that the request's own body has failed, which may happen after the response has begun.
+    pub fn fail_body(&self) {
+        lock(&self.0).has_body_failed = true;
+    }
+
+    /// Returns whether the request's own body has failed.
+    pub fn has_body_failed(&self) -> bool {
+        lock(&self.0).has_body_failed
     }
 
     /// Returns why the request wasn't processed, or `None` if it may have been. A request that the client was given

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
+use mtaio_core::http::Delivery;
 use mtaio_core::limit::OwnedPermit;
 use mtaio_core::policy::{Holds, PolicyError};
 use parking_lot::Mutex;
@@ -30,8 +31,12 @@ pin_project! {
 /// What lasts as long as the body.
 enum Cover {
     Permit(#[expect(dead_code, reason = "it is only dropped")] Option<OwnedPermit>),
-    /// The lock is never taken. It only keeps the body `Sync`.
-    Policy(Mutex<Holds>, Box<IsFailure>),
+    Policy {
+        /// The lock is never taken. It only keeps the body `Sync`.
+        holds: Mutex<Holds>,
+        delivery: Option<Delivery>,
+        is_failure: Box<IsFailure>,
+    },
 }
 
 /// Decides whether a body's trailers report a failure.
@@ -49,9 +54,11 @@ impl<B: Body> CoveredBody<B> {
     pub(crate) fn with_holds(
         body: B,
         holds: Holds,
+        delivery: Option<Delivery>,
         is_failure: impl Fn(&HeaderMap) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self::new(body, Cover::Policy(Mutex::new(holds), Box::new(is_failure)))
+        let holds = Mutex::new(holds);
+        Self::new(body, Cover::Policy { holds, delivery, is_failure: Box::new(is_failure) })
     }
 
     fn new(body: B, cover: Cover) -> Self {
@@ -73,8 +80,8 @@ impl<B: Body<Error: Into<Box<dyn Error + Send + Sync>>>> Body for CoveredBody<B>
         let Some(mut body) = this.body.as_mut().as_pin_mut() else { return Poll::Ready(None) };
         let frame = ready!(match this.cover {
             Cover::Permit(_) => body.as_mut().poll_frame(cx).map_err(Into::into),
-            Cover::Policy(holds, _) => {
-                holds.get_mut().poll_next(cx, |cx| body.as_mut().poll_frame(cx)).map_err(boxed)
+            Cover::Policy { holds, delivery, .. } => {
+                poll_judged(holds.get_mut(), delivery.as_ref(), body.as_mut(), cx).map_err(boxed)
             }
         });
         let Some(Ok(received)) = &frame else {
@@ -82,7 +89,7 @@ impl<B: Body<Error: Into<Box<dyn Error + Send + Sync>>>> Body for CoveredBody<B>
             *this.cover = Cover::NONE;
             return Poll::Ready(frame);
         };
-        if let (Some(trailers), Cover::Policy(holds, is_failure)) =
+        if let (Some(trailers), Cover::Policy { holds, is_failure, .. }) =
             (received.trailers_ref(), &mut *this.cover)
             && is_failure(trailers)
         {
@@ -102,6 +109,27 @@ impl<B: Body<Error: Into<Box<dyn Error + Send + Sync>>>> Body for CoveredBody<B>
     fn size_hint(&self) -> SizeHint {
         self.body.as_ref().map_or_else(|| SizeHint::with_exact(0), B::size_hint)
     }
+}
+
+type Polled<B, E> = Poll<Option<Result<Frame<<B as Body>::Data>, E>>>;
+
+/// Polls `body` on behalf of `holds`. They don't see an error that follows a failure of the request's own body, because
+/// the host isn't to blame for it.
+fn poll_judged<B: Body>(
+    holds: &mut Holds,
+    delivery: Option<&Delivery>,
+    mut body: Pin<&mut B>,
+    cx: &mut Context<'_>,
+) -> Polled<B, PolicyError<B::Error>> {
+    let mut excused = None;
+    let polled = holds.poll_next(cx, |cx| match body.as_mut().poll_frame(cx) {
+        Poll::Ready(Some(Err(error))) if delivery.is_some_and(Delivery::has_body_failed) => {
+            excused = Some(error);
+            Poll::Ready(None)
+        }
+        polled => polled,
+    });
+    excused.map_or(polled, |error| Poll::Ready(Some(Err(PolicyError::Failed(error)))))
 }
 
 fn boxed<E: Into<Box<dyn Error + Send + Sync>>>(

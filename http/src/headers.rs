@@ -67,7 +67,8 @@ pub(crate) const fn grpc_code(status: StatusCode) -> &'static str {
 /// from `grpc-retry-pushback-ms`.
 ///
 /// Returns `None` if the header is missing, malformed, zero or a date in the past. Use your own backoff in that case.
-/// Returns [`Duration::MAX`] if a gRPC server asks the client not to retry.
+/// Returns [`Duration::MAX`] if a gRPC server asks the client not to retry. Treat that as a permanent error of this
+/// call, since other calls don't have to wait.
 ///
 /// A server can ask for any delay, so cap it. [`ClientLayer`](crate::ClientLayer) does all of this for you.
 ///

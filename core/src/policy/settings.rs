@@ -16,6 +16,7 @@ use super::listener::Listener;
 use super::plan::{Plan, TakeSettings};
 use super::retry::{
     Always, BudgetSettings, Classify, Retry, RetryBudget, RetryBudgetBuilder, RetryStage, Verdict,
+    diagnose,
 };
 use super::stage::{Again, Around, Attempt, Inner, Next, Stage, Stageable};
 use super::timeout::{DeadlineStage, TimeoutStage};
@@ -394,7 +395,7 @@ where
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         let classify = &self.0.parts.classify;
-        Some((classify.classify(error), classify.is_outage(error)))
+        Some(diagnose(classify, error))
     }
 }
 

@@ -24,6 +24,10 @@ impl Retryable for dyn Error {
     fn is_outage(&self) -> bool {
         verdict(self).is_none_or(|verdict| verdict.is_outage)
     }
+
+    fn is_service_at_fault(&self) -> Option<bool> {
+        verdict(self)?.is_service_at_fault
+    }
 }
 
 retryable_as! {

@@ -23,6 +23,9 @@ use self::verdict::{Verdict, provide_verdict, verdicts};
 /// retryable. The errors of all mtaio crates are also detected inside `anyhow::Error` and `#[error(transparent)]`
 /// variants. A box hides your own implementation of this trait: use [`RetryAfter`] to mark a boxed error as retryable.
 ///
+/// A box also hides whether an HTTP request is safe to resend. So a boxed error of our HTTP clients is not retryable
+/// if its request isn't idempotent and may have arrived.
+///
 /// # Examples
 ///
 /// ```
@@ -71,6 +74,14 @@ pub trait Retryable {
     fn is_outage(&self) -> bool {
         true
     }
+
+    /// Returns whether the service is at fault, if [`is_retryable`](Self::is_retryable) would give the wrong idea.
+    ///
+    /// With `None`, endpoints blame the service for retryable errors, and the caller for all others.
+    #[doc(hidden)]
+    fn is_service_at_fault(&self) -> Option<bool> {
+        None
+    }
 }
 
 /// Implements [`Retryable`] by delegating to the error that the expression returns.
@@ -91,6 +102,11 @@ macro_rules! retryable_as {
             fn is_outage(&self) -> bool {
                 let $this = self;
                 Retryable::is_outage($other)
+            }
+
+            fn is_service_at_fault(&self) -> Option<bool> {
+                let $this = self;
+                Retryable::is_service_at_fault($other)
             }
         }
     )+};

@@ -22,6 +22,7 @@ pub(crate) struct Verdict {
     pub(crate) is_retryable: bool,
     pub(crate) retry_after: Option<Duration>,
     pub(crate) is_outage: bool,
+    pub(crate) is_service_at_fault: Option<bool>,
     /// Whether the error is a [`GiveUp`](crate::GiveUp).
     pub(crate) is_give_up: bool,
     pub(crate) deferral: Option<Deferral>,
@@ -37,6 +38,7 @@ impl Verdict {
             is_retryable: error.is_retryable(),
             retry_after: error.retry_after(),
             is_outage: error.is_outage(),
+            is_service_at_fault: error.is_service_at_fault(),
             is_give_up: false,
             deferral: None,
         }
@@ -56,6 +58,19 @@ pub fn provide_verdict<'a>(
     source: Option<&'a (dyn Error + 'static)>,
 ) -> Option<&'a (dyn Error + 'static)> {
     Verdict::of(error).provide();
+    source
+}
+
+/// Like [`provide_verdict`], for a call that may have taken effect and must not be repeated. The verdict is never
+/// retryable, but counts against the service like the bare error.
+#[cfg(feature = "http")]
+pub fn provide_unrepeatable<'a>(
+    error: &impl Retryable,
+    source: Option<&'a (dyn Error + 'static)>,
+) -> Option<&'a (dyn Error + 'static)> {
+    let bare = Verdict::of(error);
+    let is_service_at_fault = bare.is_service_at_fault.or(Some(bare.is_retryable));
+    Verdict { is_retryable: false, is_service_at_fault, ..bare }.provide();
     source
 }
 

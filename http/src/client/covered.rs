@@ -35,7 +35,8 @@ where
         let (rt, idle_timeout) = (self.shared.rt.clone(), self.shared.idle_timeout);
         let is_failure = self.shared.is_failure.clone();
         Box::pin(async move {
-            let response = response.await?;
+            let mut response = response.await?;
+            let delivery = response.extensions_mut().remove();
             let mut holds = handover.take();
             if let Some(limit) = idle_timeout {
                 holds.add_idle_timeout(&rt, limit);
@@ -50,7 +51,7 @@ where
                 grpc_failure(trailers)
                     .is_some_and(|status| status.is_server_error() && is_failure(status))
             };
-            Ok(response.map(|body| CoveredBody::with_holds(body, holds, is_outage)))
+            Ok(response.map(|body| CoveredBody::with_holds(body, holds, delivery, is_outage)))
         })
     }
 }

@@ -3,6 +3,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use mtaio_core::http::Failure;
+use mtaio_core::http::provide_unrepeatable;
 use mtaio_core::policy::PolicyError;
 use mtaio_core::{Retryable, provide_verdict};
 use thiserror::Error;
@@ -24,14 +25,15 @@ pub enum SentOnce {
 /// The cause is the error's [`source`](Error::source). Print it with [`with_causes`](mtaio_core::with_causes) or
 /// anyhow's `{:#}`.
 ///
-/// It stays [`Retryable`] in a `Box<dyn Error>` or an `anyhow::Error`.
+/// It stays [`Retryable`] in a `Box<dyn Error>` or an `anyhow::Error`, unless the request isn't idempotent and may have
+/// arrived. So box it if you retry around the client: the bare error only says whether a later call may succeed.
 #[derive(Clone, Debug)]
 pub struct ClientError<E> {
     /// Boxed to keep the error small.
     policy: Box<PolicyError<Failure>>,
     error: Option<E>,
     sent_once: Option<SentOnce>,
-    /// Whether it could only be sent once, and no endpoint has received it.
+    /// Whether it could only be sent once, and no host has received it.
     is_unsent: bool,
 }
 
@@ -97,12 +99,15 @@ impl<E: Error + 'static> Error for ClientError<E> {
             Some(error) => error,
             None => &*self.policy,
         };
+        if self.sent_once == Some(SentOnce::Method) && !self.is_unsent {
+            return provide_unrepeatable(self, Some(source));
+        }
         provide_verdict(self, Some(source))
     }
 }
 
 impl<E> Retryable for ClientError<E> {
-    /// Whether a later call may succeed. Also check [`sent_once`](Self::sent_once) before you retry.
+    /// Whether a later call may succeed. Box the error, or check [`sent_once`](Self::sent_once), before you retry.
     fn is_retryable(&self) -> bool {
         self.policy.is_retryable()
     }
@@ -113,5 +118,9 @@ impl<E> Retryable for ClientError<E> {
 
     fn is_outage(&self) -> bool {
         self.policy.is_outage()
+    }
+
+    fn is_service_at_fault(&self) -> Option<bool> {
+        self.policy.is_service_at_fault()
     }
 }

@@ -50,6 +50,7 @@ pub(super) struct Shared {
     pub(super) is_failure: Arc<IsFailure>,
     pub(super) is_permanent: Option<Arc<IsKind>>,
     pub(super) is_unsent: Option<Arc<IsKind>>,
+    pub(super) is_body_error: Option<Arc<IsKind>>,
     /// Where requests without a host go.
     pub(super) endpoints: Option<Endpoints<BaseUrl>>,
     /// Whether requests with a host go there too.
@@ -212,6 +213,7 @@ impl ClientLayer {
             is_failure: Arc::new(is_transient),
             is_permanent: None,
             is_unsent: None,
+            is_body_error: None,
             endpoints: None,
             routes_all: false,
             idle_timeout: None,
@@ -343,8 +345,8 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     ///
     /// The request's path and query are appended to the endpoint's [`BaseUrl`]. Its scheme, authority and `Host` header
     /// are dropped, and its version is reset to HTTP/1.1, which lets the inner client negotiate. So a gateway can pass
-    /// on a request that it has received. `Connection` is dropped too, except for `upgrade`. All other headers go to
-    /// every endpoint, including credentials.
+    /// on a request that it has received. `Connection` is dropped too, except for `upgrade`, and several `Cookie`
+    /// headers are joined into one. All other headers go to every endpoint, including credentials.
     ///
     /// A path with a `..` segment, even an encoded one, could leave the base path. Such a request isn't sent, and fails
     /// with [`Failure::Permanent`].
@@ -367,6 +369,9 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// # Errors
     ///
     /// [`ConfigError`] if the list is empty, or if a URL is not a valid [`BaseUrl`].
+    #[deprecated(note = "use `upstreams`, and another client for requests that name a host")]
+    #[doc(hidden)]
+    #[expect(deprecated, reason = "it is the shorthand for `endpoints`")]
     pub fn base_urls<U: AsRef<str>>(
         self,
         urls: impl IntoIterator<Item = U>,
@@ -381,6 +386,8 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// **Prefer [`upstream_endpoints`](Self::upstream_endpoints).** A request that a server has received can name any
     /// host, and always names one on HTTP/2. If you pass it on, its sender chooses where it goes, along with any
     /// credentials that you add.
+    #[deprecated(note = "use `upstream_endpoints`, and another client for other hosts")]
+    #[doc(hidden)]
     pub fn endpoints(mut self, endpoints: &Endpoints<BaseUrl>) -> Self {
         self.shared.endpoints = Some(endpoints.clone());
         self.shared.routes_all = false;
@@ -523,6 +530,19 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
         F: Fn(&E) -> bool + Send + Sync + 'static,
     {
         self.shared.is_unsent = Some(is_kind(is_unsent));
+        self
+    }
+
+    /// Sets which errors come from the request's own body, as when a gateway's caller disconnects during an upload. `E`
+    /// is the inner client's error type. Default: none. `mtaio_hyper::Client` reports such errors by itself.
+    ///
+    /// The attempt fails with [`Failure::RequestBody`], which doesn't count against the host.
+    pub fn body_error_if<E, F>(mut self, is_body_error: F) -> Self
+    where
+        E: 'static,
+        F: Fn(&E) -> bool + Send + Sync + 'static,
+    {
+        self.shared.is_body_error = Some(is_kind(is_body_error));
         self
     }
 }

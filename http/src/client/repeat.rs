@@ -1,6 +1,6 @@
-use http::HeaderName;
 use http::request::Parts;
 use http_body::Body;
+use mtaio_core::http::has_idempotency_key;
 
 use super::error::SentOnce;
 
@@ -61,20 +61,15 @@ pub(super) enum Repeats {
     AnyTime,
 }
 
-const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-
-/// Whether a request has an `Idempotency-Key`.
-pub(super) fn has_key(head: &Parts) -> bool {
-    head.headers.get(KEY).is_some_and(|key| !key.is_empty())
-}
-
 impl Repeats {
     pub(super) fn of<B, C: RepeatBody<B>>(head: &Parts, body: &B) -> Self {
         let repeats = match head.extensions.get::<Idempotent>() {
             Some(Idempotent(true)) => Self::AnyTime,
             Some(Idempotent(false)) => return Self::Never(SentOnce::Method),
             None if head.method.is_safe() => Self::AnyTime,
-            None if head.method.is_idempotent() || has_key(head) => Self::AfterFailure,
+            None if head.method.is_idempotent() || has_idempotency_key(&head.headers) => {
+                Self::AfterFailure
+            }
             None => return Self::Never(SentOnce::Method),
         };
         if C::repeat(body).is_some() { repeats } else { Self::Never(SentOnce::Body) }

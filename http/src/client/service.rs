@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use mtaio_core::RuntimeExt;
-use mtaio_core::http::{Delivery, Undelivered};
+use mtaio_core::http::{Delivery, Undelivered, has_idempotency_key};
 use mtaio_core::policy::{Endpoints, Handover, Policy, PolicyError, Stage};
 use parking_lot::Mutex;
 use tower_service::Service;
@@ -20,7 +20,7 @@ use super::base_url::BaseUrl;
 use super::error::{ClientError, Failure};
 use super::forward;
 use super::layer::Shared;
-use super::repeat::{Cloned, RepeatBody, Repeats, has_key};
+use super::repeat::{Cloned, RepeatBody, Repeats};
 use super::unsent::{Resends, Status, Tracker, blames_host};
 use crate::{ResponseFuture, span};
 
@@ -141,7 +141,7 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
                 shared: &shared,
                 repeat_body: C::repeat,
                 may_repeat: sent_once.is_none(),
-                has_key: has_key(&head),
+                has_key: has_idempotency_key(&head.headers),
                 tracker: endpoints.and(sent_once).map(|_| Tracker::default()),
                 state: Mutex::new(State {
                     next: Some((service, head, body)),
@@ -149,6 +149,7 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
                     sent: 0,
                     in_flight: 0,
                     last: None,
+                    delivery: None,
                 }),
             };
             let attempt = |_attempt| exchange.attempt(None);
@@ -166,14 +167,22 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
                 }
             };
             let result = span::within(span, exchange.release_at_waits(call)).await;
-            let error = match exchange.state.into_inner().last {
-                Some(Last { result: Ok(response), .. }) => return Ok(response),
+            let State { last, delivery, .. } = exchange.state.into_inner();
+            let error = match last {
+                Some(Last { result: Ok(mut response), .. }) => {
+                    // The covered body has to tell a failed upload from a failed host.
+                    if let Some(delivery) = delivery.filter(|_| handover.is_some()) {
+                        response.extensions_mut().insert(delivery);
+                    }
+                    return Ok(response);
+                }
                 Some(Last { result: Err(error), .. }) => Some(error),
                 None => None,
             };
             // If a stage such as a fallback swallowed the error, there is still no response to return.
             let policy = result.err().unwrap_or(PolicyError::Failed(Failure::NoResponse));
-            let is_unsent = exchange.tracker.as_ref().is_some_and(Tracker::is_unsent);
+            let is_unsent = sent_once.is_some()
+                && delivery.is_none_or(|delivery| delivery.undelivered().is_some());
             Err(ClientError::new(policy, error, sent_once).unsent_if(is_unsent))
         })
     }
@@ -219,6 +228,8 @@ struct State<I, B, R, E> {
     in_flight: u32,
     /// The last attempt that ended.
     last: Option<Last<R, E>>,
+    /// What the inner client reports about the latest send. `None` if there was none, or if it failed unsent.
+    delivery: Option<Delivery>,
 }
 
 struct Last<R, E> {
@@ -239,6 +250,7 @@ impl<I, B, R, E> Drop for InFlight<'_, I, B, R, E> {
 struct NoResponse<E> {
     error: E,
     reason: Option<Undelivered>,
+    has_body_failed: bool,
 }
 
 impl<I, B, R, E> Exchange<'_, I, B, R, E>
@@ -313,6 +325,7 @@ where
         let result = self.send(service, head, body, endpoint.as_ref()).await;
         let failure = match &result {
             Ok(response) => self.failure(response),
+            Err(failed) if failed.has_body_failed => Some(Failure::RequestBody),
             // Even a permanent error, such as an expired certificate, is then an outage of this endpoint only.
             Err(failed) if endpoint.is_some() && blames_host(failed.reason) => {
                 Some(Failure::NoResponse)
@@ -411,13 +424,18 @@ where
             let delivery = Delivery::default();
             head.extensions.insert(delivery.clone());
             self.track(|| Status::InFlight(delivery.clone()));
+            self.state.lock().delivery = Some(delivery.clone());
             let failed = match service.call(Request::from_parts(head, body)).await {
                 Ok(response) => {
                     self.track(|| Status::Final);
                     return Ok(response);
                 }
-                Err(error) => self.no_response(error, delivery.undelivered()),
+                Err(error) => self.no_response(error, Some(&delivery)),
             };
+            if failed.reason.is_some() {
+                self.state.lock().delivery = None;
+            }
+
             let delay = failed.reason.and_then(|reason| resends.next(&self.shared.rt, reason));
             let Some((delay, copy)) = delay.and_then(|delay| Some((delay, self.copy()?))) else {
                 return Err(failed);
@@ -430,11 +448,15 @@ where
         }
     }
 
-    /// Combines what the inner client has reported about an error with `unsent_if`.
-    fn no_response(&self, error: E, reported: Option<Undelivered>) -> NoResponse<E> {
+    /// Combines what the inner client has reported about an error with `unsent_if` and `body_error_if`.
+    fn no_response(&self, error: E, delivery: Option<&Delivery>) -> NoResponse<E> {
+        let reported = delivery.and_then(Delivery::undelivered);
         let is_unsent = || self.shared.is_unsent.as_ref().is_some_and(|is| is(&error));
         let reason = reported.or_else(|| is_unsent().then_some(Undelivered::Unreachable));
         self.track(|| if blames_host(reason) { Status::Unsent } else { Status::Final });
-        NoResponse { error, reason }
+
+        let has_body_failed = delivery.is_some_and(Delivery::has_body_failed)
+            || self.shared.is_body_error.as_ref().is_some_and(|is| is(&error));
+        NoResponse { error, reason, has_body_failed }
     }
 }

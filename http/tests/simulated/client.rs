@@ -164,7 +164,7 @@ fn a_key_that_is_still_in_use_is_tried_again() {
 fn a_post_that_was_not_sent_is_sent_again() {
     let layer = |layer: ClientLayer| layer.unsent_if(is_reset);
     expect(layer, &post(), &[Breaks, Breaks, 201.into()], "201", 3);
-    expect(layer, &post(), &[Breaks, Breaks, Breaks], NOT_IDEMPOTENT, 3);
+    expect(layer, &post(), &[Breaks, Breaks, Breaks], "(no host has received the request)", 3);
     expect(layer, &post(), &[Breaks, 503.into()], "503", 2);
     expect(layer, &post(), &[Hangs], NOT_IDEMPOTENT, 1);
 }

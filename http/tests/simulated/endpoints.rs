@@ -1,12 +1,14 @@
 //! Failover between base URLs.
 
+#![expect(deprecated, reason = "`base_urls` and `endpoints` have to keep working")]
+
 use std::io;
 
 use http::header::{CONNECTION, HOST};
 use http::{Method, Request, Version};
 use mtaio::monitor::Registry;
 use mtaio::policy::Endpoints;
-use mtaio::{Runtime, RuntimeExt};
+use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::{BaseUrl, Failure};
 use mtaio_sim::Sim;
@@ -43,6 +45,31 @@ fn a_retry_goes_to_the_next_base_url_without_a_backoff() {
         assert_eq!(rt.now() - start, seconds(10) + ms(2));
         assert!(server.requests().iter().all(|request| request.headers().is_empty()));
     });
+}
+
+#[test]
+fn a_grpc_pushback_that_forbids_retries_pauses_no_endpoint() {
+    // `UNAVAILABLE` is an outage, and `RESOURCE_EXHAUSTED` is not.
+    for (code, failures) in [("14", 1), ("8", 0)] {
+        Sim::run(0, |rt| async move {
+            let pushback = ("grpc-retry-pushback-ms", "-1".to_owned());
+            let reply = Reply::Status(200, vec![("grpc-status", code.to_owned()), pushback]);
+            let server = Server::new(&rt, &[reply]);
+            let urls = ["http://a.test", "http://b.test"].map(|url| url.parse().unwrap());
+            let endpoints = Endpoints::in_order(urls).build(&rt).unwrap();
+            let layer = ClientLayer::new(&rt).unwrap().upstream_endpoints(&endpoints);
+            let client = layer.wrap(server.clone());
+
+            let response = client.send(get("/")).await.unwrap();
+            assert!(!client.failure(&response).unwrap().is_retryable());
+            assert_eq!(hosts(&server), "a");
+
+            rt.sleep(seconds(2)).await;
+            client.send(get("/")).await.unwrap();
+            assert_eq!(hosts(&server), "aa");
+            assert_eq!(endpoints.stats().endpoints[0].failures, failures);
+        });
+    }
 }
 
 #[test]

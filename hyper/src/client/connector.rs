@@ -20,6 +20,7 @@ use tower_service::Service;
 use super::ClientBuilder;
 use super::failure::Failure;
 use super::origin::Origin;
+use super::protocol::Protocol;
 use crate::http2::{Http2Settings, StreamIds, WatchedStream};
 use crate::rt::{Io, Transport};
 
@@ -96,13 +97,13 @@ impl Dialer {
             let (is_suspect, ids) = (Arc::clone(&route.is_suspect), StreamIds::new());
             let stream =
                 WatchedStream::client(&self.rt, stream, self.http2, is_suspect, ids.clone());
-            let ids = (negotiated_http2 || route.is_http2_only).then_some(ids);
+            let ids = (negotiated_http2 || route.protocol == Protocol::Http2).then_some(ids);
             Stream { io: Io::new(stream), negotiated_http2, ids }
         };
         // Without the feature, `Origin::of` rejects `https`.
         #[cfg(feature = "tls")]
         if origin.is_https {
-            let stream = self.tls.connect(&self.rt, origin.host(), stream).await?;
+            let stream = self.tls.connect(&self.rt, origin.host(), route.protocol, stream).await?;
             let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
             return Ok(watch(Box::new(stream) as Box<dyn Transport>, negotiated_http2));
         }
@@ -114,7 +115,7 @@ impl Dialer {
 pub(super) struct Route {
     dialer: Arc<Dialer>,
     origin: Origin,
-    is_http2_only: bool,
+    protocol: Protocol,
     /// False from the start of a connect until one succeeds.
     pub(super) is_connected: AtomicBool,
     last_failure: Mutex<Option<Failure>>,
@@ -123,11 +124,11 @@ pub(super) struct Route {
 }
 
 impl Route {
-    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin, is_http2_only: bool) -> Self {
+    pub(super) fn new(dialer: &Arc<Dialer>, origin: Origin, protocol: Protocol) -> Self {
         Self {
             dialer: Arc::clone(dialer),
             origin,
-            is_http2_only,
+            protocol,
             is_connected: AtomicBool::new(false),
             last_failure: Mutex::default(),
             is_suspect: Arc::default(),

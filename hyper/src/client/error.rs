@@ -2,7 +2,7 @@ use std::error::Error as StdError;
 use std::fmt;
 
 use hyper_util::client::legacy;
-use mtaio_core::http::Undelivered;
+use mtaio_core::http::{Undelivered, provide_unrepeatable};
 use mtaio_core::{Retryable, provide_verdict};
 use thiserror::Error;
 
@@ -12,6 +12,9 @@ use crate::BoxError;
 /// A request got no response. A response with an error status is not an error.
 ///
 /// The message names the host, but not the path or the query, which may hold secrets.
+///
+/// In a `Box<dyn Error>` or an `anyhow::Error`, it is [`Retryable`] only if the request is also safe to resend: it has
+/// an idempotent method or an `Idempotency-Key`, or it [is unsent](Self::is_unsent).
 #[derive(Debug)]
 pub struct RequestError(Kind);
 
@@ -22,7 +25,16 @@ enum Kind {
     #[error("failed to connect to {origin}")]
     Connect { origin: Origin, source: BoxError },
     #[error("request to {origin} failed")]
-    Exchange { origin: Origin, source: BoxError, is_unsent: bool },
+    Exchange { origin: Origin, source: BoxError, facts: Facts },
+}
+
+/// What is known about a request that failed on an open connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Facts {
+    pub(super) is_unsent: bool,
+    pub(super) is_idempotent: bool,
+    /// Whether the request's own body failed, or ended before its declared length.
+    pub(super) has_body_failed: bool,
 }
 
 impl RequestError {
@@ -38,15 +50,27 @@ impl RequestError {
         if error.is_connect() {
             Self(Kind::Connect { origin, source: error.into() })
         } else {
-            let is_unsent = is_refused(&error);
-            Self(Kind::Exchange { origin, source: error.into(), is_unsent })
+            let facts = Facts {
+                is_unsent: is_refused(&error),
+                has_body_failed: hyper_error(&error)
+                    .is_some_and(hyper::Error::is_body_write_aborted),
+                ..Facts::default()
+            };
+            Self(Kind::Exchange { origin, source: error.into(), facts })
         }
     }
 
-    pub(super) const fn mark_unsent(&mut self) {
-        if let Kind::Exchange { is_unsent, .. } = &mut self.0 {
-            *is_unsent = true;
+    /// Adds to what is known about the request.
+    pub(super) const fn add(&mut self, more: Facts) {
+        if let Kind::Exchange { facts, .. } = &mut self.0 {
+            facts.is_unsent |= more.is_unsent;
+            facts.is_idempotent |= more.is_idempotent;
+            facts.has_body_failed |= more.has_body_failed;
         }
+    }
+
+    pub(super) const fn has_body_failed(&self) -> bool {
+        matches!(self.0, Kind::Exchange { facts: Facts { has_body_failed: true, .. }, .. })
     }
 
     /// Returns why the request wasn't processed, or `None` if it may have been.
@@ -55,7 +79,7 @@ impl RequestError {
             Kind::Url { .. } => Some(Undelivered::Invalid),
             Kind::Connect { .. } if self.is_permanent() => Some(Undelivered::Untrusted),
             Kind::Connect { .. } => Some(Undelivered::Unreachable),
-            Kind::Exchange { is_unsent, .. } => is_unsent.then_some(Undelivered::Declined),
+            Kind::Exchange { facts, .. } => facts.is_unsent.then_some(Undelivered::Declined),
         }
     }
 
@@ -84,11 +108,14 @@ impl RequestError {
     }
 }
 
+fn hyper_error(error: &legacy::Error) -> Option<&hyper::Error> {
+    error.source()?.downcast_ref()
+}
+
 /// Whether an HTTP/2 server has reset the request with `REFUSED_STREAM` (RFC 9113, section 8.7).
 fn is_refused(error: &legacy::Error) -> bool {
-    let hyper = error.source().and_then(|source| source.downcast_ref::<hyper::Error>());
     // Look no deeper: a request body that is relayed from another connection can fail with that connection's error.
-    let h2 = hyper
+    let h2 = hyper_error(error)
         .filter(|error| !error.is_user())
         .and_then(|error| error.source()?.downcast_ref::<h2::Error>());
     h2.is_some_and(|error| {
@@ -116,13 +143,26 @@ impl fmt::Display for RequestError {
 
 impl StdError for RequestError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        provide_verdict(self, self.0.source())
+        match &self.0 {
+            Kind::Exchange { facts, .. } if !facts.is_idempotent && !facts.is_unsent => {
+                provide_unrepeatable(self, self.0.source())
+            }
+            _ => provide_verdict(self, self.0.source()),
+        }
     }
 }
 
-/// Whether the request is idempotent is for the caller to decide.
+/// For the bare error, whether the request is idempotent is for the caller to decide.
 impl Retryable for RequestError {
     fn is_retryable(&self) -> bool {
         !self.is_permanent()
+    }
+
+    fn is_outage(&self) -> bool {
+        !self.has_body_failed()
+    }
+
+    fn is_service_at_fault(&self) -> Option<bool> {
+        self.has_body_failed().then_some(false)
     }
 }

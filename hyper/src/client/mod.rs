@@ -8,6 +8,7 @@ mod failure;
 mod origin;
 mod pool;
 mod pools;
+mod protocol;
 #[cfg(feature = "tls")]
 mod tls;
 mod watch;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
-use http::{Request, Response, Version};
+use http::{Request, Response};
 use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -18,6 +18,7 @@ use tower_service::Service;
 use super::connector::{Dialer, Route};
 use super::origin::Origin;
 use super::pool::Pool;
+use super::protocol::Protocol;
 use super::watch::Watch;
 use super::{ClientBuilder, RequestError};
 use crate::BoxError;
@@ -26,8 +27,8 @@ use crate::rt::{Executor, Timer};
 
 /// An HTTP/1.1 and HTTP/2 client with a connection pool, on any [`Network`]. Clones share the pool.
 ///
-/// An `https` URL negotiates the protocol. An `http` URL uses HTTP/1.1, unless the request's version is
-/// [`Version::HTTP_2`], as it is in tonic's generated clients.
+/// An `https` URL negotiates the protocol, but a request with an `Upgrade` header uses HTTP/1.1. An `http` URL uses
+/// HTTP/1.1, unless the request's version is [`HTTP_2`](http::Version::HTTP_2), as it is in tonic's generated clients.
 ///
 /// The client has no request timeout and no retries: wrap it in `mtaio_http::ClientLayer` for those. It doesn't
 /// follow redirects, and uses a proxy only through [`ClientBuilder::connector`].
@@ -66,7 +67,7 @@ struct Pools {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     origin: Origin,
-    is_http2_only: bool,
+    protocol: Protocol,
 }
 
 struct Entry {
@@ -121,7 +122,7 @@ impl Client {
             Ok(origin) => origin,
             Err(error) => return ResponseFuture(Box::pin(ready(Err(error))), watch),
         };
-        let key = Key { origin, is_http2_only: request.version() == Version::HTTP_2 };
+        let key = Key { origin, protocol: Protocol::of(&request) };
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         let pool = self.0.pool(&key);
         ResponseFuture(Box::pin(async move { pool.send(request).await }), watch)
@@ -142,8 +143,9 @@ impl Shared {
             None if is_full => pools.remove_least_recently_used(),
             suspect => suspect,
         };
-        let route = Route::new(&self.dialer, key.origin.clone(), key.is_http2_only);
-        let pool = Arc::new(Pool::new(self.builder.clone().http2_only(key.is_http2_only), route));
+        let route = Route::new(&self.dialer, key.origin.clone(), key.protocol);
+        let is_http2_only = key.protocol == Protocol::Http2;
+        let pool = Arc::new(Pool::new(self.builder.clone().http2_only(is_http2_only), route));
         pools.by_key.insert(key.clone(), Entry { pool: Arc::clone(&pool), last_used });
         // Dropping a pool wakes the tasks of its connections.
         drop(pools);

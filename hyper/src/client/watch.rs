@@ -1,10 +1,11 @@
-//! Finds out whether a request was ever sent, and reports it to `mtaio_http::ClientLayer`.
+//! Finds out whether a request was ever sent and whether its body has failed, and reports it to `mtaio_http::ClientLayer`.
 //!
 //! hyper can't write a request's head without asking its body for its length. So a body that is dropped before anyone
 //! has looked at it proves that nothing was sent, and that nothing will be. On HTTP/2, hyper opens the request's stream
 //! right after that first look, so the order of the looks gives the stream ids.
 
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -12,19 +13,26 @@ use http::uri::Scheme;
 use http::{Extensions, Method, Request, Version};
 use http_body::{Body, Frame, SizeHint};
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
-use mtaio_core::http::{Delivery, Undelivered};
+use mtaio_core::http::{Delivery, Undelivered, has_idempotency_key};
 use pin_project_lite::pin_project;
 
 use super::RequestError;
+use super::error::Facts;
 use crate::http2::{StreamId, StreamIds};
 
-/// Set at the first look at a body, to the request's HTTP/2 stream if it has one.
-type Touch = OnceLock<Option<StreamId>>;
+/// What has happened to a request's body.
+#[derive(Default)]
+struct BodyState {
+    /// Set at the first look at the body, to the request's HTTP/2 stream if it has one.
+    touch: OnceLock<Option<StreamId>>,
+    has_failed: AtomicBool,
+}
 
 /// Watches one request. Drop it after the future that holds the request.
 pub(super) struct Watch {
     /// Shared with the body.
-    touch: Arc<Touch>,
+    state: Arc<BodyState>,
+    is_idempotent: bool,
     /// `None` without a `ClientLayer`, and once an error has been reported.
     delivery: Option<Delivery>,
 }
@@ -33,26 +41,36 @@ impl Watch {
     pub(super) fn begin<B>(mut request: Request<B>) -> (Self, Request<Watched<B>>) {
         let delivery = request.extensions_mut().remove::<Delivery>().inspect(Delivery::begin);
         let connection = may_open_stream(&request).then(|| capture_connection(&mut request));
-        let touch = Arc::default();
-        let watch = Self { touch: Arc::clone(&touch), delivery };
-        (watch, request.map(|body| Watched { body, touch, connection }))
+        let is_idempotent =
+            request.method().is_idempotent() || has_idempotency_key(request.headers());
+
+        let state = Arc::default();
+        let watch = Self { state: Arc::clone(&state), is_idempotent, delivery: delivery.clone() };
+        (watch, request.map(|body| Watched { body, state, delivery, connection }))
     }
 
     fn is_unsent(&mut self) -> bool {
-        Arc::get_mut(&mut self.touch).is_some_and(|touch| touch.get().is_none())
+        Arc::get_mut(&mut self.state).is_some_and(|state| state.touch.get().is_none())
     }
 
     fn is_declined(&self) -> bool {
-        self.touch.get().and_then(Option::as_ref).is_some_and(StreamId::is_declined)
+        self.state.touch.get().and_then(Option::as_ref).is_some_and(StreamId::is_declined)
     }
 
     /// Adds what the watch knows to the request's error, and reports the result.
     pub(super) fn fail(&mut self, mut error: RequestError) -> RequestError {
-        if self.is_unsent() || self.is_declined() {
-            error.mark_unsent();
-        }
-        if let Some((delivery, reason)) = self.delivery.take().zip(error.undelivered()) {
+        error.add(Facts {
+            is_unsent: self.is_unsent() || self.is_declined(),
+            is_idempotent: self.is_idempotent,
+            has_body_failed: self.state.has_failed.load(Ordering::Acquire),
+        });
+
+        let Some(delivery) = self.delivery.take() else { return error };
+        if let Some(reason) = error.undelivered() {
             delivery.fail(reason);
+        }
+        if error.has_body_failed() {
+            delivery.fail_body();
         }
         error
     }
@@ -74,18 +92,20 @@ fn may_open_stream<B>(request: &Request<B>) -> bool {
 }
 
 pin_project! {
-    /// A request body that records whether it has been looked at.
+    /// A request body that records whether it has been looked at, and whether it has failed.
     pub(super) struct Watched<B> {
         #[pin]
         body: B,
-        touch: Arc<Touch>,
+        state: Arc<BodyState>,
+        // The body can outlive the watch, and fail while the response is being read.
+        delivery: Option<Delivery>,
         connection: Option<CaptureConnection>,
     }
 }
 
 impl<B> Watched<B> {
     fn touch(&self) {
-        self.touch.get_or_init(|| {
+        self.state.touch.get_or_init(|| {
             let mut extras = Extensions::new();
             self.connection.as_ref()?.connection_metadata().as_ref()?.get_extras(&mut extras);
             extras.remove().map(StreamIds::open)
@@ -102,7 +122,14 @@ impl<B: Body> Body for Watched<B> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         self.touch();
-        self.project().body.poll_frame(cx)
+        let this = self.project();
+        this.body.poll_frame(cx).map_err(|error| {
+            this.state.has_failed.store(true, Ordering::Release);
+            if let Some(delivery) = this.delivery {
+                delivery.fail_body();
+            }
+            error
+        })
     }
 
     fn is_end_stream(&self) -> bool {

@@ -14,6 +14,7 @@ use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_http::client::Failure;
 use mtaio_http::{ClientLayer, ClientService};
 use mtaio_hyper::{Client, Server};
+use mtaio_runtime::Network;
 use mtaio_sim::net::Net;
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519, date_time_ymd};
 
@@ -173,6 +174,7 @@ fn a_burst_moves_on_whatever_the_retry_budget() {
 }
 
 #[test]
+#[expect(deprecated, reason = "only `base_urls` lets one client also call a single host")]
 fn an_expired_certificate_counts_against_its_endpoint() {
     for method in [Method::GET, Method::POST] {
         simulate(1, async |net| {
@@ -196,10 +198,10 @@ fn an_expired_certificate_counts_against_its_endpoint() {
     }
 }
 
-/// The connect timeout is 5 s, and the healthy server needs most of the attempt's timeout.
+/// The connect timeout is 8 s, and the healthy server needs most of the attempt's timeout.
 #[test]
 fn an_unsent_post_gets_a_whole_timeout_at_the_next_endpoint() {
-    for timeout in [secs(1), secs(5), secs(6)] {
+    for timeout in [secs(1), secs(8), secs(9)] {
         simulate(3, async |net| {
             let regions = Regions::new(&net, Outage::SwitchedOff, timeout - millis(100));
             let settings = PolicySettings { timeout: Some(timeout), ..PolicySettings::default() };
@@ -218,6 +220,27 @@ fn an_unsent_post_moves_on_without_a_retry() {
         let settings = PolicySettings { retry: None, ..PolicySettings::default() };
         let client = regions.client(ClientLayer::with_settings(&net.host("client"), &settings)?);
         regions.check(&client, Method::POST, 1).await;
+        Ok(())
+    });
+}
+
+/// The resolver waits 5 s for a silent name server before it asks the next one.
+#[test]
+fn a_slow_name_lookup_does_not_fail_the_request() {
+    simulate(3, async |net| {
+        let (_api, host) =
+            (Running::simulated(&net, "api", Server::builder(), hello()), net.host("client"));
+        let network = host.clone();
+        let connect = move |name: String, port| {
+            let network = network.clone();
+            async move {
+                network.sleep(millis(5_300)).await;
+                network.dial(&name, port).await
+            }
+        };
+        let http = Client::builder().connector(connect).build(&host)?;
+        let client = ClientLayer::new(&host)?.wrap(http);
+        assert_eq!(client.send(request(Version::HTTP_11, "http://api/")).await?.status(), 200);
         Ok(())
     });
 }

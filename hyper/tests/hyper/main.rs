@@ -9,7 +9,9 @@ mod common;
 mod declined;
 mod events;
 mod failover;
+mod gateway;
 mod limits;
+mod outer_retries;
 #[cfg(unix)]
 mod peers;
 mod pings;

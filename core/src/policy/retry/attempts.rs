@@ -12,7 +12,7 @@ use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime};
 use pin_project_lite::pin_project;
 
 use super::Retry;
-use super::classify::{Always, Classify, Verdict};
+use super::classify::{Always, Classify, Verdict, diagnose};
 use crate::callback::Callback;
 use crate::liveness::has_ended;
 use crate::log;
@@ -444,8 +444,7 @@ where
     }
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
-        let classify = &self.retry.classify;
-        Some((classify.classify(error), classify.is_outage(error)))
+        Some(diagnose(&self.retry.classify, error))
     }
 }
 

@@ -53,11 +53,28 @@ pub trait Classify<E> {
         true
     }
 
+    /// See [`Retryable::is_service_at_fault`].
+    #[doc(hidden)]
+    fn is_service_at_fault(&self, _error: &E) -> Option<bool> {
+        None
+    }
+
     /// Returns the message of `error` for logs. Default: `None`, since errors may have any type.
     fn describe<'a>(&self, error: &'a E) -> Option<&'a dyn Display> {
         let _ = error;
         None
     }
+}
+
+/// Returns the verdict by which an endpoint is judged, and whether `error` is an outage. `Stop` means that the endpoint
+/// is healthy, which usually, but not always, coincides with the decision not to retry.
+pub(in crate::policy) fn diagnose<E>(classify: &impl Classify<E>, error: &E) -> (Verdict, bool) {
+    let verdict = match (classify.classify(error), classify.is_service_at_fault(error)) {
+        (Verdict::Stop, Some(true)) => Verdict::Again,
+        (_, Some(false)) => Verdict::Stop,
+        (verdict, _) => verdict,
+    };
+    (verdict, classify.is_outage(error))
 }
 
 /// Every error is worth another attempt.
@@ -87,6 +104,10 @@ impl<E: Display, C: Classify<E>> Classify<E> for LogErrors<C> {
         self.0.is_outage(error)
     }
 
+    fn is_service_at_fault(&self, error: &E) -> Option<bool> {
+        self.0.is_service_at_fault(error)
+    }
+
     fn describe<'a>(&self, error: &'a E) -> Option<&'a dyn Display> {
         Some(error)
     }
@@ -114,6 +135,10 @@ impl<E: Retryable> Classify<E> for OnlyRetryable {
 
     fn is_outage(&self, error: &E) -> bool {
         error.is_outage()
+    }
+
+    fn is_service_at_fault(&self, error: &E) -> Option<bool> {
+        error.is_service_at_fault()
     }
 }
 

@@ -1,0 +1,148 @@
+//! A retry around the client, whose errors are boxed, never repeats a `POST` that may have been processed.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use futures_util::AsyncWriteExt;
+use http::{Method, Request};
+use mtaio::policy::{Endpoints, Policy, PolicySettings, Retry};
+use mtaio::{Retryable, RuntimeExt, Task};
+use mtaio_http::ClientLayer;
+use mtaio_hyper::Client;
+use mtaio_runtime::Accept;
+use mtaio_sim::net::Net;
+
+use crate::common::*;
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// A server that counts each request as a charge, and disconnects instead of replying to the first `crashes`.
+struct Bank {
+    charges: Arc<AtomicU32>,
+    _task: Task<()>,
+}
+
+impl Bank {
+    fn start(net: &Net, name: &str, crashes: u32) -> Self {
+        let (host, charges) = (net.host(name), Arc::<AtomicU32>::default());
+        let listener = host.listen(80).unwrap();
+        let counter = Arc::clone(&charges);
+        let task = host.spawn(async move {
+            loop {
+                let (mut stream, _) = Accept::accept(&listener).await.unwrap();
+                read_until(&mut stream, "\r\n\r\n").await;
+                if counter.fetch_add(1, Ordering::Relaxed) >= crashes {
+                    let reply = b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
+                    stream.write_all(reply).await.unwrap();
+                }
+            }
+        });
+        Self { charges, _task: task }
+    }
+
+    fn charges(&self) -> u32 {
+        self.charges.load(Ordering::Relaxed)
+    }
+}
+
+fn charge(method: &Method, url: &str, key: Option<&str>) -> Request<String> {
+    let mut request = Request::builder().method(method).uri(url);
+    if let Some(key) = key {
+        request = request.header("idempotency-key", key);
+    }
+    request.body(String::new()).unwrap()
+}
+
+#[test]
+fn only_a_request_that_is_safe_to_resend_is_retried_after_it_has_arrived() {
+    let cases = [(Method::POST, None, 1), (Method::POST, Some("7"), 2), (Method::PUT, None, 2)];
+    for (method, key, charges) in cases {
+        for has_layer in [true, false] {
+            simulate(3, async |net| {
+                let (bank, host) = (Bank::start(&net, "bank", 1), net.host("shop"));
+                let http = Client::new(&host);
+                let settings = PolicySettings { retry: None, ..PolicySettings::default() };
+                let client = ClientLayer::with_settings(&host, &settings)?.wrap(http.clone());
+                let retry = Retry::builder().only_retryable().build()?;
+                let policy = Policy::builder(&host).retry(retry).build()?;
+
+                let send = async |_| {
+                    let request = charge(&method, "http://bank/", key);
+                    if has_layer {
+                        client.send(request).await?;
+                    } else {
+                        http.send(request).await?;
+                    }
+                    Ok::<(), BoxError>(())
+                };
+                let result = policy.run(send).await;
+                assert_eq!((bank.charges(), result.is_ok()), (charges, charges == 2), "{method}");
+                Ok(())
+            });
+        }
+    }
+}
+
+#[test]
+fn a_post_that_may_have_arrived_is_retryable_only_as_a_bare_error() {
+    simulate(1, async |net| {
+        let (_bank, host) = (Bank::start(&net, "bank", u32::MAX), net.host("shop"));
+        let _silent = net.host("silent").listen(80)?;
+        let client = ClientLayer::new(&host)?.wrap(Client::new(&host));
+        for url in ["http://bank/", "http://silent/"] {
+            let error = client.send(charge(&Method::POST, url, None)).await.unwrap_err();
+            assert!(error.is_retryable(), "{error:?}");
+            let error = anyhow::Error::new(error).context("can't charge the card");
+            assert!(!error.is_retryable() && error.is_outage(), "{error:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_post_that_was_refused_or_never_sent_stays_retryable() {
+    simulate(1, async |net| {
+        let (_closed, host) = (net.host("closed"), net.host("shop"));
+        net.partition(["shop"], ["off"]);
+        let http = Client::new(&host);
+        let settings = PolicySettings { timeout: Some(secs(1)), ..PolicySettings::default() };
+        let client = ClientLayer::with_settings(&host, &settings)?.wrap(http.clone());
+        for url in ["http://closed/", "http://off/"] {
+            let post = || charge(&Method::POST, url, None);
+            assert!(BoxError::from(http.send(post()).await.unwrap_err()).is_retryable());
+
+            // The later ones meet an open breaker.
+            for _ in 0..30 {
+                let error = BoxError::from(client.send(post()).await.unwrap_err());
+                assert!(error.is_retryable(), "{error:?}");
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_post_that_is_not_retried_still_counts_against_its_endpoint() {
+    simulate(3, async |net| {
+        let (eu, us) = (Bank::start(&net, "eu", u32::MAX), Bank::start(&net, "us", 0));
+        let host = net.host("shop");
+        let http = Client::new(&host);
+        let endpoints = Endpoints::in_order(["http://eu/", "http://us/"]).build(&host)?;
+        let retry = Retry::builder().only_retryable().build()?;
+        let policy = Policy::builder(&host).retry(retry).build()?;
+
+        let mut failed = 0;
+        for _ in 0..40 {
+            let send = |url: Arc<&str>, _| {
+                let response = http.send(charge(&Method::POST, &url, None));
+                async { response.await.map_err(BoxError::from) }
+            };
+            failed += u32::from(endpoints.run(&policy, send).await.is_err());
+        }
+        assert_eq!((eu.charges(), us.charges()), (failed, 40 - failed));
+        assert_eq!(endpoints.stats().endpoints[0].failures, u64::from(failed));
+        assert!((1..=10).contains(&failed), "{failed} calls failed");
+        Ok(())
+    });
+}
