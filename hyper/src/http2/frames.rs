@@ -2,7 +2,7 @@
 //! leaves validation to hyper.
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEADER_SIZE: usize = 9;
+pub(super) const HEADER_SIZE: usize = 9;
 /// The last stream id of a `GOAWAY` is read as part of its header.
 const GOAWAY_HEADER_SIZE: usize = HEADER_SIZE + 4;
 
@@ -11,12 +11,13 @@ const HEADERS: u8 = 1;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const ACK: u8 = 1;
+const END_STREAM: u8 = 1;
 
 /// The frames that matter for liveness, and for resending requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Frame {
-    Data { len: u32 },
-    Headers { stream: u32 },
+    Data { len: u32, ends_stream: bool },
+    Headers { stream: u32, ends_stream: bool },
     Ping,
     PingAck,
     GoAway { last_stream: u32 },
@@ -25,6 +26,7 @@ pub(super) enum Frame {
 /// The client did not start with the HTTP/2 preface.
 pub(super) struct NotHttp2;
 
+#[derive(Clone)]
 pub(super) struct Frames {
     /// The part of the preface that is still to come.
     preface: &'static [u8],
@@ -42,12 +44,13 @@ impl Frames {
         Self { preface: &[], header: [0; GOAWAY_HEADER_SIZE], header_len: 0, payload_left: 0 }
     }
 
-    /// Calls `on_frame` for each frame whose header ends within `bytes`.
+    /// Calls `on_frame` for each frame whose header ends within `bytes`, with the index of that end.
     pub(super) fn scan(
         &mut self,
         mut bytes: &[u8],
-        mut on_frame: impl FnMut(Frame),
+        mut on_frame: impl FnMut(Frame, usize),
     ) -> Result<(), NotHttp2> {
+        let len = bytes.len();
         if !self.preface.is_empty() {
             let start = take(&mut bytes, self.preface.len());
             self.preface = self.preface.strip_prefix(start).ok_or(NotHttp2)?;
@@ -57,8 +60,10 @@ impl Frames {
             let part = take(&mut bytes, self.header_size() - self.header_len);
             self.header[self.header_len..][..part.len()].copy_from_slice(part);
             self.header_len += part.len();
-            if self.header_len == self.header_size() {
-                self.finish_header().into_iter().for_each(&mut on_frame);
+            if self.header_len == self.header_size()
+                && let Some(frame) = self.finish_header()
+            {
+                on_frame(frame, len - bytes.len());
             }
         }
         Ok(())
@@ -77,9 +82,11 @@ impl Frames {
         let len = u32::from_be_bytes([0, high, middle, low]);
         self.payload_left = (len as usize).saturating_sub(self.header_len - HEADER_SIZE);
         self.header_len = 0;
+
+        let ends_stream = flags & END_STREAM != 0;
         match kind {
-            DATA => Some(Frame::Data { len }),
-            HEADERS => Some(Frame::Headers { stream }),
+            DATA => Some(Frame::Data { len, ends_stream }),
+            HEADERS => Some(Frame::Headers { stream, ends_stream }),
             GOAWAY if len >= 8 && stream == 0 => Some(Frame::GoAway { last_stream }),
             PING if flags & ACK == 0 => Some(Frame::Ping),
             PING => Some(Frame::PingAck),

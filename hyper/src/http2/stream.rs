@@ -2,7 +2,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_io::{AsyncRead, AsyncWrite};
 use futures_util::FutureExt;
@@ -10,7 +10,7 @@ use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use super::frames::{Frame, Frames, NotHttp2};
 use super::liveness::Liveness;
-use super::{Http2Settings, StreamIds};
+use super::{Http2Settings, StreamIds, receipts};
 use crate::rt::Transport;
 
 /// A connection that fails if its HTTP/2 peer stops responding to pings. It leaves HTTP/1.1 alone.
@@ -29,6 +29,8 @@ struct Watch {
     is_suspect: Option<Arc<AtomicBool>>,
     /// `None` on a server.
     ids: Option<StreamIds>,
+    /// What is left to write of a request for a receipt. `None` on a client.
+    unwritten_ping: Option<&'static [u8]>,
     /// The timer and its deadline. It is replaced only for an earlier deadline, or after it has fired.
     timer: Option<(<DynRuntime as Runtime>::Sleep, Instant)>,
 }
@@ -55,12 +57,47 @@ impl WatchedStream {
         settings: Http2Settings,
     ) -> Self {
         let watch = Watch::new(rt, Frames::of_client(), Frames::of_server(), settings);
-        Self { stream, watch: Some(watch) }
+        Self { stream, watch: Some(Watch { unwritten_ping: Some(&[]), ..watch }) }
     }
 
     /// When the HTTP/2 data written so far should have reached the peer.
     pub(crate) fn delivered_by(&self) -> Instant {
         self.watch.as_ref().map_or(Instant::ZERO, |watch| watch.liveness.delivered_by())
+    }
+
+    /// Writes the request for a receipt if `bytes` start with the frame that it has to precede.
+    /// Returns how many of `bytes` may follow, if not all of them.
+    fn poll_request_receipt(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<Option<usize>>> {
+        let Some(watch) = &mut self.watch else { return Poll::Ready(Ok(None)) };
+        let Some(mut ping) = watch.unwritten_ping else { return Poll::Ready(Ok(None)) };
+        if watch.liveness.needs_receipt() {
+            let position = receipts::position(&watch.outgoing, bytes);
+            if position != Some(0) {
+                return Poll::Ready(Ok(position));
+            }
+            watch.liveness.on_receipt_requested(watch.rt.now());
+            ping = receipts::PING;
+        }
+
+        loop {
+            watch.unwritten_ping = Some(ping);
+            if ping.is_empty() {
+                return Poll::Ready(Ok(None));
+            }
+            let poll = Pin::new(&mut self.stream).poll_write(cx, ping);
+            watch.set_write_blocked(poll.is_pending());
+            if poll.is_pending() {
+                watch.check_deadlines(cx)?;
+            }
+            match ready!(poll)? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => ping = &ping[count..],
+            }
+        }
     }
 
     fn after_write(
@@ -82,19 +119,37 @@ impl WatchedStream {
 
 impl Watch {
     fn new(rt: &impl Runtime, incoming: Frames, outgoing: Frames, settings: Http2Settings) -> Self {
-        let (rt, liveness) = (DynRuntime::new(rt), Liveness::new(settings));
-        Self { rt, incoming, outgoing, liveness, is_suspect: None, ids: None, timer: None }
+        Self {
+            rt: DynRuntime::new(rt),
+            incoming,
+            outgoing,
+            liveness: Liveness::new(settings),
+            is_suspect: None,
+            ids: None,
+            unwritten_ping: None,
+            timer: None,
+        }
     }
 
-    fn on_read(&mut self, bytes: &[u8]) -> Result<(), NotHttp2> {
+    fn on_read(&mut self, bytes: &mut [u8]) -> Result<(), NotHttp2> {
         let now = self.rt.now();
         self.liveness.on_read(now);
-        self.incoming.scan(bytes, |frame| {
+
+        let mut receipt_ends = Vec::new();
+        self.incoming.scan(bytes, |frame, header_end| {
             if let (Frame::GoAway { last_stream }, Some(ids)) = (frame, &self.ids) {
                 ids.on_go_away(last_stream);
             }
+            if matches!(frame, Frame::PingAck) && self.liveness.awaits_receipt() {
+                receipt_ends.push(header_end);
+            }
             self.liveness.on_frame_received(frame, now);
-        })
+        })?;
+
+        for header_end in receipt_ends {
+            receipts::hide(bytes, header_end);
+        }
+        Ok(())
     }
 
     fn on_written(&mut self, bufs: &[IoSlice<'_>], mut count: usize) -> Result<(), NotHttp2> {
@@ -102,7 +157,7 @@ impl Watch {
         for buf in bufs {
             let written = &buf[..count.min(buf.len())];
             count -= written.len();
-            self.outgoing.scan(written, |frame| self.liveness.on_frame_sent(frame, now))?;
+            self.outgoing.scan(written, |frame, _| self.liveness.on_frame_sent(frame, now))?;
         }
         Ok(())
     }
@@ -155,7 +210,9 @@ impl AsyncRead for WatchedStream {
         let Some(watch) = &mut self.watch else { return poll };
         match poll {
             Poll::Pending => watch.check_deadlines(cx)?,
-            Poll::Ready(Ok(count)) if watch.on_read(&buf[..count]).is_err() => self.watch = None,
+            Poll::Ready(Ok(count)) if watch.on_read(&mut buf[..count]).is_err() => {
+                self.watch = None
+            }
             Poll::Ready(_) => {}
         }
         poll
@@ -168,6 +225,8 @@ impl AsyncWrite for WatchedStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let limit = ready!(self.poll_request_receipt(cx, buf))?;
+        let buf = &buf[..limit.unwrap_or(buf.len())];
         let poll = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.after_write(cx, &[IoSlice::new(buf)], poll)
     }
@@ -177,6 +236,11 @@ impl AsyncWrite for WatchedStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // h2 puts all frame headers into the first slice. Only one payload can follow it.
+        let first = bufs.first().map_or(&[][..], |first| first);
+        if let Some(limit) = ready!(self.poll_request_receipt(cx, first))? {
+            return self.poll_write(cx, &first[..limit]);
+        }
         let poll = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.after_write(cx, bufs, poll)
     }

@@ -136,6 +136,10 @@ impl ServerBuilder {
     }
 
     /// Sends no HTTP/2 pings, except for the one that is part of closing a connection gracefully.
+    ///
+    /// The server then can't confirm that a large response has reached a client that stops reading between requests,
+    /// as curl does. Such a client can delay a shutdown, and keep its place at
+    /// [`max_connections`](Self::max_connections), until the response would have arrived at 8 kB/s.
     pub const fn without_pings(mut self) -> Self {
         self.http2.ping_interval = None;
         self

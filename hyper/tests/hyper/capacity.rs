@@ -1,6 +1,5 @@
 //! What an operator sees when a server runs out of connections.
 
-use std::fmt;
 use std::sync::Arc;
 
 use axum::routing::get;
@@ -9,40 +8,10 @@ use http::Version;
 use mtaio::monitor::Registry;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_hyper::{Client, Server};
-use parking_lot::Mutex;
-use tracing::field::Field;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::common::*;
 use crate::subscriber::set_subscriber;
-
-#[derive(Default)]
-struct Warnings(Mutex<Vec<String>>);
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
-            self.0.lock().push(format!("{field}={value:?}"));
-        });
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
+use crate::warnings::Warnings;
 
 /// The values of the server's metrics, by name without the prefix.
 fn metrics(registry: &Registry) -> Vec<String> {
@@ -81,7 +50,7 @@ fn a_full_server_warns_once_and_counts_its_connections() {
             "accepted_total 3, busy_connections 0, connections 2, delayed_total 1, evicted_total 1";
         assert_eq!(metrics(&registry).join(", "), format!("{expected}, max_connections 2"));
         assert_eq!(
-            *warnings.0.lock(),
+            warnings.fields(),
             ["message=all connections are in use, so new clients have to wait", "limit=2"]
         );
         running.shut_down().await?;

@@ -13,6 +13,7 @@ mod limits;
 #[cfg(unix)]
 mod peers;
 mod pings;
+mod receipts;
 mod server;
 mod shutdown;
 mod sockets;
@@ -21,3 +22,4 @@ mod streams;
 mod subscriber;
 mod tls;
 mod verdicts;
+mod warnings;
