@@ -32,7 +32,7 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
         if args.sabotage {
             service.sabotage(scope)?;
         }
-        let server = Server::bind(rt, args.address())?;
+        let server = Server::builder().max_streams(200).bind(rt, args.address())?;
         let address = server.local_addr();
         println!("serving on {address}");
         let (tasks, closing) = (Supervisor::new(rt, &stop), CancellationToken::new());

@@ -54,8 +54,10 @@ async fn run(
 
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(rt, &stop);
-    let server =
-        Server::builder().drain_within(Duration::from_secs(10)).bind(rt, &service.listen)?;
+    let server = Server::builder()
+        .max_streams(200)
+        .drain_within(Duration::from_secs(10))
+        .bind(rt, &service.listen)?;
     tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
     tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
     Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)

@@ -41,7 +41,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// use mtaio::Network;
 ///
 /// async fn run(rt: &impl Network, stop: &CancellationToken) -> anyhow::Result<()> {
-///     let server = Server::bind(rt, "0.0.0.0:8080")?;
+///     let server = Server::builder().max_streams(200).bind(rt, "0.0.0.0:8080")?;
 ///     println!("listening on {}", server.local_addr());
 ///     server.serve(Router::new().route("/", get(async || "hello")), stop).await?;
 ///     Ok(())
@@ -58,6 +58,9 @@ pub struct Server {
 
 impl Server {
     /// Starts listening on `address`, with the default settings.
+    ///
+    /// The default stream limit lets one HTTP/2 client use a lot of memory. Outside tests, prefer
+    /// [`builder`](Self::builder) with [`max_streams`](ServerBuilder::max_streams).
     ///
     /// # Errors
     ///

@@ -24,7 +24,8 @@ use crate::http2::{Http2Settings, MIB};
 /// use mtaio::Network;
 ///
 /// fn bind(rt: &impl Network) -> Result<Server, BindError> {
-///     Server::builder().max_connections(500).drain_within(Duration::from_secs(5)).bind(rt, "0.0.0.0:8080")
+///     let builder = Server::builder().max_connections(500).max_streams(200);
+///     builder.drain_within(Duration::from_secs(5)).bind(rt, "0.0.0.0:8080")
 /// }
 /// ```
 #[derive(Clone, Debug)]
@@ -34,7 +35,8 @@ pub struct ServerBuilder {
     pub(super) header_timeout: Duration,
     pub(super) idle_timeout: Duration,
     pub(super) drain_within: Duration,
-    pub(super) max_streams: u32,
+    /// `None` if the user has left the default.
+    pub(super) max_streams: Option<u32>,
     pub(super) http2: Http2Settings,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<Arc<ServerConfig>>,
@@ -47,7 +49,7 @@ impl ServerBuilder {
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
             drain_within: Duration::from_secs(20),
-            max_streams: 10_000,
+            max_streams: None,
             http2: Http2Settings {
                 ping_interval: Some(Duration::from_secs(60)),
                 ping_timeout: Duration::from_secs(60),
@@ -103,11 +105,13 @@ impl ServerBuilder {
     /// At the limit, a client's further calls wait until a stream ends. gRPC clients use one connection for all their
     /// calls, so allow for every long-lived stream that one of them keeps open.
     ///
-    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response. If clients aren't trusted, lower
-    /// the limit: browsers need about 100.
+    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response, so with the default, one client
+    /// that requests 100 kB on every stream can make the server hold 1 GB. Set this on every server: 200 suits
+    /// browsers and other untrusted clients. If it isn't set, the server logs a warning the first time that one
+    /// connection's streams hold 64 MiB of unsent responses.
     #[doc(alias = "max_concurrent_streams")]
     pub const fn max_streams(mut self, limit: u32) -> Self {
-        self.max_streams = limit;
+        self.max_streams = Some(limit);
         self
     }
 
@@ -196,12 +200,16 @@ impl ServerBuilder {
         self.build(rt, listener, (Ipv4Addr::UNSPECIFIED, 0).into())
     }
 
+    pub(super) fn stream_limit(&self) -> u32 {
+        self.max_streams.unwrap_or(10_000)
+    }
+
     fn check(&self) -> Result<(), ConfigError> {
         check_count("max_connections", self.max_connections)?;
         check_duration("header_timeout", self.header_timeout)?;
         check_duration("idle_timeout", self.idle_timeout)?;
         check_duration("drain_within", self.drain_within)?;
-        check_count("max_streams", self.max_streams as usize)?;
+        check_count("max_streams", self.stream_limit() as usize)?;
         self.http2.check()
     }
 

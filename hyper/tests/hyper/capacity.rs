@@ -1,11 +1,18 @@
-//! What an operator sees when a server runs out of connections.
+//! What an operator sees when a server runs out of connections or memory.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use axum::Router;
+use axum::body::Body;
 use axum::routing::get;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
+use futures_util::stream::{self, FuturesUnordered};
 use http::Version;
 use mtaio::monitor::Registry;
+use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_hyper::{Client, Server};
 
@@ -76,4 +83,62 @@ fn making_room_does_not_cut_off_a_response_in_transit() {
         assert!(host.now() - start < secs(16), "{:?}", host.now() - start);
         Ok(())
     });
+}
+
+/// Starts `count` requests on one connection, and reads no body. Returns how many got their headers.
+async fn unread_responses(rt: &impl mtaio::Network, count: usize) -> anyhow::Result<usize> {
+    let client = Client::builder().connection_window(65_535).build(rt)?;
+    let mut calls: FuturesUnordered<_> =
+        (0..count).map(|_| client.send(request(Version::HTTP_2, "http://api/"))).collect();
+    let mut responses = Vec::new();
+    while let Ok(Some(response)) = timeout(rt, secs(1), calls.try_next()).await.unwrap_or(Ok(None))
+    {
+        responses.push(response);
+    }
+    Ok(responses.len())
+}
+
+#[test]
+fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
+    static BODY: [u8; 100_000] = [0; 100_000];
+    for (builder, expected, warns) in
+        [(Server::builder(), 10_000, true), (Server::builder().max_streams(1_000), 1_000, false)]
+    {
+        simulate(1, async |net| {
+            let warnings = Arc::new(Warnings::default());
+            let _subscriber = set_subscriber(Arc::clone(&warnings));
+            let handled = Arc::new(AtomicUsize::new(0));
+            let counter = Arc::clone(&handled);
+            let handler = async move || {
+                counter.fetch_add(1, Ordering::Relaxed);
+                Bytes::from_static(&BODY)
+            };
+            let router = Router::new().route("/", get(handler));
+            let _api = Running::simulated(&net, "api", builder.clone(), router);
+
+            assert_eq!(unread_responses(&net.host("client"), 10_000).await?, expected);
+            assert_eq!(handled.load(Ordering::Relaxed), expected);
+            let fields = warnings.fields();
+            let count = fields.iter().filter(|field| field.ends_with("set `max_streams`")).count();
+            assert_eq!(count, usize::from(warns), "{fields:?}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn quiet_streams_and_a_few_huge_responses_cause_no_warning() {
+    let quiet = get(async || Body::from_stream(stream::pending::<std::io::Result<Bytes>>()));
+    let body = Bytes::from(vec![0; 10_000_000]);
+    for (route, count) in [(quiet, 10_000), (get(async move || body), 10)] {
+        simulate(1, async |net| {
+            let warnings = Arc::new(Warnings::default());
+            let _subscriber = set_subscriber(Arc::clone(&warnings));
+            let router = Router::new().route("/", route.clone());
+            let _api = Running::simulated(&net, "api", Server::builder(), router);
+            assert_eq!(unread_responses(&net.host("client"), count).await?, count);
+            assert_eq!(warnings.fields(), [""; 0]);
+            Ok(())
+        });
+    }
 }
