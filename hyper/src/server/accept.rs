@@ -27,6 +27,12 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// The minimum time between two warnings that all connections are in use.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The most file descriptors to free for handlers after a failed accept.
+const MAX_HEADROOM: usize = 64;
+
+/// How long to keep them free. The shortage may have had another cause, and have passed.
+const HEADROOM_PERIOD: Duration = Duration::from_secs(60);
+
 /// An HTTP/1.1 and HTTP/2 server for any tower service, on any [`Network`].
 ///
 /// It detects the protocol of each connection, so one port serves browsers and gRPC clients.
@@ -128,7 +134,11 @@ impl Server {
     async fn run(self, mut start: Box<Start>, stop: CancellationToken) -> Result<(), DrainTimeout> {
         let connections = &self.connections;
         let mut next_warning = Instant::ZERO;
-        while let Some(accepted) = stop.run_until_cancelled(self.accept()).await {
+        let mut soft_limit = SoftLimit { connections: 0, until: Instant::ZERO };
+        while let Some(accepted) = stop.run_until_cancelled(self.accept(&mut soft_limit)).await {
+            if self.rt.now() < soft_limit.until {
+                self.evict_down_to(soft_limit.connections.saturating_sub(1)).await;
+            }
             self.wait_for_room(&stop, &mut next_warning).await;
             start(connections, accepted);
         }
@@ -145,7 +155,7 @@ impl Server {
     }
 
     /// Retries until a connection is accepted.
-    async fn accept(&self) -> Accepted {
+    async fn accept(&self, soft_limit: &mut SoftLimit) -> Accepted {
         let mut is_logged = false;
         loop {
             Coop::new().await;
@@ -158,11 +168,27 @@ impl Server {
                 tracing::warn!(target: "mtaio::hyper", %error, "failed to accept a connection");
                 is_logged = true;
             }
-            // The process is most likely out of file descriptors.
+
+            // The process is most likely out of file descriptors, which handlers need too.
             let open = self.connections.len();
-            self.connections.evict_longest_idle();
-            let _ = timeout(&self.rt, BACKOFF, self.connections.fewer_than(open)).await;
+            soft_limit.connections = open - open.div_ceil(4).min(MAX_HEADROOM);
+            soft_limit.until = self.rt.now() + HEADROOM_PERIOD;
+            if !self.evict_down_to(soft_limit.connections).await {
+                let _ = timeout(&self.rt, BACKOFF, self.connections.fewer_than(open)).await;
+            }
         }
+    }
+
+    /// Evicts idle connections until at most `target` are open, and gives them a moment to close.
+    /// Returns whether there was one to evict.
+    async fn evict_down_to(&self, target: usize) -> bool {
+        let open = self.connections.len();
+        let evicted = (target..open).take_while(|_| self.connections.evict_longest_idle()).count();
+        if evicted > 0 {
+            let closed = self.connections.fewer_than(open - evicted + 1);
+            let _ = timeout(&self.rt, BACKOFF, closed).await;
+        }
+        evicted > 0
     }
 
     async fn wait_for_room(&self, stop: &CancellationToken, next_warning: &mut Instant) {
@@ -180,6 +206,13 @@ impl Server {
             let _ = timeout(&self.rt, BACKOFF, self.connections.fewer_than(limit)).await;
         }
     }
+}
+
+/// Keeps file descriptors free after a failed accept. Above it, new connections replace idle ones,
+/// but unlike at `max_connections`, they are served even if none is idle.
+struct SoftLimit {
+    connections: usize,
+    until: Instant,
 }
 
 /// Spawns the task that serves a connection.

@@ -63,9 +63,12 @@ impl ServerBuilder {
 
     /// Limits the number of open connections. Default: 10,000.
     ///
-    /// At the limit, or when the process is out of file descriptors, a new connection replaces the one that has been
-    /// idle longest. If none has been idle for at least a second, the new connection waits, and a warning is
-    /// logged.
+    /// At the limit, a new connection replaces the one that has been idle longest. If none has been idle for at least a
+    /// second, the new connection waits, and a warning is logged.
+    ///
+    /// Keep it below the process's limit on file descriptors. If they run out, the server makes room for handlers by
+    /// closing idle connections: up to a quarter of all connections, and at most 64. For the next minute, new
+    /// connections replace idle ones rather than use that room.
     pub const fn max_connections(mut self, limit: usize) -> Self {
         self.max_connections = limit;
         self

@@ -7,6 +7,7 @@ mod capacity;
 mod client;
 mod common;
 mod declined;
+mod descriptors;
 mod events;
 mod failover;
 mod limits;
