@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 
-/// With the usual 8 to 10 probes, a connection fails about two minutes after its peer's last packet.
+/// With the usual 8 to 10 probes, a quiet connection fails about two minutes after its peer's last packet.
 pub(crate) fn enable(socket: &SockRef<'_>) -> io::Result<()> {
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(30));
     #[cfg(any(

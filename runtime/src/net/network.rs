@@ -51,7 +51,9 @@ use crate::Runtime;
 ///
 /// An adapter verifies these with `conformance::Suite::verify_network`.
 ///
-/// On tokio and smol, connections also have TCP keepalive: they fail about two minutes after their peer has vanished.
+/// On tokio and smol, connections also have TCP keepalive: a quiet one fails about two minutes after its peer has
+/// vanished. One with unacknowledged writes fails only when the operating system stops retransmitting, which takes
+/// about 15 minutes on Linux.
 #[doc(alias = "TCP")]
 #[doc(alias = "socket")]
 #[diagnostic::on_unimplemented(
