@@ -24,7 +24,8 @@ use crate::http2::{Http2Settings, MIB};
 /// use mtaio::Network;
 ///
 /// fn bind(rt: &impl Network) -> Result<Server, BindError> {
-///     Server::builder().max_connections(500).drain_within(Duration::from_secs(5)).bind(rt, "0.0.0.0:8080")
+///     let builder = Server::builder().max_connections(500).max_streams(200);
+///     builder.drain_within(Duration::from_secs(5)).bind(rt, "0.0.0.0:8080")
 /// }
 /// ```
 #[derive(Clone, Debug)]
@@ -34,7 +35,8 @@ pub struct ServerBuilder {
     pub(super) header_timeout: Duration,
     pub(super) idle_timeout: Duration,
     pub(super) drain_within: Duration,
-    pub(super) max_streams: u32,
+    /// `None` if the user has left the default.
+    pub(super) max_streams: Option<u32>,
     pub(super) http2: Http2Settings,
     #[cfg(feature = "tls")]
     pub(super) tls: Option<Arc<ServerConfig>>,
@@ -47,7 +49,7 @@ impl ServerBuilder {
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
             drain_within: Duration::from_secs(20),
-            max_streams: 10_000,
+            max_streams: None,
             http2: Http2Settings {
                 ping_interval: Some(Duration::from_secs(60)),
                 ping_timeout: Duration::from_secs(60),
@@ -61,9 +63,12 @@ impl ServerBuilder {
 
     /// Limits the number of open connections. Default: 10,000.
     ///
-    /// At the limit, or when the process is out of file descriptors, a new connection replaces the one that has been
-    /// idle longest. If none has been idle for at least a second, the new connection waits, and a warning is
-    /// logged.
+    /// At the limit, a new connection replaces the one that has been idle longest. If none has been idle for at least a
+    /// second, the new connection waits, and a warning is logged.
+    ///
+    /// Keep it below the process's limit on file descriptors. If they run out, the server makes room for handlers by
+    /// closing idle connections: up to a quarter of all connections, and at most 64. For the next minute, new
+    /// connections replace idle ones rather than use that room.
     pub const fn max_connections(mut self, limit: usize) -> Self {
         self.max_connections = limit;
         self
@@ -103,11 +108,13 @@ impl ServerBuilder {
     /// At the limit, a client's further calls wait until a stream ends. gRPC clients use one connection for all their
     /// calls, so allow for every long-lived stream that one of them keeps open.
     ///
-    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response. If clients aren't trusted, lower
-    /// the limit: browsers need about 100.
+    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response, so with the default, one client
+    /// that requests 100 kB on every stream can make the server hold 1 GB. Set this on every server: 200 suits
+    /// browsers and other untrusted clients. If it isn't set, the server logs a warning the first time that one
+    /// connection's streams hold 64 MiB of unsent responses.
     #[doc(alias = "max_concurrent_streams")]
     pub const fn max_streams(mut self, limit: u32) -> Self {
-        self.max_streams = limit;
+        self.max_streams = Some(limit);
         self
     }
 
@@ -136,6 +143,10 @@ impl ServerBuilder {
     }
 
     /// Sends no HTTP/2 pings, except for the one that is part of closing a connection gracefully.
+    ///
+    /// The server then can't confirm that a large response has reached a client that stops reading between requests,
+    /// as curl does. Such a client can delay a shutdown, and keep its place at
+    /// [`max_connections`](Self::max_connections), until the response would have arrived at 8 kB/s.
     pub const fn without_pings(mut self) -> Self {
         self.http2.ping_interval = None;
         self
@@ -192,12 +203,16 @@ impl ServerBuilder {
         self.build(rt, listener, (Ipv4Addr::UNSPECIFIED, 0).into())
     }
 
+    pub(super) fn stream_limit(&self) -> u32 {
+        self.max_streams.unwrap_or(10_000)
+    }
+
     fn check(&self) -> Result<(), ConfigError> {
         check_count("max_connections", self.max_connections)?;
         check_duration("header_timeout", self.header_timeout)?;
         check_duration("idle_timeout", self.idle_timeout)?;
         check_duration("drain_within", self.drain_within)?;
-        check_count("max_streams", self.max_streams as usize)?;
+        check_count("max_streams", self.stream_limit() as usize)?;
         self.http2.check()
     }
 

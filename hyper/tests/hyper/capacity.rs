@@ -1,48 +1,24 @@
-//! What an operator sees when a server runs out of connections.
+//! What an operator sees when a server runs out of connections or memory.
 
-use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use axum::Router;
+use axum::body::Body;
 use axum::routing::get;
+use bytes::Bytes;
+use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
+use futures_util::stream::{self, FuturesUnordered};
 use http::Version;
 use mtaio::monitor::Registry;
+use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_hyper::{Client, Server};
-use parking_lot::Mutex;
-use tracing::field::Field;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::common::*;
 use crate::subscriber::set_subscriber;
-
-#[derive(Default)]
-struct Warnings(Mutex<Vec<String>>);
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
-            self.0.lock().push(format!("{field}={value:?}"));
-        });
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
-}
+use crate::warnings::Warnings;
 
 /// The values of the server's metrics, by name without the prefix.
 fn metrics(registry: &Registry) -> Vec<String> {
@@ -81,7 +57,7 @@ fn a_full_server_warns_once_and_counts_its_connections() {
             "accepted_total 3, busy_connections 0, connections 2, delayed_total 1, evicted_total 1";
         assert_eq!(metrics(&registry).join(", "), format!("{expected}, max_connections 2"));
         assert_eq!(
-            *warnings.0.lock(),
+            warnings.fields(),
             ["message=all connections are in use, so new clients have to wait", "limit=2"]
         );
         running.shut_down().await?;
@@ -107,4 +83,62 @@ fn making_room_does_not_cut_off_a_response_in_transit() {
         assert!(host.now() - start < secs(16), "{:?}", host.now() - start);
         Ok(())
     });
+}
+
+/// Starts `count` requests on one connection, and reads no body. Returns how many got their headers.
+async fn unread_responses(rt: &impl mtaio::Network, count: usize) -> anyhow::Result<usize> {
+    let client = Client::builder().connection_window(65_535).build(rt)?;
+    let mut calls: FuturesUnordered<_> =
+        (0..count).map(|_| client.send(request(Version::HTTP_2, "http://api/"))).collect();
+    let mut responses = Vec::new();
+    while let Ok(Some(response)) = timeout(rt, secs(1), calls.try_next()).await.unwrap_or(Ok(None))
+    {
+        responses.push(response);
+    }
+    Ok(responses.len())
+}
+
+#[test]
+fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
+    static BODY: [u8; 100_000] = [0; 100_000];
+    for (builder, expected, warns) in
+        [(Server::builder(), 10_000, true), (Server::builder().max_streams(1_000), 1_000, false)]
+    {
+        simulate(1, async |net| {
+            let warnings = Arc::new(Warnings::default());
+            let _subscriber = set_subscriber(Arc::clone(&warnings));
+            let handled = Arc::new(AtomicUsize::new(0));
+            let counter = Arc::clone(&handled);
+            let handler = async move || {
+                counter.fetch_add(1, Ordering::Relaxed);
+                Bytes::from_static(&BODY)
+            };
+            let router = Router::new().route("/", get(handler));
+            let _api = Running::simulated(&net, "api", builder.clone(), router);
+
+            assert_eq!(unread_responses(&net.host("client"), 10_000).await?, expected);
+            assert_eq!(handled.load(Ordering::Relaxed), expected);
+            let fields = warnings.fields();
+            let count = fields.iter().filter(|field| field.ends_with("set `max_streams`")).count();
+            assert_eq!(count, usize::from(warns), "{fields:?}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn quiet_streams_and_a_few_huge_responses_cause_no_warning() {
+    let quiet = get(async || Body::from_stream(stream::pending::<std::io::Result<Bytes>>()));
+    let body = Bytes::from(vec![0; 10_000_000]);
+    for (route, count) in [(quiet, 10_000), (get(async move || body), 10)] {
+        simulate(1, async |net| {
+            let warnings = Arc::new(Warnings::default());
+            let _subscriber = set_subscriber(Arc::clone(&warnings));
+            let router = Router::new().route("/", route.clone());
+            let _api = Running::simulated(&net, "api", Server::builder(), router);
+            assert_eq!(unread_responses(&net.host("client"), count).await?, count);
+            assert_eq!(warnings.fields(), [""; 0]);
+            Ok(())
+        });
+    }
 }
