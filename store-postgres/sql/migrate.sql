@@ -36,7 +36,7 @@ begin
   -- The routines run as their owner, which therefore has to own the new objects too.
   select pg_get_userbyid(relowner) into owner from pg_catalog.pg_class where oid = to_regclass('mtaio.queue');
   if owner <> current_user then
-    perform set_config('role', owner, true);
+    {become_owner}
   end if;
 
   -- Nobody waits for this part.

@@ -56,7 +56,7 @@ impl Database {
     }
 
     pub(crate) async fn migrate(&self) -> Result<(), PostgresError> {
-        self.execute(&self.schema.migration_sql(), &[], MIGRATION_TIMEOUT).await.map(drop)
+        self.execute(&self.schema.migrate_statement(), &[], MIGRATION_TIMEOUT).await.map(drop)
     }
 
     /// Acquires a connection and runs `sql` on it. The timeout covers both.

@@ -78,6 +78,14 @@ const STEPS: &[Step] = &[
     },
 ];
 
+/// Switches to the role that owns the schema.
+const BECOME_OWNER: &str = "perform set_config('role', owner, true);";
+
+/// Follows [`BECOME_OWNER`] in a block, and replaces the server's "permission denied to set role".
+const EXPLAIN_DENIAL: &str = r#"exception when insufficient_privilege then
+      raise 'the schema "{name}" has version %, but this release needs version {latest}: its owner "%" has to migrate it, since the role "%" is not allowed to',
+        installed, owner, current_user using errcode = 'insufficient_privilege';"#;
+
 /// The default name, which the SQL files use as well.
 const DEFAULT_NAME: &str = "mtaio";
 
@@ -134,18 +142,33 @@ impl Schema {
     /// # Errors
     ///
     /// [`PostgresError::Newer`] if the schema no longer serves this release, [`PostgresError::Unavailable`] if other
-    /// transactions keep its tables in use for 30 s, or the server's error.
+    /// transactions keep its tables in use for 30 s, or the server's error. If the schema is older and the role can't switch
+    /// to its owner, that is [`PostgresError::Refused`], whose source names both versions and the owner.
     pub async fn migrate(&self, connection: &mut impl Connection) -> Result<(), PostgresError> {
-        let result = connection.query(&self.migration_sql(), &[]).await;
+        let result = connection.query(&self.migrate_statement(), &[]).await;
         result.map(drop).map_err(|error| PostgresError::new(error, self))
     }
 
-    /// Returns the statement that [`migrate`](Self::migrate) runs, for your own migration tool or `psql`.
+    /// Returns a statement that does what [`migrate`](Self::migrate) does, for your own migration tool or `psql`.
     ///
     /// It applies only what the database lacks, so it can run any number of times. Inside a transaction, commit
     /// immediately afterwards, because pushes may have to wait until then.
     pub fn migration_sql(&self) -> String {
+        // Migration tools keep checksums, so this text changes only with the version.
+        self.script(BECOME_OWNER)
+    }
+
+    /// Like [`migration_sql`](Self::migration_sql), with a better error for a role that can't migrate.
+    ///
+    /// The statement itself has to report the versions: once it has failed, the caller's transaction
+    /// accepts no further query.
+    pub(crate) fn migrate_statement(&self) -> String {
+        self.script(&format!("begin {BECOME_OWNER} {EXPLAIN_DENIAL} end;"))
+    }
+
+    fn script(&self, become_owner: &str) -> String {
         let script = include_str!("../sql/migrate.sql")
+            .replace("{become_owner}", become_owner)
             .replace("{latest}", &VERSION.to_string())
             .replace("{additions}", &missing_steps(|step| step.create.join("\n")))
             .replace("{preparations}", &missing_steps(|step| step.prepare.to_owned()))

@@ -172,6 +172,47 @@ async fn a_migrated_schema_equals_a_new_one_and_keeps_its_owner() -> anyhow::Res
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_role_that_cannot_migrate_learns_both_versions_and_the_owner() -> anyhow::Result<()> {
+    let (rt, server) = (Tokio::current()?, Server::start());
+    server.sql("create role app login; create role admin; create role deploy login in role admin");
+    server.sql("grant create on database postgres to admin");
+    server.restore(&format!("set role admin;\n{}", include_str!("../data/schema_1.sql")));
+    server.sql("grant usage on schema mtaio to app");
+    server.sql("grant execute on all routines in schema mtaio to app");
+    let pool = deadpool(&server.url_as("app"), 2);
+    let store = PostgresJobs::builder(pool.clone()).timeout(PATIENCE).build(&rt)?;
+    let node = PostgresNode::builder(pool.clone()).timeout(PATIENCE).build(&rt)?;
+
+    let mut client = pool.get().await?;
+    let mut tx = client.transaction().await?;
+    let in_transaction = Schema::default().migrate(&mut tx).await;
+    tx.rollback().await?;
+    for result in [in_transaction, store.migrate().await, node.migrate().await] {
+        let Err(PostgresError::Refused { source, .. }) = result else { panic!("{result:?}") };
+        assert_eq!(
+            source.to_string(),
+            r#"the schema "mtaio" has version 1, but this release needs version 4: its owner "admin" has to migrate it, since the role "app" is not allowed to (SQLSTATE 42501)"#
+        );
+    }
+    assert_eq!(server.sql("select mtaio.schema_version()"), "1");
+
+    // A member of the owner migrates in the owner's name, and gets its role back.
+    let mut deploy = deadpool(&server.url_as("deploy"), 1).get().await?;
+    let mut tx = deploy.transaction().await?;
+    Schema::default().migrate(&mut tx).await?;
+    assert_eq!(tx.query_one("select current_user::text", &[]).await?.get::<_, &str>(0), "deploy");
+    tx.commit().await?;
+    let owners =
+        "select distinct proowner::regrole from pg_proc where pronamespace = 'mtaio'::regnamespace";
+    assert_eq!(server.sql(owners), "admin");
+
+    store.migrate().await?;
+    JobQueue::<u32>::builder("jobs").build(&rt, store)?.push(&1).await?;
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn calls_of_version_1_that_wait_for_the_migration_go_on_after_it() -> anyhow::Result<()> {
     let server = version_1();
     let pool = deadpool(&server.url(), 3);
