@@ -6,7 +6,7 @@ use mtaio_core::time::until_deadline;
 use serde::de::DeserializeOwned;
 
 use crate::queue::Shared;
-use crate::store::{Command, Detail, Feature, JobRecord, JobState, StoreError};
+use crate::store::{Command, DelayReason, Detail, Feature, JobRecord, JobState, StoreError};
 use crate::validate::check_name;
 use crate::{JobError, JobQueue, JobStatus, WaitError};
 
@@ -85,7 +85,8 @@ impl<T> JobQueue<T> {
     ///
     /// # Errors
     ///
-    /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Control`].
+    /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Control`]. To compensate, it also needs
+    /// [`Feature::Lifecycle`].
     ///
     /// # Cancel safety
     ///
@@ -173,6 +174,11 @@ impl Shared {
 
     /// Cancels up to 1,000 jobs, and returns how many that affected.
     pub(crate) async fn cancel(&self, mut ids: Vec<String>) -> Result<usize, StoreError> {
+        if self.settings.compensate_on_cancel {
+            // A store without the feature would delete the steps that have to be undone.
+            self.verify(Feature::Lifecycle).await?;
+        }
+
         ids.retain(|id| check_name("id", id).is_ok());
         let cancelled = self.control(Command::Cancel(ids.clone())).await?;
         self.wake_waiters(ids.iter().map(String::as_str));
@@ -183,7 +189,18 @@ impl Shared {
     pub(crate) async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
         self.features.require(Feature::Repair)?;
         let is_possible = check_name("id", id).is_ok();
-        Ok(is_possible && self.control(Command::RunNow(vec![id.to_owned()], None)).await? > 0)
+        Ok(is_possible && self.make_due(vec![id.to_owned()], None).await? > 0)
+    }
+
+    /// Sends [`Command::RunNow`].
+    pub(crate) async fn make_due(
+        &self,
+        ids: Vec<String>,
+        reason: Option<DelayReason>,
+    ) -> Result<usize, StoreError> {
+        let feature = Feature::Repair;
+        let changed = self.try_control(feature, Command::RunNow(ids, reason)).await?;
+        changed.ok_or(StoreError::Unsupported { feature })
     }
 
     pub(crate) async fn control(&self, command: Command) -> Result<usize, StoreError> {

@@ -20,6 +20,7 @@ pub mod conformance;
 mod control;
 mod dead_hook;
 mod error;
+mod features;
 mod group;
 mod history;
 mod idempotency_key;

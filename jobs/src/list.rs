@@ -147,6 +147,7 @@ impl List {
         loop {
             let mut part =
                 queue.store.list(&queue.info, filter.clone(), after.clone(), limit).await?;
+            criteria.check_page(queue, &part.jobs).await?;
             let mut matches = part.jobs.iter().enumerate().filter(|(_, job)| criteria.matches(job));
             match matches.nth(room) {
                 // There is only a cursor for the end of a page, so read a shorter one.

@@ -7,12 +7,15 @@ use std::time::Duration;
 use mtaio_core::cache::{Codec, CodecError};
 
 use crate::dead_hook::DeadHook;
+use crate::features::{Claims, Features};
 use crate::observed::Observed;
 use crate::run::Session;
 #[cfg(feature = "schedule")]
 use crate::schedule::Control as ScheduleControl;
-use crate::settings::{Features, Settings};
-use crate::store::{Command, Counts, DeadJob, JobStore, QueueInfo, StoreError, StoreFuture};
+use crate::settings::Settings;
+use crate::store::{
+    Command, Counts, DeadJob, Feature, JobStore, QueueInfo, StoreError, StoreFuture,
+};
 use crate::waiters::Poller;
 use crate::{JobQueueBuilder, JobStats, Push, Run};
 
@@ -37,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) store: Arc<dyn JobStore>,
     pub(crate) settings: Settings,
     pub(crate) features: Features,
+    pub(crate) claims: Claims,
     pub(crate) observed: Observed,
     /// Whether this process is running the last attempt of a job that is suspected of causing a crash.
     pub(crate) has_suspect: Arc<AtomicBool>,
@@ -227,11 +231,12 @@ impl Shared {
 
     /// Removes jobs that were just seen to be dead. If the store can, it spares those that were retried since.
     pub(crate) fn remove_dead(&self, ids: Vec<String>) -> StoreFuture<'_, usize> {
-        if self.features.lifecycle {
-            self.store.control(&self.info, Command::RemoveDead(ids))
-        } else {
-            self.store.remove(&self.info, ids)
-        }
+        Box::pin(async move {
+            match self.try_control(Feature::Lifecycle, Command::RemoveDead(ids.clone())).await? {
+                Some(removed) => Ok(removed),
+                None => self.store.remove(&self.info, ids).await,
+            }
+        })
     }
 
     /// Calls `change` with the ids of all jobs that are currently dead, one page at a time.

@@ -6,7 +6,8 @@ use mtaio_core::ConfigError;
 use mtaio_core::limit::Rate;
 use mtaio_core::time::{Backoff, Jitter};
 
-use crate::store::{Feature, GroupLimits, GroupRate, JobStore, StoreError};
+use crate::features::Features;
+use crate::store::{GroupLimits, GroupRate};
 use crate::validate::check_not_zero;
 
 const HOUR: Duration = Duration::from_secs(60 * 60);
@@ -204,37 +205,5 @@ impl Settings {
     pub(crate) fn group_limits(&self) -> GroupLimits {
         let rate = |rate: Rate| GroupRate { interval: rate.period(), burst: self.burst_per_group };
         GroupLimits { rate_per_group: self.rate_per_group.map(rate), ..self.groups }
-    }
-}
-
-/// The optional features of a queue's store.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Features {
-    pub(crate) control: bool,
-    pub(crate) groups: bool,
-    pub(crate) steps: bool,
-    pub(crate) lifecycle: bool,
-    pub(crate) repair: bool,
-}
-
-impl Features {
-    pub(crate) fn of(store: &dyn JobStore) -> Self {
-        let control = store.supports(Feature::Control);
-        let groups = control && store.supports(Feature::Groups);
-        let steps = control && store.supports(Feature::Steps);
-        let lifecycle = control && store.supports(Feature::Lifecycle);
-        let repair = lifecycle && store.supports(Feature::Repair);
-        Self { control, groups, steps, lifecycle, repair }
-    }
-
-    pub(crate) const fn require(self, feature: Feature) -> Result<(), StoreError> {
-        let is_supported = match feature {
-            Feature::Control => self.control,
-            Feature::Groups => self.groups,
-            Feature::Steps => self.steps,
-            Feature::Lifecycle => self.lifecycle,
-            Feature::Repair => self.repair,
-        };
-        if is_supported { Ok(()) } else { Err(StoreError::Unsupported { feature }) }
     }
 }

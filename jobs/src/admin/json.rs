@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use super::reply::Failure;
+use crate::features::Features;
 use crate::queue::Shared;
 use crate::select::Action;
-use crate::settings::Features;
 use crate::store::{Counts, QueueInfo, StoreError};
 use crate::sync::lock;
 use crate::{

@@ -14,7 +14,7 @@ use super::schedules;
 use crate::list::MAX_LIMIT;
 use crate::queue::Shared;
 use crate::select::{Criteria, Scan};
-use crate::store::{Filter, GroupQuery, StoreError};
+use crate::store::{Feature, Filter, GroupQuery, StoreError};
 use crate::{Group, JobPage, JobState, JobStatus, List, Selection};
 
 /// How long the list of queues waits for a store before it reports the others without it.
@@ -70,6 +70,12 @@ async fn one_queue(queue: &Arc<Shared>) -> Result<Value, Failure> {
     // Of several that started together, the first in the list is shown.
     let longest = running.iter().rev().max_by_key(|job| job.running_for);
     let mut value = json::queue(queue, Ok(counts));
+    for (name, feature) in [("lifecycle", Feature::Lifecycle), ("repair", Feature::Repair)] {
+        // The page must not offer what the store only claims. A failed probe leaves the claim.
+        if matches!(queue.lacks(feature).await, Ok(true)) {
+            value["features"][name] = false.into();
+        }
+    }
     value["longest_running"] = json!(longest.map(json::job_summary));
     Ok(value)
 }

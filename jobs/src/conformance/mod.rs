@@ -7,7 +7,8 @@
 //! and against a real server. In real time they take a few seconds, and a slow machine only makes them check less.
 //!
 //! A store that doesn't declare [`Lifecycle`](crate::store::Feature::Lifecycle) passes whether or not its
-//! [successors](crate::store::Replace) follow the rules of that feature, as long as it is consistent.
+//! [successors](crate::store::Replace) follow the rules of that feature, as long as it is consistent. One that
+//! claims every feature is not tested for `Lifecycle` or `Repair` if it rejects their commands.
 //!
 //! ```
 //! use mtaio_jobs::MemoryStore;

@@ -1,9 +1,19 @@
-//! Finds out which rules a store's successors follow.
+//! Finds out which rules a store follows.
 
 use super::HOUR;
+use crate::features::{Claims, declares};
 use crate::store::{
     Detail, End, Ended, Feature, JobStore, NewJob, QueueInfo, Replace, Start, StoreError,
 };
+
+/// Returns whether the store has a feature. One that claims everything has to know its commands.
+pub(super) async fn has_feature(
+    store: &dyn JobStore,
+    queue: &QueueInfo,
+    feature: Feature,
+) -> Result<bool, StoreError> {
+    Ok(declares(store, feature) && !Claims::default().is_false(store, queue, feature).await?)
+}
 
 /// Returns whether successors take over early and keep their place, as with [`Feature::Lifecycle`].
 ///
@@ -13,8 +23,9 @@ pub(super) async fn has_early_successors(
     store: &dyn JobStore,
     queue: &QueueInfo,
 ) -> Result<bool, StoreError> {
-    if store.supports(Feature::Lifecycle) || !store.supports(Feature::Control) {
-        return Ok(store.supports(Feature::Lifecycle));
+    let has_lifecycle = has_feature(store, queue, Feature::Lifecycle).await?;
+    if has_lifecycle || !store.supports(Feature::Control) {
+        return Ok(has_lifecycle);
     }
     let job = NewJob::new("probe", []);
     store.push(queue, job.clone()).await?;

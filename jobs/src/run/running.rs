@@ -16,8 +16,9 @@ use serde::Serialize;
 
 use super::step_writer::Write;
 use super::steps::Steps;
+use crate::features::Features;
 use crate::queue::Shared;
-use crate::settings::{Features, Settings};
+use crate::settings::Settings;
 use crate::status::FULL_PROGRESS;
 use crate::store::{End, Feature, Hold, Priority, QueueInfo, Start, Started, Update};
 use crate::sync::lock;

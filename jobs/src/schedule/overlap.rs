@@ -123,7 +123,7 @@ impl<'a> Runs<'a> {
                 }
                 // Removing it would leave its steps half undone, so the new run waits behind it.
                 Some(run) if overlap == Overlap::Replace && run.is_cancelling => continue,
-                Some(run) if is_earlier && self.must_remove(overlap, run) => {
+                Some(run) if is_earlier && self.must_remove(overlap, run).await? => {
                     self.remove(other).await?;
                 }
                 Some(run) if !run.state.is_final() => {
@@ -140,21 +140,29 @@ impl<'a> Runs<'a> {
 
     /// Has a worker make a run a dead job, if it is awaiting a retry. Returns whether it was.
     async fn displace(&self, run: &JobRecord) -> Result<bool, StoreError> {
-        if !self.queue.features.lifecycle || run.delay_reason != Some(DelayReason::AwaitingRetry) {
+        if run.delay_reason != Some(DelayReason::AwaitingRetry) {
             return Ok(false);
         }
-        Ok(self.queue.control(Command::Displace(vec![run.id.clone()])).await? > 0)
+        let command = Command::Displace(vec![run.id.clone()]);
+        let displaced = self.queue.try_control(Feature::Lifecycle, command).await?;
+        Ok(displaced.is_some_and(|runs| runs > 0))
     }
 
-    fn must_remove(&self, overlap: Overlap, run: &JobRecord) -> bool {
-        let features = self.queue.features;
-        // Older stores don't say why a job is delayed. But a snooze or a sleep uses no attempt, and needs `Control`.
-        let has_failed = !features.lifecycle
-            && run.state == JobState::Delayed
-            && (run.attempts > 0 || !features.control);
+    async fn must_remove(&self, overlap: Overlap, run: &JobRecord) -> Result<bool, StoreError> {
         let is_replaced = overlap == Overlap::Replace
             && (!run.state.is_final() || run.state == JobState::Unknown);
-        has_failed || is_replaced
+        Ok(is_replaced || (self.has_failed(run) && self.queue.lacks(Feature::Lifecycle).await?))
+    }
+
+    /// Returns whether a run is awaiting a retry, as far as its record shows.
+    fn has_failed(&self, run: &JobRecord) -> bool {
+        let features = self.queue.features;
+        match run.delay_reason {
+            Some(reason) if features.lifecycle => reason == DelayReason::AwaitingRetry,
+            // Older stores don't say why a job is delayed. But a snooze or a sleep uses no attempt,
+            // and needs `Control`.
+            _ => run.state == JobState::Delayed && (run.attempts > 0 || !features.control),
+        }
     }
 
     /// Removes the displaced runs that are dead, except for the latest one.
@@ -165,7 +173,7 @@ impl<'a> Runs<'a> {
         runs.sort_by(|(_, one), (_, other)| one.start.id.cmp(&other.start.id));
         runs.pop();
         for (_, marker) in runs.into_iter().filter(|(state, _)| *state == JobState::Dead) {
-            self.queue.control(Command::RemoveDead(vec![marker.start.id.clone()])).await?;
+            self.queue.remove_dead(vec![marker.start.id.clone()]).await?;
             marker.end = End::Finished;
         }
         Ok(())

@@ -7,7 +7,7 @@ use mtaio_runtime::Runtime;
 
 use super::scan::Scan;
 use super::{Selection, invalid};
-use crate::store::{Command, Feature, JobState, StoreError};
+use crate::store::{Feature, JobState, StoreError};
 
 /// How many jobs one call changes. The queue's workers wait for each call.
 const MAX_BATCH: usize = 250;
@@ -89,7 +89,7 @@ impl Selection {
                 queue.wake_waiters(ids.iter().map(String::as_str));
                 Ok(removed)
             }
-            Action::RunNow => queue.control(Command::RunNow(ids, self.criteria.delay_reason)).await,
+            Action::RunNow => queue.make_due(ids, self.criteria.delay_reason).await,
         }
     }
 }

@@ -40,7 +40,7 @@ impl<'a> Scan<'a> {
         if self.is_over {
             return Ok(None);
         }
-        let Selection { queue, state, group, .. } = self.selection;
+        let Selection { queue, state, group, criteria, .. } = self.selection;
         let filter = match group.clone() {
             Some(name) => Filter::Group { name, state: Some(*state) },
             None => Filter::State(*state),
@@ -49,6 +49,7 @@ impl<'a> Scan<'a> {
         self.selection.queue.info.rt.yield_now().await;
         let min_age = self.min_age();
         let mut page = queue.store.list(&queue.info, filter, self.cursor.take(), MAX_LIMIT).await?;
+        criteria.check_page(queue, &page.jobs).await?;
         self.scanned += page.jobs.len();
         self.is_over = page.next.is_none();
         self.cursor = page.next;

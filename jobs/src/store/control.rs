@@ -7,7 +7,7 @@ use super::DelayReason;
 
 /// A set of operations that a store may lack. See [`JobStore::supports`](super::JobStore::supports).
 ///
-/// A queue never passes a store anything that belongs to a feature it lacks. The caller gets
+/// A queue never passes a store anything that belongs to a feature it doesn't declare. The caller gets
 /// [`StoreError::Unsupported`](super::StoreError::Unsupported) instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -33,6 +33,9 @@ pub enum Feature {
     /// [`Command::RunNow`], the [history](super::End::history) of a job, and its
     /// [time of death](super::JobRecord::dead_for). It requires [`Lifecycle`](Self::Lifecycle).
     Repair,
+    /// Stands for the features of later releases. A store that claims it claims everything.
+    #[doc(hidden)]
+    Unassigned,
 }
 
 impl fmt::Display for Feature {
@@ -43,11 +46,13 @@ impl fmt::Display for Feature {
             Self::Steps => "durable steps",
             Self::Lifecycle => "reasons for delays, displaced runs and compensation",
             Self::Repair => "running delayed jobs now, the history of attempts and times of death",
+            Self::Unassigned => "the features of later releases",
         })
     }
 }
 
-/// An operation for [`JobStore::control`](super::JobStore::control). A store returns an error for one that it doesn't know.
+/// An operation for [`JobStore::control`](super::JobStore::control). A store returns an error for one that it doesn't know,
+/// such as [`Refused`](super::StoreError::Refused). That error must not be retryable.
 ///
 /// Pauses are stored, even for a queue or group without jobs. They only stop jobs from being taken.
 #[derive(Clone, Debug, PartialEq, Eq)]

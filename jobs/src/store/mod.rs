@@ -143,6 +143,15 @@ pub trait JobStore: Send + Sync + 'static {
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts>;
 
     /// Returns whether the store has a feature. Default: `false`.
+    ///
+    /// List the features that you implement, and return `false` for any other. A wrapper forwards
+    /// the call.
+    ///
+    /// A store that returns `true` for everything is presumed to have [`Control`](Feature::Control),
+    /// [`Groups`](Feature::Groups), [`Steps`](Feature::Steps), [`Lifecycle`](Feature::Lifecycle) and
+    /// [`Repair`](Feature::Repair), but no feature of a later release. If it rejects the commands of
+    /// one of the last two, it is treated as lacking that feature. To find out, the queue may send it
+    /// commands for a job that doesn't exist.
     fn supports(&self, feature: Feature) -> bool {
         let _ = feature;
         false

@@ -10,7 +10,7 @@ use crate::job::BoxFuture;
 use crate::kinds::Kind;
 use crate::list::MAX_LIMIT;
 use crate::run::{Observer, Running};
-use crate::store::{Command, End, Feature, Filter, JobState, StoreError};
+use crate::store::{End, Feature, Filter, JobState, StoreError};
 use crate::sync::lock;
 use crate::{Jobs, RunReport, RunSummary, WorkerError};
 
@@ -187,7 +187,7 @@ async fn make_next_due<'a, C>(
     let until = jobs.first().map_or(Duration::ZERO, |job| job.due_in).saturating_add(SAME_TIME);
     let (next, rest) = jobs.split_at(jobs.partition_point(|job| job.due_in <= until));
     for Delayed { kind, id, .. } in next {
-        kind.shared.control(Command::RunNow(vec![id.clone()], None)).await?;
+        kind.shared.make_due(vec![id.clone()], None).await?;
     }
     Ok(rest)
 }

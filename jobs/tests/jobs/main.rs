@@ -10,6 +10,7 @@ mod attempts;
 mod bulk;
 mod call_sites;
 mod chaos;
+mod claims;
 mod clock;
 mod conformance;
 mod control;

@@ -27,6 +27,10 @@ pub(super) async fn check<S: JobStore>(
 ) {
     let mut test = Test::new(suite, store);
     let scratch = suite.queue("random probe", suite.rt.clone());
+    test.model.rules.has_lifecycle =
+        test.done(probe::has_feature(&*test.store, &scratch, Feature::Lifecycle).await);
+    test.model.rules.has_repair =
+        test.done(probe::has_feature(&*test.store, &scratch, Feature::Repair).await);
     test.model.rules.has_early_successors =
         test.done(probe::has_early_successors(&*test.store, &scratch).await);
     for _ in 0..suite.steps {
@@ -70,11 +74,8 @@ impl Test {
             limits.max_running = (rt.entropy() % 3 == 0).then_some(3);
             limits.max_running_per_group = Some(rt.entropy() % 3).filter(|cap| *cap > 0);
         }
-        let rules = Rules {
-            has_early_successors: false,
-            has_lifecycle: store.supports(Feature::Lifecycle),
-            has_repair: store.supports(Feature::Repair),
-        };
+        // `check` probes the store for them.
+        let rules = Rules { has_early_successors: false, has_lifecycle: false, has_repair: false };
         let (model, log) = (Model::new(suite.lease, *limits, rules), Vec::new());
         Self { rt, clock, info, store, model, delay: suite.delay, pushed: 0, failed: None, log }
     }

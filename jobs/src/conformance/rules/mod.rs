@@ -30,8 +30,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 
 use self::queue::Queue;
-use super::Suite;
-use crate::store::{Feature, JobStore};
+use super::{Suite, probe};
+use crate::store::{Feature, JobStore, QueueInfo};
 
 /// How many scenarios run concurrently. They spend most of their time waiting for leases.
 const CONCURRENCY: usize = 12;
@@ -61,7 +61,8 @@ pub(super) async fn check(suite: &Suite, store: &Arc<dyn JobStore>) {
         (&[Groups], groups::RULES),
         (&[Steps], steps::RULES),
     ];
-    check_sections(suite, store, single_features).await;
+    let features = features_of(suite, store).await;
+    check_sections(suite, store, &features, single_features).await;
     // These build on all of the above, whose failures are easier to understand, so they run afterward.
     let combinations: &[Section] = &[
         (&[Lifecycle, Steps], compensation::RULES),
@@ -69,13 +70,33 @@ pub(super) async fn check(suite: &Suite, store: &Arc<dyn JobStore>) {
         (&[Lifecycle], lifecycle::RULES),
         (&[Repair], repair::RULES),
     ];
-    check_sections(suite, store, combinations).await;
+    check_sections(suite, store, &features, combinations).await;
 }
 
-async fn check_sections(suite: &Suite, store: &Arc<dyn JobStore>, sections: &[Section]) {
+async fn features_of(suite: &Suite, store: &Arc<dyn JobStore>) -> Vec<Feature> {
+    use Feature::{Control, Groups, Lifecycle, Repair, Steps};
+    // A new name would draw a random number, and so change what a seed tests. Probes store nothing.
+    let info = QueueInfo::new("features", suite.rt.clone());
+    let queue = Queue::new(Arc::clone(store), info, suite.lease, suite.delay);
+
+    let mut features = Vec::new();
+    for feature in [Control, Groups, Steps, Lifecycle, Repair] {
+        if queue.ok(probe::has_feature(&**store, &queue.info, feature).await) {
+            features.push(feature);
+        }
+    }
+    features
+}
+
+async fn check_sections(
+    suite: &Suite,
+    store: &Arc<dyn JobStore>,
+    supported: &[Feature],
+    sections: &[Section],
+) {
     let mut rules = Vec::new();
     for (features, its_rules) in sections {
-        if features.iter().all(|feature| store.supports(*feature)) {
+        if features.iter().all(|feature| supported.contains(feature)) {
             rules.push(*its_rules);
         }
     }
