@@ -211,7 +211,7 @@ impl AsyncRead for WatchedStream {
         match poll {
             Poll::Pending => watch.check_deadlines(cx)?,
             Poll::Ready(Ok(count)) if watch.on_read(&mut buf[..count]).is_err() => {
-                self.watch = None
+                self.watch = None;
             }
             Poll::Ready(_) => {}
         }
