@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::policy::Policy;
 use super::retry::Verdict;
 use super::stage::{Again, Attempt, Bare, Next, Stage, Stageable};
-use super::stream::Handover;
+use super::stream::{ErrorWatch, Handover, OwnedStages};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::lock;
 
@@ -45,6 +45,8 @@ trait DynStages<T, E, Q: ?Sized>: Send + Sync {
     fn describe(&self, plan: &mut Plan);
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)>;
+
+    fn stream_failed(&self, error: &E);
 }
 
 /// The call, with its type erased.
@@ -81,6 +83,10 @@ where
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         self.0.diagnose_for(error)
+    }
+
+    fn stream_failed(&self, error: &E) {
+        self.0.stream_failed_for(error);
     }
 }
 
@@ -141,6 +147,21 @@ impl<T: Send + 'static, E: Send + 'static> Stage<T, E> for BoxStages<T, E> {
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         self.0.diagnose(error)
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        watch.add_stages(self.clone());
+    }
+
+    fn stream_failed(&self, error: &E) {
+        self.0.stream_failed(error);
+    }
+}
+
+impl<T, E> OwnedStages<E> for BoxStages<T, E> {
+    fn report(&self, error: &E) -> Option<Verdict> {
+        self.0.stream_failed(error);
+        self.0.diagnose(error).map(|(verdict, _)| verdict)
     }
 }
 

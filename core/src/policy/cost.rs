@@ -18,7 +18,7 @@ use super::policy::Policy;
 use super::progress::{Observed, Progress, Queued};
 use super::retry::Verdict;
 use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
-use super::stream::Handover;
+use super::stream::{ErrorWatch, Handover};
 use crate::format::debug_shows;
 use crate::limit::{AcquireError, KeyedRateLimiter, Metered, Reservation};
 use crate::sync::lock;
@@ -183,6 +183,10 @@ impl<T, E, S: Stage<T, E>> Stage<T, E> for WithCost<'_, S> {
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         self.inner.diagnose(error)
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        self.inner.watch_stream(watch);
     }
 
     fn call_context(&self) -> CallContext {

@@ -77,6 +77,10 @@ pub trait StageFor<Q: ?Sized, T, E, At> {
     fn diagnose_for(&self, _error: &E) -> Option<(Verdict, bool)> {
         None
     }
+
+    /// Forwards [`Stage::stream_failed`] through a boxed policy.
+    #[doc(hidden)]
+    fn stream_failed_for(&self, _error: &E) {}
 }
 
 /// The last stage takes the key.
@@ -122,6 +126,10 @@ where
 
     fn diagnose_for(&self, error: &E) -> Option<(Verdict, bool)> {
         self.outer.diagnose(error)
+    }
+
+    fn stream_failed_for(&self, error: &E) {
+        self.outer.stream_failed(error);
     }
 }
 

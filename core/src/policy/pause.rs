@@ -10,12 +10,14 @@ use super::listener::Listener;
 use super::plan::Plan;
 use super::retry::{Classify, OnlyRetryable, Verdict};
 use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
+use super::stream::ErrorWatch;
 use crate::format::debug_shows;
 use crate::limit::Metered;
 
 impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// Pauses `limiter` when an attempt fails with a [`retry_after`](crate::Retryable::retry_after), so that one 429
-    /// response slows every caller. The pause lasts as long as the error asks, but at most `max`.
+    /// response slows every caller. The pause lasts as long as the error asks, but at most `max`. An error
+    /// midway through a [stream](super::Policy::run_stream) counts too.
     ///
     /// This stage doesn't wait for the limiter. Add it after the [`rate_limit`](Self::rate_limit) or
     /// [`cost_limit`](Self::cost_limit) that does.
@@ -48,18 +50,21 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
         limiter: &P,
         max: Duration,
     ) -> Builder<Around<S, PauseStage<P>>, R, L> {
-        self.stage(PauseStage { limiter: limiter.clone(), max, classify: OnlyRetryable })
+        self.stage(PauseStage::new(limiter, max, OnlyRetryable))
     }
 
     /// Like [`pause_on_retry_after`](Self::pause_on_retry_after), but for errors that aren't
     /// [`Retryable`](crate::Retryable). The limiter is paused if `classify` returns [`Verdict::After`].
+    ///
+    /// `classify` sees an error midway through a [stream](super::Policy::run_stream) only if the policy is
+    /// [boxed](super::Policy::boxed).
     pub fn pause_on_retry_after_with<P: Metered + Clone, E, F: Fn(&E) -> Verdict>(
         self,
         limiter: &P,
         max: Duration,
         classify: F,
     ) -> Builder<Around<S, PauseStage<P, F>>, R, L> {
-        self.stage(PauseStage { limiter: limiter.clone(), max, classify })
+        self.stage(PauseStage::new(limiter, max, classify))
     }
 }
 
@@ -69,6 +74,25 @@ pub struct PauseStage<P, C = OnlyRetryable> {
     limiter: P,
     max: Duration,
     classify: C,
+    /// Gives a stream its own handle. The stage's bounds don't include `Clone`.
+    clone_limiter: fn(&P) -> P,
+}
+
+impl<P: Clone, C> PauseStage<P, C> {
+    fn new(limiter: &P, max: Duration, classify: C) -> Self {
+        Self { limiter: limiter.clone(), max, classify, clone_limiter: P::clone }
+    }
+}
+
+impl<P: Metered, C> PauseStage<P, C> {
+    fn pause_if_requested<E>(&self, error: &E)
+    where
+        C: Classify<E>,
+    {
+        if let Verdict::After(delay) = self.classify.classify(error) {
+            self.limiter.pause_for(delay.min(self.max));
+        }
+    }
 }
 
 impl<P: Metered, C: Send + Sync> Stageable for PauseStage<P, C> {
@@ -82,12 +106,25 @@ impl<P: Metered, C: Send + Sync> Stageable for PauseStage<P, C> {
 impl<T, E, P: Metered, C: Classify<E> + Send + Sync> Stage<T, E> for PauseStage<P, C> {
     async fn call<N: Next<T, E>>(&self, attempt: Attempt, next: N) -> Result<T, PolicyError<E>> {
         next.call(attempt).await.inspect_err(|error| {
-            let verdict = error.failed().map(|error| self.classify.classify(error));
-            if let Some(Verdict::After(delay)) = verdict {
-                self.limiter.pause_for(delay.min(self.max));
+            if let Some(error) = error.failed() {
+                self.pause_if_requested(error);
             }
         })
     }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        let limiter = (self.clone_limiter)(&self.limiter);
+        watch.add_pause(&self.classify, pauser(limiter, self.max));
+    }
+
+    fn stream_failed(&self, error: &E) {
+        self.pause_if_requested(error);
+    }
+}
+
+/// A closure inside the stage would have its type parameters, which need not be `'static`.
+fn pauser<P: Metered>(limiter: P, max: Duration) -> impl Fn(Duration) + Send + 'static {
+    move |delay| limiter.pause_for(delay.min(max))
 }
 
 debug_shows! { [P: std::fmt::Debug, C] PauseStage[P, C] { limiter: limiter, max: max } }

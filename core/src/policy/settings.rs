@@ -18,6 +18,7 @@ use super::retry::{
     Always, BudgetSettings, Classify, Retry, RetryBudget, RetryBudgetBuilder, RetryStage, Verdict,
 };
 use super::stage::{Again, Around, Attempt, Inner, Next, Stage, Stageable};
+use super::stream::ErrorWatch;
 use super::timeout::{DeadlineStage, TimeoutStage};
 use crate::config::ConfigError;
 #[cfg(feature = "serde")]
@@ -395,6 +396,15 @@ where
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         let classify = &self.0.parts.classify;
         Some((classify.classify(error), classify.is_outage(error)))
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        watch.add_owned_retry(self.0.parts.classify.clone());
+        self.0.parts.inner.watch_stream(watch);
+    }
+
+    fn stream_failed(&self, error: &E) {
+        self.0.parts.inner.stream_failed(error);
     }
 }
 

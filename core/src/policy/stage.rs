@@ -13,7 +13,7 @@ use super::error::PolicyError;
 use super::plan::Plan;
 use super::progress;
 use super::retry::Verdict;
-use super::stream::Handover;
+use super::stream::{ErrorWatch, Handover};
 use crate::log;
 
 /// One stage of a [`Policy`](super::Policy), such as a retry or a timeout. Implement it for your own stage, and add
@@ -59,6 +59,14 @@ pub trait Stage<T, E>: Stageable {
     fn diagnose(&self, _error: &E) -> Option<(Verdict, bool)> {
         None
     }
+
+    /// Adds what this stage does about a stream's later error to `watch`, which outlives the borrow of the stage.
+    #[doc(hidden)]
+    fn watch_stream(&self, _watch: &mut ErrorWatch<E>) {}
+
+    /// Acts on a stream's later error. It replaces `watch_stream` inside a boxed policy, which the stream keeps.
+    #[doc(hidden)]
+    fn stream_failed(&self, _error: &E) {}
 
     /// Returns the context that this stage gives to each call.
     #[doc(hidden)]
@@ -300,6 +308,14 @@ impl<T, E, S: Stage<T, E>> Stage<T, E> for Arc<S> {
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         (**self).diagnose(error)
     }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        (**self).watch_stream(watch);
+    }
+
+    fn stream_failed(&self, error: &E) {
+        (**self).stream_failed(error);
+    }
 }
 
 /// `None` is a stage that does nothing.
@@ -324,6 +340,18 @@ impl<T: Send, E: Send, S: Stage<T, E>> Stage<T, E> for Option<S> {
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         self.as_ref()?.diagnose(error)
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        if let Some(stage) = self {
+            stage.watch_stream(watch);
+        }
+    }
+
+    fn stream_failed(&self, error: &E) {
+        if let Some(stage) = self {
+            stage.stream_failed(error);
+        }
     }
 }
 
@@ -359,6 +387,16 @@ impl<T, E, Outer: Stage<T, E>, Inner: Stage<T, E>> Stage<T, E> for Around<Outer,
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         self.outer.diagnose(error).or_else(|| self.inner.diagnose(error))
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        self.outer.watch_stream(watch);
+        self.inner.watch_stream(watch);
+    }
+
+    fn stream_failed(&self, error: &E) {
+        self.outer.stream_failed(error);
+        self.inner.stream_failed(error);
     }
 }
 

@@ -109,7 +109,7 @@ fn a_client_holds_its_permit_and_judges_the_host_when_the_body_ends() {
             let response = client.send(request(method, &format!("http://{host}/"))).await;
             let mut body = response.unwrap().into_body();
             rt.sleep(seconds(60)).await;
-            assert_eq!((permits.stats().in_use, breaker.stats().calls), (1, 0));
+            assert_eq!((permits.stats().in_use, breaker.stats().calls), (1, 1));
 
             let (began, error) = (rt.now(), read(&mut body).await);
             match host {
@@ -166,6 +166,32 @@ fn broken_bodies_open_the_default_breaker_and_eject_an_upstream() {
             broken += u32::from(read(response.body_mut()).await.is_some());
         }
         assert_eq!((broken, endpoints.stats().endpoints[0].is_ejected), (5, true));
+    });
+}
+
+#[test]
+fn a_few_503s_among_long_bodies_leave_the_breaker_closed() {
+    Sim::run(0, async |rt| {
+        let layer = ClientLayer::new(&rt).unwrap().cover_bodies(None).unwrap();
+        let client = layer.wrap(service_fn(async |request: Request<Body>| {
+            let status = if request.uri().path() == "/busy" { 503 } else { 200 };
+            Response::builder().status(status).body(Scripted([Step::Data].into()))
+        }));
+
+        // 20 requests start per second, and each body stays open for 30 s.
+        let mut open = VecDeque::new();
+        let mut refused = 0;
+        for number in 0..1_000 {
+            let url = if number % 20 == 0 { "http://a/busy" } else { "http://a/" };
+            let response = client.send(request(Method::POST, url)).await;
+            refused += u32::from(response.as_ref().is_err_and(|error| error.policy().is_refused()));
+            open.push_back(response.ok());
+            if open.len() > 600 {
+                open.pop_front();
+            }
+            rt.sleep(ms(50)).await;
+        }
+        assert_eq!(refused, 0);
     });
 }
 

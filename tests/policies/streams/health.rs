@@ -1,4 +1,4 @@
-//! Breakers and endpoints judge a stream at its end.
+//! Breakers and endpoints count a stream as a success at its first item, and correct that if it breaks.
 
 use std::panic::AssertUnwindSafe;
 
@@ -34,7 +34,7 @@ fn a_stream_is_judged_once_by_how_it_ends() {
             let endpoints = Endpoints::in_order([0]).build(&rt).unwrap();
             let policy = guarded(&rt, &breaker);
             let alone = server.call(&policy, &[script]).await.unwrap();
-            assert_eq!(breaker.stats().calls, u64::from(script.is_empty()));
+            assert_eq!((breaker.stats().calls, breaker.stats().failures), (1, 0));
             let routed = server.call_at(&endpoints, &failing_over(&rt), &[script]).await.unwrap();
             for mut reply in [alone, routed].into_iter().filter(|_| is_read) {
                 let read = AssertUnwindSafe(read(&mut reply)).catch_unwind().await;

@@ -6,6 +6,8 @@ mod attempts;
 mod consumers;
 mod health;
 mod limits;
+mod long;
+mod pauses;
 
 use std::future::pending;
 use std::sync::Arc;

@@ -115,6 +115,11 @@ impl BreakerSettings {
         self.has_enough_calls(window) && self.has_too_many(window, window.calls)
     }
 
+    /// Whether a call that took `time` is slow. `None` means that it wasn't timed.
+    pub(super) fn is_slow(&self, time: Option<Duration>) -> bool {
+        time.zip(self.slow_after).is_some_and(|(time, after)| time >= after)
+    }
+
     /// Whether the window has reached `min_calls`.
     pub(super) fn has_enough_calls(&self, window: Tally) -> bool {
         let max = if self.time_window.is_some() { u32::MAX } else { self.window };
@@ -131,7 +136,8 @@ impl BreakerSettings {
     pub(super) fn can_not_have_too_many(&self, tally: Tally, calls: u64) -> bool {
         let others = calls.saturating_sub(tally.calls);
         let Tally { failures, slow, .. } = tally;
-        !self.has_too_many(Tally { calls, failures: failures + others, slow: slow + others }, calls)
+        let worst = Tally { failures: failures + others, slow: slow + others, ..tally };
+        !self.has_too_many(worst, calls)
     }
 
     pub(in crate::policy) fn validate(&self) -> Result<(), ConfigError> {

@@ -8,7 +8,10 @@ use super::CircuitBreaker;
 use super::state::{CallOutcome, Ticket};
 use crate::policy::stream::{Ending, Hold};
 
-/// A call whose first item has arrived, and that is judged when its stream ends.
+/// A call whose first item has arrived. It counts as a success until its stream ends, and then by how that ended.
+///
+/// Rejected calls fail immediately. If a success counted only at the end of its stream, a fresh window would hold
+/// nothing but those failures.
 pub(in crate::policy) struct LastingCall<R: Runtime = DynRuntime> {
     breaker: CircuitBreaker<R>,
     ticket: Ticket,
@@ -24,16 +27,16 @@ impl<R: Runtime> LastingCall<R> {
         // A probe counts now, or the breaker would reject other calls for as long as the stream lasts.
         if is_probe {
             breaker.0.settle(&ticket, CallOutcome::Success);
+        } else {
+            breaker.0.begin_stream(&ticket);
         }
         Self { breaker, ticket, latency, is_probe }
     }
 
-    pub(in crate::policy) fn finish(mut self, ending: Ending) {
+    pub(in crate::policy) fn finish(self, ending: Ending) {
         let (breaker, is_failure) = (&self.breaker.0, ending != Ending::Success);
         if !self.is_probe {
-            // Only the time to the first item can make the call slow.
-            self.ticket.begin_at(self.latency.map(|latency| breaker.rt.now() - latency));
-            breaker.settle(&self.ticket, CallOutcome::failure_if(is_failure));
+            breaker.end_stream(&self.ticket, self.latency, is_failure);
         } else if is_failure {
             breaker.fail_probe(&self.ticket);
         }

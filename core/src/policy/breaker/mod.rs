@@ -43,7 +43,8 @@ use crate::format::debug_shows;
 ///   already [slow](BreakerConfig::slow_calls) counts as slow, so a service that never responds still opens the
 ///   breaker. With a timeout inside the breaker such a call is a failure.
 /// - A call that panics is a failure.
-/// - A call that returns a [stream](super::Policy::run_stream) counts when the stream ends.
+/// - A call that returns a [stream](super::Policy::run_stream) counts as a success at its first item. When the stream
+///   ends, its outcome takes the place of that success, or of a newer stream's if the window has moved on.
 ///
 /// # Half-open
 ///

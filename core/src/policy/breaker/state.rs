@@ -39,7 +39,8 @@ pub struct BreakerStats {
     /// Whether a call would be rejected now. An open breaker admits the first call after
     /// [`open_for`](super::BreakerConfig::open_for), and its state changes with that call.
     pub is_rejecting: bool,
-    /// Calls in the window. The window is empty unless the breaker is closed.
+    /// Calls in the window, including streams from their first item on. The window is empty unless the breaker is
+    /// closed.
     pub calls: u64,
     /// Failed calls in the window.
     pub failures: u64,
@@ -231,23 +232,47 @@ impl<R: Runtime> Shared<R> {
 
     #[cold]
     fn record(&self, ticket: &Ticket, outcome: CallOutcome) {
-        // We never read the clock while holding the lock, so decide up front whether we need the time.
-        let is_timed = ticket.began.is_some() || lock(&self.machine).settings.time_window.is_some();
-        let now = if is_timed { self.rt.now() } else { Instant::ZERO };
+        let now = self.now_if_needed(ticket);
         let time = ticket.began.map(|began| now - began);
         let mut machine = lock(&self.machine);
         // Ignore the call if the state has changed since it began, because it says nothing about the new state.
         if machine.period != ticket.period {
             return;
         }
-        let settings = machine.settings;
-        let slow = time.zip(settings.slow_after).is_some_and(|(time, after)| time >= after);
-        let failures = u64::from(outcome == CallOutcome::Failure);
-        let call = Tally { calls: 1, failures, slow: slow.into() };
+        let slow = machine.settings.is_slow(time);
+        let call = Tally::ended(outcome == CallOutcome::Failure, slow);
         // A dropped call says nothing about the service, unless it was already slow.
         let call = (outcome != CallOutcome::Unknown || slow).then_some(call);
         let event = machine.record(now, ticket.round, call);
         self.announce(machine, event);
+    }
+
+    /// Counts a stream that isn't a probe as a provisional success, at its first item.
+    pub(super) fn begin_stream(&self, ticket: &Ticket) {
+        let now = self.now_if_needed(ticket);
+        let mut machine = lock(&self.machine);
+        if machine.period == ticket.period {
+            let event = machine.record(now, ticket.round, Some(Tally::PROVISIONAL));
+            self.announce(machine, event);
+        }
+    }
+
+    /// Replaces a provisional success with the outcome of a stream. `latency` is the time to its first item.
+    pub(super) fn end_stream(&self, ticket: &Ticket, latency: Option<Duration>, is_failure: bool) {
+        let now = self.now_if_needed(ticket);
+        let mut machine = lock(&self.machine);
+        if machine.period == ticket.period {
+            let call = Tally::ended(is_failure, machine.settings.is_slow(latency));
+            machine.window.retract_provisional();
+            let event = machine.record(now, ticket.round, Some(call));
+            self.announce(machine, event);
+        }
+    }
+
+    /// We never read the clock while holding the lock, so this decides up front whether we need the time.
+    fn now_if_needed(&self, ticket: &Ticket) -> Instant {
+        let is_timed = ticket.began.is_some() || lock(&self.machine).settings.time_window.is_some();
+        if is_timed { self.rt.now() } else { Instant::ZERO }
     }
 
     /// Whether the call is a probe, and its breaker is still half-open.
@@ -321,7 +346,7 @@ impl<R: Runtime> Shared<R> {
     pub(super) fn stats(&self) -> BreakerStats {
         let now = self.rt.now();
         let mut machine = lock(&self.machine);
-        let Tally { calls, failures, slow } = machine.window.total(now);
+        let Tally { calls, failures, slow, .. } = machine.window.total(now);
         let is_rejecting = machine.rejects(now);
         let Machine { state, refused, opened, .. } = *machine;
         BreakerStats { state, is_rejecting, calls, failures, slow, refused, opened }
@@ -428,7 +453,7 @@ impl Machine {
         {
             return Some(self.open());
         }
-        let failure = Tally { calls: 1, failures: 1, slow: 0 };
+        let failure = Tally::ended(true, false);
         if is_closed { self.record(now, ticket.round, Some(failure)) } else { None }
     }
 

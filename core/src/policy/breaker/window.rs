@@ -16,19 +16,31 @@ pub(super) struct Tally {
     pub(super) calls: u64,
     pub(super) failures: u64,
     pub(super) slow: u64,
+    /// The successes that stand in for streams that haven't ended.
+    pub(super) provisional: u64,
 }
 
 impl Tally {
+    /// A stream that has reached its first item.
+    pub(super) const PROVISIONAL: Self = Self { calls: 1, failures: 0, slow: 0, provisional: 1 };
+
+    /// One call that has ended.
+    pub(super) const fn ended(is_failure: bool, is_slow: bool) -> Self {
+        Self { calls: 1, failures: is_failure as u64, slow: is_slow as u64, provisional: 0 }
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.calls += other.calls;
         self.failures += other.failures;
         self.slow += other.slow;
+        self.provisional += other.provisional;
     }
 
     fn remove(&mut self, other: Self) {
         self.calls -= other.calls;
         self.failures -= other.failures;
         self.slow -= other.slow;
+        self.provisional -= other.provisional;
     }
 }
 
@@ -57,7 +69,8 @@ impl Window {
         let begin = self.begin_of_bucket(now);
         let fits = |group: &Tally| {
             let is_alike = group.failures == group.calls * call.failures
-                && group.slow == group.calls * call.slow;
+                && group.slow == group.calls * call.slow
+                && group.provisional == group.calls * call.provisional;
             self.size == u64::MAX || is_alike
         };
         match self.groups.back_mut() {
@@ -68,6 +81,26 @@ impl Window {
         self.total(now)
     }
 
+    /// Removes a provisional success, if there is one, to make way for the outcome of a stream.
+    ///
+    /// It takes the newest, since the stream's own may have left the window long ago. If the outcome were only added,
+    /// the first items of newer streams would dilute it: a service that breaks every stream would fail only half of
+    /// the calls in the window.
+    pub(super) fn retract_provisional(&mut self) {
+        if self.total.provisional == 0 {
+            return;
+        }
+        let newest = self.groups.iter().rposition(|(_, group)| group.provisional > 0);
+        let Some(index) = newest else { return };
+
+        let (_, group) = &mut self.groups[index];
+        group.remove(Tally::PROVISIONAL);
+        self.total.remove(Tally::PROVISIONAL);
+        if group.calls == 0 {
+            self.groups.remove(index);
+        }
+    }
+
     /// Evicts calls that have fallen out of the window, and returns the remaining counts.
     pub(super) fn total(&mut self, now: Instant) -> Tally {
         let begin = self.begin_of_bucket(now);
@@ -75,7 +108,8 @@ impl Window {
             let old = if begin.saturating_sub(*first) >= BUCKETS * self.width {
                 *group
             } else if self.total.calls > self.size {
-                Tally { calls: 1, failures: group.failures.min(1), slow: group.slow.min(1) }
+                let provisional = group.provisional.min(1);
+                Tally { provisional, ..Tally::ended(group.failures > 0, group.slow > 0) }
             } else {
                 break;
             };
@@ -90,7 +124,7 @@ impl Window {
 
     /// Whether another success would leave the counts unchanged.
     pub(super) const fn is_full_of_successes(&self) -> bool {
-        let Tally { calls, failures, slow } = self.total;
+        let Tally { calls, failures, slow, .. } = self.total;
         calls == self.size && failures + slow == 0
     }
 
@@ -98,7 +132,7 @@ impl Window {
     /// windows, the calls are treated as if they had just finished. If they don't all fit, a sample with the same
     /// failure and slow-call rates is kept.
     pub(super) fn change(&mut self, settings: &BreakerSettings, now: Instant) {
-        let Tally { calls, failures, slow } = self.total(now);
+        let Tally { calls, failures, slow, mut provisional } = self.total(now);
         let Self { size, width, .. } = Self::new(settings);
         let is_same_kind = (self.size == u64::MAX) == (size == u64::MAX);
         (self.size, self.width) = (size, width);
@@ -107,7 +141,12 @@ impl Window {
             for n in 0..calls.min(size) {
                 // Space the failures evenly, so that they also leave the window evenly.
                 let part = |count: u64| count * (n + 1) / calls - count * n / calls;
-                self.record(now, Tally { calls: 1, failures: part(failures), slow: part(slow) });
+                let mut call = Tally::ended(part(failures) > 0, part(slow) > 0);
+                if provisional > 0 && call.failures + call.slow == 0 {
+                    provisional -= 1;
+                    call = Tally::PROVISIONAL;
+                }
+                self.record(now, call);
             }
         }
         self.total(now);

@@ -341,7 +341,7 @@ impl Admission {
     pub(super) fn outlast(mut self) -> impl Hold + use<> {
         let (health, mut call) = (Arc::clone(&self.health), None);
         health.track_streak(self.serial, Evidence::Healthy);
-        // A probe restores the endpoint here.
+        // The breaker counts a success here, so a probe restores the endpoint.
         health.record_with(Evidence::None, |_| {
             call = self.call.take().map(|mut call| call.outlast());
         });
@@ -352,7 +352,7 @@ impl Admission {
     }
 }
 
-/// An attempt that counts as in flight until its stream ends, and is judged then.
+/// An attempt that counts as in flight until its stream ends, and gets its final verdict then.
 struct OpenStream {
     health: Arc<Health>,
     /// `None` if the attempt was made despite an ejection.
@@ -373,6 +373,10 @@ impl Hold for OpenStream {
             None if is_outdated => health.record_with(evidence, |_| ()),
             None => health.record(None, evidence),
         }
+    }
+
+    fn pause_for(&self, delay: Duration) {
+        self.health.pause_for(delay);
     }
 }
 

@@ -205,7 +205,7 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     ///
     /// The call fails over until its first item, and never after it. Until the stream ends or is dropped, it holds its
     /// endpoint's concurrency permits and counts as in flight there. An error or an idle timeout midway counts as that
-    /// endpoint's failure.
+    /// endpoint's failure, and an error that requests a delay also pauses it.
     ///
     /// # Errors
     ///
@@ -232,7 +232,7 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
             let handover = &Handover::default();
             let open = move |value, attempt| PolicyStream::open(f(value, attempt), handover);
             let stream = self.run(&policy.handing_over(Some(handover)), open).await?;
-            Ok(stream.take_over(handover))
+            Ok(stream.take_over(handover, &policy.stage))
         }
     }
 

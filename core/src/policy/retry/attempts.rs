@@ -22,6 +22,7 @@ use crate::policy::handle::Handle;
 use crate::policy::listener::{Listener, PolicyEvent, notify};
 use crate::policy::plan::Plan;
 use crate::policy::stage::{Again, Attempt, Next, Stage, Stageable};
+use crate::policy::stream::ErrorWatch;
 use crate::retryable::Retryable;
 use crate::time::{Pause, random_up_to};
 
@@ -446,6 +447,10 @@ where
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         let classify = &self.retry.classify;
         Some((classify.classify(error), classify.is_outage(error)))
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        watch.add_retry(&self.retry.classify);
     }
 }
 

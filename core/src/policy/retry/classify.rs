@@ -58,6 +58,12 @@ pub trait Classify<E> {
         let _ = error;
         None
     }
+
+    /// Returns `classify` as a plain function, if it needs no state. A stream keeps that for its later error.
+    #[doc(hidden)]
+    fn as_fn(&self) -> Option<fn(&E) -> Verdict> {
+        None
+    }
 }
 
 /// Every error is worth another attempt.
@@ -90,6 +96,10 @@ impl<E: Display, C: Classify<E>> Classify<E> for LogErrors<C> {
     fn describe<'a>(&self, error: &'a E) -> Option<&'a dyn Display> {
         Some(error)
     }
+
+    fn as_fn(&self) -> Option<fn(&E) -> Verdict> {
+        self.0.as_fn()
+    }
 }
 
 impl<E> Classify<E> for Always {
@@ -105,6 +115,10 @@ impl<E> Classify<E> for Always {
 impl<E: Retryable> Classify<E> for OnlyRetryable {
     fn classify(&self, error: &E) -> Verdict {
         Verdict::of(error)
+    }
+
+    fn as_fn(&self) -> Option<fn(&E) -> Verdict> {
+        Some(Verdict::of)
     }
 
     /// Always `true`, since [`Elapsed`](crate::time::Elapsed) is retryable.

@@ -25,6 +25,9 @@ pub(in crate::policy) enum Ending {
 /// Something that lasts until a stream ends, such as a permit.
 pub(in crate::policy) trait Hold: Send {
     fn end(self: Box<Self>, ending: Ending);
+
+    /// Called before `end` if the stream's error requests a delay.
+    fn pause_for(&self, _delay: Duration) {}
 }
 
 /// The holds and the idle timeout of one stream. Dropping it releases the holds.
@@ -65,6 +68,11 @@ impl Holds {
     /// Counts the stream as a failure, although its source has yielded no error.
     pub const fn fail(&mut self) {
         self.ending = Ending::Failure;
+    }
+
+    /// Passes on the delay that the stream's error requests.
+    pub(super) fn pause_for(&self, delay: Duration) {
+        self.held.iter().for_each(|hold| hold.pause_for(delay));
     }
 
     /// Ends the holds, and reports to each how the stream ended.

@@ -1,14 +1,17 @@
 //! Calls that return a stream.
 //!
 //! An attempt runs until its first item, so the stages retry, hedge and time out as for any call. When it succeeds,
-//! they pass what must outlast it to the stream (`handover.rs`), which releases that at its end (`holds.rs`).
+//! they pass what must outlast it to the stream (`handover.rs`), which releases that at its end (`holds.rs`). A
+//! later error may also request a delay (`watch.rs`).
 
 mod handover;
 mod holds;
 mod idle;
 mod permit;
+mod watch;
 
 use std::future::{Future, poll_fn};
+use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -20,6 +23,7 @@ pub use self::holds::Holds;
 pub(super) use self::holds::{Ending, Hold};
 pub use self::idle::IdleTimeoutStage;
 pub(super) use self::permit::LastingPermit;
+pub(super) use self::watch::{ErrorWatch, OwnedStages};
 use super::error::PolicyError;
 use super::policy::Policy;
 use super::stage::{Attempt, Stage};
@@ -34,7 +38,8 @@ impl<S> Policy<S> {
     /// twice. Timeouts and deadlines no longer apply; [`idle_timeout`](super::Builder::idle_timeout) limits the wait
     /// for each further item.
     ///
-    /// The stream holds the call's concurrency permits, and the circuit breaker judges the call when it is over:
+    /// The stream holds the call's concurrency permits. The circuit breaker counts a success at the first item, and
+    /// corrects that if the stream fails:
     ///
     /// | the stream | counts as |
     /// | --- | --- |
@@ -43,9 +48,12 @@ impl<S> Policy<S> {
     /// | yields an error, however the policy would classify it | a failure |
     /// | exceeds the idle timeout, or panics | a failure |
     ///
-    /// Adaptive limiters and [`slow_calls`](super::BreakerConfig::slow_calls) measure the time to the first item. A
-    /// half-open breaker counts a probe as a success at its first item, and takes that back if the stream then fails.
+    /// Adaptive limiters and [`slow_calls`](super::BreakerConfig::slow_calls) measure the time to the first item.
     /// For a custom [`Stage`], the call ends at the first item; see also [`Next`](super::Next).
+    ///
+    /// If a later error requests a delay, it pauses the call's [endpoint](super::Endpoints::run_stream) and the
+    /// limiters of [`pause_on_retry_after`](super::Builder::pause_on_retry_after). A custom classifier on a retry or
+    /// on that stage sees such an error only if the policy is [boxed](Self::boxed).
     ///
     /// # Errors
     ///
@@ -93,7 +101,7 @@ impl<S> Policy<S> {
             let handover = &Handover::default();
             let open = move |attempt: Attempt| PolicyStream::open(f.call(attempt), handover);
             let stream = self.handing_over(Some(handover)).run(open).await?;
-            Ok(stream.take_over(handover))
+            Ok(stream.take_over(handover, &self.stage))
         }
     }
 }
@@ -117,6 +125,7 @@ pub struct PolicyStream<'a, T, E> {
     /// `None` once it has ended. It is declared before the fields that release permits, so that it is dropped first.
     source: Option<Source<'a, T, E>>,
     holds: Holds,
+    watch: ErrorWatch<E>,
     /// Set while the stream is on its way out through the stages.
     claim: Option<Claim>,
 }
@@ -126,7 +135,13 @@ type Source<'a, T, E> = Pin<Box<dyn Stream<Item = Result<T, E>> + Send + 'a>>;
 impl<'a, T, E> PolicyStream<'a, T, E> {
     /// Wraps `source`, so that a [`Fallback`](super::Fallback) can return it in place of the call's stream.
     pub fn new(source: impl Stream<Item = Result<T, E>> + Send + 'a) -> Self {
-        Self { first: None, source: Some(Box::pin(source)), holds: Holds::default(), claim: None }
+        Self {
+            first: None,
+            source: Some(Box::pin(source)),
+            holds: Holds::default(),
+            watch: ErrorWatch::new(),
+            claim: None,
+        }
     }
 
     /// Makes one attempt: opens the source, and waits for its first item.
@@ -138,14 +153,23 @@ impl<'a, T, E> PolicyStream<'a, T, E> {
         let mut source = Box::pin(call.await?);
         let first = poll_fn(|cx| source.as_mut().poll_next(cx)).await.transpose()?;
         let source = first.is_some().then_some(source as Source<'a, T, E>);
-        Ok(Self { first, source, holds: Holds::default(), claim: Some(handover.claim()) })
+        Ok(Self {
+            first,
+            source,
+            holds: Holds::default(),
+            watch: ErrorWatch::new(),
+            claim: Some(handover.claim()),
+        })
     }
 
     /// Takes what the stages have handed over, now that the policy has returned this stream.
-    pub(super) fn take_over(mut self, handover: &Handover) -> Self {
+    pub(super) fn take_over(mut self, handover: &Handover, stages: &impl Stage<Self, E>) -> Self {
         // A fallback may have returned the stream of another policy, which has holds of its own.
         self.holds.merge(handover.take());
-        self.claim = None;
+        // Only an attempt's stream has a claim. The errors of a fallback's stream come from another service.
+        if self.claim.take().is_some() && self.source.is_some() {
+            stages.watch_stream(&mut self.watch);
+        }
         if self.source.is_none() {
             self.holds.release();
         }
@@ -168,6 +192,11 @@ impl<T, E> Stream for PolicyStream<'_, T, E> {
         let item = ready!(this.holds.poll_next(cx, |cx| source.as_mut().poll_next(cx)));
         if !matches!(item, Some(Ok(_))) {
             this.source = None;
+            let watch = mem::replace(&mut this.watch, ErrorWatch::new());
+            // Pause before releasing the permits, which would admit the next waiter.
+            if let Some(Err(PolicyError::Failed(error))) = &item {
+                watch.report(error).into_iter().for_each(|delay| this.holds.pause_for(delay));
+            }
             this.holds.release();
         }
         Poll::Ready(item)
