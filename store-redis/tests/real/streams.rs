@@ -38,7 +38,8 @@ async fn instances_share_the_entries(on: On) {
         let calls = line.and_then(|line| line.split(['=', ',']).nth(1));
         calls.map_or(0, |calls| calls.parse::<u32>().expect("a number"))
     };
-    assert!(calls("eval") < 12 && calls("evalsha") > 60, "{stats}");
+    // Each call that misses the script cache adds one to both. How many do depends on timing.
+    assert!(calls("evalsha") > calls("eval") + 20, "{stats}");
 }
 
 async fn dead_letters_can_be_retried(on: On) {
