@@ -102,6 +102,7 @@ struct Sends {
     count: u32,
     undelivered: Option<Undelivered>,
     has_body_failed: bool,
+    is_body_pending: bool,
 }
 
 /// Why a request certainly wasn't processed.
@@ -137,6 +138,16 @@ impl Delivery {
     /// Returns whether the request's own body has failed.
     pub fn has_body_failed(&self) -> bool {
         lock(&self.0).has_body_failed
+    }
+
+    /// Records whether the client is waiting for more of the request's own body.
+    pub fn set_body_pending(&self, is_pending: bool) {
+        lock(&self.0).is_body_pending = is_pending;
+    }
+
+    /// Returns whether the client is waiting for more of the request's own body.
+    pub fn is_body_pending(&self) -> bool {
+        lock(&self.0).is_body_pending
     }
 
     /// Returns why the request wasn't processed, or `None` if it may have been. A request that the client was given

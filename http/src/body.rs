@@ -19,7 +19,7 @@ pin_project! {
     /// [`LimitLayer::cover_bodies`](crate::server::LimitLayer::cover_bodies).
     ///
     /// Its error is the inner body's, or [`Elapsed`](mtaio_core::time::Elapsed) after an idle timeout. Both are boxed,
-    /// and end the body.
+    /// and end the body. The timeout is retryable only if the request is idempotent.
     pub struct CoveredBody<B> {
         // `None` once it has ended. It is declared first, so that it is dropped before the permits.
         #[pin]
@@ -34,13 +34,20 @@ enum Cover {
     Policy {
         /// The lock is never taken. It only keeps the body `Sync`.
         holds: Mutex<Holds>,
-        delivery: Option<Delivery>,
-        is_failure: Box<IsFailure>,
+        judge: Judge,
     },
 }
 
-/// Decides whether a body's trailers report a failure.
-type IsFailure = dyn Fn(&HeaderMap) -> bool + Send + Sync;
+/// What a client needs to judge how a response body ends.
+pub(crate) struct Judge {
+    pub(crate) delivery: Option<Delivery>,
+    /// Whether the request may be sent again.
+    pub(crate) is_repeatable: bool,
+    pub(crate) on_trailers: Box<OnTrailers>,
+}
+
+/// Reports to the holds what a body's trailers say.
+type OnTrailers = dyn Fn(&HeaderMap, &mut Holds) + Send + Sync;
 
 impl Cover {
     const NONE: Self = Self::Permit(None);
@@ -51,14 +58,8 @@ impl<B: Body> CoveredBody<B> {
         Self::new(body, Cover::Permit(permit))
     }
 
-    pub(crate) fn with_holds(
-        body: B,
-        holds: Holds,
-        delivery: Option<Delivery>,
-        is_failure: impl Fn(&HeaderMap) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        let holds = Mutex::new(holds);
-        Self::new(body, Cover::Policy { holds, delivery, is_failure: Box::new(is_failure) })
+    pub(crate) fn with_holds(body: B, holds: Holds, judge: Judge) -> Self {
+        Self::new(body, Cover::Policy { holds: Mutex::new(holds), judge })
     }
 
     fn new(body: B, cover: Cover) -> Self {
@@ -80,8 +81,9 @@ impl<B: Body<Error: Into<Box<dyn Error + Send + Sync>>>> Body for CoveredBody<B>
         let Some(mut body) = this.body.as_mut().as_pin_mut() else { return Poll::Ready(None) };
         let frame = ready!(match this.cover {
             Cover::Permit(_) => body.as_mut().poll_frame(cx).map_err(Into::into),
-            Cover::Policy { holds, delivery, .. } => {
-                poll_judged(holds.get_mut(), delivery.as_ref(), body.as_mut(), cx).map_err(boxed)
+            Cover::Policy { holds, judge } => {
+                poll_judged(holds.get_mut(), judge.delivery.as_ref(), body.as_mut(), cx)
+                    .map_err(|error| boxed(error, judge.is_repeatable))
             }
         });
         let Some(Ok(received)) = &frame else {
@@ -89,11 +91,10 @@ impl<B: Body<Error: Into<Box<dyn Error + Send + Sync>>>> Body for CoveredBody<B>
             *this.cover = Cover::NONE;
             return Poll::Ready(frame);
         };
-        if let (Some(trailers), Cover::Policy { holds, is_failure, .. }) =
+        if let (Some(trailers), Cover::Policy { holds, judge }) =
             (received.trailers_ref(), &mut *this.cover)
-            && is_failure(trailers)
         {
-            holds.get_mut().fail();
+            (judge.on_trailers)(trailers, holds.get_mut());
         }
         // A consumer that knows this is the last frame doesn't poll again.
         if received.is_trailers() || body.is_end_stream() {
@@ -134,10 +135,12 @@ fn poll_judged<B: Body>(
 
 fn boxed<E: Into<Box<dyn Error + Send + Sync>>>(
     error: PolicyError<E>,
+    is_repeatable: bool,
 ) -> Box<dyn Error + Send + Sync> {
     match error {
         PolicyError::Failed(error) => error.into(),
-        PolicyError::Elapsed(elapsed) => elapsed.into(),
+        PolicyError::Elapsed(elapsed) if is_repeatable => elapsed.into(),
+        PolicyError::Elapsed(elapsed) => elapsed.unrepeatable().into(),
         other => other.into_std().into(),
     }
 }

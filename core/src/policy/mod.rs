@@ -117,6 +117,8 @@ pub use self::listener::{Listener, PolicyEvent};
 pub use self::pause::PauseStage;
 pub use self::plan::Plan;
 pub use self::policy::Policy;
+#[doc(hidden)]
+pub use self::progress::excuse_attempt;
 pub use self::retry::{
     Always, BudgetSettings, Classify, LogErrors, OnlyRetryable, Retry, RetryBudget,
     RetryBudgetBuilder, RetryBudgetStats, RetryBuilder, RetryRun, RetryStage, Verdict,

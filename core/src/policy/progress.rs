@@ -1,4 +1,4 @@
-//! Lets outer stages see whether a call is waiting for a limiter, and whether it ran at all.
+//! Lets outer stages see whether a call is waiting for a limiter or for its caller, and whether it ran at all.
 //!
 //! Stages that measure time need this, because time spent in a queue says nothing about the service. The information
 //! travels through a thread-local during a single poll, so intermediate stages don't have to forward it.
@@ -12,7 +12,7 @@ use pin_project_lite::pin_project;
 
 thread_local! {
     /// This thread's counters. A stage compares them before and after a poll.
-    static REPORTS: Cell<Reports> = const { Cell::new(Reports { calls: 0, waits: 0 }) };
+    static REPORTS: Cell<Reports> = const { Cell::new(Reports { calls: 0, waits: 0, excuses: 0 }) };
 }
 
 /// Counters rather than flags, so that a nested stage doesn't overwrite what outer stages need to see.
@@ -21,7 +21,9 @@ pub(super) struct Reports {
     /// The number of times the user's function was polled.
     calls: u32,
     /// Increases whenever a call starts or stops waiting for a limiter. Odd while the latest call is waiting.
-    waits: u32,
+    waits: u16,
+    /// The number of polls in which the function was [excused](excuse_attempt).
+    excuses: u16,
 }
 
 impl Reports {
@@ -39,9 +41,17 @@ impl Reports {
 
 /// Reports to the outer stages whether the call is waiting for a limiter.
 pub(super) fn report_wait(is_waiting: bool) {
-    let Reports { calls, waits } = Reports::now();
-    let next_even = (waits | 1).wrapping_add(1);
-    REPORTS.set(Reports { calls, waits: next_even + u32::from(is_waiting) });
+    let now = Reports::now();
+    let next_even = (now.waits | 1).wrapping_add(1);
+    REPORTS.set(Reports { waits: next_even + u16::from(is_waiting), ..now });
+}
+
+/// Reports that the attempt being polled depends on its caller, as a stalled or broken upload does. If it fails or
+/// times out before its next poll, breakers and endpoints don't count it.
+#[doc(hidden)]
+pub fn excuse_attempt() {
+    let now = Reports::now();
+    REPORTS.set(Reports { excuses: now.excuses.wrapping_add(1), ..now });
 }
 
 /// Polls the user's function, and reports that the call was made.
@@ -76,6 +86,8 @@ pub(super) struct Progress {
     pub(super) has_waited: bool,
     /// Whether any attempt has reached the user's function. Stays `true` even while another attempt is waiting.
     pub(super) is_made: bool,
+    /// Whether the latest poll was [excused](excuse_attempt).
+    pub(super) is_excused: bool,
 }
 
 impl Progress {
@@ -86,6 +98,7 @@ impl Progress {
         self.is_waiting = now.is_waiting_since(before).unwrap_or(self.is_waiting);
         self.has_waited |= self.is_waiting;
         self.is_made |= now.calls != before.calls;
+        self.is_excused = now.excuses != before.excuses;
     }
 }
 

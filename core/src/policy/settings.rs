@@ -16,7 +16,6 @@ use super::listener::Listener;
 use super::plan::{Plan, TakeSettings};
 use super::retry::{
     Always, BudgetSettings, Classify, Retry, RetryBudget, RetryBudgetBuilder, RetryStage, Verdict,
-    diagnose,
 };
 use super::stage::{Again, Around, Attempt, Inner, Next, Stage, Stageable};
 use super::stream::ErrorWatch;
@@ -396,7 +395,7 @@ where
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
         let classify = &self.0.parts.classify;
-        Some(diagnose(classify, error))
+        Some((classify.classify(error), classify.is_outage(error)))
     }
 
     fn watch_stream(&self, watch: &mut ErrorWatch<E>) {

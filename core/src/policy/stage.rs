@@ -54,7 +54,7 @@ pub trait Stage<T, E>: Stageable {
         next: N,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send;
 
-    /// Returns the verdict by which `error`'s endpoint is judged, and whether it is an outage. `None` without a retry.
+    /// Returns the retry's verdict on `error`, and whether it is an outage. `None` if there is no retry.
     #[doc(hidden)]
     fn diagnose(&self, _error: &E) -> Option<(Verdict, bool)> {
         None

@@ -4,11 +4,11 @@ use std::error::Error;
 use std::time::Duration;
 
 use super::verdict::{Verdict, verdicts};
-use super::{Retryable, retryable_as};
+use super::{Retryable, blame, retryable_as};
 
 /// Returns the first verdict that `error` or one of its sources provides.
 fn verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
-    verdicts(error).next()
+    verdicts(error).next().inspect(|verdict| blame::note(verdict.is_service_at_fault))
 }
 
 impl Retryable for dyn Error {

@@ -1,6 +1,7 @@
 //! Classifies errors as retryable or permanent.
 
 mod any_error;
+pub(crate) mod blame;
 pub(crate) mod verdict;
 
 use std::convert::Infallible;

@@ -63,7 +63,6 @@ pub fn provide_verdict<'a>(
 
 /// Like [`provide_verdict`], for a call that may have taken effect and must not be repeated. The verdict is never
 /// retryable, but counts against the service like the bare error.
-#[cfg(feature = "http")]
 pub fn provide_unrepeatable<'a>(
     error: &impl Retryable,
     source: Option<&'a (dyn Error + 'static)>,

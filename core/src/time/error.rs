@@ -6,7 +6,7 @@ use mtaio_runtime::Instant;
 use super::deadline::Deadline;
 use crate::format::debug_shows;
 use crate::retryable::Retryable;
-use crate::retryable::verdict::Deferral;
+use crate::retryable::verdict::{Deferral, provide_unrepeatable};
 
 /// The error from a wait that reached its timeout or a deadline.
 //
@@ -22,6 +22,8 @@ pub struct Elapsed {
     kind: Kind,
     /// Whether a policy's call was still waiting for a limiter, and so was never made.
     is_queued: bool,
+    /// Whether it ended the response to a request that must not be repeated.
+    is_unrepeatable: bool,
 }
 
 /// The cases of [`TimeLimit`].
@@ -54,6 +56,7 @@ impl Elapsed {
             name: deadline.name(),
             kind: Kind::Inherited,
             is_queued: false,
+            is_unrepeatable: false,
         }
     }
 
@@ -73,6 +76,12 @@ impl Elapsed {
     /// Records whether the call was still waiting for a limiter, and so was never made.
     pub(crate) const fn in_queue(self, is_queued: bool) -> Self {
         Self { is_queued, ..self }
+    }
+
+    /// Marks the timeout of a call that has taken effect. In a box, it is then not retryable.
+    #[doc(hidden)]
+    pub const fn unrepeatable(self) -> Self {
+        Self { is_unrepeatable: true, ..self }
     }
 
     pub(crate) const fn is_queued(&self) -> bool {
@@ -141,6 +150,7 @@ impl WaitLimit {
             name: None,
             kind: Kind::Timeout,
             is_queued: false,
+            is_unrepeatable: false,
         }
     }
 }
@@ -153,6 +163,9 @@ debug_shows! { [] Elapsed[] { limit: limit(), waited: waited(), by: by(), is_que
 
 impl std::error::Error for Elapsed {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        if self.is_unrepeatable {
+            return provide_unrepeatable(self, None);
+        }
         Deferral::provide(self.is_queued.then_some(Deferral::Rejection), self, None)
     }
 }

@@ -1,16 +1,18 @@
 //! The client whose policy lasts until the response body ends.
 
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Body;
-use mtaio_core::policy::Handover;
+use mtaio_core::policy::{Handover, Holds};
 use tower_service::Service;
 
 use super::error::ClientError;
-use super::repeat::RepeatBody;
+use super::repeat::{RepeatBody, is_idempotent};
 use super::service::ClientService;
-use crate::headers::grpc_failure;
+use crate::body::Judge;
+use crate::headers::{grpc_failure, retry_after};
 use crate::{CoveredBody, ResponseFuture};
 
 impl<I, C, B, R> Service<Request<B>> for ClientService<I, C, true>
@@ -31,6 +33,8 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let (handover, is_head) = (Handover::default(), request.method() == Method::HEAD);
+        let is_repeatable =
+            is_idempotent(request.method(), request.headers(), request.extensions());
         let response = self.start(request, Some(handover.clone()));
         let (rt, idle_timeout) = (self.shared.rt.clone(), self.shared.idle_timeout);
         let is_failure = self.shared.is_failure.clone();
@@ -46,12 +50,23 @@ where
             if is_head || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
                 holds.release();
             }
-            // As in a response head, only a 5xx status counts against the host.
-            let is_outage = move |trailers: &HeaderMap| {
-                grpc_failure(trailers)
-                    .is_some_and(|status| status.is_server_error() && is_failure(status))
-            };
-            Ok(response.map(|body| CoveredBody::with_holds(body, holds, delivery, is_outage)))
+
+            let on_trailers = Box::new(move |trailers: &HeaderMap, holds: &mut Holds| {
+                let failure = grpc_failure(trailers).filter(|&status| is_failure(status));
+                let Some(status) = failure else { return };
+
+                // As in a response head, only a 5xx status counts against the host, and the maximal delay only
+                // forbids a retry.
+                if status.is_server_error() {
+                    holds.fail();
+                }
+                let delay = retry_after(&rt, trailers).filter(|&delay| delay != Duration::MAX);
+                if let Some(delay) = delay {
+                    holds.pause_for(delay);
+                }
+            });
+            let judge = Judge { delivery, is_repeatable, on_trailers };
+            Ok(response.map(|body| CoveredBody::with_holds(body, holds, judge)))
         })
     }
 }

@@ -1,4 +1,5 @@
 use http::request::Parts;
+use http::{Extensions, HeaderMap, Method};
 use http_body::Body;
 use mtaio_core::http::has_idempotency_key;
 
@@ -61,17 +62,24 @@ pub(super) enum Repeats {
     AnyTime,
 }
 
+/// Whether a request may be sent again after it has arrived.
+pub(super) fn is_idempotent(method: &Method, headers: &HeaderMap, extensions: &Extensions) -> bool {
+    match extensions.get() {
+        Some(&Idempotent(is_idempotent)) => is_idempotent,
+        None => method.is_idempotent() || has_idempotency_key(headers),
+    }
+}
+
 impl Repeats {
     pub(super) fn of<B, C: RepeatBody<B>>(head: &Parts, body: &B) -> Self {
-        let repeats = match head.extensions.get::<Idempotent>() {
-            Some(Idempotent(true)) => Self::AnyTime,
-            Some(Idempotent(false)) => return Self::Never(SentOnce::Method),
-            None if head.method.is_safe() => Self::AnyTime,
-            None if head.method.is_idempotent() || has_idempotency_key(&head.headers) => {
-                Self::AfterFailure
-            }
-            None => return Self::Never(SentOnce::Method),
-        };
-        if C::repeat(body).is_some() { repeats } else { Self::Never(SentOnce::Body) }
+        if !is_idempotent(&head.method, &head.headers, &head.extensions) {
+            Self::Never(SentOnce::Method)
+        } else if C::repeat(body).is_none() {
+            Self::Never(SentOnce::Body)
+        } else if head.method.is_safe() || head.extensions.get() == Some(&Idempotent(true)) {
+            Self::AnyTime
+        } else {
+            Self::AfterFailure
+        }
     }
 }

@@ -2,7 +2,7 @@ use std::borrow::Cow;
 use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
 use std::mem;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -12,7 +12,7 @@ use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use mtaio_core::RuntimeExt;
 use mtaio_core::http::{Delivery, Undelivered, has_idempotency_key};
-use mtaio_core::policy::{Endpoints, Handover, Policy, PolicyError, Stage};
+use mtaio_core::policy::{Endpoints, Handover, Policy, PolicyError, Stage, excuse_attempt};
 use parking_lot::Mutex;
 use tower_service::Service;
 
@@ -22,6 +22,7 @@ use super::forward;
 use super::layer::Shared;
 use super::repeat::{Cloned, RepeatBody, Repeats};
 use super::unsent::{Resends, Status, Tracker, blames_host};
+use crate::headers::is_grpc;
 use crate::{ResponseFuture, span};
 
 /// A client wrapped by a [`ClientLayer`](super::ClientLayer).
@@ -202,6 +203,20 @@ fn authority(head: &Parts) -> Cow<'_, str> {
     Cow::Borrowed(authority)
 }
 
+/// Awaits `response`. A timeout says nothing about the host while the client waits for more of `upload`'s body.
+fn excusing_stalls<F: Future>(
+    mut response: Pin<&mut F>,
+    upload: Option<&Delivery>,
+) -> impl Future<Output = F::Output> {
+    poll_fn(move |cx| {
+        let polled = response.as_mut().poll(cx);
+        if polled.is_pending() && upload.is_some_and(Delivery::is_body_pending) {
+            excuse_attempt();
+        }
+        polled
+    })
+}
+
 /// All attempts of one request.
 ///
 /// They run in one task, so the lock is never contended. It is held only to take values out and to put them
@@ -325,7 +340,10 @@ where
         let result = self.send(service, head, body, endpoint.as_ref()).await;
         let failure = match &result {
             Ok(response) => self.failure(response),
-            Err(failed) if failed.has_body_failed => Some(Failure::RequestBody),
+            Err(failed) if failed.has_body_failed => {
+                excuse_attempt();
+                Some(Failure::RequestBody)
+            }
             // Even a permanent error, such as an expired certificate, is then an outage of this endpoint only.
             Err(failed) if endpoint.is_some() && blames_host(failed.reason) => {
                 Some(Failure::NoResponse)
@@ -425,7 +443,13 @@ where
             head.extensions.insert(delivery.clone());
             self.track(|| Status::InFlight(delivery.clone()));
             self.state.lock().delivery = Some(delivery.clone());
-            let failed = match service.call(Request::from_parts(head, body)).await {
+            // A gRPC stream may keep its request open while it waits for the host.
+            let upload = Some(&delivery).filter(|_| !is_grpc(&head.method, &head.headers));
+            let result = {
+                let response = pin!(service.call(Request::from_parts(head, body)));
+                excusing_stalls(response, upload).await
+            };
+            let failed = match result {
                 Ok(response) => {
                     self.track(|| Status::Final);
                     return Ok(response);

@@ -28,6 +28,8 @@ enum Step {
     Stall,
     /// Trailers with this gRPC code.
     Grpc(&'static str),
+    /// Trailers with `RESOURCE_EXHAUSTED` and this pushback.
+    Pushback(&'static str),
 }
 
 /// A body of unknown length that follows its steps.
@@ -52,6 +54,12 @@ impl http_body::Body for Scripted {
                 trailers.insert("grpc-status", code.parse().unwrap());
                 Ok(Frame::trailers(trailers))
             }
+            Step::Pushback(millis) => {
+                let mut trailers = HeaderMap::new();
+                trailers.insert("grpc-status", "8".parse().unwrap());
+                trailers.insert("grpc-retry-pushback-ms", millis.parse().unwrap());
+                Ok(Frame::trailers(trailers))
+            }
             Step::Break | Step::Stall => Err(io::ErrorKind::ConnectionReset.into()),
         }))
     }
@@ -64,6 +72,8 @@ async fn respond(request: Request<Body>) -> io::Result<Response<Scripted>> {
         Some("stalls") => Step::Stall,
         Some("unavailable") => Step::Grpc("14"),
         Some("not-found") => Step::Grpc("5"),
+        Some("busy") => Step::Pushback("20000"),
+        Some("no-retry") => Step::Pushback("-1"),
         _ => Step::Data,
     };
     Ok(Response::new(Scripted([Step::Data, last].into())))
@@ -166,6 +176,22 @@ fn broken_bodies_open_the_default_breaker_and_eject_an_upstream() {
             broken += u32::from(read(response.body_mut()).await.is_some());
         }
         assert_eq!((broken, endpoints.stats().endpoints[0].is_ejected), (5, true));
+    });
+}
+
+#[test]
+fn a_pushback_in_the_trailers_pauses_the_endpoint() {
+    Sim::run(0, async |rt| {
+        for (url, pause) in [("http://busy", Some(seconds(20))), ("http://no-retry", None)] {
+            let endpoints =
+                Endpoints::in_order([url.parse::<BaseUrl>().unwrap()]).build(&rt).unwrap();
+            let layer = ClientLayer::new(&rt).unwrap().cover_bodies(None).unwrap();
+            let client = layer.upstream_endpoints(&endpoints).wrap(service_fn(respond));
+
+            read(client.send(request(Method::POST, "/")).await.unwrap().body_mut()).await;
+            let stats = &endpoints.stats().endpoints[0];
+            assert_eq!((stats.paused_for, stats.failures), (pause, 0));
+        }
     });
 }
 

@@ -15,9 +15,11 @@ pub(super) enum Protocol {
 impl Protocol {
     pub(super) fn of<B>(request: &Request<B>) -> Self {
         let is_https = request.uri().scheme() == Some(&Scheme::HTTPS);
+        // `h2c` only offers HTTP/2, which TLS negotiates anyway.
+        let is_upgrade = || request.headers().get_all(UPGRADE).iter().any(|name| name != "h2c");
         if request.version() == Version::HTTP_2 {
             Self::Http2
-        } else if is_https && request.headers().contains_key(UPGRADE) {
+        } else if is_https && is_upgrade() {
             Self::Http1
         } else {
             Self::Any

@@ -123,7 +123,12 @@ impl<B: Body> Body for Watched<B> {
     ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         self.touch();
         let this = self.project();
-        this.body.poll_frame(cx).map_err(|error| {
+        let polled = this.body.poll_frame(cx);
+        if let Some(delivery) = this.delivery {
+            delivery.set_body_pending(polled.is_pending());
+        }
+
+        polled.map_err(|error| {
             this.state.has_failed.store(true, Ordering::Release);
             if let Some(delivery) = this.delivery {
                 delivery.fail_body();

@@ -177,3 +177,54 @@ fn an_upgrade_uses_http1_although_the_upstream_offers_http2() {
         Ok(())
     });
 }
+
+/// `curl --http2` offers `h2c` with an ordinary request.
+#[test]
+fn an_h2c_offer_reaches_an_upstream_that_has_only_http2() {
+    simulate(1, async |net| {
+        let (identity, host) = (Identity::new("api"), net.host("gateway"));
+        let mut tls = identity.server();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        let _api = Running::simulated(&net, "api", Server::builder().tls(tls), hello());
+        let offer = || {
+            let offer = Request::get("/").header(CONNECTION, "Upgrade, HTTP2-Settings");
+            offer.header(UPGRADE, "h2c").header("http2-settings", "AAMAAABk").body(String::new())
+        };
+        let layer = ClientLayer::new(&host)?.upstreams(["https://api:80"])?;
+        let client = layer.wrap(Client::builder().tls(identity.trusted()).build(&host)?);
+        assert_eq!(client.send(request(Version::HTTP_11, "/")).await?.status(), 200);
+
+        let first = client.send(offer()?).await.map(|response| response.status());
+        for _ in 0..20 {
+            let _ = client.send(offer()?).await;
+        }
+        let plain = client.send(request(Version::HTTP_11, "/")).await;
+        assert!(first.is_ok() && plain.is_ok(), "offer: {first:?}\nplain: {plain:?}");
+        Ok(())
+    });
+}
+
+/// The host fails every complete request, and two of three uploads break.
+#[test]
+fn failed_uploads_do_not_vouch_for_a_broken_host() {
+    simulate(1, async |net| {
+        let mut reached = Vec::new();
+        for (name, broken_uploads) in [("control", 0), ("api", 2)] {
+            let api = Router::new().fallback(async |_: Bytes| StatusCode::SERVICE_UNAVAILABLE);
+            let _api = Running::simulated(&net, name, Server::builder(), api);
+            let (host, url) = (net.host("gateway"), format!("http://{name}/"));
+            let client = ClientLayer::new(&host)?.streaming().wrap(Client::new(&host));
+            let mut count = 0;
+            for _ in 0..60 {
+                for _ in 0..broken_uploads {
+                    client.send(Request::post(&url).body(broken_upload(&host))?).await.unwrap_err();
+                }
+                let result = client.send(Request::post(&url).body(Body::empty())?).await;
+                count += u32::from(result.is_ok());
+            }
+            reached.push(count);
+        }
+        assert!(reached[1] <= 2 * reached[0], "{reached:?} of 60 reached the host");
+        Ok(())
+    });
+}

@@ -24,5 +24,6 @@ mod streams;
 #[path = "../../../tests/common/subscriber.rs"]
 mod subscriber;
 mod tls;
+mod uploads;
 mod verdicts;
 mod warnings;

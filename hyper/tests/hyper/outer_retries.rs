@@ -1,15 +1,22 @@
 //! A retry around the client, whose errors are boxed, never repeats a `POST` that may have been processed.
 
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use futures_util::AsyncWriteExt;
+use axum::Router;
+use axum::body::Body;
+use futures_util::{AsyncWriteExt, stream};
 use http::{Method, Request};
-use mtaio::policy::{Endpoints, Policy, PolicySettings, Retry};
+use http_body_util::BodyExt;
+use mtaio::policy::{
+    BreakerState, CircuitBreaker, Endpoints, Policy, PolicyError, PolicySettings, Retry, Verdict,
+};
+use mtaio::time::Elapsed;
 use mtaio::{Retryable, RuntimeExt, Task};
 use mtaio_http::ClientLayer;
-use mtaio_hyper::Client;
+use mtaio_hyper::{Client, Server};
 use mtaio_runtime::Accept;
 use mtaio_sim::net::Net;
 
@@ -145,4 +152,86 @@ fn a_post_that_is_not_retried_still_counts_against_its_endpoint() {
         assert!((1..=10).contains(&failed), "{failed} calls failed");
         Ok(())
     });
+}
+
+/// An application's error, which delegates its verdict to a boxed one.
+#[derive(Debug)]
+struct AppError(BoxError);
+
+impl Retryable for AppError {
+    fn is_retryable(&self) -> bool {
+        self.0.is_retryable()
+    }
+}
+
+#[test]
+fn custom_classifiers_blame_the_host_for_a_post_that_is_not_retried() {
+    simulate(1, async |net| {
+        let _banks = (Bank::start(&net, "eu", u32::MAX), Bank::start(&net, "us", 0));
+        let host = net.host("shop");
+        let http = Client::new(&host);
+        let send = |url: &str| {
+            let response = http.send(charge(&Method::POST, url, None));
+            async { response.await.map_err(|error| AppError(error.into())) }
+        };
+
+        let classify =
+            |error: &AppError| if error.is_retryable() { Verdict::Again } else { Verdict::Stop };
+        let retries = [
+            Policy::builder(&host)
+                .retry(Retry::builder().classify(classify).build()?)
+                .build()?
+                .boxed(),
+            Policy::builder(&host)
+                .retry(Retry::builder().only_retryable().build()?)
+                .build()?
+                .boxed(),
+        ];
+        for policy in &retries {
+            let endpoints = Endpoints::in_order(["http://eu/", "http://us/"]).build(&host)?;
+            let mut failed = 0;
+            for _ in 0..40 {
+                let result = endpoints.run(policy, |url: Arc<&str>, _| send(&url)).await;
+                failed += u32::from(result.is_err());
+            }
+            assert!((1..=10).contains(&failed), "{failed} of 40 calls failed");
+        }
+
+        let breaker = CircuitBreaker::builder(&host).build()?;
+        let policy =
+            Policy::builder(&host).breaker_with(&breaker, AppError::is_retryable).build()?;
+        for _ in 0..40 {
+            policy.run(|_| send("http://eu/")).await.unwrap_err();
+        }
+        assert_eq!(breaker.state(), BreakerState::Open);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stalled_response_body_is_retried_only_if_its_request_is_idempotent() {
+    for (method, expected) in [(Method::POST, 1), (Method::PUT, 3)] {
+        simulate(1, async |net| {
+            let charges = Arc::<AtomicU32>::default();
+            let counter = Arc::clone(&charges);
+            let bank = Router::new().fallback(async move || {
+                counter.fetch_add(1, Ordering::Relaxed);
+                Body::from_stream(stream::pending::<io::Result<String>>())
+            });
+            let _bank = Running::simulated(&net, "bank", Server::builder(), bank);
+
+            let host = net.host("shop");
+            let client = ClientLayer::new(&host)?.cover_bodies(secs(5))?.wrap(Client::new(&host));
+            let retry = Retry::builder().only_retryable().build()?;
+            let policy = Policy::builder(&host).retry(retry).build()?;
+            let send =
+                async |_| client.send(charge(&method, "http://bank/", None)).await?.collect().await;
+            let result: Result<_, PolicyError<BoxError>> = policy.run(send).await;
+
+            let error = result.unwrap_err();
+            assert!(error.last().failed().is_some_and(|error| error.is::<Elapsed>()), "{error:?}");
+            assert_eq!(charges.load(Ordering::Relaxed), expected, "{method}");
+            Ok(())
+        });
+    }
 }

@@ -19,6 +19,7 @@ use crate::policy::listener::{Listener, PolicyEvent, deliver};
 use crate::policy::plan::Plan;
 use crate::policy::progress::{Progress, Reports};
 use crate::policy::stage::{Attempt, Next, Once, Stage, Stageable, decide_by_function};
+use crate::retryable::blame;
 
 /// A call admitted by a breaker. Use it to report the outcome. Returned by [`try_begin`](CircuitBreaker::try_begin).
 ///
@@ -68,10 +69,19 @@ impl<'a, R: Runtime> Call<'a, R> {
         let polled = future.poll(cx);
         self.outcome = match &polled {
             Poll::Ready(Ok(_)) => CallOutcome::Success,
-            Poll::Ready(Err(error)) => CallOutcome::failure_if(is_failure(error)),
+            Poll::Ready(Err(error)) => outcome_of_error(|| is_failure(error)),
             Poll::Pending => CallOutcome::Unknown,
         };
         polled
+    }
+}
+
+/// Judges a call by its error. One that says nothing about the service doesn't count as a success either.
+fn outcome_of_error(is_failure: impl FnOnce() -> bool) -> CallOutcome {
+    match blame::observe(is_failure) {
+        (is_failure, None) => CallOutcome::failure_if(is_failure),
+        (_, Some(true)) => CallOutcome::Failure,
+        (_, Some(false)) => CallOutcome::Unknown,
     }
 }
 
@@ -178,9 +188,7 @@ where
     #[inline]
     async fn call<N: Next<T, E>>(&self, attempt: Attempt, next: N) -> Result<T, PolicyError<E>> {
         let outcome_of = |error: &PolicyError<E>, is_made: bool| match error.last() {
-            PolicyError::Failed(error) => {
-                CallOutcome::failure_if(self.is_failure.is_failure(error))
-            }
+            PolicyError::Failed(error) => outcome_of_error(|| self.is_failure.is_failure(error)),
             // The service was never called, not even by another inner attempt such as a hedge.
             last if last.is_unused() && !is_made => CallOutcome::Unknown,
             // The caller's own deadline ended the call.
@@ -231,7 +239,7 @@ where
                 Ok(value)
             }
             Err(error) => {
-                call.outcome = match has_endpoints {
+                call.outcome = match has_endpoints || progress.is_excused {
                     true => CallOutcome::Unknown,
                     false => outcome_of(&error, progress.is_made),
                 };

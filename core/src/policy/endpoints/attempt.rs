@@ -19,10 +19,11 @@ use crate::log;
 use crate::policy::context::CallContext;
 use crate::policy::error::PolicyError;
 use crate::policy::policy::Call;
-use crate::policy::progress::Queued;
+use crate::policy::progress::{Observed, Progress, Queued};
 use crate::policy::retry::Verdict;
 use crate::policy::stage::{Attempt, Next, Stage};
 use crate::policy::stream::Handover;
+use crate::retryable::blame;
 use crate::time::{Elapsed, timeout};
 
 /// The user's function and its endpoints, inside all stages of the policy.
@@ -56,9 +57,10 @@ where
             let members = route.list.members();
             let admitted = Queued::new(admit(route, &members)).await;
             let Some(admitted) = admitted.inspect_err(|_| log::rejected())? else { continue };
-            let sending = Sending::start(route, admitted, began);
+            let mut sending = Sending::start(route, admitted, began);
             let (f, value) = (f.clone(), Arc::clone(&sending.member.value));
             let call = pin!(Call(move |attempt| f(value, attempt)).call(attempt));
+            let call = Observed::new(call, &mut sending.progress);
             let result = match route.list.settings.timeout {
                 Some(limit) => timeout(&route.list.rt, limit, call).await.unwrap_or_else(timed_out),
                 None => call.await,
@@ -69,14 +71,19 @@ where
             }
             let is_unsent = matches!(&result, Err(PolicyError::Failed(error)) if is_unsent(error));
             let name = sending.member.health.name.as_str();
-            sending.finish(match &result {
+            let report = match &result {
                 Ok(_) => Report::SUCCESS,
                 Err(_) if is_unsent => Report::of(Evidence::Outage, Outcome::Ignore),
-                Err(PolicyError::Failed(error)) => Report::of_error(stage.diagnose(error)),
+                Err(_) if sending.progress.is_excused => Report::EXCUSED,
+                Err(PolicyError::Failed(error)) => {
+                    let (diagnosis, is_service_at_fault) = blame::observe(|| stage.diagnose(error));
+                    Report::of_error(diagnosis, is_service_at_fault)
+                }
                 Err(PolicyError::Elapsed(elapsed)) if !elapsed.is_inherited() => Report::TIMEOUT,
                 // A deadline has ended the attempt, so the route judges it like a dropped one.
                 Err(_) => return result,
-            });
+            };
+            sending.finish(report);
             let moves_here = is_unsent && !route.unsent.as_ref().is_some_and(Unsent::has_retry);
             if !(moves_here && route.choose(&route.list.members()).is_fresh()) {
                 return result;
@@ -107,22 +114,24 @@ struct Report {
 impl Report {
     const SUCCESS: Self = Self::of(Evidence::Healthy, Outcome::Success);
     const TIMEOUT: Self = Self::of(Evidence::Outage, Outcome::Overload);
+    const EXCUSED: Self = Self::of(Evidence::None, Outcome::Ignore);
 
     const fn of(evidence: Evidence, outcome: Outcome) -> Self {
         Self { evidence, outcome, retry_after: None }
     }
 
     /// Without a `diagnosis` from a retry, every error is an outage.
-    fn of_error(diagnosis: Option<(Verdict, bool)>) -> Self {
+    fn of_error(diagnosis: Option<(Verdict, bool)>, is_service_at_fault: Option<bool>) -> Self {
         let (verdict, is_outage) = diagnosis.unwrap_or((Verdict::Again, true));
         let report = match is_outage {
             true => Self::of(Evidence::Outage, Outcome::Ignore),
             false => Self::of(Evidence::Throttling, Outcome::Overload),
         };
-        match verdict {
-            Verdict::Stop => Self::of(Evidence::Healthy, Outcome::Ignore),
-            Verdict::Again => report,
-            Verdict::After(delay) => Self { retry_after: Some(delay), ..report },
+        match (verdict, is_service_at_fault) {
+            (_, Some(false)) => Self::EXCUSED,
+            (Verdict::Stop, None) => Self::of(Evidence::Healthy, Outcome::Ignore),
+            (Verdict::Stop | Verdict::Again, _) => report,
+            (Verdict::After(delay), _) => Self { retry_after: Some(delay), ..report },
         }
     }
 }
@@ -135,6 +144,7 @@ struct Sending<'a, V> {
     admission: Option<Admission>,
     permits: Permits<'a>,
     _in_flight: InFlight<'a>,
+    progress: Progress,
     number: u32,
     /// From this time on, the attempt has run for as long as it had waited. If the policy's timeout drops it earlier,
     /// the wait is to blame rather than the endpoint.
@@ -153,6 +163,7 @@ impl<'a, V> Sending<'a, V> {
             admission: Some(admission),
             permits,
             _in_flight: in_flight,
+            progress: Progress::default(),
             number,
             fair_from: sent_at + (sent_at - began),
         }
@@ -189,7 +200,9 @@ impl<V> Drop for Sending<'_, V> {
     fn drop(&mut self) {
         let Some(admission) = self.admission.take() else { return };
         self.route.failed(&self.member.health);
-        if self.route.list.rt.now() >= self.fair_from {
+        if self.progress.is_excused {
+            admission.report(Evidence::None);
+        } else if self.route.list.rt.now() >= self.fair_from {
             self.route.dropped(self.number, admission);
         } else {
             self.route.excuse(admission);

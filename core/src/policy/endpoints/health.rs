@@ -108,7 +108,7 @@ pub(super) enum Evidence {
     Outage,
     /// The caller gave up, or ran out of time.
     Abandoned,
-    /// It was cancelled because another attempt succeeded.
+    /// It was cancelled because another attempt succeeded, or its request was at fault.
     None,
 }
 

@@ -12,7 +12,7 @@ use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime};
 use pin_project_lite::pin_project;
 
 use super::Retry;
-use super::classify::{Always, Classify, Verdict, diagnose};
+use super::classify::{Always, Classify, Verdict};
 use crate::callback::Callback;
 use crate::liveness::has_ended;
 use crate::log;
@@ -445,7 +445,8 @@ where
     }
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
-        Some(diagnose(&self.retry.classify, error))
+        let classify = &self.retry.classify;
+        Some((classify.classify(error), classify.is_outage(error)))
     }
 
     fn watch_stream(&self, watch: &mut ErrorWatch<E>) {

@@ -1,7 +1,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::retryable::Retryable;
+use crate::retryable::{Retryable, blame};
 
 /// Whether to retry after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,6 +19,7 @@ impl Verdict {
     /// Returns the verdict that a [`Retryable`] error asks for. A [`retry_after`](Retryable::retry_after) of zero is
     /// ignored.
     pub fn of<E: Retryable + ?Sized>(error: &E) -> Self {
+        blame::note(error.is_service_at_fault());
         match error.retry_after() {
             _ if !error.is_retryable() => Self::Stop,
             // Ignore a zero delay, which would disable the backoff.
@@ -53,12 +54,6 @@ pub trait Classify<E> {
         true
     }
 
-    /// See [`Retryable::is_service_at_fault`].
-    #[doc(hidden)]
-    fn is_service_at_fault(&self, _error: &E) -> Option<bool> {
-        None
-    }
-
     /// Returns the message of `error` for logs. Default: `None`, since errors may have any type.
     fn describe<'a>(&self, error: &'a E) -> Option<&'a dyn Display> {
         let _ = error;
@@ -70,17 +65,6 @@ pub trait Classify<E> {
     fn as_fn(&self) -> Option<fn(&E) -> Verdict> {
         None
     }
-}
-
-/// Returns the verdict by which an endpoint is judged, and whether `error` is an outage. `Stop` means that the endpoint
-/// is healthy, which usually, but not always, coincides with the decision not to retry.
-pub(in crate::policy) fn diagnose<E>(classify: &impl Classify<E>, error: &E) -> (Verdict, bool) {
-    let verdict = match (classify.classify(error), classify.is_service_at_fault(error)) {
-        (Verdict::Stop, Some(true)) => Verdict::Again,
-        (_, Some(false)) => Verdict::Stop,
-        (verdict, _) => verdict,
-    };
-    (verdict, classify.is_outage(error))
 }
 
 /// Every error is worth another attempt.
@@ -108,10 +92,6 @@ impl<E: Display, C: Classify<E>> Classify<E> for LogErrors<C> {
 
     fn is_outage(&self, error: &E) -> bool {
         self.0.is_outage(error)
-    }
-
-    fn is_service_at_fault(&self, error: &E) -> Option<bool> {
-        self.0.is_service_at_fault(error)
     }
 
     fn describe<'a>(&self, error: &'a E) -> Option<&'a dyn Display> {
@@ -148,11 +128,8 @@ impl<E: Retryable> Classify<E> for OnlyRetryable {
     }
 
     fn is_outage(&self, error: &E) -> bool {
+        blame::note(error.is_service_at_fault());
         error.is_outage()
-    }
-
-    fn is_service_at_fault(&self, error: &E) -> Option<bool> {
-        error.is_service_at_fault()
     }
 }
 

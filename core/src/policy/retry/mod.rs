@@ -10,7 +10,6 @@ use mtaio_runtime::Runtime;
 
 pub use self::attempts::{RetryRun, RetryStage, WithArgument};
 pub use self::budget::{BudgetSettings, RetryBudget, RetryBudgetBuilder, RetryBudgetStats};
-pub(super) use self::classify::diagnose;
 pub use self::classify::{Always, Classify, LogErrors, OnlyRetryable, Verdict};
 use super::handle::Handle;
 use super::listener::Listener;

@@ -71,7 +71,7 @@ impl Holds {
     }
 
     /// Passes on the delay that the stream's error requests.
-    pub(super) fn pause_for(&self, delay: Duration) {
+    pub fn pause_for(&self, delay: Duration) {
         self.held.iter().for_each(|hold| hold.pause_for(delay));
     }
 
