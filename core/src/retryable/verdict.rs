@@ -63,6 +63,7 @@ pub fn provide_verdict<'a>(
 
 /// Like [`provide_verdict`], for a call that may have taken effect and must not be repeated. The verdict is never
 /// retryable, but counts against the service like the bare error.
+#[cfg_attr(not(feature = "http"), expect(unreachable_pub, reason = "only `http` exports it"))]
 pub fn provide_unrepeatable<'a>(
     error: &impl Retryable,
     source: Option<&'a (dyn Error + 'static)>,
