@@ -1,4 +1,4 @@
-//! What `mtaio-http` shares with `mtaio-hyper` and with policies.
+//! Types that `mtaio-http` shares with `mtaio-hyper` and with policies.
 
 use std::error::Error;
 use std::fmt;

@@ -28,7 +28,7 @@ pin_project! {
     }
 }
 
-/// What lasts as long as the body.
+/// The permits and guards that the body holds until it ends.
 enum Cover {
     Permit(#[expect(dead_code, reason = "it is only dropped")] Option<OwnedPermit>),
     Policy {
@@ -38,7 +38,7 @@ enum Cover {
     },
 }
 
-/// What a client needs to judge how a response body ends.
+/// Decides how the end of a response body counts for its host.
 pub(crate) struct Judge {
     pub(crate) delivery: Option<Delivery>,
     /// Whether the request may be sent again.

@@ -167,7 +167,7 @@ where
                 Err(error) => {
                     // If the service was never called, refund the permit.
                     let is_unused = !progress.is_made && error.is_refused();
-                    let outcome = (!is_unused).then(|| self.outcome(&error, progress.has_waited));
+                    let outcome = (!is_unused).then(|| self.outcome(&error, progress));
                     match (permit, outcome) {
                         (Permit::Call(permit), None) => self.limiter.refund(permit, self.weight),
                         (Permit::Call(permit), Some(outcome)) => {
@@ -202,15 +202,16 @@ impl<P: Limiter, K, L: Listener> Limit<P, K, L> {
     }
 
     /// Tells an adaptive limiter whether an error is a sign of overload.
-    fn outcome<E>(&self, error: &PolicyError<E>, has_waited: bool) -> Outcome
+    fn outcome<E>(&self, error: &PolicyError<E>, progress: Progress) -> Outcome
     where
         K: Judge<E>,
     {
+        let is_timed = !progress.has_waited && !progress.is_excused;
         match error.last() {
             PolicyError::Failed(error) => self.judge.judge(error),
             // Successes after an inner wait are ignored, so timeouts must be too, or the limit would only ever fall. An
-            // inherited deadline says nothing about the load.
-            PolicyError::Elapsed(elapsed) if !has_waited && !elapsed.is_inherited() => {
+            // inherited deadline or a stalled upload says nothing about the load.
+            PolicyError::Elapsed(elapsed) if is_timed && !elapsed.is_inherited() => {
                 Outcome::Overload
             }
             _ => Outcome::Ignore,

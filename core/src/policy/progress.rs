@@ -47,7 +47,7 @@ pub(super) fn report_wait(is_waiting: bool) {
 }
 
 /// Reports that the attempt being polled depends on its caller, as a stalled or broken upload does. If it fails or
-/// times out before its next poll, breakers and endpoints don't count it.
+/// times out before its next poll, breakers, endpoints and adaptive limiters don't count it.
 #[doc(hidden)]
 pub fn excuse_attempt() {
     let now = Reports::now();
@@ -77,7 +77,7 @@ pub(super) fn poll_apart<T>(poll: impl FnOnce() -> T) -> T {
     polled
 }
 
-/// What a stage knows about a call: whether it was made, and whether it waited for inner limiters.
+/// Tracks whether a call was made, and whether it waited for inner limiters or for its caller.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
     /// Whether the call is currently waiting.

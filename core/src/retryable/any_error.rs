@@ -8,12 +8,17 @@ use super::{Retryable, blame, retryable_as};
 
 /// Returns the first verdict that `error` or one of its sources provides.
 fn verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
-    verdicts(error).next().inspect(|verdict| blame::note(verdict.is_service_at_fault))
+    verdicts(error).next()
+}
+
+/// Like [`verdict`], for the methods that decide whether a call counts against its service.
+fn noted_verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
+    verdict(error).inspect(|verdict| blame::note(verdict.is_service_at_fault))
 }
 
 impl Retryable for dyn Error {
     fn is_retryable(&self) -> bool {
-        verdict(self).is_some_and(|verdict| verdict.is_retryable)
+        noted_verdict(self).is_some_and(|verdict| verdict.is_retryable)
     }
 
     fn retry_after(&self) -> Option<Duration> {
@@ -22,7 +27,7 @@ impl Retryable for dyn Error {
 
     /// True for third-party errors.
     fn is_outage(&self) -> bool {
-        verdict(self).is_none_or(|verdict| verdict.is_outage)
+        noted_verdict(self).is_none_or(|verdict| verdict.is_outage)
     }
 
     fn is_service_at_fault(&self) -> Option<bool> {

@@ -11,7 +11,8 @@ use futures_util::{StreamExt as _, stream};
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, UPGRADE};
 use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt;
-use mtaio::policy::{Endpoints, PolicySettings};
+use mtaio::limit::{Adaptation, AdaptiveConcurrency};
+use mtaio::policy::{Endpoints, Limit, Policy, PolicySettings};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::{BaseUrl, Failure};
@@ -194,12 +195,8 @@ fn an_h2c_offer_reaches_an_upstream_that_has_only_http2() {
         let client = layer.wrap(Client::builder().tls(identity.trusted()).build(&host)?);
         assert_eq!(client.send(request(Version::HTTP_11, "/")).await?.status(), 200);
 
-        let first = client.send(offer()?).await.map(|response| response.status());
-        for _ in 0..20 {
-            let _ = client.send(offer()?).await;
-        }
-        let plain = client.send(request(Version::HTTP_11, "/")).await;
-        assert!(first.is_ok() && plain.is_ok(), "offer: {first:?}\nplain: {plain:?}");
+        let response = client.send(offer()?).await?;
+        assert_eq!((response.status().as_u16(), response.version()), (200, Version::HTTP_2));
         Ok(())
     });
 }
@@ -224,7 +221,32 @@ fn failed_uploads_do_not_vouch_for_a_broken_host() {
             }
             reached.push(count);
         }
-        assert!(reached[1] <= 2 * reached[0], "{reached:?} of 60 reached the host");
+        assert!(reached[0] < 30 && reached[1] == reached[0], "{reached:?} of 60 reached the host");
         Ok(())
     });
+}
+
+#[test]
+fn a_timeout_lowers_an_adaptive_limit_unless_the_upload_has_stalled() {
+    for is_stalled in [true, false] {
+        simulate(1, async |net| {
+            let hang = Router::new().fallback(async |_: Bytes| std::future::pending::<()>().await);
+            let _api = Running::simulated(&net, "api", Server::builder(), hang);
+            let host = net.host("gateway");
+            let limiter = AdaptiveConcurrency::new(&host, Adaptation::new().start(10))?;
+            let limit = Limit::new(&limiter);
+            let layer = ClientLayer::with_policy(&host, move |rt, _| {
+                Policy::builder(rt).limit(limit.clone()).timeout(secs(1)).build()
+            })?;
+            let client = layer.streaming().wrap(Client::new(&host));
+
+            for _ in 0..30 {
+                let stall = stream::pending::<io::Result<Bytes>>();
+                let body = if is_stalled { Body::from_stream(stall) } else { Body::from("whole") };
+                client.send(Request::post("http://api/").body(body)?).await.unwrap_err();
+            }
+            assert_eq!(limiter.limit() >= 10, is_stalled, "the limit is {}", limiter.limit());
+            Ok(())
+        });
+    }
 }

@@ -235,3 +235,21 @@ fn a_stalled_response_body_is_retried_only_if_its_request_is_idempotent() {
         });
     }
 }
+
+#[test]
+fn a_breaker_that_only_counts_requested_delays_ignores_a_lost_post() {
+    simulate(1, async |net| {
+        let _bank = Bank::start(&net, "bank", u32::MAX);
+        let host = net.host("shop");
+        let http = Client::new(&host);
+        let breaker = CircuitBreaker::builder(&host).build()?;
+
+        for _ in 0..40 {
+            let response = http.send(charge(&Method::POST, "http://bank/", None));
+            let call = async { response.await.map_err(BoxError::from) };
+            breaker.run_with(call, |error| error.retry_after().is_some()).await.unwrap_err();
+        }
+        assert_eq!(breaker.state(), BreakerState::Closed);
+        Ok(())
+    });
+}

@@ -103,7 +103,7 @@ fn timed_out<T, E>(elapsed: Elapsed) -> Result<T, PolicyError<E>> {
     Err(elapsed.into())
 }
 
-/// What the outcome of an attempt means for its endpoint and for the endpoint's limiters.
+/// An attempt's effect on its endpoint and on the endpoint's limiters.
 #[derive(Clone, Copy)]
 struct Report {
     evidence: Evidence,
