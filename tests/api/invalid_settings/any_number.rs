@@ -109,6 +109,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("policy::Cost::settle", "any cost: the debt saturates"),
     ("policy::Cost::settle_by_ref", "any cost: the debt saturates"),
     ("policy::Holds::add_idle_timeout", "hidden, and checked by `mtaio-http`"),
+    ("policy::Holds::pause_for", "hidden; capped at the endpoint's `max_pause`"),
     ("queue::Channel::get_batch", "zero waits for none"),
     ("queue::Channel::get_batch_into", "zero waits for none"),
     ("queue::Channel::try_get_batch", "zero takes none"),
