@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use http::{HeaderMap, StatusCode};
+use http::{Extensions, HeaderMap, Method, StatusCode};
 
 use crate::retryable::Retryable;
 pub use crate::retryable::verdict::provide_unrepeatable;
@@ -85,6 +85,22 @@ impl Retryable for Failure {
     }
 }
 
+/// A request extension that marks a request as safe or unsafe to retry, whatever its method:
+/// `Request::post(url).extension(Idempotent(true))`.
+///
+/// With `Idempotent(true)`, a hedge may also send a second copy while the first is in flight, as it
+/// does for `GET`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Idempotent(pub bool);
+
+/// Whether a request may be sent again after it has arrived.
+pub fn is_idempotent(method: &Method, headers: &HeaderMap, extensions: &Extensions) -> bool {
+    match extensions.get() {
+        Some(&Idempotent(is_idempotent)) => is_idempotent,
+        None => method.is_idempotent() || has_idempotency_key(headers),
+    }
+}
+
 /// Whether a request has an `Idempotency-Key`, which makes it safe to resend.
 pub fn has_idempotency_key(headers: &HeaderMap) -> bool {
     headers.get("idempotency-key").is_some_and(|key| !key.is_empty())
@@ -103,6 +119,7 @@ struct Sends {
     undelivered: Option<Undelivered>,
     has_body_failed: bool,
     is_body_pending: bool,
+    is_only_host: bool,
 }
 
 /// Why a request certainly wasn't processed.
@@ -119,6 +136,16 @@ pub enum Undelivered {
 }
 
 impl Delivery {
+    /// Creates the extension for a request that can't fail over to another host.
+    pub fn to_only_host() -> Self {
+        Self(Arc::new(Mutex::new(Sends { is_only_host: true, ..Sends::default() })))
+    }
+
+    /// Returns whether the request can't fail over to another host.
+    pub fn is_to_only_host(&self) -> bool {
+        lock(&self.0).is_only_host
+    }
+
     /// Records that the client has been given the request.
     pub fn begin(&self) {
         let mut sends = lock(&self.0);

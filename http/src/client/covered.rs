@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::Body;
+use mtaio_core::http::is_idempotent;
 use mtaio_core::policy::{Handover, Holds};
 use tower_service::Service;
 
 use super::error::ClientError;
-use super::repeat::{RepeatBody, is_idempotent};
+use super::repeat::RepeatBody;
 use super::service::ClientService;
 use crate::body::Judge;
 use crate::headers::{grpc_failure, retry_after};

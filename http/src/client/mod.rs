@@ -74,10 +74,13 @@ mod repeat;
 mod service;
 mod unsent;
 
+#[doc(inline)]
+pub use mtaio_core::http::Idempotent;
+
 pub use self::base_url::BaseUrl;
 pub use self::convert::Convert;
 pub use self::error::{ClientError, Failure, SentOnce};
 pub use self::layer::ClientLayer;
-pub use self::repeat::{Cloned, Idempotent, RepeatBody, Streaming};
+pub use self::repeat::{Cloned, RepeatBody, Streaming};
 pub use self::service::ClientService;
 pub use crate::headers::retry_after;

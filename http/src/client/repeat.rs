@@ -1,25 +1,8 @@
 use http::request::Parts;
-use http::{Extensions, HeaderMap, Method};
 use http_body::Body;
-use mtaio_core::http::has_idempotency_key;
+use mtaio_core::http::{Idempotent, is_idempotent};
 
 use super::error::SentOnce;
-
-/// A request extension that marks a request as safe or unsafe to retry, whatever its method.
-///
-/// With `Idempotent(true)`, a [hedge](mtaio_core::policy::Hedge) may also send a second copy while the first is in
-/// flight, as it does for `GET`.
-///
-/// ```
-/// use http::Request;
-/// use mtaio_http::client::Idempotent;
-///
-/// let search = Request::post("http://search.internal/").extension(Idempotent(true)).body(())?;
-/// # let _ = search;
-/// # Ok::<(), http::Error>(())
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Idempotent(pub bool);
 
 /// A strategy for replaying a request body on a retry.
 #[diagnostic::on_unimplemented(
@@ -60,14 +43,6 @@ pub(super) enum Repeats {
     AfterFailure,
     /// The request may be resent even while it is in flight.
     AnyTime,
-}
-
-/// Whether a request may be sent again after it has arrived.
-pub(super) fn is_idempotent(method: &Method, headers: &HeaderMap, extensions: &Extensions) -> bool {
-    match extensions.get() {
-        Some(&Idempotent(is_idempotent)) => is_idempotent,
-        None => method.is_idempotent() || has_idempotency_key(headers),
-    }
 }
 
 impl Repeats {

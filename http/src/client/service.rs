@@ -439,7 +439,8 @@ where
                 .await
                 .map_err(|error| self.no_response(error, None))?;
 
-            let delivery = Delivery::default();
+            let delivery =
+                if endpoint.is_some() { Delivery::default() } else { Delivery::to_only_host() };
             head.extensions.insert(delivery.clone());
             self.track(|| Status::InFlight(delivery.clone()));
             self.state.lock().delivery = Some(delivery.clone());

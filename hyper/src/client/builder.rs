@@ -29,7 +29,7 @@ use crate::http2::{Http2Settings, MIB};
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct ClientBuilder {
-    pub(super) connect_timeout: Duration,
+    pub(super) connect_timeout: Option<Duration>,
     pub(super) idle_timeout: Duration,
     pub(super) http2: Http2Settings,
     pub(super) max_idle_per_host: usize,
@@ -42,7 +42,7 @@ pub struct ClientBuilder {
 impl ClientBuilder {
     pub(super) const fn new() -> Self {
         Self {
-            connect_timeout: Duration::from_secs(8),
+            connect_timeout: None,
             idle_timeout: Duration::from_secs(30),
             http2: Http2Settings {
                 ping_interval: Some(Duration::from_secs(6 * 60)),
@@ -61,8 +61,10 @@ impl ClientBuilder {
     /// Limits the time to open a connection, including name resolution and the TLS handshake. Default: 8 s.
     ///
     /// The default outlasts one silent name server, which costs 5 s, and ends before `ClientLayer`'s attempt of 10 s.
+    /// It drops to 5 s if the request's deadline is less than 9.5 s away, to leave time for a
+    /// failover, except behind a `ClientLayer` without upstreams.
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.connect_timeout = timeout;
+        self.connect_timeout = Some(timeout);
         self
     }
 
@@ -184,7 +186,9 @@ impl ClientBuilder {
     /// [`ConfigError`] if `max_hosts` is zero, a duration is zero or longer than a year, or a window is below
     /// 65,535 bytes or 2 GiB or more.
     pub fn build<N: Network>(self, rt: &N) -> Result<Client, ConfigError> {
-        check_duration("connect_timeout", self.connect_timeout)?;
+        if let Some(timeout) = self.connect_timeout {
+            check_duration("connect_timeout", timeout)?;
+        }
         check_duration("idle_timeout", self.idle_timeout)?;
         self.http2.check()?;
         check_count("max_hosts", self.max_hosts)?;

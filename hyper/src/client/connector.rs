@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use mtaio_runtime::{DynNetwork, Network, RuntimeExt};
+use mtaio_runtime::{Ambient, DynNetwork, Network, Runtime, RuntimeExt};
 use parking_lot::Mutex;
 use tower_service::Service;
 
@@ -23,6 +23,15 @@ use super::origin::Origin;
 use super::protocol::Protocol;
 use crate::http2::{Http2Settings, StreamIds, WatchedStream};
 use crate::rt::{Io, Transport};
+
+/// The default connect timeout. It outlasts one silent name server, which costs 5 s.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The default when [`TIMEOUT`] would leave less than [`FAILOVER_TIME`] before the deadline.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time that a request should have left for its next host.
+const FAILOVER_TIME: Duration = Duration::from_millis(1_500);
 
 type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 
@@ -56,7 +65,7 @@ impl fmt::Debug for Hook {
 /// Opens the connections of all pools of a client.
 pub(super) struct Dialer {
     rt: DynNetwork,
-    timeout: Duration,
+    timeout: Option<Duration>,
     http2: Http2Settings,
     hook: Option<Hook>,
     #[cfg(feature = "tls")]
@@ -78,12 +87,24 @@ impl Dialer {
     /// The pool may finish a connect in the background after its caller has stopped waiting, so it needs its own
     /// timeout.
     async fn connect_in_time(&self, route: &Route) -> io::Result<Stream> {
-        match select(pin!(self.connect(route)), self.rt.sleep(self.timeout)).await {
+        let timeout = self.timeout.unwrap_or_else(|| self.default_timeout(route));
+        match select(pin!(self.connect(route)), self.rt.sleep(timeout)).await {
             Either::Left((result, _)) => result,
             Either::Right(_) => {
-                let message = format!("timed out after {:?}", self.timeout);
+                let message = format!("timed out after {timeout:?}");
                 Err(io::Error::new(io::ErrorKind::TimedOut, message))
             }
+        }
+    }
+
+    /// A connect is first polled by the request that needs it, so it sees that request's deadline.
+    fn default_timeout(&self, route: &Route) -> Duration {
+        let needed = self.rt.now().saturating_add(TIMEOUT + FAILOVER_TIME);
+        let is_hurried = Ambient::current().deadline().is_some_and(|deadline| deadline < needed);
+        if is_hurried && route.may_fail_over.load(Ordering::Relaxed) {
+            SHORT_TIMEOUT
+        } else {
+            TIMEOUT
         }
     }
 
@@ -118,6 +139,8 @@ pub(super) struct Route {
     protocol: Protocol,
     /// False from the start of a connect until one succeeds.
     pub(super) is_connected: AtomicBool,
+    /// Whether the latest request could go to another host. hyper-util shows a connector only the URI.
+    pub(super) may_fail_over: AtomicBool,
     last_failure: Mutex<Option<Failure>>,
     /// Set by an HTTP/2 connection that has gone silent.
     pub(super) is_suspect: Arc<AtomicBool>,
@@ -130,6 +153,7 @@ impl Route {
             origin,
             protocol,
             is_connected: AtomicBool::new(false),
+            may_fail_over: AtomicBool::new(false),
             last_failure: Mutex::default(),
             is_suspect: Arc::default(),
         }

@@ -14,7 +14,8 @@ use crate::BoxError;
 /// The message names the host, but not the path or the query, which may hold secrets.
 ///
 /// In a `Box<dyn Error>` or an `anyhow::Error`, it is [`Retryable`] only if the request is also safe to resend: it has
-/// an idempotent method or an `Idempotency-Key`, or it [is unsent](Self::is_unsent).
+/// an idempotent method, an `Idempotency-Key` or `mtaio-http`'s `Idempotent(true)` extension, or it
+/// [is unsent](Self::is_unsent).
 #[derive(Debug)]
 pub struct RequestError(Kind);
 

@@ -40,7 +40,9 @@ impl Pool {
     pub(super) async fn send(
         &self,
         request: Request<BoxBody>,
+        may_fail_over: bool,
     ) -> Result<Response<Incoming>, RequestError> {
+        self.route.may_fail_over.store(may_fail_over, Ordering::Relaxed);
         if self.route.is_connected.load(Ordering::Relaxed) {
             self.client.request(request).await.map_err(|error| self.error(error))
         } else {

@@ -125,7 +125,8 @@ impl Client {
         let key = Key { origin, protocol: Protocol::of(&request) };
         let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
         let pool = self.0.pool(&key);
-        ResponseFuture(Box::pin(async move { pool.send(request).await }), watch)
+        let may_fail_over = watch.may_fail_over();
+        ResponseFuture(Box::pin(async move { pool.send(request, may_fail_over).await }), watch)
     }
 }
 

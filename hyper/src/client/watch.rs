@@ -13,7 +13,7 @@ use http::uri::Scheme;
 use http::{Extensions, Method, Request, Version};
 use http_body::{Body, Frame, SizeHint};
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
-use mtaio_core::http::{Delivery, Undelivered, has_idempotency_key};
+use mtaio_core::http::{Delivery, Undelivered, is_idempotent};
 use pin_project_lite::pin_project;
 
 use super::RequestError;
@@ -42,11 +42,16 @@ impl Watch {
         let delivery = request.extensions_mut().remove::<Delivery>().inspect(Delivery::begin);
         let connection = may_open_stream(&request).then(|| capture_connection(&mut request));
         let is_idempotent =
-            request.method().is_idempotent() || has_idempotency_key(request.headers());
+            is_idempotent(request.method(), request.headers(), request.extensions());
 
         let state = Arc::default();
         let watch = Self { state: Arc::clone(&state), is_idempotent, delivery: delivery.clone() };
         (watch, request.map(|body| Watched { body, state, delivery, connection }))
+    }
+
+    /// Whether the caller may have another host to try. Without a `ClientLayer`, we can't rule it out.
+    pub(super) fn may_fail_over(&self) -> bool {
+        !self.delivery.as_ref().is_some_and(Delivery::is_to_only_host)
     }
 
     fn is_unsent(&mut self) -> bool {

@@ -224,6 +224,22 @@ fn an_unsent_post_moves_on_without_a_retry() {
     });
 }
 
+#[test]
+fn a_short_deadline_leaves_time_to_fail_over_from_a_silent_host() {
+    for deadline in 6..=11 {
+        simulate(2, async |net| {
+            let regions = Regions::new(&net, Outage::SwitchedOff, millis(500));
+            let layer = ClientLayer::with_settings(&net.host("client"), &within(deadline))?;
+            regions.check(&regions.client(layer), Method::POST, 1).await;
+            Ok(())
+        });
+    }
+}
+
+fn within(seconds: u64) -> PolicySettings {
+    PolicySettings { deadline: Some(secs(seconds)), timeout: None, ..PolicySettings::default() }
+}
+
 /// The resolver waits 5 s for a silent name server before it asks the next one.
 #[test]
 fn a_slow_name_lookup_does_not_fail_the_request() {
@@ -238,9 +254,15 @@ fn a_slow_name_lookup_does_not_fail_the_request() {
                 network.dial(&name, port).await
             }
         };
-        let http = Client::builder().connector(connect).build(&host)?;
-        let client = ClientLayer::new(&host)?.wrap(http);
-        assert_eq!(client.send(request(Version::HTTP_11, "http://api/")).await?.status(), 200);
+        let layers = [
+            ClientLayer::new(&host)?,
+            ClientLayer::with_settings(&host, &within(7))?,
+            ClientLayer::with_settings(&host, &within(10))?.upstreams(["http://api"])?,
+        ];
+        for layer in layers {
+            let client = layer.wrap(Client::builder().connector(connect.clone()).build(&host)?);
+            assert_eq!(client.send(request(Version::HTTP_11, "http://api/")).await?.status(), 200);
+        }
         Ok(())
     });
 }

@@ -16,6 +16,7 @@ use mtaio::policy::{
 use mtaio::time::Elapsed;
 use mtaio::{Retryable, RuntimeExt, Task};
 use mtaio_http::ClientLayer;
+use mtaio_http::client::Idempotent;
 use mtaio_hyper::{Client, Server};
 use mtaio_runtime::Accept;
 use mtaio_sim::net::Net;
@@ -252,4 +253,19 @@ fn a_breaker_that_only_counts_requested_delays_ignores_a_lost_post() {
         assert_eq!(breaker.state(), BreakerState::Closed);
         Ok(())
     });
+}
+
+#[test]
+fn the_idempotent_extension_overrides_the_method_without_a_layer() {
+    for (method, is_idempotent) in [(Method::POST, true), (Method::PUT, false)] {
+        simulate(1, async |net| {
+            let _bank = Bank::start(&net, "bank", 1);
+            let mut request = charge(&method, "http://bank/", None);
+            request.extensions_mut().insert(Idempotent(is_idempotent));
+
+            let error = Client::new(&net.host("shop")).send(request).await.unwrap_err();
+            assert_eq!(BoxError::from(error).is_retryable(), is_idempotent, "{method}");
+            Ok(())
+        });
+    }
 }
