@@ -99,8 +99,13 @@ impl Future for PoolSleep {
 
 impl Sleep for PoolSleep {
     fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
-        // Dropping the old timer removes its waker.
-        *self = self.rt.clone().sleep_until(deadline);
+        // The task may not poll again, so its waker moves to the new deadline.
+        let mut sleepers = SLEEPERS.lock();
+        if let Some(waker) = sleepers.remove(&(self.deadline, self.id)) {
+            sleepers.insert((deadline, self.id), waker);
+            CHANGED.notify_one();
+        }
+        self.deadline = deadline;
     }
 }
 
@@ -125,7 +130,7 @@ impl Host for PoolHost {
 }
 
 fn main() -> ExitCode {
-    let report = Suite::new().run(PoolHost);
+    let report = Suite::new().strict().run(PoolHost);
     print!("{report}");
     ExitCode::from(u8::from(report.failed().count() > 0))
 }

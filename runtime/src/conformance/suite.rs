@@ -1,5 +1,6 @@
 use std::any::type_name;
 use std::future::{Future, poll_fn};
+use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -24,12 +25,27 @@ pub struct Suite {
     only: Vec<String>,
     /// Prefixes of the names that are left out.
     except: Vec<String>,
+    is_strict: bool,
 }
 
 impl Suite {
     /// Creates a suite of all checks.
     pub const fn new() -> Self {
-        Self { patience: Duration::from_secs(10), only: Vec::new(), except: Vec::new() }
+        Self {
+            patience: Duration::from_secs(10),
+            only: Vec::new(),
+            except: Vec::new(),
+            is_strict: false,
+        }
+    }
+
+    /// Makes every check mandatory. Recommended.
+    ///
+    /// By default, the newer checks only produce [warnings](Report::warnings), so that updating this
+    /// crate doesn't fail an adapter's tests.
+    pub const fn strict(mut self) -> Self {
+        self.is_strict = true;
+        self
     }
 
     /// Selects the checks whose names start with `prefix`: `"sleep_"` for a group, a full name for
@@ -87,16 +103,14 @@ impl Suite {
     #[cfg(feature = "net")]
     #[track_caller]
     pub fn verify_network<H: Host<Runtime: crate::Network>>(&self, host: H) -> Report {
-        let report = self.run_network(host);
-        assert!(report.conforms(), "{report}");
-        report
+        verified(self.run_network(host))
     }
 
     fn run_entries<H: Host>(&self, host: H, entries: impl Iterator<Item = Entry<H>>) -> Report {
         let host = Arc::new(host);
         let entries = entries.filter(|entry| self.wants(&entry.check));
         let verdicts = entries.map(|entry| (entry.check, self.judge(&host, entry)));
-        Report::new(type_name::<H>(), verdicts.collect())
+        self.report(type_name::<H>(), verdicts.collect())
     }
 
     /// Runs the selected checks one at a time in the current task, which must be running on `rt`. This needs no
@@ -130,7 +144,7 @@ impl Suite {
             };
             verdicts.push((check, verdict));
         }
-        Report::new(type_name::<R>(), verdicts)
+        self.report(type_name::<R>(), verdicts)
     }
 
     async fn judge_on<R: Runtime>(&self, rt: &R, check: Scenario<R>) -> Verdict {
@@ -156,9 +170,20 @@ impl Suite {
     /// If a check failed, with the [`Report`] as the message. Also panics in the same cases as [`run`](Self::run).
     #[track_caller]
     pub fn verify<H: Host>(&self, host: H) -> Report {
-        let report = self.run(host);
-        assert!(report.conforms(), "{report}");
-        report
+        verified(self.run(host))
+    }
+
+    fn report(&self, host: &'static str, results: Vec<(Check, Verdict)>) -> Report {
+        let mut verdicts = Vec::new();
+        let mut warnings = Vec::new();
+        for (check, verdict) in results {
+            let only_warns = !self.is_strict && checks::STRICT.contains(&check.name());
+            match verdict {
+                Verdict::Failed(reason) if only_warns => warnings.push((check, reason)),
+                verdict => verdicts.push((check, verdict)),
+            }
+        }
+        Report::new(host, verdicts, warnings)
     }
 
     fn wants(&self, check: &Check) -> bool {
@@ -195,6 +220,17 @@ impl Default for Suite {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Panics if a check has failed, and prints any warnings.
+#[track_caller]
+fn verified(report: Report) -> Report {
+    assert!(report.conforms(), "{report}");
+    if report.warnings().next().is_some() {
+        // The test harness would hide `eprintln!` in a test that passes.
+        let _ = writeln!(io::stderr(), "{report}");
+    }
+    report
 }
 
 /// Why a check does not apply to a runtime.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 
 use crate::conformance::check::{Outcome, Reason, checks, ensure};
-use crate::conformance::helpers::{Held, LONG, eventually, ms};
+use crate::conformance::helpers::{Held, LONG, eventually, ms, on_foreign_thread};
 use crate::{JoinError, Runtime, RuntimeExt};
 
 checks! { "blocking";
@@ -17,6 +17,7 @@ checks! { "blocking";
     holds_up_no_task [ParallelJobs]: "tasks run and sleeps end while a job blocks its thread";
     by_the_dozen: "each of many concurrent jobs runs once";
     spawns_tasks: "a job can spawn tasks on its runtime";
+    from_foreign_threads [ForeignCalls]: "a thread outside the runtime can start a job";
     panic_is_told: "a job's task returns the panic of the job";
     panic_of_a_bare_job: "a panic in a job without a task ends that job and nothing else";
 }
@@ -121,5 +122,12 @@ async fn panic_of_a_bare_job<R: Runtime>(rt: R) -> Outcome {
     ensure!(value == 1, "the next job returned {value}, expected 1");
     let value = rt.spawn(async { 2 }).await?;
     ensure!(value == 2, "the next task returned {value}, expected 2");
+    Ok(())
+}
+
+async fn from_foreign_threads<R: Runtime>(rt: R) -> Outcome {
+    let handle = rt.clone();
+    let value = on_foreign_thread(move || handle.unblock(|| 7))?.await?;
+    ensure!(value == 7, "the job returned {value}, expected 7");
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! Sleeps whose deadline is changed by `reset`.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use crate::conformance::check::{Outcome, checks, ensure};
-use crate::conformance::helpers::{HOUR, LONG, eventually, ms, poll_once};
+use crate::conformance::helpers::{HOUR, LONG, Wakes, eventually, ms, poll_once, poll_with};
 use crate::{Instant, Runtime, RuntimeExt, Sleep};
 
 checks! { "reset";
@@ -21,6 +22,8 @@ checks! { "reset";
     many_times: "after many resets only the last deadline counts";
     and_moved_to_another_task:
         "a sleep that one task polled and reset to earlier wakes the task that awaits it afterwards";
+    keeps_the_waker: "a sleep that is polled and then reset to later wakes without another poll";
+    leaves_nothing_behind: "a sleep that is reset and then dropped keeps no waker";
 }
 
 async fn to_earlier<R: Runtime>(rt: R) -> Outcome {
@@ -153,4 +156,38 @@ async fn and_moved_to_another_task<R: Runtime>(rt: R) -> Outcome {
     waiter.await?;
     ensure!(rt.now() >= deadline, "the sleep ended {:?} early", deadline - rt.now());
     Ok(())
+}
+
+async fn keeps_the_waker<R: Runtime>(rt: R) -> Outcome {
+    let mut wait = ms(10);
+    loop {
+        let wakes = Wakes::new();
+        let deadline = rt.now() + wait;
+        let mut sleep = pin!(rt.sleep_until(deadline));
+        let is_pending = poll_with(sleep.as_mut(), &wakes).is_pending();
+        sleep.as_mut().reset(deadline + ms(10));
+
+        // A wakeup at either deadline will do, since the task then polls again.
+        if is_pending && rt.now() < deadline {
+            rt.sleep_until(deadline).await;
+            return eventually(&rt, "the sleep wakes its waker", || wakes.count() > 0).await;
+        }
+
+        // On a busy machine the sleep may have ended before it was reset.
+        wait *= 2;
+        ensure!(wait < LONG, "each sleep ended before it could be reset");
+    }
+}
+
+async fn leaves_nothing_behind<R: Runtime>(rt: R) -> Outcome {
+    let wakes = Wakes::new();
+    let mut sleep = Box::pin(rt.sleep(2 * HOUR));
+    for hours in [3, 1, 4] {
+        let is_pending = poll_with(sleep.as_mut(), &wakes).is_pending();
+        ensure!(is_pending, "a sleep of hours was ready immediately");
+        sleep.as_mut().reset(rt.now() + hours * HOUR);
+    }
+
+    drop(sleep);
+    eventually(&rt, "the dropped sleep releases its waker", || Arc::strong_count(&wakes) == 1).await
 }

@@ -10,6 +10,7 @@ mod end;
 mod jobs;
 mod panics;
 mod sleeps;
+mod strict;
 mod tasks;
 mod wakers;
 

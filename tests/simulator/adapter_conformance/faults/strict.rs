@@ -1,0 +1,89 @@
+//! Faults that fail a strict suite, and are only warnings otherwise.
+
+use std::mem;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, ThreadId};
+
+use mtaio_runtime::conformance::Suite;
+use mtaio_runtime::{DynRuntime, Instant, Runtime};
+
+use super::{BoxSleep, CustomSleep, Fault, InSim, Job};
+
+#[track_caller]
+fn fails_only_if_strict<F: Fault + Default>(name: &str, complaint: &str) {
+    let run = |suite: Suite| suite.only(name).run(InSim(Arc::new(F::default())));
+
+    let strict = run(Suite::new().strict());
+    let failures: Vec<_> = strict.failed().collect();
+    assert!(matches!(failures[..], [(_, reason)] if reason.contains(complaint)), "{strict}");
+    assert_eq!(strict.warnings().count(), 0);
+
+    let lenient = run(Suite::new());
+    assert!(lenient.conforms(), "{lenient}");
+    assert_eq!(lenient.passed().count(), 0);
+    assert_eq!(lenient.warnings().collect::<Vec<_>>(), failures);
+    assert!(lenient.to_string().contains(&format!("{name} WARNING")), "{lenient}");
+}
+
+/// Replaces the timer on a reset, and so loses its waker.
+#[derive(Default)]
+struct ResetLosesWaker;
+
+impl Fault for ResetLosesWaker {
+    fn sleep_until(&self, rt: &DynRuntime, deadline: Instant) -> BoxSleep {
+        let rt = rt.clone();
+        CustomSleep::new(rt.sleep_until(deadline))
+            .resets(move |sleep, deadline| *sleep = rt.sleep_until(deadline))
+            .boxed()
+    }
+}
+
+#[test]
+fn a_reset_that_loses_the_waker() {
+    fails_only_if_strict::<ResetLosesWaker>("reset_keeps_the_waker", "wakes its waker");
+}
+
+/// Leaves the old timer registered on a reset.
+#[derive(Default)]
+struct ResetLeaksTimer(Arc<std::sync::Mutex<Vec<BoxSleep>>>);
+
+impl Fault for ResetLeaksTimer {
+    fn sleep_until(&self, rt: &DynRuntime, deadline: Instant) -> BoxSleep {
+        let rt = rt.clone();
+        let leaked = Arc::clone(&self.0);
+        CustomSleep::new(rt.sleep_until(deadline))
+            .resets(move |sleep, deadline| {
+                leaked.lock().unwrap().push(mem::replace(sleep, rt.sleep_until(deadline)));
+            })
+            .boxed()
+    }
+}
+
+#[test]
+fn a_reset_that_leaves_the_old_timer_registered() {
+    let host = super::OnTokio(Arc::new(ResetLeaksTimer::default()));
+    let suite = Suite::new().strict().only("reset_leaves_nothing_behind");
+    let report = suite.patience(super::PATIENCE).run(host);
+    assert!(report.failed().any(|(_, reason)| reason.contains("releases its waker")), "{report}");
+}
+
+/// Finds its thread pool in a thread-local.
+#[derive(Default)]
+struct BlocksOnlyAtHome(OnceLock<ThreadId>);
+
+impl Fault for BlocksOnlyAtHome {
+    fn begin(&self) {
+        self.0.get_or_init(|| thread::current().id());
+    }
+
+    fn spawn_blocking(&self, rt: &DynRuntime, job: Job) {
+        if self.0.get() == Some(&thread::current().id()) {
+            rt.spawn_blocking(job);
+        }
+    }
+}
+
+#[test]
+fn blocking_jobs_of_other_threads_that_are_lost() {
+    fails_only_if_strict::<BlocksOnlyAtHome>("blocking_from_foreign_threads", "expected a value");
+}
