@@ -47,6 +47,7 @@
 //! | the slowest few calls take too long | [`Hedge`] |
 //! | an old or a default value is better than an error | [`Fallback`] |
 //! | many small queries | [`Batcher`] |
+//! | a call that is not `Send`, as in actix-web | [`Policy::run_local`] |
 //! | a policy as the field of a struct | [`BoxPolicy`], from [`Policy::boxed`] |
 //! | settings from a file, with hot reload | [`PolicySettings`], [`Policy::apply`] |
 //! | a tower service | the `tower` module, behind the `tower` feature |
@@ -77,6 +78,7 @@ mod in_use;
 mod keyed;
 mod limit;
 mod listener;
+mod local;
 mod pause;
 mod plan;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]

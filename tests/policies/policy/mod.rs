@@ -17,6 +17,7 @@ mod hedge;
 mod keyed;
 mod learning;
 mod live;
+mod local;
 mod model;
 mod once;
 mod open;
