@@ -29,9 +29,11 @@ pages! {
     streams "Streams" events "Events"
     monitoring "Monitoring" shutdown "Shutdown" supervision "Supervision" testing "Testing"
     distributed_testing "Distributed testing" libraries "Libraries" adapters "Adapters"
+    porting "Porting"
     extending "Extending" from_python "From Python" settings "Settings" errors "Errors" metrics "Metrics"
     formats "Formats" features "Features" benchmarks "Benchmarks" compare "Compare"
-    // This page's example needs `wasm-bindgen`, so `.ci/first_hour` builds it.
+    // The examples on these pages need actix or `wasm-bindgen`, so `.ci/first_hour` builds them.
+    #[cfg(not(doctest))] local_executors "Local executors"
     #[cfg(not(doctest))] web "Browsers and Node"
     // The examples on these pages are run by the crates that they describe.
     #[cfg(not(doctest))] jobs "Jobs"

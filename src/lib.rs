@@ -108,9 +108,9 @@ pub use mtaio_core::{
 
 #[doc(inline)]
 pub use mtaio_core::{
-    Ambient, CancellationToken, ConfigError, DynRuntime, Error, EventEmitter, GiveUp, Instant,
-    JoinError, ResourceScope, RetryAfter, Retryable, Runtime, RuntimeExt, StreamExt, Task,
-    TaskExecutor, TaskName, TtlCache, with_causes,
+    Ambient, CancellationToken, ConfigError, DynRuntime, DynSleep, Error, EventEmitter, GiveUp,
+    Instant, JoinError, ResourceScope, RetryAfter, Retryable, Runtime, RuntimeExt, Sleep,
+    StreamExt, Task, TaskExecutor, TaskName, TtlCache, with_causes,
 };
 
 #[cfg(feature = "net")]

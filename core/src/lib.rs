@@ -91,7 +91,7 @@ pub mod time;
 #[cfg(feature = "net")]
 pub use mtaio_runtime::{Accept, DynListener, DynNetwork, DynStream, Network};
 pub use mtaio_runtime::{
-    Ambient, DynRuntime, Instant, JoinError, Runtime, RuntimeExt, Task, TaskName,
+    Ambient, DynRuntime, DynSleep, Instant, JoinError, Runtime, RuntimeExt, Sleep, Task, TaskName,
 };
 
 #[cfg(feature = "cache")]

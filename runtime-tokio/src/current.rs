@@ -21,6 +21,7 @@ use crate::{Tokio, TokioSleep};
 ///
 /// Outside a tokio runtime, it behaves as if the runtime had shut down: spawned futures and jobs are dropped, and
 /// sleeps stay pending. Sleeps also stay pending in a runtime without timers.
+/// [`StrictTokio`](crate::StrictTokio) panics instead.
 ///
 /// # Examples
 ///
@@ -57,7 +58,7 @@ impl Runtime for CurrentTokio {
     }
 
     fn sleep_until(&self, deadline: Instant) -> CurrentSleep {
-        CurrentSleep { deadline, timer: None, is_waiting: false }
+        CurrentSleep::new(deadline, || ())
     }
 
     fn spawn_detached<F>(&self, _name: TaskName, future: F)
@@ -89,6 +90,14 @@ pin_project! {
         timer: Option<TokioSleep>,
         // Whether the last poll left a timer pending.
         is_waiting: bool,
+        // Called by a poll that can't get a timer from any runtime.
+        on_missing: fn(),
+    }
+}
+
+impl CurrentSleep {
+    pub(crate) const fn new(deadline: Instant, on_missing: fn()) -> Self {
+        Self { deadline, timer: None, is_waiting: false, on_missing }
     }
 }
 
@@ -121,7 +130,10 @@ impl Future for CurrentSleep {
             let deadline = AdapterDeadline::new(deadline, &AdapterClock::default());
             this.timer.set(timer.ok().map(|timer| TokioSleep::new(timer, deadline)));
         }
-        let Some(timer) = this.timer.as_pin_mut() else { return Poll::Pending };
+        let Some(timer) = this.timer.as_pin_mut() else {
+            (this.on_missing)();
+            return Poll::Pending;
+        };
         let polled = timer.poll(cx);
         *this.is_waiting = polled.is_pending();
         polled

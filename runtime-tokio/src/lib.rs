@@ -38,6 +38,7 @@ mod runtime;
 #[cfg(feature = "signal")]
 mod signal;
 mod sleep;
+mod strict;
 
 pub use block_on::block_on;
 pub use current::{CurrentSleep, CurrentTokio};
@@ -48,6 +49,7 @@ pub use runtime::Tokio;
 #[cfg(feature = "signal")]
 pub use signal::shutdown_signal;
 pub use sleep::TokioSleep;
+pub use strict::StrictTokio;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use mtaio_runtime::conformance::{Capability, Erased, Host, Suite};
-use mtaio_tokio::{CurrentTokio, Tokio};
+use mtaio_tokio::{CurrentTokio, StrictTokio, Tokio};
 use tokio::runtime::Builder;
 
 /// Builds a runtime of one flavor, and shuts it down by dropping it.
@@ -48,6 +48,23 @@ impl Host for Current {
     }
 }
 
+struct Strict;
+
+impl Host for Strict {
+    type Runtime = StrictTokio;
+
+    fn run<F: Future>(&self, body: impl FnOnce(StrictTokio) -> F) -> F::Output {
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        let runtime = runtime.expect("the system has threads for tokio");
+        block_on(&runtime, async { body(StrictTokio).await })
+    }
+
+    fn lacks(&self, capability: Capability) -> Option<&'static str> {
+        matches!(capability, Capability::ForeignCalls | Capability::Shutdown)
+            .then_some("it panics outside a runtime")
+    }
+}
+
 /// Erases the future's type, so that tokio's schedulers aren't compiled again for each check.
 fn block_on<T>(runtime: &tokio::runtime::Runtime, future: impl Future<Output = T>) -> T {
     let future: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(future);
@@ -55,50 +72,55 @@ fn block_on<T>(runtime: &tokio::runtime::Runtime, future: impl Future<Output = T
 }
 
 #[test]
+fn strict_handle() {
+    Suite::new().strict().verify(Erased(Strict));
+}
+
+#[test]
 fn current_of_one_thread() {
-    Suite::new().verify(Current(Builder::new_current_thread));
+    Suite::new().strict().verify(Current(Builder::new_current_thread));
 }
 
 #[test]
 fn current_of_one_thread_erased() {
-    Suite::new().verify(Erased(Current(Builder::new_current_thread)));
+    Suite::new().strict().verify(Erased(Current(Builder::new_current_thread)));
 }
 
 #[test]
 fn current_of_several_threads() {
-    Suite::new().verify(Current(Builder::new_multi_thread));
+    Suite::new().strict().verify(Current(Builder::new_multi_thread));
 }
 
 #[test]
 fn current_thread() {
-    Suite::new().verify(Owner::CURRENT_THREAD);
+    Suite::new().strict().verify(Owner::CURRENT_THREAD);
 }
 
 #[test]
 fn current_thread_erased() {
-    Suite::new().verify(Erased(Owner::CURRENT_THREAD));
+    Suite::new().strict().verify(Erased(Owner::CURRENT_THREAD));
 }
 
 #[test]
 fn multi_thread() {
-    Suite::new().verify(Owner::MULTI_THREAD);
+    Suite::new().strict().verify(Owner::MULTI_THREAD);
 }
 
 #[test]
 fn multi_thread_erased() {
-    Suite::new().verify(Erased(Owner::MULTI_THREAD));
+    Suite::new().strict().verify(Erased(Owner::MULTI_THREAD));
 }
 
 #[cfg(feature = "fast-clock")]
 #[test]
 fn current_thread_with_fast_clock() {
-    Suite::new().verify(Owner { handle: Tokio::with_fast_clock, ..Owner::CURRENT_THREAD });
+    Suite::new().strict().verify(Owner { handle: Tokio::with_fast_clock, ..Owner::CURRENT_THREAD });
 }
 
 #[cfg(feature = "fast-clock")]
 #[test]
 fn multi_thread_with_fast_clock() {
-    Suite::new().verify(Owner { handle: Tokio::with_fast_clock, ..Owner::MULTI_THREAD });
+    Suite::new().strict().verify(Owner { handle: Tokio::with_fast_clock, ..Owner::MULTI_THREAD });
 }
 
 mod current_sleep {
@@ -151,9 +173,9 @@ mod network {
 
     #[test]
     fn conforms() {
-        Suite::new().verify_network(Owner::CURRENT_THREAD);
-        Suite::new().verify_network(Owner::MULTI_THREAD);
-        Suite::new().verify_network(Current(Builder::new_current_thread));
+        Suite::new().strict().verify_network(Owner::CURRENT_THREAD);
+        Suite::new().strict().verify_network(Owner::MULTI_THREAD);
+        Suite::new().strict().verify_network(Current(Builder::new_current_thread));
     }
 
     #[test]

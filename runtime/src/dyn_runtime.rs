@@ -1,6 +1,7 @@
 use std::any::Any;
 use std::fmt;
 use std::future::Future;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -82,6 +83,10 @@ impl Runtime for DynRuntime {
         self.0.spawn_blocking(job);
     }
 }
+
+// A runtime has to keep working after a panic in its tasks, so a handle exposes no broken state.
+impl UnwindSafe for DynRuntime {}
+impl RefUnwindSafe for DynRuntime {}
 
 impl fmt::Debug for DynRuntime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -32,6 +32,7 @@
 //! | to | call |
 //! | --- | --- |
 //! | run a future as a task | [`rt.spawn(future)`](RuntimeExt::spawn) |
+//! | start a task that outlives its caller's deadline | [`rt.spawn_isolated(future)`](RuntimeExt::spawn_isolated) |
 //! | name the task in diagnostics | [`rt.spawn_named(name, future)`](RuntimeExt::spawn_named) |
 //! | run code that blocks its thread | [`rt.unblock(closure)`](RuntimeExt::unblock) |
 //! | wait | [`rt.sleep(duration)`](RuntimeExt::sleep), [`rt.sleep_until(deadline)`](Runtime::sleep_until) |
@@ -39,6 +40,7 @@
 //! | cancel a task | drop the [`Task`], or call [`abort`](Task::abort) |
 //! | let a task run on its own | [`task.detach()`](Task::detach) |
 //! | keep a runtime in a type without a type parameter | [`DynRuntime`] |
+//! | keep a timer in a field | [`DynSleep`] |
 //! | open or accept TCP connections | `Network`, with the `net` feature |
 //!
 //! # Guarantees on every runtime
@@ -79,6 +81,7 @@ mod ambient;
 pub mod conformance;
 mod coop;
 mod dyn_runtime;
+mod dyn_sleep;
 #[cfg(feature = "fast-clock")]
 mod fast_clock;
 mod instant;
@@ -96,6 +99,7 @@ pub use adapter_clock::{AdapterClock, AdapterDeadline};
 pub use ambient::{Ambient, Attached, Detached};
 pub use coop::Coop;
 pub use dyn_runtime::DynRuntime;
+pub use dyn_sleep::DynSleep;
 #[cfg(feature = "fast-clock")]
 pub use fast_clock::FastClock;
 pub use instant::Instant;

@@ -2,7 +2,7 @@ use std::future::Future;
 use std::time::{Duration, SystemTime};
 
 use crate::task::{NewTask, Task, YieldNow};
-use crate::{Instant, Sleep, TaskName};
+use crate::{Ambient, Instant, Sleep, TaskName};
 
 /// An executor as an async library sees it: a clock, timers, tasks, blocking functions and random bits.
 ///
@@ -42,7 +42,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Returns a timer that is ready at `deadline`. It may be polled outside the runtime's tasks.
     fn sleep_until(&self, deadline: Instant) -> Self::Sleep;
 
-    /// Runs `future` to completion in the background. It inherits no [`Ambient`](crate::Ambient)
+    /// Runs `future` to completion in the background. It inherits no [`Ambient`]
     /// context.
     ///
     /// This is the low-level method that tasks are built on. To spawn a task, call [`RuntimeExt::spawn`].
@@ -86,7 +86,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
 pub trait RuntimeExt: Runtime {
     /// Runs `future` as a task. The task is named after the line of this call.
     ///
-    /// The task inherits the caller's [`Ambient`](crate::Ambient) context. Dropping the returned [`Task`] cancels it.
+    /// The task inherits the caller's [`Ambient`] context. Dropping the returned [`Task`] cancels it.
     /// If the runtime is gone, the future is dropped immediately and the task returns
     /// [`JoinError::RuntimeGone`](crate::JoinError::RuntimeGone).
     #[track_caller]
@@ -105,6 +105,21 @@ pub trait RuntimeExt: Runtime {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         NewTask::new(name).spawn(self, future)
+    }
+
+    /// Like [`spawn`](Self::spawn), but the task inherits nothing: it has no deadline, and is not part
+    /// of the caller's trace.
+    ///
+    /// Use it for a task that outlives the call that starts it, such as a heartbeat or a pool's
+    /// reaper. With [`detach`](Task::detach), it is the replacement for `tokio::spawn`.
+    #[doc(alias = "background task")]
+    #[track_caller]
+    fn spawn_isolated<F>(&self, future: F) -> Task<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let name = TaskName::caller();
+        Ambient::empty().enter(|| self.spawn_named(name, future))
     }
 
     /// Runs `job` on a thread where blocking is allowed. JavaScript has only one thread, so there the job runs between

@@ -1,5 +1,6 @@
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -46,7 +47,8 @@ pub fn interval<R: Runtime>(rt: &R, period: Duration) -> Result<Interval<R>, Con
 pub struct Interval<R: Runtime = DynRuntime> {
     rt: R,
     /// Armed only when a tick is awaited, so that it doesn't wake a task that is busy with something else.
-    timer: Pin<Box<Timer<R::Sleep>>>,
+    /// Never locked: the mutex only makes the interval `Sync`.
+    timer: Mutex<Pin<Box<Timer<R::Sleep>>>>,
     due: Instant,
     period: Duration,
     missed: MissedTick,
@@ -78,7 +80,7 @@ impl<R: Runtime> Interval<R> {
     #[doc(hidden)]
     pub fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
         check_period("period", period)?;
-        let timer = Box::pin(Timer::new());
+        let timer = Mutex::new(Box::pin(Timer::new()));
         let missed = MissedTick::default();
         Ok(Self { rt: rt.clone(), timer, due: rt.now(), period, missed, coop: Coop::new() })
     }
@@ -91,6 +93,7 @@ impl<R: Runtime> Interval<R> {
     }
 
     /// Moves the next tick to `due`. Later ticks follow at the usual period.
+    #[doc(alias = "interval_at")]
     pub const fn reset_to(&mut self, due: Instant) {
         self.due = due;
     }
@@ -113,7 +116,8 @@ impl<R: Runtime> Interval<R> {
     pub fn poll_tick(&mut self, cx: &mut Context<'_>) -> Poll<Instant> {
         ready!(self.coop.poll_proceed(cx));
         let due = self.due;
-        ready!(self.timer.as_mut().poll_until(cx, &self.rt, due));
+        let timer = self.timer.get_mut().unwrap_or_else(PoisonError::into_inner);
+        ready!(timer.as_mut().poll_until(cx, &self.rt, due));
         self.due = self.after(due);
         self.coop.next();
         Poll::Ready(due)

@@ -3,6 +3,7 @@ use std::fmt;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -106,6 +107,10 @@ impl Network for DynNetwork {
         self.network.bind_erased(address)
     }
 }
+
+// For the same reason as `DynRuntime`.
+impl UnwindSafe for DynNetwork {}
+impl RefUnwindSafe for DynNetwork {}
 
 impl fmt::Debug for DynNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

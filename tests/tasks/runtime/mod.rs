@@ -13,6 +13,7 @@ mod cancel;
 mod context;
 mod gone;
 mod panics;
+mod porting;
 #[cfg(unix)]
 mod signals;
 mod soak;

@@ -1,0 +1,105 @@
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use crate::{DynRuntime, Instant, Runtime, Sleep};
+
+/// A timer of any runtime, to store in a struct or to await in a future that has to be `Sync`.
+///
+/// Like `tokio::time::Sleep`, it is `Send`, `Sync` and `Debug`, and stays ready once it has
+/// completed. It is also `Unpin`, since it keeps the runtime's timer on the heap. It ignores the
+/// inherited deadline.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio_runtime::{DynSleep, Runtime};
+///
+/// const MAX_IDLE: Duration = Duration::from_secs(30);
+///
+/// #[derive(Debug)]
+/// struct Connection {
+///     idle: DynSleep,
+/// }
+///
+/// impl Connection {
+///     fn new(rt: &impl Runtime) -> Self {
+///         Self { idle: DynSleep::new(rt, MAX_IDLE) }
+///     }
+///
+///     fn on_message(&mut self, rt: &impl Runtime) {
+///         self.idle.reset(rt.now() + MAX_IDLE);
+///     }
+/// }
+/// ```
+///
+/// # Cancel safety
+///
+/// Cancel safe: dropping a sleep loses nothing.
+#[doc(alias = "timer")]
+#[must_use = "a sleep does nothing unless it is polled"]
+pub struct DynSleep {
+    /// Never locked: the mutex only makes the timer `Sync`.
+    timer: Mutex<Pin<Box<dyn Sleep>>>,
+    deadline: Instant,
+    has_completed: bool,
+}
+
+impl DynSleep {
+    /// Creates a timer that is ready `duration` after this call.
+    pub fn new(rt: &impl Runtime, duration: Duration) -> Self {
+        Self::until(rt, rt.now().saturating_add(duration))
+    }
+
+    /// Creates a timer that is ready at `deadline`.
+    pub fn until(rt: &impl Runtime, deadline: Instant) -> Self {
+        let timer = Mutex::new(DynRuntime::new(rt).sleep_until(deadline));
+        Self { timer, deadline, has_completed: false }
+    }
+
+    /// Returns the instant at which the timer is ready.
+    pub const fn deadline(&self) -> Instant {
+        self.deadline
+    }
+
+    /// Changes the deadline, even after the timer has completed.
+    ///
+    /// Poll the timer again after moving the deadline to an earlier time: see [`Sleep::reset`].
+    pub fn reset(&mut self, deadline: Instant) {
+        self.deadline = deadline;
+        self.has_completed = false;
+        self.timer().reset(deadline);
+    }
+
+    fn timer(&mut self) -> Pin<&mut dyn Sleep> {
+        self.timer.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut()
+    }
+}
+
+impl Future for DynSleep {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.has_completed {
+            ready!(self.timer().poll(cx));
+            self.has_completed = true;
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Sleep for DynSleep {
+    fn reset(self: Pin<&mut Self>, deadline: Instant) {
+        Self::reset(self.get_mut(), deadline);
+    }
+}
+
+impl fmt::Debug for DynSleep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DynSleep").field("deadline", &self.deadline).finish_non_exhaustive()
+    }
+}
