@@ -58,7 +58,7 @@ impl Runtime for CurrentTokio {
     }
 
     fn sleep_until(&self, deadline: Instant) -> CurrentSleep {
-        CurrentSleep::new(deadline, || ())
+        CurrentSleep { deadline, timer: None, is_waiting: false, on_missing: || () }
     }
 
     fn spawn_detached<F>(&self, _name: TaskName, future: F)
@@ -96,9 +96,17 @@ pin_project! {
 }
 
 impl CurrentSleep {
-    pub(crate) const fn new(deadline: Instant, on_missing: fn()) -> Self {
-        Self { deadline, timer: None, is_waiting: false, on_missing }
+    /// Starts out in the current runtime, if there is one, so that any thread can poll it.
+    pub(crate) fn strict(deadline: Instant, on_missing: fn()) -> Self {
+        let timer = Handle::try_current().ok().and_then(|_| current_timer(deadline));
+        Self { deadline, timer, is_waiting: false, on_missing }
     }
+}
+
+fn current_timer(deadline: Instant) -> Option<TokioSleep> {
+    // Tokio panics if the runtime has timers disabled.
+    let timer = catch_unwind(|| tokio::time::sleep_until(Tokio::to_native(deadline))).ok()?;
+    Some(TokioSleep::new(timer, AdapterDeadline::new(deadline, &AdapterClock::default())))
 }
 
 impl Sleep for CurrentSleep {
@@ -125,10 +133,7 @@ impl Future for CurrentSleep {
                 *this.is_waiting = false;
                 return Poll::Ready(());
             }
-            // Tokio panics if the runtime has timers disabled.
-            let timer = catch_unwind(|| tokio::time::sleep_until(Tokio::to_native(deadline)));
-            let deadline = AdapterDeadline::new(deadline, &AdapterClock::default());
-            this.timer.set(timer.ok().map(|timer| TokioSleep::new(timer, deadline)));
+            this.timer.set(current_timer(deadline));
         }
         let Some(timer) = this.timer.as_pin_mut() else {
             (this.on_missing)();

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::runtime::Handle;
 
-use crate::{CurrentTokio, InvalidRuntime, Tokio, keepalive};
+use crate::{CurrentTokio, InvalidRuntime, StrictTokio, Tokio, keepalive};
 
 /// Requires the `net` feature. If the runtime was built without `enable_io` or `enable_all`, both methods
 /// fail with [`io::ErrorKind::Unsupported`].
@@ -45,6 +45,21 @@ impl Network for Tokio {
 /// Requires the `net` feature. A socket belongs to the runtime in which it was opened. Outside a runtime,
 /// both methods fail.
 impl Network for CurrentTokio {
+    type Stream = TokioStream;
+    type Listener = TokioListener;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<TokioStream> {
+        dial(self, &current()?, host, port).await
+    }
+
+    fn bind(&self, address: SocketAddr) -> io::Result<TokioListener> {
+        bind(current()?, address)
+    }
+}
+
+/// Requires the `net` feature. As with [`CurrentTokio`], both methods return an error outside a
+/// runtime.
+impl Network for StrictTokio {
     type Stream = TokioStream;
     type Listener = TokioListener;
 

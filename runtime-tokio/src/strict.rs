@@ -15,7 +15,8 @@ use crate::{CurrentSleep, CurrentTokio};
 /// # Panics
 ///
 /// Spawning a task or a blocking function panics outside a tokio runtime. So does the first poll of
-/// a timer, which also panics in a runtime without timers. The clocks work anywhere.
+/// a timer, unless it was created inside one. A timer also panics in a runtime without timers. The
+/// clocks work anywhere.
 ///
 /// # Examples
 ///
@@ -56,7 +57,7 @@ impl Runtime for StrictTokio {
     }
 
     fn sleep_until(&self, deadline: Instant) -> CurrentSleep {
-        CurrentSleep::new(deadline, || missing_runtime("a timer"))
+        CurrentSleep::strict(deadline, || missing_runtime("a timer"))
     }
 
     fn spawn_detached<F>(&self, name: TaskName, future: F)

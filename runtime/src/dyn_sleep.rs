@@ -2,10 +2,10 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use crate::{DynRuntime, Instant, Runtime, Sleep};
+use crate::{Coop, DynRuntime, Instant, Runtime, Sleep};
 
 /// A timer of any runtime, to store in a struct or to await in a future that has to be `Sync`.
 ///
@@ -47,6 +47,10 @@ pub struct DynSleep {
     timer: Mutex<Pin<Box<dyn Sleep>>>,
     deadline: Instant,
     has_completed: bool,
+    /// The waiting task. A runtime's timer doesn't have to notice an earlier deadline until it is
+    /// polled again.
+    waker: Option<Waker>,
+    coop: Coop,
 }
 
 impl DynSleep {
@@ -58,7 +62,7 @@ impl DynSleep {
     /// Creates a timer that is ready at `deadline`.
     pub fn until(rt: &impl Runtime, deadline: Instant) -> Self {
         let timer = Mutex::new(DynRuntime::new(rt).sleep_until(deadline));
-        Self { timer, deadline, has_completed: false }
+        Self { timer, deadline, has_completed: false, waker: None, coop: Coop::new() }
     }
 
     /// Returns the instant at which the timer is ready.
@@ -68,11 +72,16 @@ impl DynSleep {
 
     /// Changes the deadline, even after the timer has completed.
     ///
-    /// Poll the timer again after moving the deadline to an earlier time: see [`Sleep::reset`].
+    /// A task that is waiting for the timer follows the new deadline, whether it is earlier or later.
     pub fn reset(&mut self, deadline: Instant) {
+        let is_earlier = deadline < self.deadline;
         self.deadline = deadline;
         self.has_completed = false;
         self.timer().reset(deadline);
+
+        if let Some(waker) = self.waker.take_if(|_| is_earlier) {
+            waker.wake();
+        }
     }
 
     fn timer(&mut self) -> Pin<&mut dyn Sleep> {
@@ -84,11 +93,24 @@ impl Future for DynSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if !self.has_completed {
-            ready!(self.timer().poll(cx));
-            self.has_completed = true;
+        if self.has_completed {
+            // A loop that never resets the timer must not starve other tasks.
+            ready!(self.coop.poll_proceed(cx));
+            self.coop.next();
+            return Poll::Ready(());
         }
-        Poll::Ready(())
+
+        if self.timer().poll(cx).is_ready() {
+            self.has_completed = true;
+            self.waker = None;
+            return Poll::Ready(());
+        }
+
+        match &mut self.waker {
+            Some(waker) => waker.clone_from(cx.waker()),
+            None => self.waker = Some(cx.waker().clone()),
+        }
+        Poll::Pending
     }
 }
 

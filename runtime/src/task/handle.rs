@@ -1,5 +1,6 @@
 use std::fmt;
 use std::future::Future;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -170,6 +171,11 @@ fn erase<T: Send + 'static>(shared: Arc<Shared<T>>) -> Arc<dyn Abort> {
 
 // The shared state is behind a pointer, so no part of the value is pinned in the handle.
 impl<T> Unpin for Task<T> {}
+impl Unpin for AbortHandle {}
+
+// The shared state is unwind safe, as in `Task`, but erasing its type hides that.
+impl UnwindSafe for AbortHandle {}
+impl RefUnwindSafe for AbortHandle {}
 
 #[cfg(test)]
 mod tests {

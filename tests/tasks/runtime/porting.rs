@@ -3,11 +3,14 @@
 use std::fmt::Debug;
 use std::num::NonZeroU64;
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use mtaio::time::{Interval, timeout};
-use mtaio::{Ambient, DynRuntime, DynSleep, Runtime, RuntimeExt};
+use mtaio::{Accept, Ambient, DynNetwork, DynRuntime, DynSleep, Network, Runtime, RuntimeExt};
 use mtaio_tokio::{CurrentTokio, StrictTokio};
 
 use crate::common::{in_virtual_time, on_every_runtime};
@@ -20,9 +23,11 @@ const SECOND: Duration = Duration::from_secs(1);
 const _: () = {
     const fn storable<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + Debug>() {}
     storable::<DynRuntime>();
-    storable::<mtaio::DynNetwork>();
+    storable::<DynNetwork>();
     storable::<DynSleep>();
     storable::<Interval>();
+    storable::<mtaio::Task<()>>();
+    storable::<mtaio_runtime::AbortHandle>();
 };
 
 async fn an_isolated_task_outlives_the_deadline_of_its_spawner<R: Runtime>(rt: R) {
@@ -57,6 +62,61 @@ async fn a_stored_timer_stays_ready_until_it_is_reset<R: Runtime>(rt: R) {
 
         sleep.reset(deadline + 3_600 * SECOND);
     }
+}
+
+/// A browser's timer only notices an earlier deadline when it is polled.
+#[test]
+fn an_earlier_deadline_makes_the_waiting_task_poll_again() {
+    #[derive(Default)]
+    struct Wakes(AtomicU32);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    mtaio_sim::Sim::run(0, async |rt| {
+        let wakes = Arc::new(Wakes::default());
+        let waker = Waker::from(Arc::clone(&wakes));
+        let mut sleep = DynSleep::new(&rt, 2 * SECOND);
+        assert_eq!((&mut sleep).now_or_never(), None);
+        assert!(sleep.poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+
+        sleep.reset(rt.now() + 3 * SECOND);
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+        sleep.reset(rt.now() + SECOND);
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    });
+}
+
+#[tokio::test]
+async fn a_loop_over_a_completed_timer_lets_other_tasks_run() {
+    let mut sleep = DynSleep::new(&StrictTokio, Duration::ZERO);
+    (&mut sleep).await;
+
+    let other = tokio::spawn(async {});
+    for _ in 0..1_000 {
+        (&mut sleep).await;
+    }
+    assert!(other.is_finished());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_strict_timer_from_inside_tokio_completes_on_another_thread() {
+    let deadline = StrictTokio.now() + Duration::from_millis(2);
+    let sleep = DynSleep::until(&StrictTokio, deadline);
+    std::thread::spawn(|| smol::block_on(sleep)).join().unwrap();
+    assert!(StrictTokio.now() >= deadline);
+}
+
+#[tokio::test]
+async fn the_strict_handle_opens_sockets() {
+    let network = DynNetwork::new(&StrictTokio);
+    let listener = network.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let _client = network.dial("127.0.0.1", listener.local_addr().unwrap().port()).await.unwrap();
+    let (_server, peer) = listener.accept().await.unwrap();
+    assert!(peer.ip().is_loopback());
 }
 
 #[track_caller]
