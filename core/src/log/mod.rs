@@ -5,9 +5,11 @@
 //! otherwise. Field names follow the OpenTelemetry conventions where one exists. User-supplied text is recorded as
 //! strings, which subscribers quote and escape.
 
+mod discarded;
 #[cfg_attr(not(feature = "tracing"), path = "no_span.rs")]
 mod span;
 
+pub(crate) use self::discarded::warn_if_result;
 pub(crate) use self::span::{Span, policy_run};
 
 use std::error::Error;
@@ -45,6 +47,9 @@ macro_rules! events {
 }
 
 events! {
+    fn result_discarded(method: &str, advice: &str) =>
+        warn!(target: "mtaio::callback", method, advice, "a callback returns a Result, but its errors are discarded");
+
     // `text` is `None` if the error's message isn't available.
     fn retry(
         attempt: u32,
