@@ -100,8 +100,10 @@ pub trait StreamExt: Stream {
     /// is what reads the source. When a group has `capacity` unread items, reading pauses until you take an item from
     /// that group.
     ///
-    /// Each group ends when the source ends. Drop a group that you no longer need to free its memory. The next item
-    /// with the same key then starts a new group.
+    /// Each group ends when the source ends. Dropping a group frees its memory and discards its
+    /// unread items, and the next item with the same key starts a new group. To free idle groups
+    /// without losing items, use [`timeout_each`](Timed::timeout_each) as `mtaio::guide::streams`
+    /// shows.
     ///
     /// # Examples
     ///

@@ -22,6 +22,7 @@
 //! | goal | method |
 //! | --- | --- |
 //! | batch items by count, or by count and time | [`batch`](StreamExt::batch), [`batch_within`](Timed::batch_within) |
+//! | also limit the bytes in a batch | [`max_weight`](TimedStream::max_weight) |
 //! | sliding or tumbling windows by count | [`window`](StreamExt::window) |
 //! | sliding or tumbling windows by arrival time | [`sliding`](Timed::sliding), [`tumbling`](Timed::tumbling) |
 //! | reduce the rate | [`debounce`](Timed::debounce), [`throttle`](Timed::throttle), [`throttle_latest`](Timed::throttle_latest), [`sample`](Timed::sample) |
@@ -62,6 +63,7 @@ mod retry;
 mod throttle;
 mod timed;
 mod timeout;
+mod weight;
 mod window;
 
 pub use self::broadcast::{Broadcast, BroadcastStats};
@@ -79,4 +81,5 @@ pub use self::retry::{RetryStream, retry_stream};
 pub use self::throttle::{Debounce, Sample, Throttle, ThrottleLatest};
 pub use self::timed::Timed;
 pub use self::timeout::TimeoutEach;
+pub use self::weight::BatchByWeight;
 pub use self::window::{Batch, BatchWithin, Sliding, TimeWindow, Tumbling, Window, Windowed};

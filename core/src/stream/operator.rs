@@ -30,12 +30,24 @@ pin_project! {
 pub trait Operator<T> {
     type Output;
 
+    /// Runs at the start of each poll, to deal with what piled up while the consumer was busy.
+    /// Returns `None` to continue as usual.
+    fn poll_backlog<R: Runtime>(
+        &mut self,
+        _source: Pin<&mut impl Stream<Item = T>>,
+        _cx: &mut Context<'_>,
+        _rt: &R,
+        _dropped: &mut u64,
+    ) -> Poll<Option<Self::Output>> {
+        Poll::Ready(None)
+    }
+
     /// Accepts an item from the source, and returns any output that it completes. Adds dropped items to `dropped`.
     fn push<R: Runtime>(&mut self, item: T, rt: &R, dropped: &mut u64) -> Option<Self::Output>;
 
     /// The instant at which the held items have to be returned. `None` while nothing is held.
     ///
-    /// Each poll of the stream begins with this call.
+    /// The first poll of the stream calls this before it takes an item.
     fn due<R: Runtime>(&mut self, rt: &R) -> Option<Instant>;
 
     /// Returns held items because they are due, or because the source has ended.
@@ -48,6 +60,11 @@ impl<S: Stream, R: Runtime, O: Operator<S::Item>> TimedStream<S, R, O> {
         let timer = Timer::new();
         let coop = Coop::new();
         Self { source, rt, timer, operator, dropped: 0, coop }
+    }
+
+    pub(super) fn map_operator<P>(self, map: impl FnOnce(O) -> P) -> TimedStream<S, R, P> {
+        let Self { source, rt, timer, operator, dropped, coop } = self;
+        TimedStream { source, rt, timer, operator: map(operator), dropped, coop }
     }
 
     /// Returns how many items `debounce`, `throttle`, `throttle_latest` or `sample` dropped. Batches and windows drop
@@ -63,6 +80,11 @@ impl<S: Stream, R: Runtime, O: Operator<S::Item>> Stream for TimedStream<S, R, O
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<O::Output>> {
         let mut this = self.project();
         let rt = &*this.rt;
+        let backlog = this.operator.poll_backlog(this.source.as_mut(), cx, rt, this.dropped);
+        if let Some(output) = ready!(backlog) {
+            return Poll::Ready(Some(output));
+        }
+
         // Held items that are due come before newer items, even if this poll is late.
         if this.operator.due(rt).is_some_and(|due| rt.now() >= due) {
             return Poll::Ready(this.operator.flush(rt));

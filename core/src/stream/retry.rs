@@ -1,12 +1,13 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::{Stream, TryStream};
-use mtaio_runtime::{Ambient, Runtime};
+use mtaio_runtime::{Ambient, Instant, Runtime};
 use pin_project_lite::pin_project;
 
-use crate::config::{ConfigError, check};
+use crate::config::{ConfigError, check, check_period};
 use crate::format::debug_shows;
 use crate::liveness::has_ended;
 use crate::time::{Backoff, Delays, Pause};
@@ -34,6 +35,8 @@ where
         yielded: 0,
         failures: 0,
         max: u32::MAX,
+        healthy_after: None,
+        healthy_at: None,
     };
     let rt = rt.clone();
     let retry_if: fn(&S::Error) -> bool = |_| true;
@@ -45,7 +48,8 @@ pin_project! {
     /// the same page. Returned by [`retry_stream`].
     ///
     /// The function that creates the stream receives the number of items yielded so far, so that it can resume from
-    /// there. After an error, the function is called again once the backoff has elapsed. Each item resets the backoff.
+    /// there. After an error, the function is called again once the backoff has elapsed. Each item resets the backoff,
+    /// unless you set [`healthy_after`](Self::healthy_after).
     ///
     /// The stream returns an error and ends if
     /// - [`retry_if`](Self::retry_if) rejects the error,
@@ -92,14 +96,17 @@ struct Attempts<R: Runtime> {
     first_delays: Delays<R>,
     delays: Delays<R>,
     yielded: u64,
-    /// Failures since the last item.
+    /// Failures since the last recovery.
     failures: u32,
     max: u32,
+    healthy_after: Option<Duration>,
+    /// When the current stream counts as recovered. Set by its first item.
+    healthy_at: Option<Instant>,
 }
 
 impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
-    /// Sets how many attempts in a row may fail before the error is returned. An item resets the count.
-    /// Default: unlimited.
+    /// Sets how many attempts in a row may fail before the error is returned. A
+    /// [recovery](Self::healthy_after) resets the count. Default: unlimited.
     ///
     /// # Errors
     ///
@@ -107,6 +114,20 @@ impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
     pub fn max_attempts(mut self, attempts: u32) -> Result<Self, ConfigError> {
         check(attempts > 0, "max_attempts", attempts, "1 or more")?;
         self.attempts.max = attempts;
+        Ok(self)
+    }
+
+    /// Sets how long a stream must last after its first item to count as recovered, which resets
+    /// the backoff and the count of attempts. Default: the first item is enough.
+    ///
+    /// Set it for a server that may send a greeting and then disconnect.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `time` is zero or more than 100 years.
+    pub fn healthy_after(mut self, time: Duration) -> Result<Self, ConfigError> {
+        check_period("healthy_after", time)?;
+        self.attempts.healthy_after = Some(time);
         Ok(self)
     }
 
@@ -125,7 +146,7 @@ impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
         self.attempts.yielded
     }
 
-    /// Returns the number of failed attempts since the last item.
+    /// Returns the number of failed attempts since the stream last [recovered](Self::healthy_after).
     pub const fn failures(&self) -> u32 {
         self.attempts.failures
     }
@@ -153,7 +174,7 @@ where
             let Some(source) = this.source.as_mut().as_pin_mut() else { continue };
             let next = ready!(source.try_poll_next(cx));
             if let Some(Ok(item)) = next {
-                this.attempts.succeeded();
+                this.attempts.succeeded(this.rt);
                 return Poll::Ready(Some(Ok(item)));
             }
             this.source.set(None);
@@ -174,16 +195,33 @@ where
 }
 
 impl<R: Runtime> Attempts<R> {
-    fn succeeded(&mut self) {
+    fn succeeded(&mut self, rt: &R) {
         self.yielded += 1;
-        if self.failures > 0 {
-            self.failures = 0;
-            self.delays = self.first_delays.clone();
+        if self.failures == 0 {
+            return;
         }
+
+        let is_healthy = self.healthy_after.is_none_or(|time| {
+            let now = rt.now();
+            now >= *self.healthy_at.get_or_insert(now + time)
+        });
+        if is_healthy {
+            self.reset();
+        }
+    }
+
+    fn reset(&mut self) {
+        self.failures = 0;
+        self.delays = self.first_delays.clone();
     }
 
     /// Counts a failure. Returns the backoff before the next attempt, or `None` to give up.
     fn failed(&mut self, rt: &R) -> Option<Pause<R::Sleep>> {
+        // A quiet stream can recover without another item.
+        if self.healthy_at.take().is_some_and(|at| rt.now() >= at) {
+            self.reset();
+        }
+
         self.failures = self.failures.saturating_add(1);
         if self.failures >= self.max {
             return None;

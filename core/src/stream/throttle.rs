@@ -1,9 +1,12 @@
 //! The operators that reduce the rate of a stream.
 
+use std::mem;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::Stream;
-use mtaio_runtime::{Instant, Runtime};
+use mtaio_runtime::{Coop, Instant, Runtime};
 
 use super::operator::{Grid, Operator, TimedStream};
 
@@ -25,16 +28,62 @@ pub type Sample<S, R> = TimedStream<S, R, Newest<<S as Stream>::Item>>;
 pub struct Throttler {
     period: Duration,
     opens: Instant,
+    /// Whether the last poll returned an item.
+    has_returned: bool,
+    /// Whether the last backlog was too long to skip in one poll.
+    is_behind: bool,
+    catch_up: Option<CatchUp>,
 }
+
+/// How many items `throttle` skips in one poll. This is well below the budget after which channels
+/// yield, so that a long backlog isn't mistaken for a short one.
+const SHORT_BACKLOG: usize = 32;
 
 impl Throttler {
     pub(super) const fn new(period: Duration) -> Self {
-        Self { period, opens: Instant::ZERO }
+        Self { period, opens: Instant::ZERO, has_returned: false, is_behind: false, catch_up: None }
     }
 }
 
 impl<T> Operator<T> for Throttler {
     type Output = T;
+
+    fn poll_backlog<R: Runtime>(
+        &mut self,
+        mut source: Pin<&mut impl Stream<Item = T>>,
+        cx: &mut Context<'_>,
+        rt: &R,
+        dropped: &mut u64,
+    ) -> Poll<Option<T>> {
+        if let Some(catch_up) = &mut self.catch_up {
+            ready!(catch_up.poll(source.as_mut(), cx, rt, |_| *dropped += 1));
+            self.catch_up = None;
+        }
+
+        let was_behind = mem::take(&mut self.is_behind);
+        if !mem::take(&mut self.has_returned) || rt.now() < self.opens {
+            return Poll::Ready(None);
+        }
+
+        let began = rt.now();
+        let mut newest = None;
+        let mut taken = 0;
+        while taken < SHORT_BACKLOG && rt.now() < began + self.period {
+            let Poll::Ready(Some(item)) = source.as_mut().poll_next(cx) else { break };
+            *dropped += u64::from(newest.replace(item).is_some());
+            taken += 1;
+        }
+
+        self.is_behind = taken == SHORT_BACKLOG;
+        if self.is_behind && was_behind {
+            // No item can be held across a yield, so drop the whole backlog.
+            *dropped += 1;
+            self.catch_up = Some(CatchUp::new(began + self.period));
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(newest.and_then(|item| self.push(item, rt, dropped)))
+    }
 
     fn push<R: Runtime>(&mut self, item: T, rt: &R, dropped: &mut u64) -> Option<T> {
         let now = rt.now();
@@ -43,6 +92,7 @@ impl<T> Operator<T> for Throttler {
             return None;
         }
         self.opens = now + self.period;
+        self.has_returned = true;
         Some(item)
     }
 
@@ -62,6 +112,9 @@ pub struct Newest<T> {
     periods: Grid,
     held: Option<T>,
     due: Instant,
+    /// Whether the last poll of `throttle_latest` returned an item.
+    has_returned: bool,
+    catch_up: Option<CatchUp>,
 }
 
 /// When the newest item is due.
@@ -77,12 +130,38 @@ pub(super) enum Rule {
 
 impl<T> Newest<T> {
     pub(super) const fn new(rule: Rule, period: Duration) -> Self {
-        Self { rule, periods: Grid::new(period), held: None, due: Instant::ZERO }
+        Self {
+            rule,
+            periods: Grid::new(period),
+            held: None,
+            due: Instant::ZERO,
+            has_returned: false,
+            catch_up: None,
+        }
     }
 }
 
 impl<T> Operator<T> for Newest<T> {
     type Output = T;
+
+    fn poll_backlog<R: Runtime>(
+        &mut self,
+        source: Pin<&mut impl Stream<Item = T>>,
+        cx: &mut Context<'_>,
+        rt: &R,
+        dropped: &mut u64,
+    ) -> Poll<Option<T>> {
+        if mem::take(&mut self.has_returned) && rt.now() >= self.due {
+            self.catch_up = Some(CatchUp::new(rt.now() + self.periods.step));
+        }
+        if let Some(catch_up) = &mut self.catch_up {
+            let hold = |item| *dropped += u64::from(self.held.replace(item).is_some());
+            ready!(catch_up.poll(source, cx, rt, hold));
+            self.catch_up = None;
+        }
+        // The newest item is overdue, so the stream returns it next.
+        Poll::Ready(None)
+    }
 
     fn push<R: Runtime>(&mut self, item: T, rt: &R, dropped: &mut u64) -> Option<T> {
         let now = rt.now();
@@ -98,6 +177,7 @@ impl<T> Operator<T> for Newest<T> {
             *dropped += u64::from(before.is_some());
             return None;
         }
+        self.has_returned = self.rule == Rule::ThrottleLatest;
         // If no item was held, `throttle_latest` returns the new one immediately.
         before.or_else(|| self.held.take_if(|_| self.rule != Rule::Sample))
     }
@@ -110,7 +190,55 @@ impl<T> Operator<T> for Newest<T> {
     fn flush<R: Runtime>(&mut self, rt: &R) -> Option<T> {
         if self.rule == Rule::ThrottleLatest {
             self.due = rt.now() + self.periods.step;
+            self.has_returned = true;
         }
         self.held.take()
+    }
+}
+
+/// Takes the items that piled up in the source while the consumer was busy.
+struct CatchUp {
+    /// When to stop if the source is always ready.
+    until: Instant,
+    items_left: u32,
+    coop: Coop,
+}
+
+/// Ends a catch-up even if the clock stands still, as it does in virtual time.
+const MAX_BACKLOG: u32 = 1 << 20;
+
+impl CatchUp {
+    const fn new(until: Instant) -> Self {
+        Self { until, items_left: MAX_BACKLOG, coop: Coop::new() }
+    }
+
+    fn poll<S: Stream>(
+        &mut self,
+        mut source: Pin<&mut S>,
+        cx: &mut Context<'_>,
+        rt: &impl Runtime,
+        mut take: impl FnMut(S::Item),
+    ) -> Poll<()> {
+        let before = self.items_left;
+        // `now_or_never` polls with a no-op waker, and wants whatever is ready right now.
+        let may_yield = !cx.waker().data().is_null();
+        loop {
+            ready!(self.coop.poll_proceed(cx));
+            match source.as_mut().poll_next(cx) {
+                Poll::Ready(Some(item)) => take(item),
+                // The source may only be yielding. It is empty if the next poll finds nothing.
+                Poll::Pending if may_yield && self.items_left < before => {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                Poll::Pending | Poll::Ready(None) => return Poll::Ready(()),
+            }
+
+            self.coop.next();
+            self.items_left -= 1;
+            if self.items_left == 0 || rt.now() >= self.until {
+                return Poll::Ready(());
+            }
+        }
     }
 }

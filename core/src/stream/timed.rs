@@ -43,7 +43,7 @@ impl<S: Stream, R: Runtime> Timed<S, R> {
     }
 
     /// Collects batches of up to `size` items. A batch is returned when it is full, or `within` after its first item,
-    /// whichever comes first.
+    /// whichever comes first. Add [`max_weight`](TimedStream::max_weight) to limit its bytes too.
     #[doc(alias = "chunks_timeout")]
     pub fn batch_within(
         self,
@@ -97,6 +97,9 @@ impl<S: Stream, R: Runtime> Timed<S, R> {
     }
 
     /// Returns an item immediately, then drops all others for `period` and [counts](TimedStream::dropped) them.
+    ///
+    /// A consumer that takes longer than `period` skips ahead to the newest item that is ready. If
+    /// dozens are ready twice in a row, they are all dropped, and it gets the next one to arrive.
     pub fn throttle(self, period: Duration) -> Result<Throttle<S, R>, ConfigError> {
         self.by(Throttler::new(period), "period", period)
     }
@@ -106,6 +109,9 @@ impl<S: Stream, R: Runtime> Timed<S, R> {
     ///
     /// Use it for positions on a map or progress bars: they move immediately, at most once per period, and stop at the
     /// right place. It works like lodash's `throttle`, or RxJS's `throttleTime` with both leading and trailing edges.
+    ///
+    /// A consumer that takes longer than `period` gets the newest item that is ready. If the source
+    /// is always ready, skipping ahead stops after one more period or about a million items.
     ///
     /// # Examples
     ///

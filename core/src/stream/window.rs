@@ -247,7 +247,7 @@ pub type BatchWithin<S, R> = TimedStream<S, R, Batcher<<S as Stream>::Item>>;
 pub struct Batcher<T> {
     size: usize,
     within: Duration,
-    items: Vec<T>,
+    pub(super) items: Vec<T>,
     due: Instant,
 }
 

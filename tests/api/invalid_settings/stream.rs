@@ -54,6 +54,9 @@ fn timed(timed: impl Fn() -> Timed<Empty<u32>, Sim>, table: &mut Table) {
         timed().batch_within(n, second)
     });
     table.period("stream::Timed::batch_within", "within", |d| timed().batch_within(1, d));
+    table.each("stream::TimedStream::max_weight", "max_weight", [0_usize], SOME, |n| {
+        timed().batch_by_time(second)?.max_weight(n, |_| 1)
+    });
     table.period("stream::Timed::batch_by_time", "time", |d| timed().batch_by_time(d));
     table.period("stream::Timed::tumbling", "length", |d| timed().tumbling(d));
     table.period("stream::Timed::sliding", "length", |d| timed().sliding(d, second));
@@ -69,6 +72,9 @@ fn retried(rt: &Sim, table: &mut Table) {
     let make = |_from: u64| stream::empty::<Result<u32, String>>();
     table.each("stream::retry_stream", "factor", [0_u32], SOME, |factor| {
         retry_stream(rt, Backoff::exponential(Duration::from_secs(1)).with_factor(factor), make)
+    });
+    table.period("stream::RetryStream::healthy_after", "healthy_after", |time| {
+        retry_stream(rt, Backoff::constant(Duration::ZERO), make)?.healthy_after(time)
     });
     table.each("stream::RetryStream::max_attempts", "max_attempts", [0_u32], SOME, |n| {
         retry_stream(rt, Backoff::constant(Duration::ZERO), make).unwrap().max_attempts(n)

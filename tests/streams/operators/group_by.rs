@@ -1,13 +1,17 @@
 //! One stream per key.
 
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::pin::pin;
 
 use allocation_counter::measure;
 use futures::{StreamExt as _, stream};
 use mtaio::stream::Group;
 use mtaio::{Runtime, RuntimeExt, StreamExt};
+use mtaio_sim::{Explore, Sim};
 
-use crate::common::{block_on, on_every_runtime};
+use crate::common::{block_on, ms, on_every_runtime};
+use crate::operators::script::below;
 
 async fn each_key_has_its_items_in_order<R: Runtime>(rt: R) {
     let mut groups = stream::iter(0..60_u32).group_by(|n| n % 5, 2).expect("a capacity");
@@ -89,4 +93,31 @@ fn dropped_groups_take_no_memory() {
         block_on(groups.next());
     });
     assert!(left.bytes_current < 16_384, "{} bytes", left.bytes_current);
+}
+
+/// The guide's recipe, with a slow consumer and items that arrive just as their group expires.
+#[test]
+fn freeing_idle_groups_with_a_timeout_loses_nothing() {
+    Sim::explore(Explore::new().seeds(0..5), |rt| async move {
+        let updates = stream::iter(0..1_000).then(async |n| {
+            rt.sleep(ms(below(&rt, 3))).await;
+            (below(&rt, 10), n)
+        });
+        let saved = RefCell::new(Vec::new());
+        let freed = Cell::new(0);
+        let groups = updates.group_by(|(key, _)| *key, 16).expect("a capacity");
+        let reading = groups.for_each_concurrent(None, async |group| {
+            let mut updates = pin!(group.timed(&rt).timeout_each(ms(5)).expect("a limit"));
+            while let Some(Ok((_, n))) = updates.next().await {
+                rt.sleep(ms(below(&rt, 8))).await;
+                saved.borrow_mut().push(n);
+            }
+            freed.set(freed.get() + 1);
+        });
+        reading.await;
+
+        saved.borrow_mut().sort_unstable();
+        assert!(saved.take().into_iter().eq(0..1_000));
+        assert!(freed.get() > 100, "only {freed:?} groups were freed");
+    });
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use futures::{Stream, StreamExt as _, TryStreamExt, stream};
 use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, Deadline};
-use mtaio::{Instant, Runtime, StreamExt};
+use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
 
 use crate::common::{ms, on_every_runtime};
@@ -96,5 +96,23 @@ fn a_wait_for_an_item_ends_with_the_deadline_of_its_task() {
         assert_eq!(told.len(), 3, "{told:?}");
         assert_eq!(rt.now(), Instant::ZERO + ms(25));
         assert!(told[2].contains("inherited"), "{told:?}");
+    });
+}
+
+#[test]
+fn only_a_stream_that_lasts_resets_the_backoff() {
+    Sim::run(0, |rt| async move {
+        let mut connected = Vec::new();
+        let connect = |greetings| {
+            connected.push((rt.now() - Instant::ZERO).as_secs());
+            let lasts = ms(if greetings == 3 { 30_000 } else { 0 });
+            stream::iter([Ok("hello")]).chain(stream::once(rt.sleep(lasts)).map(|()| Err("reset")))
+        };
+        let feed = retry_stream(&rt, Backoff::exponential(ms(1_000)), connect)
+            .and_then(|feed| feed.healthy_after(ms(30_000))?.max_attempts(4))
+            .expect("valid settings");
+
+        assert_eq!(feed.try_collect::<Vec<_>>().await, Err("reset"));
+        assert_eq!(connected, [0, 1, 3, 7, 38, 40, 44]);
     });
 }
