@@ -30,6 +30,7 @@
 //! | any other value | [`add_with`](ResourceScope::add_with), with a closure |
 //! | nothing, but to run some code at the end | [`defer`](ResourceScope::defer) |
 //! | a resource before the end | [`Scoped::close`] |
+//! | an inner scope before an outer one | [`run_in`](ResourceScope::run_in) |
 //! | all resources of a scope that is shared | [`close_all`](ResourceScope::close_all) |
 //!
 //! A scope closes its resources one at a time, and tries to close each only once. If the process is killed, it closes
@@ -38,6 +39,7 @@
 mod async_close;
 mod close;
 mod error;
+mod nested;
 mod outcome;
 mod resource_scope;
 mod resources;

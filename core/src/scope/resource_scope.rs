@@ -1,13 +1,15 @@
 use std::borrow::Cow;
 use std::future::Future;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio_runtime::{Ambient, DynRuntime, Runtime, TaskName};
 
 use super::async_close::{AsyncClose, CloseOutput};
 use super::error::CloseErrors;
+use super::nested::Barrier;
 use super::outcome::Outcome;
-use super::resources::{Abandoned, Orphans, Resources};
+use super::resources::{Abandoned, List, Orphans, Resources};
 use super::scoped::{Held, Scoped};
 use crate::config::{ConfigError, check_period};
 use crate::contain::{Contained, contain};
@@ -65,6 +67,8 @@ pub struct ResourceScope<R: Runtime = DynRuntime> {
     resources: Resources<R>,
     /// Where the scope was created. This names the cleanup task if the scope is dropped.
     name: TaskName,
+    /// The resources of the scope that this one runs in.
+    outer: Option<Arc<Mutex<List>>>,
 }
 
 impl ResourceScope {
@@ -79,7 +83,7 @@ impl<R: Runtime> ResourceScope<R> {
     /// Like `new`, but keeps the runtime's concrete type, which avoids dynamic dispatch.
     #[track_caller]
     pub fn with_runtime(rt: &R) -> Self {
-        Self { resources: Resources::new(rt.clone()), name: TaskName::caller() }
+        Self { resources: Resources::new(rt.clone()), name: TaskName::caller(), outer: None }
     }
 
     /// Sets the time limit for closing all resources. See [above](Self#the-time-limit).
@@ -129,6 +133,7 @@ impl<R: Runtime> ResourceScope<R> {
     /// Runs `body`, closes the resources that it added, and returns the results of both.
     ///
     /// A panic in the body is caught. The body's future is dropped before the first resource is closed.
+    /// Inside another scope, use [`run_in`](Self::run_in).
     ///
     /// # Cancel safety
     ///
@@ -144,6 +149,26 @@ impl<R: Runtime> ResourceScope<R> {
         };
         self.resources.close_all().await;
         Outcome { body, close_errors: self.resources.take_errors() }
+    }
+
+    /// Like [`run`](Self::run), for a scope whose resources depend on those of `outer`, as a
+    /// transaction depends on its connection. See `mtaio::guide::shutdown` for an example.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, a background task closes this scope's resources, and `outer` waits
+    /// for it before closing its own. For the [time limit](Self#the-time-limit) and reports of
+    /// `outer`, that wait counts as a resource named `inner scope`. Closing a single resource early,
+    /// with [`Scoped::close`], doesn't wait.
+    #[doc(alias = "nested")]
+    #[doc(alias = "child")]
+    pub fn run_in<F, T>(mut self, outer: &Self, body: F) -> impl Future<Output = Outcome<T>>
+    where
+        F: AsyncFnOnce(&Self) -> T,
+    {
+        // The returned type borrows `outer`, so this scope is always dropped first.
+        self.outer = Some(Arc::clone(&outer.resources.list));
+        self.run(body)
     }
 
     /// Adds a resource, which the scope closes at its end.
@@ -195,7 +220,7 @@ impl<R: Runtime> ResourceScope<R> {
         self.len() == 0
     }
 
-    /// Closes all resources currently in a shared scope, such as one in an [`Arc`](std::sync::Arc), in reverse order.
+    /// Closes all resources currently in a shared scope, such as one in an [`Arc`], in reverse order.
     ///
     /// Concurrent calls are serialized, so a second call just waits until everything is closed. Resources added
     /// afterwards are closed by the next call, or when the scope ends. Each call gets the full [time
@@ -262,10 +287,16 @@ impl<R: Runtime> Drop for ResourceScope<R> {
         if self.is_empty() {
             return;
         }
-        let orphans = Orphans(self.resources.take());
+        let orphans = Orphans(self.resources.share());
+        let barrier = self.outer.take().map(Barrier::new);
+        let close = async move {
+            orphans.close().await;
+            drop(barrier);
+        };
+
         let name = TaskName::from(format!("closing of the scope at {}", self.name));
         let ambient = Ambient::current().without_deadline();
-        self.resources.rt.spawn_detached(name, ambient.attach(orphans.close()));
+        self.resources.rt.spawn_detached(name, ambient.attach(close));
     }
 }
 

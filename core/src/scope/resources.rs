@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::mem;
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_lock::Semaphore;
@@ -25,7 +25,7 @@ pub(super) type Closing = Pin<Box<dyn Future<Output = Result<(), CloseFailure>> 
 pub(super) struct Resources<R> {
     pub(super) rt: R,
     pub(super) limit: Option<Duration>,
-    pub(super) list: Mutex<List>,
+    pub(super) list: Arc<Mutex<List>>,
     /// Lets one caller at a time close the resources of a shared scope.
     turn: Semaphore,
 }
@@ -54,15 +54,15 @@ pub(super) struct Entry {
 
 impl<R: Runtime> Resources<R> {
     pub(super) fn new(rt: R) -> Self {
-        Self { rt, limit: None, list: Mutex::default(), turn: Semaphore::new(1) }
+        Self { rt, limit: None, list: Arc::default(), turn: Semaphore::new(1) }
     }
 
-    /// Moves everything into a new list.
-    pub(super) fn take(&self) -> Self
+    /// Returns another handle to the same list, for the task that closes a dropped scope.
+    pub(super) fn share(&self) -> Self
     where
         R: Clone,
     {
-        let list = Mutex::new(mem::take(&mut *lock(&self.list)));
+        let list = Arc::clone(&self.list);
         Self { rt: self.rt.clone(), limit: self.limit, list, turn: Semaphore::new(1) }
     }
 
@@ -72,11 +72,7 @@ impl<R: Runtime> Resources<R> {
 
     /// Adds an entry for a resource that a guard owns.
     pub(super) fn add(&self, name: Cow<'static, str>, limit: Option<Duration>) -> Key {
-        let mut list = lock(&self.list);
-        let key = list.next;
-        list.next += 1;
-        list.open.insert(key, Entry { name, limit, closing: None });
-        key
+        lock(&self.list).push(Entry { name, limit, closing: None })
     }
 
     /// Reads or modifies an entry, unless its resource has been closed or released.
@@ -104,10 +100,9 @@ impl<R: Runtime> Resources<R> {
     pub(super) async fn close_shared(&self) -> Vec<CloseError> {
         Coop::new().await;
         let _turn = self.turn.acquire().await;
+        let _reset = ResetDeadline(&self.list);
         self.close_last_first(|entry| entry.closing.is_some()).await;
         let mut list = lock(&self.list);
-        // Reset the deadline, so that the next call gets the full time limit.
-        list.deadline = None;
         list.closed.clear();
         let mut errors = mem::take(&mut list.errors);
         let in_use = list.open.values().rev().map(|entry| entry.name.clone());
@@ -146,7 +141,30 @@ impl<R: Runtime> Resources<R> {
     }
 }
 
+/// Clears a scope's deadline on drop, so that the next close gets the full time limit even if this
+/// one is cancelled.
+struct ResetDeadline<'a>(&'a Mutex<List>);
+
+impl Drop for ResetDeadline<'_> {
+    fn drop(&mut self) {
+        lock(self.0).deadline = None;
+    }
+}
+
 impl List {
+    pub(super) fn push(&mut self, entry: Entry) -> Key {
+        let key = self.next;
+        self.next += 1;
+        self.open.insert(key, entry);
+        key
+    }
+
+    /// Removes an entry, unless the scope is closing it right now.
+    pub(super) fn remove_idle(&mut self, key: Key) -> Option<Entry> {
+        self.open.get(&key)?.closing.as_ref()?;
+        self.open.remove(&key)
+    }
+
     fn record(&mut self, name: Cow<'static, str>, result: Result<(), CloseFailure>) {
         match result {
             Ok(()) => self.closed.push(name),

@@ -12,6 +12,7 @@ mod failures;
 mod gone;
 mod limits;
 mod model;
+mod nested;
 mod order;
 mod probe;
 mod shared;

@@ -1,0 +1,88 @@
+//! Inner scopes close before outer ones, and a cancelled close can be repeated.
+
+use std::future::pending;
+
+use mtaio::time::timeout;
+use mtaio::{ResourceScope, Runtime, RuntimeExt};
+
+use crate::common::{eventually, in_virtual_time, ms, on_every_runtime};
+use crate::scope::probe::Journal;
+
+on_every_runtime!(seeds = 20; inner_scopes_close_first_whenever_they_are_cancelled);
+in_virtual_time!(
+    seeds = 10;
+    an_inner_scope_that_hangs_only_uses_its_share_of_the_time,
+    an_outer_scope_forgets_inner_ones_that_have_closed,
+    closing_again_after_a_cancelled_close_gets_the_full_time,
+);
+
+/// A scope with one resource, which takes `millis` to close.
+fn holding(rt: &impl Runtime, journal: &Journal, name: &'static str, millis: u64) -> ResourceScope {
+    let scope = ResourceScope::new(rt);
+    let rt = rt.clone();
+    let journal = journal.clone();
+    scope.defer(name, async move || {
+        rt.sleep(ms(millis)).await;
+        journal.note(name);
+    });
+    scope
+}
+
+async fn inner_scopes_close_first_whenever_they_are_cancelled<R: Runtime>(rt: R) {
+    for (outside, inside) in (1..10).flat_map(|n| [(Some(ms(n)), None), (None, Some(ms(n)))]) {
+        let journal = Journal::default();
+        let clock = rt.clone();
+        let connection = holding(&rt, &journal, "connection", 1);
+        let transaction = holding(&rt, &journal, "transaction", 2);
+        let cursor = holding(&rt, &journal, "cursor", 3);
+        let request = rt.spawn(async move {
+            let work = connection.run(async |outer| {
+                let work = transaction.run_in(outer, async |middle| {
+                    cursor.run_in(middle, async |_| clock.sleep(ms(2)).await).await
+                });
+                timeout(&clock, inside, work).await
+            });
+            drop(timeout(&clock, outside, work).await);
+        });
+        request.await.expect("the request doesn't panic");
+
+        eventually(&rt, "everything is closed", || journal.lines().len() == 3).await;
+        assert_eq!(journal.lines(), ["cursor", "transaction", "connection"]);
+    }
+}
+
+async fn an_inner_scope_that_hangs_only_uses_its_share_of_the_time<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let outer = holding(&rt, &journal, "connection", 1).close_within(ms(100)).expect("a limit");
+    drop(holding(&rt, &journal, "transaction", 500).run_in(&outer, async |_| ()));
+
+    let errors = outer.close().await.expect_err("the inner scope is too slow");
+    assert!(matches!(errors.as_slice(), [error] if error.is_timed_out()), "{errors}");
+    rt.sleep(ms(500)).await;
+    assert_eq!(journal.lines(), ["connection", "transaction"]);
+}
+
+async fn an_outer_scope_forgets_inner_ones_that_have_closed<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let service = ResourceScope::new(&rt);
+    for _ in 0..10 {
+        let request = holding(&rt, &journal, "transaction", 1);
+        let request = request.run_in(&service, async |_| pending::<()>().await);
+        assert!(timeout(&rt, ms(5), request).await.is_err());
+        assert_eq!(service.len(), 1);
+    }
+    service.close_all().await.expect("everything closes");
+    assert_eq!(journal.lines().len(), 10);
+}
+
+async fn closing_again_after_a_cancelled_close_gets_the_full_time<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let scope = holding(&rt, &journal, "connection", 20).close_within(ms(100)).expect("a limit");
+    let slow = rt.sleep(ms(20));
+    scope.defer("transaction", || slow);
+    assert!(timeout(&rt, ms(5), scope.close_all()).await.is_err());
+
+    rt.sleep(ms(1_000)).await;
+    scope.close_all().await.expect("the time limit starts again");
+    assert_eq!(journal.lines(), ["connection"]);
+}
