@@ -1,5 +1,6 @@
 //! All `tracing` events and spans of this crate. Without the `tracing` feature, the functions do nothing.
 
+use std::any::type_name;
 use std::time::Duration;
 
 use crate::store::StoreError;
@@ -36,7 +37,24 @@ pub(crate) const fn in_span<F: Future>(_: &str, _: &str, _: u32, future: F) -> F
     future
 }
 
+/// Warns if `T`, the output of a callback of `queue`, is a `Result` inside a `Result`, as from a
+/// timeout around fallible work. `Ok(Err(..))` counts as a success.
+pub(crate) fn warn_if_nested<T>(queue: &str) {
+    if cfg!(feature = "tracing") && is_nested_result(type_name::<T>()) {
+        nested_result(queue);
+    }
+}
+
+/// Goes by the type's name, since stable Rust can't specialize. A mismatch only costs the warning.
+fn is_nested_result(output: &str) -> bool {
+    let result = type_name::<Result<(), ()>>().split('<').next();
+    let mut types = output.split('<');
+    types.next() == result && types.next() == result
+}
+
 events! {
+    fn nested_result(queue: &str) =>
+        tracing::warn!(target: "mtaio::jobs", queue, "a handler or hook returns a nested Result, whose inner error counts as a success");
     fn succeeded(queue: &str, job: &str, attempt: u32) =>
         tracing::debug!(target: "mtaio::jobs", queue, job, attempt, "a job succeeded");
     fn failed(queue: &str, job: &str, attempt: u32, retry_after: Duration, error: &str) =>

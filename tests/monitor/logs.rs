@@ -29,6 +29,8 @@ use tracing::{Event, Metadata, Subscriber};
 use crate::common::ms;
 use crate::subscriber::set_subscriber;
 
+mod unobserved;
+
 /// Keeps each event as a line: its level, the spans around it, its message and its fields.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<State>>);

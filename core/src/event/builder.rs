@@ -43,6 +43,9 @@ impl EmitterBuilder {
     }
 
     /// Calls `hook` as soon as a handler of this emitter, or of one of its views, fails or panics.
+    ///
+    /// Without a hook, the `tracing` feature logs each handler's 1st, 2nd, 4th, 8th, ... failure.
+    /// After 100 handlers have failed, any others share one count.
     pub fn on_error(mut self, hook: impl Fn(&AnyEvent, &Failure) + Send + Sync + 'static) -> Self {
         self.hooks.on_error = Some(Box::new(hook));
         self

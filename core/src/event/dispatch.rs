@@ -171,7 +171,8 @@ impl<'a> Dispatch<'a> {
 
     #[cold]
     fn add_part(&mut self, part: Report) {
-        if let Some(event) = &self.event {
+        // A view passes its failures on to the emitter, which reports them.
+        if let Some(event) = self.event.as_ref().filter(|_| !self.registry.is_view) {
             // Skip failures from a pipe's target emitter, which has already called its own hook.
             for failure in part.failures.iter().filter(|failure| !failure.is_piped) {
                 self.registry.hooks.on_error(&event.event, failure);

@@ -101,8 +101,9 @@ impl EventEmitter {
         E: Event,
         H: for<'a> Handler<'a, E>,
     {
-        // The replay has its own emitter, whose only listener is this handler.
-        let replay = Self::new();
+        // The replay has its own emitter, whose only listener is this handler. Its failures are
+        // reported below, under the real listener.
+        let replay = Self::builder().on_error(|_, _| {}).build();
         replay.on(handler.clone());
         let select = Select::Event(Key::new::<E>(E::NAME.into()));
         let handler = AnyHandler::new::<E, _>(handler);
@@ -112,9 +113,13 @@ impl EventEmitter {
         events.retain(|event| select.matches(event));
         let mut report = Report::default();
         for event in events {
-            report.merge(replay.emit_any(event).await);
+            let mut replayed = replay.emit_any(event.clone()).await;
+            for failure in &mut replayed.failures {
+                failure.listener = listener.id();
+                self.registry.hooks.on_error(&event, failure);
+            }
+            report.merge(replayed);
         }
-        report.failures.iter_mut().for_each(|failure| failure.listener = listener.id());
         (listener, report)
     }
 

@@ -85,6 +85,9 @@ impl Retryable for HandlerError {
 /// A handler that awaits an `emit` runs that emit inside its own call, on the same stack. Once nested emits have used
 /// 1 MiB of stack, which is half of a typical runtime thread's, the next one fails. In a debug build with a policy in
 /// each handler, that takes about 40 levels. To emit an event later instead, spawn a task for it.
+///
+/// The limit is 512 KiB on Windows' main thread, and 256 KiB in WebAssembly. On Linux, a spawned
+/// thread with a smaller stack than usual, down to 256 KiB, gets this error when 64 KiB are left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecursionError {

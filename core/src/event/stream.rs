@@ -76,7 +76,11 @@ impl<T: Send + Sync + 'static> Drop for EventStream<T> {
 
 /// The future returned by [`View::wait_for`](super::View::wait_for).
 #[must_use = "futures do nothing unless polled"]
-pub struct WaitFor<T: Send + Sync + 'static>(EventStream<T>);
+pub struct WaitFor<T: Send + Sync + 'static> {
+    events: EventStream<T>,
+    /// The source, if its emitter was already gone. A pipe may still revive it before the first poll.
+    orphaned: Option<Source>,
+}
 
 impl<T: Send + Sync + 'static> WaitFor<T> {
     pub(super) fn new(
@@ -85,7 +89,9 @@ impl<T: Send + Sync + 'static> WaitFor<T> {
     ) -> Self {
         let is_found = AtomicBool::new(false);
         let is_first = move |event: &T| predicate(event) && !is_found.swap(true, Ordering::SeqCst);
-        Self(EventStream::new(source, Queue::unbounded(), is_first))
+        let events = EventStream::new(source, Queue::unbounded(), is_first);
+        // Check after listening: an emitter that is dropped from now on ends the stream itself.
+        Self { events, orphaned: (!source.is_reachable()).then(|| source.clone()) }
     }
 }
 
@@ -93,7 +99,10 @@ impl<T: Send + Sync + 'static> Future for WaitFor<T> {
     type Output = Option<SharedEvent<T>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll_next(cx)
+        if self.orphaned.take().is_some_and(|source| !source.is_reachable()) {
+            self.events.queue.close();
+        }
+        Pin::new(&mut self.events).poll_next(cx)
     }
 }
 

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::iter::successors;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -156,7 +157,8 @@ impl<T: Send + Sync + 'static> View<T> {
     /// Waits for the next event for which `predicate` returns true.
     ///
     /// Events are considered from the time of this call, not from the first poll. The result is `None` if the last
-    /// [`EventEmitter`] is dropped first. For a time limit, wrap the future in a [`timeout`](crate::time::timeout).
+    /// [`EventEmitter`] is dropped first, or is already gone and no pipe leads here at the first poll.
+    /// For a time limit, wrap the future in a [`timeout`](crate::time::timeout).
     ///
     /// # Cancel safety
     ///
@@ -254,6 +256,12 @@ impl Source {
     /// The registry of the emitter that all events come from.
     pub(super) fn emitter(&self) -> &Arc<Registry> {
         self.derived.as_ref().map_or(&self.registry, |derived| derived.from.emitter())
+    }
+
+    /// Whether an emitter or a pipe can deliver events to this source.
+    pub(super) fn is_reachable(&self) -> bool {
+        successors(Some(self), |source| source.derived.as_ref().map(|derived| &derived.from))
+            .any(|source| source.registry.emitters.load(Ordering::SeqCst) > 0)
     }
 
     pub(super) fn listen(&self, listen: Listen, handler: AnyHandler) -> Listener {

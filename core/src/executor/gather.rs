@@ -57,13 +57,17 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> Gather<I, L> {
         check: Check<OutputOf<I>, V, E>,
         finish: fn(Result<Vec<V>, E>) -> O,
     ) -> Gathering<I, L, Collect<OutputOf<I>, V, E, O>> {
-        let (expected, _) = self.futures.size_hint();
-        let values = Ok(Vec::with_capacity(expected));
+        let (expected, at_most) = self.futures.size_hint();
+        let is_endless = at_most.is_none_or(|count| count > MAX_EAGER);
+        let values = Ok(Vec::with_capacity(expected.min(MAX_RESERVED)));
         Gathering {
             futures: Some(self.futures.enumerate()),
             next: None,
             launch: self.launch,
             turn: None,
+            rejected: None,
+            is_endless,
+            started: 0,
             in_flight: InFlight::new(),
             collect: Some(Collect { values, is_ordered: self.is_ordered, check, finish }),
             coop: Coop::new(),
@@ -147,6 +151,13 @@ pub struct Gathering<
     launch: L,
     /// The pending permit request, while this gather is waiting for other work to release a permit.
     turn: Option<Acquire>,
+    /// The index of a future that a shutdown rejected. It is reported after those in flight have
+    /// ended, since an error would cancel them.
+    rejected: Option<usize>,
+    /// Whether there may be too many futures to start them all before looking at a result.
+    is_endless: bool,
+    /// The number of futures that were put in flight since the last wait for a result.
+    started: usize,
     in_flight: InFlight<Running>,
     /// `None` once this future has completed.
     collect: Option<C>,
@@ -171,6 +182,15 @@ pub struct Collect<T, V, E, O> {
 
 /// The number of results that one poll collects before it lets other tasks run.
 const RESULTS_A_POLL: usize = 256;
+
+/// The number of results to allocate for in advance.
+const MAX_RESERVED: usize = 1024;
+
+/// An iterator that may be longer than this is treated as endless.
+const MAX_EAGER: usize = 1 << 20;
+
+/// The number of futures that an endless iterator starts before it lets them run.
+const MAX_STARTS: usize = 1024;
 
 impl<I, L, T, V, E, O> Future for Gathering<I, L, Collect<T, V, E, O>>
 where
@@ -208,24 +228,44 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
     /// Starts as many futures as the limit allows, and returns the next result. Returns `None` after the
     /// last.
     fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Option<IndexedResult<I>>> {
-        while self.has_next() {
+        while self.rejected.is_none() && !self.must_yield() && self.has_next() {
             let Poll::Ready(permit) = self.poll_permit(cx) else { break };
             let Some((index, future)) = self.next.take() else {
                 break;
             };
-            let started = match self.launch.launch(Limited::admitted(future, permit)) {
-                Ok(running) => self.in_flight.start(index, || running).map(ended),
-                Err(error) => Poll::Ready((index, Err(error))),
+            let Ok(running) = self.launch.launch(Limited::admitted(future, permit)) else {
+                self.rejected = Some(index);
+                break;
             };
-            if let Poll::Ready(result) = started {
-                return Poll::Ready(Some(result));
+            if let Poll::Ready(result) = self.in_flight.start(index, || running) {
+                return Poll::Ready(Some(ended(result)));
             }
+            self.started += 1;
         }
-        match ready!(self.in_flight.poll_next(cx)) {
-            // None of our futures is running, but the next one is still waiting for a permit.
-            None if self.has_next() => Poll::Pending,
-            result => Poll::Ready(result.map(ended)),
+
+        match self.in_flight.poll_next(cx) {
+            Poll::Ready(Some(result)) => return Poll::Ready(Some(ended(result))),
+            Poll::Ready(None) => {
+                if let Some(index) = self.rejected.take() {
+                    return Poll::Ready(Some((index, Err(RunError::Closed))));
+                }
+                // None of our futures is running, but the next one may be waiting for a permit.
+                if !self.has_next() {
+                    return Poll::Ready(None);
+                }
+            }
+            Poll::Pending => {}
         }
+
+        if self.must_yield() {
+            cx.waker().wake_by_ref();
+        }
+        self.started = 0;
+        Poll::Pending
+    }
+
+    const fn must_yield(&self) -> bool {
+        self.is_endless && self.started >= MAX_STARTS
     }
 
     /// Whether there is a future to start.

@@ -33,6 +33,7 @@ pub trait Launch<F: Future> {
         Poll::Ready(Some(permit))
     }
 
+    /// Starts `work`. The only error is [`RunError::Closed`].
     fn launch(&self, work: Limited<F>) -> Result<Self::Running, RunError>;
 
     /// Cancels every future in flight. Futures that don't stop immediately stay in the set.

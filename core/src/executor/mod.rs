@@ -30,6 +30,7 @@
 //! | --- | --- |
 //! | one future, and wait for its output | [`run`](TaskExecutor::run), with [`timeout`](Run::timeout) for a time limit |
 //! | one future in the background | [`spawn`](TaskExecutor::spawn), or [`try_spawn`](TaskExecutor::try_spawn) if nobody awaits its error |
+//! | the same, with backpressure | [`spawn_when_ready`](TaskExecutor::spawn_when_ready), [`try_spawn_when_ready`](TaskExecutor::try_spawn_when_ready) |
 //! | many futures | [`gather`](TaskExecutor::gather) |
 //! | one async function for many items | [`map`](TaskExecutor::map) |
 //! | futures that borrow or are not `Send` | the same methods on [`inline`](TaskExecutor::inline) |

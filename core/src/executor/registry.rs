@@ -12,6 +12,7 @@ use super::launch::Limited;
 use super::shutdown::ShutdownReport;
 use super::task_executor::{ExecutorStats, TaskFailures};
 use crate::contain::{contain, discard};
+use crate::log;
 use crate::sync::{Line, Numbered, Waiter, lock, update};
 
 /// Tracks an executor's live tasks, and records the outcomes of those that have ended.
@@ -33,6 +34,8 @@ struct Tasks {
     ended: ShutdownReport,
     /// The callers waiting for all tasks to end.
     idle: Line,
+    /// The callers waiting for the registry to close.
+    closing: Line,
 }
 
 /// The maximum number of task names whose failures are counted separately.
@@ -51,6 +54,7 @@ impl Registry {
             is_closed: false,
             ended: ShutdownReport::default(),
             idle: Line::new(),
+            closing: Line::new(),
         };
         Arc::new(Self { tasks: Mutex::new(tasks), on_failure })
     }
@@ -78,8 +82,17 @@ impl Registry {
 
     /// Rejects new tasks from now on, and returns the [`report`](Self::report).
     pub(super) fn close(&self) -> ShutdownReport {
-        lock(&self.tasks).is_closed = true;
+        update(&self.tasks, |tasks, wakes| {
+            tasks.is_closed = true;
+            tasks.closing.end(wakes);
+        });
         self.report()
+    }
+
+    /// Waits until the registry is closed.
+    pub(super) fn closed(&self) -> impl Future<Output = ()> + Unpin {
+        let waiter = Waiter::new(&self.tasks, |tasks| &mut tasks.closing);
+        waiter.until(|tasks, _, _| tasks.is_closed.then_some(()))
     }
 
     /// Reports how the tasks have ended so far. Tasks that are still live are listed as stuck.
@@ -89,12 +102,16 @@ impl Registry {
         ShutdownReport { stuck, failures: tasks.failures.clone(), ..tasks.ended.clone() }
     }
 
-    /// Counts a panic or an error of a task, and reports it to the hook.
+    /// Counts a panic or an error of a task, and reports it to the hook or the log.
     pub(super) fn fail(&self, name: &TaskName, reason: &EndReason) {
         let is_panic = matches!(reason, EndReason::Panicked(_));
-        lock(&self.tasks).count(name, is_panic);
+        let count = lock(&self.tasks).count(name, is_panic);
         if let Some(hook) = &self.on_failure {
             contain(|| hook(name, reason)).unwrap_or_else(discard);
+        } else if let EndReason::Failed(error) = reason {
+            if count.is_power_of_two() {
+                log::task_failed(name, &**error, count);
+            }
         }
         // Add the name to the report after calling the hook, because the hook may start the shutdown.
         lock(&self.tasks).name_in_report(name, is_panic);
@@ -117,7 +134,8 @@ impl Registry {
 }
 
 impl Tasks {
-    fn count(&mut self, name: &TaskName, is_panic: bool) {
+    /// Counts a failure, and returns how many of its kind this name has had.
+    fn count(&mut self, name: &TaskName, is_panic: bool) -> u64 {
         let Self { stats, failures, .. } = self;
         let known = failures.iter().position(|known| known.name == *name);
         let place = known.unwrap_or_else(|| failures.len().min(MAX_NAMES));
@@ -133,6 +151,7 @@ impl Tasks {
         };
         *count += 1;
         *total += 1;
+        *count
     }
 
     fn name_in_report(&mut self, name: &TaskName, is_panic: bool) {

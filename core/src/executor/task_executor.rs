@@ -2,7 +2,7 @@ use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{Either, OptionFuture, select};
 use mtaio_runtime::{Coop, DynRuntime, JoinError, NewTask, Runtime, Task, TaskName};
 
 use super::error::{EndReason, RunError};
@@ -17,7 +17,7 @@ use crate::callback::Callback;
 use crate::config::{ConfigError, check};
 use crate::format::debug_shows;
 use crate::log;
-use crate::sync::Permits;
+use crate::sync::{Permit, Permits};
 
 /// Runs futures as tasks that it owns, under an optional concurrency limit (structured concurrency).
 ///
@@ -52,6 +52,20 @@ pub struct TaskExecutor<R: Runtime = DynRuntime> {
 struct Shared {
     registry: Arc<Registry>,
     permits: Option<Arc<Permits>>,
+}
+
+impl Shared {
+    /// Waits for a permit, if there is a limit, or until a shutdown begins.
+    async fn wait_for_room(&self) -> Result<Option<Permit>, RunError> {
+        let Some(permits) = &self.permits else {
+            Coop::new().await;
+            return Ok(None);
+        };
+        match select(permits.acquire(), self.registry.closed()).await {
+            Either::Left((permit, _)) => Ok(Some(permit)),
+            Either::Right(_) => Err(RunError::Closed),
+        }
+    }
 }
 
 impl Drop for Shared {
@@ -99,6 +113,7 @@ impl<R: Runtime> TaskExecutor<R> {
 
     /// Returns a new executor that calls `hook` with the name of each task that panics, and of each
     /// [`try_spawn`](Self::try_spawn) task that returns an error. Use it for logs and alerts.
+    /// Without a hook, the `tracing` feature logs the 1st, 2nd, 4th, 8th, ... error of each name.
     ///
     /// A [`Supervisor`](crate::supervisor::Supervisor) reports the same [`EndReason`] type, so one function can log
     /// failures from both. Panics in the hook are ignored. As with [`limit`](Self::limit), call this before you start
@@ -140,7 +155,7 @@ impl<R: Runtime> TaskExecutor<R> {
     }
 
     /// Spawns `future` as a task. This never blocks: if there is a concurrency limit, the spawned task waits for a
-    /// permit.
+    /// permit. For backpressure, use [`spawn_when_ready`](Self::spawn_when_ready).
     ///
     /// A detached task still belongs to the executor. After a shutdown the returned task ends with
     /// [`JoinError::Cancelled`].
@@ -183,13 +198,78 @@ impl<R: Runtime> TaskExecutor<R> {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         let name = name.into();
+        self.spawn_named(name.clone(), self.reporting(name, future)).detach();
+    }
+
+    /// Waits until the [`limit`](Self::limit) has room, then spawns `future` like
+    /// [`spawn`](Self::spawn). A loop that calls this gets backpressure instead of piling up tasks.
+    ///
+    /// # Errors
+    ///
+    /// [`RunError::Closed`] as soon as a shutdown begins.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping it drops `future`, which has not started, and passes its turn on.
+    #[doc(alias = "backpressure")]
+    #[track_caller]
+    pub fn spawn_when_ready<F>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = Result<Task<F::Output>, RunError>> + Send
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        let name = TaskName::caller();
+        async move {
+            let permit = self.shared.wait_for_room().await?;
+            self.start(name, Limited::admitted(future, permit)).ok_or(RunError::Closed)
+        }
+    }
+
+    /// Waits until the [`limit`](Self::limit) has room, then spawns `future` like
+    /// [`try_spawn`](Self::try_spawn). Use it in accept loops, as `mtaio::guide::queues` shows.
+    ///
+    /// # Errors
+    ///
+    /// [`RunError::Closed`] as soon as a shutdown begins.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`spawn_when_ready`](Self::spawn_when_ready).
+    pub fn try_spawn_when_ready<F, E>(
+        &self,
+        name: impl Into<TaskName>,
+        future: F,
+    ) -> impl Future<Output = Result<(), RunError>> + Send
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let name = name.into();
+        async move {
+            let permit = self.shared.wait_for_room().await?;
+            let work = Limited::admitted(self.reporting(name.clone(), future), permit);
+            self.start(name, work).map(Task::detach).ok_or(RunError::Closed)
+        }
+    }
+
+    /// Wraps `future`, so that its error is counted and reported.
+    fn reporting<F, E>(
+        &self,
+        name: TaskName,
+        future: F,
+    ) -> impl Future<Output = ()> + Send + 'static + use<F, E, R>
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
         let registry = Arc::clone(&self.shared.registry);
-        let task = self.spawn_named(name.clone(), async move {
+        async move {
             if let Err(error) = future.await {
                 registry.fail(&name, &EndReason::Failed(error.into()));
             }
-        });
-        task.detach();
+        }
     }
 
     /// Runs every future as a task and returns their outputs in order.
@@ -199,7 +279,8 @@ impl<R: Runtime> TaskExecutor<R> {
     /// [`unordered`](Gather::unordered) returns the outputs in completion order.
     ///
     /// Futures are taken from `futures` as permits become free: under a limit of n, at most n of them are spawned at a
-    /// time.
+    /// time. A [`shutdown`](Self::shutdown) drains those and rejects the rest. If they all succeed,
+    /// the error is [`RunError::Closed`], with the index of the first future that didn't start.
     ///
     /// # Cancel safety
     ///
@@ -304,7 +385,8 @@ impl<R: Runtime> TaskExecutor<R> {
 
     /// Cancels every live task, including those waiting for a permit, and returns how many there were.
     ///
-    /// The tasks stop the next time they are polled. The executor continues to accept new work.
+    /// The tasks stop the next time they are polled. The executor continues to accept new work,
+    /// including calls such as [`run`](Self::run) that are still waiting to start their task.
     pub fn cancel_all(&self) -> usize {
         self.shared.registry.abort_all()
     }

@@ -109,6 +109,11 @@ events! {
         }
     };
 
+    fn handler_failed(event: &str, error: &(dyn Error + 'static), failures: u64) => {
+        let error = with_causes(error);
+        warn!(target: "mtaio::event", event, error, failures, "an event handler failed");
+    };
+
     fn task_restarts(task: &TaskName, reason: &dyn Display, delay: Duration) => {
         let task = task.to_string();
         let reason = reason.to_string();
@@ -131,6 +136,11 @@ events! {
     fn settings_applied(file: &Path) => {
         let file = file.display().to_string();
         info!(target: "mtaio::settings", file, "changed settings were applied");
+    };
+    fn task_failed(task: &TaskName, error: &(dyn Error + 'static), failures: u64) => {
+        let task = task.to_string();
+        let error = with_causes(error);
+        warn!(target: "mtaio::executor", task, error, failures, "a background task failed");
     };
     fn shutdown_begins(live: usize) =>
         info!(target: "mtaio::executor", live, "an executor is shutting down");

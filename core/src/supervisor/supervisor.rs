@@ -152,6 +152,7 @@ impl Supervisor {
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
         check_period("pause", pause)?;
+        log::warn_if_result::<T>("try_spawn_every", "flatten the nested Result with `?`");
         let child = Child { pause: Some(pause), ..self.child.clone() };
         self.start(name.into(), child, move || {
             let run = job.clone()();
@@ -206,6 +207,9 @@ impl Supervisor {
     /// Waits until `end` completes (for example on a signal) or the token is cancelled, and then shuts down as
     /// [`shutdown`](Self::shutdown) does. The supervisor cancels the token itself when it gives up on a task.
     ///
+    /// The output of `end` is discarded, with a `tracing` warning if it is a `Result`. Run a server
+    /// with [`try_spawn_once`](Self::try_spawn_once) instead, which reports its error.
+    ///
     /// # Errors
     ///
     /// The same as [`shutdown`](Self::shutdown).
@@ -218,6 +222,7 @@ impl Supervisor {
         end: F,
         limit: Duration,
     ) -> Shutdown<impl Future<Output = SupervisorReport>> {
+        log::warn_if_result::<F::Output>("run_until", "handle the error inside the future");
         Shutdown::new(async move {
             self.child.stop.run_until_cancelled(end).await;
             self.stop(limit).await

@@ -14,6 +14,7 @@ on_every_runtime!(
     piped_events_end_with_their_source,
     a_view_may_be_piped_into_after_its_emitter_is_gone,
     waits_end_once_the_views_are_dropped_too,
+    a_wait_ends_if_its_emitter_is_already_gone,
     subscribers_end_with_the_last_publisher,
     readers_get_everything_and_end_whichever_emitter_is_last,
 );
@@ -139,4 +140,18 @@ async fn subscribers_end_with_the_last_publisher<R: Runtime>(_rt: R) {
     drop(topic);
     assert_eq!(*subscriber.recv().await.unwrap(), 2, "what is there is read first");
     assert!(subscriber.recv().await.is_none());
+}
+
+async fn a_wait_ends_if_its_emitter_is_already_gone<R: Runtime>(_rt: R) {
+    let numbers = EventEmitter::new().of::<Number>();
+    let odd = numbers.filter(|number| number.0 % 2 == 1);
+    assert!(numbers.wait_for(|_| true).await.is_none());
+    assert!(odd.wait_for(|_| true).await.is_none());
+
+    let mut revived = odd.wait_for(|_| true);
+    let from = EventEmitter::new();
+    from.pipe(&numbers);
+    assert!(poll_once(&mut revived).await.is_pending());
+    from.emit(Number(3)).await;
+    assert_eq!(revived.await.as_deref(), Some(&Number(3)));
 }

@@ -118,3 +118,27 @@ async fn a_ring_of_tasks_goes_on<R: Runtime>(rt: R) {
     assert!(last.await.is_some());
     assert_eq!(journal.take(), [""; 0]);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn recursion_uses_most_of_a_small_stack_without_overflowing_it() {
+    for (size, usable) in [(1 << 19, 400 << 10), (1 << 20, 900 << 10), (2 << 20, 1_000 << 10)] {
+        let thread = std::thread::Builder::new().stack_size(size).spawn(|| {
+            let journal = Journal::default();
+            let emitter = noting(&journal);
+            let weak = emitter.downgrade();
+            let deepest = Arc::new(AtomicUsize::new(usize::MAX));
+            let lowest = Arc::clone(&deepest);
+            emitter.on(async move |number: &Number| {
+                lowest.fetch_min(stack(), SeqCst);
+                weak.emit(number.clone()).await;
+            });
+
+            crate::common::block_on(emitter.emit(Number(1)));
+            assert_eq!(journal.take(), ["too deep"]);
+            stack() - deepest.load(SeqCst)
+        });
+        let used = thread.unwrap().join().unwrap();
+        assert!(used > usable, "only {used} of {size} bytes were usable");
+    }
+}

@@ -7,6 +7,7 @@
     reason = "a test may fail, and is no library"
 )]
 
+mod backpressure;
 mod ended;
 mod failures;
 mod gather;
@@ -15,5 +16,6 @@ mod limit;
 mod many;
 mod run;
 mod shutdown;
+mod stopping;
 mod stuck;
 mod turns;

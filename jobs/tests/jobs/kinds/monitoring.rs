@@ -75,6 +75,18 @@ fn the_live_page_names_the_kind_that_fills_the_pool() {
 }
 
 #[test]
+fn a_handler_that_returns_a_nested_result_gets_a_warning() {
+    let notes = Notes::default();
+    let _guard = set_subscriber(Spans(notes.clone()));
+    Sim::run(0, async |sim| {
+        let nested = async |job, app| anyhow::Ok(handle::<1>(job, app).await);
+        let jobs = Jobs::builder(&sim, MemoryStore::new()).register(handle::<0>).register(nested);
+        jobs.build().unwrap();
+    });
+    assert!(matches!(&notes.all()[..], [warning] if warning.contains("nested Result")));
+}
+
+#[test]
 fn an_outage_is_logged_once_per_pool() {
     let notes = Notes::default();
     let _guard = set_subscriber(Spans(notes.clone()));
