@@ -89,9 +89,8 @@ fn a_wait_for_an_item_ends_with_the_deadline_of_its_task() {
             }
         };
         // A spawned task only inherits the deadline. A scope would end the stream by its own timer.
-        let spawned = mtaio::Ambient::current()
-            .with_deadline(deadline.instant())
-            .enter(|| mtaio::RuntimeExt::spawn(&rt, task));
+        let spawned =
+            mtaio::Ambient::current().with_deadline(deadline.instant()).enter(|| rt.spawn(task));
         let told: Vec<String> = spawned.await.expect("it ends");
         assert_eq!(told.len(), 3, "{told:?}");
         assert_eq!(rt.now(), Instant::ZERO + ms(25));

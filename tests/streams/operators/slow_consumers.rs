@@ -71,7 +71,7 @@ async fn the_lag_stays_bounded<R: Runtime>(rt: R) {
 
 async fn a_queue_that_yields_is_drained<R: Runtime>(rt: R) {
     let queue = Queue::unbounded();
-    (0..=1_000).for_each(|n| drop(queue.try_put(n)));
+    assert!((0..=1_000).all(|n| queue.try_put(n).is_ok()));
     let mut latest = pin!(queue.stream().timed(&rt).throttle_latest(PERIOD).expect("a period"));
     assert_eq!(latest.next().await, Some(0));
 
