@@ -1,4 +1,4 @@
-//! Makes an outer scope wait for an inner one that is closing in the background.
+//! Makes an outer scope wait for inner ones that are closing in the background.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +8,7 @@ use super::resources::{Closing, Entry, Key, List};
 use crate::sync::lock;
 
 /// An entry of the outer scope that doesn't finish closing until this is dropped. It is the newest
-/// entry, so it holds back all resources that the inner scope may depend on.
+/// entry, so it holds back all resources that the inner scopes may depend on.
 pub(super) struct Barrier {
     outer: Arc<Mutex<List>>,
     key: Key,
@@ -16,7 +16,15 @@ pub(super) struct Barrier {
 }
 
 impl Barrier {
-    pub(super) fn new(outer: Arc<Mutex<List>>) -> Self {
+    /// Adds a barrier to `outer`, or joins the one that is its newest entry. Inner scopes close
+    /// concurrently, so an entry for each would split the time limit into shares that are too short.
+    pub(super) fn join(outer: &Arc<Mutex<List>>) -> Arc<Self> {
+        let mut list = lock(outer);
+        let newest = list.barrier.as_ref().filter(|(key, _)| list.is_newest(*key));
+        if let Some(barrier) = newest.and_then(|(_, barrier)| barrier.upgrade()) {
+            return barrier;
+        }
+
         let lifted = Arc::new(Semaphore::new(0));
         let wait = lifted.acquire_arc();
         let closing: Closing = Box::pin(async move {
@@ -25,8 +33,10 @@ impl Barrier {
         });
 
         let entry = Entry { name: "inner scope".into(), limit: None, closing: Some(closing) };
-        let key = lock(&outer).push(entry);
-        Self { outer, key, lifted }
+        let key = list.push(entry);
+        let barrier = Arc::new(Self { outer: Arc::clone(outer), key, lifted });
+        list.barrier = Some((key, Arc::downgrade(&barrier)));
+        barrier
     }
 }
 

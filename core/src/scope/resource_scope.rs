@@ -154,6 +154,9 @@ impl<R: Runtime> ResourceScope<R> {
     /// Like [`run`](Self::run), for a scope whose resources depend on those of `outer`, as a
     /// transaction depends on its connection. See `mtaio::guide::shutdown` for an example.
     ///
+    /// If `outer` is shared, finish or drop this future before you call [`close_all`](Self::close_all),
+    /// which doesn't wait for an inner scope that is still running.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, a background task closes this scope's resources, and `outer` waits
@@ -288,7 +291,7 @@ impl<R: Runtime> Drop for ResourceScope<R> {
             return;
         }
         let orphans = Orphans(self.resources.share());
-        let barrier = self.outer.take().map(Barrier::new);
+        let barrier = self.outer.as_ref().map(Barrier::join);
         let close = async move {
             orphans.close().await;
             drop(barrier);

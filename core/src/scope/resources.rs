@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::mem;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_lock::Semaphore;
@@ -11,6 +11,7 @@ use mtaio_runtime::{Coop, Instant, Runtime};
 
 use super::close::Open;
 use super::error::{CloseError, CloseFailure};
+use super::nested::Barrier;
 use crate::contain::{contain, discard};
 use crate::log;
 use crate::sync::lock;
@@ -40,6 +41,8 @@ pub(super) struct List {
     /// The resources that were closed at the end of the scope.
     closed: Vec<Cow<'static, str>>,
     errors: Vec<CloseError>,
+    /// The latest entry that waits for inner scopes.
+    pub(super) barrier: Option<(Key, Weak<Barrier>)>,
     pub(super) on_abandoned: Option<Box<dyn FnOnce(Abandoned) + Send>>,
 }
 
@@ -157,6 +160,10 @@ impl List {
         self.next += 1;
         self.open.insert(key, entry);
         key
+    }
+
+    pub(super) fn is_newest(&self, key: Key) -> bool {
+        self.open.keys().next_back() == Some(&key)
     }
 
     /// Removes an entry, unless the scope is closing it right now.

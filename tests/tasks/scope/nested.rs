@@ -12,6 +12,8 @@ on_every_runtime!(seeds = 20; inner_scopes_close_first_whenever_they_are_cancell
 in_virtual_time!(
     seeds = 10;
     an_inner_scope_that_hangs_only_uses_its_share_of_the_time,
+    many_inner_scopes_wait_within_one_share_of_the_time,
+    a_later_inner_scope_holds_back_a_later_resource,
     an_outer_scope_forgets_inner_ones_that_have_closed,
     closing_again_after_a_cancelled_close_gets_the_full_time,
 );
@@ -60,6 +62,29 @@ async fn an_inner_scope_that_hangs_only_uses_its_share_of_the_time<R: Runtime>(r
     assert!(matches!(errors.as_slice(), [error] if error.is_timed_out()), "{errors}");
     rt.sleep(ms(500)).await;
     assert_eq!(journal.lines(), ["connection", "transaction"]);
+}
+
+async fn many_inner_scopes_wait_within_one_share_of_the_time<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let service = holding(&rt, &journal, "pool", 1).close_within(ms(1_000)).expect("a limit");
+    for _ in 0..100 {
+        drop(holding(&rt, &journal, "transaction", 50).run_in(&service, async |_| ()));
+    }
+
+    service.close().await.expect("the transactions close concurrently");
+    assert_eq!(journal.lines()[100..], ["pool"]);
+}
+
+async fn a_later_inner_scope_holds_back_a_later_resource<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let outer = ResourceScope::new(&rt);
+    drop(holding(&rt, &journal, "unrelated", 50).run_in(&outer, async |_| ()));
+    let notes = journal.clone();
+    outer.defer("connection", async move || notes.note("connection"));
+    drop(holding(&rt, &journal, "transaction", 10).run_in(&outer, async |_| ()));
+
+    outer.close().await.expect("everything closes");
+    assert_eq!(journal.lines(), ["transaction", "connection", "unrelated"]);
 }
 
 async fn an_outer_scope_forgets_inner_ones_that_have_closed<R: Runtime>(rt: R) {
