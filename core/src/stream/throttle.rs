@@ -28,62 +28,16 @@ pub type Sample<S, R> = TimedStream<S, R, Newest<<S as Stream>::Item>>;
 pub struct Throttler {
     period: Duration,
     opens: Instant,
-    /// Whether the last poll returned an item.
-    has_returned: bool,
-    /// Whether the last backlog was too long to skip in one poll.
-    is_behind: bool,
-    catch_up: Option<CatchUp>,
 }
-
-/// How many items `throttle` skips in one poll. This is well below the budget after which channels
-/// yield, so that a long backlog isn't mistaken for a short one.
-const SHORT_BACKLOG: usize = 32;
 
 impl Throttler {
     pub(super) const fn new(period: Duration) -> Self {
-        Self { period, opens: Instant::ZERO, has_returned: false, is_behind: false, catch_up: None }
+        Self { period, opens: Instant::ZERO }
     }
 }
 
 impl<T> Operator<T> for Throttler {
     type Output = T;
-
-    fn poll_backlog<R: Runtime>(
-        &mut self,
-        mut source: Pin<&mut impl Stream<Item = T>>,
-        cx: &mut Context<'_>,
-        rt: &R,
-        dropped: &mut u64,
-    ) -> Poll<Option<T>> {
-        if let Some(catch_up) = &mut self.catch_up {
-            ready!(catch_up.poll(source.as_mut(), cx, rt, |_| *dropped += 1));
-            self.catch_up = None;
-        }
-
-        let was_behind = mem::take(&mut self.is_behind);
-        if !mem::take(&mut self.has_returned) || rt.now() < self.opens {
-            return Poll::Ready(None);
-        }
-
-        let began = rt.now();
-        let mut newest = None;
-        let mut taken = 0;
-        while taken < SHORT_BACKLOG && rt.now() < began + self.period {
-            let Poll::Ready(Some(item)) = source.as_mut().poll_next(cx) else { break };
-            *dropped += u64::from(newest.replace(item).is_some());
-            taken += 1;
-        }
-
-        self.is_behind = taken == SHORT_BACKLOG;
-        if self.is_behind && was_behind {
-            // No item can be held across a yield, so drop the whole backlog.
-            *dropped += 1;
-            self.catch_up = Some(CatchUp::new(began + self.period));
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        Poll::Ready(newest.and_then(|item| self.push(item, rt, dropped)))
-    }
 
     fn push<R: Runtime>(&mut self, item: T, rt: &R, dropped: &mut u64) -> Option<T> {
         let now = rt.now();
@@ -92,7 +46,6 @@ impl<T> Operator<T> for Throttler {
             return None;
         }
         self.opens = now + self.period;
-        self.has_returned = true;
         Some(item)
     }
 
@@ -201,6 +154,8 @@ struct CatchUp {
     /// When to stop if the source is always ready.
     until: Instant,
     items_left: u32,
+    /// Whether the last poll of the source found nothing.
+    was_pending: bool,
     coop: Coop,
 }
 
@@ -209,7 +164,7 @@ const MAX_BACKLOG: u32 = 1 << 20;
 
 impl CatchUp {
     const fn new(until: Instant) -> Self {
-        Self { until, items_left: MAX_BACKLOG, coop: Coop::new() }
+        Self { until, items_left: MAX_BACKLOG, was_pending: false, coop: Coop::new() }
     }
 
     fn poll<S: Stream>(
@@ -219,7 +174,6 @@ impl CatchUp {
         rt: &impl Runtime,
         mut take: impl FnMut(S::Item),
     ) -> Poll<()> {
-        let before = self.items_left;
         // `now_or_never` polls with a no-op waker, and wants whatever is ready right now.
         let may_yield = !cx.waker().data().is_null();
         loop {
@@ -227,7 +181,8 @@ impl CatchUp {
             match source.as_mut().poll_next(cx) {
                 Poll::Ready(Some(item)) => take(item),
                 // The source may only be yielding. It is empty if the next poll finds nothing.
-                Poll::Pending if may_yield && self.items_left < before => {
+                Poll::Pending if may_yield && !self.was_pending => {
+                    self.was_pending = true;
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -235,6 +190,7 @@ impl CatchUp {
             }
 
             self.coop.next();
+            self.was_pending = false;
             self.items_left -= 1;
             if self.items_left == 0 || rt.now() >= self.until {
                 return Poll::Ready(());

@@ -98,8 +98,8 @@ impl<S: Stream, R: Runtime> Timed<S, R> {
 
     /// Returns an item immediately, then drops all others for `period` and [counts](TimedStream::dropped) them.
     ///
-    /// A consumer that takes longer than `period` skips ahead to the newest item that is ready. If
-    /// dozens are ready twice in a row, they are all dropped, and it gets the next one to arrive.
+    /// An item arrives when it is read, so a consumer that always takes longer than `period` gets
+    /// every item, and can fall behind. [`throttle_latest`](Self::throttle_latest) skips ahead.
     pub fn throttle(self, period: Duration) -> Result<Throttle<S, R>, ConfigError> {
         self.by(Throttler::new(period), "period", period)
     }
@@ -147,7 +147,7 @@ impl<S: Stream, R: Runtime> Timed<S, R> {
     /// [`Elapsed`](crate::time::Elapsed) error and then keeps waiting for the item.
     ///
     /// The time counts from when the item is requested, so the consumer's own work does not count. An
-    /// inherited deadline applies too, and ends the stream.
+    /// inherited deadline limits the wait too, and ends the stream. Items that are ready never time out.
     pub fn timeout_each(self, limit: Duration) -> Result<TimeoutEach<S, R>, ConfigError> {
         check_period("limit", limit)?;
         Ok(TimeoutEach::new(self.source, self.rt, limit))

@@ -7,11 +7,20 @@ use futures::{FutureExt, Stream, StreamExt as _, stream};
 use mtaio::queue::Queue;
 use mtaio::stream::Timed;
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
+use mtaio_runtime::Coop;
 
 use crate::common::{block_on, in_virtual_time, ms};
 use crate::operators::clock::Clock;
 
-in_virtual_time!(seeds = 2; the_lag_stays_bounded, a_queue_that_yields_is_drained);
+in_virtual_time!(
+    seeds = 2;
+    the_lag_stays_bounded,
+    a_queue_that_yields_is_drained,
+    throttle_keeps_the_items_of_a_finite_source,
+    throttle_keeps_items_that_are_more_than_a_period_apart,
+    debounce_returns_the_last_item_of_each_backlog,
+    timeout_each_does_not_count_the_time_of_the_consumer,
+);
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -33,10 +42,9 @@ fn apply<R: Runtime>(operator: &str, timed: Timed<Items<Instant>, R>) -> Items<I
     .expect("valid settings")
 }
 
-/// Each operator with its maximum lag in milliseconds.
-const OPERATORS: [(&str, u64); 8] = [
+/// Each operator that skips ahead, with its maximum lag in milliseconds.
+const OPERATORS: [(&str, u64); 7] = [
     ("throttle_latest", 100),
-    ("throttle", 1_100),
     ("sample", 100),
     ("debounce", 100),
     ("batch_by_time", 100),
@@ -70,21 +78,90 @@ async fn the_lag_stays_bounded<R: Runtime>(rt: R) {
 }
 
 async fn a_queue_that_yields_is_drained<R: Runtime>(rt: R) {
-    let queue = Queue::unbounded();
-    assert!((0..=1_000).all(|n| queue.try_put(n).is_ok()));
-    let mut latest = pin!(queue.stream().timed(&rt).throttle_latest(PERIOD).expect("a period"));
-    assert_eq!(latest.next().await, Some(0));
+    // Depending on the budget that the consumer has used, the queue yields before its first item.
+    for used in [0, 125, 126, 127, 128] {
+        let queue = Queue::unbounded();
+        assert!((0..=1_000).all(|n| queue.try_put(n).is_ok()));
+        let mut latest = pin!(queue.stream().timed(&rt).throttle_latest(PERIOD).expect("a period"));
+        assert_eq!(latest.next().await, Some(0));
 
-    rt.sleep(2 * PERIOD).await;
-    let asked = rt.now();
-    assert_eq!(latest.next().await, Some(1_000));
-    assert_eq!((latest.dropped(), rt.now()), (999, asked));
+        rt.sleep(2 * PERIOD).await;
+        Coop::begin_task();
+        for _ in 0..used {
+            Coop::new().await;
+        }
+        let asked = rt.now();
+        assert_eq!(latest.next().await, Some(1_000), "after {used} operations");
+        assert_eq!((latest.dropped(), rt.now()), (999, asked));
+    }
+}
+
+/// Collects `items`, taking five periods for each.
+async fn collect_slowly<T>(rt: &impl Runtime, items: impl Stream<Item = T>) -> Vec<T> {
+    let mut items = pin!(items);
+    let mut collected = Vec::new();
+    while let Some(item) = items.next().await {
+        collected.push(item);
+        rt.sleep(5 * PERIOD).await;
+    }
+    collected
+}
+
+async fn throttle_keeps_the_items_of_a_finite_source<R: Runtime>(rt: R) {
+    let items = stream::iter(0..100).timed(&rt).throttle(PERIOD).expect("a period");
+    assert_eq!(collect_slowly(&rt, items).await, Vec::from_iter(0..100));
+}
+
+async fn throttle_keeps_items_that_are_more_than_a_period_apart<R: Runtime>(rt: R) {
+    let (sender, receiver) = futures::channel::mpsc::unbounded();
+    let clock = rt.clone();
+    let _producer = rt.spawn(async move {
+        for alert in 0..6 {
+            sender.unbounded_send(alert).expect("the receiver is alive");
+            clock.sleep(2 * PERIOD).await;
+        }
+    });
+    let alerts = receiver.timed(&rt).throttle(PERIOD).expect("a period");
+    assert_eq!(collect_slowly(&rt, alerts).await, [0, 1, 2, 3, 4, 5]);
+}
+
+async fn debounce_returns_the_last_item_of_each_backlog<R: Runtime>(rt: R) {
+    let items = stream::iter(0..1_000).timed(&rt).debounce(PERIOD).expect("a period");
+    assert_eq!(collect_slowly(&rt, items).await, [999]);
+
+    let queue = Queue::unbounded();
+    let mut items = pin!(queue.stream().timed(&rt).debounce(PERIOD).expect("a period"));
+    for last in [300, 600, 900] {
+        assert!((0..=last).all(|n| queue.try_put(n).is_ok()));
+        rt.sleep(5 * PERIOD).await;
+        assert_eq!(items.next().await, Some(last));
+    }
+}
+
+async fn timeout_each_does_not_count_the_time_of_the_consumer<R: Runtime>(rt: R) {
+    let items = stream::iter(0..).timed(&rt).timeout_each(PERIOD).expect("a limit");
+    let items = collect_slowly(&rt, items.take(300)).await;
+    assert!(items.into_iter().map(Result::ok).eq((0..300).map(Some)));
+}
+
+#[test]
+fn debounce_yields_to_other_tasks_if_its_source_is_always_ready() {
+    let clock = Clock::default();
+    let mut items = pin!(stream::iter(0..).timed(&clock).debounce(PERIOD).expect("a period"));
+    block_on(async {
+        for _ in 0..3 {
+            assert!(futures::poll!(items.next()).is_pending());
+            clock.move_by(PERIOD / 2);
+        }
+    });
+    assert!(items.dropped() > 0);
 }
 
 #[test]
 fn a_source_that_is_always_ready_does_not_starve_the_consumer() {
     // `debounce` rightly waits forever for such a source to go quiet.
-    for (operator, _) in OPERATORS.into_iter().filter(|(name, _)| *name != "debounce") {
+    let operators = OPERATORS.into_iter().map(|(name, _)| name).filter(|name| *name != "debounce");
+    for operator in operators.chain(["throttle"]) {
         let clock = Clock::default();
         let moving = clock.clone();
         let source = stream::repeat_with(move || {
