@@ -5,9 +5,11 @@
 //! otherwise. Field names follow the OpenTelemetry conventions where one exists. User-supplied text is recorded as
 //! strings, which subscribers quote and escape.
 
+mod discarded;
 #[cfg_attr(not(feature = "tracing"), path = "no_span.rs")]
 mod span;
 
+pub(crate) use self::discarded::warn_if_result;
 pub(crate) use self::span::{Span, policy_run};
 
 use std::error::Error;
@@ -45,6 +47,9 @@ macro_rules! events {
 }
 
 events! {
+    fn result_discarded(method: &str, advice: &str) =>
+        warn!(target: "mtaio::callback", method, advice, "a callback returns a Result, but its errors are discarded");
+
     // `text` is `None` if the error's message isn't available.
     fn retry(
         attempt: u32,
@@ -104,6 +109,11 @@ events! {
         }
     };
 
+    fn handler_failed(event: &str, error: &(dyn Error + 'static), failures: u64) => {
+        let error = with_causes(error);
+        warn!(target: "mtaio::event", event, error, failures, "an event handler failed");
+    };
+
     fn task_restarts(task: &TaskName, reason: &dyn Display, delay: Duration) => {
         let task = task.to_string();
         let reason = reason.to_string();
@@ -126,6 +136,11 @@ events! {
     fn settings_applied(file: &Path) => {
         let file = file.display().to_string();
         info!(target: "mtaio::settings", file, "changed settings were applied");
+    };
+    fn task_failed(task: &TaskName, error: &(dyn Error + 'static), failures: u64) => {
+        let task = task.to_string();
+        let error = with_causes(error);
+        warn!(target: "mtaio::executor", task, error, failures, "a background task failed");
     };
     fn shutdown_begins(live: usize) =>
         info!(target: "mtaio::executor", live, "an executor is shutting down");
