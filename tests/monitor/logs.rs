@@ -11,7 +11,7 @@ use mtaio::cache::TtlCache;
 use mtaio::executor::Drain;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter, Window, WindowLimiter};
 use mtaio::monitor::Registry;
-use mtaio::pipeline::{Outcome, Parallel, Source, pipeline};
+use mtaio::pipeline::{Letter, Outcome, Parallel, Source, pipeline};
 use mtaio::policy::{
     Attempt, BreakerConfig, BreakerSettings, CircuitBreaker, Endpoints, Hedge, Policy, Retry,
 };
@@ -434,6 +434,23 @@ fn an_outage_of_a_source_is_logged_once() {
     });
     let outages = lines.iter().filter(|line| line.starts_with("WARN [] a source failed to"));
     assert_eq!((outages.count(), lines.len()), (2, 2), "{lines:#?}");
+}
+
+#[test]
+fn a_pipeline_warns_once_for_each_discarded_result() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let work = pipeline::<String>()
+            .then(async |_: u64| Err::<u64, _>("malformed".to_owned()))
+            .dead_letter(async |_: Letter<u64, String>| Err::<(), _>("disk full"))
+            .map(u8::try_from)
+            .build()
+            .unwrap();
+        for _ in 0..2 {
+            assert_eq!(work.run(&rt, futures::stream::iter(0..10)).await.dead_lettered, 10);
+        }
+    });
+    assert_eq!(lines.len(), 2, "{lines:#?}");
+    assert!(lines[0].contains("try_dead_letter") && lines[1].contains(r#"method="run""#));
 }
 
 /// Between two outages nothing is published, so its calls don't return.

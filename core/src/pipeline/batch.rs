@@ -1,23 +1,31 @@
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use mtaio_runtime::Runtime;
 
+use super::batch_limits::{Partition, Weigh};
+use super::batch_open::OpenBatches;
 use super::context::{RunContext, Ticket, Tracked};
 use super::link::Link;
-use super::stream::{Items, progress, steps};
+use super::stream::{Items, steps};
 use crate::config::{ConfigError, check, check_period};
 use crate::time::Timer;
 
 /// The size of batches, and the longest time that a batch waits for more items. All methods are `const`.
+///
+/// To also batch by bytes or per tenant, follow the stage with
+/// [`max_weight`](super::Builder::max_weight) or [`by_key`](super::Builder::by_key).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "pass it to `batch`"]
 pub struct Batch {
     pub(super) size: usize,
-    within: Option<Duration>,
+    pub(super) within: Option<Duration>,
 }
+
+/// If items are always ready, the clock is checked only once in this many items.
+pub(super) const CLOCK_INTERVAL: usize = 16;
 
 impl Batch {
     /// Batches of `size` items. The last one may be smaller.
@@ -48,53 +56,104 @@ impl Batch {
         if context.describe.is_some() { 0 } else { 1 }
     }
 
-    /// Collects the next batch, which is empty once the source has ended.
-    pub(super) async fn gather<'a, In: Send, E>(
+    /// Takes items until the batch is complete. Returns `None` after the last batch.
+    async fn next<'a, In, E>(
         &self,
-        context: &'a RunContext<E>,
-        mut source: Items<'a, In>,
-    ) -> (Items<'a, In>, Vec<Tracked<'a, In>>) {
+        context: &RunContext<E>,
+        source: &mut Items<'a, In>,
+    ) -> Option<Vec<Tracked<'a, In>>> {
         let Self { size, within } = *self;
         let rt = &context.rt;
         let mut timer = pin!(Timer::new());
-        loop {
-            let mut items: Vec<Tracked<'a, In>> = Vec::new();
-            let mut due = None;
-            // If items are always ready, check the clock only once every 16 items.
-            let is_late = |due, len: usize| len % 16 == 0 && rt.now() >= due;
-            while items.len() < size && !due.is_some_and(|due| is_late(due, items.len())) {
-                let next = poll_fn(|cx| match (source.as_mut().poll_next(cx), due) {
-                    (Poll::Pending, Some(due)) => {
-                        timer.as_mut().poll_until(cx, rt, due).map(|()| None)
-                    }
-                    (next, _) => next,
-                });
-                let Some(item) = next.await else { break };
-                if items.is_empty() {
-                    due = within.map(|within| rt.now() + within);
-                }
-                items.push(item);
+        let mut items = Vec::new();
+        let mut due = None;
+
+        let is_late = |due, len: usize| len % CLOCK_INTERVAL == 0 && rt.now() >= due;
+        while items.len() < size && !due.is_some_and(|due| is_late(due, items.len())) {
+            let next = poll_fn(|cx| match (source.as_mut().poll_next(cx), due) {
+                (Poll::Pending, Some(due)) => timer.as_mut().poll_until(cx, rt, due).map(|()| None),
+                (next, _) => next,
+            });
+            let Some(item) = next.await else { break };
+            if items.is_empty() {
+                due = within.map(|within| rt.now() + within);
             }
-            let has_ended = items.is_empty();
+            items.push(item);
+        }
+        (!items.is_empty()).then_some(items)
+    }
+}
+
+/// The part of a batch stage that collects items. `W` is its [weight limit](super::BatchWeight) and
+/// `K` is its [key](super::BatchKey), if it has them.
+#[derive(Clone, Copy, Debug)]
+pub struct Gather<W = (), K = ()> {
+    pub(super) batch: Batch,
+    pub(super) weight: W,
+    pub(super) key: K,
+    /// The stage's position in the report.
+    pub(super) index: usize,
+}
+
+/// The state of a [`Gather`] during one run.
+pub(super) struct Gathering<'a, In, K> {
+    pub(super) source: Items<'a, In>,
+    /// Only batches by weight or by key leave items behind.
+    open: Option<Box<OpenBatches<'a, In, K>>>,
+}
+
+impl<'a, In, K> Gathering<'a, In, K> {
+    pub(super) const fn new(source: Items<'a, In>) -> Self {
+        Self { source, open: None }
+    }
+
+    pub(super) fn progress(&mut self, cx: &mut Context<'_>) {
+        self.source.as_mut().poll_progress(cx);
+    }
+}
+
+impl Gather {
+    pub(super) const fn new(batch: Batch, index: usize) -> Self {
+        Self { batch, weight: (), key: (), index }
+    }
+}
+
+impl<W, K> Gather<W, K> {
+    /// Collects the next batch, which is never empty. Returns `None` after the last one.
+    pub(super) async fn next<'a, In, E>(
+        &self,
+        context: &RunContext<E>,
+        run: &mut Gathering<'a, In, K::Key>,
+    ) -> Option<Vec<Tracked<'a, In>>>
+    where
+        W: Weigh<In>,
+        K: Partition<In>,
+    {
+        loop {
+            let mut items = if const { W::IS_SET || K::IS_SET } {
+                let open = run.open.get_or_insert_with(|| {
+                    let max_weight = self.weight.max_weight();
+                    Box::new(OpenBatches::new(self.batch, max_weight, self.key.max_keys()))
+                });
+                open.next(self, context, &mut run.source).await?
+            } else {
+                self.batch.next(context, &mut run.source).await?
+            };
+
             // Leases may expire while the batch is waiting for more items.
             if items.iter().any(|item| item.ticket.is_lost()) {
-                let (lost, left) = items.into_iter().partition(|item| item.ticket.is_lost());
-                items = left;
-                let lost: Vec<_> = lost;
+                let lost: Vec<_>;
+                (lost, items) = items.into_iter().partition(|item| item.ticket.is_lost());
                 lost.into_iter().for_each(|item| item.ticket.lose());
             }
-            if has_ended || !items.is_empty() {
-                return (source, items);
+            if !items.is_empty() {
+                return Some(items);
             }
         }
     }
 }
 
-/// The part of [`Builder::batch`](super::Builder::batch) that collects items.
-#[derive(Clone, Copy, Debug)]
-pub struct Gather(pub(super) Batch);
-
-impl<In: Send, E: Send> Link<In, E> for Gather {
+impl<In: Send, E: Send, W: Weigh<In>, K: Partition<In>> Link<In, E> for Gather<W, K> {
     type Out = Vec<In>;
 
     fn connect<'a>(
@@ -105,26 +164,26 @@ impl<In: Send, E: Send> Link<In, E> for Gather {
     where
         In: 'a,
     {
-        steps(source, self.0.room(context), progress, move |source| async move {
-            let (source, items) = self.0.gather(context, source).await;
-            if items.is_empty() {
-                return (source, None);
-            }
+        let room = self.batch.room(context);
+        steps(Gathering::new(source), room, Gathering::progress, move |mut run| async move {
+            let Some(items) = self.next(context, &mut run).await else { return (run, None) };
+
             let mut values = Vec::with_capacity(items.len());
             let mut tickets = Ticket::none(&context.items);
             for Tracked { value, ticket } in items {
                 values.push(value);
                 tickets.absorb(ticket);
             }
-            (source, Some(Tracked { value: values, ticket: tickets }))
+            (run, Some(Tracked { value: values, ticket: tickets }))
         })
     }
 
     fn can_hold_forever(&self) -> bool {
-        self.0.can_hold_forever()
+        self.batch.can_hold_forever()
     }
 
     fn capacity(&self, downstream: usize) -> usize {
-        self.0.size.saturating_mul(downstream.max(1))
+        let batches = self.key.max_keys().saturating_add(downstream.saturating_sub(1));
+        self.batch.size.saturating_mul(batches)
     }
 }

@@ -3,27 +3,27 @@ use std::future::Future;
 use std::pin::pin;
 use std::task::Context;
 
-use mtaio_runtime::Panic;
-
-use super::batch::Batch;
-use super::context::{RunContext, Ticket, Tracked};
-use super::error::Fault;
-use super::link::Link;
-use super::on_error::{Fail, OnError, settle};
+use super::batch::{Gather, Gathering};
+use super::batch_call::CallBatch;
+use super::batch_limits::{Partition, Weigh};
+use super::context::{Place, RunContext, Ticket, Tracked};
+use super::dispose::dispose;
+use super::link::{Link, Outline};
+use super::on_error::Fail;
+use super::recover::Recover;
 use super::stage::short_name;
 use super::stream::{Items, beside, steps};
 use crate::callback::Callback;
-use crate::contain::{Contained, contain};
+use crate::contain::contain;
 
 /// The stage added by [`Builder::batch_each`](super::Builder::batch_each): one call for many items, which returns a
 /// result for each.
 #[derive(Clone, Debug)]
-pub struct BatchWorker<F, P = Fail> {
-    pub(super) batch: Batch,
+pub struct BatchWorker<F, P = Fail, G = Gather, R = ()> {
+    pub(super) gather: G,
     pub(super) f: F,
+    pub(super) retry: R,
     pub(super) on_error: P,
-    /// The stage's position in the report.
-    pub(super) index: usize,
 }
 
 /// An async function that takes a batch and returns a result for each item, in order.
@@ -62,12 +62,12 @@ where
 }
 
 /// The stage's input stream, and the results that haven't been consumed yet.
-struct Batches<'a, In, Out> {
-    source: Items<'a, In>,
+struct Batches<'a, In, Out, K> {
+    input: Gathering<'a, In, K>,
     ready: VecDeque<Tracked<'a, Out>>,
 }
 
-impl<F, P> BatchWorker<F, P> {
+impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
     /// Calls the function with a batch. Returns the items for which it succeeded.
     async fn work<'a, In, E>(
         &self,
@@ -76,63 +76,74 @@ impl<F, P> BatchWorker<F, P> {
     ) -> VecDeque<Tracked<'a, F::Out>>
     where
         F: BatchFunction<In, Err: Into<E>>,
-        P: OnError<In, F::Err>,
+        P: Recover<In, F::Err, E>,
+        R: CallBatch<In, F>,
     {
-        let counts = &context.stages[self.index];
+        let stage = self.gather.index;
+        let counts = &context.stages[stage];
+        if counts.cutoff.is_set() {
+            items.into_iter().for_each(dispose);
+            return VecDeque::new();
+        }
+
+        let first = counts.taken.get();
         let started = counts.start(&context.rt);
         let count = items.len();
         counts.taken.add(count as u64 - 1);
-        let mut values = Vec::new();
-        let mut tickets = Vec::new();
-        let mut kept = Vec::new();
+        let mut values = Vec::with_capacity(count);
+        let mut tickets = Vec::with_capacity(count);
+        let mut kept = Vec::with_capacity(count);
         for Tracked { value, ticket } in items {
-            kept.push(contain(|| self.on_error.keep(&value)).ok().flatten());
+            kept.push(contain(|| self.on_error.save(&value)).ok().flatten());
             values.push(value);
             tickets.push(ticket);
         }
-        let calling = pin!(Some(Contained::new(async {
-            let results = self.f.clone().process(values).await;
-            let returned = results.len();
-            assert!(returned == count, "it returned {returned} results for {count} items");
-            results
-        })));
+
+        let calling = pin!(Some(self.retry.call_batch(&self.f, values)));
         let called = Ticket::lease_of_all(&tickets).run(calling).await;
         counts.end(started, &context.rt);
-        let results: Vec<Result<F::Out, Fault<F::Err>>> = match called {
-            Some(Ok(results)) => results.into_iter().map(|it| it.map_err(Fault::Error)).collect(),
-            Some(Err(panic)) => {
-                let text = || Panic::new(Box::new(panic.message().to_owned()));
-                (0..count).map(|_| Err(Fault::Panic(text()))).collect()
-            }
-            None => {
-                tickets.into_iter().for_each(Ticket::lose);
-                return VecDeque::new();
-            }
+        let Some(results) = called else {
+            tickets.into_iter().for_each(Ticket::lose);
+            return VecDeque::new();
         };
-        let mut ready = VecDeque::new();
+
+        let mut ready = VecDeque::with_capacity(count);
+        let mut at = Place { stage, position: first };
         for ((result, ticket), kept) in results.into_iter().zip(tickets).zip(kept) {
             match result {
+                result if counts.cutoff.is_set() => {
+                    dispose(result);
+                    dispose(kept);
+                }
                 Ok(value) => {
                     counts.given.add(1);
                     ready.push_back(Tracked { value, ticket });
                 }
                 Err(fault) => {
                     counts.errors.add(1);
-                    let (end, fault) = settle::<In, _, _>(&self.on_error, kept, fault).await;
-                    context.end_item(ticket, end, short_name::<F>(), fault);
+                    let recovering = pin!(Some(self.on_error.recover(kept, fault)));
+                    let recovery = ticket.lease().run(recovering).await;
+                    match recovery {
+                        Some(recovery) => recovery.record(context, ticket, at, short_name::<F>()),
+                        None => ticket.lose(),
+                    }
                 }
             }
+            at.position += 1;
         }
         ready
     }
 }
 
-impl<In, E, F, P> Link<In, E> for BatchWorker<F, P>
+impl<In, E, F, P, W, K, R> Link<In, E> for BatchWorker<F, P, Gather<W, K>, R>
 where
     In: Send,
     E: Send,
     F: BatchFunction<In, Err: Into<E>>,
-    P: OnError<In, F::Err>,
+    P: Recover<In, F::Err, E>,
+    W: Weigh<In>,
+    K: Partition<In>,
+    R: CallBatch<In, F>,
 {
     type Out = F::Out;
 
@@ -140,33 +151,33 @@ where
     where
         In: 'a,
     {
-        let progress = |run: &mut Batches<'a, In, F::Out>, cx: &mut Context<'_>| {
-            run.source.as_mut().poll_progress(cx);
+        let progress = |run: &mut Box<Batches<'a, In, F::Out, K::Key>>, cx: &mut Context<'_>| {
+            run.input.progress(cx);
         };
-        let run = Batches { source, ready: VecDeque::new() };
+        let run = Box::new(Batches { input: Gathering::new(source), ready: VecDeque::new() });
         steps(run, 1, progress, move |mut run| async move {
             while run.ready.is_empty() {
-                let items;
-                (run.source, items) = self.batch.gather(context, run.source).await;
-                if items.is_empty() {
+                let Some(items) = self.gather.next(context, &mut run.input).await else {
                     return (run, None);
-                }
-                run.ready = beside(&mut run.source, pin!(self.work(context, items))).await;
+                };
+                run.ready = beside(&mut run.input.source, pin!(self.work(context, items))).await;
             }
             let next = run.ready.pop_front();
             (run, next)
         })
     }
 
-    fn names(&self, names: &mut Vec<String>) {
-        names.push(short_name::<F>().to_owned());
+    fn outline(&self, outline: &mut Outline) {
+        outline.names.push(short_name::<F>().to_owned());
+        P::check_sink();
     }
 
     fn can_hold_forever(&self) -> bool {
-        self.batch.can_hold_forever()
+        self.gather.batch.can_hold_forever()
     }
 
     fn capacity(&self, downstream: usize) -> usize {
-        downstream.saturating_add(self.batch.size)
+        let Gather { batch, key, .. } = &self.gather;
+        downstream.saturating_add(batch.size.saturating_mul(key.max_keys()))
     }
 }

@@ -12,6 +12,7 @@ use super::map::{Each, Filter, FilterMap, Immediate, Map};
 use super::on_error::{DeadLetter, Fail, Retried, Skip};
 use super::parallel::{Order, Parallel};
 use super::pipeline::Pipeline;
+use super::recover::TryDeadLetter;
 use super::stage::Stage;
 use super::transform::{Transform, TransformWorker};
 use super::worker::{OneByOne, Worker};
@@ -172,12 +173,6 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         Builder { link, stages, refused: self.refused, types: PhantomData }
     }
 
-    fn check(&mut self, checked: Result<(), ConfigError>) {
-        if let (Err(error), None) = (checked, &self.refused) {
-            self.refused = Some(error);
-        }
-    }
-
     /// Adds a stage that processes one item at a time.
     pub fn then<S>(self, stage: S) -> Builder<In, S::Out, E, Chain<C, Worker<S>>, A>
     where
@@ -252,7 +247,10 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         self.add(TransformWorker { transform, skips_errors: false, index }, 1)
     }
 
-    /// Adds a stage that processes batches of items.
+    /// Adds a stage that processes batches of items, one batch at a time.
+    ///
+    /// Follow it with [`max_weight`](Self::max_weight) or [`by_key`](Self::by_key) to batch by bytes
+    /// or per tenant.
     pub fn batch<S>(
         mut self,
         batch: Batch,
@@ -262,12 +260,16 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         S: Stage<Vec<Out>, Err: Into<E>>,
     {
         self.check(batch.check());
-        let gathered: Builder<In, Vec<Out>, E, _, Many> = self.add(Gather(batch), 0);
+        let gather = Gather::new(batch, self.stages);
+        let gathered: Builder<In, Vec<Out>, E, _, Many> = self.add(gather, 0);
         gathered.then(stage)
     }
 
     /// Adds an async function that processes batches of items, and returns one result per item, in order. Items
     /// therefore succeed or fail individually, and the next stage receives single items.
+    ///
+    /// Follow it with [`max_weight`](Self::max_weight) or [`by_key`](Self::by_key) to batch by bytes
+    /// or per tenant, and with `retry` to resend only the items that failed.
     ///
     /// # Examples
     ///
@@ -295,7 +297,8 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         F: BatchFunction<Out, Err: Into<E>>,
     {
         self.check(batch.check());
-        let worker = BatchWorker { batch, f, on_error: Fail, index: self.stages };
+        let worker =
+            BatchWorker { gather: Gather::new(batch, self.stages), f, retry: (), on_error: Fail };
         self.add(worker, 1)
     }
 
@@ -319,6 +322,19 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
             Some(error) => Err(error),
             None => Ok(Pipeline::new(self.link)),
         }
+    }
+}
+
+impl<In, Out, E, C, A> Builder<In, Out, E, C, A> {
+    pub(super) fn check(&mut self, checked: Result<(), ConfigError>) {
+        if let (Err(error), None) = (checked, &self.refused) {
+            self.refused = Some(error);
+        }
+    }
+
+    pub(super) fn map_link<D, B>(self, map: impl FnOnce(C) -> D) -> Builder<In, Out, E, D, B> {
+        let Self { link, stages, refused, .. } = self;
+        Builder { link: map(link), stages, refused, types: PhantomData }
     }
 }
 
@@ -349,8 +365,23 @@ impl<In, Out, E, First, S, N, A: Arity> Builder<In, Out, E, Chain<First, Worker<
 
     /// Passes items for which the stage fails or panics to `sink`, an async function that takes a
     /// [`Letter`](super::Letter). This requires cloning every item that enters the stage.
+    ///
+    /// The sink returns a `Result<(), _>` whose error converts into the pipeline's. If the sink fails
+    /// or panics, the item fails with the sink's error: a run ends, and a [source](super::Source)
+    /// retries the item.
+    ///
+    /// See `mtaio::guide::streams` for an example.
     #[doc(alias = "dead letter")]
     #[doc(alias = "dead letter queue")]
+    pub fn try_dead_letter<F>(
+        self,
+        sink: F,
+    ) -> Builder<In, Out, E, Chain<First, Worker<S, TryDeadLetter<F>, N>>, A::Then<Maybe>> {
+        self.map_worker(|stage, Fail| (stage, TryDeadLetter(sink)))
+    }
+
+    /// Like [`try_dead_letter`](Self::try_dead_letter), for a sink that can't fail. Its output is
+    /// ignored; with the `tracing` feature, a warning is logged if that is a `Result`.
     pub fn dead_letter<F>(
         self,
         sink: F,
@@ -360,7 +391,7 @@ impl<In, Out, E, First, S, N, A: Arity> Builder<In, Out, E, Chain<First, Worker<
 
     /// Retries the stage if it fails, using `rt`'s timers. This requires cloning its items.
     ///
-    /// Items that still fail can be [skipped](Self::skip) or become [dead letters](Self::dead_letter).
+    /// Items that still fail can be [skipped](Self::skip) or become [dead letters](Self::try_dead_letter).
     pub fn retry<R: Runtime, L, C>(
         self,
         rt: &R,
@@ -368,41 +399,6 @@ impl<In, Out, E, First, S, N, A: Arity> Builder<In, Out, E, Chain<First, Worker<
     ) -> Builder<In, Out, E, Chain<First, Worker<Retried<S, C, L>, Fail, N>>, A> {
         let rt = DynRuntime::new(rt);
         self.map_worker(|stage, Fail| (Retried { stage, rt, retry }, Fail))
-    }
-}
-
-impl<In, Out, E, First, F, P, A> Builder<In, Out, E, Chain<First, BatchWorker<F, P>>, A> {
-    fn with_on_error<Q, B>(
-        self,
-        on_error: Q,
-    ) -> Builder<In, Out, E, Chain<First, BatchWorker<F, Q>>, B> {
-        let Self { link: Chain { first, last }, stages, refused, .. } = self;
-        let BatchWorker { batch, f, index, .. } = last;
-        let last = BatchWorker { batch, f, on_error, index };
-        Builder { link: Chain { first, last }, stages, refused, types: PhantomData }
-    }
-}
-
-/// Error handling for the most recently added stage, if it returns one result per item in a batch.
-impl<In, Out, E, First, F, A: Arity> Builder<In, Out, E, Chain<First, BatchWorker<F, Fail>>, A> {
-    /// Ends the run at the first error. This is the default.
-    pub fn fail(self) -> Self {
-        self
-    }
-
-    /// Skips items whose result is an error, or the whole batch if the call panics. Skipped items are counted in the
-    /// report.
-    pub fn skip(self) -> Builder<In, Out, E, Chain<First, BatchWorker<F, Skip>>, A::Then<Maybe>> {
-        self.with_on_error(Skip)
-    }
-
-    /// Passes failed items to `sink`, an async function that takes a [`Letter`](super::Letter). If the call panics, the
-    /// whole batch counts as failed. This requires cloning every item that enters the stage.
-    pub fn dead_letter<S>(
-        self,
-        sink: S,
-    ) -> Builder<In, Out, E, Chain<First, BatchWorker<F, DeadLetter<S>>>, A::Then<Maybe>> {
-        self.with_on_error(DeadLetter(sink))
     }
 }
 

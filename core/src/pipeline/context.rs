@@ -26,6 +26,17 @@ pub struct RunContext<E> {
     /// Set when serving a `Source`. Converts a stage error into the failure that is reported to the source. In this
     /// mode, a failed item doesn't end the run.
     pub(super) describe: Option<fn(PipelineError<E>) -> Failure>,
+    /// Whether a failure [cuts off](Cutoff) the items behind it.
+    pub(super) stops_at_failure: bool,
+}
+
+/// Where an item failed.
+#[derive(Clone, Copy)]
+pub(super) struct Place {
+    /// The stage's position in the report. The `for_each` body comes after the last stage.
+    pub(super) stage: usize,
+    /// The number of items that the stage started before this one.
+    pub(super) position: u64,
 }
 
 impl<E> RunContext<E> {
@@ -38,6 +49,7 @@ impl<E> RunContext<E> {
             end: OnceLock::new(),
             error: Mutex::new(None),
             describe: None,
+            stops_at_failure: false,
         }
     }
 
@@ -51,12 +63,46 @@ impl<E> RunContext<E> {
         discard(surplus);
     }
 
+    /// Ends the run with the error of an item.
+    fn fail_at(&self, at: Place, error: PipelineError<E>) {
+        let stage = self.stages.get(at.stage);
+        if self.stops_at_failure && !stage.is_some_and(|it| it.cutoff.excludes(at.position)) {
+            // Everything in the earlier stages is behind this item.
+            self.stages[..at.stage].iter().for_each(|earlier| earlier.cutoff.0.set(0));
+            if let Some(stage) = stage {
+                stage.cutoff.0.set(at.position);
+            }
+            // So is any item that failed before, and the report should say where the output ends.
+            discard(self.take_error());
+        }
+        self.fail(error);
+    }
+
+    /// Fails an item. This ends the run, unless the run is serving a source.
+    pub(super) fn fail_item(&self, ticket: Ticket<'_>, at: Place, error: PipelineError<E>) {
+        match self.describe {
+            Some(describe) => ticket.end_with(End::Failed, describe(error)),
+            None => {
+                ticket.end(End::Failed);
+                self.fail_at(at, error);
+            }
+        }
+    }
+
+    /// Fails an item that a stage could not start.
+    pub(super) fn reject_item(&self, ticket: Ticket<'_>, stage: usize, error: PipelineError<E>) {
+        let counts = &self.stages[stage];
+        counts.errors.add(1);
+        self.fail_item(ticket, Place { stage, position: counts.taken.get() }, error);
+    }
+
     /// Records the outcome of an item whose stage failed. [`End::Failed`] also ends the run, except when serving a
     /// source, in which case the error is reported to the source. `fault` is `None` if the error was passed to a dead
     /// letter function.
     pub(super) fn end_item<Err: Into<E>>(
         &self,
         ticket: Ticket<'_>,
+        at: Place,
         end: End,
         name: &str,
         fault: Option<Fault<Err>>,
@@ -69,8 +115,7 @@ impl<E> RunContext<E> {
                 ticket.end_with(end, Failure::new(text));
             }
             (None, Some(fault)) if matches!(end, End::Failed) => {
-                ticket.end(end);
-                self.fail(fault.of(name));
+                self.fail_item(ticket, at, fault.of(name));
             }
             // The item was skipped or dead-lettered, so the error is no longer needed.
             (None, fault) => {
@@ -82,10 +127,8 @@ impl<E> RunContext<E> {
 
     /// Counts a panic in the key function. This ends the run, unless the run is serving a source.
     pub(super) fn fail_key(&self, index: usize, name: &str, panic: Panic) {
-        self.stages[index].errors.add(1);
-        if self.describe.is_none() {
-            self.fail(PipelineError::Panicked { stage: name.to_owned(), panic });
-        }
+        let error = PipelineError::Panicked { stage: name.to_owned(), panic };
+        self.reject_item(Ticket::none(&self.items), index, error);
     }
 
     /// Stops taking items. Only the first reason is recorded.
@@ -191,6 +234,11 @@ impl<'a> Ticket<'a> {
         }
     }
 
+    /// Whether a source is waiting for the outcome of these items.
+    pub(super) const fn is_followed(&self) -> bool {
+        self.followed.is_some()
+    }
+
     pub(super) fn split_off(&mut self) -> Self {
         std::mem::replace(self, Self::none(self.counts))
     }
@@ -266,8 +314,34 @@ impl Count {
     }
 }
 
+/// The position of a stage's first item that has failed or is behind a failed one, in a run that
+/// [stops at a failure](super::Run::stop_at_failure). From there on, items neither start nor leave.
+pub(super) struct Cutoff(Count);
+
+impl Cutoff {
+    const NONE: u64 = u64::MAX;
+
+    #[inline]
+    pub(super) fn is_set(&self) -> bool {
+        self.0.get() != Self::NONE
+    }
+
+    #[inline]
+    pub(super) fn excludes(&self, position: u64) -> bool {
+        position >= self.0.get()
+    }
+}
+
+impl Default for Cutoff {
+    #[inline]
+    fn default() -> Self {
+        Self(Count(AtomicU64::new(Self::NONE)))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct StageCounts {
+    pub(super) cutoff: Cutoff,
     pub(super) taken: Count,
     pub(super) given: Count,
     pub(super) errors: Count,

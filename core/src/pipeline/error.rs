@@ -28,13 +28,22 @@ pub enum PipelineError<E> {
     },
     /// The runtime was shut down before the stages were set up or closed.
     RuntimeGone,
+    /// A stage called its own pipeline with a key that it was holding, which would deadlock. See
+    /// [`Parallel::across_calls`](super::Parallel::across_calls).
+    Reentered {
+        /// The stage's name.
+        stage: String,
+    },
 }
+
+pub(super) const REENTERED: &str = "re-entered with a key that it holds, which would deadlock";
 
 impl<E: fmt::Display> fmt::Display for PipelineError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed { stage, error } => write!(f, "`{stage}`: {error}"),
             Self::Panicked { stage, panic } => write!(f, "`{stage}` panicked: {panic}"),
+            Self::Reentered { stage } => write!(f, "`{stage}`: {REENTERED}"),
             Self::RuntimeGone => f.write_str("the runtime is gone"),
         }
     }
@@ -87,7 +96,9 @@ impl<E> PipelineError<E> {
     /// Returns the name of the stage that failed.
     pub fn stage(&self) -> Option<&str> {
         match self {
-            Self::Failed { stage, .. } | Self::Panicked { stage, .. } => Some(stage),
+            Self::Failed { stage, .. }
+            | Self::Panicked { stage, .. }
+            | Self::Reentered { stage } => Some(stage),
             Self::RuntimeGone => None,
         }
     }
@@ -96,7 +107,7 @@ impl<E> PipelineError<E> {
     pub fn into_failed(self) -> Option<E> {
         match self {
             Self::Failed { error, .. } => Some(error),
-            Self::Panicked { .. } | Self::RuntimeGone => None,
+            Self::Panicked { .. } | Self::RuntimeGone | Self::Reentered { .. } => None,
         }
     }
 }
@@ -113,6 +124,7 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> PipelineError<E> {
             Self::Panicked { stage, panic } => {
                 Erased::new(format!("stage `{stage}` panicked"), panic.to_string())
             }
+            Self::Reentered { stage } => Erased::new(format!("stage `{stage}` failed"), REENTERED),
             Self::RuntimeGone => Erased::new("the pipeline could not run", JoinError::RuntimeGone),
         }
     }
@@ -122,6 +134,6 @@ retryable_as! {
     [E: Retryable] PipelineError<E>: |error| match error {
         Self::Failed { error, .. } => error as &dyn Retryable,
         // Classify these like a task that never finished.
-        Self::Panicked { .. } | Self::RuntimeGone => &JoinError::RuntimeGone,
+        Self::Panicked { .. } | Self::RuntimeGone | Self::Reentered { .. } => &JoinError::RuntimeGone,
     };
 }

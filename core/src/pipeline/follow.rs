@@ -11,8 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_all};
 
 use super::context::End;
+use super::dispose::clear;
 use super::source::{Failure, Source};
-use crate::contain::{contain, discard};
 use crate::sync::lock;
 
 /// The source items that an in-flight value came from. An item is done once every value derived from it is done.
@@ -164,7 +164,7 @@ impl Lease<'_> {
     ) -> Poll<Option<T>> {
         // Check the lease first, so that the work doesn't resume if the lease expired while the process was stalled.
         if self.is_lost(cx) {
-            discard(contain(|| work.set(None)));
+            clear(&mut work);
             return Poll::Ready(None);
         }
         poll(work, cx).map(Some)

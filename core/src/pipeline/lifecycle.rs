@@ -1,6 +1,7 @@
 use std::future::{Future, poll_fn};
 use std::mem;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
@@ -10,7 +11,7 @@ use futures_util::future::{BoxFuture, Shared};
 use mtaio_runtime::{Ambient, DynRuntime, JoinError, Runtime, RuntimeExt, Task, TaskName};
 
 use super::error::PipelineError;
-use super::link::Link;
+use super::link::{Link, Outline};
 use crate::contain::{contain, discard};
 use crate::log;
 use crate::sync::lock;
@@ -22,6 +23,9 @@ use crate::sync::lock;
 pub(super) struct Lifecycle<C: ?Sized, E> {
     /// The names of the stages in the report.
     pub(super) names: Vec<String>,
+    /// Whether a stage orders the items of different `process` calls.
+    pub(super) orders_calls: bool,
+    has_checked_output: AtomicBool,
     entrance: Mutex<Entrance<E>>,
     /// A single permit, held from the start of setup until the stages are closed.
     in_use: Arc<Semaphore>,
@@ -73,16 +77,31 @@ impl<E> Drop for CloseErrors<E> {
 }
 
 impl<C, E> Lifecycle<C, E> {
-    pub(super) fn new(link: C, names: Vec<String>) -> Self {
+    pub(super) fn new(link: C, Outline { names, orders_calls }: Outline) -> Self {
         let entrance = Mutex::new(Entrance { session: Weak::new(), setup: None });
         let in_use = Arc::new(Semaphore::new(1));
-        Self { names, entrance, in_use, on_close_error: Arc::default(), link }
+        Self {
+            names,
+            orders_calls,
+            has_checked_output: AtomicBool::new(false),
+            entrance,
+            in_use,
+            on_close_error: Arc::default(),
+            link,
+        }
     }
 }
 
 impl<C: ?Sized, E> Lifecycle<C, E> {
     pub(super) fn is_open(&self) -> bool {
         lock(&self.entrance).session.strong_count() > 0
+    }
+
+    /// Warns once if `method` is about to drop outputs that are `Result`s.
+    pub(super) fn check_dropped_output<Out>(&self, method: &str) {
+        if !self.has_checked_output.swap(true, Ordering::Relaxed) {
+            log::warn_if_result::<Out>(method, "return the last stage's error from a `then` stage");
+        }
     }
 
     /// Waits until the stages are set up. The first user starts the setup.

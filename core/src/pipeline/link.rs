@@ -40,9 +40,9 @@ pub trait Link<In: Send, E: Send>: Send + Sync {
         Box::pin(ready(()))
     }
 
-    /// Adds the names of the stages that are in the report.
+    /// Describes the stages, once, when the pipeline is built.
     #[doc(hidden)]
-    fn names(&self, _names: &mut Vec<String>) {}
+    fn outline(&self, _outline: &mut Outline) {}
 
     /// Whether a stage can hold an item forever if no more items arrive.
     #[doc(hidden)]
@@ -56,6 +56,16 @@ pub trait Link<In: Send, E: Send>: Send + Sync {
     fn capacity(&self, downstream: usize) -> usize {
         downstream
     }
+}
+
+/// What a pipeline needs to know about its stages.
+#[derive(Default)]
+#[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
+pub struct Outline {
+    /// The names of the stages in the report.
+    pub(super) names: Vec<String>,
+    /// Whether a stage orders the items of different `process` calls.
+    pub(super) orders_calls: bool,
 }
 
 /// The same as [`Link`].
@@ -130,9 +140,9 @@ where
         })
     }
 
-    fn names(&self, names: &mut Vec<String>) {
-        self.first.names(names);
-        self.last.names(names);
+    fn outline(&self, outline: &mut Outline) {
+        self.first.outline(outline);
+        self.last.outline(outline);
     }
 
     fn can_hold_forever(&self) -> bool {

@@ -2,9 +2,10 @@
 
 use futures_util::StreamExt;
 
-use super::context::{End, RunContext, Tracked};
+use super::context::{End, Place, RunContext, Tracked};
+use super::dispose::dispose;
 use super::error::Fault;
-use super::link::Link;
+use super::link::{Link, Outline};
 use super::stream::{Items, progress, steps};
 use crate::contain::contain;
 
@@ -81,6 +82,11 @@ impl<In: Send, E: Send, T: Each<In>> Link<In, E> for Immediate<T> {
         let counts = &context.stages[self.index];
         steps(source, 0, progress, move |mut source| async move {
             while let Some(Tracked { value, ticket }) = source.next().await {
+                if counts.cutoff.is_set() {
+                    dispose(value);
+                    continue;
+                }
+
                 counts.taken.add(1);
                 match contain(|| self.each.apply(value)) {
                     Ok(Some(value)) => {
@@ -91,7 +97,8 @@ impl<In: Send, E: Send, T: Each<In>> Link<In, E> for Immediate<T> {
                     Err(panic) => {
                         counts.errors.add(1);
                         let fault = Fault::<E>::Panic(panic);
-                        context.end_item(ticket, End::Failed, T::NAME, Some(fault));
+                        let at = Place { stage: self.index, position: counts.taken.get() - 1 };
+                        context.end_item(ticket, at, End::Failed, T::NAME, Some(fault));
                     }
                 }
             }
@@ -99,7 +106,7 @@ impl<In: Send, E: Send, T: Each<In>> Link<In, E> for Immediate<T> {
         })
     }
 
-    fn names(&self, names: &mut Vec<String>) {
-        names.push(T::NAME.to_owned());
+    fn outline(&self, outline: &mut Outline) {
+        outline.names.push(T::NAME.to_owned());
     }
 }

@@ -30,16 +30,18 @@
 //! | an async function, one item at a time | [`then`](Builder::then) |
 //! | a worker pool, with ordered or unordered output | [`map_async`](Builder::map_async) with [`Parallel`] |
 //! | one call for many items | [`batch`](Builder::batch), or [`batch_each`](Builder::batch_each) with a result for each |
+//! | batches by bytes or per tenant | [`max_weight`](Builder::max_weight), [`by_key`](Builder::by_key) |
 //! | the items of a job queue or broker | [`serve`](Pipeline::serve) |
 //! | any number of outputs per item, or state | [`transform`](Builder::transform) |
 //! | room between a fast and a slow stage | [`buffer`](Builder::buffer) |
 //! | stages that are only known at run time | [`StageList`] |
-//! | errors that don't end the run | [`retry`](Builder::retry), [`skip`](Builder::skip), [`dead_letter`](Builder::dead_letter) |
+//! | errors that don't end the run | [`retry`](Builder::retry), [`skip`](Builder::skip), [`try_dead_letter`](Builder::try_dead_letter) |
+//! | an import that resumes from its last commit | [`stop_at_failure`](Run::stop_at_failure) |
 //!
 //! # Guarantees
 //!
 //! Every item that a run takes from its source has exactly one outcome, regardless of failures, panics or cancellation:
-//! it is delivered, filtered, skipped, dead-lettered, failed, or left unprocessed when the drain times out. The
+//! it is delivered, filtered, skipped, dead-lettered, failed, or left unprocessed when the run stops early. The
 //! [`RunReport`] counts them.
 //!
 //! A run is one future and spawns no tasks for its items. While a stage is busy, the stages before it keep working as
@@ -53,13 +55,19 @@
 
 mod arity;
 mod batch;
+mod batch_call;
 mod batch_each;
+mod batch_limits;
+mod batch_open;
 mod builder;
+mod builder_batch;
 mod context;
+mod dispose;
 mod error;
 mod follow;
 mod former;
 mod intake;
+mod key_locks;
 mod lifecycle;
 mod link;
 mod map;
@@ -67,6 +75,7 @@ mod on_error;
 mod parallel;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]
 mod pipeline;
+mod recover;
 mod report;
 mod run;
 mod serve;
@@ -81,7 +90,9 @@ mod worker;
 
 pub use self::arity::{Arity, AtMostOne, Many, Maybe, One};
 pub use self::batch::{Batch, Gather};
+pub use self::batch_call::BatchRetry;
 pub use self::batch_each::{BatchFunction, BatchWorker};
+pub use self::batch_limits::{BatchKey, BatchWeight};
 pub use self::builder::{Begin, Builder, pipeline};
 pub use self::error::{Fault, PipelineError};
 #[doc(hidden)]
@@ -92,8 +103,9 @@ pub use self::link::EachLink;
 pub use self::link::{Buffer, Chain, Link, Start};
 pub use self::map::{Filter, FilterMap, Immediate, Map};
 pub use self::on_error::{DeadLetter, Fail, Letter, OnError, Retried, Settled, Skip};
-pub use self::parallel::{ByKey, Order, Ordered, Parallel, Unordered};
+pub use self::parallel::{AcrossCalls, ByKey, Order, Ordered, Parallel, Unordered};
 pub use self::pipeline::{BoxOpened, BoxPipeline, Opened, Pipeline};
+pub use self::recover::TryDeadLetter;
 pub use self::report::{RunEnd, RunReport, StageReport};
 pub use self::run::{BoxRun, Run};
 pub use self::serve::Serve;

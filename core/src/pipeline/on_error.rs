@@ -4,17 +4,25 @@ use std::future::Future;
 
 use mtaio_runtime::DynRuntime;
 
-use super::context::End;
 use super::error::Fault;
 use super::stage::Stage;
 use crate::callback::Callback;
 use crate::contain::{Contained, discard};
+use crate::log;
 use crate::policy::{Attempt, Classify, Listener, Retry, RetryError};
 
 /// The error handling of a stage: [`Fail`], [`Skip`] or [`DeadLetter`].
 pub trait OnError<In, Err>: sealed::Sealed + Send + Sync {
     /// The part of an item that is kept while the stage works on it.
     type Kept: Send;
+
+    /// Whether `keep` does anything.
+    #[doc(hidden)]
+    const KEEPS: bool = false;
+
+    /// Warns if the errors of a dead-letter sink would be lost.
+    #[doc(hidden)]
+    fn check_output() {}
 
     /// Saves whatever is needed to handle a failure of this item.
     fn keep(&self, item: &In) -> Option<Self::Kept>;
@@ -44,25 +52,6 @@ pub enum Settled<Err> {
     DeadLettered,
 }
 
-/// The outcome of a failed item, and its error unless a dead letter function took it.
-pub(super) type Failed<Err> = (End, Option<Fault<Err>>);
-
-/// Handles a failed item. `kept` is the value that `keep` returned for it.
-pub(super) async fn settle<In, Err, P: OnError<In, Err>>(
-    on_error: &P,
-    kept: Option<P::Kept>,
-    fault: Fault<Err>,
-) -> Failed<Err> {
-    if on_error.skips() {
-        return (End::Skipped, Some(fault));
-    }
-    match on_error.settle(kept, fault).await {
-        Settled::Failed(fault) => (End::Failed, Some(fault)),
-        Settled::Skipped => (End::Skipped, None),
-        Settled::DeadLettered => (End::DeadLettered, None),
-    }
-}
-
 /// An error ends the run: it stops taking items, finishes those in flight, and reports the error. `process` returns the
 /// error to its caller. This is the default.
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,6 +72,19 @@ pub struct Letter<In, Err> {
     pub item: In,
     /// The stage's error; `None` if it panicked.
     pub error: Option<Err>,
+}
+
+impl<In, Err> Letter<In, Err> {
+    pub(super) fn new(item: In, fault: Fault<Err>) -> Self {
+        let error = match fault {
+            Fault::Error(error) => Some(error),
+            Fault::Panic(panic) => {
+                discard(panic);
+                None
+            }
+        };
+        Self { item, error }
+    }
 }
 
 impl<In, Err: Send> OnError<In, Err> for Fail {
@@ -122,21 +124,22 @@ where
 {
     type Kept = In;
 
+    const KEEPS: bool = true;
+
+    fn check_output() {
+        log::warn_if_result::<F::Output>("dead_letter", "use `try_dead_letter`");
+    }
+
     fn keep(&self, item: &In) -> Option<In> {
         Some(item.clone())
     }
 
     async fn settle(&self, item: Option<In>, fault: Fault<Err>) -> Settled<Err> {
         let Some(item) = item else { return Settled::Failed(fault) };
-        let error = match fault {
-            Fault::Error(error) => Some(error),
-            Fault::Panic(panic) => {
-                discard(panic);
-                None
-            }
-        };
+        let letter = Letter::new(item, fault);
+
         let handed = Contained::new(async move {
-            self.0.clone().call(Letter { item, error }).await;
+            self.0.clone().call(letter).await;
         });
         match handed.await {
             Ok(()) => Settled::DeadLettered,
@@ -145,7 +148,7 @@ where
     }
 }
 
-mod sealed {
+pub(super) mod sealed {
     #[allow(unnameable_types, reason = "it seals a public trait")]
     pub trait Sealed {}
     impl Sealed for super::Fail {}

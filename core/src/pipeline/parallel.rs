@@ -2,20 +2,29 @@ use std::future::Future;
 use std::hash::Hash;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::Stream;
 use mtaio_runtime::Panic;
 use pin_project_lite::pin_project;
 
-use super::context::Tracked;
+use super::context::{Cutoff, Tracked};
+use super::dispose::dispose;
+use super::error::PipelineError;
+use super::key_locks::KeyLocks;
 use super::stream::{ItemStream, Items, progress};
-use super::worker::Pace;
+use super::worker::{Pace, RunningStage};
 use crate::callback::Callback;
 use crate::config::{ConfigError, check};
+use crate::contain::contain;
+use crate::format::debug_shows;
 use crate::stream::{self, AsFinished, Called, InOrder, MapAsync, MapOrder, StreamExt};
 
 /// The number of items that a stage processes concurrently, and the order of its output.
+///
+/// The limit counts per run, and per [`process`](super::Opened::process) call. For a limit that
+/// they all share, use a [limiter](crate::limit) inside the stage.
 #[derive(Clone, Copy, Debug)]
 #[doc(alias = "worker pool")]
 #[doc(alias = "concurrency")]
@@ -37,6 +46,13 @@ pub struct Unordered;
 #[derive(Clone, Copy, Debug)]
 pub struct ByKey<K>(pub(super) K);
 
+/// Like [`ByKey`], across all calls and runs. See [`Parallel::across_calls`].
+#[derive(Clone)]
+pub struct AcrossCalls<KeyOf, K> {
+    key: KeyOf,
+    locks: Arc<KeyLocks<K>>,
+}
+
 impl Parallel<Ordered> {
     /// Processes up to `limit` items concurrently, with ordered output.
     pub const fn ordered(limit: usize) -> Self {
@@ -53,9 +69,29 @@ impl Parallel<Unordered> {
 
 impl<K> Parallel<ByKey<K>> {
     /// Processes up to `limit` items concurrently, but one at a time for each key, so that items with the same key keep
-    /// their order.
+    /// their order. This holds within one run, unless you add [`across_calls`](Self::across_calls).
     pub const fn by_key(limit: usize, key: K) -> Self {
         Self { limit, order: ByKey(key) }
+    }
+
+    /// Processes one item per key at a time across all [`process`](super::Opened::process) calls and
+    /// runs of the pipeline and its clones, in the order that the items arrive at this stage.
+    ///
+    /// An item holds its key until it leaves the stage, including retries and the dead-letter sink.
+    /// Dropping a call frees its key. In a run, items that wait for a key count toward the limit.
+    ///
+    /// If the stage calls its own pipeline with a key that it holds, that call fails with
+    /// [`PipelineError::Reentered`]. As with any lock, it can still deadlock by awaiting another
+    /// task that needs its key, or if two items each call the pipeline with the other's key.
+    ///
+    /// See `mtaio::guide::streams` for an example.
+    pub fn across_calls<In, Key>(self) -> Parallel<AcrossCalls<K, Key>>
+    where
+        K: Fn(&In) -> Key,
+        Key: Hash + Eq + Clone,
+    {
+        let order = AcrossCalls { key: self.order.0, locks: Arc::new(KeyLocks::new()) };
+        Parallel { limit: self.limit, order }
     }
 }
 
@@ -65,15 +101,44 @@ impl<O> Parallel<O> {
     }
 }
 
-/// The output order of a [`Parallel`]: [`Ordered`], [`Unordered`] or [`ByKey`]. There are no other
-/// implementations.
+/// The output order of a [`Parallel`]: [`Ordered`], [`Unordered`], [`ByKey`] or [`AcrossCalls`].
+/// There are no other implementations.
 pub trait Order<In>: Send + Sync {
+    #[doc(hidden)]
+    const ORDERS_CALLS: bool = false;
+
     #[doc(hidden)]
     fn order<'a, T: Send + 'a>(&'a self) -> impl MapOrder<Tracked<'a, In>, T> + Send + 'a
     where
         In: Send + 'a,
     {
         InOrder(PhantomData)
+    }
+
+    /// Creates a stream of the items that up to `limit` concurrent calls of `work` return.
+    #[doc(hidden)]
+    fn connect_calls<'a, E: Send, Out, F, Fut>(
+        &'a self,
+        source: Items<'a, In>,
+        limit: usize,
+        work: F,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
+    ) -> Items<'a, Out>
+    where
+        In: Send + 'a,
+        Out: Send + 'a,
+        F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
+        Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
+    {
+        let RunningStage { context, index, name } = stage;
+        #[expect(clippy::expect_used, reason = "`Builder::build` refuses zero")]
+        let calls = source.map_async(limit, work).expect("the limit is more than zero");
+        Box::pin(Calls {
+            calls: calls.with_order(self.order()),
+            on_panic: move |panic| context.fail_key(index, name(), panic),
+            cutoff: &context.stages[index].cutoff,
+            returned: 0,
+        })
     }
 }
 
@@ -101,16 +166,19 @@ where
     }
 }
 
-impl<In, O: Order<In>> Pace<In> for Parallel<O> {
-    fn concurrency(&self) -> usize {
-        self.limit
-    }
+impl<In, K, KeyOf> Order<In> for AcrossCalls<KeyOf, K>
+where
+    KeyOf: Fn(&In) -> K + Send + Sync,
+    K: Hash + Eq + Clone + Send + 'static,
+{
+    const ORDERS_CALLS: bool = true;
 
-    fn connect<'a, Out, F, Fut>(
+    fn connect_calls<'a, E: Send, Out, F, Fut>(
         &'a self,
         source: Items<'a, In>,
+        limit: usize,
         work: F,
-        on_panic: impl Fn(Panic) + Clone + Send + 'a,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
     ) -> Items<'a, Out>
     where
         In: Send + 'a,
@@ -118,9 +186,44 @@ impl<In, O: Order<In>> Pace<In> for Parallel<O> {
         F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
         Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
     {
-        #[expect(clippy::expect_used, reason = "`Builder::build` refuses zero")]
-        let calls = source.map_async(self.limit, work).expect("the limit is more than zero");
-        Box::pin(Calls { calls: calls.with_order(self.order.order()), on_panic })
+        let RunningStage { context, index, name } = stage;
+        let locked = move |item: Tracked<'a, In>| {
+            let work = work.clone();
+            async move {
+                let error = match contain(|| self.locks.claim((self.key)(&item.value))) {
+                    Ok(Some(claim)) => return claim.run(work(item)).await,
+                    Ok(None) => PipelineError::Reentered { stage: name().to_owned() },
+                    Err(panic) => PipelineError::Panicked { stage: name().to_owned(), panic },
+                };
+                dispose(item.value);
+                context.reject_item(item.ticket, index, error);
+                None
+            }
+        };
+        Unordered.connect_calls(source, limit, locked, stage)
+    }
+}
+
+impl<In, O: Order<In>> Pace<In> for Parallel<O> {
+    const ORDERS_CALLS: bool = O::ORDERS_CALLS;
+
+    fn concurrency(&self) -> usize {
+        self.limit
+    }
+
+    fn connect<'a, E: Send, Out, F, Fut>(
+        &'a self,
+        source: Items<'a, In>,
+        work: F,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
+    ) -> Items<'a, Out>
+    where
+        In: Send + 'a,
+        Out: Send + 'a,
+        F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
+        Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
+    {
+        self.order.connect_calls(source, self.limit, work, stage)
     }
 }
 
@@ -128,14 +231,17 @@ pin_project! {
     /// The stream of a concurrent stage's outputs.
     ///
     /// Each method polls the source only once. Polling it twice would double the cost with every additional stage.
-    struct Calls<C, P> {
+    struct Calls<'a, C, P> {
         #[pin]
         calls: C,
         on_panic: P,
+        cutoff: &'a Cutoff,
+        // The number of results that were taken from `calls`.
+        returned: u64,
     }
 }
 
-impl<'a, In, Out, F, O, P> Stream for Calls<MapAsync<Items<'a, In>, F, O>, P>
+impl<'a, In, Out, F, O, P> Stream for Calls<'a, MapAsync<Items<'a, In>, F, O>, P>
 where
     F: Callback<Tracked<'a, In>, Output = Option<Tracked<'a, Out>>>,
     O: MapOrder<Tracked<'a, In>, Called<Items<'a, In>, F>>,
@@ -145,15 +251,20 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut this = self.project();
-        loop {
-            match this.calls.as_mut().poll_next(cx) {
+        while let Poll::Ready(called) = this.calls.as_mut().poll_next(cx) {
+            let position = *this.returned;
+            *this.returned += 1;
+            // Without an order, any result may be behind the failed item.
+            let is_cut_off =
+                if O::IS_SORTED { this.cutoff.excludes(position) } else { this.cutoff.is_set() };
+            match called {
                 // The item produced no output.
-                Poll::Ready(Some(Ok(None))) => {}
-                Poll::Ready(Some(Ok(out))) => return Poll::Ready(out),
+                Some(Ok(None)) => {}
+                Some(Ok(Some(out))) if is_cut_off => dispose(out.value),
+                Some(Ok(out)) => return Poll::Ready(out),
                 // Stage panics are handled inside the call, so this panic came from the key function.
-                Poll::Ready(Some(Err(panicked))) => (this.on_panic)(panicked.into_panic()),
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => break,
+                Some(Err(panicked)) => (this.on_panic)(panicked.into_panic()),
+                None => return Poll::Ready(None),
             }
         }
         this.calls.idle_source().into_iter().for_each(|source| progress(source.get_mut(), cx));
@@ -161,7 +272,7 @@ where
     }
 }
 
-impl<'a, In, Out, F, O, P> ItemStream for Calls<MapAsync<Items<'a, In>, F, O>, P>
+impl<'a, In, Out, F, O, P> ItemStream for Calls<'a, MapAsync<Items<'a, In>, F, O>, P>
 where
     F: Callback<Tracked<'a, In>, Output = Option<Tracked<'a, Out>>>,
     O: MapOrder<Tracked<'a, In>, Called<Items<'a, In>, F>>,
@@ -173,3 +284,5 @@ where
         calls.idle_source().into_iter().for_each(|source| progress(source.get_mut(), cx));
     }
 }
+
+debug_shows! { [KeyOf, K] AcrossCalls[KeyOf, K] {} }

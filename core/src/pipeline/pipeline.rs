@@ -10,7 +10,7 @@ use super::builder::Types;
 use super::context::{RunContext, Ticket, Tracked};
 use super::error::PipelineError;
 use super::lifecycle::{Lifecycle, Session};
-use super::link::Link;
+use super::link::{Link, Outline};
 use super::run::{BoxRun, Run};
 use super::serve::Serve;
 use super::source::Source;
@@ -69,9 +69,9 @@ impl<In, Out, E, C, A> Pipeline<In, Out, E, C, A> {
         E: Send,
         C: Link<In, E>,
     {
-        let mut names = Vec::new();
-        link.names(&mut names);
-        Self { lifecycle: Arc::new(Lifecycle::new(link, names)), types: PhantomData }
+        let mut outline = Outline::default();
+        link.outline(&mut outline);
+        Self { lifecycle: Arc::new(Lifecycle::new(link, outline)), types: PhantomData }
     }
 
     /// Erases the stage types, so that the pipeline is easy to store in a struct. See [`BoxPipeline`].
@@ -200,7 +200,7 @@ where
     ///
     /// An item is taken when the first stage has room for it. If the item's lease is lost, its processing is cancelled,
     /// along with the rest of its batch, if any. A [`Transform`](super::Transform) call is not cancelled. An item that
-    /// a transform holds back is settled together with the transform's next output.
+    /// a transform [holds back](super::Transform#outcomes) is settled together with the transform's next output.
     ///
     /// Batches need [a time limit](super::Batch::within): otherwise a batch would wait for items that may never
     /// come, and the run is [rejected](super::ServeError::Refused).
@@ -275,6 +275,10 @@ where
     /// With a batch or a transform, outputs don't correspond to single items. [Run](Pipeline::run) such a pipeline over
     /// a queue instead, as shown in `mtaio::guide::streams`.
     ///
+    /// Each call is a run of its own, so the limits of stages count per call: concurrent calls enter
+    /// even a sequential stage concurrently. To process one item per key at a time, use
+    /// [`Parallel::across_calls`](super::Parallel::across_calls).
+    ///
     /// If the pipeline can filter or skip items, the output is an `Option`, which is `None` for a filtered or skipped
     /// item.
     ///
@@ -316,12 +320,20 @@ where
 
     /// A run with a single item.
     async fn process_one(&self, item: In) -> Result<Option<Out>, PipelineError<E>> {
-        Coop::new().await;
-        let Lifecycle { names, link, .. } = &**self.pipeline.lifecycle();
+        let Lifecycle { names, link, orders_calls, .. } = &**self.pipeline.lifecycle();
+        // Yielding here lets later calls overtake this one. Where that matters, yield at the end.
+        if !orders_calls {
+            Coop::new().await;
+        }
+
         let context = RunContext::new(self.session.rt.clone(), names.len());
         let item = Tracked { value: item, ticket: Ticket::taken(&context.items) };
         let source = steps(Some(item), 0, |_, _| {}, |item| ready((None, item)));
         let out = link.connect(&context, source).next().await;
+
+        if *orders_calls {
+            Coop::new().await;
+        }
         match context.take_error() {
             Some(error) => Err(error),
             None => Ok(out.map(|out| out.value)),

@@ -26,7 +26,8 @@ pub struct RunReport<E> {
     pub dead_lettered: u64,
     /// Items with an error or a panic that ended the run.
     pub failed: u64,
-    /// Items that were dropped when the drain timed out, or because their key function panicked.
+    /// Items that were dropped when the drain timed out, because they were
+    /// [behind a failure](super::Run::stop_at_failure), or because their key function panicked.
     pub unprocessed: u64,
     /// Items that came out of the pipeline.
     pub outputs: u64,

@@ -9,7 +9,8 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use mtaio_runtime::{Ambient, DynRuntime, Runtime, RuntimeExt};
 
 use super::arity::One;
-use super::context::{End, RunContext, Tracked};
+use super::context::{End, Place, RunContext, Tracked};
+use super::dispose::dispose;
 use super::error::Fault;
 use super::intake::{FromStream, Intake};
 use super::link::Link;
@@ -44,6 +45,7 @@ pub struct Run<'a, In, Out, E, C: ?Sized, A, R, S> {
     token: CancellationToken,
     within: Option<Duration>,
     drain: Option<Duration>,
+    stops_at_failure: bool,
 }
 
 /// A [`BoxPipeline`](super::BoxPipeline) run that has not started yet.
@@ -63,7 +65,15 @@ impl<'a, In, Out, E, C: ?Sized, A, R, S> Run<'a, In, Out, E, C, A, R, S> {
         R: Runtime,
     {
         let token = CancellationToken::new();
-        Self { pipeline, rt: rt.clone(), source, token, within: None, drain: None }
+        Self {
+            pipeline,
+            rt: rt.clone(),
+            source,
+            token,
+            within: None,
+            drain: None,
+            stops_at_failure: false,
+        }
     }
 
     /// Stops taking items once the token is cancelled, and finishes those in flight.
@@ -85,6 +95,26 @@ impl<'a, In, Out, E, C: ?Sized, A, R, S> Run<'a, In, Out, E, C, A, R, S> {
     #[doc(alias = "drain")]
     pub const fn drain_within(mut self, time: Duration) -> Self {
         self.drain = Some(time);
+        self
+    }
+
+    /// Lets no item pass a failed one, so that an ordered import can resume from its last commit.
+    /// Default: after a failure, all items in flight are finished, including those behind it.
+    ///
+    /// Once an item has failed, that stage and the earlier ones start no more items. Calls that are
+    /// running finish, but the items behind the failed one are dropped and count as
+    /// [unprocessed](RunReport::unprocessed). Those ahead of it continue through the pipeline, unless
+    /// the failed stage was holding them back, as a transform may. The report has the error of the
+    /// earliest item. Skipped and dead-lettered items stop nothing.
+    ///
+    /// Commit in a sequential stage, because a concurrent one may have started later items already.
+    /// Unordered and keyed stages let items overtake each other, so don't put them before the commit.
+    ///
+    /// See `mtaio::guide::streams` for an example.
+    #[doc(alias = "fail fast")]
+    #[doc(alias = "checkpoint")]
+    pub const fn stop_at_failure(mut self) -> Self {
+        self.stops_at_failure = true;
         self
     }
 }
@@ -169,10 +199,11 @@ where
     S: Stream<Item = In> + Send + 'a,
 {
     async fn with_body<B: AsyncFnMut(Out)>(self, body: B) -> RunReport<E> {
-        let Self { pipeline, rt, source, token, within, drain } = self;
+        let Self { pipeline, rt, source, token, within, drain, stops_at_failure } = self;
         let lifecycle = pipeline.lifecycle();
         let rt = DynRuntime::new(&rt);
-        let context = RunContext::new(rt.clone(), lifecycle.names.len());
+        let mut context = RunContext::new(rt.clone(), lifecycle.names.len());
+        context.stops_at_failure = stops_at_failure;
         let session = match lifecycle.enter(rt.clone()).await {
             Ok(session) => session,
             Err(error) => {
@@ -222,7 +253,15 @@ pub(super) async fn process_all<T, E, B: AsyncFnMut(T)>(
         match beside(&mut items, working).await {
             Ok(()) => ticket.end(End::Delivered),
             Err(panic) => {
-                context.end_item(ticket, End::Failed, "body", Some(Fault::<E>::Panic(panic)));
+                let at = Place { stage: context.stages.len(), position: 0 };
+                context.fail_item(ticket, at, Fault::<E>::Panic(panic).of("body"));
+                if context.stops_at_failure {
+                    // Let the running calls finish.
+                    while let Some(behind) = items.next().await {
+                        dispose(behind);
+                    }
+                    return;
+                }
             }
         }
     }
@@ -279,6 +318,7 @@ where
     type IntoFuture = BoxFuture<'a, RunReport<E>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        self.pipeline.lifecycle().check_dropped_output::<Out>("run");
         Box::pin(self.with_body(|out| {
             drop(out);
             ready(())

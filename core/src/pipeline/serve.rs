@@ -149,6 +149,7 @@ where
     type IntoFuture = BoxFuture<'a, ServeReport<E>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        self.pipeline.lifecycle().check_dropped_output::<Out>("serve");
         Box::pin(self.serve())
     }
 }

@@ -4,7 +4,7 @@ use std::future::{Future, pending};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::error::PipelineError;
+use super::error::{PipelineError, REENTERED};
 use crate::causes::with_causes;
 use crate::contain::contain;
 use crate::retryable::verdict::Deferral;
@@ -174,7 +174,7 @@ pub enum Outcome {
     #[doc(alias = "nack")]
     Retry(Failure),
     /// A stage returned a [`GiveUp`], or it failed and the item was [skipped](super::Builder::skip) or
-    /// [dead-lettered](super::Builder::dead_letter). Set the item aside together with the error, and don't retry it.
+    /// [dead-lettered](super::Builder::try_dead_letter). Set the item aside together with the error, and don't retry it.
     #[doc(alias = "dead letter")]
     #[doc(alias = "reject")]
     GiveUp(Failure),
@@ -226,6 +226,9 @@ impl Failure {
             PipelineError::Failed { stage, error } => (stage, error),
             PipelineError::Panicked { stage, panic } => {
                 return Self::new(format!("`{stage}` panicked: {panic}"));
+            }
+            PipelineError::Reentered { stage } => {
+                return Self::new(format!("`{stage}`: {REENTERED}"));
             }
             PipelineError::RuntimeGone => return Self::new("the runtime is gone"),
         };

@@ -6,9 +6,10 @@ use std::task::Context;
 use futures_util::StreamExt;
 use mtaio_runtime::Coop;
 
-use super::context::{End, RunContext, Ticket, Tracked};
+use super::context::{End, Place, RunContext, Ticket, Tracked};
+use super::dispose::dispose;
 use super::error::Fault;
-use super::link::Link;
+use super::link::{Link, Outline};
 use super::stage::short_name;
 use super::stream::{Items, beside, steps};
 use crate::contain::Contained;
@@ -16,6 +17,13 @@ use crate::contain::Contained;
 /// A stateful step of a [`Pipeline`](super::Pipeline), which emits any number of outputs per item.
 ///
 /// Each run works on its own clone, so runs don't share state.
+///
+/// # Outcomes
+///
+/// The outputs of a call stand for the current item and for all earlier ones that have had no
+/// output yet. Those items share the outputs' outcome, so a [source](super::Source) acknowledges them
+/// once the outputs are delivered. If a call emits earlier items but keeps the current one, it must
+/// call [`Emit::hold`]. An earlier item can't be held past an output.
 ///
 /// See `mtaio::guide::extending` for an example.
 #[diagnostic::on_unimplemented(
@@ -52,12 +60,21 @@ pub trait Transform<In>: Send {
 #[derive(Debug)]
 pub struct Emit<T> {
     items: VecDeque<T>,
+    is_held: bool,
 }
 
 impl<T> Emit<T> {
     /// Emits an item. Emitted items are passed to the next stage, in order, once the transform's call returns.
     pub fn emit(&mut self, item: T) {
         self.items.push_back(item);
+    }
+
+    /// Declares that the transform still holds the current item, and that this call's outputs
+    /// contain only earlier ones. The item gets the outcome of the next call that emits something.
+    ///
+    /// It has no effect in [`finish`](Transform::finish), or if the call fails.
+    pub const fn hold(&mut self) {
+        self.is_held = true;
     }
 }
 
@@ -96,13 +113,18 @@ impl<T> TransformWorker<T> {
         let counts = &context.stages[self.index];
         let next = source.next().await;
         *is_finished = next.is_none();
+        if counts.cutoff.is_set() {
+            return dispose(next);
+        }
         if next.as_ref().is_some_and(|next| next.ticket.is_lost()) {
             next.into_iter().for_each(|next| next.ticket.lose());
             return;
         }
+
+        let at = Place { stage: self.index, position: counts.taken.get() };
         let started = next.is_some().then(|| counts.start(&context.rt)).flatten();
         let (item, ticket) = next.map(|next| (next.value, next.ticket)).unzip();
-        let mut out = Emit { items: VecDeque::new() };
+        let mut out = Emit { items: VecDeque::new(), is_held: false };
         let calling = Contained::new(async {
             match item {
                 Some(item) => transform.push(item, &mut out).await,
@@ -111,8 +133,14 @@ impl<T> TransformWorker<T> {
         });
         let called = beside(source, pin!(calling)).await;
         counts.end(started, &context.rt);
+
+        // A failed call may have emitted part of its item, which must not be committed.
+        if context.stops_at_failure && !self.skips_errors && !matches!(called, Ok(Ok(()))) {
+            dispose(std::mem::take(&mut out.items));
+        }
         counts.given.add(out.items.len() as u64);
-        let (fault, ticket) = match called {
+        let (fault, mut ticket) = match called {
+            Ok(Ok(())) if out.is_held => (None, ticket),
             Ok(Ok(())) => {
                 ticket.into_iter().for_each(|ticket| absorbed.absorb(ticket));
                 (None, None)
@@ -120,20 +148,28 @@ impl<T> TransformWorker<T> {
             Ok(Err(error)) => (Some(Fault::Error(error)), ticket),
             Err(panic) => (Some(Fault::Panic(panic)), ticket),
         };
+
         // The first output accounts for all items consumed since the previous output. Their outcomes are reported to
         // the source only after all of these outputs are done.
         let mut further = None;
+        if let (Some(held), None, false) = (&mut ticket, &fault, absorbed.is_followed()) {
+            // Without earlier items, the outputs can only come from the held one.
+            held.follow_also(&mut further);
+        }
         ready.extend(out.items.into_iter().map(|value| {
             let mut ticket = absorbed.split_off();
             ticket.follow_also(&mut further);
             Tracked { value, ticket }
         }));
+
         if let Some(fault) = fault {
             // An error from `finish` applies to the items that were held back.
             let ticket = ticket.unwrap_or_else(|| absorbed.split_off());
             counts.errors.add(1);
             let end = if self.skips_errors { End::Skipped } else { End::Failed };
-            context.end_item(ticket, end, self.transform.name(), Some(fault));
+            context.end_item(ticket, at, end, self.transform.name(), Some(fault));
+        } else if let Some(held) = ticket {
+            absorbed.absorb(held);
         }
         if *is_finished {
             absorbed.split_off().end(End::Filtered);
@@ -178,7 +214,7 @@ where
         })
     }
 
-    fn names(&self, names: &mut Vec<String>) {
-        names.push(self.transform.name().to_owned());
+    fn outline(&self, outline: &mut Outline) {
+        outline.names.push(self.transform.name().to_owned());
     }
 }

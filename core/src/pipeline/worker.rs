@@ -7,10 +7,12 @@ use futures_util::{Stream, StreamExt};
 use mtaio_runtime::Panic;
 use pin_project_lite::pin_project;
 
-use super::context::{RunContext, Tracked};
+use super::context::{Place, RunContext, Tracked};
+use super::dispose::{clear, dispose};
 use super::error::{Fault, PipelineError};
-use super::link::Link;
-use super::on_error::{Fail, OnError, settle};
+use super::link::{Link, Outline};
+use super::on_error::Fail;
+use super::recover::Recover;
 use super::stage::Stage;
 use super::stream::{ItemStream, Items};
 use crate::contain::{Contained, contain, discard};
@@ -38,25 +40,36 @@ impl<S, P, N> Worker<S, P, N> {
     ) -> impl Future<Output = Option<Tracked<'a, S::Out>>>
     where
         S: Stage<In, Err: Into<E>>,
-        P: OnError<In, S::Err>,
+        P: Recover<In, S::Err, E>,
     {
         async move {
             let counts = &context.stages[self.index];
+            let position = counts.taken.get();
+            if counts.cutoff.excludes(position) {
+                dispose(value);
+                return None;
+            }
+
             let mut lease = ticket.lease();
             // `None` if the lease is lost.
             let failed = 'failed: {
                 if poll_fn(|cx| Poll::Ready(lease.is_lost(cx))).await {
-                    discard(value);
+                    dispose(value);
                     break 'failed None;
                 }
                 let started = counts.start(&context.rt);
                 let mut kept = None;
                 let called = {
                     let mut call = pin!(None);
-                    let begun = match contain(|| kept = self.on_error.keep(&value)) {
+                    let saved = if P::SAVES {
+                        contain(|| kept = self.on_error.save(&value))
+                    } else {
+                        Ok(())
+                    };
+                    let begun = match saved {
                         Ok(()) => contain(|| call.set(Some(self.stage.process(value)))),
                         Err(panic) => {
-                            discard(value);
+                            dispose(value);
                             Err(panic)
                         }
                     };
@@ -66,36 +79,48 @@ impl<S, P, N> Worker<S, P, N> {
                     }
                 };
                 let Some(called) = called else {
-                    discard(kept);
+                    dispose(kept);
                     break 'failed None;
                 };
                 counts.end(started, &context.rt);
                 let fault = match called {
                     // Drop the copy that was kept for error handling. Its destructor may panic too.
-                    Ok(value) => match contain(|| drop(kept.take())) {
+                    Ok(value) => match drop_saved(&mut kept) {
                         Ok(()) => {
                             counts.given.add(1);
                             drop(lease);
                             return Some(Tracked { value, ticket });
                         }
                         Err(panic) => {
-                            discard(value);
+                            dispose(value);
                             Fault::Panic(panic)
                         }
                     },
                     Err(fault) => fault,
                 };
                 counts.errors.add(1);
-                lease.run(pin!(Some(settle::<In, _, _>(&self.on_error, kept, fault)))).await
+                if counts.cutoff.excludes(position) {
+                    dispose(kept);
+                    dispose(fault);
+                    return None;
+                }
+                lease.run(pin!(Some(self.on_error.recover(kept, fault)))).await
             };
             drop(lease);
+            let at = Place { stage: self.index, position };
             match failed {
-                Some((end, fault)) => context.end_item(ticket, end, self.stage.name(), fault),
+                Some(recovery) => recovery.record(context, ticket, at, self.stage.name()),
                 None => ticket.lose(),
             }
             None
         }
     }
+}
+
+/// A separate function, so that stages which save nothing share one copy.
+#[inline]
+fn drop_saved<T>(saved: &mut Option<T>) -> Result<(), Panic> {
+    contain(|| drop(saved.take()))
 }
 
 /// Polls a stage's future, and drops it in place once it completes.
@@ -120,9 +145,9 @@ fn poll_call<Out, Err>(
             discard(polled);
             Err(Fault::Error(error))
         }
-        (Err(panic), out) => {
-            discard(out);
-            discard(contain(|| call.set(None)));
+        (Err(panic), mut out) => {
+            clear(&mut out);
+            clear(&mut call);
             Err(Fault::Panic(panic))
         }
     })
@@ -133,7 +158,7 @@ where
     In: Send,
     E: Send,
     S: Stage<In, Err: Into<E>>,
-    P: OnError<In, S::Err>,
+    P: Recover<In, S::Err, E>,
     N: Pace<In>,
 {
     type Out = S::Out;
@@ -143,29 +168,31 @@ where
         In: 'a,
     {
         let work = move |item| self.work(context, item);
-        self.pace.connect(source, work, move |panic| {
-            context.fail_key(self.index, self.stage.name(), panic);
-        })
+        let stage = RunningStage { context, index: self.index, name: || self.stage.name() };
+        self.pace.connect(source, work, stage)
     }
 
     fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
     where
         E: 'a,
     {
-        Box::pin(async {
-            named(self.stage.name(), Contained::new(async { self.stage.setup().await }).await)
-        })
+        set_up(self.stage.name(), Box::pin(async { self.stage.setup().await.map_err(Into::into) }))
     }
 
     fn close<'a>(&'a self, errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
-        Box::pin(async {
-            let closed = Contained::new(async { self.stage.close().await }).await;
-            errors.extend(named(self.stage.name(), closed).err());
-        })
+        close(
+            self.stage.name(),
+            Box::pin(async { self.stage.close().await.map_err(Into::into) }),
+            errors,
+        )
     }
 
-    fn names(&self, names: &mut Vec<String>) {
-        names.push(self.stage.name().to_owned());
+    fn outline(&self, outline: &mut Outline) {
+        outline.names.push(self.stage.name().to_owned());
+        outline.orders_calls |= N::ORDERS_CALLS;
+        if P::SAVES {
+            P::check_sink();
+        }
     }
 
     fn capacity(&self, downstream: usize) -> usize {
@@ -173,30 +200,58 @@ where
     }
 }
 
-fn named<E, Err: Into<E>>(
-    stage: &str,
-    result: Result<Result<(), Err>, Panic>,
-) -> Result<(), PipelineError<E>> {
+/// Runs a stage's setup. The future is boxed so that this is compiled once per error type.
+fn set_up<'a, E: Send + 'a>(
+    name: &'a str,
+    setup: BoxFuture<'a, Result<(), E>>,
+) -> BoxFuture<'a, Result<(), PipelineError<E>>> {
+    Box::pin(named(name, setup))
+}
+
+/// Like [`set_up`], for closing a stage.
+fn close<'a, E: Send>(
+    name: &'a str,
+    close: BoxFuture<'a, Result<(), E>>,
+    errors: &'a mut Vec<PipelineError<E>>,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move { errors.extend(named(name, close).await.err()) })
+}
+
+async fn named<E>(stage: &str, work: BoxFuture<'_, Result<(), E>>) -> Result<(), PipelineError<E>> {
+    let result = Contained::new(work).await;
     let result = result.map_err(Fault::Panic).and_then(|result| result.map_err(Fault::Error));
     result.map_err(|fault| fault.of(stage))
+}
+
+/// A stage within one run.
+#[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
+pub struct RunningStage<'a, E, N> {
+    pub(super) context: &'a RunContext<E>,
+    pub(super) index: usize,
+    /// Returns the stage's name, which is only computed for an error.
+    pub(super) name: N,
 }
 
 /// The concurrency of a stage: [`OneByOne`] or [`Parallel`](super::Parallel). There are no other
 /// implementations.
 pub trait Pace<In>: Send + Sync {
+    /// Whether the stage orders the items of different `process` calls.
+    #[doc(hidden)]
+    const ORDERS_CALLS: bool = false;
+
     /// How many items the stage works on concurrently.
     #[doc(hidden)]
     fn concurrency(&self) -> usize {
         1
     }
 
-    /// Creates a stream of the items that `work` returns. Calls `on_panic` if the key function panics.
+    /// Creates a stream of the items that `work` returns.
     #[doc(hidden)]
-    fn connect<'a, Out, F, Fut>(
+    fn connect<'a, E: Send, Out, F, Fut>(
         &'a self,
         source: Items<'a, In>,
         work: F,
-        on_panic: impl Fn(Panic) + Clone + Send + 'a,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
     ) -> Items<'a, Out>
     where
         In: Send + 'a,
@@ -210,11 +265,11 @@ pub trait Pace<In>: Send + Sync {
 pub struct OneByOne;
 
 impl<In> Pace<In> for OneByOne {
-    fn connect<'a, Out, F, Fut>(
+    fn connect<'a, E: Send, Out, F, Fut>(
         &'a self,
         source: Items<'a, In>,
         work: F,
-        _: impl Fn(Panic) + Clone + Send + 'a,
+        _: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
     ) -> Items<'a, Out>
     where
         In: Send + 'a,

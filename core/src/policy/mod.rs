@@ -119,6 +119,8 @@ pub use self::plan::Plan;
 pub use self::policy::Policy;
 #[doc(hidden)]
 pub use self::progress::excuse_attempt;
+#[cfg(feature = "pipeline")]
+pub(crate) use self::retry::RetryEach;
 pub use self::retry::{
     Always, BudgetSettings, Classify, LogErrors, OnlyRetryable, Retry, RetryBudget,
     RetryBudgetBuilder, RetryBudgetStats, RetryBuilder, RetryRun, RetryStage, Verdict,

@@ -144,6 +144,19 @@ fn pipelines(table: &mut Table) {
     table.each("pipeline::Batch::size", "size", [0_usize], SOME, |n| {
         pipeline::<String>().batch(Batch::size(n), batch).build()
     });
+    let each = async |_: Vec<u32>| Vec::<Result<(), String>>::new();
+    table.each("pipeline::Builder::max_weight", "max_weight", [0_usize], SOME, |n| {
+        pipeline::<String>().batch(Batch::size(9), batch).max_weight(n, |_| 1).build()
+    });
+    table.each("pipeline::Builder::max_weight", "max_weight", [0_usize], SOME, |n| {
+        pipeline::<String>().batch_each(Batch::size(9), each).max_weight(n, |_| 1).build()
+    });
+    table.each("pipeline::Builder::by_key", "max_keys", [0_usize], SOME, |n| {
+        pipeline::<String>().batch(Batch::size(9), batch).by_key(n, |_| 1).build()
+    });
+    table.each("pipeline::Builder::by_key", "max_keys", [0_usize], SOME, |n| {
+        pipeline::<String>().batch_each(Batch::size(9), each).by_key(n, |_| 1).build()
+    });
     table.period("pipeline::Batch::within", "within", |d| {
         pipeline::<String>().batch(Batch::size(9).within(d), batch).build()
     });

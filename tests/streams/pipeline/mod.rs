@@ -2,21 +2,41 @@
 
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
+mod across_calls;
 mod arity;
 mod batch_each;
+mod batch_limits;
+mod batch_retry;
 mod boxed;
 mod conservation;
 mod details;
 mod drain;
 mod errors;
 mod open;
+mod ordered_stop;
 mod panics;
 mod progress;
 mod serve;
 mod transforms;
 mod turns;
 
+use std::sync::{Arc, Mutex};
+
 use mtaio::pipeline::RunReport;
+
+/// A list that stages append to.
+#[derive(Clone, Default)]
+struct Record<T>(Arc<Mutex<Vec<T>>>);
+
+impl<T: Clone> Record<T> {
+    fn push(&self, value: T) {
+        self.0.lock().expect("no panic").push(value);
+    }
+
+    fn all(&self) -> Vec<T> {
+        self.0.lock().expect("no panic").clone()
+    }
+}
 
 /// Checks that every item in a report has exactly one outcome.
 #[track_caller]

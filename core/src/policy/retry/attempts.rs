@@ -29,25 +29,25 @@ use crate::time::{Pause, random_up_to};
 /// Tracks the attempt count, elapsed time and backoff for one call. [`RetryRun`] and [`RetryStage`] poll the attempts
 /// themselves, but leave all decisions to this type. The stage doesn't wrap a `RetryRun`, because moving the inner
 /// stages into one would cost more than running them.
-struct Attempts {
+pub(super) struct Attempts {
     attempt: Attempt,
     /// When the first attempt returned `Pending` or failed. An immediate success never reads the clock.
     began: Option<Instant>,
     /// The next delay of the backoff.
-    next_delay: Duration,
+    pub(super) next_delay: Duration,
     /// The span of the current attempt.
     span: log::Span,
 }
 
 /// A backoff delay whose timer hasn't been created yet. Creating the timer only where it is awaited keeps the future
 /// small: a future reserves space for every value moved within it, and few calls ever need a timer.
-struct Wait {
+pub(super) struct Wait {
     now: Instant,
     delay: Duration,
 }
 
 impl Wait {
-    fn pause<R: Runtime>(self, rt: &R) -> Pause<R::Sleep> {
+    pub(super) fn pause<R: Runtime>(self, rt: &R) -> Pause<R::Sleep> {
         Pause::new(rt, self.now, self.delay)
     }
 }
@@ -61,7 +61,7 @@ type Description<'a> = (&'static str, Option<&'a dyn Display>);
 impl Attempts {
     /// Begins the first attempt. If `is_only` is set, the call is never retried.
     #[inline]
-    fn begin<C, L: Listener>(retry: &Retry<C, L>, is_only: bool) -> Self {
+    pub(super) fn begin<C, L: Listener>(retry: &Retry<C, L>, is_only: bool) -> Self {
         if let Some(budget) = &retry.budget {
             budget.deposit();
         }
@@ -73,7 +73,7 @@ impl Attempts {
     }
 
     /// Begins the next attempt, after the backoff.
-    fn begin_next<C, L: Listener>(&mut self, retry: &Retry<C, L>) {
+    pub(super) fn begin_next<C, L: Listener>(&mut self, retry: &Retry<C, L>) {
         self.attempt = self.attempt.next();
         self.span = log::Span::attempt(self.attempt.number());
         notify(&retry.listener, || PolicyEvent::Attempt(self.attempt.seen()));
@@ -81,7 +81,7 @@ impl Attempts {
 
     /// Polls an attempt, and records the start time the first time it returns `Pending`.
     #[inline]
-    fn poll<R: Runtime, F: Future>(
+    pub(super) fn poll<R: Runtime, F: Future>(
         &mut self,
         future: Pin<&mut F>,
         cx: &mut Context<'_>,
@@ -97,7 +97,7 @@ impl Attempts {
 
     /// Returns the delay after a failed attempt, or the reason for giving up. In a call with endpoints, `endpoint` is
     /// where the next attempt would go, and `failed` names the one that failed.
-    fn pause<R: Runtime, C, L: Listener>(
+    pub(super) fn pause<R: Runtime, C, L: Listener>(
         &mut self,
         retry: &Retry<C, L>,
         rt: &R,

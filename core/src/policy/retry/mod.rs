@@ -3,6 +3,8 @@
 mod attempts;
 mod budget;
 mod classify;
+#[cfg(feature = "pipeline")]
+mod each;
 
 use std::time::Duration;
 
@@ -11,6 +13,8 @@ use mtaio_runtime::Runtime;
 pub use self::attempts::{RetryRun, RetryStage, WithArgument};
 pub use self::budget::{BudgetSettings, RetryBudget, RetryBudgetBuilder, RetryBudgetStats};
 pub use self::classify::{Always, Classify, LogErrors, OnlyRetryable, Verdict};
+#[cfg(feature = "pipeline")]
+pub(crate) use self::each::RetryEach;
 use super::handle::Handle;
 use super::listener::Listener;
 use super::stage::Attempt;

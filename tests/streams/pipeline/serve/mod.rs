@@ -1,5 +1,7 @@
 //! Work sources that pipelines serve: every item is settled as its source requires, and none is lost.
 
+mod ingestion;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::fmt;
