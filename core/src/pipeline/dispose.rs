@@ -8,6 +8,8 @@ use std::pin::Pin;
 use crate::contain::{contain, discard};
 
 /// Drops `value`.
+#[cold]
+#[inline(never)]
 pub(super) fn dispose<T>(value: T) {
     clear(&mut Some(value));
 }

@@ -1,12 +1,16 @@
 //! Filters and maps, which are synchronous and infallible.
 
-use futures_util::StreamExt;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
+use pin_project_lite::pin_project;
 
 use super::context::{End, Place, RunContext, Tracked};
 use super::dispose::dispose;
 use super::error::Fault;
 use super::link::{Link, Outline};
-use super::stream::{Items, progress, steps};
+use super::stream::{ItemStream, Items};
 use crate::contain::contain;
 
 /// A synchronous function applied to each item.
@@ -79,34 +83,82 @@ impl<In: Send, E: Send, T: Each<In>> Link<In, E> for Immediate<T> {
     where
         In: 'a,
     {
-        let counts = &context.stages[self.index];
-        steps(source, 0, progress, move |mut source| async move {
-            while let Some(Tracked { value, ticket }) = source.next().await {
-                if counts.cutoff.is_set() {
-                    dispose(value);
-                    continue;
-                }
-
-                counts.taken.add(1);
-                match contain(|| self.each.apply(value)) {
-                    Ok(Some(value)) => {
-                        counts.given.add(1);
-                        return (source, Some(Tracked { value, ticket }));
-                    }
-                    Ok(None) => ticket.end(End::Filtered),
-                    Err(panic) => {
-                        counts.errors.add(1);
-                        let fault = Fault::<E>::Panic(panic);
-                        let at = Place { stage: self.index, position: counts.taken.get() - 1 };
-                        context.end_item(ticket, at, End::Failed, T::NAME, Some(fault));
-                    }
-                }
-            }
-            (source, None)
+        Box::pin(Applied {
+            stage: self,
+            context,
+            source: Some(source),
+            is_waiting: false,
+            ahead: None,
         })
     }
 
     fn outline(&self, outline: &mut Outline) {
         outline.names.push(T::NAME.to_owned());
+    }
+}
+
+pin_project! {
+    /// The stream of a filter or map. It is written by hand, because a future for each item would
+    /// cost more than most functions do.
+    struct Applied<'a, In, Out, E, T> {
+        stage: &'a Immediate<T>,
+        context: &'a RunContext<E>,
+        // `None` once the source has ended.
+        source: Option<Items<'a, In>>,
+        // Whether an output was requested and hasn't been produced yet.
+        is_waiting: bool,
+        // That output, if it arrived while the next stage was busy.
+        ahead: Option<Tracked<'a, Out>>,
+    }
+}
+
+impl<'a, In, E, T: Each<In>> Stream for Applied<'a, In, T::Out, E, T> {
+    type Item = Tracked<'a, T::Out>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.project();
+        if this.ahead.is_some() {
+            return Poll::Ready(this.ahead.take());
+        }
+        let Some(source) = this.source else { return Poll::Ready(None) };
+        let Immediate { each, index } = *this.stage;
+        let counts = &this.context.stages[*index];
+
+        *this.is_waiting = true;
+        while let Some(Tracked { value, ticket }) = ready!(source.as_mut().poll_next(cx)) {
+            if counts.cutoff.is_set() {
+                dispose(value);
+                continue;
+            }
+
+            counts.taken.add(1);
+            match contain(|| each.apply(value)) {
+                Ok(Some(value)) => {
+                    counts.given.add(1);
+                    *this.is_waiting = false;
+                    return Poll::Ready(Some(Tracked { value, ticket }));
+                }
+                Ok(None) => ticket.end(End::Filtered),
+                Err(panic) => {
+                    counts.errors.add(1);
+                    let at = Place { stage: *index, position: counts.taken.get() - 1 };
+                    this.context.fail_item(ticket, at, Fault::<E>::Panic(panic).of(T::NAME));
+                }
+            }
+        }
+        *this.source = None;
+        Poll::Ready(None)
+    }
+}
+
+impl<In, E, T: Each<In>> ItemStream for Applied<'_, In, T::Out, E, T> {
+    fn poll_progress(mut self: Pin<&mut Self>, cx: &mut Context<'_>) {
+        if self.is_waiting {
+            let Poll::Ready(Some(output)) = self.as_mut().poll_next(cx) else { return };
+            self.ahead = Some(output);
+        }
+        if let Some(source) = &mut self.source {
+            source.as_mut().poll_progress(cx);
+        }
     }
 }

@@ -251,21 +251,25 @@ where
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut this = self.project();
-        while let Poll::Ready(called) = this.calls.as_mut().poll_next(cx) {
-            let position = *this.returned;
-            *this.returned += 1;
-            // Without an order, any result may be behind the failed item.
-            let is_cut_off =
-                if O::IS_SORTED { this.cutoff.excludes(position) } else { this.cutoff.is_set() };
-            match called {
+        loop {
+            match this.calls.as_mut().poll_next(cx) {
                 // The item produced no output.
-                Some(Ok(None)) => {}
-                Some(Ok(Some(out))) if is_cut_off => dispose(out.value),
-                Some(Ok(out)) => return Poll::Ready(out),
+                Poll::Ready(Some(Ok(None))) => {}
+                // Without an order, any result may be behind a failed item.
+                Poll::Ready(Some(Ok(out)))
+                    if !this.cutoff.is_set()
+                        || O::IS_SORTED && !this.cutoff.excludes(*this.returned) =>
+                {
+                    *this.returned += 1;
+                    return Poll::Ready(out);
+                }
+                Poll::Ready(Some(Ok(behind))) => dispose(behind),
                 // Stage panics are handled inside the call, so this panic came from the key function.
-                Some(Err(panicked)) => (this.on_panic)(panicked.into_panic()),
-                None => return Poll::Ready(None),
+                Poll::Ready(Some(Err(panicked))) => (this.on_panic)(panicked.into_panic()),
+                Poll::Ready(None) => return Poll::Ready(None),
+                Poll::Pending => break,
             }
+            *this.returned += 1;
         }
         this.calls.idle_source().into_iter().for_each(|source| progress(source.get_mut(), cx));
         Poll::Pending

@@ -53,7 +53,7 @@ impl<S, P, N> Worker<S, P, N> {
             let mut lease = ticket.lease();
             // `None` if the lease is lost.
             let failed = 'failed: {
-                if poll_fn(|cx| Poll::Ready(lease.is_lost(cx))).await {
+                if ticket.is_followed() && poll_fn(|cx| Poll::Ready(lease.is_lost(cx))).await {
                     dispose(value);
                     break 'failed None;
                 }
