@@ -6,6 +6,8 @@
 //! Both take a [`Registry`](mtaio_core::monitor::Registry). Counters and gauges are read when they are needed, and
 //! histograms forward each value as it is recorded. A registry can have at most one bridge.
 //!
+//! With the `sysinfo` feature, `Sysinfo` provides system metrics on macOS and Windows.
+//!
 //! The crate contains no exporter and links no runtime. You don't need it for Prometheus:
 //! [`Registry::render`](mtaio_core::monitor::Registry::render) returns the text for a scrape.
 
@@ -15,11 +17,15 @@
 mod facade;
 #[cfg(feature = "opentelemetry")]
 mod otel;
+#[cfg(feature = "sysinfo")]
+mod system;
 
 #[cfg(feature = "metrics")]
 pub use self::facade::MetricsBridge;
 #[cfg(feature = "opentelemetry")]
 pub use self::otel::OpenTelemetryBridge;
+#[cfg(feature = "sysinfo")]
+pub use self::system::Sysinfo;
 
 #[cfg(all(doctest, feature = "metrics", feature = "opentelemetry"))]
 #[doc = include_str!("../README.md")]

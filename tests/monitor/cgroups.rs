@@ -112,3 +112,82 @@ fn unreadable_limits_are_none() {
     fixture.write("cgroup/cpu.max", "0 100000\n");
     assert_eq!(fixture.limited().cpu.unwrap().cores, 4);
 }
+
+/// Writes the times of 32 CPUs after `seconds`, of which only numbers 4 and 5 are busy.
+fn two_busy_cpus(fixture: &Fixture, seconds: u32) {
+    let ticks = seconds * 100;
+    let core = |number| match number {
+        4 | 5 => format!("cpu{number} {ticks} 0 0 0\n"),
+        _ => format!("cpu{number} 0 0 0 {ticks}\n"),
+    };
+    let cores: String = (0..32).map(core).collect();
+    fixture.write("stat", &format!("cpu  {} 0 0 {}\n{cores}intr 1\n", ticks * 2, ticks * 30));
+}
+
+#[test]
+fn a_saturated_cpuset_has_its_own_cores_and_no_idle_time() {
+    for (groups, file, text) in [
+        ("0::/\n", "cgroup/cpuset.cpus.effective", "4-5\n"),
+        ("0::/pod/app\n", "cgroup/pod/cpuset.cpus.effective", "4,5\n"),
+        ("3:cpuset:/docker/4f2a\n", "cgroup/cpuset/cpuset.effective_cpus", "4-5\n"),
+        ("0::/\n", "self/status", "Cpus_allowed_list:\t4-5\n"),
+    ] {
+        let fixture = machine("cpuset");
+        two_busy_cpus(&fixture, 10);
+        fixture.write("self/cgroup", groups);
+        fixture.write(file, text);
+        let saturated = Cpu { busy: SECOND * 20, idle: Duration::ZERO, cores: 2 };
+        assert_eq!(fixture.limited().cpu, Ok(saturated), "{file}");
+        assert_eq!(fixture.proc().read().cpu.unwrap().cores, 32, "the host has no limits");
+    }
+}
+
+#[test]
+fn the_lower_of_cpuset_and_quota_applies() {
+    let fixture = machine("cpuset-and-quota");
+    two_busy_cpus(&fixture, 10);
+    fixture.write("self/cgroup", "0::/\n");
+    fixture.write("cgroup/cpu.stat", "usage_usec 1\n");
+    for (set, quota, cores) in
+        [("4-5", 8, 2), ("4-5", 1, 1), ("", 8, 8), ("9-2", 8, 8), ("0-4294967295", 99, 32)]
+    {
+        fixture.write("cgroup/cpuset.cpus.effective", set);
+        fixture.write("cgroup/cpu.max", &format!("{quota}00000 100000\n"));
+        assert_eq!(fixture.limited().cpu.unwrap().cores, cores, "{set:?} with {quota}");
+    }
+}
+
+#[test]
+fn idle_time_never_drops_in_a_saturated_or_resized_container() {
+    let fixture = machine("cgroup-saturated");
+    fixture.write("self/cgroup", "0::/\n");
+    let mut proc = fixture.container();
+    let steps = [(100, 2, 150, 50), (110, 2, 171, 50), (120, 1, 180, 50), (130, 1, 184, 56)];
+    for (uptime, quota, used, idle) in steps {
+        two_busy_cpus(&fixture, uptime);
+        fixture.write("cgroup/cpu.max", &format!("{quota}00000 100000\n"));
+        fixture.write("cgroup/cpu.stat", &format!("usage_usec {used}000000\n"));
+        assert_eq!(proc.read().cpu.unwrap().idle, SECOND * idle, "after {uptime} s");
+    }
+}
+
+#[test]
+fn a_quota_applies_when_cpuacct_is_mounted_separately() {
+    let fixture = machine("cgroup-cpuacct");
+    fixture.write("self/cgroup", "2:cpuacct:/app\n1:cpu:/app\n");
+    fixture.write("cgroup/cpu/app/cpu.cfs_quota_us", "100000\n");
+    fixture.write("cgroup/cpu/app/cpu.cfs_period_us", "100000\n");
+    fixture.write("cgroup/cpuacct/app/cpuacct.usage", "90000000000\n");
+    assert_eq!(fixture.limited().cpu, Ok(Cpu { busy: SECOND * 90, idle: SECOND * 10, cores: 1 }));
+}
+
+#[test]
+fn a_full_pod_leaves_little_memory_for_its_container() {
+    let fixture = machine("cgroup-pod");
+    fixture.write("self/cgroup", "0::/pod/app\n");
+    for (group, limit, current) in [("pod/app", 512, 100), ("pod", 1_024, 1_014)] {
+        fixture.write(&format!("cgroup/{group}/memory.max"), &(limit * MIB).to_string());
+        fixture.write(&format!("cgroup/{group}/memory.current"), &(current * MIB).to_string());
+    }
+    assert_eq!(memory(&fixture.limited()), (512, 10));
+}

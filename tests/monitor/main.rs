@@ -18,19 +18,24 @@ mod collectors;
 mod exposition;
 mod histogram;
 mod history;
+mod lag;
 #[cfg(feature = "tracing")]
 mod logs;
 mod monitor;
+mod new_series;
 mod page;
 mod parser;
 mod per_key;
+mod pipelines;
 mod problems;
 mod proc;
+mod process;
 mod profiler;
 mod python;
 mod recurring;
 mod reference;
 mod registry;
+mod shutdown;
 mod signals;
 mod stats;
 #[cfg(feature = "tracing")]

@@ -53,9 +53,9 @@ fn an_average_response_time() {
         let times = registry.histogram("response_seconds", "Times.").unwrap();
         (0..=look).for_each(|_| times.record(0.25 * f64::from(look + 1)));
     };
-    // Between the second and the last reading: two of 0.5 s, three of 0.75 s.
+    // One of 0.25 s, two of 0.5 s, three of 0.75 s.
     let average = only(&values(Signal::mean("response_seconds", window), change));
-    assert!((average - 3.25 / 5.0).abs() < 1e-9, "{average}");
+    assert!((average - 3.5 / 6.0).abs() < 1e-9, "{average}");
     let count = only(&values(Signal::value("response_seconds_count"), change));
     let sum = only(&values(Signal::value("response_seconds_sum"), change));
     assert_eq!((count, sum), (6.0, 3.5));
@@ -118,20 +118,20 @@ fn ratios_match_series_by_labels() {
 }
 
 #[test]
-fn a_series_with_one_value_has_no_rate() {
+fn a_late_counter_grows_from_zero() {
     let late = |registry: &Registry, look| {
         if look == 2 {
             count(registry, "late_total", 7);
         }
     };
-    assert_eq!(values(Signal::rate("late_total", SECOND * 5), late), []);
+    assert_eq!(only(&values(Signal::rate("late_total", SECOND * 5), late)), 7.0 / 3.0);
     let twice = |registry: &Registry, look| {
         if look >= 1 {
             count(registry, "late_total", 7);
         }
     };
-    assert_eq!(only(&values(Signal::rate("late_total", SECOND * 5), twice)), 7.0);
-    assert_eq!(only(&values(Signal::increase("late_total", SECOND * 5), twice)), 7.0);
+    assert_eq!(only(&values(Signal::rate("late_total", SECOND * 5), twice)), 14.0 / 3.0);
+    assert_eq!(only(&values(Signal::increase("late_total", SECOND * 5), twice)), 14.0);
 }
 
 #[test]
@@ -141,8 +141,8 @@ fn growth_begins_before_the_window_and_survives_resets() {
             count(registry, "grown_total", if look == 0 { 100 } else { grown[look as usize] });
         }
     };
-    // The values are 100, 102 and 106, a second apart.
-    for (halves, grown) in [(2, 4.0), (3, 6.0), (4, 6.0), (20, 6.0)] {
+    // The values are 0, 100, 102 and 106, a second apart.
+    for (halves, grown) in [(2, 4.0), (3, 6.0), (4, 6.0), (20, 106.0)] {
         let window = SECOND * halves / 2;
         let increase = Signal::increase("grown_total", window);
         assert_eq!(only(&values(increase, by([0, 2, 4]))), grown, "{window:?}");

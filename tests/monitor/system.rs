@@ -51,7 +51,11 @@ impl Fixture {
 
     /// With the limits of control groups, which are in the folder `cgroup`.
     pub(crate) fn limited(&self) -> System {
-        self.proc().cgroups(self.0.join("cgroup")).read()
+        self.container().read()
+    }
+
+    pub(crate) fn container(&self) -> Proc {
+        self.proc().cgroups(self.0.join("cgroup"))
     }
 }
 

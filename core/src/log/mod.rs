@@ -157,6 +157,8 @@ events! {
         Level::Warn => warn!(target: "mtaio::monitor", alert = name, state, "{alert}"),
         Level::Error => error!(target: "mtaio::monitor", alert = name, state, "{alert}"),
     };
+    fn alerts_undelivered(waiting: usize) =>
+        warn!(target: "mtaio::monitor", waiting, "shutdown timed out with an alert handler still running");
     fn collector_panicked() =>
         error!(target: "mtaio::monitor", "a collector panicked, so its metrics are omitted");
 }

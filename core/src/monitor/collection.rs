@@ -5,6 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::histogram::HistogramValue;
+use super::origin::{Component, Origin};
 use super::problem::{Measure, Problem};
 use super::section::{Section, Shown};
 use super::snapshot::{self, Family, Kind, Labels, Sample, Value};
@@ -28,15 +29,20 @@ pub struct Collection {
     /// The last metric that was reported.
     last: Arc<str>,
     section: Option<&'static str>,
+    /// The id of the collector that is reporting, once it is registered.
+    collector: Option<u64>,
+    origin: Origin,
     pub(super) notes: Notes,
 }
 
-/// Problems and sections for the live page.
+/// What collectors report besides metrics, for the live page and the monitor.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notes {
     pub(super) problems: Vec<Problem>,
     /// The sections, keyed by title.
     pub(super) sections: BTreeMap<&'static str, Shown>,
+    /// The components that reported all of their nonzero counters.
+    pub(super) complete: BTreeSet<Arc<Component>>,
 }
 
 /// The samples that were left out.
@@ -54,8 +60,8 @@ impl Refused {
 }
 
 impl Collection {
-    pub(super) fn with_max_series(max_series: usize) -> Self {
-        Self { max_series: Some(max_series), ..Self::default() }
+    pub(super) fn for_collector(collector: Option<u64>, max_series: usize) -> Self {
+        Self { collector, max_series: Some(max_series), ..Self::default() }
     }
 
     /// Reports a counter. Its name ends with `_total`.
@@ -90,6 +96,26 @@ impl Collection {
         self.common.push((name.into(), value.into()));
         report(self);
         self.common.pop();
+    }
+
+    /// Declares that `report` omits only counters that are still zero, so that the first value of
+    /// a new series counts as growth. Call it even if there is nothing to report yet.
+    pub(super) fn starting_at_zero(&mut self, report: impl FnOnce(&mut Self)) {
+        // An enclosing call already covers this component, even before it existed.
+        if matches!(self.origin, Origin::Component(_)) {
+            return report(self);
+        }
+
+        let component =
+            Arc::new(Component { collector: self.collector, labels: self.common.clone() });
+        let refused = self.refused.samples;
+        self.origin = Origin::Component(Arc::clone(&component));
+        report(self);
+        self.origin = Origin::Unknown;
+
+        if self.refused.samples == refused {
+            self.notes.complete.insert(component);
+        }
     }
 
     /// Shows the metrics that `report` reports as a separate table on the [live page](super::Page).
@@ -141,7 +167,8 @@ impl Collection {
                 self.families.insert(Arc::clone(&family.name), family);
             }
             let family = self.families.get_mut(name).filter(|family| family.is(kind, help));
-            family.ok_or_else(|| snapshot::taken(name))?.samples.push(Sample { labels, value });
+            let sample = Sample { labels, value, origin: self.origin.clone() };
+            family.ok_or_else(|| snapshot::taken(name))?.samples.push(sample);
             Ok(())
         });
         pushed.unwrap_or_else(|error| self.refused.add(|| error));
@@ -150,6 +177,7 @@ impl Collection {
     pub(super) fn merge(&mut self, other: Self) {
         self.refused.samples += other.refused.samples;
         self.notes.problems.extend(other.notes.problems);
+        self.notes.complete.extend(other.notes.complete);
         for (title, mut shown) in other.notes.sections {
             let metrics = mem::take(&mut shown.metrics);
             self.notes.sections.entry(title).or_insert_with(|| shown).metrics.extend(metrics);

@@ -115,7 +115,7 @@ impl Registry {
     }
 
     fn add(&self, collector: &Arc<dyn Collector>) -> Result<CollectorId, ConfigError> {
-        let Some(metrics) = self.report(&**collector) else {
+        let Some(metrics) = self.report(None, &**collector) else {
             let allowed = "a collector that does not panic";
             return Err(ConfigError::new("collector", "one that panicked", allowed));
         };
@@ -155,7 +155,7 @@ impl Registry {
     fn forget_gone(&self, id: CollectorId) {
         let known = lock(&self.0.collectors).all.get(id.0).map(|(known, _)| Arc::clone(known));
         let Some(collector) = known else { return };
-        let families = self.call(collector).families;
+        let families = self.call(id.0, collector).families;
         let mut collectors = lock(&self.0.collectors);
         collectors.checks = collectors.checks.saturating_sub(1);
         collectors.forget(id, |name, labels| {
@@ -167,17 +167,17 @@ impl Registry {
     /// The metrics of all collectors.
     pub(super) fn collect(&self) -> Collection {
         let collectors = lock(&self.0.collectors);
-        let all: Vec<_> = collectors.all.iter().map(|(_, (it, _))| Arc::clone(it)).collect();
+        let all: Vec<_> = collectors.all.iter().map(|(id, (it, _))| (id, Arc::clone(it))).collect();
         drop(collectors);
         let mut metrics = Collection::default();
-        all.into_iter().for_each(|collector| metrics.merge(self.call(collector)));
+        all.into_iter().for_each(|(id, collector)| metrics.merge(self.call(id, collector)));
         metrics.sort();
         metrics
     }
 
     /// Calls a collector that is registered. If it panics, its whole report is discarded.
-    fn call(&self, collector: Arc<dyn Collector>) -> Collection {
-        let metrics = self.report(&*collector).unwrap_or_else(|| {
+    fn call(&self, id: u64, collector: Arc<dyn Collector>) -> Collection {
+        let metrics = self.report(Some(id), &*collector).unwrap_or_else(|| {
             lock(&self.0.collectors).counts.panicked += 1;
             log::collector_panicked();
             Collection::default()
@@ -189,8 +189,8 @@ impl Registry {
 
     /// Returns a collector's report, or `None` if it panics. No lock is held, because the collector may use the
     /// registry.
-    fn report(&self, collector: &dyn Collector) -> Option<Collection> {
-        let mut metrics = Collection::with_max_series(self.0.max_series);
+    fn report(&self, id: Option<u64>, collector: &dyn Collector) -> Option<Collection> {
+        let mut metrics = Collection::for_collector(id, self.0.max_series);
         contain(|| collector.collect(&mut metrics)).map_err(discard).ok()?;
         metrics.sort();
         Some(metrics)
@@ -250,16 +250,19 @@ impl Registry {
         self.register(move |metrics: &mut Collection| {
             let max = if is_registered.swap(true, Ordering::Relaxed) { max_series } else { 0 };
             let Some((parts, others)) = parts(max) else { return };
-            if max > 0 {
-                metrics.refused.samples += others as u64;
-            }
-            for part in parts {
-                metrics.labelled("name", &name, |metrics| match part.key() {
-                    Some(key) => metrics
-                        .labelled("key", &key.to_string(), |metrics| stats(&part).tell(metrics)),
-                    None => stats(&part).tell(metrics),
-                });
-            }
+            metrics.starting_at_zero(|metrics| {
+                if max > 0 {
+                    metrics.refused.samples += others as u64;
+                }
+                for part in parts {
+                    metrics.labelled("name", &name, |metrics| match part.key() {
+                        Some(key) => metrics.labelled("key", &key.to_string(), |metrics| {
+                            stats(&part).tell(metrics);
+                        }),
+                        None => stats(&part).tell(metrics),
+                    });
+                }
+            });
         })
     }
 

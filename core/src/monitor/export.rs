@@ -72,7 +72,7 @@ pub(super) fn write_family(text: &mut String, family: &Family, openmetrics: Opti
     // Writing to a `String` can't fail.
     let help = Escaped { text: help, with_quotes: is_open };
     let _ = writeln!(text, "# HELP {title} {help}\n# TYPE {title} {kind}");
-    for Sample { labels, value } in samples {
+    for Sample { labels, value, .. } in samples {
         let _ = match value {
             Value::Counter(count) => writeln!(text, "{name}{labels} {count}"),
             Value::Sum(value) | Value::Gauge(value) => {

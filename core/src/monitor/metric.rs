@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use mtaio_runtime::RandomKeys;
 
 use super::histogram::HistogramOptions;
+use super::origin::Origin;
 use super::snapshot::{Family, Labels, OVERFLOW, Sample, Value};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::{Shrink, lock};
@@ -241,7 +242,11 @@ impl<M: Clone + Send + Sync + 'static> AnyFamily for Known<M> {
         let overflow = state.overflow.clone();
         // Unlock first: reading a histogram calls its clock, which is user code.
         drop(state);
-        let sample = |(labels, metric)| Sample { labels, value: (self.value)(&metric) };
+        let sample = |(labels, metric)| Sample {
+            labels,
+            value: (self.value)(&metric),
+            origin: Origin::Registry,
+        };
         let mut samples: Vec<_> = series.into_iter().map(sample).collect();
         sort(&mut samples);
         samples.extend(overflow.map(|metric| sample((overflow_labels(), metric))));

@@ -32,6 +32,9 @@
 //! | measure latencies or sizes, with quantiles | [`Histogram`] |
 //! | tell metrics apart by route, status and so on | [`Labelled`], with a limit for label cardinality |
 //! | export the `stats()` of mtaio's components | [`Registry::watch`], or [`Registry::watch_per_key`] for per-key components |
+//! | export the counters of a running pipeline | [`Registry::watch_pipeline`] |
+//! | export the standard `process_*` metrics | [`Registry::register`] with [`Proc`] |
+//! | detect tasks that block the executor | [`Registry::watch_runtime`] |
 //! | show numbers that are counted elsewhere | [`Collector`] |
 //! | serve a scrape, or read all values | [`Registry::render`]; [`Registry::gather`], also [as JSON](Snapshot::to_json) |
 //! | use OpenTelemetry or the `metrics` facade | the `mtaio-telemetry` crate |
@@ -54,9 +57,12 @@ mod export;
 mod former;
 mod histogram;
 mod history;
+mod lag;
 mod metric;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]
 mod monitor;
+mod origin;
+mod outbox;
 mod page;
 #[cfg(feature = "policy")]
 mod policy_counts;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -10,6 +11,7 @@ use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime, RuntimeExt, Task};
 use super::alert::{Alert, AlertState, Evaluator, Rule, Severity};
 use super::collection::Collection;
 use super::history::{History, Series};
+use super::outbox::Outbox;
 use super::proc::Proc;
 use super::registry::Registry;
 use super::signal::Context;
@@ -23,14 +25,15 @@ use crate::event::{EventEmitter, EventStream, Handler};
 use crate::executor::{CancellationToken, DropGuard};
 use crate::format::debug_shows;
 use crate::log;
-use crate::queue::{Overflow, Queue};
+use crate::queue::Overflow;
 use crate::sync::lock;
 use crate::time::{MissedTick, interval};
 
 /// Reads the system and a registry at an interval, keeps the last values of each time series, and emits
 /// an [`Alert`] when a [`Rule`](Rule) starts or stops firing.
 ///
-/// Dropping the monitor stops it. See `mtaio::guide::monitoring` for an example.
+/// Dropping the monitor stops it and discards unhandled alerts, so call
+/// [`shutdown`](Self::shutdown) first. See `mtaio::guide::monitoring` for an example.
 ///
 /// The history takes 8 bytes per value. With the [defaults](MonitorBuilder::keep), it covers an hour and takes at most
 /// 14 MB. Values of series beyond the limit are dropped and counted.
@@ -145,7 +148,10 @@ impl<R: Runtime> Monitor<R> {
         Ambient::empty().enter(spawn).detach();
     }
 
-    /// Stops taking readings, and waits for any reading in progress. Alerts that were raised are still emitted.
+    /// Stops taking readings, and waits for any reading in progress and for the alerts to be handled.
+    ///
+    /// It waits at most 5 s for the handlers, and not at all when a handler calls it. They keep
+    /// running until the monitor is dropped; to wait longer, call [`delivered`](Self::delivered).
     ///
     /// # Cancel safety
     ///
@@ -156,6 +162,7 @@ impl<R: Runtime> Monitor<R> {
             stop.cancel();
             ended.cancelled().await;
         }
+        self.shared.outbox.drain(&self.shared.rt).await;
     }
 
     /// Former name of [`shutdown`](Self::shutdown).
@@ -236,7 +243,7 @@ impl<R: Runtime> Monitor<R> {
         Arc::clone(&self.shared.tracker)
     }
 
-    /// Waits until all alerts that were raised are handled.
+    /// Waits until all alerts that were raised are handled, or the runtime has shut down.
     ///
     /// Calling this from a handler deadlocks.
     ///
@@ -244,7 +251,7 @@ impl<R: Runtime> Monitor<R> {
     ///
     /// Dropping the future has no effect.
     pub async fn delivered(&self) {
-        self.shared.outbox.join().await;
+        self.shared.outbox.delivered().await;
     }
 
     /// Returns the monitor's counters.
@@ -255,8 +262,9 @@ impl<R: Runtime> Monitor<R> {
             refused: state.history.refused,
             firing: state.evaluator.firing().len(),
             episodes: state.evaluator.episodes,
-            waiting: self.shared.outbox.len(),
-            dropped: self.shared.outbox.dropped(),
+            waiting: self.shared.outbox.queue.len(),
+            dropped: self.shared.outbox.queue.dropped(),
+            failed: self.shared.outbox.failed.load(Ordering::Relaxed),
             ..state.counts
         }
     }
@@ -379,11 +387,11 @@ impl<R: Runtime> MonitorBuilder<R> {
         }
         state.evaluator.check(interval, interval.saturating_mul(max_points as u32 - 1))?;
         handlers.into_iter().for_each(|subscribe| subscribe(&emitter));
-        let (outbox, state) =
-            (Queue::new(Overflow::DropOldest(1_024))?, Arc::new(Mutex::new(state)));
+        let outbox = Arc::new(Outbox::new()?);
+        let state = Arc::new(Mutex::new(state));
         let tracker = Arc::new(Mutex::new(Tracker::new(rt.now())));
         let shared = Arc::new(Shared { rt, registry, emitter, interval, outbox, state, tracker });
-        let alerts = Arc::clone(&shared).emit_alerts();
+        let alerts = Arc::clone(&shared.outbox).deliver(shared.emitter.clone());
         // The task outlives the caller, so it must not inherit a deadline.
         let spawn = || shared.rt.spawn_named("monitor alerts", alerts);
         let _delivery = Ambient::empty().enter(spawn);
@@ -397,7 +405,7 @@ struct Shared<R> {
     registry: Registry,
     emitter: EventEmitter,
     interval: Duration,
-    outbox: Queue<Alert>,
+    outbox: Arc<Outbox>,
     state: Arc<Mutex<State>>,
     /// Tracks problems for the live page.
     tracker: Arc<Mutex<Tracker>>,
@@ -439,7 +447,7 @@ impl<R: Runtime> Shared<R> {
         let wall_clock = self.rt.wall_clock();
         let _ = lock(&self.tracker).update(began, at, &metrics.notes.problems);
         let before = lock(&self.state).current.clone();
-        let cpu_usage = before.and_then(|before| cpu_usage(&before.system, &system));
+        let cpu_usage = before.as_ref().and_then(|before| cpu_usage(&before.system, &system));
         let mut of_system = Collection::default();
         system.tell(&mut of_system);
         if let Some(usage) = cpu_usage {
@@ -452,7 +460,7 @@ impl<R: Runtime> Shared<R> {
         let metrics = &reading.metrics;
         let mut state = lock(&self.state);
         let State { history, evaluator, .. } = &mut *state;
-        history.push(at, metrics);
+        history.push(at, metrics, before.as_ref().map(|before| &before.metrics));
         let context = Context { at, metrics, history, interval: self.interval };
         let alerts = evaluator.evaluate(&context, wall_clock);
         state.counts.looks += 1;
@@ -489,16 +497,7 @@ impl<R> Shared<R> {
             past.truncate(50);
         }
         // If the queue is full, the oldest alert is dropped and counted.
-        let _ = self.outbox.try_put(alert);
-    }
-
-    async fn emit_alerts(self: Arc<Self>) {
-        while let Ok(alert) = self.outbox.get().await {
-            let report = self.emitter.emit(alert).await;
-            lock(&self.state).counts.failed += report.failed() as u64;
-            // This can't fail right after `get`.
-            let _ = self.outbox.task_done();
-        }
+        let _ = self.outbox.queue.try_put(alert);
     }
 }
 

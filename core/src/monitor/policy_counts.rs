@@ -93,14 +93,16 @@ fn failures(policy: &PolicyCounts, metrics: &mut Collection) {
         "retry_after",
         "runtime_gone",
     ];
-    for (index, (reason, count)) in reasons.iter().zip(&policy.counts.gave_up).enumerate() {
-        // The remaining reasons are only exported once they have occurred.
-        if index < 5 || count.get() > 0 {
-            let name = "mtaio_policy_gave_up_total";
-            let help = "Failures that were not retried.";
-            metrics.counter(name, help, &[("reason", reason)], count.get());
+    metrics.starting_at_zero(|metrics| {
+        for (index, (reason, count)) in reasons.iter().zip(&policy.counts.gave_up).enumerate() {
+            // The remaining reasons are only exported once they have occurred.
+            if index < 5 || count.get() > 0 {
+                let name = "mtaio_policy_gave_up_total";
+                let help = "Failures that were not retried.";
+                metrics.counter(name, help, &[("reason", reason)], count.get());
+            }
         }
-    }
+    });
     // Skip the first reason: a non-retryable error is the caller's concern.
     let given_up = policy.counts.gave_up[1..].iter().map(Counter::get).sum();
     metrics.problem(Problem::counted(Severity::Critical, "gives up on calls", given_up));

@@ -1,16 +1,23 @@
-//! Totals for pipelines, which don't keep any themselves.
+//! Exports the totals of pipelines.
 
 use std::sync::{Arc, Mutex};
 
 use super::alert::Severity;
 use super::collection::Collection;
+use super::collector::CollectorId;
 use super::problem::Problem;
+use super::registry::Registry;
 use super::stats::Stats;
-use crate::pipeline::{RunEnd, RunReport, StageReport};
+use crate::config::ConfigError;
+use crate::pipeline::meter::Totals;
+use crate::pipeline::{Pipeline, RunEnd, RunReport};
 use crate::sync::lock;
 
 /// Adds up the [reports](RunReport) of a pipeline's runs, for
 /// [`watch`](super::Registry::watch). Clones share the totals.
+///
+/// Use it for a pipeline that is rebuilt for each run. Otherwise, prefer
+/// [`Registry::watch_pipeline`], which also counts runs in progress.
 ///
 /// # Examples
 ///
@@ -32,20 +39,6 @@ use crate::sync::lock;
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct RunTotals(Arc<Mutex<Totals>>);
-
-#[derive(Debug, Default)]
-struct Totals {
-    /// The number of runs per `RunEnd` variant, in declaration order.
-    runs: [u64; 4],
-    /// The number of items per outcome, in the order of [`OUTCOMES`].
-    items: [u64; 6],
-    taken: u64,
-    outputs: u64,
-    close_errors: u64,
-    stages: Vec<StageReport>,
-    /// How the last run ended, and its item counts.
-    last: (Option<RunEnd>, [u64; 6]),
-}
 
 const OUTCOMES: [&str; 6] =
     ["delivered", "filtered", "skipped", "dead_lettered", "failed", "unprocessed"];
@@ -86,70 +79,108 @@ impl RunTotals {
 impl Stats for RunTotals {
     fn tell(&self, metrics: &mut Collection) {
         let totals = lock(&self.0);
-        // In the order of `RunEnd`.
-        let ends = ["finished", "cancelled", "time_up", "failed"];
-        for (end, count) in ends.into_iter().zip(totals.runs) {
-            let name = "mtaio_pipeline_runs_total";
-            let help = "Runs by how they ended.";
-            metrics.counter(name, help, &[("end", end)], count);
-        }
-        for (outcome, count) in OUTCOMES.into_iter().zip(totals.items) {
-            let name = "mtaio_pipeline_items_total";
-            let help = "Items by their outcome.";
-            metrics.counter(name, help, &[("outcome", outcome)], count);
-        }
+        // The stages appear with the first report.
+        metrics.starting_at_zero(|metrics| report(&totals, metrics));
+    }
+}
+
+impl Registry {
+    /// Exports the counters of a pipeline while it runs, with a `name="<name>"` label.
+    ///
+    /// From now on, it counts every `run`, `serve` and `process` of the pipeline and its clones. A
+    /// run updates the metrics whenever it waits or yields, and counts as cancelled if it is
+    /// dropped. The registry doesn't keep the pipeline alive.
+    ///
+    /// See `mtaio::guide::monitoring` for an example.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`watch`](Self::watch).
+    pub fn watch_pipeline<In, Out, E, C: ?Sized, A>(
+        &self,
+        name: &str,
+        pipeline: &Pipeline<In, Out, E, C, A>,
+    ) -> Result<CollectorId, ConfigError> {
+        self.watch_totals(name.to_owned(), pipeline.watch())
+    }
+
+    fn watch_totals(
+        &self,
+        name: String,
+        totals: Arc<Mutex<Totals>>,
+    ) -> Result<CollectorId, ConfigError> {
+        self.register(move |metrics: &mut Collection| {
+            // Copy the totals, so that a scrape doesn't hold up the pipeline.
+            let totals = lock(&totals).clone();
+            metrics.labelled("name", &name, |metrics| {
+                let help = "Items that were taken and have no outcome yet.";
+                metrics.gauge("mtaio_pipeline_in_flight", help, &[], totals.in_flight as f64);
+                // Under `serve` and `process`, a failed item doesn't end a run.
+                let [.., failed, _unprocessed] = totals.items;
+                metrics.problem(Problem::counted(
+                    Severity::Warning,
+                    "fails to process items",
+                    failed,
+                ));
+                report(&totals, metrics);
+            });
+        })
+    }
+}
+
+fn report(totals: &Totals, metrics: &mut Collection) {
+    // In the order of `RunEnd`.
+    let ends = ["finished", "cancelled", "time_up", "failed"];
+    for (end, count) in ends.into_iter().zip(totals.runs) {
+        let name = "mtaio_pipeline_runs_total";
+        let help = "Runs by how they ended.";
+        metrics.counter(name, help, &[("end", end)], count);
+    }
+    for (outcome, count) in OUTCOMES.into_iter().zip(totals.items) {
+        let name = "mtaio_pipeline_items_total";
+        let help = "Items by their outcome.";
+        metrics.counter(name, help, &[("outcome", outcome)], count);
+    }
+    for (name, help, count) in [
+        ("mtaio_pipeline_taken_total", "Items taken from the source.", totals.taken),
+        ("mtaio_pipeline_outputs_total", "Outputs of the last stage.", totals.outputs),
+        ("mtaio_pipeline_close_errors_total", "Stages that failed to close.", totals.close_errors),
+    ] {
+        metrics.counter(name, help, &[], count);
+    }
+    let (last_end, last_items) = totals.last;
+    if last_end == Some(RunEnd::Failed) {
+        metrics.problem(Problem::new(Severity::Critical, "failed in its last run"));
+    }
+    // Lost items remain a problem until a later run loses none.
+    for (outcome, severity, text) in [
+        (2, Severity::Warning, "skips items after errors"),
+        (3, Severity::Warning, "has dead letters"),
+        (5, Severity::Warning, "drops items at its end"),
+    ] {
+        let problem = Problem::counted(severity, text, totals.items[outcome]);
+        metrics.problem(problem.stays_while(last_items[outcome] > 0));
+    }
+    let close_errors =
+        Problem::counted(Severity::Warning, "has stages that fail to close", totals.close_errors);
+    metrics.problem(close_errors);
+    for (index, stage) in totals.stages.iter().enumerate() {
+        let position = index.to_string();
+        let labels = [("position", position.as_str()), ("stage", stage.name.as_str())];
         for (name, help, count) in [
-            ("mtaio_pipeline_taken_total", "Items taken from the source.", totals.taken),
-            ("mtaio_pipeline_outputs_total", "Outputs of the last stage.", totals.outputs),
-            (
-                "mtaio_pipeline_close_errors_total",
-                "Stages that failed to close.",
-                totals.close_errors,
-            ),
+            ("mtaio_pipeline_stage_taken_total", "Items that the stage started.", stage.taken),
+            ("mtaio_pipeline_stage_given_total", "Items that the stage returned.", stage.given),
+            ("mtaio_pipeline_stage_errors_total", "Errors and panics in the stage.", stage.errors),
         ] {
-            metrics.counter(name, help, &[], count);
+            metrics.counter(name, help, &labels, count);
         }
-        let (last_end, last_items) = totals.last;
-        if last_end == Some(RunEnd::Failed) {
-            metrics.problem(Problem::new(Severity::Critical, "failed in its last run"));
-        }
-        // Lost items remain a problem until a later run loses none.
-        for (outcome, severity, text) in [
-            (2, Severity::Warning, "skips items after errors"),
-            (3, Severity::Warning, "has dead letters"),
-            (5, Severity::Warning, "drops items at its end"),
+        let mean = stage.mean_latency;
+        let longest = stage.longest_latency;
+        for (name, help, time) in [
+            ("mtaio_pipeline_stage_mean_seconds", "Mean time per item, last run.", mean),
+            ("mtaio_pipeline_stage_longest_seconds", "Longest time, last run.", longest),
         ] {
-            let problem = Problem::counted(severity, text, totals.items[outcome]);
-            metrics.problem(problem.stays_while(last_items[outcome] > 0));
-        }
-        let close_errors = Problem::counted(
-            Severity::Warning,
-            "has stages that fail to close",
-            totals.close_errors,
-        );
-        metrics.problem(close_errors);
-        for (index, stage) in totals.stages.iter().enumerate() {
-            let position = index.to_string();
-            let labels = [("position", position.as_str()), ("stage", stage.name.as_str())];
-            for (name, help, count) in [
-                ("mtaio_pipeline_stage_taken_total", "Items that the stage started.", stage.taken),
-                ("mtaio_pipeline_stage_given_total", "Items that the stage returned.", stage.given),
-                (
-                    "mtaio_pipeline_stage_errors_total",
-                    "Errors and panics in the stage.",
-                    stage.errors,
-                ),
-            ] {
-                metrics.counter(name, help, &labels, count);
-            }
-            let mean = stage.mean_latency;
-            let longest = stage.longest_latency;
-            for (name, help, time) in [
-                ("mtaio_pipeline_stage_mean_seconds", "Mean time per item, last run.", mean),
-                ("mtaio_pipeline_stage_longest_seconds", "Longest time, last run.", longest),
-            ] {
-                metrics.gauge(name, help, &labels, time.as_secs_f64());
-            }
+            metrics.gauge(name, help, &labels, time.as_secs_f64());
         }
     }
 }

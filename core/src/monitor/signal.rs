@@ -68,7 +68,12 @@ impl Signal {
     ///
     /// The rate is the slope from the last value before the window to the newest value. Values from more than two
     /// intervals before the window are ignored. Unlike Prometheus' `rate`, this doesn't extrapolate. As in Prometheus,
-    /// a counter that went down is assumed to have been reset to 0. A series needs two values to have a rate.
+    /// a counter that went down is assumed to have been reset to 0.
+    ///
+    /// A series that appears while the monitor runs, such as a new label or a new key of a watched
+    /// [`PerKey`](crate::keyed::PerKey), counts from zero. Totals of unknown age are only a
+    /// baseline: those at the monitor's first reading, at the first reading of a newly watched
+    /// component, and the first value of a series from your own [`Collector`](super::Collector).
     pub fn rate(name: impl Into<Arc<str>>, window: Duration) -> Self {
         Self::of(name, Measure::Rate(window))
     }
@@ -169,7 +174,8 @@ impl Measure {
             values.collect::<Values>()
         };
         let growth = |window, value: fn(f64, Duration) -> f64| {
-            let series = context.history.since(name, context.at - window - context.interval * 2);
+            let from = context.at - window - context.interval * 2;
+            let series = context.history.since(name, from, true);
             let selected = series.filter(|(labels, _)| selects(labels));
             let grown = selected.filter_map(|(labels, points)| {
                 let (grown, time) = growth(&points.collect::<Vec<_>>(), context.at - window)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::collection::Notes;
 use super::histogram::HistogramValue;
+use super::origin::Origin;
 use crate::config::ConfigError;
 
 /// The metrics of a registry at one moment.
@@ -41,6 +42,7 @@ pub struct Sample {
     pub labels: Labels,
     /// The value.
     pub value: Value,
+    pub(super) origin: Origin,
 }
 
 /// The type of a metric, as in Prometheus.

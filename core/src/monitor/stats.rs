@@ -241,17 +241,15 @@ stats! {
         gauge "system_swap_bytes" swap_total, "Swap.";
         gauge "system_swap_free_bytes" swap_free, "Free swap.";
     }
-    system::Load {
+    system::Load, + system_threads {
         gauge "system_load1" one, "Runnable threads, averaged over this many minutes.";
         gauge "system_load5" five, "Runnable threads, averaged over this many minutes.";
         gauge "system_load15" fifteen, "Runnable threads, averaged over this many minutes.";
-        gauge "system_threads" threads, "Threads.";
     }
     // These names match Prometheus' client libraries.
-    system::Process {
+    system::Process, + process_threads {
         sum "process_cpu_seconds_total" busy.as_secs_f64(), "CPU time of this process.";
         gauge "process_resident_memory_bytes" resident, "Memory of this process.";
-        gauge "process_threads" threads, "Threads of this process.";
     }
     MonitorStats {
         counter "mtaio_monitor_readings_total" looks, "Readings.";
@@ -289,9 +287,16 @@ stats! {
 /// Exports the stale counter only once it is nonzero, because most caches never return expired values.
 #[cfg(feature = "cache")]
 fn stale_values(stats: &cache::CacheStats, metrics: &mut Collection) {
-    if stats.stale > 0 {
-        metrics.counter("mtaio_cache_stale_total", "Expired values returned.", &[], stats.stale);
-    }
+    metrics.starting_at_zero(|metrics| {
+        if stats.stale > 0 {
+            metrics.counter(
+                "mtaio_cache_stale_total",
+                "Expired values returned.",
+                &[],
+                stats.stale,
+            );
+        }
+    });
 }
 
 #[cfg(feature = "limit")]
@@ -404,34 +409,46 @@ impl Stats for system::System {
 #[cfg(feature = "supervisor")]
 impl Stats for supervisor::SupervisorStats {
     fn tell(&self, metrics: &mut Collection) {
-        let mut by_name = BTreeMap::<_, Vec<_>>::new();
-        for task in &self.tasks {
-            by_name.entry(task.name.to_string()).or_default().push(task);
-        }
-        // Tasks with the same name share a series.
-        for (name, tasks) in by_name {
-            let sum =
-                |count: fn(&supervisor::TaskStats) -> u64| tasks.iter().copied().map(count).sum();
-            let restarts = sum(|task| task.restarts);
-            metrics.labelled("task", &name, |metrics| {
-                let name = "mtaio_supervisor_running";
-                let help = "1 while the task runs.";
-                let are_running = tasks.iter().all(|task| task.is_running);
-                metrics.gauge(name, help, &[], are_running.into());
-                metrics.counter("mtaio_supervisor_restarts_total", "Restarts.", &[], restarts);
-                let errors = "Exits with an error.";
-                let panics = "Exits with a panic.";
-                metrics.counter("mtaio_supervisor_errors_total", errors, &[], sum(|it| it.errors));
-                metrics.counter("mtaio_supervisor_panics_total", panics, &[], sum(|it| it.panics));
-                if tasks.iter().any(|task| task.is_down_after_failure()) {
-                    metrics.problem(Problem::new(Severity::Critical, "is down after a failure"));
-                }
-                metrics.problem(Problem::counted(
-                    Severity::Warning,
-                    "had to be restarted",
-                    restarts,
-                ));
-            });
-        }
+        metrics.starting_at_zero(|metrics| supervised_tasks(self, metrics));
+    }
+}
+
+#[cfg(feature = "supervisor")]
+fn supervised_tasks(stats: &supervisor::SupervisorStats, metrics: &mut Collection) {
+    let mut by_name = BTreeMap::<_, Vec<_>>::new();
+    for task in &stats.tasks {
+        by_name.entry(task.name.to_string()).or_default().push(task);
+    }
+    // Tasks with the same name share a series.
+    for (name, tasks) in by_name {
+        let sum = |count: fn(&supervisor::TaskStats) -> u64| tasks.iter().copied().map(count).sum();
+        let restarts = sum(|task| task.restarts);
+        metrics.labelled("task", &name, |metrics| {
+            let name = "mtaio_supervisor_running";
+            let help = "1 while the task runs.";
+            let are_running = tasks.iter().all(|task| task.is_running);
+            metrics.gauge(name, help, &[], are_running.into());
+            metrics.counter("mtaio_supervisor_restarts_total", "Restarts.", &[], restarts);
+            let errors = "Exits with an error.";
+            let panics = "Exits with a panic.";
+            metrics.counter("mtaio_supervisor_errors_total", errors, &[], sum(|it| it.errors));
+            metrics.counter("mtaio_supervisor_panics_total", panics, &[], sum(|it| it.panics));
+            if tasks.iter().any(|task| task.is_down_after_failure()) {
+                metrics.problem(Problem::new(Severity::Critical, "is down after a failure"));
+            }
+            metrics.problem(Problem::counted(Severity::Warning, "had to be restarted", restarts));
+        });
+    }
+}
+
+fn system_threads(load: &system::Load, metrics: &mut Collection) {
+    if load.threads > 0 {
+        metrics.gauge("system_threads", "Threads.", &[], load.threads as f64);
+    }
+}
+
+fn process_threads(process: &system::Process, metrics: &mut Collection) {
+    if process.threads > 0 {
+        metrics.gauge("process_threads", "Threads of this process.", &[], process.threads.into());
     }
 }

@@ -54,15 +54,15 @@ pub struct System {
     pub process: Result<Process, Unsupported>,
 }
 
-/// CPU time, summed over all CPUs. In a container with a CPU limit, this is the container's own usage, and idle time is
-/// the unused part of its limit.
+/// CPU time, summed over all CPUs. In a container with a CPU quota, this is the container's own usage, and idle time is
+/// the unused part of its quota. With only a cpuset, it is the time of those CPUs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cpu {
     /// Time spent on work.
     pub busy: Duration,
     /// Time spent idle or waiting for a disk.
     pub idle: Duration,
-    /// The number of CPUs, or the CPU limit rounded up if there is one.
+    /// The number of CPUs that may be used, or the CPU quota rounded up if that is lower.
     pub cores: u32,
 }
 
@@ -89,7 +89,7 @@ pub struct Load {
     pub five: f64,
     /// Over the last fifteen minutes.
     pub fifteen: f64,
-    /// The number of all threads.
+    /// The number of all threads, or 0 if it is unknown.
     pub threads: u64,
 }
 
@@ -109,7 +109,7 @@ pub struct Process {
     pub busy: Duration,
     /// Resident memory, in bytes.
     pub resident: u64,
-    /// The number of threads.
+    /// The number of threads, or 0 if it is unknown.
     pub threads: u32,
 }
 

@@ -11,6 +11,7 @@ use mtaio_runtime::{Ambient, DynRuntime, JoinError, Runtime, RuntimeExt, Task, T
 
 use super::error::PipelineError;
 use super::link::Link;
+use super::meter::Meter;
 use crate::contain::{contain, discard};
 use crate::log;
 use crate::sync::lock;
@@ -27,6 +28,7 @@ pub(super) struct Lifecycle<C: ?Sized, E> {
     in_use: Arc<Semaphore>,
     /// Receives close errors when no caller is waiting for them.
     pub(super) on_close_error: Arc<Mutex<Option<CloseListener<E>>>>,
+    pub(super) meter: Meter,
     pub(super) link: C,
 }
 
@@ -76,7 +78,14 @@ impl<C, E> Lifecycle<C, E> {
     pub(super) fn new(link: C, names: Vec<String>) -> Self {
         let entrance = Mutex::new(Entrance { session: Weak::new(), setup: None });
         let in_use = Arc::new(Semaphore::new(1));
-        Self { names, entrance, in_use, on_close_error: Arc::default(), link }
+        Self {
+            names,
+            entrance,
+            in_use,
+            on_close_error: Arc::default(),
+            meter: Meter::default(),
+            link,
+        }
     }
 }
 

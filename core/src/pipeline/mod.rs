@@ -63,6 +63,7 @@ mod intake;
 mod lifecycle;
 mod link;
 mod map;
+pub(crate) mod meter;
 mod on_error;
 mod parallel;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]

@@ -7,7 +7,7 @@ use mtaio_runtime::{Coop, DynRuntime, Runtime};
 
 use super::arity::{AtMostOne, One};
 use super::builder::Types;
-use super::context::{RunContext, Ticket, Tracked};
+use super::context::{End, RunContext, Ticket, Tracked};
 use super::error::PipelineError;
 use super::lifecycle::{Lifecycle, Session};
 use super::link::Link;
@@ -88,6 +88,12 @@ impl<In, Out, E, C, A> Pipeline<In, Out, E, C, A> {
 impl<In, Out, E, C: ?Sized, A> Pipeline<In, Out, E, C, A> {
     pub(super) const fn lifecycle(&self) -> &Arc<Lifecycle<C, E>> {
         &self.lifecycle
+    }
+
+    /// Starts adding up all runs and calls, and returns the totals.
+    #[cfg(feature = "monitor")]
+    pub(crate) fn watch(&self) -> Arc<std::sync::Mutex<super::meter::Totals>> {
+        self.lifecycle.meter.watch(&self.lifecycle.names)
     }
 
     /// Returns whether the stages are set up.
@@ -320,11 +326,16 @@ where
         let Lifecycle { names, link, .. } = &**self.pipeline.lifecycle();
         let context = RunContext::new(self.session.rt.clone(), names.len());
         let item = Tracked { value: item, ticket: Ticket::taken(&context.items) };
+        let _meter = self.pipeline.lifecycle.meter.call(&context);
         let source = steps(Some(item), 0, |_, _| {}, |item| ready((None, item)));
         let out = link.connect(&context, source).next().await;
         match context.take_error() {
             Some(error) => Err(error),
-            None => Ok(out.map(|out| out.value)),
+            None => Ok(out.map(|Tracked { value, ticket }| {
+                context.outputs.add(1);
+                ticket.end(End::Delivered);
+                value
+            })),
         }
     }
 }

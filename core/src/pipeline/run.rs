@@ -14,7 +14,7 @@ use super::error::Fault;
 use super::intake::{FromStream, Intake};
 use super::link::Link;
 use super::pipeline::Pipeline;
-use super::report::RunReport;
+use super::report::{RunEnd, RunReport};
 use super::stream::{Items, beside};
 use crate::contain::Contained;
 use crate::executor::CancellationToken;
@@ -177,9 +177,11 @@ where
             Ok(session) => session,
             Err(error) => {
                 context.fail(error);
+                lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
                 return RunReport::new(&context, &lifecycle.names);
             }
         };
+        let mut meter = lifecycle.meter.run(&context);
         let own = within.map(|within| rt.now().saturating_add(within));
         let inherited = Deadline::current().map(|deadline| deadline.instant());
         let stop_at = own.into_iter().chain(inherited).min();
@@ -188,9 +190,10 @@ where
         let work = process_all(&context, lifecycle.link.connect(&context, intake), body);
         // The caller's deadline only stops the intake. It doesn't apply to items in flight.
         let ambient = Ambient::current().without_deadline();
-        ambient.attach(drained(&context, drain, work)).await;
+        meter.observe(ambient.attach(drained(&context, drain, work))).await;
         let mut report = RunReport::new(&context, &lifecycle.names);
         report.close_errors = session.leave().await;
+        meter.end(report.end, report.close_errors.len());
         report
     }
 

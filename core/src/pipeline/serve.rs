@@ -105,6 +105,7 @@ where
         let context = context;
         let failed = |error| {
             context.stop(RunEnd::Failed);
+            lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
             let report = RunReport::new(&context, &lifecycle.names);
             ServeReport::new(report, Outcomes::default(), Some(error))
         };
@@ -117,6 +118,7 @@ where
             Ok(session) => session,
             Err(error) => return failed(ServeError::Stage(error)),
         };
+        let mut meter = lifecycle.meter.run(&context);
         let served = Served::new(source, &context);
         let stop_at = Deadline::current().map(|deadline| deadline.instant());
         let items = served.items(lifecycle.link.capacity(0));
@@ -127,11 +129,14 @@ where
         });
         // The caller's deadline only stops the intake. It doesn't apply to items in flight.
         let ambient = Ambient::current().without_deadline();
-        let outcomes = ambient.attach(served.settle_beside(drained(&context, drain, work))).await;
+        let outcomes = meter
+            .observe(ambient.attach(served.settle_beside(drained(&context, drain, work))))
+            .await;
         let error = lock(&served.error).take().map(ServeError::Source);
         let report = RunReport::new(&context, &lifecycle.names);
         let mut report = ServeReport::new(report, outcomes, error);
         report.close_errors = session.leave().await;
+        meter.end(report.end, report.close_errors.len());
         report
     }
 }

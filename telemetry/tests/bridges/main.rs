@@ -5,3 +5,5 @@
 
 mod facade;
 mod otel;
+#[cfg(all(feature = "sysinfo", target_os = "linux"))]
+mod system;

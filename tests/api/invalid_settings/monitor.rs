@@ -174,6 +174,15 @@ fn collectors(rt: &Sim, table: &mut Table) {
     watch().unwrap();
     let series = "mtaio_concurrency_limit_elapsed_total{name=\"work\"}";
     table.refused("monitor::Registry::watch_per_key", "name", series, once, watch());
+    all.watch_runtime("main", rt).unwrap();
+    let series = "mtaio_runtime_lag_seconds{name=\"main\"}";
+    let twice = all.watch_runtime("main", rt);
+    table.refused("monitor::Registry::watch_runtime", "name", series, once, twice);
+    let rows = mtaio::pipeline::pipeline::<String>().map(|row: u32| row).build().unwrap();
+    all.watch_pipeline("rows", &rows).unwrap();
+    let series = "mtaio_pipeline_close_errors_total{name=\"rows\"}";
+    let twice = all.watch_pipeline("rows", &rows);
+    table.refused("monitor::Registry::watch_pipeline", "name", series, once, twice);
     all.watch_itself("it").unwrap();
     let series = "mtaio_registry_collectors{name=\"it\"}";
     table.refused("monitor::Registry::watch_itself", "name", series, once, all.watch_itself("it"));

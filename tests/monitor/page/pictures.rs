@@ -40,6 +40,8 @@ pub fn it_fits_phones_and_large_screens(browser: &mut Browser) {
             browser.call("Emulation.setEmulatedMedia", json!({ "features": colours }));
             browser.open(&format!("file://{}", file.display()));
             browser.wait_for_text("#attention", "Circuit breakers");
+            browser.wait_for_text("#tiles", "Runtime lag");
+            browser.wait_for_text(".runtimes", "main");
             let width = "document.documentElement.scrollWidth <= window.innerWidth";
             assert_eq!(browser.evaluate(width), true, "{name} is wider than the screen");
             if is_soak() {

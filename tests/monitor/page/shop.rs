@@ -49,6 +49,7 @@ struct Backend {
 /// Runs the shop with some backends, and returns its page.
 pub async fn page(rt: Sim, size: Size) -> Result<String, ConfigError> {
     let registry = Registry::new();
+    registry.watch_runtime("main", &rt)?;
     let profiler = Profiler::new(&rt);
     let stop = CancellationToken::new();
     let open = Signal::value("mtaio_breaker_state").having("state", "open");

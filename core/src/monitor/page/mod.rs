@@ -63,7 +63,7 @@ const AFTER: &str = concat!(
 );
 
 /// The metrics whose history is plotted, in addition to the counts of all duration histograms.
-const TRENDS: [&str; 12] = [
+const TRENDS: [&str; 13] = [
     "mtaio_adaptive_rate_waiting",
     "mtaio_breaker_state",
     "mtaio_cache_hits_total",
@@ -74,6 +74,7 @@ const TRENDS: [&str; 12] = [
     "mtaio_progress_done",
     "mtaio_queue_items",
     "mtaio_rate_limit_waiting",
+    "mtaio_runtime_max_lag_seconds",
     "mtaio_supervisor_running",
     "mtaio_window_limit_waiting",
 ];
@@ -82,7 +83,7 @@ impl Page {
     /// A value for the `Content-Security-Policy` header of the page. It allows the page's own script and styles by
     /// their hashes, requests to the same origin, and nothing else.
     pub const CONTENT_SECURITY_POLICY: &'static str = "default-src 'none'; \
-        script-src 'sha256-xdM31Ksx/MXZz1A0VQdun0hnvCt+/R+A+YP5taf1Z7c='; \
+        script-src 'sha256-mg3KsYziT32nngKxXXDiozWvY/HV2CKilpNJllnEopY='; \
         style-src 'sha256-ZVS/4ykqxADt7JLNCszl1hybHb693VlNzEmOJqZlDoU='; \
         img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -234,7 +235,7 @@ fn add_recent(copies: &mut Vec<(Instant, Snapshot)>, now: Instant, metrics: &mut
     let Some((_, base)) = copies.iter().find(|(at, _)| now - *at >= MIN_WINDOW) else { return };
     for family in &mut metrics.families {
         let known = base.family(&family.name);
-        for Sample { labels, value } in &mut family.samples {
+        for Sample { labels, value, .. } in &mut family.samples {
             let Value::Histogram(value) = value else { continue };
             if value.recent.is_none() {
                 let before = known.and_then(|it| it.find(|sample| sample.labels.cmp(labels)));

@@ -17,6 +17,7 @@ const PLACES = [
   [/^mtaio_supervisor_(.+)$/, 'tasks', ['name', 'task']],
   [/^mtaio_queue_(.+)$/, 'queues', ['name']],
   [/^mtaio_executor_(.+)$/, 'executors', ['name']],
+  [/^mtaio_runtime_(.+)$/, 'runtimes', ['name']],
   [/^mtaio_policy_(.+)$/, 'policies', ['name']],
   [/^mtaio_progress_(.+)$/, 'progress', ['name']],
   [/^mtaio_pipeline_stage_(.+)$/, 'stages', ['name', 'position', 'stage']],
@@ -221,13 +222,25 @@ const SECTIONS = {
     ],
     trend: part => part.get('live'),
   },
+  runtimes: {
+    title: 'Runtime lag',
+    columns: [
+      ['p50', duration('p50'), 'wide'],
+      ['p99', duration('p99')],
+      ['Max', duration('max_lag_seconds')],
+    ],
+    note: () => 'over the last minute',
+    trend: part => part.get('max_lag_seconds'),
+  },
   pipelines: {
     title: 'Pipelines',
     columns: [
       ['Delivered', count('items_total delivered')],
+      ['Rate', rate('items_total delivered'), 'wide'],
+      ['In flight', count('in_flight'), 'wide'],
       ['Dead letters', count('items_total dead_lettered')],
       ['Failed', count('items_total failed')],
-      ['Runs', count(/^runs_total /), 'wide'],
+      ['Ended runs', count(/^runs_total /), 'wide'],
     ],
   },
   stages: {
@@ -256,7 +269,7 @@ const SECTIONS = {
 
 /** The sections by their place: the two columns, and the full width below them. */
 const LAYOUT = [
-  ['progress', 'requests', 'policies', 'caches'],
+  ['progress', 'requests', 'policies', 'caches', 'runtimes'],
   ['breakers', 'limits', 'tasks', 'queues', 'executors'],
 ];
 const BELOW = ['pipelines', 'stages', 'metrics'];

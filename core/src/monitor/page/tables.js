@@ -200,9 +200,11 @@ function renderTiles() {
   const sum = (parts, id) => parts.reduce((sum, part) => sum + (part.rate(id) || 0), 0);
   const requests = http.length ? http : routes;
   const memory = ['system_memory_bytes', 'system_memory_available_bytes'].map(id => machine?.get(id));
+  const lags = [...parts.values()].filter(part => part.section === 'runtimes').map(part => part.get('max_lag_seconds'));
   const tiles = [
     ['Requests', requests.length ? formatRate(sum(requests, 'count')) : NONE],
     ['Errors', http.length ? formatShare(sum(http, FAILED) / sum(http, REQUESTS)) : NONE],
+    ['Runtime lag', lags.length ? formatTime(Math.max(...lags)) : NONE],
     ['CPU', formatShare(machine?.get('system_cpu_usage_ratio'))],
     ['Memory in use', formatShare(1 - memory[1] / memory[0])],
     ['Process memory', formatSize(machine?.get('process_resident_memory_bytes'))],

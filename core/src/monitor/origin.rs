@@ -1,0 +1,41 @@
+//! Decides whether a series that appears between two readings began at zero.
+//!
+//! A missing series isn't always zero: its component may not have been watched yet, its collector
+//! may have panicked, or it may have been over the series limit. Counting its total as growth would
+//! raise a false alert.
+
+use std::sync::Arc;
+
+use super::snapshot::{Family, Kind, Sample, Snapshot};
+
+/// Where a series comes from.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Origin {
+    /// A collector, which may start to report an old total at any time.
+    #[default]
+    Unknown,
+    /// The registry, which exports each of its series from the moment it is created.
+    Registry,
+    /// A component that omits only counters that are still zero.
+    Component(Arc<Component>),
+}
+
+/// Identifies a component across readings.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Component {
+    pub(super) collector: Option<u64>,
+    pub(super) labels: Vec<(String, String)>,
+}
+
+impl Snapshot {
+    /// Returns whether a series of a later snapshot is missing here because it was still zero.
+    pub(super) fn predates(&self, family: &Family, sample: &Sample) -> bool {
+        let is_complete = match &sample.origin {
+            Origin::Unknown => false,
+            Origin::Registry => true,
+            Origin::Component(component) => self.notes.complete.contains(component),
+        };
+        let find = |known: &Family| known.find(|it| it.labels.cmp(&sample.labels)).is_some();
+        is_complete && family.kind != Kind::Gauge && !self.family(&family.name).is_some_and(find)
+    }
+}

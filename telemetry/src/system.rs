@@ -1,0 +1,166 @@
+//! Reads the state of the machine with the `sysinfo` crate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::time::{Duration, Instant};
+
+use mtaio_core::monitor::{Cpu, Io, Load, Memory, Process, System, SystemSource, Unsupported};
+use sysinfo::{DiskRefreshKind, Disks, Networks, ProcessRefreshKind, ProcessesToUpdate};
+
+/// A [`SystemSource`] for macOS and Windows, backed by [`sysinfo`](https://docs.rs/sysinfo). Pass it
+/// to [`MonitorBuilder::system`](mtaio_core::monitor::MonitorBuilder::system).
+///
+/// It is tested only on Linux, against [`Proc`](mtaio_core::monitor::Proc). Prefer `Proc` there:
+/// this source ignores container limits, and on Linux `sysinfo` raises the process's soft limit on
+/// open files.
+///
+/// It also differs from `Proc` in these ways:
+///
+/// - The machine's CPU time is estimated from its utilization, and counts from the first reading.
+/// - Threads aren't counted, and Windows has no load average.
+/// - Only mounted disks are counted.
+/// - Traffic through a tunnel or a bridge is counted on each interface that it passes.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::monitor::Monitor;
+/// use mtaio::{ConfigError, Runtime};
+/// use mtaio_telemetry::Sysinfo;
+///
+/// fn start_monitor(rt: &impl Runtime) -> Result<Monitor, ConfigError> {
+///     let mut builder = Monitor::builder(rt);
+///     if cfg!(not(target_os = "linux")) {
+///         builder = builder.system(Sysinfo::new());
+///     }
+///     builder.start()
+/// }
+/// ```
+#[derive(Debug, Default)]
+pub struct Sysinfo {
+    system: sysinfo::System,
+    /// A separate instance, because refreshing a process can restart the machine's CPU measurement.
+    processes: sysinfo::System,
+    cpu: Cpu,
+    cpu_read_at: Option<Instant>,
+    disk: Traffic,
+    network: Traffic,
+}
+
+impl Sysinfo {
+    /// Creates a source.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// `sysinfo` reports only the utilization since its last refresh, so this adds it up over time.
+    fn cpu(&mut self) -> Option<Cpu> {
+        #[expect(clippy::disallowed_methods, reason = "the real machine runs in real time")]
+        let now = Instant::now();
+        let elapsed = self.cpu_read_at.map(|before| now - before);
+        if elapsed.is_none_or(|elapsed| elapsed > sysinfo::MINIMUM_CPU_UPDATE_INTERVAL) {
+            self.system.refresh_cpu_usage();
+            self.cpu_read_at = Some(now);
+            self.cpu.cores = u32::try_from(self.system.cpus().len()).ok()?;
+
+            let usage = f64::from(self.system.global_cpu_usage()) / 100.0;
+            if usage.is_finite() {
+                let capacity = elapsed.unwrap_or_default().saturating_mul(self.cpu.cores);
+                let busy = capacity.mul_f64(usage.clamp(0.0, 1.0));
+                self.cpu.busy += busy;
+                self.cpu.idle += capacity.saturating_sub(busy);
+            }
+        }
+        (self.cpu.cores > 0).then_some(self.cpu)
+    }
+
+    fn memory(&mut self) -> Option<Memory> {
+        self.system.refresh_memory();
+        let memory = Memory {
+            total: self.system.total_memory(),
+            available: self.system.available_memory(),
+            swap_total: self.system.total_swap(),
+            swap_free: self.system.free_swap(),
+        };
+        (memory.total > 0).then_some(memory)
+    }
+
+    fn disk(&mut self) -> Io {
+        let only_traffic = DiskRefreshKind::nothing().with_io_usage();
+        let disks = Disks::new_with_refreshed_list_specifics(only_traffic);
+        // A device that is mounted twice, or that holds several volumes, repeats its counters.
+        let mut seen = BTreeSet::new();
+        let devices = disks.iter().filter_map(|disk| {
+            let usage = disk.usage();
+            let io = Io { read: usage.total_read_bytes, written: usage.total_written_bytes };
+            seen.insert((io.read, io.written)).then(|| (disk.mount_point().into(), io))
+        });
+        self.disk.advance(devices.collect())
+    }
+
+    fn network(&mut self) -> Io {
+        let networks = Networks::new_with_refreshed_list();
+        let devices = networks.iter().filter_map(|(name, data)| {
+            let is_loopback = data.ip_networks().iter().any(|network| network.addr.is_loopback());
+            let io = Io { read: data.total_received(), written: data.total_transmitted() };
+            (!is_loopback).then(|| (name.into(), io))
+        });
+        self.network.advance(devices.collect())
+    }
+
+    fn process(&mut self) -> Option<Process> {
+        let pid = sysinfo::get_current_pid().ok()?;
+        let wanted = ProcessRefreshKind::nothing().without_tasks().with_cpu().with_memory();
+        self.processes.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), true, wanted);
+
+        let process = self.processes.process(pid)?;
+        let busy = Duration::from_millis(process.accumulated_cpu_time());
+        Some(Process { busy, resident: process.memory(), threads: 0 })
+    }
+}
+
+impl SystemSource for Sysinfo {
+    fn read(&mut self) -> System {
+        const WHY: &str = "sysinfo doesn't report it on this system";
+        let missing = |what| Unsupported::new(what, WHY);
+
+        let mut system = System::unsupported(WHY);
+        if sysinfo::IS_SUPPORTED_SYSTEM {
+            system.cpu = self.cpu().ok_or_else(|| missing("cpu"));
+            system.memory = self.memory().ok_or_else(|| missing("memory"));
+            system.load = load().ok_or_else(|| missing("load"));
+            system.disk = Ok(self.disk());
+            system.network = Ok(self.network());
+            system.process = self.process().ok_or_else(|| missing("process"));
+        }
+        system
+    }
+}
+
+fn load() -> Option<Load> {
+    let load = cfg!(not(windows)).then(sysinfo::System::load_average)?;
+    Some(Load { one: load.one, five: load.five, fifteen: load.fifteen, threads: 0 })
+}
+
+/// The traffic of all devices. It neither drops when one is unplugged, nor jumps when one appears.
+#[derive(Debug, Default)]
+struct Traffic {
+    total: Io,
+    /// The counters of each device at the previous reading.
+    last: Option<BTreeMap<OsString, Io>>,
+}
+
+impl Traffic {
+    fn advance(&mut self, devices: BTreeMap<OsString, Io>) -> Io {
+        for (name, now) in &devices {
+            let before = match &self.last {
+                Some(last) => *last.get(name).unwrap_or(now),
+                None => Io::default(),
+            };
+            self.total.read += now.read.saturating_sub(before.read);
+            self.total.written += now.written.saturating_sub(before.written);
+        }
+        self.last = Some(devices);
+        self.total
+    }
+}
