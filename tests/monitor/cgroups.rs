@@ -162,12 +162,27 @@ fn idle_time_never_drops_in_a_saturated_or_resized_container() {
     let fixture = machine("cgroup-saturated");
     fixture.write("self/cgroup", "0::/\n");
     let mut proc = fixture.container();
-    let steps = [(100, 2, 150, 50), (110, 2, 171, 50), (120, 1, 180, 50), (130, 1, 184, 56)];
+    let steps = [(100, 2, 150, 50), (110, 2, 171, 50), (120, 1, 180, 61), (130, 1, 184, 67)];
     for (uptime, quota, used, idle) in steps {
         two_busy_cpus(&fixture, uptime);
         fixture.write("cgroup/cpu.max", &format!("{quota}00000 100000\n"));
         fixture.write("cgroup/cpu.stat", &format!("usage_usec {used}000000\n"));
         assert_eq!(proc.read().cpu.unwrap().idle, SECOND * idle, "after {uptime} s");
+    }
+}
+
+/// Kubernetes changes the shared cpuset whenever a pod with exclusive CPUs starts or stops. A
+/// reading without CPU time would resolve an alert on the utilization.
+#[test]
+fn no_cpu_time_is_lost_when_the_cpuset_changes() {
+    let fixture = machine("cpuset-changes");
+    fixture.write("self/cgroup", "0::/\n");
+    let mut proc = fixture.container();
+    for (uptime, set, cores) in [(10, "4-5", 2), (20, "4-6", 3), (30, "0-31", 32), (40, "4-5", 2)] {
+        two_busy_cpus(&fixture, uptime);
+        fixture.write("cgroup/cpuset.cpus.effective", set);
+        let cpu = proc.read().cpu.unwrap();
+        assert_eq!((cpu.busy, cpu.cores), (SECOND * uptime * 2, cores));
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mtaio::RuntimeExt;
 use mtaio::cache::CacheStats;
 use mtaio::keyed::PerKey;
 use mtaio::monitor::{Counter, Monitor, Registry, Rule, Signal};
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 use crate::monitor::{SECOND, sim};
@@ -109,23 +109,109 @@ fn a_component_that_was_unreadable_fires_nothing() {
     });
 }
 
+fn hosts(rt: &Sim) -> PerKey<String, Counter> {
+    PerKey::builder(rt).build_with(|_| false, |_, _| Ok(Counter::new())).unwrap()
+}
+
 #[test]
-fn a_new_key_fires_unless_keys_were_omitted() {
-    for (max_series, expected) in [(100, &[1_000.0][..]), (3, &[])] {
+fn the_first_events_of_a_key_fire() {
+    // In the second case, some keys are over the series limit.
+    for (max_series, key) in [(100, "new"), (3, "a")] {
         sim(|rt| async move {
             let registry = Registry::with_max_series(max_series).unwrap();
-            let hosts = PerKey::<String, _>::builder(&rt)
-                .build_with(|_| false, |_, _| Ok(Counter::new()))
-                .unwrap();
+            let hosts = hosts(&rt);
             let _held = ["a", "b", "c", "d"].map(|host| hosts.get(host));
             registry.watch_per_key("hosts", &hosts, |it| with_stale(it.get())).unwrap();
             let monitor = running(&rt, &registry, STALE, 1_000).await;
 
-            hosts.get(if expected.is_empty() { "a" } else { "new" }).add(1_000);
-            assert_eq!(firing(&rt, &monitor).await, expected);
+            hosts.get(key).add(1_000);
+            assert_eq!(firing(&rt, &monitor).await, [1_000.0], "{key}");
             monitor.shutdown().await;
         });
     }
+}
+
+#[test]
+fn an_old_key_that_finds_room_in_the_registry_fires_nothing() {
+    sim(|rt| async move {
+        let registry = Registry::with_max_series(3).unwrap();
+        let hosts = hosts(&rt);
+        for host in ["a", "b", "c"] {
+            hosts.get(host).inc();
+        }
+        hosts.get("d").add(5_000);
+        registry.watch_per_key("hosts", &hosts, |it| with_stale(it.get())).unwrap();
+        let monitor = running(&rt, &registry, STALE, 1_000).await;
+        assert!(!registry.render().contains(" 5000"));
+
+        // The other keys are idle, so they get evicted.
+        for _ in 0..600 {
+            hosts.get("d").inc();
+            rt.sleep(SECOND).await;
+        }
+        assert!(registry.render().contains(" 5600"));
+        assert_eq!(monitor.stats().episodes, 0);
+        monitor.shutdown().await;
+    });
+}
+
+/// This happens when the statistics are behind a `try_lock`.
+#[test]
+fn a_key_that_was_unreadable_fires_nothing() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let hosts = hosts(&rt);
+        let host = hosts.get("a");
+        host.add(5_000);
+        let clock = rt.clone();
+        let locked = rt.now() + SECOND * 5..rt.now() + SECOND * 7;
+        let stats =
+            move |it: &Counter| (!locked.contains(&clock.now())).then(|| with_stale(it.get()));
+        registry.watch_per_key("hosts", &hosts, stats).unwrap();
+
+        let monitor = running(&rt, &registry, STALE, 1_000).await;
+        assert_eq!(monitor.stats().episodes, 0);
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn a_new_series_is_not_too_slow_for_having_started_late() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let items = registry.counters("items_total", "Items.", ["partition"]).unwrap();
+        let rule = Rule::below("slow", Signal::rate("items_total", SECOND * 10), 50.0);
+        let builder = Monitor::builder(&rt).registry(&registry).without_system();
+        let monitor = builder.interval(SECOND).rule(rule).start().unwrap();
+        rt.sleep(SECOND * 39 / 2).await;
+
+        for _ in 0..12 {
+            items.with(["7"]).add(100);
+            assert_eq!(firing(&rt, &monitor).await, [0.0; 0]);
+        }
+        rt.sleep(SECOND * 10).await;
+        assert_eq!(firing(&rt, &monitor).await, [0.0]);
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn a_burst_on_a_new_label_lowers_a_success_ratio() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let replies = registry.counters("replies_total", "Replies.", ["status"]).unwrap();
+        let ok = replies.with(["200"]);
+        let all = Signal::rate("replies_total", SECOND * 10).sum();
+        let rule = Rule::below("failing", all.clone().having("status", "200").over(all), 0.99);
+        let builder = Monitor::builder(&rt).registry(&registry).without_system();
+        let monitor = builder.interval(SECOND).rule(rule).start().unwrap();
+        rt.sleep(SECOND * 39 / 2).await;
+
+        ok.add(100);
+        replies.with(["500"]).add(300);
+        assert_eq!(firing(&rt, &monitor).await, [0.25]);
+        monitor.shutdown().await;
+    });
 }
 
 #[test]

@@ -33,6 +33,19 @@ fn a_scrape_has_the_standard_names_without_labels() {
     );
 }
 
+/// Alerts detect restarts with `changes(process_start_time_seconds)`.
+#[test]
+fn the_start_time_stays_the_same_when_the_clock_is_set() {
+    let fixture = Fixture::new("clock-step");
+    let registry = Registry::new();
+    registry.register(fixture.proc()).unwrap();
+    for boot in [1_000, 1_007] {
+        fixture.write("stat", &format!("cpu 1 1 1 1\nbtime {boot}\n"));
+        let text = registry.render();
+        assert!(text.contains("process_start_time_seconds 1000\n"), "{text}");
+    }
+}
+
 #[test]
 fn a_programs_own_process_metrics_are_never_duplicated() {
     sim(|rt| async move {

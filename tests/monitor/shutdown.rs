@@ -1,6 +1,7 @@
 //! A shutdown delivers the alerts that were raised, and never hangs on a handler.
 
 use std::future::pending;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -56,6 +57,17 @@ fn a_handler_that_shuts_down_does_not_wait_for_itself() {
         monitor.alert(Severity::Info, "stop");
         monitor.delivered().await;
         assert_eq!((rt.now(), monitor.is_running()), (began, false));
+    });
+}
+
+#[test]
+fn the_shutdown_future_is_sync() {
+    sim(|rt| async move {
+        let monitor = Monitor::builder(&rt).without_system().start().unwrap();
+        let shutdown: Pin<Box<dyn Future<Output = ()> + Send + Sync>> =
+            Box::pin(monitor.shutdown());
+        shutdown.await;
+        assert!(!monitor.is_running());
     });
 }
 

@@ -164,7 +164,9 @@ impl Evaluator {
         let episodes = &mut self.episodes;
         let mut alerts = Vec::new();
         for (rule, active) in &mut self.rules {
-            let values: BTreeMap<Labels, f64> = rule.signal.evaluate(context).into_iter().collect();
+            // Under a lower bound, the time before a series existed would look like a stall.
+            let values = rule.signal.evaluate(context, rule.side.is_gt());
+            let values: BTreeMap<Labels, f64> = values.into_iter().collect();
             for (labels, _) in values.iter().filter(|(_, value)| rule.is_met_by(**value)) {
                 let new = || Active { since: at, over_since: None, firing: None };
                 active.entry(labels.clone()).or_insert_with(new);

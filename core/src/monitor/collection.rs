@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::histogram::HistogramValue;
-use super::origin::{Component, Origin};
+use super::origin::{Component, Origin, Reporter};
 use super::problem::{Measure, Problem};
 use super::section::{Section, Shown};
 use super::snapshot::{self, Family, Kind, Labels, Sample, Value};
@@ -29,9 +29,7 @@ pub struct Collection {
     /// The last metric that was reported.
     last: Arc<str>,
     section: Option<&'static str>,
-    /// The id of the collector that is reporting, once it is registered.
-    collector: Option<u64>,
-    origin: Origin,
+    pub(super) reporter: Reporter,
     pub(super) notes: Notes,
 }
 
@@ -43,6 +41,8 @@ pub(super) struct Notes {
     pub(super) sections: BTreeMap<&'static str, Shown>,
     /// The components that reported all of their nonzero counters.
     pub(super) complete: BTreeSet<Arc<Component>>,
+    /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
+    pub(super) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
 }
 
 /// The samples that were left out.
@@ -61,7 +61,8 @@ impl Refused {
 
 impl Collection {
     pub(super) fn for_collector(collector: Option<u64>, max_series: usize) -> Self {
-        Self { collector, max_series: Some(max_series), ..Self::default() }
+        let reporter = Reporter { collector, ..Reporter::default() };
+        Self { reporter, max_series: Some(max_series), ..Self::default() }
     }
 
     /// Reports a counter. Its name ends with `_total`.
@@ -101,17 +102,12 @@ impl Collection {
     /// Declares that `report` omits only counters that are still zero, so that the first value of
     /// a new series counts as growth. Call it even if there is nothing to report yet.
     pub(super) fn starting_at_zero(&mut self, report: impl FnOnce(&mut Self)) {
-        // An enclosing call already covers this component, even before it existed.
-        if matches!(self.origin, Origin::Component(_)) {
-            return report(self);
-        }
-
-        let component =
-            Arc::new(Component { collector: self.collector, labels: self.common.clone() });
+        let collector = self.reporter.collector;
+        let component = Arc::new(Component { collector, labels: self.common.clone() });
         let refused = self.refused.samples;
-        self.origin = Origin::Component(Arc::clone(&component));
+        let outer = self.reporter.component.replace(Arc::clone(&component));
         report(self);
-        self.origin = Origin::Unknown;
+        self.reporter.component = outer;
 
         if self.refused.samples == refused {
             self.notes.complete.insert(component);
@@ -167,7 +163,7 @@ impl Collection {
                 self.families.insert(Arc::clone(&family.name), family);
             }
             let family = self.families.get_mut(name).filter(|family| family.is(kind, help));
-            let sample = Sample { labels, value, origin: self.origin.clone() };
+            let sample = Sample { labels, value, origin: Origin::Collector(self.reporter.clone()) };
             family.ok_or_else(|| snapshot::taken(name))?.samples.push(sample);
             Ok(())
         });
@@ -178,6 +174,7 @@ impl Collection {
         self.refused.samples += other.refused.samples;
         self.notes.problems.extend(other.notes.problems);
         self.notes.complete.extend(other.notes.complete);
+        self.notes.keys.extend(other.notes.keys);
         for (title, mut shown) in other.notes.sections {
             let metrics = mem::take(&mut shown.metrics);
             self.notes.sections.entry(title).or_insert_with(|| shown).metrics.extend(metrics);

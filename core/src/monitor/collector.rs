@@ -250,19 +250,23 @@ impl Registry {
         self.register(move |metrics: &mut Collection| {
             let max = if is_registered.swap(true, Ordering::Relaxed) { max_series } else { 0 };
             let Some((parts, others)) = parts(max) else { return };
-            metrics.starting_at_zero(|metrics| {
-                if max > 0 {
-                    metrics.refused.samples += others as u64;
-                }
-                for part in parts {
-                    metrics.labelled("name", &name, |metrics| match part.key() {
-                        Some(key) => metrics.labelled("key", &key.to_string(), |metrics| {
-                            stats(&part).tell(metrics);
-                        }),
-                        None => stats(&part).tell(metrics),
-                    });
-                }
-            });
+            if max > 0 {
+                metrics.refused.samples += others as u64;
+            }
+
+            let mut keys = BTreeSet::new();
+            for part in parts {
+                let key = part.key().map(|key| Arc::<str>::from(key.to_string()));
+                metrics.reporter.key.clone_from(&key);
+                metrics.labelled("name", &name, |metrics| match &key {
+                    Some(key) => metrics.labelled("key", key, |metrics| stats(&part).tell(metrics)),
+                    None => stats(&part).tell(metrics),
+                });
+                keys.extend(key);
+            }
+            if others == 0 {
+                metrics.notes.keys.insert(metrics.reporter.collector, keys);
+            }
         })
     }
 

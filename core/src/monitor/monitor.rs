@@ -153,6 +153,9 @@ impl<R: Runtime> Monitor<R> {
     /// It waits at most 5 s for the handlers, and not at all when a handler calls it. They keep
     /// running until the monitor is dropped; to wait longer, call [`delivered`](Self::delivered).
     ///
+    /// It takes the full 5 s if delivery is waiting for the caller: a task that a handler awaits,
+    /// or the reader of a full [`Overflow::Block`] stream.
+    ///
     /// # Cancel safety
     ///
     /// The readings stop even if the future is dropped after its first poll.

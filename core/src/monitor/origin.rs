@@ -9,15 +9,23 @@ use std::sync::Arc;
 use super::snapshot::{Family, Kind, Sample, Snapshot};
 
 /// Where a series comes from.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) enum Origin {
-    /// A collector, which may start to report an old total at any time.
-    #[default]
-    Unknown,
     /// The registry, which exports each of its series from the moment it is created.
     Registry,
-    /// A component that omits only counters that are still zero.
-    Component(Arc<Component>),
+    /// A collector, which may start to report an old total at any time.
+    Collector(Reporter),
+}
+
+/// What is known about the part of a collector that reported a series.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reporter {
+    /// The id of the collector, once it is registered.
+    pub(super) collector: Option<u64>,
+    /// The key in a watched `PerKey`.
+    pub(super) key: Option<Arc<str>>,
+    /// The component, if it omits only counters that are still zero.
+    pub(super) component: Option<Arc<Component>>,
 }
 
 /// Identifies a component across readings.
@@ -31,9 +39,12 @@ impl Snapshot {
     /// Returns whether a series of a later snapshot is missing here because it was still zero.
     pub(super) fn predates(&self, family: &Family, sample: &Sample) -> bool {
         let is_complete = match &sample.origin {
-            Origin::Unknown => false,
             Origin::Registry => true,
-            Origin::Component(component) => self.notes.complete.contains(component),
+            Origin::Collector(Reporter { collector, key, component }) => {
+                let keys = self.notes.keys.get(collector).zip(key.as_ref());
+                let is_new_key = keys.is_some_and(|(keys, key)| !keys.contains(key));
+                is_new_key || component.as_ref().is_some_and(|it| self.notes.complete.contains(it))
+            }
         };
         let find = |known: &Family| known.find(|it| it.labels.cmp(&sample.labels)).is_some();
         is_complete && family.kind != Kind::Gauge && !self.family(&family.name).is_some_and(find)

@@ -77,7 +77,9 @@ impl Outbox {
         }
 
         let time_up = async {
-            rt.sleep(DRAIN_TIMEOUT).await;
+            // A timer need not be `Sync`. The mutex makes this future `Sync`.
+            let timer = Mutex::new(Box::pin(rt.sleep(DRAIN_TIMEOUT)));
+            poll_fn(|cx| lock(&timer).as_mut().poll(cx)).await;
             log::alerts_undelivered(self.queue.len());
         };
         select(pin!(self.delivered()), pin!(time_up)).await;

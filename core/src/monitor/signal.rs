@@ -74,6 +74,9 @@ impl Signal {
     /// [`PerKey`](crate::keyed::PerKey), counts from zero. Totals of unknown age are only a
     /// baseline: those at the monitor's first reading, at the first reading of a newly watched
     /// component, and the first value of a series from your own [`Collector`](super::Collector).
+    ///
+    /// [`Rule::below`](super::Rule::below) measures a new series from its first reading instead, so
+    /// that a late start doesn't look like a low rate. A ratio of two rates always counts from zero.
     pub fn rate(name: impl Into<Arc<str>>, window: Duration) -> Self {
         Self::of(name, Measure::Rate(window))
     }
@@ -150,22 +153,45 @@ impl Signal {
         }
     }
 
-    pub(super) fn evaluate(&self, context: &Context<'_>) -> Values {
+    /// `from_zero` counts a new series as zero for the time before it existed.
+    pub(super) fn evaluate(&self, context: &Context<'_>, from_zero: bool) -> Values {
         match &self.0 {
-            Expr::Metric(name, labels, measure) => measure.evaluate(name, labels, context),
+            Expr::Metric(name, labels, measure) => {
+                measure.evaluate(name, labels, context, from_zero)
+            }
             Expr::Sum(of) => {
-                let values = of.evaluate(context);
+                let values = of.evaluate(context, from_zero);
                 let sum = values.iter().map(|(_, value)| value).sum();
                 if values.is_empty() { Values::new() } else { vec![(Labels::NONE, sum)] }
             }
-            Expr::Ratio(one, other) => ratio(one.evaluate(context), other.evaluate(context)),
+            Expr::Ratio(one, other) => {
+                // In a ratio of two rates, the time before a series existed cancels out.
+                let from_zero = from_zero || (one.is_growth() && other.is_growth());
+                ratio(one.evaluate(context, from_zero), other.evaluate(context, from_zero))
+            }
+        }
+    }
+
+    fn is_growth(&self) -> bool {
+        match &self.0 {
+            Expr::Metric(_, _, measure) => {
+                matches!(measure, Measure::Rate(_) | Measure::Increase(_))
+            }
+            Expr::Sum(of) => of.is_growth(),
+            Expr::Ratio(..) => false,
         }
     }
 }
 
 impl Measure {
     /// Evaluates the series of a metric that match `labels`.
-    fn evaluate(self, name: &str, labels: &Labels, context: &Context<'_>) -> Values {
+    fn evaluate(
+        self,
+        name: &str,
+        labels: &Labels,
+        context: &Context<'_>,
+        from_zero: bool,
+    ) -> Values {
         let selects = |of: &Labels| labels.iter().all(|(name, value)| of.get(name) == Some(value));
         let now = |family: &str, number_of: &dyn Fn(&Value) -> Option<f64>| {
             let samples = context.metrics.family(family).into_iter().flat_map(|it| &it.samples);
@@ -175,7 +201,7 @@ impl Measure {
         };
         let growth = |window, value: fn(f64, Duration) -> f64| {
             let from = context.at - window - context.interval * 2;
-            let series = context.history.since(name, from, true);
+            let series = context.history.since(name, from, from_zero);
             let selected = series.filter(|(labels, _)| selects(labels));
             let grown = selected.filter_map(|(labels, points)| {
                 let (grown, time) = growth(&points.collect::<Vec<_>>(), context.at - window)?;

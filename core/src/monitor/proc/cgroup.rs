@@ -66,8 +66,23 @@ impl Proc {
             Some((quota(&folder).filter(is_limit)?, folder))
         });
         let (cores, group) = limited.min_by(|(one, _), (other, _)| one.total_cmp(other))?;
+        self.sample_quota(machine, group, cores)
+    }
 
-        let uptime = (machine.busy + machine.idle) / machine.cores;
+    /// Returns the CPU time within a limit that may no longer apply.
+    pub(super) fn sample(&self, stat: &str, scope: Scope) -> Option<CpuSample> {
+        let cpu = match scope {
+            Scope::Machine => parse::cpu(stat)?,
+            Scope::Set(ref set) => parse::cpus_in(stat, set)?,
+            Scope::Quota { group, cores } => {
+                return self.sample_quota(parse::cpu(stat)?, group, cores);
+            }
+        };
+        Some(CpuSample::new(scope, cpu))
+    }
+
+    fn sample_quota(&self, machine: Cpu, group: PathBuf, cores: f64) -> Option<CpuSample> {
+        let uptime = (machine.busy + machine.idle).checked_div(machine.cores)?;
         Some(CpuSample {
             busy: self.usage(&group)?,
             capacity: uptime.mul_f64(cores),

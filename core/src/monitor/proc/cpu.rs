@@ -27,7 +27,7 @@ pub(super) struct CpuSample {
 }
 
 /// What a sample covers. Only samples with the same scope are comparable.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Scope {
     Machine,
     Set(CpuSet),
@@ -35,6 +35,10 @@ pub(super) enum Scope {
 }
 
 impl CpuTotals {
+    pub(super) fn scope(&self) -> Option<&Scope> {
+        self.last.as_ref().map(|last| &last.scope)
+    }
+
     pub(super) fn advance(&mut self, sample: CpuSample) -> Cpu {
         let (busy, capacity) = match &self.last {
             None => (sample.busy, sample.capacity),

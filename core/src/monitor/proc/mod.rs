@@ -6,12 +6,13 @@ mod parse;
 mod process;
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::{fs, io};
 
 use self::cpu::CpuTotals;
 use self::parse::{disk, load, memory, network, process_busy, process_status};
-use super::system::{Io, Process, System, SystemSource, Unsupported};
+use super::system::{Cpu, Io, Process, System, SystemSource, Unsupported};
 
 /// Reads system metrics from `/proc` on Linux. On other platforms, every field is [`Unsupported`]:
 /// use `Sysinfo` from the `mtaio-telemetry` crate there.
@@ -45,6 +46,8 @@ pub struct Proc {
     cpu: CpuTotals,
     /// The last known limit on file descriptors, or 0 before it was read.
     last_max_fds: AtomicU64,
+    /// Read once: the kernel's value moves when the clock is set, which would look like a restart.
+    boot_time: OnceLock<f64>,
 }
 
 impl Proc {
@@ -62,6 +65,7 @@ impl Proc {
             is_host: true,
             cpu: CpuTotals::default(),
             last_max_fds: AtomicU64::new(0),
+            boot_time: OnceLock::new(),
         }
     }
 
@@ -71,6 +75,20 @@ impl Proc {
     #[doc(alias("cgroup", "container"))]
     pub fn cgroups(self, root: impl Into<PathBuf>) -> Self {
         Self { cgroups: Some(root.into()), ..self }
+    }
+
+    fn cpu(&mut self) -> Result<Cpu, Unsupported> {
+        let (sample, closing) = self.parse("cpu", "stat", |stat| {
+            let sample = self.limit_cpu(stat)?;
+            // If the limit has changed, the time since the last reading counts against the old one.
+            let old = self.cpu.scope().filter(|old| **old != sample.scope);
+            Some((sample, old.and_then(|old| self.sample(stat, old.clone()))))
+        })?;
+
+        if let Some(closing) = closing {
+            self.cpu.advance(closing);
+        }
+        Ok(self.cpu.advance(sample))
     }
 
     /// Reads the network counters. `net` links to this process's network namespace, which may be a container's, so the
@@ -116,9 +134,8 @@ impl SystemSource for Proc {
         }
         let status = self.parse("process", "self/status", process_status);
         let busy = self.parse("process", "self/stat", process_busy);
-        let cpu = self.parse("cpu", "stat", |stat| self.limit_cpu(stat));
         System {
-            cpu: cpu.map(|sample| self.cpu.advance(sample)),
+            cpu: self.cpu(),
             memory: self.parse("memory", "meminfo", memory).map(|memory| self.limit_memory(memory)),
             load: self.parse("load", "loadavg", load),
             disk: self.parse("disk", "diskstats", disk),

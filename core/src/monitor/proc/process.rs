@@ -24,9 +24,10 @@ impl Collector for Proc {
         let process = parse::process_status(&status).zip(parse::process_busy(&stat));
         process.map(|(status, busy)| Process { busy, ..status }).tell(metrics);
 
-        if let Some((boot, start)) =
-            parse::boot_time(&read("stat")).zip(parse::process_start(&stat))
-        {
+        let boot = self.boot_time.get().or_else(|| {
+            parse::boot_time(&read("stat")).map(|boot| self.boot_time.get_or_init(|| boot))
+        });
+        if let Some((boot, start)) = boot.zip(parse::process_start(&stat)) {
             let help = "Start of this process, since the Unix epoch.";
             metrics.gauge("process_start_time_seconds", help, &[], boot + start.as_secs_f64());
         }
