@@ -5,6 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::histogram::HistogramValue;
+use super::origin::{Component, Origin, Reporter};
 use super::problem::{Measure, Problem};
 use super::section::{Section, Shown};
 use super::snapshot::{self, Family, Kind, Labels, Sample, Value};
@@ -28,15 +29,20 @@ pub struct Collection {
     /// The last metric that was reported.
     last: Arc<str>,
     section: Option<&'static str>,
+    pub(super) reporter: Reporter,
     pub(super) notes: Notes,
 }
 
-/// Problems and sections for the live page.
+/// What collectors report besides metrics, for the live page and the monitor.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notes {
     pub(super) problems: Vec<Problem>,
     /// The sections, keyed by title.
     pub(super) sections: BTreeMap<&'static str, Shown>,
+    /// The components that reported all of their nonzero counters.
+    pub(super) complete: BTreeSet<Arc<Component>>,
+    /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
+    pub(super) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
 }
 
 /// The samples that were left out.
@@ -54,8 +60,9 @@ impl Refused {
 }
 
 impl Collection {
-    pub(super) fn with_max_series(max_series: usize) -> Self {
-        Self { max_series: Some(max_series), ..Self::default() }
+    pub(super) fn for_collector(collector: Option<u64>, max_series: usize) -> Self {
+        let reporter = Reporter { collector, ..Reporter::default() };
+        Self { reporter, max_series: Some(max_series), ..Self::default() }
     }
 
     /// Reports a counter. Its name ends with `_total`.
@@ -90,6 +97,21 @@ impl Collection {
         self.common.push((name.into(), value.into()));
         report(self);
         self.common.pop();
+    }
+
+    /// Declares that `report` omits only counters that are still zero, so that the first value of
+    /// a new series counts as growth. Call it even if there is nothing to report yet.
+    pub(super) fn starting_at_zero(&mut self, report: impl FnOnce(&mut Self)) {
+        let collector = self.reporter.collector;
+        let component = Arc::new(Component { collector, labels: self.common.clone() });
+        let refused = self.refused.samples;
+        let outer = self.reporter.component.replace(Arc::clone(&component));
+        report(self);
+        self.reporter.component = outer;
+
+        if self.refused.samples == refused {
+            self.notes.complete.insert(component);
+        }
     }
 
     /// Shows the metrics that `report` reports as a separate table on the [live page](super::Page).
@@ -141,7 +163,8 @@ impl Collection {
                 self.families.insert(Arc::clone(&family.name), family);
             }
             let family = self.families.get_mut(name).filter(|family| family.is(kind, help));
-            family.ok_or_else(|| snapshot::taken(name))?.samples.push(Sample { labels, value });
+            let sample = Sample { labels, value, origin: Origin::Collector(self.reporter.clone()) };
+            family.ok_or_else(|| snapshot::taken(name))?.samples.push(sample);
             Ok(())
         });
         pushed.unwrap_or_else(|error| self.refused.add(|| error));
@@ -150,6 +173,8 @@ impl Collection {
     pub(super) fn merge(&mut self, other: Self) {
         self.refused.samples += other.refused.samples;
         self.notes.problems.extend(other.notes.problems);
+        self.notes.complete.extend(other.notes.complete);
+        self.notes.keys.extend(other.notes.keys);
         for (title, mut shown) in other.notes.sections {
             let metrics = mem::take(&mut shown.metrics);
             self.notes.sections.entry(title).or_insert_with(|| shown).metrics.extend(metrics);

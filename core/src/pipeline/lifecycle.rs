@@ -12,6 +12,7 @@ use mtaio_runtime::{Ambient, DynRuntime, JoinError, Runtime, RuntimeExt, Task, T
 
 use super::error::PipelineError;
 use super::link::{Link, Outline};
+use super::meter::Meter;
 use crate::contain::{contain, discard};
 use crate::log;
 use crate::sync::lock;
@@ -31,6 +32,7 @@ pub(super) struct Lifecycle<C: ?Sized, E> {
     in_use: Arc<Semaphore>,
     /// Receives close errors when no caller is waiting for them.
     pub(super) on_close_error: Arc<Mutex<Option<CloseListener<E>>>>,
+    pub(super) meter: Meter,
     pub(super) link: C,
 }
 
@@ -87,6 +89,7 @@ impl<C, E> Lifecycle<C, E> {
             entrance,
             in_use,
             on_close_error: Arc::default(),
+            meter: Meter::default(),
             link,
         }
     }

@@ -71,6 +71,7 @@ mod key_locks;
 mod lifecycle;
 mod link;
 mod map;
+pub(crate) mod meter;
 mod on_error;
 mod parallel;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]
