@@ -325,7 +325,7 @@ impl State {
     fn outdate(&mut self, select: &Select) -> impl Sized + use<> {
         self.version += 1;
         let unused = self.last.take().and_then(|last| self.file(last));
-        let outdated: BTreeMap<_, _> = match select {
+        let outdated: Vec<_> = match select {
             // Include events with the same name but another type, which count this listener in `other_types`.
             Select::Event(key) => {
                 let types = self.by_name.get(&key.name).into_iter().flatten();
@@ -333,7 +333,7 @@ impl State {
                     types.map(|(payload, _)| Key { payload: *payload, name: key.name.clone() });
                 keys.filter_map(|key| self.prepared.remove_entry(&key)).collect()
             }
-            Select::Pattern(_) => mem::take(&mut self.prepared),
+            Select::Pattern(_) => mem::take(&mut self.prepared).into_iter().collect(),
         };
         (unused, outdated)
     }

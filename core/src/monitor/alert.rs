@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use mtaio_runtime::Instant;
 
 use super::signal::{Context, Signal};
-use super::snapshot::{Escaped, Labels, Pair, check_labels};
+use super::snapshot::{ByLabels, Escaped, Labels, Pair, check_labels};
 use crate::config::{ConfigError, MAX_DURATION, check};
 use crate::event::Event;
 use crate::format::Isolated;
@@ -152,7 +152,7 @@ impl Evaluator {
         let mut names = BTreeSet::new();
         for (rule, _) in &self.rules {
             rule.check(interval, kept)?;
-            let is_new = names.insert(&rule.name);
+            let is_new = names.insert(Arc::clone(&rule.name));
             check(is_new, "rule", format!("{:?}, twice", rule.name), "each name once")?;
         }
         Ok(())
@@ -164,7 +164,7 @@ impl Evaluator {
         let episodes = &mut self.episodes;
         let mut alerts = Vec::new();
         for (rule, active) in &mut self.rules {
-            let values: BTreeMap<Labels, f64> = rule.signal.evaluate(context).into_iter().collect();
+            let values: ByLabels<f64> = rule.signal.evaluate(context).into_iter().collect();
             for (labels, _) in values.iter().filter(|(_, value)| rule.is_met_by(**value)) {
                 let new = || Active { since: at, over_since: None, firing: None };
                 active.entry(labels.clone()).or_insert_with(new);

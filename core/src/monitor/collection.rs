@@ -168,7 +168,7 @@ impl Collection {
     /// Sorts the series of each family, and rejects duplicates.
     pub(super) fn sort(&mut self) {
         for Family { name, samples, .. } in self.families.values_mut() {
-            samples.sort_by(|one, other| one.labels.cmp(&other.labels));
+            snapshot::sort_by_labels(samples);
             samples.dedup_by(|next, kept| {
                 let is_twice = next.labels == kept.labels;
                 if is_twice {

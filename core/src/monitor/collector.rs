@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::collection::{Collection, Families};
 use super::metric::AnyFamily;
 use super::registry::{Registry, RegistryStats};
-use super::snapshot::{self, Family, Kind, Labels, Sample};
+use super::snapshot::{self, ByLabels, Family, Kind, Labels, Sample};
 use super::stats::Stats;
 use crate::config::ConfigError;
 use crate::contain::{contain, discard};
@@ -86,7 +86,7 @@ pub(super) enum Name {
     /// A family that the registry owns.
     Own(Arc<dyn AnyFamily>),
     /// Series that collectors report.
-    Reported { kind: Kind, help: Arc<str>, series: BTreeMap<Labels, CollectorId> },
+    Reported { kind: Kind, help: Arc<str>, series: ByLabels<CollectorId> },
 }
 
 /// The number of collector checks that each registration adds to the budget. This keeps the cost of a flood of rejected
@@ -311,7 +311,7 @@ impl Collectors {
         let id = CollectorId(self.all.insert((collector, Vec::new())));
         let mut own = Vec::new();
         for (name, Family { kind, help, samples, .. }) in families {
-            let new = || Name::Reported { kind, help, series: BTreeMap::new() };
+            let new = || Name::Reported { kind, help, series: ByLabels::default() };
             let known = self.names.entry(Arc::clone(&name)).or_insert_with(new);
             let Name::Reported { series, .. } = known else { continue };
             for Sample { labels, .. } in samples {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use mtaio_runtime::RandomKeys;
 
 use super::histogram::HistogramOptions;
-use super::snapshot::{Family, Labels, OVERFLOW, Sample, Value};
+use super::snapshot::{Family, Labels, OVERFLOW, Sample, Value, sort_by_labels};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::{Shrink, lock};
 
@@ -218,11 +218,6 @@ impl<M: Clone> Known<M> {
     }
 }
 
-/// Sorts series by their labels. It isn't generic, so it is compiled only once for all metric types.
-fn sort(samples: &mut [Sample]) {
-    samples.sort_unstable_by(|one, other| one.labels.cmp(&other.labels));
-}
-
 /// A family with metrics of any type.
 pub(super) trait AnyFamily: Any + Send + Sync {
     fn counts(&self) -> (usize, u64);
@@ -243,7 +238,7 @@ impl<M: Clone + Send + Sync + 'static> AnyFamily for Known<M> {
         drop(state);
         let sample = |(labels, metric)| Sample { labels, value: (self.value)(&metric) };
         let mut samples: Vec<_> = series.into_iter().map(sample).collect();
-        sort(&mut samples);
+        sort_by_labels(&mut samples);
         samples.extend(overflow.map(|metric| sample((overflow_labels(), metric))));
         Family { samples, ..self.empty.clone() }
     }

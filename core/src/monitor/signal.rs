@@ -1,4 +1,3 @@
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::Instant;
 
 use super::history::{History, PARTS, Point, number_of};
-use super::snapshot::{Labels, Snapshot, Value, check_series};
+use super::snapshot::{ByLabels, Labels, Snapshot, Value, check_series};
 use crate::config::ConfigError;
 
 /// An expression over metrics for a [`Rule`](super::Rule): a value, a rate, a percentile, or a ratio.
@@ -211,7 +210,7 @@ fn ratio(values: Values, others: Values) -> Values {
         [(labels, other)] if labels.is_empty() => Some(*other),
         _ => None,
     };
-    let others: BTreeMap<Labels, f64> = others.into_iter().collect();
+    let others: ByLabels<f64> = others.into_iter().collect();
     let ratios = values.into_iter().filter_map(|(labels, value)| {
         let other = single.or_else(|| others.get(&labels).copied())?;
         Some((labels, value / other))

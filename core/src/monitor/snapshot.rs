@@ -1,8 +1,11 @@
 //! Metric snapshots, labels and name validation, following Prometheus' data model and naming conventions.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
 use std::fmt::{self, Write};
 use std::sync::Arc;
+
+use mtaio_runtime::RandomKeys;
 
 use super::collection::Notes;
 use super::histogram::HistogramValue;
@@ -155,8 +158,16 @@ impl Kind {
 /// A value may be any text. Clones share their memory. Labels are displayed as in Prometheus:
 /// `{method="GET",route="/users"}`.
 #[doc(alias = "tags")]
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Labels(Option<Arc<[Pair]>>);
+
+/// A value for each series, where their order doesn't matter. It compiles faster than a B-tree.
+pub(super) type ByLabels<T> = HashMap<Labels, T, RandomKeys>;
+
+/// A stable sort. It is shared, because each call to `sort_by` compiles the algorithm again.
+pub(super) fn sort_by_labels(samples: &mut [Sample]) {
+    samples.sort_by(|one, other| one.labels.cmp(&other.labels));
+}
 
 pub(super) type Pair = (Arc<str>, Box<str>);
 

@@ -2,21 +2,22 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio_runtime::Instant;
+use mtaio_runtime::{Instant, RandomKeys};
 
 use super::problem::{Measure, Problem};
 use super::snapshot::Labels;
+use crate::sync::Shrink;
 
 /// Tracks problems across readings.
 pub(super) struct Tracker {
     created: Instant,
     /// The end of the last reading.
     last: Option<Instant>,
-    known: BTreeMap<Id, Known>,
+    known: HashMap<Id, Known, RandomKeys>,
     /// The result of the last reading.
     found: [Vec<Problem>; 2],
 }
@@ -59,8 +60,8 @@ enum Course {
 const MINUTE: Duration = Duration::from_secs(60);
 
 impl Tracker {
-    pub(super) const fn new(created: Instant) -> Self {
-        Self { created, last: None, known: BTreeMap::new(), found: [Vec::new(), Vec::new()] }
+    pub(super) fn new(created: Instant) -> Self {
+        Self { created, last: None, known: HashMap::default(), found: [Vec::new(), Vec::new()] }
     }
 
     /// Processes a reading that lasted from `began` until `now`. Returns the active problems, most urgent first, and
@@ -94,6 +95,7 @@ impl Tracker {
             }
         }
         self.known.retain(|_, known| known.seen == now);
+        self.known.shrink_after_peak();
         self.last = Some(now);
         present.sort_by_key(|problem| Reverse(problem.severity));
         self.found = [present, past];
@@ -104,7 +106,7 @@ impl Tracker {
 /// Merges duplicate problems by summing their values, since several components can have the same name.
 fn add_up(reported: &[Problem]) -> Vec<(Id, Problem)> {
     let mut sums = Vec::<(Id, Problem)>::new();
-    let mut places = BTreeMap::new();
+    let mut places = HashMap::with_hasher(RandomKeys::default());
     for problem in reported {
         let id = (Arc::clone(&problem.metric), problem.labels.clone(), problem.text.clone());
         let place = *places.entry(id.clone()).or_insert_with(|| sums.len());
