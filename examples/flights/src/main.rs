@@ -2,8 +2,8 @@
 //! concurrent lookups, and adds them up. The same code runs on tokio, on smol, and in the simulator.
 //!
 //! ```text
-//! cargo run --release --example flights -- --runtime smol --json summary.json
-//! cargo run --release --example flights -- --faults 0.45 --page flights.html
+//! cargo run --release -p flights --example flights -- --runtime smol --json summary.json
+//! cargo run --release -p flights --example flights -- --faults 0.45 --page flights.html
 //! ```
 //!
 //! The second command writes a page for the browser that shows the finished run.

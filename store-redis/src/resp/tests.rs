@@ -1,5 +1,6 @@
 //! Protocol tests, including comparisons with the redis-rs parser.
 
+#[cfg(feature = "_tests")]
 use redis::Value;
 
 use super::*;
@@ -173,6 +174,7 @@ fn commands() {
 }
 
 /// Converts a redis-rs value.
+#[cfg(feature = "_tests")]
 fn theirs(value: &Value) -> Frame {
     let all = |values: &[Value]| values.iter().map(theirs).collect();
     match value {
@@ -191,6 +193,7 @@ fn theirs(value: &Value) -> Frame {
 }
 
 /// Appends a random reply.
+#[cfg(feature = "_tests")]
 fn made(out: &mut Vec<u8>, draw: &mut impl FnMut(u64) -> u64, depth: u32) {
     let count = draw(4);
     match draw(if depth == 0 { 5 } else { 8 }) {
@@ -212,6 +215,7 @@ fn made(out: &mut Vec<u8>, draw: &mut impl FnMut(u64) -> u64, depth: u32) {
     }
 }
 
+#[cfg(feature = "_tests")]
 #[test]
 fn it_reads_what_redis_rs_reads() {
     let mut state = 7_u64;
