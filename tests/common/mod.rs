@@ -39,6 +39,13 @@ pub fn is_soak() -> bool {
     std::env::var_os("MTAIO_SOAK").is_some_and(|value| value == "1")
 }
 
+/// The number of seeds or rounds for a slow test: a fifth of `seeds`, or all of them with
+/// `MTAIO_ALL_SEEDS=1`, which `.ci/test` sets.
+pub fn scaled(seeds: u64) -> u64 {
+    let wants_all = std::env::var_os("MTAIO_ALL_SEEDS").is_some_and(|value| value == "1");
+    if wants_all { seeds } else { seeds.div_ceil(5) }
+}
+
 /// Creates a `#[test]` for each scenario on each runtime: `sim::scenario` and those of
 /// [`on_every_real_runtime`]. Simulations run it with 100 seeds by default;
 /// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number.

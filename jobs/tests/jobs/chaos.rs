@@ -74,7 +74,8 @@ fn no_job_is_lost_and_order_is_kept() {
     let faults = Faults::new()
         .late_timers(Duration::from_millis(3))
         .wall_clock_jumps(Duration::from_secs(60));
-    let explore = Explore::new().seeds(0..SEEDS).faults(faults).allow_leaks();
+    let explore =
+        Explore::new().seeds(0..crate::common::scaled(SEEDS)).faults(faults).allow_leaks();
     let explored = Sim::explore(explore, |sim| scenario(sim, &struck));
     let (struck, runs) = (struck.into_inner(), explored.runs());
     println!("a fault struck while a job ran in {struck} of {runs} runs");
@@ -110,14 +111,17 @@ async fn operated_scenario(sim: Sim, struck: &AtomicU64) {
 fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
     let struck = AtomicU64::new(0);
     let faults = Faults::new().late_timers(Duration::from_millis(3));
-    let explore = Explore::new().seeds(0..40).faults(faults).max_time(Duration::from_secs(600));
+    let explore = Explore::new()
+        .seeds(0..crate::common::scaled(40))
+        .faults(faults)
+        .max_time(Duration::from_secs(600));
     let runs = Sim::explore(explore.allow_leaks(), |sim| operated_scenario(sim, &struck)).runs();
     assert!(struck.into_inner() * 2 >= runs, "few runs had a fault while a job ran");
 }
 
 #[test]
 fn the_promises_hold() {
-    crate::promises::check(40, &|_, _| {
+    crate::promises::check(crate::common::scaled(40), &|_, _| {
         let store = MemoryStore::with_sync_time(Duration::from_millis(3));
         Box::new(move |_| Arc::new(store.clone()))
     });

@@ -32,7 +32,7 @@ on_every_runtime!(seeds = 2; memory_store, file_store);
 
 #[test]
 fn memory_store_with_many_seeds() {
-    Sim::explore(Explore::new().seeds(0..100), async |rt| {
+    Sim::explore(Explore::new().seeds(0..crate::common::scaled(100)), async |rt| {
         let store = MemoryStore::with_sync_time(ms(1));
         let open = async || {
             store.crash();

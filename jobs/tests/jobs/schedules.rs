@@ -71,7 +71,8 @@ on_every_runtime!(seeds = 10; a_job_runs_in_time);
 #[test]
 fn one_of_five_instances_runs_each_job() {
     let faults = Faults::new().late_timers(Duration::from_millis(3));
-    let explore = Explore::new().seeds(0..8).faults(faults.wall_clock_jumps(MINUTE));
+    let explore =
+        Explore::new().seeds(0..crate::common::scaled(8)).faults(faults.wall_clock_jumps(MINUTE));
     Sim::explore(explore.allow_leaks(), |rt| async move {
         let below = |end: u64| rt.entropy() % end;
         let store = MemoryStore::with_sync_time(Duration::from_millis(5));

@@ -44,7 +44,7 @@ on_every_real_runtime! { all_kinds_run_on_each_store }
 
 #[test]
 fn the_pool_is_never_exceeded_and_no_worker_leaks() {
-    explore(200, async |sim| {
+    explore(crate::common::scaled(200), async |sim| {
         let random = |below: u64| sim.entropy() % below;
         let (size, store) = (1 + random(4) as usize, slow_store());
         let start = |instance: &Instance| {
@@ -109,7 +109,7 @@ fn no_job_times_out_while_it_waits_for_a_worker() {
 
 #[test]
 fn a_rare_kind_gets_the_next_free_worker_behind_a_flood() {
-    explore(200, async |sim| {
+    explore(crate::common::scaled(200), async |sim| {
         let size = 1 + sim.entropy() as usize % 4;
         let jobs = Jobs::builder(&sim, slow_store()).register(handle::<0>).register(handle::<1>);
         let (jobs, app) = (jobs.build().unwrap(), App::new(&sim));
@@ -164,7 +164,7 @@ fn priorities_weight_the_shares_and_starve_no_kind() {
 
 #[test]
 fn an_old_release_leaves_a_new_kind_alone() {
-    explore(200, async |sim| {
+    explore(crate::common::scaled(200), async |sim| {
         let (store, app) = (slow_store(), App::new(&sim));
         let old = Jobs::builder(&sim, store.clone()).register(handle::<0>).build().unwrap();
         let new = Jobs::builder(&sim, store).register(handle::<0>).register(handle::<1>);
@@ -181,7 +181,7 @@ fn an_old_release_leaves_a_new_kind_alone() {
 
 #[test]
 fn a_shutdown_drains_all_kinds() {
-    explore(200, async |sim| {
+    explore(crate::common::scaled(200), async |sim| {
         let jobs = Jobs::builder(&sim, slow_store());
         let jobs = jobs.register(handle::<0>).register(handle::<1>).register(handle::<2>);
         let (jobs, app, stop) = (jobs.build().unwrap(), App::new(&sim), CancellationToken::new());
