@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -235,7 +235,7 @@ struct Derived {
     step: Apply,
     /// The listeners on `from` that feed this view. There is one per priority in use, so that a view's listeners are
     /// ordered by priority together with all of the emitter's listeners.
-    feeds: Mutex<HashMap<Priority, Weak<Subscription>>>,
+    feeds: Mutex<BTreeMap<Priority, Weak<Subscription>>>,
 }
 
 impl Source {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use mtaio_runtime::RandomKeys;
 
 use super::histogram::HistogramOptions;
-use super::snapshot::{Family, Labels, OVERFLOW, Sample, Value, sort_by_labels};
+use super::snapshot::{Family, Labels, OVERFLOW, Sample, Value};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::{Shrink, lock};
 
@@ -238,7 +238,7 @@ impl<M: Clone + Send + Sync + 'static> AnyFamily for Known<M> {
         drop(state);
         let sample = |(labels, metric)| Sample { labels, value: (self.value)(&metric) };
         let mut samples: Vec<_> = series.into_iter().map(sample).collect();
-        sort_by_labels(&mut samples);
+        super::snapshot::sort_by_labels(&mut samples);
         samples.extend(overflow.map(|metric| sample((overflow_labels(), metric))));
         Family { samples, ..self.empty.clone() }
     }

@@ -87,7 +87,7 @@ async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
 
 #[test]
 fn the_origin_is_called_once_per_key_and_period() {
-    Sim::explore(Explore::new().seeds(0..3), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..crate::common::scaled(3)), |rt| async move {
         let loads = loads_in_an_outage(&rt, Some(SECOND)).await;
         assert!((80..=100).contains(&loads), "{loads} loads");
         let loads = loads_in_an_outage(&rt, None).await;
