@@ -24,7 +24,9 @@ macro_rules! pages {
 }
 
 pages! {
-    getting_started "Getting started" runtimes "Runtimes" time "Time" queues "Queues" limits "Limits"
+    getting_started "Getting started" runtimes "Runtimes" time "Time" queues "Queues"
+    // rustdoc doesn't copy images, so it gets this one as a data URL.
+    #[doc = concat!("[plot]: ", include_str!("../docs/adaptive_limit.uri"))] limits "Limits"
     policies "Policies" failover "Failover" caches "Caches" shared_caches "Shared caches"
     streams "Streams" events "Events"
     monitoring "Monitoring" shutdown "Shutdown" supervision "Supervision" testing "Testing"

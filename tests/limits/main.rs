@@ -2,6 +2,8 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../common/service.rs"]
+mod service;
 
 mod concurrency;
 mod per_key;

@@ -22,23 +22,33 @@ use crate::sync::lock;
 /// [`Overload`](Outcome::Overload). It learns nothing from permits that are dropped or [ignored](Outcome::Ignore), so
 /// calls that always time out can't raise the limit.
 ///
-/// It adjusts the limit once per round. A round is as many calls as the current limit, but at least 10:
+/// # Rules
 ///
-/// | in the round | the limit is |
+/// It compares the mean latency with a *baseline*, the latency without a queue. A measurement lasts
+/// at least one *round*: as many calls as the limit, and at least 10. If latencies vary, it goes on
+/// until the mean is known to about 4 %, or for 4,000 calls. Large changes need less precision.
+///
+/// | when | the limit |
 /// | --- | --- |
-/// | more than 5 % of the calls were overloads | multiplied by 0.8 |
-/// | the mean latency exceeded [`tolerance`](Adaptation::tolerance) times the no-load latency | lowered enough to drain the queue, but by no more than half |
-/// | neither, and at least half of the limit was in use | raised by 1, or doubled until it is first lowered |
+/// | the latency has never been high | doubles each round |
+/// | the latency is near the baseline | grows by 1 %, then 2 %, 4 % and so on |
+/// | it is higher, but within the [`tolerance`](Adaptation::tolerance) | grows by 1 % |
+/// | it exceeds the tolerance, or falls clearly below the baseline | dips to half the load, and halves again while the latency keeps falling |
+/// | a dip has measured the baseline again | returns to just above the capacity: throughput times baseline |
+/// | more than 5 % of a round are overloads, and more than chance explains | is multiplied by 0.8; a single overload never lowers it |
+/// | the overloads stop | doubles each round up to 0.8 of where they began, then grows slowly |
 ///
-/// If a lower limit does not bring the latency down, the calls themselves have become slower, and the new
-/// latency becomes the reference.
+/// The dips are intended, and recur for as long as demand exceeds the capacity. If one doesn't bring
+/// the latency down, the calls themselves have become slower, and the baseline rises. The limit
+/// doesn't grow beyond twice what is used, and doesn't dip while less than a third is used.
+/// `mtaio::guide::limits` has a plot, and says when a fixed limit is better.
 ///
 /// A weight above the current limit is admitted when no other permits are held, up to the top of the
-/// [range](Adaptation::range).
+/// [range](Adaptation::range). A round counts calls, so large weights make the limit adapt more slowly.
 ///
-/// References: additive increase, multiplicative decrease and slow start are from Van Jacobson, "Congestion Avoidance
-/// and Control", 1988. The comparison with the no-load latency is from TCP Vegas (Brakmo and Peterson, 1995). Chiu and
-/// Jain (1989) show that AIMD is fair to all callers.
+/// References: multiplicative decrease and slow start are from Van Jacobson, "Congestion Avoidance
+/// and Control", 1988. The comparison with a baseline is from TCP Vegas (Brakmo and Peterson, 1995).
+/// The capacity follows from Little's law.
 ///
 /// # Examples
 ///
@@ -105,7 +115,7 @@ impl Adaptation {
 
     /// Sets the acceptable latency, as a multiple of the no-load latency. Default: 1.2. A higher latency is taken to
     /// mean that requests are queueing in the service. The limit rises to about `times` times the service's capacity.
-    /// Use a higher value if latency varies a lot even without load.
+    /// Use a higher value if the mean latency drifts regardless of the load, or to make dips rarer.
     pub const fn tolerance(mut self, times: f64) -> Self {
         self.0.tolerance = times;
         self

@@ -131,6 +131,8 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     /// admitted. At 20 calls per second, each call uses 50 ms. Two busy resources therefore take turns, in the order
     /// their callers arrived. Default: each resource has its own budget.
     ///
+    /// When a resource's rate changes, the rest of its current time slot shrinks or grows to match.
+    ///
     /// Only [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) use the shared budget; the limiters
     /// returned by [`resource`](Self::resource) don't.
     ///
@@ -183,7 +185,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         }
         let changed = resources.set_rates(now);
         drop(resources);
-        changed.iter().for_each(|limiter| limiter.core.serve_waiters());
+        self.serve_waiters(&changed, now);
         Ok(())
     }
 
@@ -243,9 +245,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     {
         let resource = self.resource(id);
         match &self.budget {
-            Some(budget) => {
-                budget.acquire(&self.rt, || resource.core.lock().semaphore.supply.quota).await
-            }
+            Some(budget) => budget.acquire(&self.rt, &resource).await,
             None => resource.acquire().await,
         }
     }
@@ -262,10 +262,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     {
         let resource = self.resource(id);
         match &self.budget {
-            Some(budget) => {
-                let quota = resource.core.lock().semaphore.supply.quota;
-                budget.try_acquire(self.rt.now(), quota)
-            }
+            Some(budget) => budget.try_acquire(self.rt.now(), &resource),
             None => resource.try_acquire(),
         }
     }
@@ -330,7 +327,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
             changed = resources.set_rates(now);
         }
         drop(resources);
-        changed.iter().for_each(|limiter| limiter.core.serve_waiters());
+        self.serve_waiters(&changed, now);
         Ok(rate)
     }
 
@@ -355,6 +352,13 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         resources.known.shrink_after_peak();
         drop(resources);
         removed.is_some()
+    }
+
+    fn serve_waiters(&self, changed: &[RateLimiter<R>], now: Instant) {
+        if let Some(budget) = &self.budget {
+            budget.follow(changed, now);
+        }
+        changed.iter().for_each(|limiter| limiter.core.serve_waiters());
     }
 }
 

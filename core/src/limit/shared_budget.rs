@@ -1,14 +1,18 @@
-use std::sync::Mutex;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::future::select;
 use mtaio_runtime::{Instant, Runtime};
 
-use super::bucket::{GRACE, Quota};
+use super::bucket::{GRACE, TokenBucket};
 use super::concurrency::ConcurrencyLimiter;
+use super::core::Core;
 use super::error::{AcquireError, TryAcquireError, limited};
 use super::rate::Rate;
+use super::rate_limiter::RateLimiter;
 use crate::liveness::has_ended;
-use crate::sync::lock;
+use crate::sync::{Signal, lock};
 use crate::time::WaitLimit;
 
 /// The time budget shared by all resources of an [`AdaptiveRateLimiter`](super::AdaptiveRateLimiter). A call to a
@@ -16,44 +20,78 @@ use crate::time::WaitLimit;
 pub(super) struct SharedBudget<R: Runtime> {
     /// A single wait queue for the callers of all resources. The first caller holds the permit.
     turn: ConcurrencyLimiter<R>,
-    /// The end of the time reserved by admitted calls.
-    taken_until: Mutex<Instant>,
+    reserved: Mutex<Reserved<R>>,
+    rate_changes: Signal,
+}
+
+/// The time reserved by admitted calls. It is at most one burst of the last call's resource, so it
+/// shrinks and grows with that resource's period.
+struct Reserved<R: Runtime> {
+    until: Instant,
+    /// Identifies the last call's resource.
+    resource: Weak<Core<TokenBucket, R>>,
+    /// That resource's time per call.
+    period: Duration,
 }
 
 impl<R: Runtime> SharedBudget<R> {
     pub(super) fn new(rt: &R) -> Self {
         let turn = ConcurrencyLimiter::with_heaviest(rt, 1, 1);
-        Self { turn, taken_until: Mutex::new(Instant::ZERO) }
+        let reserved =
+            Reserved { until: Instant::ZERO, resource: Weak::new(), period: Duration::ZERO };
+        Self { turn, reserved: Mutex::new(reserved), rate_changes: Signal::new() }
     }
 
-    /// Waits until the budget allows a call at the rate and burst of `quota`, which may change during the wait.
+    /// Waits until the budget allows a call at the rate and burst of `resource`, which may change during the wait.
     pub(super) async fn acquire(
         &self,
         rt: &R,
-        quota: impl Fn() -> Quota,
+        resource: &RateLimiter<R>,
     ) -> Result<(), AcquireError> {
         let _turn = self.turn.acquire().await?;
         let mut now = rt.now();
         let limit = WaitLimit::new(now, None);
         let mut has_waited = false;
         // Holding the turn stops other callers from using the budget in the meantime.
-        while let Err(due) = self.take(now, quota(), has_waited) {
+        loop {
+            let seen = self.rate_changes.version();
+            let Err(due) = self.take(now, resource, has_waited) else { return Ok(()) };
             if limit.at.is_some_and(|at| at < due) {
                 return Err(limit.elapsed(now).into());
             }
             if has_ended(rt) {
                 return Err(AcquireError::RuntimeGone);
             }
-            rt.sleep_until(due).await;
+            select(pin!(rt.sleep_until(due)), self.rate_changes.changed_since(seen)).await;
             now = rt.now();
             has_waited = true;
         }
-        Ok(())
     }
 
-    pub(super) fn try_acquire(&self, now: Instant, quota: Quota) -> Result<(), TryAcquireError> {
+    pub(super) fn try_acquire(
+        &self,
+        now: Instant,
+        resource: &RateLimiter<R>,
+    ) -> Result<(), TryAcquireError> {
         let _turn = self.turn.try_acquire()?;
-        self.take(now, quota, false).map_err(|due| limited(Some(due), now))
+        self.take(now, resource, false).map_err(|due| limited(Some(due), now))
+    }
+
+    /// Applies the new rates of the `changed` resources to the reserved time and to the first waiter.
+    pub(super) fn follow(&self, changed: &[RateLimiter<R>], now: Instant) {
+        let mut reserved = lock(&self.reserved);
+        let last = reserved.resource.as_ptr();
+        if let Some(resource) = changed.iter().find(|one| Arc::as_ptr(&one.core) == last) {
+            let (period, burst) = period_and_burst(resource);
+            let left = (reserved.until - now).as_nanos().saturating_mul(period.as_nanos());
+            let left = u64::try_from(left / reserved.period.as_nanos().max(1)).unwrap_or(u64::MAX);
+            if left > 0 {
+                reserved.until = now + Duration::from_nanos(left).min(period.saturating_mul(burst));
+            }
+            reserved.period = period;
+        }
+        drop(reserved);
+        self.rate_changes.notify();
     }
 
     /// The number of waiters, including the one at the front of the queue, which holds `turn`.
@@ -63,16 +101,27 @@ impl<R: Runtime> SharedBudget<R> {
     }
 
     /// Reserves the time for one call, or returns when that will be possible.
-    fn take(&self, now: Instant, quota: Quota, has_waited: bool) -> Result<(), Instant> {
-        let time = Duration::from_nanos((quota.rate.period >> Rate::FRACTION) as u64);
-        let mut taken_until = lock(&self.taken_until);
-        let due = *taken_until - time.saturating_mul(quota.burst - 1);
+    fn take(
+        &self,
+        now: Instant,
+        resource: &RateLimiter<R>,
+        has_waited: bool,
+    ) -> Result<(), Instant> {
+        let mut reserved = lock(&self.reserved);
+        let (period, burst) = period_and_burst(resource);
+        let due = reserved.until - period.saturating_mul(burst - 1);
         if due > now {
             return Err(due);
         }
         // Compensate for late timers, so that they don't waste any of the budget.
         let grace = if has_waited { GRACE } else { Duration::ZERO };
-        *taken_until = (*taken_until).max(now - grace) + time;
+        let until = reserved.until.max(now - grace) + period;
+        *reserved = Reserved { until, resource: Arc::downgrade(&resource.core), period };
         Ok(())
     }
+}
+
+fn period_and_burst<R: Runtime>(resource: &RateLimiter<R>) -> (Duration, u32) {
+    let quota = resource.core.lock().semaphore.supply.quota;
+    (Duration::from_nanos((quota.rate.period >> Rate::FRACTION) as u64), quota.burst)
 }

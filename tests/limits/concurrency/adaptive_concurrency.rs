@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use mtaio::ConfigError;
 use mtaio::limit::{
-    AcquireError, Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, LimiterExt, Outcome,
+    AcquireError, Adaptation, AdaptiveConcurrency, AdaptiveConcurrencySettings, ConcurrencyLimiter,
+    Limiter, LimiterExt, Outcome,
 };
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
@@ -291,4 +292,38 @@ fn invalid_settings_are_rejected_by_name() {
             assert_eq!((refused.field(), refused.value()), (field, value));
         }
     });
+}
+
+#[test]
+fn the_limit_stays_in_range_under_any_outcomes_and_reloads() {
+    for seed in 0..20 {
+        Sim::run(seed, |rt| async move {
+            let mut settings = AdaptiveConcurrencySettings::default();
+            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            for _ in 0..30 {
+                settings.min = 1 + below(&rt, 12) as u32;
+                settings.max = [settings.min, 30, u32::MAX][below(&rt, 3)];
+                let expected = limiter.limit().clamp(settings.min, settings.max);
+                limiter.apply(&settings).unwrap();
+                assert_eq!(limiter.limit(), expected, "a reload only clamps the limit");
+
+                let latency = ms([0, 1, 100, 60_000][below(&rt, 4)]);
+                let overload_percent = [0, 0, 10, 100][below(&rt, 4)];
+                for _ in 0..5 {
+                    let permits: Vec<_> =
+                        (0..40).map_while(|_| limiter.try_acquire().ok()).collect();
+                    rt.sleep(latency).await;
+                    for permit in permits {
+                        let fails = below(&rt, 100) < overload_percent;
+                        limiter.complete(
+                            permit,
+                            if fails { Outcome::Overload } else { Outcome::Success },
+                        );
+                        assert!((settings.min..=settings.max).contains(&limiter.limit()));
+                    }
+                    assert_eq!(limiter.stats().concurrency.limit, limiter.limit());
+                }
+            }
+        });
+    }
 }

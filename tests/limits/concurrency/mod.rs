@@ -12,6 +12,7 @@ mod all;
 mod ended;
 mod ext;
 mod fixed;
+mod goodput;
 mod resource;
 mod turns;
 

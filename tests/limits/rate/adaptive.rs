@@ -129,15 +129,20 @@ fn with_one_budget_the_resources_share_the_time() {
     });
 }
 
-/// The callers arrive together, and the rate changes after 5 ms.
+/// The callers arrive together, and the rate changes after 5 ms. A single resource behaves the same
+/// with and without a shared budget.
 #[test]
 fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
-    for (burst, rate, expected) in [(1, 50, [0, 10, 30, 50]), (2, 200, [0, 0, 15, 20])] {
+    let cases = [(1, 50, [0, 15_000, 35_000, 55_000]), (2, 200, [0, 0, 7_500, 12_500])];
+    for ((burst, rate, expected), is_shared) in
+        cases.into_iter().flat_map(|case| [(case, true), (case, false)])
+    {
         Sim::run(0, |rt| async move {
-            let limiter = adaptive(&rt).one_budget().burst(burst).expect("a burst");
+            let limiter = adaptive(&rt).burst(burst).expect("a burst");
+            let limiter = if is_shared { limiter.one_budget() } else { limiter };
             let callers = (0..4).map(|_| async {
                 limiter.acquire("database").await.expect("no deadline");
-                rt.now()
+                (rt.now() - at(0)).as_micros()
             });
             let change = async {
                 rt.sleep(ms(5)).await;
@@ -147,7 +152,27 @@ fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
                 limiter.apply(&settings).expect("good settings");
             };
             let (begun, ()) = join(join_all(callers), change).await;
-            assert_eq!(begun, expected.map(at));
+            assert_eq!(begun, expected, "shared: {is_shared}");
+        });
+    }
+}
+
+#[test]
+fn a_higher_rate_shortens_only_that_resources_slot_in_a_shared_budget() {
+    for (raised, expected) in [("database", 1_090..1_100), ("mail", 59_999..60_001)] {
+        Sim::run(0, |rt| async move {
+            let limiter =
+                Adaptive::with_runtime(&rt).initial(Rate::per_minute(1).unwrap()).unwrap();
+            let limiter = limiter.rule(RateRule::aimd(per_second(10))).unwrap().one_budget();
+            limiter.try_acquire("database").unwrap();
+
+            let raise = async {
+                rt.sleep(ms(1_000)).await;
+                limiter.adjust_rate(raised, 0.0).unwrap();
+            };
+            join(limiter.acquire("mail"), raise).await.0.unwrap();
+            let waited = (rt.now() - at(0)).as_millis();
+            assert!(expected.contains(&waited), "waited {waited} ms after raising {raised}");
         });
     }
 }
@@ -162,6 +187,8 @@ fn callers_of_one_budget_can_be_dropped_at_any_await() {
                 rt.spawn_named(name, async move { limiter.acquire("database").await })
             })
             .collect();
+        rt.sleep(ms(5)).await;
+        hertz(&limiter, "database", 0.0);
         for caller in callers {
             done_or_dropped(caller.await);
         }

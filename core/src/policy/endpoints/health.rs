@@ -7,7 +7,6 @@ use std::time::Duration;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use super::limits::Limits;
-use super::signal::Signal;
 use super::stats::EndpointStats;
 use crate::config::ConfigError;
 use crate::limit::ConcurrencyLimiter;
@@ -15,7 +14,7 @@ use crate::log;
 use crate::policy::breaker::{BreakerSettings, BreakerState, Call, CircuitBreaker, LastingCall};
 use crate::policy::listener::PolicyEvent;
 use crate::policy::stream::{Ending, Hold};
-use crate::sync::lock;
+use crate::sync::{Signal, lock};
 
 /// How long an endpoint is the last choice after it has throttled a call without requesting a delay.
 const AVOID_FOR: Duration = Duration::from_secs(1);

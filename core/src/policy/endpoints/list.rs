@@ -9,9 +9,8 @@ use mtaio_runtime::DynRuntime;
 use super::choice::Order;
 use super::health::{Health, Settings};
 use super::limits::EndpointBuilder;
-use super::signal::Signal;
 use crate::config::{ConfigError, check};
-use crate::sync::lock;
+use crate::sync::{Signal, lock};
 
 pub(super) type Configure<V> =
     dyn Fn(&V, EndpointBuilder) -> Result<EndpointBuilder, ConfigError> + Send + Sync;

@@ -12,7 +12,6 @@ mod health;
 mod limits;
 mod list;
 mod route;
-mod signal;
 mod standby;
 mod stats;
 mod unsent;

@@ -3,11 +3,13 @@
 use std::future::Future;
 use std::sync::Mutex;
 
-use crate::sync::{Line, Waiter, lock, update};
+use super::lock::lock;
+use super::waiters::{Line, Waiter};
+use super::wakers::update;
 
 /// Announces changes of some state that is kept elsewhere. To miss none, read the [`version`](Self::version) before
 /// that state.
-pub(super) struct Signal(Mutex<State>);
+pub(crate) struct Signal(Mutex<State>);
 
 struct State {
     version: u64,
@@ -15,15 +17,15 @@ struct State {
 }
 
 impl Signal {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self(Mutex::new(State { version: 0, line: Line::new() }))
     }
 
-    pub(super) fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         lock(&self.0).version
     }
 
-    pub(super) fn notify(&self) {
+    pub(crate) fn notify(&self) {
         update(&self.0, |state, wakes| {
             state.version += 1;
             state.line.end(wakes);
@@ -31,13 +33,13 @@ impl Signal {
     }
 
     /// Waits until there is a later version than `seen`.
-    pub(super) fn changed_since(&self, seen: u64) -> impl Future<Output = ()> + Unpin {
+    pub(crate) fn changed_since(&self, seen: u64) -> impl Future<Output = ()> + Unpin {
         Waiter::new(&self.0, |state| &mut state.line)
             .until(move |state, _, _| (state.version != seen).then_some(()))
     }
 
     /// Waits until `condition` holds.
-    pub(super) async fn until(&self, condition: impl Fn() -> bool) {
+    pub(crate) async fn until(&self, condition: impl Fn() -> bool) {
         loop {
             let seen = self.version();
             if condition() {

@@ -1,0 +1,257 @@
+use std::time::Duration;
+
+use mtaio_runtime::Instant;
+
+use super::reading::{PRECISE, ROUGH, Reading};
+use super::window::{Latency, Window};
+use super::{AdaptiveConcurrencySettings, MIN_ROUND};
+
+/// The smallest and the largest step up, as fractions of the limit.
+const MIN_STEP: f64 = 0.01;
+const MAX_STEP: f64 = 1.0;
+
+/// If halving the load takes the latency below this fraction, there may still be a queue.
+const STILL_QUEUED: f64 = 0.65;
+
+/// If it leaves the latency above this fraction, there was hardly a queue.
+const NOT_QUEUED: f64 = 0.75;
+
+/// After its first round, a window is evaluated once in this many calls, to save CPU time.
+const STRIDE: u64 = 8;
+
+/// The limit that the latency allows.
+///
+/// ```text
+///           high latency           the latency stops falling
+///   Start ---------------> Drain -----------------------------> Grow
+///                            ^                                   |
+///                            +-----------------------------------+
+///                                high latency, or a clear fall
+/// ```
+///
+/// Each phase has a method that returns the next phase, or `None` to keep measuring.
+pub(super) struct LatencyLimit {
+    limit: f64,
+    phase: Phase,
+    /// The latency without a queue.
+    baseline: Option<Latency>,
+    window: Window,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    /// The limit doubles each round. No drain has confirmed the baseline yet.
+    Start,
+    /// The limit grows by the fraction `step`, which doubles while the latency is near the baseline.
+    Grow { step: f64 },
+    /// The load is halved, to measure the latency without a queue. With a smaller cut, other clients
+    /// would keep the queue filled, and all would take it for the baseline.
+    Drain(Drain),
+}
+
+#[derive(Clone, Copy)]
+struct Drain {
+    /// The latency before the last halving.
+    before: Latency,
+    /// The load before the first halving.
+    load: f64,
+    /// The highest throughput since then, in weight per nanosecond.
+    throughput: f64,
+    /// Whether the load has been halved only once.
+    is_first: bool,
+    /// Whether a poor first baseline could explain the high latency just as well as a queue.
+    is_doubtful: bool,
+}
+
+impl LatencyLimit {
+    pub(super) fn new(limit: u32, now: Instant) -> Self {
+        Self { limit: limit.into(), phase: Phase::Start, baseline: None, window: Window::new(now) }
+    }
+
+    pub(super) const fn limit(&self) -> u32 {
+        self.limit as u32
+    }
+
+    pub(super) fn baseline(&self) -> Option<Duration> {
+        self.baseline.map(|baseline| Duration::from_nanos(baseline.mean as u64))
+    }
+
+    pub(super) fn clamp(&mut self, settings: &AdaptiveConcurrencySettings) {
+        self.limit = self.limit.clamp(settings.min.into(), settings.max.into());
+    }
+
+    pub(super) const fn restart_window(&mut self, now: Instant) {
+        self.window = Window::new(now);
+    }
+
+    /// Records a call that succeeded under the `current` limit, and returns whether it ended a window.
+    #[inline]
+    pub(super) fn record(
+        &mut self,
+        begun: Instant,
+        now: Instant,
+        in_use: u64,
+        current: u32,
+        settings: &AdaptiveConcurrencySettings,
+    ) -> bool {
+        self.window.add(begun, now, in_use);
+        let extra = self.window.calls.checked_sub(current.max(MIN_ROUND).into());
+        extra.is_some_and(|extra| extra % STRIDE == 0) && self.decide(now, current, settings)
+    }
+
+    #[inline(never)]
+    fn decide(
+        &mut self,
+        now: Instant,
+        current: u32,
+        settings: &AdaptiveConcurrencySettings,
+    ) -> bool {
+        let baseline = *self.baseline.get_or_insert_with(|| {
+            // The first calls to end are the quick ones, so their mean is too low.
+            let first = self.window.latency();
+            first.times(1.0 + first.spread.min(1.0) / 2.0)
+        });
+        let reading = Reading::new(&self.window, baseline, current, settings.tolerance);
+
+        let before = self.limit;
+        let next = match self.phase {
+            Phase::Start => self.start(&reading),
+            Phase::Grow { step } => self.grow(&reading, step),
+            Phase::Drain(drain) => self.drain(&reading, drain, current > settings.min),
+        };
+        let Some(next) = next else { return false };
+        self.phase = next;
+        self.clamp(settings);
+
+        let load_change = match next {
+            // Slow calls can't afford a warmup for each doubling.
+            Phase::Start => 0.0,
+            Phase::Grow { .. } => self.limit - before,
+            Phase::Drain(_) => reading.load / 2.0,
+        };
+        self.window = Window::after(load_change, reading.spread, now);
+        true
+    }
+
+    fn start(&mut self, reading: &Reading) -> Option<Phase> {
+        let can_double = reading.is_full() && !reading.is_high();
+        if !can_double {
+            let is_urgent = reading.is_full() || reading.is_clearly_high();
+            let needed = if is_urgent && !reading.has_new_tail() { ROUGH } else { PRECISE };
+            if !reading.is_within(needed) {
+                return None;
+            }
+            if reading.is_busy() && reading.looks_high() {
+                let is_doubtful = reading.has_new_tail() || !reading.is_clearly_high();
+                // Otherwise a few quick calls would pass for a precise reading.
+                self.baseline = Some(Latency { spread: reading.spread, ..reading.baseline });
+                return Some(Phase::Drain(Drain { is_doubtful, ..self.halve(reading) }));
+            }
+        }
+
+        // Under load, a higher latency may be the beginning of a queue.
+        if !reading.is_busy() || reading.latency.mean < reading.baseline.mean {
+            self.baseline = Some(reading.baseline.merge(reading.latency));
+        }
+        self.raise(reading, MAX_STEP);
+        Some(Phase::Start)
+    }
+
+    fn grow(&mut self, reading: &Reading, step: f64) -> Option<Phase> {
+        let needed = if reading.is_clearly_high() {
+            ROUGH
+        } else if reading.is_near_baseline() && reading.is_full() && !reading.is_low() {
+            PRECISE.max(ROUGH * step)
+        } else {
+            PRECISE
+        };
+        if !reading.is_within(needed) {
+            return None;
+        }
+
+        let must_drain = if reading.is_low() {
+            self.baseline = Some(lower_baseline(reading));
+            // Other clients may be draining, and the queue only empties if all join in.
+            reading.is_saturated() && step < MAX_STEP
+        } else {
+            let has_overshot = step >= MAX_STEP && reading.is_full() && !reading.is_near_baseline();
+            reading.is_busy() && (reading.is_high() || has_overshot)
+        };
+        if must_drain {
+            return Some(Phase::Drain(self.halve(reading)));
+        }
+
+        if reading.is_used() && !reading.is_high() {
+            let step = if reading.is_near_baseline() { step } else { MIN_STEP };
+            self.raise(reading, step);
+            return Some(Phase::Grow { step: (2.0 * step).min(MAX_STEP) });
+        }
+        if !reading.is_busy() {
+            self.baseline = self.baseline.map(|baseline| baseline.merge(reading.latency));
+        }
+        Some(Phase::Grow { step })
+    }
+
+    fn drain(&mut self, reading: &Reading, drain: Drain, can_halve: bool) -> Option<Phase> {
+        if !reading.is_within(ROUGH) {
+            return None;
+        }
+        let remaining = reading.latency.mean / drain.before.mean;
+        if drain.is_doubtful && remaining * (1.0 - reading.error) > NOT_QUEUED {
+            // A false alarm, so carry on doubling.
+            self.baseline = Some(drain.before.merge(reading.latency));
+            self.limit = 2.0 * drain.load;
+            return Some(Phase::Grow { step: MAX_STEP });
+        }
+        let is_clearly_queued =
+            reading.is_clearly_high() && remaining * (1.0 + 2.0 * reading.error) < STILL_QUEUED;
+        if !(reading.is_within(PRECISE) || can_halve && is_clearly_queued) {
+            return None;
+        }
+
+        let baseline = if reading.is_low() { lower_baseline(reading) } else { reading.baseline };
+        // The queue may be other clients', so halve twice before accepting a much higher baseline.
+        let needs_proof = drain.is_first && reading.is_clearly_high();
+        if can_halve && (remaining < STILL_QUEUED || reading.is_low() || needs_proof) {
+            self.baseline = Some(baseline);
+            let next = self.halve(reading);
+            let throughput = next.throughput.max(drain.throughput);
+            return Some(Phase::Drain(Drain {
+                throughput,
+                load: drain.load,
+                is_first: false,
+                ..next
+            }));
+        }
+
+        // If the latency is still high, the calls themselves have become slower.
+        let baseline =
+            if reading.is_high() { reading.latency } else { baseline.merge(reading.latency) };
+        self.baseline = Some(baseline);
+
+        // Little's law: the capacity is the highest throughput times the latency without a queue.
+        let throughput = drain.throughput.max(reading.load / reading.latency.mean);
+        self.limit = reading.aim() * (throughput * baseline.mean).min(2.0 * drain.load);
+        Some(Phase::Grow { step: MIN_STEP })
+    }
+
+    /// Raises the limit by the fraction `step`, but not above twice what was used.
+    fn raise(&mut self, reading: &Reading, step: f64) {
+        self.limit = (self.limit * (1.0 + step)).min(2.0 * reading.peak).max(self.limit);
+    }
+
+    fn halve(&mut self, reading: &Reading) -> Drain {
+        let load = reading.load;
+        self.limit = (load.min(reading.limit) / 2.0).round();
+
+        // A window that ended early because it looked slow has probably been unlucky.
+        let bad_luck = 2.0 * (reading.error - PRECISE).max(0.0);
+        let before = reading.latency.times(1.0 / (1.0 + bad_luck));
+        Drain { before, load, throughput: load / before.mean, is_first: true, is_doubtful: false }
+    }
+}
+
+/// The baseline after a clear fall. The reading stood out by being low, so allow for luck.
+fn lower_baseline(reading: &Reading) -> Latency {
+    Latency { spread: reading.spread, ..reading.latency.times(1.0 + reading.error) }
+}
