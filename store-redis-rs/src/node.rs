@@ -140,24 +140,36 @@ where
         self.source.call(self.timeout, send).await
     }
 
-    /// Clears the shards of a cluster one by one.
-    async fn clear_shards(
+    /// Performs one step of clearing the shards of a cluster, one after the other.
+    ///
+    /// The cursor has one line for the `SCAN` cursor of the current shard, and then one for the
+    /// address of each shard that is left.
+    async fn clear_shards_step(
         &self,
         cluster: &ClusterConnection,
         prefix: &[u8],
-    ) -> Result<(), NodeError> {
-        for address in self.primaries(cluster).await? {
-            let shard = Shard { node: self, cluster, address };
-            commands::clear_shard(&shard, prefix).await?;
-        }
-        Ok(())
+        cursor: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, NodeError> {
+        let Some(cursor) = cursor else {
+            let mut lines = self.primaries(cluster).await?;
+            lines.insert(0, b"0".to_vec());
+            return Ok(Some(lines.join(&b'\n')));
+        };
+        let lines: Vec<_> = cursor.split(|byte| *byte == b'\n').collect();
+        let [scan, current, ..] = lines[..] else { return Ok(None) };
+        let address = parse_address(current).ok_or_else(|| NodeError::refused("invalid cursor"))?;
+
+        let shard = Shard { node: self, cluster, address };
+        let next = commands::clear_step(&shard, prefix, Some(scan)).await?;
+        let (scan, left) = match next.as_deref() {
+            Some(scan) => (scan, &lines[1..]),
+            None => (&b"0"[..], &lines[2..]),
+        };
+        Ok((!left.is_empty()).then(|| [&[scan], left].concat().join(&b'\n')))
     }
 
     /// The addresses of all primaries.
-    async fn primaries(
-        &self,
-        cluster: &ClusterConnection,
-    ) -> Result<Vec<SingleNodeRoutingInfo>, NodeError> {
+    async fn primaries(&self, cluster: &ClusterConnection) -> Result<Vec<Vec<u8>>, NodeError> {
         let all = RoutingInfo::MultiNode((MultipleNodeRoutingInfo::AllMasters, None));
         let pongs = self.route(cluster, &[b"PING"], all).await?;
         let Frame::Map(pongs) = pongs else {
@@ -165,9 +177,7 @@ where
         };
         let address = |frame: &Frame| {
             let Frame::Bulk(address) = frame else { return None };
-            let (host, port) = str::from_utf8(address).ok()?.rsplit_once(':')?;
-            let (host, port) = (host.to_owned(), port.parse().ok()?);
-            Some(SingleNodeRoutingInfo::ByAddress { host, port })
+            parse_address(address).map(|_| address.clone())
         };
         let addresses: Vec<_> = pongs.iter().step_by(2).filter_map(address).collect();
         // The connection omits unreachable servers.
@@ -178,6 +188,11 @@ where
         }
         Ok(addresses)
     }
+}
+
+fn parse_address(address: &[u8]) -> Option<SingleNodeRoutingInfo> {
+    let (host, port) = str::from_utf8(address).ok()?.rsplit_once(':')?;
+    Some(SingleNodeRoutingInfo::ByAddress { host: host.to_owned(), port: port.parse().ok()? })
 }
 
 impl<C> Server for RedisRsNode<C>
@@ -276,6 +291,10 @@ where
         in_turn(commands::write_many(self, writes))
     }
 
+    fn has_atomic_insert_if(&self) -> bool {
+        true
+    }
+
     fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
         in_turn(commands::remove(self, key))
     }
@@ -285,10 +304,18 @@ where
     /// A non-empty prefix requires a scan of all keys, which may miss keys that are inserted or migrated
     /// concurrently.
     fn clear<'a>(&'a self, prefix: &'a [u8]) -> NodeFuture<'a, ()> {
+        in_turn(commands::clear(self, prefix))
+    }
+
+    fn clear_step<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        cursor: Option<&'a [u8]>,
+    ) -> NodeFuture<'a, Option<Vec<u8>>> {
         in_turn(async move {
             match self.source.cluster() {
-                Some(cluster) => self.clear_shards(&cluster, prefix).await,
-                None => commands::clear(self, prefix).await,
+                Some(cluster) => self.clear_shards_step(&cluster, prefix, cursor).await,
+                None => commands::clear_step(self, prefix, cursor).await,
             }
         })
     }

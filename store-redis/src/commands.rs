@@ -273,35 +273,40 @@ async fn unlink(server: &impl Server, key: &[u8]) -> Result<bool, NodeError> {
     ask(server, &[b"UNLINK", key], |frame| reply::count(&frame)).await.map(|count| count > 0)
 }
 
-/// Removes all keys with this prefix. Fails if other shards have such keys too.
-pub async fn clear(server: &impl Server, prefix: &[u8]) -> Result<(), NodeError> {
-    check_size(server, prefix, b"")?;
-    clear_shard(server, prefix).await?;
-    check_sharding(server).await
+/// Removes all keys with this prefix, step by step.
+pub async fn clear(node: &impl CacheNode, prefix: &[u8]) -> Result<(), NodeError> {
+    let mut cursor = None;
+    while let Some(next) = node.clear_step(prefix, cursor.as_deref()).await? {
+        cursor = Some(next);
+    }
+    Ok(())
 }
 
-/// Removes the keys with this prefix from one server.
-pub async fn clear_shard(server: &impl Server, prefix: &[u8]) -> Result<(), NodeError> {
+/// Removes the keys with this prefix that one `SCAN` finds, and returns the next cursor. The last
+/// step fails if other shards have such keys too.
+pub async fn clear_step(
+    server: &impl Server,
+    prefix: &[u8],
+    cursor: Option<&[u8]>,
+) -> Result<Option<Vec<u8>>, NodeError> {
+    check_size(server, prefix, b"")?;
     let prefix = server.facts().prefixed(prefix);
     if prefix.is_empty() {
-        return ask(server, &[b"FLUSHDB", b"ASYNC"], |frame| reply::done(&frame)).await;
+        ask(server, &[b"FLUSHDB", b"ASYNC"], |frame| reply::done(&frame)).await?;
+        return check_sharding(server).await.map(|()| None);
     }
+
     let pattern = beginning_with(&prefix);
     let count = MAX_KEYS.to_string();
     let limit = server.facts().max_size;
-    let mut cursor = b"0".to_vec();
-    loop {
-        let scan: [&[u8]; 6] = [b"SCAN", &cursor, b"MATCH", &pattern, b"COUNT", count.as_bytes()];
-        let scanned = ask(server, &scan, move |frame| reply::scanned(frame, limit)).await;
-        let (next, keys) = scanned?;
-        for keys in keys.chunks(MAX_KEYS) {
-            unlink_all(server, keys).await?;
-        }
-        if next == b"0" {
-            return Ok(());
-        }
-        cursor = next;
+    let cursor = cursor.unwrap_or(b"0");
+    let scan: [&[u8]; 6] = [b"SCAN", cursor, b"MATCH", &pattern, b"COUNT", count.as_bytes()];
+    let (next, keys) = ask(server, &scan, move |frame| reply::scanned(frame, limit)).await?;
+    for keys in keys.chunks(MAX_KEYS) {
+        unlink_all(server, keys).await?;
     }
+
+    if next == b"0" { check_sharding(server).await.map(|()| None) } else { Ok(Some(next)) }
 }
 
 async fn unlink_all(server: &impl Server, keys: &[Vec<u8>]) -> Result<(), NodeError> {

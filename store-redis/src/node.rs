@@ -75,6 +75,8 @@ impl<R: Runtime> RedisNode<R> {
     /// This node's own writes are not reported, so a near cache keeps them. The exception is a value replaced by
     /// [`insert_if`](#method.insert_if), because the server treats scripts as separate clients.
     ///
+    /// The server also reports keys that expire or are evicted.
+    ///
     /// A disconnect is reported as [`Lost`](mtaio_core::cache::Invalidation::Lost), and so is the next connection,
     /// because changes may have been missed between them. A dead connection is detected by the next call, or after the
     /// sum of [`keepalive`](RedisBuilder::keepalive) and [`timeout`](RedisBuilder::timeout).
@@ -196,6 +198,10 @@ impl<R: Runtime> CacheNode for RedisNode<R> {
         in_turn(commands::write_many(self, writes))
     }
 
+    fn has_atomic_insert_if(&self) -> bool {
+        true
+    }
+
     fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
         in_turn(commands::remove(self, key))
     }
@@ -206,6 +212,14 @@ impl<R: Runtime> CacheNode for RedisNode<R> {
     /// On one shard of a sharded cluster, this clears that shard and then fails, because keys remain on the others.
     fn clear<'a>(&'a self, prefix: &'a [u8]) -> NodeFuture<'a, ()> {
         in_turn(commands::clear(self, prefix))
+    }
+
+    fn clear_step<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        cursor: Option<&'a [u8]>,
+    ) -> NodeFuture<'a, Option<Vec<u8>>> {
+        in_turn(commands::clear_step(self, prefix, cursor))
     }
 
     fn ping(&self) -> NodeFuture<'_, ()> {

@@ -353,6 +353,7 @@ impl<K, V, S: BuildHasher> TtlCacheBuilder<K, V, S> {
             changing: Mutex::new(()),
             eviction,
             has_pauses,
+            is_withheld: |_| false,
         })
     }
 }

@@ -123,8 +123,8 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
         result
     }
 
-    /// Removes the entries for which `keep` returns `false`. `keep` is not called for expired entries. The results of
-    /// in-flight loads are not cached.
+    /// Removes the entries for which `keep` returns `false`. That includes expired entries that
+    /// could still be served as stale values. The results of in-flight loads are not cached.
     ///
     /// # Panics
     ///
@@ -142,8 +142,11 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
                     // Iterate backwards, so that `keep` has already seen any entry that moves into a freed slot.
                     for slot in entries.slots().rev() {
                         let (key, value) = entries.item(slot);
-                        if !entries.is_gone(slot, now) && !keep(key, value) {
-                            entries.remove(slot, RemovalCause::Removed);
+                        if entries.may_be_served(slot, now) && !keep(key, value) {
+                            entries.remove(slot, entries.cause(slot, now, RemovalCause::Removed));
+                        } else if entries.expiry.is_over(slot, now) {
+                            // `keep` hasn't seen it, and a longer stale period could revive it.
+                            entries.remove(slot, entries.cause(slot, now, RemovalCause::Expired));
                         }
                     }
                 })

@@ -172,6 +172,11 @@ impl<K, V> Entries<K, V> {
         self.expiry.is_expired(slot, now) || self.has_void && self.is_void(slot)
     }
 
+    /// Whether the entry in `slot` can be returned, if only as a stale value.
+    pub(crate) fn may_be_served(&self, slot: u32, now: Instant) -> bool {
+        !(self.expiry.is_over(slot, now) || self.has_void && self.is_void(slot))
+    }
+
     /// The slot of `key`, if it has a value that has not expired.
     pub(crate) fn find_valid<Q: Eq + ?Sized>(&self, hash: u32, key: &Q, now: Instant) -> Option<u32>
     where

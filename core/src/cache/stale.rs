@@ -68,6 +68,9 @@ impl<K: Hash + Eq, V: Clone, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
             self.free(shard, hash, key);
             return None;
         }
+        if valid.is_none() && (self.is_withheld)(&entries.item(slot).1) {
+            return None;
+        }
         let expiry = &entries.expiry;
         let expired = valid.is_none().then(|| now - expiry.deadline(slot));
         // An unset period is `None`, which compares less than any `Some`.

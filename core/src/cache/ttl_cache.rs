@@ -73,6 +73,8 @@ pub struct TtlCache<K, V, R: Runtime = DynRuntime, S = KeyedState> {
     pub(super) eviction: Eviction,
     /// Whether reloads back off after failures.
     pub(super) has_pauses: bool,
+    /// Whether an expired value must not be served for now. Only a near cache withholds any.
+    pub(super) is_withheld: fn(&V) -> bool,
 }
 
 impl<K: Hash + Eq, V> TtlCache<K, V> {

@@ -130,7 +130,7 @@ fn few(state: u64, bytes: &[u8], key: u64) -> u64 {
 
 /// Splits `bytes` into chunks of `N` and a remainder, like `slice::as_chunks` in Rust 1.88.
 #[inline]
-pub(crate) fn chunks<const N: usize>(bytes: &[u8]) -> (impl Iterator<Item = [u8; N]> + '_, &[u8]) {
+fn chunks<const N: usize>(bytes: &[u8]) -> (impl Iterator<Item = [u8; N]> + '_, &[u8]) {
     let chunks = bytes.chunks_exact(N);
     let rest = chunks.remainder();
     // Every chunk has length `N`, so the compiler removes the fallback.

@@ -13,7 +13,6 @@ mod slots;
 mod waiters;
 mod wakers;
 
-pub(crate) use self::hasher::chunks;
 pub use self::hasher::{KeyedHasher, KeyedState};
 pub(crate) use self::lock::{Held, Lock, lock};
 pub(crate) use self::numbered::Numbered;

@@ -5,13 +5,16 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures_io::{AsyncRead, AsyncWrite};
-use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
+use mtaio_runtime::{DynRuntime, Instant, Runtime, RuntimeExt};
 
 use super::session::Session;
 use super::{Redis, Reply, groups, reply};
 
 /// A client is disconnected if it has more than this many bytes of unread replies or commands.
 const MOST_BUFFERED: usize = 32 << 20;
+
+/// How often a server looks for expired keys, in milliseconds.
+const EXPIRY_CYCLE: u64 = 100;
 
 /// The connection of a client.
 pub(super) struct Client<'a> {
@@ -25,6 +28,8 @@ pub(super) struct Client<'a> {
     is_waiting: bool,
     /// The blocked command's timeout, after which it gets an empty reply.
     timer: Option<<DynRuntime as Runtime>::Sleep>,
+    /// The next cycle in which a key that this client tracks may expire, and its timer.
+    expiry: Option<(u64, <DynRuntime as Runtime>::Sleep)>,
 }
 
 impl<'a> Client<'a> {
@@ -34,7 +39,15 @@ impl<'a> Client<'a> {
         let id = state.last_session;
         let address = address.map_or_else(|| format!("sim:{id}"), |address| address.to_string());
         state.sessions.insert(id, Session::new(address));
-        Self { redis, id, input: Vec::new(), output: Vec::new(), is_waiting: false, timer: None }
+        Self {
+            redis,
+            id,
+            input: Vec::new(),
+            output: Vec::new(),
+            is_waiting: false,
+            timer: None,
+            expiry: None,
+        }
     }
 
     pub(super) fn poll<S: AsyncRead + AsyncWrite + Unpin>(
@@ -46,6 +59,7 @@ impl<'a> Client<'a> {
         let mut has_ended = false;
         loop {
             self.execute_all(cx)?;
+            self.expire_tracked(cx);
             let (is_killed, replaced) = self.take_pushes(cx.waker().clone());
             drop(replaced);
             if is_killed || self.output.len().max(self.input.len()) > MOST_BUFFERED {
@@ -66,6 +80,30 @@ impl<'a> Client<'a> {
                 Poll::Ready(0) => has_ended = true,
                 Poll::Ready(count) => self.input.extend_from_slice(&buf[..count]),
                 Poll::Pending => return Poll::Pending,
+            }
+        }
+    }
+
+    /// Removes the tracked keys that have expired, so that they are reported even if no command
+    /// touches them.
+    fn expire_tracked(&mut self, cx: &mut Context<'_>) {
+        let redis = self.redis;
+        loop {
+            let next = redis.lock().sessions.get(&self.id).and_then(Session::next_expiry);
+            let cycle = next.and_then(|next| next.checked_next_multiple_of(EXPIRY_CYCLE));
+            self.expiry.take_if(|(planned, _)| Some(*planned) != cycle);
+            let Some(cycle) = cycle else { return };
+            let (_, timer) = self.expiry.get_or_insert_with(|| {
+                (cycle, redis.rt.sleep_until(Instant::ZERO + Duration::from_millis(cycle)))
+            });
+            if timer.as_mut().poll(cx).is_pending() {
+                return;
+            }
+
+            self.expiry = None;
+            let pop = || redis.lock().sessions.get_mut(&self.id)?.pop_expired(cycle);
+            while let Some(key) = pop() {
+                redis.execute(None, &[b"EXISTS", &key]);
             }
         }
     }

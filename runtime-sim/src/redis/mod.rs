@@ -53,8 +53,9 @@
 //!
 //! # Limitations
 //!
-//! The server has no passwords, no cluster and no persistence. An expired key is removed, and reported to clients that
-//! track it, when a command touches it. Keys and the fields of a hash are listed in creation order.
+//! The server has no passwords, no cluster and no persistence. A key that a client tracks is removed and reported within
+//! 100 ms of its expiry; a real server with many keys can take longer. Keys and the fields of a hash are listed in
+//! creation order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -311,7 +312,10 @@ impl Redis {
         let mut woken: Vec<Waker> = state
             .sessions
             .iter_mut()
-            .filter_map(|(id, session)| session.report(&changes, by == Some(*id)))
+            .filter_map(|(id, session)| {
+                session.note_expiries(&state.data, &changes);
+                session.report(&changes, by == Some(*id))
+            })
             .collect();
         woken.extend(state.serve_waiting(&changes));
         woken.extend(state.data.channels.deliver(&mut state.sessions));

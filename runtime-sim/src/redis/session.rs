@@ -3,7 +3,7 @@ use std::str;
 use std::task::Waker;
 
 use super::Reply;
-use super::data::Change;
+use super::data::{Change, Data};
 use super::parse::number;
 
 /// The state of a connection that other connections can change.
@@ -27,11 +27,40 @@ struct Tracking {
     prefixes: Vec<Vec<u8>>,
     /// Whether the client's own changes are left out.
     skips_own: bool,
+    /// The tracked keys that have been given an expiry, by its time in milliseconds. `None` until
+    /// the existing keys have been listed.
+    expiries: Option<BTreeSet<(u64, Vec<u8>)>>,
 }
 
 impl Session {
     pub(super) fn new(address: String) -> Self {
         Self { address, ..Self::default() }
+    }
+
+    /// Records when the tracked keys among `changes` expire.
+    pub(super) fn note_expiries(&mut self, data: &Data, changes: &[Change]) {
+        let Some(Tracking { prefixes, expiries, .. }) = &mut self.tracking else { return };
+        let expiry = |key: &Vec<u8>| {
+            let ends = data.keys.get(key)?.ends?;
+            prefixes.iter().any(|prefix| key.starts_with(prefix)).then(|| (ends, key.clone()))
+        };
+        let existing = || data.keys.iter().filter_map(|(key, _)| expiry(key)).collect();
+        let changed = changes.iter().filter_map(|change| match change {
+            Change::Key(key) => expiry(key),
+            Change::Expired(_) | Change::All => None,
+        });
+        expiries.get_or_insert_with(existing).extend(changed);
+    }
+
+    /// The earliest time at which a tracked key may expire, in milliseconds.
+    pub(super) fn next_expiry(&self) -> Option<u64> {
+        Some(self.tracking.as_ref()?.expiries.as_ref()?.first()?.0)
+    }
+
+    /// Takes a tracked key that may have expired by `now`.
+    pub(super) fn pop_expired(&mut self, now: u64) -> Option<Vec<u8>> {
+        self.next_expiry().filter(|ends| *ends <= now)?;
+        Some(self.tracking.as_mut()?.expiries.as_mut()?.pop_first()?.1)
     }
 
     /// Queues invalidation messages for the tracked keys that changed. Returns the client's waker if any were queued,
@@ -144,7 +173,7 @@ fn track(session: &mut Session, options: &[&[u8]], given: &[&[u8]]) -> Reply {
     }
     prefixes.sort_unstable();
     let skips_own = options.contains(&&b"NOLOOP"[..]);
-    session.tracking = Some(Tracking { prefixes, skips_own });
+    session.tracking = Some(Tracking { prefixes, skips_own, expiries: None });
     Reply::OK
 }
 

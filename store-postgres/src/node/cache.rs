@@ -130,6 +130,10 @@ impl CacheNode for PostgresNode {
         Box::pin(self.write_entry("insert_if", key, expected, value, ttl))
     }
 
+    fn has_atomic_insert_if(&self) -> bool {
+        true
+    }
+
     fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
         Box::pin(self.write_entry("remove", key, None, b"", None))
     }
@@ -137,14 +141,24 @@ impl CacheNode for PostgresNode {
     /// Scans all entries, 1,000 per call. It doesn't affect leases or claims.
     fn clear<'a>(&'a self, prefix: &'a [u8]) -> NodeFuture<'a, ()> {
         Box::pin(async move {
-            self.check_size(prefix, b"")?;
-            let mut cursor = Vec::new();
-            loop {
-                cursor = self.write("cache_clear", &[bytes(prefix), bytes(&cursor)]).await?;
-                if cursor.is_empty() {
-                    return Ok(());
-                }
+            let mut cursor = None;
+            while let Some(next) = self.clear_step(prefix, cursor.as_deref()).await? {
+                cursor = Some(next);
             }
+            Ok(())
+        })
+    }
+
+    fn clear_step<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        cursor: Option<&'a [u8]>,
+    ) -> NodeFuture<'a, Option<Vec<u8>>> {
+        Box::pin(async move {
+            self.check_size(prefix, b"")?;
+            let arguments = [bytes(prefix), bytes(cursor.unwrap_or_default())];
+            let next = self.write("cache_clear", &arguments).await?;
+            Ok((!next.is_empty()).then_some(next))
         })
     }
 

@@ -2,6 +2,8 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
+#[path = "../../../tests/caches/shared/promises.rs"]
+mod cache_promises;
 mod jobs;
 mod migrations;
 mod node;

@@ -2,6 +2,9 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
+#[path = "../../../tests/caches/shared/promises.rs"]
+mod cache_promises;
+mod caches;
 #[path = "../../../store-redis/tests/common/mod.rs"]
 mod common;
 mod streams;

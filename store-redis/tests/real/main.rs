@@ -8,6 +8,9 @@ mod common;
 
 mod acl;
 mod at_once;
+#[path = "../../../tests/caches/shared/promises.rs"]
+mod cache_promises;
+mod caches;
 mod calls;
 mod conditions;
 mod connect;

@@ -6,6 +6,9 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+#[path = "../../../tests/caches/shared/promises.rs"]
+mod cache_promises;
+mod caches;
 mod connect;
 mod every_await;
 mod failover;

@@ -318,6 +318,24 @@ fn layered(rt: &Sim, table: &mut Table) {
         PERIOD,
         |d| built(near().stale_on_error(d)),
     );
+    let stale = "stale_while_revalidate";
+    let too_long = NO_PERIODS.into_iter().filter(|period| !period.is_zero());
+    table.each(
+        "cache::LayeredCacheBuilder::stale_while_revalidate",
+        stale,
+        too_long,
+        PERIOD,
+        |d| built(near().stale_while_revalidate(d)),
+    );
+    let ends = [0.0, 1.0].into_iter().chain(NO_PARTS);
+    let allowed = "more than 0 and less than 1";
+    table.each(
+        "cache::LayeredCacheBuilder::refresh_ahead",
+        "refresh_ahead",
+        ends,
+        allowed,
+        |part| built(near().refresh_ahead(part)),
+    );
     let keep = "keep_near_while_unreachable";
     table.period("cache::LayeredCacheBuilder::keep_near_while_unreachable", keep, |d| {
         built(near().keep_near_while_unreachable(d))

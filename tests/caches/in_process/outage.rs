@@ -113,3 +113,17 @@ fn backoffs_take_no_memory_without_entries() {
     assert!(cache.is_some_and(|cache| cache.stats().expirations > 4_000));
     assert!(left < 50_000, "{left} bytes for 10 entries");
 }
+
+#[test]
+fn a_stale_value_that_retain_rejects_is_never_served() {
+    mtaio_sim::Sim::run(0, |rt| async move {
+        let cache = TtlCache::<u32, u32>::builder(10).default_ttl(ms(10)).stale_on_error(ms(1_000));
+        let cache = cache.build(&rt).expect("valid settings");
+        cache.insert_many([(1, 10), (2, 20)]);
+        rt.sleep(ms(20)).await;
+
+        cache.retain(|key, _| *key != 1);
+        assert_eq!(cache.get_or_load(&1, async || Err(())).await.ok(), None);
+        assert_eq!(cache.get_or_load(&2, async || Err(())).await.ok(), Some(20));
+    });
+}

@@ -49,6 +49,7 @@ use super::error::CodecError;
     message = "`{Self}` does not encode `{T}`",
     label = "no codec for `{T}`",
     note = "`Plain` is for bytes, strings and integers; `Json` (feature `json`) and `Postcard` (feature `serde`) are for types that implement `Serialize` and `DeserializeOwned`",
+    note = "choose one on the builder, as in `.codec(Json)`",
     note = "or implement `mtaio::cache::Codec<{T}>` for your own type"
 )]
 pub trait Codec<T>: Send + Sync + 'static {

@@ -138,6 +138,9 @@ impl<K: 'static, V: 'static, KC, VC> DistributedCacheBuilder<K, V, KC, VC> {
 
     /// Sets the timeout for each call to a node. The same limit applies to the time a call spends queued before it is
     /// sent. Default: 1 s.
+    ///
+    /// If callers give up sooner, a background read checks the node. If that times out, calls to
+    /// the node fail immediately until it responds again.
     pub const fn node_timeout(mut self, limit: Duration) -> Self {
         self.settings.node_timeout = limit;
         self
@@ -193,15 +196,18 @@ impl<K: 'static, V: 'static, KC, VC> DistributedCacheBuilder<K, V, KC, VC> {
         let Self { nodes, settings, values, tags_of, size_field, .. } = self;
         DistributedCacheBuilder { nodes, settings, keys: codec, values, tags_of, size_field }
     }
-}
 
-impl<K: 'static, V: 'static, KC: Codec<K>, VC: Codec<V>> DistributedCacheBuilder<K, V, KC, VC> {
     /// Builds the cache. The runtime's type is erased. This doesn't contact any node.
     ///
     /// # Errors
     ///
     /// [`ConfigError`] for a setting that is out of range.
-    pub fn build<R: Runtime>(self, rt: &R) -> Result<DistributedCache<K, V>, ConfigError> {
+    // The bounds are on the method, because on the `impl` they would hide the hint of `Codec`.
+    pub fn build<R: Runtime>(self, rt: &R) -> Result<DistributedCache<K, V>, ConfigError>
+    where
+        KC: Codec<K>,
+        VC: Codec<V>,
+    {
         self.build_with_runtime(&DynRuntime::new(rt))
     }
 
@@ -209,7 +215,11 @@ impl<K: 'static, V: 'static, KC: Codec<K>, VC: Codec<V>> DistributedCacheBuilder
     pub fn build_with_runtime<R: Runtime>(
         self,
         rt: &R,
-    ) -> Result<DistributedCache<K, V, R>, ConfigError> {
+    ) -> Result<DistributedCache<K, V, R>, ConfigError>
+    where
+        KC: Codec<K>,
+        VC: Codec<V>,
+    {
         let Self { nodes, settings, keys, values, tags_of, size_field } = self;
         let names = nodes.iter().map(|(name, _)| Arc::clone(name));
         let places = Rendezvous::new(names, settings.replication)?;
@@ -220,7 +230,14 @@ impl<K: 'static, V: 'static, KC: Codec<K>, VC: Codec<V>> DistributedCacheBuilder
                 .max_waiting((settings.node_calls as usize).saturating_mul(4))
                 .max_wait(settings.node_timeout)?;
             let breaker = CircuitBreaker::with_runtime(rt, settings.node_breaker.into())?;
-            Ok(Member { name, node, breaker, permits, missed: Mutex::default() })
+            Ok(Member {
+                name,
+                node,
+                breaker,
+                permits,
+                missed: Mutex::default(),
+                silence: Arc::default(),
+            })
         });
         let prefix = format!("{}:v{}:", settings.namespace, settings.schema);
         let replicas = Replicas {
@@ -241,6 +258,7 @@ impl<K: 'static, V: 'static, KC: Codec<K>, VC: Codec<V>> DistributedCacheBuilder
             keys: Arc::new(keys),
             values: Arc::new(values),
             tags_of,
+            stale_period: Mutex::default(),
         })))
     }
 }

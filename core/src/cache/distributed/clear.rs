@@ -28,9 +28,13 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     /// Removes all keys of this namespace and schema version from all nodes. Values whose load started earlier are not
     /// stored afterwards, provided the processes' clocks differ by less than the load's duration.
     ///
+    /// Redis and PostgreSQL scan all of their keys for this, including those of other applications.
+    /// [`node_timeout`](super::DistributedCacheBuilder::node_timeout) applies to each step of the
+    /// scan, so set a deadline to limit the whole call.
+    ///
     /// # Errors
     ///
-    /// [`QuorumError`] if a node failed, in which case that node still has its keys. With
+    /// [`QuorumError`] if a node failed, in which case that node may still have keys. With
     /// [`high_availability`](super::DistributedCacheBuilder::high_availability), one node may fail, and is cleared
     /// within about 3 s of coming back.
     ///
@@ -44,13 +48,11 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let key = &*replicas.mark_key();
         let mark = &*replicas.mark();
         let cleared = (0..needed).map(async |node| {
-            let cleared = replicas.call(node, |node| {
-                Box::pin(async move {
-                    // Write the marker first, so that no stale write can slip in between the two calls.
-                    node.insert(key, mark, ttl).await?;
-                    node.clear(&replicas.prefix).await
-                })
-            });
+            let cleared = async {
+                // Write the marker first, so that no stale write can slip in behind the scan.
+                replicas.call(node, |node| node.insert(key, mark, ttl)).await?;
+                replicas.clear_node(node, mark, replicas.settings.node_timeout).await
+            };
             (node, cleared.await)
         });
         let mut failures = Vec::new();
@@ -78,12 +80,48 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let done = needed - failures.len();
         Err(QuorumError { operation: "clearing", key: None, done, needed, failures })
     }
+
+    /// Whether the node key `key` is this cache's `clear` marker.
+    pub(in crate::cache) fn is_clear_marker(&self, key: &[u8]) -> bool {
+        key.strip_suffix(MARK) == Some(self.0.replicas.namespace())
+    }
 }
 
 impl<R: Runtime> Replicas<R> {
+    /// The start of the keys that belong to this cache but hold no values, and survive a `clear`.
+    pub(super) fn namespace(&self) -> &[u8] {
+        self.prefix.split_last().map_or(&[][..], |(_, namespace)| namespace)
+    }
+
     pub(super) fn mark_key(&self) -> Box<[u8]> {
-        let namespace = self.prefix.split_last().map_or(&[][..], |(_, namespace)| namespace);
-        [namespace, MARK].concat().into()
+        [self.namespace(), MARK].concat().into()
+    }
+
+    /// Removes this cache's keys from a node that has the marker `mark`. Each step may take `limit`.
+    pub(super) async fn clear_node(
+        &self,
+        node: usize,
+        mark: &[u8],
+        limit: Duration,
+    ) -> Result<(), Failure> {
+        let key = self.mark_key();
+        let ttl = self.settings.keep_removals;
+        let mut marked_at = self.rt.now();
+        let mut cursor = None;
+        loop {
+            let step = self
+                .call_within(node, limit, |node| node.clear_step(&self.prefix, cursor.as_deref()));
+            let Some(next) = step.await? else { return Ok(()) };
+            cursor = Some(next);
+
+            // The marker should outlast the scan, but the keys must go even if it doesn't.
+            if self.rt.now() >= marked_at + ttl / 4 {
+                marked_at = self.rt.now();
+                let renewal =
+                    self.call(node, |node| node.insert_if(&key, Some(mark), mark, Some(ttl)));
+                drop(renewal.await);
+            }
+        }
     }
 
     /// Encodes a `clear` marker with the current timestamp.

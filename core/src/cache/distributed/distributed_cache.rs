@@ -1,5 +1,5 @@
 use std::slice;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -7,7 +7,7 @@ use mtaio_runtime::{Coop, DynRuntime, Runtime, RuntimeExt};
 
 use super::builder::DistributedCacheBuilder;
 use super::error::DistributedError;
-use super::replicas::Replicas;
+use super::replicas::{Member, Replicas};
 use super::settings::DistributedSettings;
 use super::tags::TagsOf;
 use super::write::Put;
@@ -112,7 +112,7 @@ pub struct DistributedStats {
     pub repairs_skipped: u64,
     /// Background tasks in flight: writes that a quorum has already confirmed, and repairs.
     pub background: usize,
-    /// Nodes that currently receive no calls because too many have failed.
+    /// Nodes that currently receive no calls because too many have failed or gone unanswered.
     pub unreachable: usize,
 }
 
@@ -133,6 +133,8 @@ pub(super) struct Core<K, V, R: Runtime> {
     pub(super) keys: Arc<dyn Codec<K>>,
     pub(super) values: Arc<dyn Codec<V>>,
     pub(super) tags_of: Option<TagsOf<K, V>>,
+    /// For how long near caches may serve a value after it has expired.
+    pub(super) stale_period: Mutex<Duration>,
 }
 
 impl<K, V> DistributedCache<K, V> {
@@ -168,7 +170,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     /// Dropping the future has no effect on the cache.
     pub async fn get_many(&self, keys: &[K]) -> Result<Vec<Option<V>>, DistributedError> {
         let fetched = self.fetch_many(keys).await?.into_iter();
-        fetched.map(|fetched| Ok(fetched?.ok().and_then(|(value, _ttl)| value))).collect()
+        fetched.map(|fetched| Ok(fetched?.ok().and_then(|hit| hit.value))).collect()
     }
 
     /// Inserts `value` with the default time to live.
@@ -320,8 +322,9 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     pub fn stats(&self) -> DistributedStats {
         let replicas = &self.0.replicas;
         let background = Arc::strong_count(&replicas.background) - 1;
-        let is_down = |node: &NodeStats<'_>| node.breaker.is_rejecting;
-        let unreachable = self.node_stats().into_iter().filter(is_down).count();
+        let is_down =
+            |node: &&Member<R>| node.breaker.stats().is_rejecting || node.silence.is_silent();
+        let unreachable = replicas.members.iter().filter(is_down).count();
         DistributedStats { background, unreachable, ..*lock(&replicas.stats) }
     }
 

@@ -13,7 +13,7 @@ use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
 
 use super::read::Had;
 use super::replicas::{Failure, Replicas};
-use super::write::Change;
+use super::write::{Change, Replay};
 use crate::cache::codec::{Envelope, Opened};
 use crate::policy::PolicyError;
 use crate::retryable::Retryable;
@@ -67,9 +67,8 @@ impl Missed {
 }
 
 impl<R: Runtime> Replicas<R> {
-    /// Records that a node missed a write. The write is buffered for replay if reads could otherwise miss it, or if
-    /// `change.is_repeated` is set. Returns whether the node will eventually get the write, which is never the case
-    /// after a permanent rejection.
+    /// Records that a node missed a write. It is buffered as `change.replay` says. Returns whether
+    /// the node will eventually get the write, which is never the case after a permanent rejection.
     pub(super) fn missed(
         self: &Arc<Self>,
         node: usize,
@@ -78,7 +77,12 @@ impl<R: Runtime> Replicas<R> {
     ) -> bool {
         self.count(|stats| stats.writes_missed += 1);
         let may_read_stale = self.may_read_stale();
-        if !(may_read_stale || change.is_repeated && may_succeed) {
+        let is_buffered = match change.replay {
+            Replay::Never => false,
+            Replay::IfNeeded => may_read_stale,
+            Replay::Always => may_read_stale || may_succeed,
+        };
+        if !is_buffered {
             return false;
         }
         let has_room = self.remember(node, |missed| missed.add(&change.key, &change.bytes));
@@ -195,7 +199,7 @@ impl<R: Runtime> Replicas<R> {
 
     /// Empties a node, as `clear` does. The marker stops other processes from replaying older writes.
     ///
-    /// Each timeout doubles `limit`, since clearing a large database is slow.
+    /// Each timeout doubles `limit`, since a node may clear a large database in a single step.
     async fn empty(&self, node: usize, mark: &[u8], limit: &mut Duration) -> Result<(), Failure> {
         let key = self.mark_key();
         let held = self.call(node, |node| node.get(&key)).await?;
@@ -204,11 +208,11 @@ impl<R: Runtime> Replicas<R> {
             let (held, ttl) = (held.as_deref(), Some(self.settings.keep_removals));
             self.call(node, |node| node.insert_if(&key, held, mark, ttl)).await?;
         }
-        let cleared = self.reply_within(self.members[node].node.clear(&self.prefix), *limit).await;
-        if cleared.is_err() {
+        let cleared = self.clear_node(node, mark, *limit).await;
+        if matches!(cleared, Err(PolicyError::Elapsed(_))) {
             *limit = limit.saturating_mul(2);
         }
-        cleared?.map_err(PolicyError::Failed)
+        cleared
     }
 
     /// Replays `writes` to a node, skipping those that it already has, that are outdated, or that predate a `clear`.
@@ -226,7 +230,7 @@ impl<R: Runtime> Replicas<R> {
                 ttl: missed.expires.left(self.rt.wall_clock()),
                 had: Some(held.map_or_else(Had::default, Had::same)),
                 read_at: Some(missed.version),
-                is_repeated: false,
+                replay: Replay::IfNeeded,
             })
         });
         let late: Vec<_> = late.collect();

@@ -1,21 +1,25 @@
 //! A cache that spans several nodes and is shared between processes.
 
 mod builder;
+mod claim;
 mod clear;
 mod distributed_cache;
 mod error;
+mod evidence;
 mod missed;
 mod read;
 mod rendezvous;
 mod replicas;
 mod settings;
+mod silence;
 mod tags;
 mod write;
 
 pub use self::builder::DistributedCacheBuilder;
 pub use self::distributed_cache::{DistributedCache, DistributedStats, NodeStats};
 pub use self::error::{DistributedError, QuorumError, ReplicaError, ReplicaFailure};
-pub(super) use self::read::{Fetched, Gap};
+pub(super) use self::evidence::Suspect;
+pub(super) use self::read::{Fetched, Gap, Hit};
 pub use self::rendezvous::{Picked, Rendezvous};
 pub use self::settings::DistributedSettings;
 pub(super) use self::write::Put;

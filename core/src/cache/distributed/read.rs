@@ -1,7 +1,7 @@
 //! Reads: the newest value of a quorum of nodes.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
@@ -11,11 +11,22 @@ use super::distributed_cache::DistributedCache;
 use super::error::{DistributedError, QuorumError, ReplicaFailure};
 use super::missed::Missing;
 use super::replicas::Replicas;
-use super::write::Change;
+use super::write::{Change, Replay};
 use crate::cache::codec::{Envelope, Kind, Opened, Version, shown};
 
-/// The value (`None` if the origin has none) and its remaining time to live, or a lease if the nodes have nothing.
-pub(in crate::cache) type Fetched<V> = Result<(Option<V>, Option<Duration>), Gap>;
+/// What the nodes have for a key, or a lease if they have nothing.
+pub(in crate::cache) type Fetched<V> = Result<Hit<V>, Gap>;
+
+pub(in crate::cache) struct Hit<V> {
+    /// `None` if the origin has no value.
+    pub(in crate::cache) value: Option<V>,
+    /// The remaining time to live.
+    pub(in crate::cache) left: Option<Duration>,
+    /// The time from the value's insertion, or from the start of its load, to its expiry.
+    pub(in crate::cache) lifetime: Option<Duration>,
+    key: Box<[u8]>,
+    bytes: Vec<u8>,
+}
 
 /// A lease to load a missing value. It is revoked as soon as any process inserts or removes the key.
 pub(in crate::cache) struct Gap {
@@ -46,6 +57,13 @@ pub(super) struct Had {
 /// A node, and the bytes that it has under a key.
 type Held = (usize, Option<Vec<u8>>);
 
+impl Gap {
+    /// Whether the key was removed or invalidated by tag, as far as the nodes still know.
+    pub(in crate::cache) const fn is_invalidated(&self) -> bool {
+        self.had.others.is_some()
+    }
+}
+
 impl Newest {
     pub(super) fn payload(&self) -> &[u8] {
         &self.bytes[self.opened.payload.clone()]
@@ -55,6 +73,11 @@ impl Newest {
 impl Had {
     pub(super) const fn same(bytes: Vec<u8>) -> Self {
         Self { by: Vec::new(), others: Some(bytes) }
+    }
+
+    /// The tombstone that a read found in place of a value.
+    pub(super) fn tombstone(&self) -> Option<&[u8]> {
+        self.others.as_deref()
     }
 
     pub(super) fn at(&self, node: usize) -> Option<&[u8]> {
@@ -76,22 +99,30 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         Ok(keys.into_iter().zip(read).map(|(key, read)| self.decode(key, read?)).collect())
     }
 
+    /// Returns a lease to replace a value that was just read.
+    pub(in crate::cache) fn lease_to_replace(&self, hit: Hit<V>) -> Gap {
+        self.lease(hit.key, Had::same(hit.bytes))
+    }
+
+    fn lease(&self, key: Box<[u8]>, had: Had) -> Gap {
+        let replicas = &self.0.replicas;
+        let version = replicas.clock.next(replicas.rt.wall_clock());
+        // Writer ID 0 makes any other write with the same timestamp win.
+        Gap { key, version: Version { writer: 0, ..version }, had }
+    }
+
     fn decode(&self, key: Box<[u8]>, read: Read) -> Result<Fetched<V>, DistributedError> {
         let replicas = &self.0.replicas;
         let newest = match read {
             Read::Newest(newest) => newest,
-            Read::Nothing(had) => {
-                // Writer ID 0 makes any other write with the same timestamp win.
-                let version = replicas.clock.next(replicas.rt.wall_clock());
-                let version = Version { writer: 0, ..version };
-                return Ok(Err(Gap { key, version, had }));
-            }
+            Read::Nothing(had) => return Ok(Err(self.lease(key, had))),
         };
         replicas.count(|stats| stats.hits += 1);
-        let Envelope { kind, expires, .. } = newest.opened.envelope;
+        let Envelope { kind, expires, version, .. } = newest.opened.envelope;
         let left = expires.left(replicas.rt.wall_clock());
+        let lifetime = expires.left(UNIX_EPOCH + Duration::from_nanos(version.nanos));
         if kind == Kind::Absent {
-            return Ok(Ok((None, left)));
+            return Ok(Ok(Hit { value: None, left, lifetime, key, bytes: newest.bytes }));
         }
         let codec = &self.0.values;
         let decoded = Envelope::check_codec(&newest.bytes, codec.mark())
@@ -100,7 +131,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
             key: shown(&key),
             source: error.into_inner(),
         })?;
-        Ok(Ok((Some(value), left)))
+        Ok(Ok(Hit { value: Some(value), left, lifetime, key, bytes: newest.bytes }))
     }
 }
 
@@ -266,7 +297,7 @@ impl<R: Runtime> Replicas<R> {
             ttl: None,
             had: Some(Had { by: behind, others: None }),
             read_at: Some(begun.min(newest.opened.envelope.version)),
-            is_repeated: false,
+            replay: Replay::IfNeeded,
         };
         self.run_on("cache repair", async move {
             let _permit = permit;

@@ -11,6 +11,7 @@ use super::error::{QuorumError, ReplicaError, ReplicaFailure};
 use super::missed::Missed;
 use super::rendezvous::Rendezvous;
 use super::settings::DistributedSettings;
+use super::silence::Silence;
 use crate::cache::codec::{Envelope, Expiry, Kind, Version, nanos_of, shown};
 use crate::cache::node::{CacheNode, NodeError, NodeFuture, NodeWrite};
 use crate::contain::Contained;
@@ -42,6 +43,7 @@ pub(super) struct Member<R: Runtime> {
     pub(super) breaker: CircuitBreaker<R>,
     pub(super) permits: ConcurrencyLimiter<R>,
     pub(super) missed: Mutex<Missed>,
+    pub(super) silence: Arc<Silence>,
 }
 
 pub(super) type Failure = PolicyError<NodeError>;
@@ -99,7 +101,17 @@ impl<R: Runtime> Replicas<R> {
         node: usize,
         call: impl FnOnce(&'a dyn CacheNode) -> NodeFuture<'a, T>,
     ) -> Result<T, Failure> {
-        self.call_many(node, 1, call, |_| false).await
+        self.call_many(node, 1, self.settings.node_timeout, call, |_| false).await
+    }
+
+    /// Like [`call`](Self::call), but with another timeout.
+    pub(super) async fn call_within<'a, T>(
+        &'a self,
+        node: usize,
+        limit: Duration,
+        call: impl FnOnce(&'a dyn CacheNode) -> NodeFuture<'a, T>,
+    ) -> Result<T, Failure> {
+        self.call_many(node, 1, limit, call, |_| false).await
     }
 
     /// Like [`call`](Self::call), but for a request that counts as `calls` calls. `has_fault` checks the reply for
@@ -108,15 +120,28 @@ impl<R: Runtime> Replicas<R> {
         &'a self,
         node: usize,
         calls: u32,
+        limit: Duration,
         call: impl FnOnce(&'a dyn CacheNode) -> NodeFuture<'a, T>,
         has_fault: impl Fn(&T) -> bool,
     ) -> Result<T, Failure> {
         Coop::new().await;
-        let Member { node, breaker, permits, .. } = &self.members[node];
+        let responsive = self.check_silence(node);
+        let Member { node, breaker, permits, silence, .. } = &self.members[node];
         let begun = breaker.try_begin()?;
+        if let Err(error) = responsive {
+            // The breaker counts the calls that would have timed out.
+            if Ambient::current().deadline().is_none_or(|end| end >= self.rt.now() + limit) {
+                begun.failure();
+            }
+            return Err(PolicyError::Failed(error));
+        }
         // A call that is dropped or not admitted counts neither as a success nor as a failure.
         let _permit = permits.acquire_many(calls).await?;
-        let answer = self.reply_within(call(&**node), self.settings.node_timeout).await;
+
+        let pending = silence.begin(&self.rt);
+        let answer = self.reply_within(call(&**node), limit).await;
+        pending.end(&answer);
+
         match &answer {
             Ok(Err(error)) if error.is_fault() => begun.failure(),
             Ok(Err(NodeError::Elapsed(_))) => drop(begun),
@@ -151,7 +176,7 @@ impl<R: Runtime> Replicas<R> {
                 Err(NodeError::protocol(reason))
             })
         };
-        match self.call_many(node, calls, write, has_fault).await {
+        match self.call_many(node, calls, self.settings.node_timeout, write, has_fault).await {
             Ok(made) => made.into_iter().map(|made| made.map_err(PolicyError::Failed)).collect(),
             Err(failure) => {
                 // The error can't be cloned, so the other writes get a copy of its message.

@@ -3,6 +3,9 @@
 //! Each tag has a generation: a random number stored on the nodes like any other value. A value records its tags'
 //! generations when it is written, and counts as missing once any of them has changed or disappeared. An invalidation
 //! is therefore a single write, and a node losing a generation never resurrects an old value.
+//!
+//! A generation must outlive its values, so a write extends one that is about to expire. Near caches
+//! can't tell that from an invalidation, so each extension lasts for many times a value's lifetime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -16,9 +19,10 @@ use mtaio_runtime::Runtime;
 use super::distributed_cache::DistributedCache;
 use super::error::{DistributedError, QuorumError};
 use super::read::{Had, Newest, Read};
-use super::write::Change;
+use super::write::{Change, Replay};
 use crate::cache::codec::{Kind, Stamp, Version};
 use crate::cache::tags::number;
+use crate::sync::lock;
 
 pub(in crate::cache) type TagsOf<K, V> = Arc<dyn Fn(&K, &V) -> Vec<u64> + Send + Sync>;
 
@@ -33,6 +37,9 @@ pub(super) const FIRST: u64 = 1;
 
 /// How long tag generations are kept, as a multiple of a value's time to live.
 const LIFETIMES: u32 = 10;
+
+/// How often a write tries to create or extend generations while other processes change them.
+const MAX_ATTEMPTS: usize = 3;
 
 impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     /// Removes all values with this [tag](super::DistributedCacheBuilder::tags_of), for all processes, with a single
@@ -49,13 +56,25 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     ///
     /// If the future is dropped, the values may have been removed.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<(), DistributedError> {
-        let change = self.begin_generation(number(tag), None, None);
-        let written = self.0.replicas.write("tag invalidation", vec![change]).await;
+        let replicas = &self.0.replicas;
+        let mut change = self.generation(number(tag), replicas.rt.entropy(), None, Duration::ZERO);
+        if replicas.settings.replication > 1 {
+            // On a replica that misses this write, the old generation could outlive the new one.
+            change.replay = Replay::Always;
+        }
+        let written = replicas.write("tag invalidation", vec![change]).await;
         written.into_iter().try_for_each(|written| Ok(written.map(drop)?))
     }
 
     pub(in crate::cache) fn tags_of(&self) -> Option<&TagsOf<K, V>> {
         self.0.tags_of.as_ref()
+    }
+
+    /// Makes generations outlive their values by `period`. Otherwise, a node that reports a
+    /// generation's expiry would remove stale values from near caches.
+    pub(in crate::cache) fn keep_tags_for(&self, period: Duration) {
+        let mut longest = lock(&self.0.stale_period);
+        *longest = period.max(*longest);
     }
 
     pub(super) fn tags(&self, key: &K, value: Option<&V>) -> Vec<u64> {
@@ -69,40 +88,40 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
     }
 
-    fn tag_key(&self, tag: u64) -> Box<[u8]> {
+    pub(super) fn tag_key(&self, tag: u64) -> Box<[u8]> {
         [&self.0.replicas.prefix, MARK, format!("{tag:016x}").as_bytes()].concat().into()
     }
 
-    /// Reads the generations of `tags`, creating any that are missing. Call this before writing values that live for
-    /// `ttl`.
-    pub(super) async fn begin_tags(
-        &self,
-        tags: impl Iterator<Item = &u64>,
-        ttl: Option<Duration>,
-    ) -> Generations {
-        let tags: BTreeSet<u64> = tags.copied().collect();
+    /// Reads the generations of tags before values are written, and creates or extends them as
+    /// needed. `ttls` has the longest time to live among each tag's values.
+    pub(super) async fn prepare_tags(&self, ttls: &BTreeMap<u64, Duration>) -> Generations {
+        let tags: BTreeSet<u64> = ttls.keys().copied().collect();
         let mut generations = self.read_tags(&tags).await;
-        let missing = generations.iter_mut().filter_map(|(tag, read)| match read {
-            Ok(Read::Nothing(had)) => {
-                Some((*tag, self.begin_generation(*tag, ttl, Some(mem::take(had)))))
+        for _ in 0..MAX_ATTEMPTS {
+            let changes = generations.iter_mut().filter_map(|(&tag, read)| {
+                let change = match read.as_mut().ok()? {
+                    Read::Nothing(had) => self.first_generation(tag, mem::take(had), ttls[&tag]),
+                    Read::Newest(newest) => self.extension(tag, newest, ttls[&tag])?,
+                };
+                Some((tag, change))
+            });
+            let (changed, changes): (Vec<_>, Vec<_>) = changes.unzip();
+            if changed.is_empty() {
+                break;
             }
-            _ => None,
-        });
-        let (missing, changes): (Vec<_>, Vec<_>) = missing.unzip();
-        if missing.is_empty() {
-            return generations;
-        }
-        let written = self.0.replicas.write("fill", changes).await;
-        // Read again, since another process may have created a generation first.
-        generations = self.read_tags(&tags).await;
-        for (tag, written) in missing.into_iter().zip(written) {
-            // Without a generation, the written value would be unreadable.
-            if let Err(error) = written {
-                if let Some(read) = generations.get_mut(&tag) {
-                    if matches!(read, Ok(Read::Nothing(_))) {
-                        *read = Err(error);
-                    }
+
+            let written = self.0.replicas.write("fill", changes).await;
+            let is_contended = written.iter().any(|written| matches!(written, Ok(false)));
+            // Read again, since another process may have written a generation first.
+            generations = self.read_tags(&tags).await;
+            for (tag, written) in changed.into_iter().zip(written) {
+                // Without a generation, the written value would be unreadable.
+                if let (Err(error), Some(Ok(Read::Nothing(_)))) = (written, generations.get(&tag)) {
+                    generations.insert(tag, Err(error));
                 }
+            }
+            if !is_contended {
+                break;
             }
         }
         generations
@@ -113,25 +132,61 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         tags.iter().copied().zip(self.0.replicas.read_many(&keys).await).collect()
     }
 
-    /// Creates a new generation for a tag. If `had` is set, this is the tag's first generation, and is only written to
-    /// nodes that still hold what was read.
-    fn begin_generation(&self, tag: u64, ttl: Option<Duration>, had: Option<Had>) -> Change {
+    /// Creates a tag's first generation, which is only written to nodes that still hold `had`.
+    fn first_generation(&self, tag: u64, had: Had, value_ttl: Duration) -> Change {
+        let rt = self.runtime();
+        let version = Version { nanos: FIRST, writer: rt.entropy() };
+        Change { had: Some(had), ..self.generation(tag, rt.entropy(), Some(version), value_ttl) }
+    }
+
+    /// Extends a generation that might expire before a new value does, if that is safe.
+    fn extension(&self, tag: u64, current: &Newest, value_ttl: Duration) -> Option<Change> {
         let replicas = &self.0.replicas;
-        let ttl = replicas
-            .settings
-            .default_ttl
-            .map(|own| own.max(ttl.unwrap_or_default()).saturating_mul(LIFETIMES));
-        let mut envelope = replicas.envelope(Kind::Value, ttl);
-        if had.is_some() {
-            envelope.version = Version { nanos: FIRST, writer: replicas.rt.entropy() };
+        let envelope = current.opened.envelope;
+        let left = envelope.expires.left(replicas.rt.wall_clock())?;
+        // Doubling leaves room for clock skew and a slow write.
+        if left >= value_ttl.saturating_mul(2).saturating_add(*lock(&self.0.stale_period)) {
+            return None;
         }
+        let nodes = replicas.places.pick(&self.tag_key(tag));
+        if !nodes.iter().all(|node| replicas.members[node].node.has_atomic_insert_if()) {
+            return None;
+        }
+
+        // The very next version beats the copies on other replicas, but loses to any invalidation.
+        let writer = envelope.version.writer.saturating_add(1);
+        let version = Version { writer, ..envelope.version };
+        let change = self.generation(tag, generation_of(current), Some(version), value_ttl);
+        // A replay could recreate a generation that has been removed.
+        Some(Change {
+            had: Some(Had::same(current.bytes.clone())),
+            replay: Replay::Never,
+            ..change
+        })
+    }
+
+    /// Encodes a generation for values that live for `value_ttl`. The default version is a new one.
+    fn generation(
+        &self,
+        tag: u64,
+        generation: u64,
+        version: Option<Version>,
+        value_ttl: Duration,
+    ) -> Change {
+        let replicas = &self.0.replicas;
+        let stale_period = *lock(&self.0.stale_period);
+        let ttl = replicas.settings.default_ttl.and_then(|default| {
+            default.max(value_ttl).checked_mul(LIFETIMES)?.checked_add(2 * stale_period)
+        });
+        let mut envelope = replicas.envelope(Kind::Value, ttl);
+        envelope.version = version.unwrap_or(envelope.version);
+
         let key = self.tag_key(tag);
-        let generation = replicas.rt.entropy();
         let Ok(bytes) = envelope.seal(&key, 0, &[], |bytes| {
             bytes.extend(generation.to_le_bytes());
             Ok::<_, Infallible>(())
         });
-        Change { key, bytes, ttl, had, read_at: None, is_repeated: false }
+        Change { key, bytes, ttl, had: None, read_at: None, replay: Replay::IfNeeded }
     }
 
     /// Turns values with an outdated or unreadable tag into misses.

@@ -1,5 +1,6 @@
 //! The write path. A write goes to all of a key's nodes, and succeeds once a quorum has confirmed it.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
 use std::iter::{self, Peekable};
@@ -53,7 +54,16 @@ pub(super) struct Change {
     pub(super) had: Option<Had>,
     /// When the value was read. The write is discarded if the cache has been cleared since then.
     pub(super) read_at: Option<Version>,
-    pub(super) is_repeated: bool,
+    pub(super) replay: Replay,
+}
+
+/// Whether a write is replayed to the nodes that miss it.
+#[derive(Clone, Copy)]
+pub(super) enum Replay {
+    Never,
+    /// Only if the quorums don't overlap, so that reads could miss the write.
+    IfNeeded,
+    Always,
 }
 
 impl Change {
@@ -71,8 +81,15 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         puts: Vec<Put<'_, K, V>>,
     ) -> Vec<Result<bool, DistributedError>> {
         let tags: Vec<Vec<u64>> = puts.iter().map(|put| self.tags(put.key, put.value)).collect();
-        let ttl = puts.iter().filter_map(|put| put.ttl).max();
-        let mut generations = self.begin_tags(tags.iter().flatten(), ttl).await;
+        let mut ttls = BTreeMap::<u64, Duration>::new();
+        for (put, tags) in puts.iter().zip(&tags) {
+            for tag in tags {
+                let longest = ttls.entry(*tag).or_default();
+                *longest = put.ttl.unwrap_or(Duration::MAX).max(*longest);
+            }
+        }
+        let mut generations = self.prepare_tags(&ttls).await;
+
         let mut changes = Vec::with_capacity(puts.len());
         let mut made: Vec<Result<bool, DistributedError>> = puts
             .into_iter()
@@ -122,7 +139,8 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
             }
             Ok(())
         })?;
-        Ok(Change { key, bytes, ttl, had, read_at, is_repeated })
+        let replay = if is_repeated { Replay::Always } else { Replay::IfNeeded };
+        Ok(Change { key, bytes, ttl, had, read_at, replay })
     }
 
     pub(super) fn key(&self, key: &K) -> Result<Box<[u8]>, DistributedError> {

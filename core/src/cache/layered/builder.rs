@@ -1,3 +1,4 @@
+use std::collections::HashSet;
 use std::hash::Hash;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -5,8 +6,10 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime};
 
+use super::expired::Suspects;
 use super::layered_cache::{Inner, LayeredCache};
 use super::near::Near;
+use super::refresh::RefreshSettings;
 use crate::cache::distributed::DistributedCache;
 use crate::cache::eviction::Eviction;
 use crate::cache::node::Invalidations;
@@ -79,6 +82,7 @@ impl LayeredSettings {
             invalidations: Vec::new(),
             keeps_writes: true,
             keep_unwritten: None,
+            refresh: RefreshSettings::default(),
         }
     }
 
@@ -156,6 +160,7 @@ pub struct LayeredCacheBuilder<K, V, R: Runtime = DynRuntime> {
     invalidations: Vec<Invalidations>,
     keeps_writes: bool,
     keep_unwritten: Option<Duration>,
+    refresh: RefreshSettings,
 }
 
 impl<K, V, R> LayeredCacheBuilder<K, V, R>
@@ -192,8 +197,30 @@ where
 
     /// Serves a value from the near cache for up to `period` after it expires, if the nodes or the load fail. Default:
     /// off.
+    ///
+    /// Redis reports an expiry like any other change. After such an invalidation, the value is only
+    /// served once a background read has shown that it wasn't replaced, removed, cleared or
+    /// invalidated by tag.
     pub const fn stale_on_error(mut self, period: Duration) -> Self {
         self.settings.stale_on_error = Some(period);
+        self
+    }
+
+    /// Reloads a value in the background if it is read after this fraction of its time to live on
+    /// the nodes has elapsed. The fraction must be greater than 0 and less than 1. Default: off.
+    ///
+    /// This applies to [`get_or_refresh`](LayeredCache::get_or_refresh).
+    pub const fn refresh_ahead(mut self, fraction: f64) -> Self {
+        self.refresh.ahead = Some(fraction);
+        self
+    }
+
+    /// Returns a value for up to `period` after it expires in the near cache, while it is reloaded
+    /// in the background. A value that is known to have changed is not returned. Default: off.
+    ///
+    /// This applies to [`get_or_refresh`](LayeredCache::get_or_refresh).
+    pub const fn stale_while_revalidate(mut self, period: Duration) -> Self {
+        self.refresh.stale_period = Some(period);
         self
     }
 
@@ -243,12 +270,23 @@ where
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the capacity is zero, or if a duration is zero or more than 100 years.
+    /// [`ConfigError`] for a setting that is out of range.
     pub fn build(self) -> Result<LayeredCache<K, V, R>, ConfigError> {
-        let Self { remote, settings, eviction, invalidations, keeps_writes, keep_unwritten } = self;
+        let Self {
+            remote,
+            settings,
+            eviction,
+            invalidations,
+            keeps_writes,
+            keep_unwritten,
+            refresh,
+        } = self;
+        let refresh = refresh.validated()?;
         let settings = settings.validated()?;
         check_period("keep_writes_while_unreachable", keep_unwritten)?;
-        let keep_expired = settings.keep_near_while_unreachable.max(keep_unwritten);
+        let keep_expired =
+            settings.keep_near_while_unreachable.max(keep_unwritten).max(refresh.stale_period);
+        remote.keep_tags_for(settings.stale_on_error.max(refresh.stale_period).unwrap_or_default());
         for invalidations in &invalidations {
             invalidations.mailbox.set_clock(remote.runtime());
         }
@@ -257,7 +295,7 @@ where
             .eviction(eviction)
             .ttl_of(|_, near| Some(near.ttl))
             .stale_on_error(settings.stale_on_error.unwrap_or_default())
-            // No revalidation takes place. This setting is only used to keep expired values in memory.
+            // This only keeps expired values in memory.
             .stale_while_revalidate(keep_expired.unwrap_or_default())
             // Backoff applies only to the origin. Every read queries the nodes, since they may have come back.
             .without_pauses();
@@ -266,9 +304,13 @@ where
                 near.value.as_ref().map(|value| tags_of(key, value)).unwrap_or_default()
             }));
         }
-        let local = local.build_with_runtime(remote.runtime())?;
+        let mut local = local.build_with_runtime(remote.runtime())?;
+        local.is_withheld = Near::is_suspect;
+
         let invalidations = invalidations.into();
-        Ok(LayeredCache(Arc::new(Inner {
+        let suspects = Suspects::new(local.hasher.clone());
+        let refreshing = Mutex::new(HashSet::with_hasher(local.hasher.clone()));
+        let inner = Arc::new(Inner {
             local,
             remote,
             settings,
@@ -277,7 +319,12 @@ where
             keep_unwritten,
             stats: Mutex::default(),
             losses: AtomicU64::new(0),
-        })))
+            refresh,
+            refreshing,
+            suspects,
+        });
+        let task = inner.watch_expiries().map(|task| Arc::new(Mutex::new(task)));
+        Ok(LayeredCache(inner, task))
     }
 }
 

@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mtaio_runtime::{DynRuntime, Runtime};
+use mtaio_runtime::{DynRuntime, Runtime, Task};
 
 use super::builder::{LayeredCacheBuilder, LayeredSettings};
+use super::expired::Suspects;
 use super::near::Near;
+use super::refresh::{RefreshSettings, Refreshing};
 use crate::cache::CacheStats;
 use crate::cache::codec::Kind;
 use crate::cache::distributed::{
@@ -24,7 +26,8 @@ use crate::sync::lock;
 /// Clones are handles to the same cache.
 ///
 /// - **Reads** check the near cache, then the nodes, and then, with [`get_or_load`](Self::get_or_load), load from the
-///   origin. Concurrent reads of a key are coalesced.
+///   origin. Concurrent reads of a key are coalesced. [`get_or_refresh`](Self::get_or_refresh) reloads
+///   hot keys in the background.
 /// - **Writes** go to the nodes first, and into the near cache once a quorum of nodes has them, unless the key was read
 ///   or changed in the meantime.
 /// - **Negative caching**: if a load finds no value, the absence is cached both locally and on the nodes, with [its own
@@ -70,7 +73,11 @@ use crate::sync::lock;
 /// ```
 #[doc(alias = "near cache")]
 #[doc(alias = "two-level cache")]
-pub struct LayeredCache<K, V, R: Runtime = DynRuntime>(pub(super) Arc<Inner<K, V, R>>);
+pub struct LayeredCache<K, V, R: Runtime = DynRuntime>(
+    pub(super) Arc<Inner<K, V, R>>,
+    /// The task that checks expiries, which is cancelled with the last handle.
+    pub(super) Option<Arc<Mutex<Task<()>>>>,
+);
 
 /// Counters for a [`LayeredCache`] since it was built.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,6 +109,9 @@ pub(super) struct Inner<K, V, R: Runtime> {
     pub(super) stats: Mutex<LayeredStats>,
     /// How many times a connection was lost. Values read before the latest loss may be outdated.
     pub(super) losses: AtomicU64,
+    pub(super) refresh: RefreshSettings,
+    pub(super) refreshing: Refreshing<K>,
+    pub(super) suspects: Suspects<K>,
 }
 
 impl<K: 'static, V: 'static, R: Runtime> LayeredCache<K, V, R> {
@@ -172,7 +182,11 @@ where
         let stale_guard = AtEnd(|| inner.mark_stale(key));
         let epoch = inner.epoch();
         let put = Put::value(key, value, ttl);
+        let sent = inner.remote.runtime().now();
         let written = inner.write("insertion", put).await;
+        inner.settle();
+        let stored = written.as_ref().ok().and_then(|()| inner.written(ttl, sent));
+
         let local_ttl = inner.settings.local_ttl;
         let mut ttl = ttl.map_or(local_ttl, |ttl| ttl.min(local_ttl));
         let mut until = None;
@@ -186,8 +200,7 @@ where
             }
             _ => return written,
         }
-        inner.settle();
-        if lease.fill(Near { value: Some(value.clone()), ttl, epoch, until }) {
+        if lease.fill(Near { value: Some(value.clone()), ttl, epoch, until, stored }) {
             mem::forget(stale_guard);
             return Ok(());
         }
@@ -278,5 +291,5 @@ impl<F: Fn()> Drop for AtEnd<F> {
     }
 }
 
-clone_fields! { [K, V, R: Runtime] LayeredCache[K, V, R] { 0 } }
+clone_fields! { [K, V, R: Runtime] LayeredCache[K, V, R] { 0, 1 } }
 debug_shows! { [K: 'static, V: 'static, R: Runtime] LayeredCache[K, V, R] { stats: stats() } }

@@ -2,9 +2,11 @@
 
 mod builder;
 mod error;
+mod expired;
 mod layered_cache;
 mod near;
 mod read;
+mod refresh;
 
 pub use self::builder::{LayeredCacheBuilder, LayeredSettings};
 pub use self::error::LayeredError;

@@ -21,14 +21,49 @@ pub(super) struct Near<V> {
     pub(super) epoch: u64,
     /// The time until which the value may be served while no invalidations are arriving for it.
     pub(super) until: Option<Instant>,
+    /// `None` if the nodes don't have the value, or if the cache neither refreshes values nor serves
+    /// stale ones.
+    pub(super) stored: Option<Box<Stored>>,
 }
 
-impl<K: Hash + Eq + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
+/// What is known about a near value's copy on the nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stored {
+    /// When the nodes were known to have the value.
+    pub(super) seen_at: Instant,
+    /// The same moment on the clock that orders writes.
+    pub(super) timestamp: u64,
+    /// The epoch at that moment.
+    pub(super) epoch: u64,
+    pub(super) ttl: Duration,
+    pub(super) expires_at: Instant,
+    pub(super) refresh_at: Instant,
+    /// Whether the value may only be served in place of an error.
+    pub(super) is_outdated: bool,
+    /// The arrival of the first invalidation that is not yet known to have been a mere expiry.
+    pub(super) suspect_since: Option<Instant>,
+    /// How many invalidations have arrived for the value.
+    pub(super) invalidations: u32,
+}
+
+impl<V> Near<V> {
+    pub(super) fn is_suspect(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.suspect_since.is_some())
+    }
+
+    pub(super) fn mark_outdated(&mut self) {
+        if let Some(stored) = &mut self.stored {
+            stored.is_outdated = true;
+        }
+    }
+}
+
+impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     /// Applies pending invalidations. When this returns, every invalidation that arrived before the call has been
     /// applied, by this thread or another.
     ///
-    /// There is no background task, so every read and write calls this first. When nothing is pending, it costs one
-    /// atomic load per source of invalidations.
+    /// Every read and write calls this first. When nothing is pending, it costs one atomic load per
+    /// source of invalidations.
     #[inline]
     pub(super) fn settle(&self) {
         for invalidations in &self.invalidations {
@@ -40,27 +75,31 @@ impl<K: Hash + Eq + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
 
     #[cold]
     fn apply_pending(&self, invalidations: &Invalidations) {
-        let (arrived, lost_at, end) = invalidations.mailbox.unsettled();
-        for invalidation in arrived {
+        let (arrived, end) = invalidations.mailbox.unsettled();
+        for arrival in arrived {
             lock(&self.stats).invalidations += 1;
-            match invalidation {
-                Invalidation::Key(key) => self.forget(&key),
+            match arrival.invalidation {
+                Invalidation::Key(key) => self.forget(&key, arrival.at),
+                Invalidation::All if arrival.is_only_keys && self.serves_stale() => {
+                    self.suspect_or_remove_all(arrival.at);
+                }
                 Invalidation::All => self.local.clear(),
-                Invalidation::Lost => self.start_epoch(lost_at),
+                Invalidation::Lost => self.start_epoch(arrival.at),
             }
         }
         invalidations.mailbox.settle(end);
     }
 
-    /// Removes the near entries affected by a change to this node key.
-    fn forget(&self, key: &[u8]) {
+    /// Removes the near entries affected by a change to this node key, reported at `at`.
+    fn forget(&self, key: &[u8], at: Instant) {
+        if self.remote.is_clear_marker(key) {
+            return self.suspect_all_expired(at);
+        }
         if let Some(tag) = self.remote.tag_of(key) {
             return self.local.invalidate_tag_number(tag);
         }
         match contain(|| self.remote.key_of(key)) {
-            Ok(Some(Ok(key))) => {
-                self.local.invalidate(&key);
-            }
+            Ok(Some(Ok(key))) => self.suspect_or_remove(key, at),
             // It belongs to another namespace.
             Ok(None) => {}
             // The key belongs to this cache but can't be decoded, so any entry could be affected.
@@ -72,10 +111,49 @@ impl<K: Hash + Eq + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     /// fallback on error. The result of an in-flight read of `key` is not cached.
     pub(super) fn mark_stale(&self, key: &K) {
         if self.settings.stale_on_error.is_some() {
-            self.expire(key, |near| near.until = Some(Instant::ZERO));
+            self.expire(key, |near| {
+                near.until = Some(Instant::ZERO);
+                near.mark_outdated();
+            });
         } else {
             self.local.invalidate(key);
         }
+    }
+
+    /// Describes a value that the nodes keep until `expires_at`, out of a time to live of `ttl`.
+    pub(super) fn stored(&self, ttl: Duration, expires_at: Instant) -> Option<Box<Stored>> {
+        let is_needed = self.serves_stale() || self.refresh.ahead.is_some();
+        is_needed.then(|| {
+            Box::new(Stored {
+                seen_at: self.remote.runtime().now(),
+                timestamp: self.remote.timestamp(),
+                epoch: self.epoch(),
+                ttl,
+                expires_at,
+                refresh_at: self.refresh.due_at(ttl, expires_at),
+                is_outdated: false,
+                suspect_since: None,
+                invalidations: 0,
+            })
+        })
+    }
+
+    /// Describes a value whose write to the nodes began at `sent`.
+    pub(super) fn written(&self, ttl: Option<Duration>, sent: Instant) -> Option<Box<Stored>> {
+        let ttl = ttl.unwrap_or(Duration::MAX);
+        self.stored(ttl, sent.saturating_add(ttl))
+    }
+
+    pub(super) const fn serves_stale(&self) -> bool {
+        self.settings.stale_on_error.is_some() || self.refresh.stale_period.is_some()
+    }
+
+    /// Applies `f` to the entry of `key`, even if it has expired. This doesn't count as a use.
+    pub(super) fn with_entry<T>(&self, key: &K, f: impl FnOnce(&mut Near<V>) -> T) -> Option<T> {
+        let (shard, hash) = self.local.locate(key);
+        let mut entries = self.local.lock(shard);
+        let slot = entries.find(hash, key)?;
+        Some(f(entries.item_mut(slot).1))
     }
 
     /// Returns the current epoch. Each lost connection starts a new one, since changes may have been missed. A value
@@ -89,9 +167,9 @@ impl<K: Hash + Eq + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     ///
     /// In-flight loads continue and stay coalesced, because each failed reconnection counts as another loss, and a load
     /// may take longer than the interval between two of them.
-    fn start_epoch(&self, lost_at: Option<Instant>) {
+    fn start_epoch(&self, lost_at: Instant) {
         // Do this first, since the new epoch expires the values.
-        if let Some((lost_at, keep)) = lost_at.zip(self.settings.keep_near_while_unreachable) {
+        if let Some(keep) = self.settings.keep_near_while_unreachable {
             self.keep_until(lost_at + keep);
         }
         self.losses.fetch_add(1, Ordering::AcqRel);

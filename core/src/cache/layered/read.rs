@@ -48,7 +48,7 @@ use super::error::LayeredError;
 use super::layered_cache::{Inner, LayeredCache};
 use super::near::Near;
 use crate::cache::codec::Kind;
-use crate::cache::distributed::{Fetched, Gap, Put};
+use crate::cache::distributed::{Fetched, Gap, Hit, Put};
 use crate::sync::lock;
 
 /// The result of querying the nodes for one key.
@@ -137,13 +137,7 @@ where
         if let Some(value) = self.0.near(key) {
             return Ok(value);
         }
-        let load = Mutex::new(Some(load));
-        let load = async |_| {
-            // This runs at most once, because the key is resolved afterwards.
-            let Some(load) = lock(&load).take() else { return Ok(None) };
-            load().await.map(|value| value.map(|value| (key.clone(), value)))
-        };
-        Ok(self.0.load(slice::from_ref(key), vec![None], load).await?.swap_remove(0))
+        self.0.load_one(key, &Mutex::new(Some(load))).await
     }
 
     /// Returns the values of `keys` in order, from the near cache or the nodes, and loads the rest with a single call
@@ -221,8 +215,13 @@ where
     /// Looks up `key` in the near cache. `Some(None)` means that it is known to have no value.
     #[inline]
     fn near(&self, key: &K) -> Option<Option<V>> {
+        self.near_with(key, |near| near.value.clone())
+    }
+
+    #[inline]
+    pub(super) fn near_with<T>(&self, key: &K, read: impl FnOnce(&Near<V>) -> T) -> Option<T> {
         self.settle();
-        let (value, epoch) = self.local.read(key, |near| (near.value.clone(), near.epoch))?;
+        let (value, epoch) = self.local.read(key, |near| (read(near), near.epoch))?;
         if epoch != self.epoch() {
             self.expire(key, |_| {});
             return None;
@@ -244,10 +243,22 @@ where
 
     /// Builds the near entry for a reply to a request that was sent in `epoch`.
     fn near_entry(&self, key: &K, fetched: Fetched<V>, epoch: u64) -> Result<Near<V>, Gap> {
-        let (value, left) = fetched?;
-        let ttl = self.ttl_of(&value);
-        let ttl = left.map_or(ttl, |left| left.min(ttl));
-        Ok(self.skip_cache_if_no_ttl(key, Near { value, ttl, epoch, until: None }))
+        Ok(self.skip_cache_if_no_ttl(key, self.near_of(&mut fetched?, epoch)))
+    }
+
+    /// Moves the value of `hit` into a near entry.
+    pub(super) fn near_of(&self, hit: &mut Hit<V>, epoch: u64) -> Near<V> {
+        let value = hit.value.take();
+        let left = hit.left.unwrap_or(Duration::MAX);
+        let ttl = self.ttl_of(&value).min(left);
+        let expires_at = self.remote.runtime().now().saturating_add(left);
+        let stored = self.stored(hit.lifetime.unwrap_or(left).max(left), expires_at);
+        Near { value, ttl, epoch, until: None, stored }
+    }
+
+    /// The time to live of a loaded value on the nodes.
+    fn remote_ttl_of(&self, value: &Option<V>) -> Option<Duration> {
+        if value.is_some() { self.remote.default_ttl() } else { self.settings.absent_ttl }
     }
 
     fn ttl_of(&self, value: &Option<V>) -> Duration {
@@ -279,6 +290,25 @@ where
         }
         let near = self.local.serve(found.old).value;
         Some(self.skip_cache_if_no_ttl(key, Near { ttl: Duration::ZERO, ..near }))
+    }
+
+    /// Resolves a key that the near cache doesn't have. Takes `load` only if the origin is needed.
+    pub(super) async fn load_one<F, Fut, E>(
+        &self,
+        key: &K,
+        load: &Mutex<Option<F>>,
+    ) -> Result<Option<V>, LayeredError<E>>
+    where
+        F: FnOnce() -> Fut,
+        Fut: Future<Output = Result<Option<V>, E>>,
+        E: Send + Sync + 'static,
+    {
+        let load = async |_| {
+            // This runs at most once, because the key is resolved afterwards.
+            let Some(load) = lock(load).take() else { return Ok(None) };
+            load().await.map(|value| value.map(|value| (key.clone(), value)))
+        };
+        Ok(self.load(slice::from_ref(key), vec![None], load).await?.swap_remove(0))
     }
 
     /// Returns the values of `keys`, resolving those that are not already in `found`.
@@ -319,6 +349,12 @@ where
         Fut: Future<Output = Result<L, E>>,
         L: IntoIterator<Item = (K, V)>,
     {
+        // These share the keys' flights, so they show which keys are invalidated from now on.
+        let watched = if self.has_suspects() { &keys[..] } else { &[] };
+        let leases: Vec<_> = watched.iter().map(|key| self.local.lease(key)).collect();
+        let mut leases = leases.into_iter();
+        let mut watches = Vec::new();
+
         let epoch = self.epoch();
         let fetched = self.remote.fetch_many(&keys).await;
         self.settle();
@@ -327,11 +363,14 @@ where
         let mut filled = Vec::with_capacity(keys.len());
         let (mut missing, mut misses) = (Vec::new(), Vec::new());
         for (key, fetched) in keys.into_iter().zip(fetched) {
+            let lease = leases.next();
             match self.lookup(&key, fetched, epoch) {
                 Lookup::Hit(near) => filled.push((key, near)),
                 Lookup::Miss(miss) => match self.stale_during_backoff(&key) {
                     Some(near) => filled.push((key, near)),
                     None => {
+                        let replaces = matches!(&miss, Miss::NotFound(gap) if gap.is_invalidated());
+                        watches.extend(lease.map(|lease| (lease, replaces)));
                         missing.push(key);
                         misses.push(miss);
                     }
@@ -342,19 +381,40 @@ where
             return Ok(filled);
         }
         let begun = self.remote.runtime().now();
-        let loaded = load(missing.clone()).await;
-        if loaded.is_err() {
-            missing.iter().for_each(|key| self.local.pause_reloads(key));
-        }
-        let mut values = HashMap::with_hasher(self.local.hasher.clone());
-        for (key, value) in loaded.map_err(|error| LayeredError::Failed(Arc::new(error)))? {
-            values.entry(key).or_insert(value);
-        }
+        let values = load(missing.clone()).await.map(|loaded| {
+            let mut values = HashMap::with_hasher(self.local.hasher.clone());
+            for (key, value) in loaded {
+                values.entry(key).or_insert(value);
+            }
+            values
+        });
+        let mut values = match values {
+            Ok(values) => values,
+            Err(error) => {
+                missing.iter().for_each(|key| self.local.pause_reloads(key));
+                self.settle();
+                if misses.iter().any(|miss| matches!(miss, Miss::NotFound(_))) {
+                    Box::pin(self.check_suspects(&missing)).await;
+                }
+                return Err(LayeredError::Failed(Arc::new(error)));
+            }
+        };
         let loaded = missing.into_iter().map(|key| {
             let value = values.remove(&key);
             (key, value)
         });
-        filled.append(&mut self.store(loaded.collect(), misses, epoch, begun).await);
+        let mut loaded = self.store(loaded.collect(), misses, epoch, begun).await;
+
+        let mut uncached = Vec::new();
+        for ((key, near), (lease, replaces)) in loaded.iter().zip(watches) {
+            if near.stored.is_some() && (replaces || !lease.is_valid()) {
+                uncached.push(key.clone());
+            }
+        }
+        if !uncached.is_empty() {
+            Box::pin(self.read_back(uncached)).await;
+        }
+        filled.append(&mut loaded);
         Ok(filled)
     }
 
@@ -388,6 +448,7 @@ where
                 Some((place, Put { gap: Some(gap), ..put }))
             });
         let (places, puts): (Vec<_>, Vec<_>) = puts.unzip();
+        let sent = self.remote.runtime().now();
         let written = self.remote.put("fill", puts).await;
         self.settle();
         let mut write_backs = vec![WriteBack::NotStored; loaded.len()];
@@ -415,7 +476,11 @@ where
             if ttl.is_zero() && value.is_some() {
                 lock(&self.stats).unkept += 1;
             }
-            let near = self.skip_cache_if_no_ttl(&key, Near { value, ttl, epoch, until });
+            let stored = match write_back {
+                WriteBack::Stored => self.written(self.remote_ttl_of(&value), sent),
+                WriteBack::Superseded | WriteBack::NotStored => None,
+            };
+            let near = self.skip_cache_if_no_ttl(&key, Near { value, ttl, epoch, until, stored });
             (key, near)
         });
         near.collect()

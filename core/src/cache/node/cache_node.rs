@@ -24,6 +24,7 @@ pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, NodeError>> +
 /// - A call returns a [`NodeError`] if its result is unknown, and so does a write that is not confirmed. It may take
 ///   arbitrarily long, since callers set a timeout.
 /// - Keys and values are arbitrary bytes, and may be empty.
+/// - A node that wraps another should also forward the methods that have defaults.
 ///
 /// # Examples
 ///
@@ -104,6 +105,15 @@ pub trait CacheNode: Send + Sync + 'static {
         })
     }
 
+    /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients. Default:
+    /// `false`.
+    ///
+    /// Only then can a cache extend the life of a tag without the risk of undoing its invalidation.
+    /// On other nodes, tagged values may expire early.
+    fn has_atomic_insert_if(&self) -> bool {
+        false
+    }
+
     /// Performs several writes and returns their results in order, or a single error if all of them failed. The default
     /// implementation makes one call per write, concurrently.
     ///
@@ -122,6 +132,21 @@ pub trait CacheNode: Send + Sync + 'static {
 
     /// Removes all keys that begin with `prefix`; with an empty prefix, all keys.
     fn clear<'a>(&'a self, prefix: &'a [u8]) -> NodeFuture<'a, ()>;
+
+    /// Performs one short step of a [`clear`](Self::clear). Returns the cursor for the next step,
+    /// or `None` after the last one. The first step gets no cursor.
+    ///
+    /// A [`DistributedCache`](crate::cache::DistributedCache) applies its timeout to each step, so
+    /// implement this if the backend has to scan its keys. The default implementation calls `clear`
+    /// as a single step.
+    fn clear_step<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        cursor: Option<&'a [u8]>,
+    ) -> NodeFuture<'a, Option<Vec<u8>>> {
+        let _ = cursor;
+        Box::pin(async move { self.clear(prefix).await.map(|()| None) })
+    }
 
     /// Checks whether the node responds. If the backend reports [invalidations](super::Invalidations), a successful
     /// ping guarantees that all earlier changes have been reported.
@@ -207,6 +232,14 @@ macro_rules! pass_calls {
             $pass(self, move |node| node.clear(prefix))
         }
 
+        fn clear_step<'a>(
+            &'a self,
+            prefix: &'a [u8],
+            cursor: Option<&'a [u8]>,
+        ) -> NodeFuture<'a, Option<Vec<u8>>> {
+            $pass(self, move |node| node.clear_step(prefix, cursor))
+        }
+
         fn ping(&self) -> NodeFuture<'_, ()> {
             $pass(self, |node| node.ping())
         }
@@ -216,6 +249,10 @@ pub(super) use pass_calls;
 
 impl<N: CacheNode + ?Sized> CacheNode for Arc<N> {
     pass_calls!(pass);
+
+    fn has_atomic_insert_if(&self) -> bool {
+        N::has_atomic_insert_if(self)
+    }
 }
 
 fn pass<'a, N: ?Sized, T>(

@@ -186,6 +186,10 @@ impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
 
 impl<N: CacheNode, R: Runtime> CacheNode for FaultNode<N, R> {
     pass_calls!(Self::call);
+
+    fn has_atomic_insert_if(&self) -> bool {
+        self.0.node.has_atomic_insert_if()
+    }
 }
 
 clone_fields! { [N, R: Runtime] FaultNode[N, R] { 0 } }

@@ -151,37 +151,47 @@ pub(in crate::cache) struct Mailbox {
     capacity: usize,
     clock: OnceLock<DynRuntime>,
     buffer: Mutex<Buffer>,
-    waker: AtomicWaker,
+    pub(in crate::cache) waker: AtomicWaker,
 }
 
 #[derive(Default)]
 struct Buffer {
-    waiting: VecDeque<Invalidation>,
+    waiting: VecDeque<Arrival>,
     /// The sequence number of the first pending invalidation.
     first: u64,
-    /// When the first waiting `Lost` arrived, if there is a clock.
-    lost_at: Option<Instant>,
     has_ended: bool,
 }
 
+#[derive(Clone)]
+pub(in crate::cache) struct Arrival {
+    pub(in crate::cache) invalidation: Invalidation,
+    /// When it arrived, or the first one that it replaced. Zero if there is no clock.
+    pub(in crate::cache) at: Instant,
+    /// Whether it is a `Key`, or an `All` that replaces nothing but keys.
+    pub(in crate::cache) is_only_keys: bool,
+}
+
 impl Mailbox {
-    /// Starts timestamping connection losses with `rt`'s clock.
+    /// Starts timestamping invalidations with `rt`'s clock.
     pub(in crate::cache) fn set_clock<R: Runtime>(&self, rt: &R) {
         self.clock.get_or_init(|| DynRuntime::new(rt));
     }
 
     fn put(&self, invalidation: Invalidation, is_last: bool) {
-        let is_lost = invalidation == Invalidation::Lost;
-        let lost_at = self.clock.get().filter(|_| is_lost).map(Runtime::now);
+        let mut at = self.clock.get().map_or(Instant::ZERO, Runtime::now);
         let mut buffer = lock(&self.buffer);
-        buffer.lost_at = buffer.lost_at.or(lost_at);
         let waiting = buffer.waiting.len();
         let is_over = waiting >= self.capacity && !is_last;
+        let mut is_only_keys = matches!(invalidation, Invalidation::Key(_));
         let invalidation = if is_over { Invalidation::All } else { invalidation };
         // A new `All` subsumes everything that is pending. A pending `All` does not subsume a new key, because it may
         // have been applied already and not yet settled.
         let replaced = if invalidation == Invalidation::All { waiting } else { 0 };
-        buffer.waiting.push_back(invalidation);
+        for earlier in buffer.waiting.range(..replaced) {
+            at = at.min(earlier.at);
+            is_only_keys &= earlier.is_only_keys;
+        }
+        buffer.waiting.push_back(Arrival { invalidation, at, is_only_keys });
         self.remove(&mut buffer, replaced);
         buffer.has_ended |= is_last;
         drop(buffer);
@@ -193,8 +203,6 @@ impl Mailbox {
             buffer.waiting.drain(..count);
             buffer.waiting.shrink_after_peak();
             buffer.first += count as u64;
-            buffer.lost_at =
-                buffer.lost_at.filter(|_| buffer.waiting.contains(&Invalidation::Lost));
         }
         self.is_unsettled.store(!buffer.waiting.is_empty(), Ordering::Release);
     }
@@ -204,12 +212,12 @@ impl Mailbox {
         self.is_unsettled.load(Ordering::Acquire)
     }
 
-    /// Returns the pending invalidations, the arrival time of the first `Lost` among them (if a clock is set), and the
-    /// sequence number to pass to [`settle`](Self::settle) once they have been applied.
-    pub(in crate::cache) fn unsettled(&self) -> (Vec<Invalidation>, Option<Instant>, u64) {
+    /// Returns the pending invalidations, and the sequence number to pass
+    /// to [`settle`](Self::settle) once they have been applied.
+    pub(in crate::cache) fn unsettled(&self) -> (Vec<Arrival>, u64) {
         let buffer = lock(&self.buffer);
         let end = buffer.first + buffer.waiting.len() as u64;
-        (buffer.waiting.iter().cloned().collect(), buffer.lost_at, end)
+        (buffer.waiting.iter().cloned().collect(), end)
     }
 
     /// Marks the invalidations with sequence numbers below `end` as applied.
@@ -223,7 +231,7 @@ impl Mailbox {
     /// Takes the next invalidation, or returns `None` at the end of the stream.
     fn poll_take(&self) -> Poll<Option<Invalidation>> {
         let mut buffer = lock(&self.buffer);
-        let taken = buffer.waiting.front().cloned();
+        let taken = buffer.waiting.front().map(|arrival| arrival.invalidation.clone());
         self.remove(&mut buffer, taken.is_some().into());
         if taken.is_some() || buffer.has_ended { Poll::Ready(taken) } else { Poll::Pending }
     }

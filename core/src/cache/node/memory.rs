@@ -197,6 +197,10 @@ impl<R: Runtime> CacheNode for MemoryNode<R> {
         ready(move || Ok(writes.iter().map(|write| self.write(write)).collect()))
     }
 
+    fn has_atomic_insert_if(&self) -> bool {
+        true
+    }
+
     fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
         ready(move || {
             let changing = lock(&self.engine.changing);

@@ -6,10 +6,11 @@ use super::*;
 fn a_replacing_invalidation_stays_unsettled() {
     let (invalidator, told) = Invalidations::channel(1).expect("a capacity");
     invalidator.key(*b"ada");
-    let (_, _, end) = told.mailbox.unsettled();
+    let (_, end) = told.mailbox.unsettled();
     invalidator.key(*b"bob");
     told.mailbox.settle(end);
-    assert_eq!(told.mailbox.unsettled().0, [Invalidation::All]);
+    let (left, _) = told.mailbox.unsettled();
+    assert!(matches!(left[..], [Arrival { invalidation: Invalidation::All, .. }]));
 }
 
 #[test]

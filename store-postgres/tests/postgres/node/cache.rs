@@ -8,9 +8,25 @@ use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, MemoryNode, NodeError};
 
 use super::{Driver, HOUR, Setup, on_both_drivers};
+use crate::cache_promises::{self, Client};
 use crate::server::Server;
 
-on_both_drivers!(calls_have_the_same_results_as_in_memory, concurrent_updates_are_atomic);
+on_both_drivers!(
+    calls_have_the_same_results_as_in_memory,
+    concurrent_updates_are_atomic,
+    shared_caches_keep_their_promises
+);
+
+async fn shared_caches_keep_their_promises(setup: &Setup<'_>) -> Result<()> {
+    // With other data, `clear` takes several steps.
+    setup.sql(
+        "insert into mtaio.cache select sha256(int4send(n)), int4send(n), '', 9223372036854775807
+         from generate_series(1, 3000) n",
+    );
+    let clients = [(); 2].map(|()| Client::new(setup.instance(), |_| None));
+    cache_promises::check(&setup.rt, clients, false).await;
+    Ok(())
+}
 
 async fn calls_have_the_same_results_as_in_memory(setup: &Setup<'_>) -> Result<()> {
     let mut state = 1_u64;

@@ -1,0 +1,76 @@
+//! Tells values that merely expired from those that were replaced, removed, cleared or invalidated.
+
+use std::time::Duration;
+
+use mtaio_runtime::Runtime;
+
+use super::distributed_cache::DistributedCache;
+use super::error::DistributedError;
+use super::read::Read;
+use crate::cache::codec::Envelope;
+
+/// A value that the nodes had, and whose time to live has run out.
+pub(in crate::cache) struct Suspect<'a, K, V> {
+    pub(in crate::cache) key: &'a K,
+    pub(in crate::cache) value: Option<&'a V>,
+    /// The [timestamp](DistributedCache::timestamp) at which the nodes had it.
+    pub(in crate::cache) seen: u64,
+}
+
+impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
+    /// Returns the current time on the clock that orders writes.
+    pub(in crate::cache) fn timestamp(&self) -> u64 {
+        self.0.replicas.clock.now(self.runtime().wall_clock()).nanos
+    }
+
+    /// Returns for each suspect whether the nodes show no trace of a change, or `None` if they could
+    /// not be read. Tombstones and `clear` markers last only `keep_removals`, so this says nothing
+    /// about earlier changes.
+    pub(in crate::cache) async fn are_unchanged(
+        &self,
+        suspects: &[Suspect<'_, K, V>],
+    ) -> Result<Vec<Option<bool>>, DistributedError> {
+        let replicas = &self.0.replicas;
+        let mut keys = Vec::new();
+        let mut ranges = Vec::new();
+        for suspect in suspects {
+            let start = keys.len();
+            keys.push(self.key(suspect.key)?);
+            let tags = self.tags(suspect.key, suspect.value);
+            keys.extend(tags.into_iter().map(|tag| self.tag_key(tag)));
+            ranges.push(start..keys.len());
+        }
+        // The marker is read last, since `clear` writes it before it removes any tombstone.
+        let mark_key = replicas.mark_key();
+        keys.push(mark_key.clone());
+        let mut reads = replicas.read_many(&keys).await;
+
+        let Some(Ok(Read::Nothing(mark))) = reads.pop() else {
+            return Ok(vec![None; suspects.len()]);
+        };
+        let schema = replicas.settings.schema;
+        let mark = mark.tombstone().and_then(|mark| Envelope::open(mark, &mark_key, schema).ok());
+        let cleared = mark.map_or(0, |mark| mark.envelope.version.nanos);
+
+        let now = replicas.rt.wall_clock();
+        let verdicts = suspects.iter().zip(ranges).map(|(suspect, range)| {
+            let (value, generations) = reads[range].split_first()?;
+            let mut is_unchanged = match value.as_ref().ok()? {
+                Read::Nothing(had) => had.tombstone().is_none(),
+                // Another replica may drop the same value a moment later.
+                Read::Newest(newest) => {
+                    let Envelope { version, expires, .. } = newest.opened.envelope;
+                    version.nanos <= suspect.seen && expires.left(now) == Some(Duration::ZERO)
+                }
+            };
+            for generation in generations {
+                is_unchanged &= match generation.as_ref().ok()? {
+                    Read::Newest(newest) => newest.opened.envelope.version.nanos <= suspect.seen,
+                    Read::Nothing(_) => false,
+                };
+            }
+            Some(is_unchanged && cleared <= suspect.seen)
+        });
+        Ok(verdicts.collect())
+    }
+}

@@ -1,0 +1,357 @@
+//! Reloading values in the background, in one process at a time.
+//!
+//! A refresh runs outside the near cache's single-flight load. Otherwise, a caller that misses the
+//! near cache would wait for the origin while the nodes still have the value.
+
+use std::any::type_name;
+use std::collections::HashSet;
+use std::future::Future;
+use std::hash::Hash;
+use std::slice;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use mtaio_runtime::{Ambient, Coop, Instant, Runtime, RuntimeExt, TaskName};
+
+use super::error::LayeredError;
+use super::layered_cache::{Inner, LayeredCache};
+use super::near::Near;
+use crate::cache::codec::Kind;
+use crate::cache::distributed::{Gap, Put};
+use crate::config::{ConfigError, check, check_period};
+use crate::contain::Contained;
+use crate::log;
+use crate::sync::{KeyedState, lock};
+use crate::time::timeout;
+
+/// A hung load is dropped after this long, or after the value's time to live if that is longer.
+const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The limits on how long a process that dies during a refresh keeps the others from taking over.
+const MIN_CLAIM: Duration = Duration::from_millis(10);
+const MAX_CLAIM: Duration = Duration::from_secs(60);
+
+/// The longest delay before a process looks again at a key that it could not refresh.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A load whose error has been logged.
+type Load<V> = BoxFuture<'static, Result<Option<V>, ()>>;
+
+/// The keys that this process is refreshing.
+pub(super) type Refreshing<K> = Mutex<HashSet<K, KeyedState>>;
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct RefreshSettings {
+    pub(super) ahead: Option<f64>,
+    pub(super) stale_period: Option<Duration>,
+}
+
+impl RefreshSettings {
+    pub(super) fn validated(mut self) -> Result<Self, ConfigError> {
+        if let Some(fraction) = self.ahead {
+            let allowed = "more than 0 and less than 1";
+            check(fraction > 0.0 && fraction < 1.0, "refresh_ahead", fraction, allowed)?;
+        }
+        self.stale_period = self.stale_period.filter(|period| !period.is_zero());
+        check_period("stale_while_revalidate", self.stale_period)?;
+        Ok(self)
+    }
+
+    const fn is_on(&self) -> bool {
+        self.ahead.is_some() || self.stale_period.is_some()
+    }
+
+    /// When a value with this time to live and expiry is due for a refresh.
+    pub(super) fn due_at(&self, ttl: Duration, expires_at: Instant) -> Instant {
+        if expires_at == Instant::MAX {
+            return Instant::MAX;
+        }
+        expires_at.saturating_sub(self.lead_time(ttl))
+    }
+
+    fn lead_time(&self, ttl: Duration) -> Duration {
+        let seconds = ttl.as_secs_f64() * (1.0 - self.ahead.unwrap_or(1.0));
+        Duration::try_from_secs_f64(seconds).unwrap_or(ttl)
+    }
+
+    /// Half the time that a refresh has, so that another process can still take over.
+    fn claim_ttl(&self, ttl: Duration) -> Duration {
+        let available = self.lead_time(ttl).saturating_add(self.stale_period.unwrap_or_default());
+        (available / 2).clamp(MIN_CLAIM, MAX_CLAIM)
+    }
+}
+
+impl<K, V, R> LayeredCache<K, V, R>
+where
+    K: Hash + Eq + Clone + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    R: Runtime,
+{
+    /// Like [`get_or_load`](Self::get_or_load), but returns an old value instead of waiting for the
+    /// origin, and reloads it in the background.
+    ///
+    /// | setting | the old value is returned |
+    /// | --- | --- |
+    /// | [`refresh_ahead`](super::LayeredCacheBuilder::refresh_ahead) | if it expires soon |
+    /// | [`stale_while_revalidate`](super::LayeredCacheBuilder::stale_while_revalidate) | if it expired not long ago |
+    ///
+    /// If neither is set, this is the same as `get_or_load`. One process claims the refresh on the
+    /// nodes, and the others pick up its value. If it hasn't finished after half of the available
+    /// time, or after 60 s, another one loads too. A refresh never overwrites a change that was
+    /// made while it ran.
+    ///
+    /// If a refresh fails, the failure is [counted](crate::cache::CacheStats::load_failures), and
+    /// the value keeps its expiry. After two consecutive failures, a process backs off: 1 s at
+    /// first, doubling up to 30 s. A load that takes longer than both 60 s and the value's time to
+    /// live is dropped. Nothing is refreshed while the nodes are unreachable.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::RuntimeExt;
+    /// use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # async fn price() -> Result<Option<u32>, std::io::Error> { Ok(Some(30)) }
+    /// let shared = DistributedCache::<u32, u32>::builder()
+    ///     .node("cache-1", MemoryNode::new(&rt, 1 << 20)?)
+    ///     .default_ttl(Duration::from_secs(60))
+    ///     .build(&rt)?;
+    /// let prices = LayeredCache::builder(&shared).refresh_ahead(0.8).build()?;
+    ///
+    /// prices.get_or_refresh(&7, price).await?;
+    /// rt.sleep(Duration::from_secs(50)).await;
+    /// prices.get_or_refresh(&7, price).await?; // Returns immediately, and reloads.
+    /// rt.sleep(Duration::from_secs(50)).await;
+    /// assert_eq!(shared.get(&7).await?, Some(30));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`get_or_load`](Self::get_or_load).
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`get_or_load`](Self::get_or_load). A background task is detached: it keeps
+    /// running, and keeps the cache alive until it ends.
+    pub async fn get_or_refresh<F, Fut, E>(
+        &self,
+        key: &K,
+        load: F,
+    ) -> Result<Option<V>, LayeredError<E>>
+    where
+        F: FnOnce() -> Fut + Send + 'static,
+        Fut: Future<Output = Result<Option<V>, E>> + Send + 'static,
+        E: Send + Sync + 'static,
+    {
+        Coop::new().await;
+        let inner = &self.0;
+        let load = Mutex::new(Some(load));
+        let near = inner.near_with(key, |near| (near.value.clone(), refresh_at(near)));
+        let (value, refresh_at) = if let Some(found) = near {
+            found
+        } else if let Some(value) = inner.stale_to_revalidate(key).await {
+            (value, Instant::ZERO)
+        } else {
+            let value = inner.load_one(key, &load).await?;
+            (value, inner.with_entry(key, |near| refresh_at(near)).unwrap_or(Instant::MAX))
+        };
+
+        if inner.refresh.is_on() && refresh_at <= inner.remote.runtime().now() {
+            // If `load` is gone, this call has just been to the origin.
+            let load = lock(&load).take();
+            if let Some((load, refresh)) =
+                load.and_then(|load| Some((load, Refresh::begin(inner, key)?)))
+            {
+                refresh.spawn(Box::pin(async move { load().await.map_err(log_failure) }));
+            }
+        }
+        Ok(value)
+    }
+}
+
+impl<K, V, R> Inner<K, V, R>
+where
+    K: Hash + Eq + Clone + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    R: Runtime,
+{
+    /// Returns the expired near value of `key`, if `stale_while_revalidate` allows serving it.
+    async fn stale_to_revalidate(&self, key: &K) -> Option<Option<V>> {
+        let period = self.refresh.stale_period?;
+        Box::pin(self.check_suspects(slice::from_ref(key))).await;
+        let old = self.local.find(key, false)?.old;
+        let stored = **old.value.stored.as_ref()?;
+        if old.expired? >= period || stored.is_outdated {
+            return None;
+        }
+
+        // Changes may have been missed, so ask the nodes.
+        if stored.epoch != self.epoch() {
+            if self.remote.runtime().now() < stored.expires_at {
+                return None;
+            }
+            let entry = [(key, old.value.clone())];
+            if Box::pin(self.have_merely_expired(&entry)).await != [Some(true)] {
+                return None;
+            }
+        }
+        Some(self.local.serve(old).value.value)
+    }
+}
+
+/// This process's refresh of a key. There is at most one per key.
+struct Refresh<K: Hash + Eq, V, R: Runtime> {
+    cache: Arc<Inner<K, V, R>>,
+    key: K,
+    /// The old value's time to live on the nodes.
+    ttl: Duration,
+}
+
+/// The state of a key on the nodes.
+enum Remote {
+    Fresh,
+    Due(Gap),
+    Unreachable,
+}
+
+impl<K, V, R> Refresh<K, V, R>
+where
+    K: Hash + Eq + Clone + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    R: Runtime,
+{
+    /// Returns `None` if `key` is being refreshed already, or if its reloads are backing off.
+    fn begin(cache: &Arc<Inner<K, V, R>>, key: &K) -> Option<Self> {
+        let ttl = cache.with_entry(key, |near| near.stored.as_ref().map(|stored| stored.ttl))??;
+        if cache.local.is_paused(key) {
+            return None;
+        }
+
+        let mut running = lock(&cache.refreshing);
+        if running.contains(key) || running.len() as u64 >= cache.local.capacity() {
+            return None;
+        }
+        let key = key.clone();
+        running.insert(key.clone());
+        Some(Self { cache: Arc::clone(cache), key, ttl })
+    }
+
+    fn spawn(self, load: Load<V>) {
+        let rt = self.cache.remote.runtime().clone();
+        let task = Ambient::current().without_deadline().attach(self.run(load));
+        rt.spawn_detached(TaskName::from("cache refresh"), task);
+    }
+
+    async fn run(self, load: Load<V>) {
+        let remote = &self.cache.remote;
+        let claim_ttl = self.cache.refresh.claim_ttl(self.ttl);
+        let claim = match self.read().await {
+            Remote::Fresh => return,
+            Remote::Due(gap) => remote.claim(gap, claim_ttl).await,
+            Remote::Unreachable => None,
+        };
+        let Some(claim) = claim else {
+            // Lingering keeps every read of a hot key from asking the nodes again.
+            let delay = (claim_ttl / 4).min(self.ttl / 10).min(MAX_RETRY_DELAY);
+            return remote.runtime().sleep(delay).await;
+        };
+
+        // The previous holder of the claim may have finished since the first read.
+        let Remote::Due(gap) = self.read().await else { return remote.release(claim).await };
+        let reloaded = Contained::new(self.reload(gap, load)).await;
+        let has_succeeded = matches!(reloaded, Ok(Ok(())));
+        self.record(has_succeeded);
+        remote.release(claim).await;
+
+        if has_succeeded {
+            // The value is read back, because Redis also reports a replacement to its writer.
+            self.read().await;
+        } else if let Err(panic) = reloaded {
+            panic.resume();
+        }
+    }
+
+    /// Reads the key from the nodes. A value that needs no refresh goes into the near cache.
+    async fn read(&self) -> Remote {
+        let Self { cache, key, .. } = self;
+        cache.settle();
+        let lease = cache.local.lease(key);
+        let epoch = cache.epoch();
+        let fetched = cache.remote.fetch_many(slice::from_ref(key)).await;
+        cache.settle();
+
+        let mut hit = match fetched.and_then(|mut fetched| fetched.swap_remove(0)) {
+            Ok(Ok(hit)) => hit,
+            Ok(Err(gap)) => {
+                if gap.is_invalidated() {
+                    cache.mark_stale(key);
+                }
+                return Remote::Due(gap);
+            }
+            Err(_) => {
+                cache.with_entry(key, Near::mark_outdated);
+                return Remote::Unreachable;
+            }
+        };
+        let near = cache.near_of(&mut hit, epoch);
+        if refresh_at(&near) <= cache.remote.runtime().now() {
+            return Remote::Due(cache.remote.lease_to_replace(hit));
+        }
+        lease.fill(near);
+        Remote::Fresh
+    }
+
+    /// Loads the value, and writes it to the nodes unless the key has changed.
+    async fn reload(&self, gap: Gap, load: Load<V>) -> Result<(), ()> {
+        let Self { cache, key, ttl } = self;
+        let remote = &cache.remote;
+        let limit =
+            if *ttl == Duration::MAX { MIN_LOAD_TIMEOUT } else { MIN_LOAD_TIMEOUT.max(*ttl) };
+        let load = Ambient::current().without_deadline().attach(load);
+        let loaded = timeout(remote.runtime(), limit, load).await;
+        let value = loaded.map_err(log_failure)??;
+
+        let put = match (&value, cache.settings.absent_ttl) {
+            (Some(value), _) => Put::value(key, value, remote.default_ttl()),
+            (None, Some(ttl)) => Put::nothing(key, Kind::Absent, ttl),
+            (None, None) => Put::nothing(key, Kind::Removed, remote.removal_ttl()),
+        };
+        let written =
+            remote.put("refresh", vec![Put { gap: Some(gap), ..put }]).await.swap_remove(0);
+        if !matches!(written, Ok(true)) {
+            lock(&cache.stats).unkept += 1;
+        }
+        written.map(drop).map_err(log_failure)
+    }
+
+    fn record(&self, has_succeeded: bool) {
+        let local = &self.cache.local;
+        let (shard, _) = local.locate(&self.key);
+        if has_succeeded {
+            local.lock(shard).counts.loads += 1;
+        } else {
+            local.lock(shard).counts.load_failures += 1;
+            local.pause_reloads(&self.key);
+        }
+    }
+}
+
+impl<K: Hash + Eq, V, R: Runtime> Drop for Refresh<K, V, R> {
+    fn drop(&mut self) {
+        let key = lock(&self.cache.refreshing).take(&self.key);
+        drop(key);
+    }
+}
+
+fn refresh_at<V>(near: &Near<V>) -> Instant {
+    near.stored.as_ref().map_or(Instant::MAX, |stored| stored.refresh_at)
+}
+
+fn log_failure<E>(_: E) {
+    log::load_failed(true, type_name::<E>());
+}

@@ -1,0 +1,42 @@
+//! The guide's promises for shared caches, on servers that also hold other data.
+
+use futures_util::future::try_join_all;
+use mtaio::cache::CacheNode;
+use mtaio_redis_rs::RedisRsNode;
+
+use crate::cache_promises::{Client, check};
+use crate::common::cluster::Cluster;
+use crate::common::hosts::{On, on_tokio, watched};
+use crate::common::server::Server;
+use crate::{connect, connect_to};
+
+#[test]
+#[ignore = "needs redis-server"]
+fn promises_hold_on_one_server() {
+    watched("promises_hold_on_one_server", || {
+        on_tokio(async |on| {
+            let server = Server::start();
+            let connections = [connect(&server, "").await, connect(&server, "").await];
+            check_nodes(&on, connections.map(RedisRsNode::new)).await;
+        });
+    });
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn promises_hold_on_a_cluster() {
+    watched("promises_hold_on_a_cluster", || {
+        on_tokio(async |on| {
+            let cluster = Cluster::start(3);
+            let connections = [connect_to(&cluster).await, connect_to(&cluster).await];
+            check_nodes(&on, connections.map(RedisRsNode::new)).await;
+        });
+    });
+}
+
+async fn check_nodes(on: &On, nodes: [impl CacheNode + Clone; 2]) {
+    let keys: Vec<_> = (0..3_000).map(|number| format!("other:{number}")).collect();
+    let inserts = keys.iter().map(|key| nodes[0].insert(key.as_bytes(), b"1", None));
+    try_join_all(inserts).await.expect("the servers are up");
+    check(&on.rt, nodes.map(|node| Client::new(node, |_| None)), false).await;
+}
