@@ -116,7 +116,7 @@ fn backoffs_take_no_memory_without_entries() {
 
 #[test]
 fn a_stale_value_that_retain_rejects_is_never_served() {
-    mtaio_sim::Sim::run(0, |rt| async move {
+    Sim::run(0, |rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10).default_ttl(ms(10)).stale_on_error(ms(1_000));
         let cache = cache.build(&rt).expect("valid settings");
         cache.insert_many([(1, 10), (2, 20)]);
