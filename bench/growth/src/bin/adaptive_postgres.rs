@@ -53,8 +53,10 @@ async fn compare(url: &str) -> Outcome {
 
     println!("| limit | queries per second | mean latency | p99 |\n| --- | --- | --- | --- |");
     measure("none", async || database.query().await).await?;
-    let fixed = ConcurrencyLimiter::new(&rt, CONNECTIONS as u32)?;
-    database.ours("fixed, at the pool's size", fixed).await?;
+    for limit in [CONNECTIONS, CONNECTIONS + 2] {
+        let fixed = ConcurrencyLimiter::new(&rt, limit as u32)?;
+        database.ours(&format!("fixed at {limit}"), fixed).await?;
+    }
     let adaptive = AdaptiveConcurrency::new(&rt, Adaptation::new())?;
     database.ours("`AdaptiveConcurrency`", adaptive).await?;
     database.theirs("tower-resilience, AIMD", Aimd::builder().build()?).await?;
