@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::join;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{
     Always, Attempt, BoxPolicy, BreakerConfig, BreakerSettings, BreakerState, CircuitBreaker,
-    Hedge, Policy, PolicyError, PolicySettings, Retry, RetrySettings, Verdict,
+    Hedge, Policy, PolicyError, PolicyEvent, PolicySettings, Retry, RetrySettings, Verdict,
 };
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Runtime, RuntimeExt};
@@ -199,15 +199,31 @@ async fn callers_with_different_deadlines_get_what_they_have_time_for<R: Runtime
         let call = policy.run(async move |_| Ok::<_, String>(calls.up()));
         async move { deadline.run(rt, call).await }
     };
-    let release = async {
-        rt.sleep(ms(30)).await;
+    // No second timer releases the permit, since a busy machine could fire both at once.
+    let hurried = async {
+        let result = call(ms(10)).await;
         drop(held);
+        result
     };
-    let (hurried, patient, ()) = join3(call(ms(10)), call(LONG), release).await;
+    let (hurried, patient) = join(hurried, call(LONG)).await;
     assert!(!matches!(hurried, Ok(Ok(_))), "it was not admitted in time");
     assert_eq!((patient.unwrap(), count.get()), (Ok(1), 1));
     let stats = breaker.stats();
     assert_eq!((stats.calls, stats.failures, stats.state), (1, 0, BreakerState::Closed));
+}
+
+/// The listener stands in for a busy machine, which can stall a thread in the middle of a poll.
+#[allow(clippy::disallowed_methods, reason = "time must pass within one poll")]
+async fn a_rejected_call_is_never_slow<R: Runtime>(rt: R) {
+    let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
+    let breaker = strict(&rt);
+    let policy = Policy::builder(&rt).listener(|_: &PolicyEvent| std::thread::sleep(ms(25)));
+    let policy = policy.breaker(&breaker).concurrency_limit(&permits).build().unwrap();
+    let _held = permits.try_acquire().unwrap();
+
+    let result = policy.run(async |_| Ok::<_, String>(())).await;
+    assert!(matches!(result, Err(PolicyError::Limited(_))), "{result:?}");
+    assert_eq!(breaker.stats().calls, 0);
 }
 
 /// Settings change while callers wait, call, fail and are retried: none is lost, and the limit holds.
@@ -268,6 +284,12 @@ on_every_runtime!(
     callers_with_different_deadlines_get_what_they_have_time_for,
     settings_change_under_traffic,
 );
+
+mod real_time {
+    use super::*;
+
+    crate::common::on_every_real_runtime!(a_rejected_call_is_never_slow);
+}
 
 crate::common::in_virtual_time!(
     seeds = 20;

@@ -239,6 +239,10 @@ where
                 Ok(value)
             }
             Err(error) => {
+                // A call that was never made isn't slow, however long its rejection took.
+                if !progress.is_made && error.is_refused() {
+                    call.ticket.begin_at(None);
+                }
                 call.outcome = match has_endpoints || progress.is_excused {
                     true => CallOutcome::Unknown,
                     false => outcome_of(&error, progress.is_made),
