@@ -7,7 +7,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mtaio::limit::{Adaptation, AdaptiveConcurrency, Limiter};
+use mtaio::limit::{
+    Adaptation, AdaptiveConcurrency, AdaptiveConcurrencySettings, Limiter, LimiterExt,
+};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt, Task};
 use mtaio_sim::Sim;
@@ -99,6 +101,83 @@ fn several_clients_share_a_service() {
 fn weighted_calls_find_the_capacity() {
     let scenario = Scenario::new(&[(500, Profile::new(20, 400, Tail(3.5)))]);
     Scenario { weight: 7, ..scenario }.score().assert(0.85, 1.3);
+}
+
+#[test]
+fn quick_health_checks_do_not_throttle_the_traffic_that_follows() {
+    for seed in 0..5 {
+        Sim::run(seed, async |rt| {
+            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            let service = Service::new(&rt, Profile::new(30, 3, Tail(3.5)));
+            for _ in 0..300 + 40 * seed {
+                limiter.run(service.call()).await.unwrap().unwrap();
+            }
+
+            service.set(Profile::new(30, 300, Tail(3.5)));
+            let _callers = saturate(&rt, &limiter, &service);
+            rt.sleep(ms(45_000)).await;
+            assert_settled(&rt, &limiter, 30).await;
+        });
+    }
+}
+
+#[test]
+fn calls_that_take_no_time_do_not_spoil_the_baseline() {
+    Sim::run(0, async |rt| {
+        let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+        for _ in 0..500 {
+            limiter.run(async {}).await.unwrap();
+        }
+        assert_eq!(limiter.limit(), 20);
+
+        let service = Service::new(&rt, Profile::new(30, 300, Tail(3.5)));
+        let _callers = saturate(&rt, &limiter, &service);
+        rt.sleep(ms(45_000)).await;
+        assert_settled(&rt, &limiter, 30).await;
+    });
+}
+
+#[test]
+fn a_limit_that_is_pinned_during_a_dip_adapts_again_when_released() {
+    for (pinned, millis) in [(2, 0), (2, 30_000), (60, 0), (60, 30_000)] {
+        Sim::run(0, async |rt| {
+            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            let service = Service::new(&rt, Profile::new(30, 300, Tail(2.0)));
+            let _callers = saturate(&rt, &limiter, &service);
+            while limiter.stats().lowered < 3 {
+                rt.sleep(ms(10)).await;
+            }
+
+            let free = AdaptiveConcurrencySettings::default;
+            limiter
+                .apply(&AdaptiveConcurrencySettings { min: pinned, max: pinned, ..free() })
+                .unwrap();
+            rt.sleep(ms(millis)).await;
+            assert_eq!(limiter.limit(), pinned);
+
+            limiter.apply(&free()).unwrap();
+            rt.sleep(ms(90_000)).await;
+            assert_settled(&rt, &limiter, 30).await;
+        });
+    }
+}
+
+fn saturate(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>, service: &Service) -> Vec<Task<()>> {
+    let (limiter, service) = (limiter.clone(), service.clone());
+    callers(rt, 100, move || async move {
+        limiter.run(service.call()).await.unwrap().unwrap();
+    })
+}
+
+/// Checks that the mean limit of the next 20 s is near the `capacity`.
+async fn assert_settled(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>, capacity: u32) {
+    let mut limits = [0; 20];
+    for limit in &mut limits {
+        rt.sleep(ms(1_000)).await;
+        *limit = limiter.limit();
+    }
+    let mean = limits.iter().sum::<u32>() / 20;
+    assert!(mean.abs_diff(capacity) <= capacity / 3, "the limits are {limits:?}");
 }
 
 #[derive(Clone)]

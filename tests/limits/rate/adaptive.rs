@@ -353,4 +353,24 @@ async fn works_everywhere<R: Runtime>(rt: R) {
     assert_eq!(limiter.stats().resources, 3);
 }
 
-on_every_runtime!(seeds = 10; works_everywhere);
+async fn a_higher_rate_wakes_the_waiters_of_a_shared_budget<R: Runtime>(rt: R) {
+    let hourly = Rate::new(1, ms(3_600_000)).expect("a rate");
+    let limiter = adaptive(&rt).between(hourly, per_second(200)).expect("a range");
+    let limiter = limiter.initial(hourly).expect("within the range");
+    let limiter = limiter.rule(RateRule::aimd(per_second(1_000))).expect("a rule").one_budget();
+    limiter.try_acquire("database").expect("the budget is unused");
+
+    let waiters = [(); 3].map(|()| {
+        let limiter = limiter.clone();
+        rt.spawn(async move { limiter.acquire("database").await })
+    });
+    while limiter.stats().waiting < waiters.len() {
+        rt.sleep(ms(1)).await;
+    }
+    limiter.adjust_rate("database", 0.0).expect("a load");
+
+    let results = timeout(&rt, ms(60_000), join_all(waiters)).await.expect("the new rate applies");
+    assert!(results.iter().all(|result| matches!(result, Ok(Ok(())))), "{results:?}");
+}
+
+on_every_runtime!(seeds = 10; works_everywhere, a_higher_rate_wakes_the_waiters_of_a_shared_budget);

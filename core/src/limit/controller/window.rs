@@ -3,6 +3,9 @@ use mtaio_runtime::Instant;
 /// In a merge, the old latency weighs at most this many times as much as the new one.
 const MEMORY: f64 = 3.0;
 
+/// A window starts again if the load jumps above this multiple of its peak.
+const SURGE: u64 = 2;
+
 /// The successful calls since the last decision.
 pub(super) struct Window {
     since: Instant,
@@ -48,6 +51,9 @@ impl Window {
                 self.warmup -= 1;
                 return;
             }
+        } else if in_use / SURGE > self.peak {
+            // A mix with the quiet time would understate the load, and overstate the spread.
+            *self = Self::new(self.since);
         }
 
         let nanos = u64::try_from((now - begun).as_nanos()).unwrap_or(u64::MAX).max(1) as f64;
