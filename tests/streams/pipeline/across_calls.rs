@@ -93,3 +93,16 @@ async fn reentry_with_a_held_key_fails<R: Runtime>(rt: R) {
     assert!(matches!(open.process(vec![]).await, Err(PipelineError::Panicked { .. })));
     assert!(!open.process(vec![1, 2, 3]).await.expect("distinct keys"));
 }
+
+#[test]
+fn the_consumer_of_a_run_can_wait_for_a_key_that_the_run_holds() {
+    Sim::run(0, |rt| async move {
+        let applied = Record::default();
+        let updates = updates(&rt, &applied);
+        let open = updates.open(&rt).await.expect("no setup");
+
+        let run = updates.run(&rt, stream::iter([0; 10]));
+        let report = run.for_each(|()| async { open.process(2).await.expect("no overlap") }).await;
+        assert_eq!((report.delivered, applied.all().len()), (10, 20));
+    });
+}

@@ -150,3 +150,46 @@ fn a_held_item_is_settled_with_its_own_output() {
         });
     }
 }
+
+/// Splits `n` into `10 * n` and `10 * n + 1`.
+#[derive(Clone)]
+struct Split;
+
+impl Transform<u64> for Split {
+    type Out = u64;
+    type Err = String;
+
+    async fn push(&mut self, n: u64, out: &mut Emit<u64>) -> Result<(), String> {
+        out.extend([10 * n, 10 * n + 1]);
+        Ok(())
+    }
+
+    async fn finish(&mut self, _: &mut Emit<u64>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[test]
+fn an_item_is_settled_after_all_of_its_held_parts() {
+    for bad in [10, 11, 20, 21] {
+        Sim::run(0, |rt| async move {
+            let writer = pipeline::<String>()
+                .transform(Split)
+                .transform(Delay(None))
+                .then(async move |n: u64| if n == bad { Err("rejected") } else { Ok(()) })
+                .skip()
+                .build()
+                .expect("valid settings");
+            let queue = Queue::new(&rt, 1..=2);
+            let stop = CancellationToken::new();
+            let serving = writer.serve(&rt, &queue).until(&stop).into_future();
+            let (report, ()) = futures_util::future::join(serving, async {
+                rt.sleep(ms(10)).await;
+                stop.cancel();
+            })
+            .await;
+            assert_eq!(report.finished, 1);
+            assert!(queue.state().dead.keys().eq(&[bad / 10]));
+        });
+    }
+}
