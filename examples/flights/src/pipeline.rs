@@ -81,7 +81,7 @@ pub async fn work<R: Runtime>(
     *locked(summary) = written.summary;
     let lookups = Arc::clone(lookups);
     let again = Again::default();
-    let (goes_back, ends) = (Arc::clone(&again), Arc::clone(&again));
+    let goes_back = Arc::clone(&again);
     let letters = LetterWriter::new(rt, dead_letters, emitter);
     let batches = BatchWriter::new(rt, journal, emitter, profiler);
 
@@ -90,20 +90,20 @@ pub async fn work<R: Runtime>(
         .then(async |row: Result<Parsed, Failure>| row)
         // A malformed row goes to the dead letters and does not end the run,
         .then(async |row: Parsed| row)
-        .dead_letter(async move |letter: Letter<Parsed, Arc<Malformed>>| {
-            let Some(row) = letter.error else { return };
+        .try_dead_letter(async move |letter: Letter<Parsed, Arc<Malformed>>| {
+            let Some(row) = letter.error else { return Ok(()) };
             // unless the dead letters can't be written.
-            if let Err(failure) = letters.write(row).await {
-                locked(&ends).push_back(Err(failure));
-            }
+            letters.write(row).await
         })
         .then(Watch { airports: Mutex::default(), emitter: emitter.clone() })
         .map_async(Parallel::unordered(FLIGHTS), async move |row: Row| enrich(&lookups, row).await)
-        .dead_letter(async move |letter: Letter<Row, Unanswered>| {
-            let row = Row { is_back: true, ..letter.item };
+        .try_dead_letter(async move |letter: Letter<Row, Unanswered>| {
             // A lookup that panicked would panic again.
-            let again = letter.error.map_or(Err(Failure::LookupPanicked), |_| Ok(Ok(row)));
-            locked(&goes_back).push_back(again);
+            if letter.error.is_none() {
+                return Err(Failure::LookupPanicked);
+            }
+            locked(&goes_back).push_back(Row { is_back: true, ..letter.item });
+            Ok(())
         })
         .batch(BATCH, batches)
         .build()?;
@@ -120,7 +120,7 @@ pub async fn work<R: Runtime>(
         runs.add(&report);
         let _counted = report.into_result().map_err(failure)?;
         // Flights that were requeued after the end of the file are processed now.
-        let left: Vec<_> = locked(&again).drain(..).collect();
+        let left: Vec<_> = locked(&again).drain(..).map(|row| Ok(Ok(row))).collect();
         if left.is_empty() {
             return Ok(());
         }

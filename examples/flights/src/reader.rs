@@ -32,8 +32,8 @@ pub struct Row {
 /// A parsed row, or the malformed one.
 pub type Parsed = Result<Row, Arc<Malformed>>;
 
-/// Rows to retry, or the error that ends the run.
-pub type Again = Arc<Mutex<VecDeque<Result<Parsed, Failure>>>>;
+/// Rows to retry.
+pub type Again = Arc<Mutex<VecDeque<Row>>>;
 
 /// The rows of a file, including retried ones. Reports progress and malformed rows.
 pub fn rows<R: Runtime>(
@@ -73,7 +73,7 @@ impl<R: Runtime, T: FnMut(Told)> Reader<R, T> {
     async fn next(&mut self) -> Option<Result<Parsed, Failure>> {
         loop {
             if let Some(row) = locked(&self.again).pop_front() {
-                return Some(row);
+                return Some(Ok(Ok(row)));
             }
             match self.chunk.next() {
                 Some((number, Ok(flight))) => return Some(self.row(number, flight).map(Ok)),
