@@ -53,7 +53,10 @@ impl Fault for ResetLeaksTimer {
         let leaked = Arc::clone(&self.0);
         CustomSleep::new(rt.sleep_until(deadline))
             .resets(move |sleep, deadline| {
-                leaked.lock().unwrap().push(mem::replace(sleep, rt.sleep_until(deadline)));
+                leaked
+                    .lock()
+                    .expect("the lock should not be poisoned")
+                    .push(mem::replace(sleep, rt.sleep_until(deadline)));
             })
             .boxed()
     }
