@@ -87,6 +87,7 @@ impl Setup<'_> {
             .namespace(self.name)
             .default_ttl(HOUR)
             .node_timeout(PATIENCE)
+            .keep_removals(HOUR)
             .tags_of(|key, _| (key % 2 == 1).then(|| key.to_string()))
     }
 
@@ -125,6 +126,19 @@ impl Setup<'_> {
             self.rt.sleep(MOMENT).await;
         }
         Ok(())
+    }
+
+    /// Caches values with the `SHORT` TTL, and starts over if a stall may have let them expire.
+    async fn fill<T>(&self, fill: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let end = self.rt.now() + PATIENCE;
+        loop {
+            let begun = self.rt.now();
+            let filled = fill().await?;
+            if self.rt.now() < begun + SHORT - MOMENT || self.rt.now() > end {
+                return Ok(filled);
+            }
+            self.rt.sleep(SHORT + MOMENT).await;
+        }
     }
 
     /// Waits until values with the `SHORT` TTL have expired, and the server has noticed.
@@ -228,9 +242,12 @@ async fn an_expired_value_replaces_an_error(setup: &Setup<'_>) -> Result {
     let [a, b] = setup.instances(SHORT, |near| near.stale_on_error(HOUR))?;
     a.remove(&2).await?;
     for key in 0..3 {
-        a.get_or_load(&key, || found(7)).await?;
-        setup.propagate().await?;
-        assert_eq!(b.get(&key).await?, Some(7));
+        let fill = async || {
+            a.get_or_load(&key, || found(7)).await?;
+            setup.propagate().await?;
+            Ok(b.get(&key).await?)
+        };
+        assert_eq!(setup.fill(fill).await?, Some(7));
     }
 
     setup.expire(&a, &[0, 1, 2]).await?;
@@ -286,9 +303,13 @@ async fn one_instance_refreshes_while_nobody_waits(setup: &Setup<'_>) -> Result 
 
 async fn an_expired_value_is_served_while_it_is_reloaded(setup: &Setup<'_>) -> Result {
     let caches = setup.instances(HOUR, |near| near.stale_while_revalidate(HOUR))?;
-    caches[0].insert_with_ttl(&0, &1, SHORT).await?;
-    setup.propagate().await?;
-    assert_eq!(caches[1].get(&0).await?, Some(1));
+    let fill = async || {
+        caches[0].insert_with_ttl(&0, &1, SHORT).await?;
+        setup.propagate().await?;
+        caches[0].get(&0).await?;
+        Ok(caches[1].get(&0).await?)
+    };
+    assert_eq!(setup.fill(fill).await?, Some(1));
     setup.expire(&caches[0], &[0]).await?;
     setup.check_refresh(&caches).await
 }

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 
+use futures_util::future::join;
 use mtaio::RuntimeExt;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio_sim::{Cancel, Explore, Sim};
@@ -118,5 +119,50 @@ fn no_read_returns_a_value_from_before_a_change() {
             }
             rt.sleep(ms(1 + below(&rt, 40_000) as u64)).await;
         }
+    });
+}
+
+/// Starts a refresh that finds the value 2 after `millis`, and returns the current value.
+async fn read_slowly(rt: &Sim, cache: &Cache, millis: u64) -> Loaded {
+    let rt = rt.clone();
+    let load = move || async move {
+        rt.sleep(ms(millis)).await;
+        Loaded::Ok(Some(2))
+    };
+    cache.get_or_refresh(&0, load).await.map_err(drop)
+}
+
+#[test]
+fn a_change_during_a_refresh_wins() {
+    for delay in [0, 48_500, 50_000] {
+        for change in ["remove", "tag", "clear"] {
+            Sim::run(0, |rt| async move {
+                let [a, b] = instances(&rt).await;
+                rt.sleep(ms(delay)).await;
+                a.get(&0).await.expect("the node is up");
+                let change_it = async {
+                    rt.sleep(ms(700)).await;
+                    match change {
+                        "remove" => b.remove(&0).await.expect("the node is up"),
+                        "tag" => b.invalidate_tag("all").await.expect("the node is up"),
+                        _ => b.clear().await.expect("the node is up"),
+                    }
+                };
+                join(read_slowly(&rt, &a, 1_000), change_it).await.0.expect("there is a value");
+                rt.sleep(ms(1_000)).await;
+                assert_eq!(a.get(&0).await.ok(), Some(None), "{change} after {delay} ms");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_refresh_is_kept_if_the_old_value_expires_meanwhile() {
+    Sim::run(0, |rt| async move {
+        let [a, b] = instances(&rt).await;
+        rt.sleep(ms(48_500)).await;
+        assert_eq!(read_slowly(&rt, &a, 1_000).await, Ok(Some(1)));
+        rt.sleep(ms(2_000)).await;
+        assert_eq!(b.get(&0).await.ok(), Some(Some(2)));
     });
 }

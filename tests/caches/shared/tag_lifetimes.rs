@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use mtaio::cache::{CacheNode, DistributedCache, DistributedCacheBuilder, Link, NodeFuture};
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_sim::Sim;
+use mtaio_sim::{Explore, Sim};
 
 use crate::common::{in_virtual_time, ms};
 use crate::shared::{below, over, three};
@@ -15,7 +15,6 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 in_virtual_time!(
     seeds = 20;
-    an_extension_never_undoes_a_concurrent_invalidation,
     an_extended_generation_does_not_outlive_a_missed_invalidation,
     a_node_without_atomic_writes_gets_no_extension,
 );
@@ -43,28 +42,34 @@ fn a_busy_tag_is_extended_rarely_and_loses_no_value() {
     });
 }
 
-async fn an_extension_never_undoes_a_concurrent_invalidation<R: Runtime>(rt: R) {
-    for (replication, is_lost) in [(1, false), (1, true), (3, false)] {
-        let nodes = three(&rt, ms(4));
-        let [a, b] = [(); 2].map(|()| tagged(&rt, over(&nodes, replication)));
-        a.insert(&1, &7).await.expect("the nodes are up");
-        a.settled().await;
+#[test]
+fn an_extension_never_undoes_a_concurrent_invalidation() {
+    Sim::explore(Explore::new().seeds(0..20), |rt| async move {
+        for (replication, is_lost) in [(1, false), (1, true), (3, false)] {
+            let nodes = three(&rt, ms(4));
+            let [a, b] = [(); 2].map(|()| tagged(&rt, over(&nodes, replication)));
+            a.insert(&1, &7).await.expect("the nodes are up");
+            rt.sleep(TTL * 79 / 10).await;
+            a.insert(&1, &7).await.expect("the nodes are up");
+            // From now on, a write extends the generation.
+            rt.sleep(TTL / 2).await;
 
-        let invalidate = async {
-            rt.sleep(ms(below(&rt, 6) as u64)).await;
-            if !is_lost {
-                return b.invalidate_tag("all").await.expect("the nodes are up");
+            let invalidate = async {
+                rt.sleep(ms(below(&rt, 6) as u64)).await;
+                if !is_lost {
+                    return b.invalidate_tag("all").await.expect("the nodes are up");
+                }
+                for node in &nodes {
+                    node.node().clear(b"mtaio:v1:\0tag:").await.expect("the node is up");
+                }
+            };
+            join(a.insert_with_ttl(&2, &7, DAY), invalidate).await.0.expect("the nodes are up");
+            for cache in [&a, &b] {
+                assert_eq!(cache.get(&1).await.ok(), Some(None));
+                cache.settled().await;
             }
-            for node in &nodes {
-                node.node().clear(b"mtaio:v1:\0tag:").await.expect("the node is up");
-            }
-        };
-        join(a.insert_with_ttl(&2, &7, DAY), invalidate).await.0.expect("the nodes are up");
-        for cache in [&a, &b] {
-            assert_eq!(cache.get(&1).await.ok(), Some(None));
-            cache.settled().await;
         }
-    }
+    });
 }
 
 async fn an_extended_generation_does_not_outlive_a_missed_invalidation<R: Runtime>(rt: R) {
@@ -76,8 +81,11 @@ async fn an_extended_generation_does_not_outlive_a_missed_invalidation<R: Runtim
 
     let away = &nodes[below(&rt, 3)];
     away.set_link(Link::Down);
-    cache.invalidate_tag("all").await.expect("two nodes are up");
-    cache.settled().await;
+    // This process exits before it could replay the write.
+    let other = tagged(&rt, over(&nodes, 3));
+    other.invalidate_tag("all").await.expect("two nodes are up");
+    other.settled().await;
+    drop(other);
     away.set_link(Link::Up);
     rt.sleep(20 * TTL).await;
     assert_eq!(cache.get(&1).await.ok(), Some(None));

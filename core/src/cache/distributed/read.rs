@@ -58,6 +58,11 @@ pub(super) struct Had {
 type Held = (usize, Option<Vec<u8>>);
 
 impl Gap {
+    /// The same lease, for nodes on which the key has expired since.
+    pub(in crate::cache) fn after_expiry(&self) -> Self {
+        Self { key: self.key.clone(), version: self.version, had: Had::default() }
+    }
+
     /// Whether the key was removed or invalidated by tag, as far as the nodes still know.
     pub(in crate::cache) const fn is_invalidated(&self) -> bool {
         self.had.others.is_some()

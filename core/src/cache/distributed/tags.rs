@@ -144,6 +144,10 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let replicas = &self.0.replicas;
         let envelope = current.opened.envelope;
         let left = envelope.expires.left(replicas.rt.wall_clock())?;
+        // On a replica that misses a later invalidation, the extended generation must not outlive
+        // that invalidation, whose life depends on the default.
+        let limit = replicas.settings.default_ttl.filter(|_| replicas.settings.replication > 1);
+        let value_ttl = limit.map_or(value_ttl, |limit| limit.min(value_ttl));
         // Doubling leaves room for clock skew and a slow write.
         if left >= value_ttl.saturating_mul(2).saturating_add(*lock(&self.0.stale_period)) {
             return None;

@@ -46,13 +46,18 @@ impl<K> Suspects<K> {
 }
 
 impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
+    /// Whether reports of expiries can remove values that would otherwise be served stale.
+    pub(super) fn has_suspects(&self) -> bool {
+        self.serves_stale() && self.invalidations.iter().any(|source| source.may_report_expiry)
+    }
+
     /// Applies an invalidation of `key` that arrived at `at`.
     pub(super) fn suspect_or_remove(&self, key: K, at: Instant) {
         let (shard, hash) = self.local.locate(&key);
         let is_suspect = self.local.edit(shard, |entries, now| {
             entries.void_flights(hash, &key);
             let Some(slot) = entries.find(hash, &key) else { return false };
-            let is_suspect = self.serves_stale() && may_have_expired(&entries.item(slot).1, at);
+            let is_suspect = self.has_suspects() && may_have_expired(&entries.item(slot).1, at);
             if is_suspect {
                 suspect(entries, slot, at);
             } else {
@@ -75,7 +80,7 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     /// Applies a change to the `clear` marker. A node reports only the keys that a `clear` removes,
     /// which leaves out those that had already expired.
     pub(super) fn suspect_all_expired(&self, at: Instant) {
-        if self.serves_stale() {
+        if self.has_suspects() {
             self.suspect_where(at, |near| {
                 near.stored.as_ref().is_some_and(|it| it.expires_at <= at)
             });
@@ -115,11 +120,6 @@ where
     V: Clone + Send + Sync + 'static,
     R: Runtime,
 {
-    /// Whether invalidations can remove values that would otherwise be served stale.
-    pub(super) fn has_suspects(&self) -> bool {
-        self.serves_stale() && !self.invalidations.is_empty()
-    }
-
     /// Caches values that this process has just loaded and stored, by reading them from the nodes.
     ///
     /// On Redis, a load can cause an invalidation of its own key: its read finds the old value

@@ -80,7 +80,7 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
             lock(&self.stats).invalidations += 1;
             match arrival.invalidation {
                 Invalidation::Key(key) => self.forget(&key, arrival.at),
-                Invalidation::All if arrival.is_only_keys && self.serves_stale() => {
+                Invalidation::All if arrival.is_only_keys && self.has_suspects() => {
                     self.suspect_or_remove_all(arrival.at);
                 }
                 Invalidation::All => self.local.clear(),

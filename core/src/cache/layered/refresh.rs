@@ -137,7 +137,8 @@ where
     /// # Cancel safety
     ///
     /// The same as [`get_or_load`](Self::get_or_load). A background task is detached: it keeps
-    /// running, and keeps the cache alive until it ends.
+    /// running, and keeps the cache alive until it ends. Even one that leaves the load to another
+    /// process can last a second, so let that time pass before a simulation ends.
     pub async fn get_or_refresh<F, Fut, E>(
         &self,
         key: &K,
@@ -312,6 +313,8 @@ where
         let remote = &cache.remote;
         let limit =
             if *ttl == Duration::MAX { MIN_LOAD_TIMEOUT } else { MIN_LOAD_TIMEOUT.max(*ttl) };
+        let begun = remote.runtime().now();
+        let expires_at = cache.with_entry(key, |near| Some(near.stored.as_ref()?.expires_at));
         let load = Ambient::current().without_deadline().attach(load);
         let loaded = timeout(remote.runtime(), limit, load).await;
         let value = loaded.map_err(log_failure)??;
@@ -321,8 +324,16 @@ where
             (None, Some(ttl)) => Put::nothing(key, Kind::Absent, ttl),
             (None, None) => Put::nothing(key, Kind::Removed, remote.removal_ttl()),
         };
-        let written =
-            remote.put("refresh", vec![Put { gap: Some(gap), ..put }]).await.swap_remove(0);
+        let puts = [gap.after_expiry(), gap].map(|gap| vec![Put { gap: Some(gap), ..put }]);
+        let [fill, replacement] = puts;
+        let mut written = remote.put("refresh", replacement).await.swap_remove(0);
+
+        // If the old value expired during the load, a removal would still have its tombstone.
+        let now = remote.runtime().now();
+        let has_expired = expires_at.flatten().is_some_and(|at| (begun..=now).contains(&at));
+        if matches!(written, Ok(false)) && has_expired && now < begun + remote.removal_ttl() / 2 {
+            written = remote.put("refresh", fill).await.swap_remove(0);
+        }
         if !matches!(written, Ok(true)) {
             lock(&cache.stats).unkept += 1;
         }

@@ -56,6 +56,8 @@ pub enum Invalidation {
 #[must_use = "a stream has no effect until it is read"]
 pub struct Invalidations {
     pub(in crate::cache) mailbox: Arc<Mailbox>,
+    /// Whether the sender may report an expiry as a change.
+    pub(in crate::cache) may_report_expiry: bool,
     coop: Coop,
 }
 
@@ -75,7 +77,7 @@ impl Invalidations {
         check(capacity > 0, "capacity", capacity, "1 or more")?;
         let mailbox = Arc::new(Mailbox { capacity, ..Mailbox::default() });
         let invalidator = Invalidator(Arc::new(End(Arc::downgrade(&mailbox))));
-        Ok((invalidator, Self { mailbox, coop: Coop::new() }))
+        Ok((invalidator, Self { mailbox, may_report_expiry: true, coop: Coop::new() }))
     }
 
     fn waiting(&self) -> usize {

@@ -99,7 +99,8 @@ impl<R: Runtime> MemoryNode<R> {
     ///
     /// [`ConfigError`] if `capacity` is zero.
     pub fn invalidations(&self, capacity: usize) -> Result<Invalidations, ConfigError> {
-        let (invalidator, invalidations) = Invalidations::channel(capacity)?;
+        let (invalidator, mut invalidations) = Invalidations::channel(capacity)?;
+        invalidations.may_report_expiry = false;
         let mut listeners = lock(&self.engine.listeners);
         remove_closed(&mut listeners);
         listeners.push((self.client, invalidator));
