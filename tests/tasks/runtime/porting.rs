@@ -44,8 +44,8 @@ async fn an_isolated_task_outlives_the_deadline_of_its_spawner<R: Runtime>(rt: R
     let request = Ambient::empty().with_deadline(rt.now() + SECOND).with_mark(mark);
     let isolated = request.enter(|| rt.spawn_isolated(heartbeat(rt.clone())));
     let inheriting = request.enter(|| rt.spawn(heartbeat(rt.clone())));
-    assert_eq!(isolated.await.unwrap(), (120, None));
-    assert_eq!(inheriting.await.unwrap(), (0, mark));
+    assert_eq!(isolated.await.expect("the task should finish"), (120, None));
+    assert_eq!(inheriting.await.expect("the task should finish"), (0, mark));
 }
 
 async fn a_stored_timer_stays_ready_until_it_is_reset<R: Runtime>(rt: R) {
@@ -122,7 +122,7 @@ async fn the_strict_handle_opens_sockets() {
 #[track_caller]
 fn assert_names_the_remedy<T>(user: &str, f: impl FnOnce() -> T) {
     let panic = catch_unwind(AssertUnwindSafe(|| drop(f()))).expect_err("expected a panic");
-    let message = panic.downcast_ref::<String>().unwrap();
+    let message = panic.downcast_ref::<String>().expect("expected a message");
     assert!(message.starts_with(user) && message.contains("pass your runtime"), "{message}");
 }
 
