@@ -11,18 +11,17 @@ use mtaio::time::{
 };
 use mtaio::{Ambient, Instant, Runtime, RuntimeExt, TaskName};
 
-use crate::common::{Gate, Held, LONG, lets_others_run, on_every_runtime, poll_once};
+use crate::common::{
+    Gate, Held, LONG, in_virtual_time, lets_others_run, on_every_runtime, poll_once,
+};
 use crate::time::probe::{Counts, Probe};
 use crate::time::{HOUR, ms};
 
 on_every_runtime!(seeds = 20;
     a_timely_future_returns_its_value,
-    a_deadline_error_has_its_name,
-    the_time_counts_from_creation,
     a_deadline_is_visible_only_inside_its_scope,
     a_spawned_task_inherits_it_and_its_waits_end_with_it,
     a_detached_future_inherits_nothing,
-    the_tighter_of_two_nested_deadlines_wins,
     a_passed_deadline_ends_only_pending_futures,
     the_future_is_dropped_before_the_error_is_returned,
     an_infinite_deadline_is_none,
@@ -33,6 +32,13 @@ on_every_runtime!(seeds = 20;
     a_dropped_scope_drops_all,
     a_sleep_keeps_the_deadline_of_its_call,
     waits_after_the_deadline_still_yield,
+);
+
+// In real time, the deadline can pass between the polls of the inner and the outer timer.
+in_virtual_time!(seeds = 20;
+    a_deadline_error_has_its_name,
+    the_time_counts_from_creation,
+    the_tighter_of_two_nested_deadlines_wins,
 );
 
 async fn a_timely_future_returns_its_value<R: Runtime>(rt: R) {
