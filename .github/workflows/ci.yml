@@ -114,6 +114,7 @@ jobs:
       - uses: actions/checkout@v7
       - run: rustup toolchain install 1.95 --profile minimal --no-self-update
       - run: cargo +1.95 test --locked --no-fail-fast
+      - run: cargo +1.95 test --locked --no-fail-fast --lib
 
   deny:
     name: cargo deny
