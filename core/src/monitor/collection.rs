@@ -193,7 +193,7 @@ impl Collection {
     /// Sorts the series of each family, and rejects duplicates.
     pub(super) fn sort(&mut self) {
         for Family { name, samples, .. } in self.families.values_mut() {
-            snapshot::sort_by_labels(samples);
+            samples.sort_by(|one, other| one.labels.cmp(&other.labels));
             samples.dedup_by(|next, kept| {
                 let is_twice = next.labels == kept.labels;
                 if is_twice {

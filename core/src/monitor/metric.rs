@@ -219,6 +219,11 @@ impl<M: Clone> Known<M> {
     }
 }
 
+/// Sorts series by their labels. It isn't generic, so it is compiled only once for all metric types.
+fn sort(samples: &mut [Sample]) {
+    samples.sort_unstable_by(|one, other| one.labels.cmp(&other.labels));
+}
+
 /// A family with metrics of any type.
 pub(super) trait AnyFamily: Any + Send + Sync {
     fn counts(&self) -> (usize, u64);
@@ -243,7 +248,7 @@ impl<M: Clone + Send + Sync + 'static> AnyFamily for Known<M> {
             origin: Origin::Registry,
         };
         let mut samples: Vec<_> = series.into_iter().map(sample).collect();
-        super::snapshot::sort_by_labels(&mut samples);
+        sort(&mut samples);
         samples.extend(overflow.map(|metric| sample((overflow_labels(), metric))));
         Family { samples, ..self.empty.clone() }
     }

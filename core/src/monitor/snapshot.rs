@@ -166,11 +166,6 @@ pub struct Labels(Option<Arc<[Pair]>>);
 /// A value for each series, where their order doesn't matter. It compiles faster than a B-tree.
 pub(super) type ByLabels<T> = HashMap<Labels, T, RandomKeys>;
 
-/// A stable sort. It is shared, because each call to `sort_by` compiles the algorithm again.
-pub(super) fn sort_by_labels(samples: &mut [Sample]) {
-    samples.sort_by(|one, other| one.labels.cmp(&other.labels));
-}
-
 pub(super) type Pair = (Arc<str>, Box<str>);
 
 impl Labels {

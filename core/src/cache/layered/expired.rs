@@ -179,7 +179,7 @@ where
         if has_work { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Checks those of `keys` that are suspects. Each becomes an ordinary stale value or is removed,
+    /// Checks the suspects among `keys`. Each becomes an ordinary stale value or is removed,
     /// unless its nodes can't be read.
     pub(super) async fn check_suspects(&self, keys: &[K]) {
         self.settle();
