@@ -1,4 +1,4 @@
-# Tests the alert rules of docs/jobs_operations.md, which the `alerts` stage extracts into rules.yml.
+# Tests the alert rules of docs/jobs/jobs_operations.md, which the `alerts` stage extracts into rules.yml.
 # Each queue has one problem, except for `healthy` and `paused`.
 rule_files: [rules.yml]
 tests:

@@ -1,55 +1,79 @@
-//! The user guide and reference pages. Start with [`getting_started`].
-//!
-//! The examples on these pages are compiled and run with the tests.
-
+#![doc = include_str!("guide_links.md")]
+#![doc = include_str!("../docs/README.md")]
 #![allow(rustdoc::redundant_explicit_links, reason = "pages link to each other by title")]
 
-/// Creates a module for each page, and links the pages by their titles.
+/// Creates a module for each page.
 ///
-/// The files under `docs/` define the same links as file names, for readers of the repository. Markdown
-/// uses the first definition, so the ones here take precedence.
+/// Pages link to each other as `[Title]` or `[text][Title#section]`. `.ci/guide_links` defines each
+/// label twice: as a file at the end of the page, and as a module in `guide_links.md`. Markdown
+/// uses the first definition, so the link works both in the repository and in rustdoc.
 macro_rules! pages {
-    ($($(#[$only:meta])? $page:ident $title:literal)+) => {
-        macro_rules! links {
-            () => { concat!($("[", $title, "]: crate::guide::", stringify!($page), "\n"),+) };
-        }
-
+    ($($(#[$only:meta])? $folder:ident/$page:ident $title:literal)+) => {
         $(
             $(#[$only])?
-            #[doc = links!()]
-            #[doc = include_str!(concat!("../docs/", stringify!($page), ".md"))]
+            #[doc = include_str!("guide_links.md")]
+            #[doc = include_str!(
+                concat!("../docs/", stringify!($folder), "/", stringify!($page), ".md")
+            )]
             pub mod $page {}
         )+
     };
 }
 
+// The examples of `not(doctest)` pages need other crates. They run with the crate that they
+// describe, or `.ci/first_hour` builds them.
 pages! {
-    getting_started "Getting started" runtimes "Runtimes" time "Time" queues "Queues"
+    start/getting_started "Getting started"
+    start/runtimes "Runtimes"
+    start/libraries "Libraries"
+    start/porting "Porting"
+    #[cfg(not(doctest))] start/local_executors "Local executors"
+    #[cfg(not(doctest))] start/web "Browsers and Node"
+    start/compare "Compare"
+    start/from_python "From Python"
+
+    components/time "Time"
+    components/queues "Queues"
+    components/events "Events"
+    components/streams "Streams"
+    components/caches "Caches"
+    components/shared_caches "Shared caches"
     // rustdoc doesn't copy images, so it gets this one as a data URL.
-    #[doc = concat!("[plot]: ", include_str!("../docs/adaptive_limit.uri"))] limits "Limits"
-    policies "Policies" failover "Failover" caches "Caches" shared_caches "Shared caches"
-    streams "Streams" events "Events"
-    monitoring "Monitoring" shutdown "Shutdown" supervision "Supervision" testing "Testing"
-    distributed_testing "Distributed testing" libraries "Libraries" adapters "Adapters"
-    porting "Porting"
-    extending "Extending" from_python "From Python" settings "Settings" errors "Errors" metrics "Metrics"
-    formats "Formats" features "Features" benchmarks "Benchmarks" compare "Compare"
-    // The examples on these pages need actix or `wasm-bindgen`, so `.ci/first_hour` builds them.
-    #[cfg(not(doctest))] local_executors "Local executors"
-    #[cfg(not(doctest))] web "Browsers and Node"
-    // The examples on these pages are run by the crates that they describe.
-    #[cfg(not(doctest))] jobs "Jobs"
-    #[cfg(not(doctest))] jobs_features "Job features"
-    #[cfg(not(doctest))] jobs_schedules "Job schedules"
-    #[cfg(not(doctest))] durable_steps "Durable steps"
-    #[cfg(not(doctest))] jobs_admin "Job admin"
-    #[cfg(not(doctest))] jobs_operations "Job operations"
-    #[cfg(not(doctest))] postgres "PostgreSQL"
-    #[cfg(not(doctest))] http "HTTP and gRPC"
-    #[cfg(not(doctest))] networking "Networking"
-    #[cfg(not(doctest))] shared_limits "Shared limits"
-    #[cfg(not(doctest))] leases "Leases"
-    #[cfg(not(doctest))] redis_streams "Redis Streams"
+    #[doc = concat!("[plot]: ", include_str!("../docs/components/adaptive_limit.uri"))]
+    components/limits "Limits"
+    #[cfg(not(doctest))] components/shared_limits "Shared limits"
+    components/policies "Policies"
+    components/failover "Failover"
+    #[cfg(not(doctest))] components/leases "Leases"
+    #[cfg(not(doctest))] components/redis_streams "Redis Streams"
+    components/monitoring "Monitoring"
+    components/supervision "Supervision"
+    components/shutdown "Shutdown"
+
+    #[cfg(not(doctest))] jobs/jobs "Jobs"
+    #[cfg(not(doctest))] jobs/jobs_features "Job features"
+    #[cfg(not(doctest))] jobs/jobs_schedules "Job schedules"
+    #[cfg(not(doctest))] jobs/durable_steps "Durable steps"
+    #[cfg(not(doctest))] jobs/postgres "PostgreSQL"
+    #[cfg(not(doctest))] jobs/jobs_admin "Job admin"
+    #[cfg(not(doctest))] jobs/jobs_operations "Job operations"
+
+    #[cfg(not(doctest))] http/http "HTTP and gRPC"
+    #[cfg(not(doctest))] http/networking "Networking"
+
+    testing/testing "Testing"
+    testing/distributed_testing "Distributed testing"
+    testing/adapters "Adapters"
+    testing/extending "Extending"
+
+    reference/settings "Settings"
+    reference/errors "Errors"
+    reference/metrics "Metrics"
+    reference/features "Features"
+    reference/benchmarks "Benchmarks"
+
+    internals/formats "Formats"
+    internals/design "Design decisions"
 }
 
 // Aliases for links from other crates.

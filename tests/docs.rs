@@ -84,7 +84,7 @@ fn every_metric_is_in_metrics_and_the_reverse() {
     let outdated: Vec<_> = documented.difference(&exported).collect();
     assert!(
         missing.is_empty() && outdated.is_empty(),
-        "docs/metrics.md: missing: {missing:?}, outdated: {outdated:?}"
+        "docs/reference/metrics.md: missing: {missing:?}, outdated: {outdated:?}"
     );
 }
 
@@ -96,7 +96,7 @@ fn every_error_is_in_errors() {
     assert!(errors.len() > 40, "found only {errors:?}");
     let missing: Vec<_> =
         errors.iter().filter(|error| !page.contains(&format!("`{error}`"))).collect();
-    assert!(missing.is_empty(), "docs/errors.md: missing: {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/errors.md: missing: {missing:?}");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn every_error_variant_is_in_errors() {
         }
     }
     assert!(checked > 100, "checked only {checked}");
-    assert!(missing.is_empty(), "docs/errors.md: missing: {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/errors.md: missing: {missing:?}");
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn every_log_event_is_in_monitoring() {
     let expected: BTreeSet<String> = targets.chain(messages).collect();
     assert!(expected.len() > 40, "found only {expected:?}");
     let missing: Vec<_> = expected.iter().filter(|text| !page.contains(*text)).collect();
-    assert!(missing.is_empty(), "docs/monitoring.md: missing: {missing:#?}");
+    assert!(missing.is_empty(), "docs/components/monitoring.md: missing: {missing:#?}");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn every_setting_is_in_settings() {
         .filter(|(of, name)| !section(&page, of).contains(&format!("`{name}`")))
         .map(|(of, name)| format!("{of}::{name}"))
         .collect();
-    assert!(missing.is_empty(), "docs/settings.md: missing: {missing:#?}");
+    assert!(missing.is_empty(), "docs/reference/settings.md: missing: {missing:#?}");
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn the_defaults_in_settings_are_those_of_the_code() {
             }
         }
     }
-    assert!(wrong.is_empty(), "docs/settings.md: {wrong:#?}");
+    assert!(wrong.is_empty(), "docs/reference/settings.md: {wrong:#?}");
     assert!(checked > 30, "checked only {checked}");
 }
 
@@ -206,7 +206,10 @@ fn every_feature_is_in_features() {
         let lines = features.lines().take_while(|line| !line.starts_with('['));
         let names = lines.filter_map(|line| line.split_once(" = ")).map(|(name, _)| name);
         for name in names.filter(|name| !name.starts_with('#')) {
-            assert!(page.contains(&format!("| `{name}` |")), "docs/features.md: missing: {name}");
+            assert!(
+                page.contains(&format!("| `{name}` |")),
+                "docs/reference/features.md: missing: {name}"
+            );
         }
     }
 }
@@ -215,7 +218,8 @@ fn every_feature_is_in_features() {
 fn every_link_resolves_in_a_checkout() {
     let mut checked = 0;
     for page in markdown_files() {
-        for link in inline_links(&read(&page)) {
+        let text = read(&page);
+        for link in inline_links(&text).chain(defined_links(&text)) {
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
             let folder = page.parent().expect("it is in a folder");
             let target = if path.is_empty() { page.clone() } else { folder.join(path) };
@@ -234,10 +238,8 @@ fn every_link_resolves_in_a_checkout() {
 /// rustdoc renders the guide too, and there a relative path leads nowhere. `src/guide.rs` explains what works in both.
 #[test]
 fn the_guide_links_to_other_pages_by_title() {
-    let is_in_guide =
-        |page: &&PathBuf| page.starts_with(root().join("docs")) && !page.ends_with("design.md");
-    for page in markdown_files().iter().filter(is_in_guide) {
-        let text = read(page);
+    for page in guide_pages() {
+        let text = read(&page);
         let paths: Vec<_> = inline_links(&text).filter(|link| !link.starts_with('#')).collect();
         assert!(paths.is_empty(), "{}: expected `[text][Title]`, found {paths:?}", page.display());
     }
@@ -291,53 +293,51 @@ fn deprecated_items_are_hidden() {
 }
 
 #[test]
-fn every_page_is_found() {
-    let readme = read(&root().join("README.md"));
-    let guide = read(&root().join("src/guide.rs"));
-    for entry in fs::read_dir(root().join("docs")).expect("the folder is there") {
-        let path = entry.expect("it can be read").path();
-        // There are pictures, too.
-        if path.extension().is_none_or(|extension| extension != "md") {
-            continue;
-        }
-        let name = path.file_stem().expect("it has a name").to_string_lossy().into_owned();
-        assert!(readme.contains(&format!("(docs/{name}.md")), "README.md has no link to {name}");
-        let is_definition =
-            |line: &&str| line.starts_with('[') && line.contains("]: ") && line.ends_with(".md");
-        for line in read(&path).lines().filter(is_definition) {
-            let (label, file) = line.split_once("]: ").expect("it has been found");
-            assert!(root().join("docs").join(file).is_file(), "docs/{name}.md: {line}");
-            let page = format!("{} \"{}\"", file.trim_end_matches(".md"), &label[1..]);
-            assert!(guide.contains(&page), "src/guide.rs does not know {label}]");
-        }
+fn the_index_lists_every_page() {
+    let index = read(&root().join("docs/README.md"));
+    let listed: Vec<_> = defined_links(&index).map(|link| root().join("docs").join(link)).collect();
+    for page in guide_pages() {
+        assert!(listed.contains(&page), "docs/README.md has no link to {}", page.display());
     }
 }
 
 /// Most people read the pages on the web, where hidden lines are shown, and copied with the code.
 #[test]
 fn no_example_has_hidden_lines() {
-    for entry in fs::read_dir(root().join("docs")).expect("the folder is there") {
-        let path = entry.expect("it can be read").path();
-        if path.extension().is_some_and(|extension| extension == "md") {
-            let text = read(&path);
-            let blocks = text.split("\n```").skip(1).step_by(2);
-            for block in blocks.filter(|block| block.starts_with("rust")) {
-                let hidden = block.lines().find(|line| *line == "#" || line.starts_with("# "));
-                assert_eq!(hidden, None, "{}", path.display());
-            }
+    for page in guide_pages() {
+        let text = read(&page);
+        let blocks = text.split("\n```").skip(1).step_by(2);
+        for block in blocks.filter(|block| block.starts_with("rust")) {
+            let hidden = block.lines().find(|line| *line == "#" || line.starts_with("# "));
+            assert_eq!(hidden, None, "{}", page.display());
         }
     }
 }
 
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(folder).expect("the folder should exist");
+    entries.map(|entry| entry.expect("the folder should be readable").path())
+}
+
+fn pages_in(folder: PathBuf) -> impl Iterator<Item = PathBuf> {
+    entries(&folder).filter(|file| file.extension().is_some_and(|extension| extension == "md"))
+}
+
+fn guide_pages() -> impl Iterator<Item = PathBuf> {
+    entries(&root().join("docs")).filter(|path| path.is_dir()).flat_map(pages_in)
+}
+
 fn markdown_files() -> Vec<PathBuf> {
-    let mut pages: Vec<PathBuf> =
-        PACKAGES.map(|package| root().join(package).join("README.md")).into();
-    for folder in ["docs", "runtime-sim/docs", "examples", ""] {
-        let files = fs::read_dir(root().join(folder)).expect("the folder is there");
-        let files = files.map(|entry| entry.expect("it can be read").path());
-        pages.extend(files.filter(|file| file.extension().is_some_and(|end| end == "md")));
-    }
-    pages
+    let readmes = PACKAGES.map(|package| root().join(package).join("README.md"));
+    let folders = ["docs", "runtime-sim/docs", "examples", ""].map(|folder| root().join(folder));
+    folders.into_iter().flat_map(pages_in).chain(guide_pages()).chain(readmes).collect()
+}
+
+/// The targets of definitions of the form `[label]: page.md`.
+fn defined_links(text: &str) -> impl Iterator<Item = &str> {
+    let definitions = text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
+    let links = definitions.map(|(_, link)| link);
+    links.filter(|link| link.contains(".md") && !link.starts_with("https://"))
 }
 
 /// The targets of links of the form `[text](target)`, except those to other sites.
@@ -516,7 +516,8 @@ fn root() -> PathBuf {
 }
 
 fn page(name: &str) -> String {
-    read(&root().join("docs").join(name).with_extension("md"))
+    let page = guide_pages().find(|page| page.ends_with(format!("{name}.md")));
+    read(&page.unwrap_or_else(|| panic!("the guide has no page {name}.md")))
 }
 
 fn sources() -> Vec<String> {

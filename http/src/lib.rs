@@ -36,5 +36,5 @@ pub use self::deadline::{ReceiveDeadline, SendDeadline};
 pub type ResponseFuture<B, E> = Pin<Box<dyn Future<Output = Result<Response<B>, E>> + Send>>;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/http.md")]
+#[doc = include_str!("../../docs/http/http.md")]
 struct Guide;

@@ -32,5 +32,5 @@ pub use self::server::{BindError, DrainTimeout, Peer, Server, ServerBuilder};
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/networking.md")]
+#[doc = include_str!("../../docs/http/networking.md")]
 struct Guide;

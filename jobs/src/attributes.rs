@@ -1,4 +1,4 @@
-//! The headers, the timeout and the delay of a job, and their encoding. See docs/formats.md.
+//! The headers, the timeout and the delay of a job, and their encoding. See docs/internals/formats.md.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

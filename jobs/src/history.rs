@@ -1,4 +1,4 @@
-//! The recent attempts of a job, and their encoding. See docs/formats.md.
+//! The recent attempts of a job, and their encoding. See docs/internals/formats.md.
 
 use std::time::{Duration, SystemTime};
 

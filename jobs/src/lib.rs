@@ -87,21 +87,21 @@ struct Readme;
 struct WorkspaceReadme;
 
 #[cfg(all(doctest, feature = "file"))]
-#[doc = include_str!("../../docs/jobs.md")]
+#[doc = include_str!("../../docs/jobs/jobs.md")]
 struct Guide;
 
 #[cfg(all(doctest, feature = "file"))]
-#[doc = include_str!("../../docs/jobs_features.md")]
+#[doc = include_str!("../../docs/jobs/jobs_features.md")]
 struct FeaturesGuide;
 
 #[cfg(all(doctest, feature = "file", feature = "schedule"))]
-#[doc = include_str!("../../docs/jobs_schedules.md")]
+#[doc = include_str!("../../docs/jobs/jobs_schedules.md")]
 struct SchedulesGuide;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/jobs_operations.md")]
+#[doc = include_str!("../../docs/jobs/jobs_operations.md")]
 struct OperationsGuide;
 
 #[cfg(all(doctest, feature = "testing"))]
-#[doc = include_str!("../../docs/durable_steps.md")]
+#[doc = include_str!("../../docs/jobs/durable_steps.md")]
 struct StepsGuide;

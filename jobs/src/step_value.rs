@@ -1,4 +1,4 @@
-//! The encoding of stored steps: a tag, followed by text. See docs/formats.md.
+//! The encoding of stored steps: a tag, followed by text. See docs/internals/formats.md.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -34,5 +34,5 @@ pub use self::schema::Schema;
 struct Readme;
 
 #[cfg(all(doctest, feature = "_tests"))]
-#[doc = include_str!("../../docs/postgres.md")]
+#[doc = include_str!("../../docs/jobs/postgres.md")]
 struct Guide;

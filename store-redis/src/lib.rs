@@ -114,13 +114,13 @@ pub use self::tls::Tls;
 struct Readme;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/shared_limits.md")]
+#[doc = include_str!("../../docs/components/shared_limits.md")]
 struct SharedLimits;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/leases.md")]
+#[doc = include_str!("../../docs/components/leases.md")]
 struct Leases;
 
 #[cfg(all(doctest, feature = "streams"))]
-#[doc = include_str!("../../docs/redis_streams.md")]
+#[doc = include_str!("../../docs/components/redis_streams.md")]
 struct RedisStreams;

@@ -11,7 +11,7 @@ use mtaio::event::{Event, Priority};
 use mtaio::queue::{LifoQueue, PriorityQueue};
 use mtaio::{ConfigError, EventEmitter, Runtime, TtlCache};
 
-const PAGE: &str = include_str!("../../docs/from_python.md");
+const PAGE: &str = include_str!("../../docs/start/from_python.md");
 
 /// What the modules of mtaio 0.1 for Python export.
 const NAMES: &str = "
@@ -33,7 +33,7 @@ fn the_page_has_every_name() {
     let (_, names) = PAGE.split_once("\n## Names\n").expect("it has a list of names");
     let missing: Vec<_> =
         NAMES.split_whitespace().filter(|name| !names.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "docs/from_python.md: missing: {missing:?}");
+    assert!(missing.is_empty(), "docs/start/from_python.md: missing: {missing:?}");
 }
 
 on_every_runtime!(seeds = 3;

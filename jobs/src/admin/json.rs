@@ -1,4 +1,4 @@
-//! The JSON of queues, groups and jobs. The keys are public API: see docs/jobs_admin.md.
+//! The JSON of queues, groups and jobs. The keys are public API: see docs/jobs/jobs_admin.md.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};

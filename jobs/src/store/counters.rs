@@ -1,4 +1,4 @@
-//! The rows that describe a queue and its groups, as documented in `docs/formats.md`. Any change here is a format change.
+//! The rows that describe a queue and its groups, as documented in `docs/internals/formats.md`. Any change here is a format change.
 
 use super::StoreError;
 use super::entry::Place;

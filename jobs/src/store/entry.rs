@@ -1,4 +1,4 @@
-//! The rows that describe a job, as documented in `docs/formats.md`. Any change here is a format change.
+//! The rows that describe a job, as documented in `docs/internals/formats.md`. Any change here is a format change.
 
 use super::fields::{Fields, put_numbers, put_text, rank, unknown};
 use super::marks::Marks;

@@ -1,4 +1,4 @@
-//! The numbers and strings that row values consist of, as described in `docs/formats.md`.
+//! The numbers and strings that row values consist of, as described in `docs/internals/formats.md`.
 
 use super::{Priority, StoreError};
 

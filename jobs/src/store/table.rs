@@ -1,4 +1,4 @@
-//! The encoding of row keys, as described in `docs/formats.md`. Any change here is a format change.
+//! The encoding of row keys, as described in `docs/internals/formats.md`. Any change here is a format change.
 
 /// The format of a new file. It lasts until something is stored that older releases would misread or ignore.
 #[cfg(feature = "file")]

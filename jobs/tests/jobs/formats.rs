@@ -1,4 +1,4 @@
-//! Files of earlier releases. `docs/formats.md` describes them.
+//! Files of earlier releases. `docs/internals/formats.md` describes them.
 
 use std::fs;
 use std::path::Path;

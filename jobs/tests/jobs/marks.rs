@@ -1,5 +1,5 @@
 //! The marks at the end of a job's row survive a restart and a recovery, and are ignored once a rollback has made them
-//! stale. `docs/formats.md` describes them.
+//! stale. `docs/internals/formats.md` describes them.
 
 use std::fs;
 use std::path::Path;

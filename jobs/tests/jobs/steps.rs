@@ -242,7 +242,7 @@ fn a_write_is_retried_for_a_while_without_running_the_step_again() {
     });
 }
 
-/// The first value follows from docs/formats.md, and must never change.
+/// The first value follows from docs/internals/formats.md, and must never change.
 #[test]
 fn the_idempotency_key_of_a_step_is_stable_and_unique() {
     let keys = Sim::run(0, |sim| async move {

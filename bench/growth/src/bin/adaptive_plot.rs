@@ -1,6 +1,6 @@
 //! Draws the guide's plot of an adaptive limit that follows a simulated service's capacity.
 //!
-//! `cargo run -p mtaio-growth --bin adaptive_plot` writes `docs/adaptive_limit.svg`. rustdoc doesn't
+//! `cargo run -p mtaio-growth --bin adaptive_plot` writes `docs/components/adaptive_limit.svg`. rustdoc doesn't
 //! copy images, so it also writes the same picture as a data URL, which `src/guide.rs` includes.
 
 #[path = "../../../../tests/common/service.rs"]
@@ -36,8 +36,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    fs::write(root.join("docs/adaptive_limit.svg"), svg)?;
-    fs::write(root.join("docs/adaptive_limit.uri"), url + "\n")?;
+    fs::write(root.join("docs/components/adaptive_limit.svg"), svg)?;
+    fs::write(root.join("docs/components/adaptive_limit.uri"), url + "\n")?;
     Ok(())
 }
 

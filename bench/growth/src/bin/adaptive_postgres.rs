@@ -1,7 +1,7 @@
 //! Compares concurrency limits in front of a real PostgreSQL with a small pool.
 //!
 //! `cargo run -p mtaio-growth --features postgres --bin adaptive_postgres` prints a table in
-//! Markdown. `docs/benchmarks.md` describes the method.
+//! Markdown. `docs/reference/benchmarks.md` describes the method.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 

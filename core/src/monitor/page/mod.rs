@@ -249,7 +249,7 @@ fn add_recent(copies: &mut Vec<(Instant, Snapshot)>, now: Instant, metrics: &mut
     }
 }
 
-// Helpers that write the JSON data, which is described in `docs/formats.md`.
+// Helpers that write the JSON data, which is described in `docs/internals/formats.md`.
 
 /// The maximum number of points sent for a series. A longer history is downsampled to every nth point.
 const MAX_POINTS: usize = 180;

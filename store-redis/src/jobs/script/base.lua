@@ -1,5 +1,5 @@
 -- The jobs of one queue: all methods of the store. The files of this folder are concatenated into one script, in the order
--- that `mod.rs` in this folder lists. `docs/formats.md` describes the keys.
+-- that `mod.rs` in this folder lists. `docs/internals/formats.md` describes the keys.
 --
 -- Arguments: the method, the settings of the queue, and what the method takes. Durations are in microseconds.
 -- Returns strings.

@@ -1,4 +1,4 @@
--- The names of stored values. `docs/formats.md` describes them, and older scripts read them too.
+-- The names of stored values. `docs/internals/formats.md` describes them, and older scripts read them too.
 
 -- Where a job is. A job that has ended has no place.
 local Place = {

@@ -1,4 +1,4 @@
-//! The promises of `docs/jobs.md` and `docs/durable_steps.md`, as checks of a [`History`].
+//! The promises of `docs/jobs/jobs.md` and `docs/jobs/durable_steps.md`, as checks of a [`History`].
 
 /// Counts a case, and returns a [`Broken`] for these ids unless the condition holds.
 macro_rules! require {
