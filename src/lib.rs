@@ -1,43 +1,45 @@
-//! mtaio is a resilience toolkit for async services: timeouts, retries, circuit breakers, rate limits, caches, queues,
-//! events and metrics. It runs on tokio or smol, or in a library that lets its users choose the runtime. One deadline
-//! covers every wait for a retry, a limiter or a cache load, and a deterministic simulator replays any failed test from
-//! its seed.
+//! mtaio is a runtime-agnostic toolkit for async services: events, pipelines, streams, layered
+//! caches, adaptive limits, retries and circuit breakers, deadlines, tasks, queues and monitoring.
+//! The same code runs on tokio, on smol, and in a deterministic simulator.
 //!
-//! This test simulates an hour-long outage in about a millisecond:
+//! This program caches the prices of a flaky supplier, with retries and a timeout for each attempt:
 //!
-//! ```rust,test_harness
-//! use std::time::Duration;
+//! ```
+//! use std::{io, time::Duration};
+//! use mtaio::TtlCache;
 //! use mtaio::policy::{Policy, Retry};
-//! use mtaio::{RuntimeExt, TtlCache};
-//! use mtaio_sim::Sim;
 //!
-//! #[test]
-//! fn callers_get_the_old_price_during_an_outage() {
-//!     let result = Sim::run(0, async |rt| {
-//!         let policy = Policy::builder(&rt).retry(Retry::builder().build()?).timeout(Duration::from_secs(1)).build()?;
-//!         let prices = TtlCache::builder(100).stale_on_error(Duration::from_secs(7200)).build(&rt)?;
-//!         let ask = async |answer: Result<u32, &'static str>| {
-//!             prices.get_or_load("tea", || policy.run(async move |_| answer)).await
-//!         };
-//!         assert_eq!(ask(Ok(4)).await?, 4);
-//!         rt.sleep(Duration::from_secs(3600)).await; // The price has expired, and the shop is down.
-//!         assert_eq!(ask(Err("down")).await?, 4);
-//!         rt.sleep(Duration::from_secs(60)).await;
-//!         assert_eq!(ask(Ok(5)).await?, 5);
-//!         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
-//!     });
-//!     result.unwrap();
+//! #[tokio::main]
+//! async fn main() -> anyhow::Result<()> {
+//!     let rt = mtaio_tokio::Tokio::current()?;
+//!     let prices = TtlCache::<String, u32>::builder(10_000).build(&rt)?;
+//!     let supplier = Policy::builder(&rt)
+//!         .retry(Retry::builder().build()?)
+//!         .timeout(Duration::from_secs(1))
+//!         .build()?;
+//!
+//!     for item in ["tea", "coffee", "tea"] {
+//!         let load = || supplier.run(|_attempt| fetch_price(item));
+//!         println!("{item} costs {} EUR", prices.get_or_load(item, load).await?);
+//!     }
+//!     Ok(())
+//! }
+//!
+//! async fn fetch_price(item: &str) -> io::Result<u32> {
+//!     println!("fetching the price of {item}");
+//!     Ok(4) // Your HTTP or database call.
 //! }
 //! ```
 //!
 //! ```sh
 //! cargo add --path ../mtaio
 //! cargo add --path ../mtaio/runtime-tokio # Or runtime-smol.
-//! cargo add --dev --path ../mtaio/runtime-sim   # The simulator, for tests.
+//! cargo add anyhow tokio --features tokio/full
 //! ```
 //!
-//! The [guide] has a page for each topic, plus reference pages for settings, errors, metrics, formats and features.
-//! Durable jobs, HTTP, PostgreSQL, Redis and OpenTelemetry are in [separate crates](guide::getting_started).
+//! The [tutorial](guide::getting_started) turns this into a service, and the [guide] has a page for
+//! each component. [Durable jobs](guide::jobs), [HTTP](guide::http), [PostgreSQL](guide::postgres)
+//! and [Redis](guide::shared_caches#redis-and-valkey) are in separate crates.
 //!
 //! # Where `rt` comes from
 //!

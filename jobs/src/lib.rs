@@ -7,7 +7,39 @@
 //! An application registers its kinds of job with [`Jobs`], and runs them on one pool of workers. A lone [`JobQueue`] is
 //! enough for one kind.
 //!
-//! Start with the guide, `mtaio::guide::jobs`, which has a complete program. `mtaio::guide::features` lists the Cargo features.
+//! The guide is `mtaio::guide::jobs`, and `mtaio::guide::features` lists the Cargo features.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! use mtaio_jobs::{FileStore, Job, JobKind, Jobs};
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Receipt { order: u64 }
+//!
+//! impl JobKind for Receipt {
+//!     const NAME: &str = "receipt";
+//! }
+//!
+//! /// After an error, a panic or a crash, the job is retried.
+//! async fn send(receipt: Job<Receipt>, _context: ()) -> anyhow::Result<()> {
+//!     println!("sending the receipt for order {}", receipt.order);
+//!     Ok(())
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> anyhow::Result<()> {
+//!     let rt = mtaio_tokio::Tokio::current()?;
+//!     let jobs = Jobs::builder(&rt, FileStore::open("jobs.db")?).register(send).build()?;
+//!
+//!     // The job is on disk when this returns. Its id deduplicates pushes.
+//!     jobs.push(&Receipt { order: 17 }).id("order-17").await?;
+//!
+//!     let stop = mtaio::CancellationToken::new(); // Cancel it to shut down.
+//!     jobs.workers(16, ()).until(&stop).await.into_result()?;
+//!     Ok(())
+//! }
+//! ```
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -7,6 +7,50 @@
 //! Both keep their tables in one [`Schema`], which they create with `migrate`. They need PostgreSQL 14 or later. The guide is
 //! `mtaio::guide::postgres`.
 //!
+//! # Examples
+//!
+//! With the `sqlx-0_9` feature, this stores an order and the job for its receipt together:
+//!
+#![cfg_attr(feature = "sqlx-0_9", doc = "```no_run")]
+#![cfg_attr(not(feature = "sqlx-0_9"), doc = "```ignore")]
+//! use mtaio_jobs::{Job, JobKind, Jobs};
+//! use mtaio_postgres::{PostgresJobs, PushInTx};
+//! use mtaio_tokio::Tokio;
+//! use serde::{Deserialize, Serialize};
+//! use sqlx::PgPool;
+//!
+//! #[derive(Serialize, Deserialize)]
+//! struct Receipt { order: i64 }
+//!
+//! impl JobKind for Receipt {
+//!     const NAME: &str = "receipts";
+//! }
+//!
+//! async fn send(receipt: Job<Receipt>, _pool: PgPool) -> anyhow::Result<()> {
+//!     println!("sending the receipt for order {}", receipt.order);
+//!     Ok(())
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> anyhow::Result<()> {
+//!     let rt = Tokio::current()?;
+//!     let url = "postgres://localhost/shop";
+//!     // The store gets a pool of its own.
+//!     let store = PostgresJobs::builder(PgPool::connect(url).await?).listen().build(&rt)?;
+//!     store.migrate().await?;
+//!     let jobs = Jobs::<PgPool>::builder(&rt, store).register(send).build()?;
+//!
+//!     let pool = PgPool::connect(url).await?;
+//!     let mut tx = pool.begin().await?;
+//!     sqlx::query("insert into orders (id) values (7)").execute(&mut *tx).await?;
+//!     jobs.push(&Receipt { order: 7 }).in_tx(&mut tx).await?;
+//!     tx.commit().await?;
+//!
+//!     jobs.workers(8, pool).await.into_result()?;
+//!     Ok(())
+//! }
+//! ```
+//!
 //! # Drivers
 //!
 //! The logic lives in SQL functions, and your driver does the connecting, TLS, login and pooling. Enable the feature that

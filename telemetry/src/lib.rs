@@ -10,6 +10,28 @@
 //!
 //! The crate contains no exporter and links no runtime. You don't need it for Prometheus:
 //! [`Registry::render`](mtaio_core::monitor::Registry::render) returns the text for a scrape.
+//!
+//! # Examples
+//!
+//! Export a registry through OpenTelemetry:
+//!
+//! ```
+//! use mtaio::monitor::Registry;
+//! use mtaio_telemetry::OpenTelemetryBridge;
+//! use opentelemetry::metrics::MeterProvider;
+//! use opentelemetry_sdk::metrics::SdkMeterProvider;
+//!
+//! fn main() -> Result<(), mtaio::ConfigError> {
+//!     let registry = Registry::new();
+//!     let logins = registry.counter("logins_total", "Successful logins.")?;
+//!
+//!     let provider = SdkMeterProvider::builder().build(); // With your exporter.
+//!     let _bridge = OpenTelemetryBridge::new(&registry, &provider.meter("shop"))?;
+//!
+//!     logins.inc(); // The next export includes this.
+//!     Ok(())
+//! }
+//! ```
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
