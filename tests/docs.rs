@@ -2,15 +2,12 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
-use std::collections::BTreeSet;
-use std::fmt::Debug;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mtaio::cache::{DistributedSettings, LayeredSettings};
-use mtaio::limit::{AdaptiveConcurrencySettings, AdaptiveRateSettings};
-use mtaio::policy::{BreakerConfig, PolicySettings};
-use mtaio::settings::CacheSettings;
+use mtaio::settings::ServiceSettings;
+use serde_json::{Value, json};
 
 /// The packages whose types the pages describe.
 const PACKAGES: [&str; 14] = [
@@ -28,28 +25,6 @@ const PACKAGES: [&str; 14] = [
     "hyper",
     "jobs",
     "telemetry",
-];
-
-/// Types with settings whose names don't end in `Builder` or `Layer`.
-const SETTINGS: [&str; 18] = [
-    "Adaptation",
-    "AdaptiveRateLimiter",
-    "Backoff",
-    "Batched",
-    "BreakerConfig",
-    "ConcurrencyLimiter",
-    "Drain",
-    "Explore",
-    "Faults",
-    "HistogramOptions",
-    "Link",
-    "List",
-    "NodeFaults",
-    "Push",
-    "RedisJobs",
-    "RedisRsNode",
-    "RetryStream",
-    "Rule",
 ];
 
 #[test]
@@ -89,35 +64,6 @@ fn every_metric_is_in_metrics_and_the_reverse() {
 }
 
 #[test]
-fn every_error_is_in_errors() {
-    let page = page("errors");
-    let sources = sources();
-    let errors: BTreeSet<String> = sources.iter().flat_map(|source| errors(source)).collect();
-    assert!(errors.len() > 40, "found only {errors:?}");
-    let missing: Vec<_> =
-        errors.iter().filter(|error| !page.contains(&format!("`{error}`"))).collect();
-    assert!(missing.is_empty(), "docs/reference/errors.md: missing: {missing:?}");
-}
-
-#[test]
-fn every_error_variant_is_in_errors() {
-    let page = page("errors");
-    let (mut checked, mut missing) = (0, Vec::new());
-    for source in sources() {
-        for error in errors(&source) {
-            for variant in variants(&source, &error) {
-                checked += 1;
-                if !page.contains(&format!("{variant}`")) {
-                    missing.push(format!("{error}::{variant}"));
-                }
-            }
-        }
-    }
-    assert!(checked > 100, "checked only {checked}");
-    assert!(missing.is_empty(), "docs/reference/errors.md: missing: {missing:?}");
-}
-
-#[test]
 fn every_log_event_is_in_monitoring() {
     let page = page("monitoring");
     let sources = sources();
@@ -134,46 +80,78 @@ fn every_log_event_is_in_monitoring() {
 }
 
 #[test]
-fn every_setting_is_in_settings() {
+fn settings_has_every_key_of_the_file_with_its_default() {
+    // Only the required keys, and the one stage that is off unless it is present.
+    let file = json!({
+        "policies": { "a": { "hedge": {} } },
+        "rate_limits": { "a": { "rate": "1/s" } },
+        "window_limits": { "a": { "limit": 1, "window": "1s" } },
+        "concurrency_limits": { "a": { "limit": 1 } },
+        "resource_limits": { "a": { "concurrency": { "limit": 1 }, "rate": { "rate": "1/s" } } },
+        "adaptive_rate_limits": { "a": {} },
+        "adaptive_concurrency_limits": { "a": {} },
+        "caches": { "a": { "capacity": 1 } },
+        "layered_caches": { "a": {} },
+        "distributed_caches": { "a": {} },
+    });
+    let parse = serde_json::from_value::<ServiceSettings>;
+    let with_defaults = serde_json::to_value(parse(file.clone()).unwrap()).unwrap();
+
     let page = page("settings");
-    let sources = sources();
-    let settings: BTreeSet<(String, String)> =
-        sources.iter().flat_map(|source| settings(source)).collect();
-    assert!(settings.len() > 100, "found only {settings:?}");
-    let missing: Vec<String> = settings
-        .iter()
-        .filter(|(of, name)| !section(&page, of).contains(&format!("`{name}`")))
-        .map(|(of, name)| format!("{of}::{name}"))
-        .collect();
-    assert!(missing.is_empty(), "docs/reference/settings.md: missing: {missing:#?}");
+    for (name, components) in with_defaults.as_object().unwrap() {
+        let keys = components["a"].as_object().expect("the file above should have every section");
+        let mut expected = BTreeMap::new();
+        for (key, value) in keys {
+            let mut without_key = file.clone();
+            without_key[name]["a"].as_object_mut().unwrap().remove(key);
+            if parse(without_key).is_err() {
+                expected.insert(key.clone(), "required".to_owned());
+            } else if let Value::Object(table) = value {
+                for (inner, value) in table {
+                    expected.insert(format!("{key}.{inner}"), value.to_string());
+                }
+            } else {
+                expected.insert(key.clone(), value.to_string());
+            }
+        }
+
+        let documented = defaults(section(&page, &format!("`{name}`")));
+        assert_eq!(documented, expected, "docs/reference/settings.md: `{name}`");
+    }
 }
 
 #[test]
-fn the_defaults_in_settings_are_those_of_the_code() {
-    let parts: [(&str, &dyn Debug); 7] = [
-        ("PolicySettings", &PolicySettings::default()),
-        ("BreakerConfig", &BreakerConfig::default()),
-        ("Adaptation", &AdaptiveConcurrencySettings::default()),
-        ("AdaptiveRateLimiter", &AdaptiveRateSettings::default()),
-        ("TtlCacheBuilder", &CacheSettings { ttl_jitter: 0.0, ..CacheSettings::default() }),
-        ("LayeredCacheBuilder", &LayeredSettings::default()),
-        ("DistributedCacheBuilder", &DistributedSettings::default()),
-    ];
-    let (page, mut checked, mut wrong) = (page("settings"), 0, Vec::new());
-    for (part, settings) in parts {
-        let settings = format!("{settings:?}");
-        for (name, documented) in defaults(section(&page, part)) {
-            let default = field(&settings, name).map(as_written);
-            if let Some(default) = default.filter(|_| documented != "-") {
-                if !documented.eq_ignore_ascii_case(&default) {
-                    wrong.push(format!("{part}, `{name}`: {documented}, not {default}"));
-                }
-                checked += 1;
-            }
+fn component_pages_share_their_headings() {
+    let folders = ["docs/components", "docs/http"].map(|folder| root().join(folder));
+    for page in folders.into_iter().flat_map(pages_in) {
+        let text = read(&page);
+        let headings: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+        assert_eq!(
+            headings,
+            ["Usage", "Guarantees", "Recipes", "Limitations"],
+            "{}",
+            page.display()
+        );
+
+        let has_introduction =
+            text.lines().nth(2).is_some_and(|line| !line.starts_with(['#', '|']));
+        assert!(has_introduction, "{}: expected an introduction", page.display());
+    }
+}
+
+/// The crates that `mtaio` depends on can't link to its guide, so rustdoc doesn't check these.
+#[test]
+fn doc_comments_name_existing_sections() {
+    let mut checked = 0;
+    for source in sources() {
+        let references = source.split('`').filter_map(|code| code.strip_prefix("mtaio::guide::"));
+        for (name, heading) in references.filter_map(|reference| reference.split_once('#')) {
+            let is_heading = |line: &str| line.starts_with('#') && anchor(line) == heading;
+            assert!(page(name).lines().any(is_heading), "{name}.md has no section #{heading}");
+            checked += 1;
         }
     }
-    assert!(wrong.is_empty(), "docs/reference/settings.md: {wrong:#?}");
-    assert!(checked > 30, "checked only {checked}");
+    assert!(checked > 20, "checked only {checked}");
 }
 
 #[test]
@@ -360,151 +338,20 @@ fn texts(source: &str) -> Vec<String> {
     code.join("\n").split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
-/// The public types of `source` that implement `Error`.
-fn errors(source: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut is_error = false;
-    for line in source.lines() {
-        let by_hand = line.starts_with("impl") && line.contains(" Error for ");
-        if by_hand {
-            let (_, name) = line.split_once(" Error for ").expect("it has been found");
-            let name = first_word(name);
-            let is_private = ["enum", "struct"].iter().any(|kind| {
-                let mut lines = source.lines().map(|line| line.trim_start_matches("pub(crate) "));
-                lines.any(|line| line.starts_with(&format!("{kind} {name} ")))
-            });
-            found.extend((!is_private).then_some(name));
-        }
-        if line.starts_with("#[derive(") {
-            is_error = words(line).any(|word| word == "Error");
-        }
-        let item = ["pub enum ", "pub struct "].iter().find_map(|kind| line.strip_prefix(kind));
-        if let Some(name) = item.filter(|_| is_error) {
-            found.push(first_word(name));
-        }
-        is_error &= line.starts_with('#') || line.starts_with(' ') || line.starts_with(')');
-    }
-    found
-}
-
-/// The variants of the public enum `name`, or none if it is a struct.
-fn variants(source: &str, name: &str) -> Vec<String> {
-    let is_header =
-        |line: &str| line.strip_prefix("pub enum ").is_some_and(|rest| first_word(rest) == name);
-    let body = source.lines().skip_while(|line| !is_header(line)).take_while(|line| *line != "}");
-    let members = body.filter_map(|line| line.strip_prefix("    "));
-    members.filter(|line| line.starts_with(char::is_uppercase)).map(first_word).collect()
-}
-
-/// The settings of `source`, with their types: public methods that take a builder by value.
-fn settings(source: &str) -> Vec<(String, String)> {
-    let lines: Vec<&str> = source.lines().collect();
-    let mut found = Vec::new();
-    let mut of = None;
-    for (number, line) in lines.iter().enumerate() {
-        if line.starts_with("impl") {
-            let of_impl = words(without_parameters(line)).nth(1);
-            of = of_impl.filter(|of| has_settings(of) && !line.contains(" for "));
-        }
-        let method = line.strip_prefix("    pub ").and_then(|line| line.split_once("fn "));
-        let (Some(of), Some((_, method))) = (of, method) else { continue };
-        let name = first_word(method);
-        let on_this_line = method.split_once('(').map_or("", |(_, arguments)| arguments);
-        let receiver = if on_this_line.is_empty() {
-            lines.get(number + 1).copied().unwrap_or_default().trim_start()
-        } else {
-            on_this_line
-        };
-        let is_by_value = receiver.starts_with("self") || receiver.starts_with("mut self");
-        let mut attributes =
-            lines[..number].iter().rev().take_while(|line| line.starts_with("    #["));
-        let is_deprecated = attributes.any(|line| line.contains("deprecated("));
-        let is_end = name == "on" || ["build", "into_"].iter().any(|end| name.starts_with(end));
-        if is_by_value && !is_deprecated && !is_end {
-            found.push((of.to_owned(), name));
-        }
-    }
-    found
-}
-
-/// `impl<T: Bound> Type` without its parameters: ` Type`, with a word before it.
-fn without_parameters(line: &str) -> &str {
-    let mut depth = 0;
-    let end = line.find(|char| {
-        depth += i32::from(char == '<') - i32::from(char == '>');
-        depth == 0 && char == ' '
-    });
-    end.map_or(line, |end| &line[end..])
-}
-
-fn has_settings(name: &str) -> bool {
-    let is_configurable = |suffix: &&str| name != *suffix && name.ends_with(suffix);
-    ["Builder", "Layer"].iter().any(is_configurable) || SETTINGS.contains(&name)
-}
-
 /// The part of a page below the heading `title`.
 fn section<'a>(page: &'a str, title: &str) -> &'a str {
     let (_, rest) = page.split_once(&format!("\n### {title}\n")).unwrap_or_default();
     rest.split("\n##").next().unwrap_or_default()
 }
 
-/// The settings in the tables of a section, with their defaults. A row may have several.
-fn defaults(section: &str) -> Vec<(&str, &str)> {
-    let rows = section.lines().map(|row| row.split(" | ").collect::<Vec<_>>());
-    let mut found = Vec::new();
-    for row in rows.filter(|row| row.len() > 3) {
-        let of_part: Vec<&str> = row[1].split('`').skip(1).step_by(2).collect();
-        let defaults: Vec<&str> = row[2].split(", ").collect();
-        if of_part.len() > 1 && of_part.len() == defaults.len() {
-            found.extend(of_part.into_iter().zip(defaults));
-        } else if of_part.len() < 2 {
-            let default = defaults[0].split([';', ':']).next().unwrap_or_default();
-            let names = row[0].split('`').skip(1).step_by(2);
-            found.extend(names.map(|name| (name, default.trim_matches('`'))));
-        }
-    }
-    found
-}
-
-/// The value of the `name` field in the settings' `Debug` output, unless it is `None` or nested settings.
-fn field<'a>(settings: &'a str, name: &str) -> Option<&'a str> {
-    let (_, value) = settings.split_once(&format!(" {name}: "))?;
-    let value = value.strip_prefix("Some(").unwrap_or(value);
-    value
-        .split([',', ' ', ')'])
-        .next()
-        .filter(|value| *value != "None" && !value.ends_with("Settings"))
-}
-
-/// A value as the page has it: `10,000`, `100 ms`, `on`.
-fn as_written(value: &str) -> String {
-    if let Some(rate) = value.strip_prefix("Rate(") {
-        return rate.replace("/s", " per second");
-    }
-    let unit = value.find(|char: char| char.is_ascii_lowercase());
-    match value {
-        "true" => "on".to_owned(),
-        "false" => "off".to_owned(),
-        "1048576" => "1 MiB".to_owned(),
-        _ if value.parse::<u32>().is_ok_and(|number| number >= 1_000) => {
-            let (thousands, rest) = value.split_at(value.len() - 3);
-            format!("{thousands},{rest}")
-        }
-        _ => match unit {
-            Some(at) if value.starts_with(|char: char| char.is_ascii_digit()) => {
-                format!("{} {}", &value[..at], &value[at..])
-            }
-            _ => value.trim_matches('"').trim_end_matches(".0").to_owned(),
-        },
-    }
-}
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|char: char| !char.is_alphanumeric() && char != '_')
-}
-
-fn first_word(text: &str) -> String {
-    words(text).next().unwrap_or_default().to_owned()
+/// The keys in the table of a section, with their defaults.
+fn defaults(section: &str) -> BTreeMap<String, String> {
+    let rows = section.lines().filter(|line| line.starts_with("| `"));
+    rows.filter_map(|row| {
+        let mut cells = row.split('|').skip(1).map(|cell| cell.trim().replace('`', ""));
+        cells.next().zip(cells.next())
+    })
+    .collect()
 }
 
 fn is_comment(line: &str) -> bool {

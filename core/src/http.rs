@@ -24,7 +24,8 @@ pub enum Failure {
     },
     /// There was no response: the inner client returned an error.
     NoResponse,
-    /// There was no response, and a retry would not help: see `ClientLayer::permanent_if`.
+    /// There was no response, and a retry would not help: see `ClientLayer::permanent_if`. A path
+    /// that can't be sent to the `upstreams` also fails this way.
     Permanent,
     /// A policy stage tried to resend a request that may only be sent once. It was not sent.
     NotRepeated,

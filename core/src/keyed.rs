@@ -61,6 +61,44 @@ use crate::sync::{Shards, lock, shrink_table};
 ///
 /// [`Registry::watch_per_key`](crate::monitor::Registry::watch_per_key) exports the `stats()` of every component,
 /// labelled by key.
+///
+/// # Examples
+///
+/// Tenants without their own section in the settings file fall back to `policies.others`:
+///
+/// ```
+/// use std::error::Error;
+/// use std::io;
+/// use mtaio::keyed::PerKey;
+/// use mtaio::policy::{Always, BoxPolicy, Policy, PolicySettings};
+/// use mtaio::settings::{ServiceSettings, SettingsFile};
+/// use mtaio::{ConfigError, Runtime};
+///
+/// /// Call it with `tenants.get("ada").run(..)`.
+/// type Tenants = PerKey<String, BoxPolicy<u32, io::Error>>;
+///
+/// fn of<'a>(settings: &'a ServiceSettings, tenant: Option<&String>) -> Result<&'a PolicySettings, ConfigError> {
+///     let own = tenant.and_then(|tenant| settings.policies.get(tenant));
+///     own.map_or_else(|| settings.policy("others"), Ok)
+/// }
+///
+/// fn open(rt: &impl Runtime, file: &SettingsFile) -> Result<Tenants, ConfigError> {
+///     let file = file.clone();
+///     PerKey::builder(rt).build(move |rt, tenant| {
+///         Ok(Policy::builder(rt).settings(of(&file.current(), tenant)?, Always)?.build()?.boxed())
+///     })
+/// }
+///
+/// /// Call this every few seconds, on a thread that may block.
+/// fn reload(tenants: &Tenants, file: &SettingsFile) -> Result<(), Box<dyn Error>> {
+///     if file.reload(&[])? {
+///         for policy in tenants.parts() {
+///             policy.apply(of(&file.current(), policy.key())?)?;
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
 #[doc(alias = "keyed")]
 #[doc(alias = "per host")]
 #[doc(alias = "per tenant")]

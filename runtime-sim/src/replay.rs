@@ -129,6 +129,8 @@ impl fmt::Display for Replay {
 }
 
 /// The error for text that is not a [`Replay`].
+///
+/// Copy the value of `MTAIO_SIM_REPLAY` from the failure's report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseReplayError {
     part: String,

@@ -5,9 +5,9 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InvalidRuntime {
-    /// The code does not run in the context of a tokio runtime.
+    /// The code does not run in the context of a tokio runtime. Create the handle in async code.
     NoContext,
-    /// The runtime has no timers.
+    /// The runtime has no timers. Build it with `enable_time()`.
     NoTimers,
 }
 

@@ -174,7 +174,7 @@ impl RedisBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if a setting is invalid. Durations must be positive and at most a day.
     pub fn build<R: Runtime>(
         self,
         rt: &R,

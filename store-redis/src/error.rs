@@ -30,7 +30,7 @@ pub enum ConnectionError {
         /// The callback's error.
         source: Arc<dyn std::error::Error + Send + Sync>,
     },
-    /// Connecting or the handshake took too long.
+    /// Connecting or the handshake took too long. Check the address and `connect_timeout`.
     #[error("no connection to {address} within {limit:?}")]
     Slow {
         /// The server's address.
@@ -53,11 +53,11 @@ pub enum ConnectionError {
     /// The server is not ready: it is starting, has too many clients, or has lost its primary.
     #[error("the server is not ready: {0}")]
     NotReady(Arc<str>),
-    /// The server rejected the connection: the password is wrong, a permission is missing, or the server is
-    /// too old.
+    /// The server rejected the connection: the password is wrong, a permission is missing, or the
+    /// server is too old. Callers get `NodeError::Refused`.
     #[error("the server rejected the connection: {0}")]
     Refused(Arc<str>),
-    /// The server sent data that is not a reply.
+    /// The server sent data that is not a reply. Callers get `NodeError::Protocol`.
     #[error("invalid reply: {0}")]
     Garbage(Arc<str>),
     /// The connector or its stream panicked.

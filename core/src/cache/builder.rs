@@ -64,7 +64,8 @@ impl<K, V> TtlCacheBuilder<K, V> {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] for a setting that is out of range.
+    /// [`ConfigError`] for a setting that is out of range. The capacity must be 1 to 2^48, and
+    /// durations positive and at most 100 years. A stale period can be zero, which turns it off.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<TtlCache<K, V>, ConfigError> {
         self.build_with_runtime(&DynRuntime::new(rt))
     }
@@ -113,6 +114,8 @@ impl<K, V, S> TtlCacheBuilder<K, V, S> {
     /// Default: one per 512 entries, up to 64, or one per 16,384 entries if that is more, up to 1,024. The number is
     /// rounded down to a power of two. With a [weigher](Self::weigher), the default is at most 4, so that each shard
     /// has room for heavy entries.
+    ///
+    /// The maximum is the capacity, or 65,536 if that is less.
     pub const fn shards(mut self, shards: usize) -> Self {
         self.shards = Some(shards);
         self

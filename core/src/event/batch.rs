@@ -88,6 +88,7 @@ impl<T: Send + Sync + 'static> Batched<T> {
     }
 
     /// Sets the listener's priority, which decides when an event is put into the buffer.
+    /// Default: 0.
     pub const fn priority(mut self, priority: Priority) -> Self {
         self.priority = priority;
         self

@@ -110,7 +110,8 @@ impl Error for RecursionError {}
 pub enum PublishError<T> {
     /// The topics were closed.
     Closed(T),
-    /// A subscriber with [`Overflow::Block`](crate::queue::Overflow::Block) has no room.
+    /// A subscriber with [`Overflow::Block`](crate::queue::Overflow::Block) has no room. Unlike
+    /// `try_publish`, `publish` waits for room.
     Full(T),
     /// The [limit](super::Topics::retaining) of retained values is reached.
     Retained(T),

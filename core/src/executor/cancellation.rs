@@ -16,7 +16,7 @@ use crate::sync::{Line, Numbered, Wakes, lock, poll_turn};
 /// Cancellation is cooperative: code stops only where it checks the token, with
 /// [`run_until_cancelled`](Self::run_until_cancelled) or with `token.cancelled().await` in a `select`.
 ///
-/// See `mtaio::guide::shutdown` for how to cancel a token on a signal, on tokio and on smol.
+/// See `mtaio::guide::shutdown#signals` for how to cancel a token on a signal, on tokio and on smol.
 ///
 /// # Examples
 ///

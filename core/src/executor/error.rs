@@ -111,6 +111,8 @@ impl From<JoinError> for RunError {
 ///
 /// The message names the item, and [`source`](Error::source) returns the cause. Format it with `{:#}` to include the
 /// cause, for example if `E` is a `String`.
+///
+/// To get every result instead, call `settle`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum GatherError<E> {

@@ -38,7 +38,8 @@ impl<F: Future, L: Launch<F>, R: Runtime> Run<F, L, R> {
     }
 
     /// Cancels the work after `limit`, and returns [`RunError::Elapsed`]. The time counts from the
-    /// first poll and includes the wait for a permit.
+    /// first poll and includes the wait for a permit. By default there is no limit. With a limit of
+    /// zero, the future is polled once.
     pub fn timeout(mut self, limit: impl Into<Option<Duration>>) -> Self {
         self.work.set_limit(limit.into());
         self

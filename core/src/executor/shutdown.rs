@@ -38,6 +38,8 @@ impl Drain {
     /// Default: 1 s.
     ///
     /// A task that is being polled stops after that poll, and a blocking function stops when it returns.
+    ///
+    /// With zero, the shutdown doesn't wait for cancelled tasks.
     pub const fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self

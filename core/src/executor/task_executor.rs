@@ -228,7 +228,7 @@ impl<R: Runtime> TaskExecutor<R> {
     }
 
     /// Waits until the [`limit`](Self::limit) has room, then spawns `future` like
-    /// [`try_spawn`](Self::try_spawn). Use it in accept loops, as `mtaio::guide::queues` shows.
+    /// [`try_spawn`](Self::try_spawn). Use it in accept loops, as `mtaio::guide::queues#accept-loops` shows.
     ///
     /// # Errors
     ///

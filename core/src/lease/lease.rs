@@ -22,7 +22,7 @@ use crate::executor::CancellationToken;
 /// The holder renews the lease in the background. If it can't, its work is cancelled before the server grants the
 /// lease to anyone else. Instances don't need synchronized clocks.
 ///
-/// The guide (`mtaio::guide::leases`) explains the limits of these guarantees. For at-most-once work, use
+/// The guide (`mtaio::guide::leases#limitations`) explains the limits of these guarantees. For at-most-once work, use
 /// [`Once`](super::Once).
 ///
 /// # Examples
@@ -81,7 +81,8 @@ impl LeaseBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if the name isn't 1 to 128 bytes long or contains `|`, or if a duration
+    /// isn't between 10 ms and a day.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<Lease, ConfigError> {
         let Self { client, ttl } = self;
         check_period("ttl", ttl, Duration::from_secs(24 * 60 * 60), "10 ms to a day")?;

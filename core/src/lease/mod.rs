@@ -29,7 +29,7 @@
 //! }
 //! ```
 //!
-//! The guide (`mtaio::guide::leases`) explains the limits of a lease's guarantees.
+//! The guide (`mtaio::guide::leases#limitations`) explains the limits of a lease's guarantees.
 
 mod client;
 mod error;

@@ -77,7 +77,8 @@ impl OnceBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if the name isn't 1 to 128 bytes long or contains `|`, if `ttl` isn't
+    /// between 10 ms and 366 days, or if `timeout` isn't between 10 ms and a day.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<Once, ConfigError> {
         let Self { client, ttl } = self;
         let year = Duration::from_secs(366 * 24 * 60 * 60);

@@ -41,7 +41,7 @@ use crate::sync::lock;
 /// The dips are intended, and recur for as long as demand exceeds the capacity. If one doesn't bring
 /// the latency down, the calls themselves have become slower, and the baseline rises. The limit
 /// doesn't grow beyond twice what is used, and doesn't dip while less than a third is used.
-/// `mtaio::guide::limits` has a plot, and says when a fixed limit is better.
+/// `mtaio::guide::limits#adaptive-concurrency` has a plot, and says when a fixed limit is better.
 ///
 /// A weight above the current limit is admitted when no other permits are held, up to the top of the
 /// [range](Adaptation::range). A round counts calls, so large weights make the limit adapt more slowly.

@@ -63,7 +63,7 @@ pub enum RateRule {
     /// Additive increase, multiplicative decrease, as in TCP: callers that share a resource converge to
     /// equal rates (Chiu and Jain, 1989).
     Aimd {
-        /// The rate decreases when the load is above this, and increases otherwise.
+        /// The rate decreases when the load is above this, and increases otherwise. More than 0.
         threshold: f64,
         /// The amount by which the rate increases.
         increase: Rate,
@@ -189,21 +189,23 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         Ok(())
     }
 
-    /// Sets the [initial rate](AdaptiveRateSettings::initial) of each resource, or returns a [`ConfigError`] if it is
-    /// not [between](Self::between) the minimum and maximum rates.
+    /// Sets the [initial rate](AdaptiveRateSettings::initial) of each resource, or returns a
+    /// [`ConfigError`] if it is not [between](Self::between) the minimum and maximum rates.
+    /// Default: 1 per second.
     pub fn initial(self, rate: Rate) -> Result<Self, ConfigError> {
         self.set(|settings| settings.initial = rate)
     }
 
-    /// Sets the [minimum](AdaptiveRateSettings::min) and [maximum](AdaptiveRateSettings::max) rate, or returns a
-    /// [`ConfigError`] if `min` is above `max`, if the initial rate is not between them, or if the burst would take
-    /// more than 100 years to refill.
+    /// Sets the [minimum](AdaptiveRateSettings::min) and [maximum](AdaptiveRateSettings::max) rate,
+    /// or returns a [`ConfigError`] if `min` is above `max`, if the initial rate is not between
+    /// them, or if the burst would take more than 100 years to refill. Default: 0.01 to 10,000 per
+    /// second.
     pub fn between(self, min: Rate, max: Rate) -> Result<Self, ConfigError> {
         self.set(|settings| (settings.min, settings.max) = (min, max))
     }
 
-    /// Sets the [burst](AdaptiveRateSettings::burst), or returns a [`ConfigError`] if it is zero, or takes more than
-    /// 100 years to refill at half the minimum rate.
+    /// Sets the [burst](AdaptiveRateSettings::burst), or returns a [`ConfigError`] if it is zero,
+    /// or takes more than 100 years to refill at half the minimum rate. Default: 1.
     pub fn burst(self, burst: u32) -> Result<Self, ConfigError> {
         self.set(|settings| settings.burst = burst)
     }
@@ -214,8 +216,8 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         self.set(|settings| settings.rule = rule)
     }
 
-    /// Sets [how many resources](AdaptiveRateSettings::most_resources) are kept in memory, or returns a
-    /// [`ConfigError`] if `limit` is zero.
+    /// Sets [how many resources](AdaptiveRateSettings::most_resources) are kept in memory, or
+    /// returns a [`ConfigError`] if `limit` is zero. Default: 10,000.
     pub fn max_resources(self, limit: usize) -> Result<Self, ConfigError> {
         check(limit > 0, "max_resources", limit, "1 or more")?;
         self.set(|settings| settings.most_resources = u32::try_from(limit).unwrap_or(u32::MAX))

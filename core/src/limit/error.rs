@@ -9,6 +9,8 @@ use crate::retryable::verdict::{Deferral, provide_verdict};
 use crate::time::Elapsed;
 
 /// A weight that a limiter never admits: zero, or more than its limit.
+///
+/// Split the work, or raise the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WeightError {
     weight: u32,
@@ -142,14 +144,15 @@ pub enum AcquireError {
     /// admitted.
     ///
     /// This happens to a limiter in a `static` that several tests use, each with its own runtime. See
-    /// `mtaio::guide::runtimes` for how to create one that works in all of them.
+    /// `mtaio::guide::runtimes#in-a-static` for how to create one that works in all of them.
     RuntimeGone,
     /// The limit is reached, and the limiter rejects calls instead of making them wait.
     Limited {
         /// The time until the call can be admitted, if it is known.
         retry_after: Option<Duration>,
     },
-    /// The server that tracks a shared limit is unreachable.
+    /// The server that tracks a shared limit is unreachable. To admit calls anyway, give the
+    /// limiter a fallback.
     Unavailable {
         /// The time until the server is tried again, if it is known.
         retry_after: Option<Duration>,

@@ -12,6 +12,41 @@ use crate::log;
 /// or `()` for a rate limiter.
 ///
 /// A limiter must be `'static`, so that futures holding a permit are `Send` even on the oldest supported compiler.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::limit::{AcquireError, ConcurrencyLimiter, Limiter, Permit, TryAcquireError};
+///
+/// /// Counts heavy calls twice.
+/// struct Weighing(ConcurrencyLimiter);
+///
+/// impl Limiter for Weighing {
+///     type Permit<'a> = Permit<'a>;
+///
+///     fn try_acquire_many(&self, weight: u32) -> Result<Permit<'_>, TryAcquireError> {
+///         self.0.try_acquire_many(if weight > 10 { weight * 2 } else { weight })
+///     }
+///
+///     async fn acquire_many(&self, weight: u32) -> Result<Permit<'_>, AcquireError> {
+///         self.0.acquire_many(if weight > 10 { weight * 2 } else { weight }).await
+///     }
+///
+///     fn refund(&self, permit: Permit<'_>, _weight: u32) {
+///         drop(permit);
+///     }
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let limiter = Weighing(ConcurrencyLimiter::new(&mtaio_tokio::Tokio::current()?, 30)?);
+///     let held = limiter.acquire_many(12).await?;
+///     assert!(limiter.try_acquire_many(7).is_err());
+///     drop(held);
+///     assert!(limiter.try_acquire_many(7).is_ok());
+///     Ok(())
+/// }
+/// ```
 #[doc(alias = "semaphore")]
 #[doc(alias = "rate limiter")]
 #[doc(alias = "throttle")]

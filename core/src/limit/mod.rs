@@ -51,8 +51,8 @@
 //! immediately.
 //!
 //! A limiter uses the timers of the runtime that it was created with. After that runtime shuts down, a wait that needs
-//! a timer returns [`AcquireError::RuntimeGone`]. See `mtaio::guide::runtimes` for how to create a limiter in a
-//! `static`, which may outlive its runtime.
+//! a timer returns [`AcquireError::RuntimeGone`]. See `mtaio::guide::runtimes#in-a-static` for how
+//! to create a limiter in a `static`, which may outlive its runtime.
 
 mod adaptive_concurrency;
 mod adaptive_rate;

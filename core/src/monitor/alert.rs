@@ -239,7 +239,7 @@ impl Evaluator {
 /// The condition is false if a series has no value, or if its value is NaN.
 ///
 /// A rule displays as its condition, such as `slow: percentile(99, request_seconds) > 0.5`. See
-/// `mtaio::guide::monitoring` for an example.
+/// `mtaio::guide::monitoring#alerts` for an example.
 #[doc(alias("alerting rule", "threshold"))]
 #[derive(Clone, Debug)]
 #[must_use = "a rule does nothing until it is added to a monitor"]

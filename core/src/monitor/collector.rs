@@ -219,16 +219,48 @@ impl Registry {
 
     /// Exports the `stats()` of each component in a [`PerKey`], with the labels `name="<name>"` and `key="<key>"`.
     ///
-    /// A key disappears from the metrics when its component is evicted; the registry doesn't keep components alive. If
-    /// the number of keys exceeds the [series limit](Self::with_max_series), the registry exports up to 50 keys whose
-    /// components [need attention](crate::keyed::Notice), such as open breakers, followed by the oldest keys. That way,
-    /// a peer can't displace real keys with bogus ones, and the cost of a report depends only on the keys exported.
-    /// Omitted keys are [counted](RegistryStats::refused). See `mtaio::guide::monitoring` for an example and for how
-    /// many keys fit.
+    /// A key disappears from the metrics when its component is evicted; the registry doesn't keep
+    /// components alive. If the number of keys exceeds the [series limit](Self::with_max_series),
+    /// the registry exports up to 50 keys whose components [need attention](crate::keyed::Notice),
+    /// such as open breakers, followed by the oldest keys. That way, a peer can't displace real
+    /// keys with bogus ones, and the cost of a report depends only on the keys exported. Omitted
+    /// keys are [counted](RegistryStats::refused).
+    ///
+    /// - For policies, store pairs of a policy and its `PolicyCounts`, and watch them with
+    ///   `|(policy, counts)| (policy.breaker_stats(), counts.clone())`.
+    /// - Keys beyond `max_keys` share one component, which has no `key` label.
+    /// - `mtaio_breaker_state` has five series per breaker, so keep `max_keys` below 200 to see
+    ///   them all.
+    /// - A `Monitor` tracks 5,000 series by default, enough for about 800 breakers. `rate` and
+    ///   `increase` rules ignore series beyond that limit, so lower `max_keys` or raise `keep` if
+    ///   you have more.
     ///
     /// # Errors
     ///
     /// The same as [`watch`](Self::watch).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::keyed::PerKey;
+    /// use mtaio::monitor::Registry;
+    /// use mtaio::policy::CircuitBreaker;
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let registry = Registry::new();
+    ///     let breakers = PerKey::builder(&Tokio::current()?)
+    ///         .max_keys(150) // All further hosts share one breaker.
+    ///         .build(|rt, _host| CircuitBreaker::builder(rt).build())?;
+    ///     registry.watch_per_key("backends", &breakers, CircuitBreaker::stats)?;
+    ///
+    ///     breakers.get("api.example.com"); // The first use of a key creates its breaker.
+    ///     let closed = r#"mtaio_breaker_state{key="api.example.com",name="backends",state="closed"} 1"#;
+    ///     assert!(registry.render().contains(closed));
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias = "cardinality")]
     pub fn watch_per_key<K, T, S>(
         &self,

@@ -43,7 +43,7 @@ impl Snapshot {
         text + "# EOF\n"
     }
 
-    /// Renders JSON. See `mtaio::guide::formats` for its fields.
+    /// Renders JSON. See `mtaio::guide::formats#metrics` for its fields.
     pub fn to_json(&self) -> String {
         format!(r#"{{"families":{}}}"#, list(self.families.iter().map(family)))
     }

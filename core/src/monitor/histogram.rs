@@ -301,8 +301,9 @@ impl HistogramOptions {
         self
     }
 
-    /// Sets the bounds of the buckets in the text format, in increasing order. Each bucket's upper bound is inclusive,
-    /// and its count is exact.
+    /// Sets the bounds of the buckets in the text format, in increasing order. Each bucket's upper
+    /// bound is inclusive, and its count is exact. Bounds must be positive. With a
+    /// [`window`](Self::window), there are none by default.
     #[doc(alias = "buckets")]
     pub fn bounds(mut self, bounds: impl IntoIterator<Item = f64>) -> Self {
         self.bounds = Some(bounds.into_iter().collect());

@@ -33,7 +33,8 @@ impl Registry {
     /// shorter than it was. The task ends when the collector is [unregistered](Self::unregister) or
     /// the registry is dropped. In a simulation, it measures virtual time.
     ///
-    /// See `mtaio::guide::monitoring` for an alert on the lag, and for what it can't detect.
+    /// See `mtaio::guide::monitoring#detecting-a-blocked-runtime` for an alert on the lag, and for
+    /// what it can't detect.
     ///
     /// # Errors
     ///

@@ -44,8 +44,8 @@
 //! | list what needs attention now | [`Page::problems`], with a [`Problem`] for each |
 //! | find out where futures spend their time | [`Profiler`], with traces for Perfetto |
 //!
-//! See `mtaio::guide::monitoring` for how to serve metrics. The module contains no HTTP server, pushes nothing to a
-//! gateway, and keeps nothing on disk.
+//! See `mtaio::guide::monitoring#exporting` for how to serve metrics. The module contains no HTTP
+//! server, pushes nothing to a gateway, and keeps nothing on disk.
 
 mod alert;
 mod collection;

@@ -33,7 +33,7 @@ use crate::time::{MissedTick, interval};
 /// an [`Alert`] when a [`Rule`](Rule) starts or stops firing.
 ///
 /// Dropping the monitor stops it and discards unhandled alerts, so call
-/// [`shutdown`](Self::shutdown) first. See `mtaio::guide::monitoring` for an example.
+/// [`shutdown`](Self::shutdown) first. See `mtaio::guide::monitoring#alerts` for an example.
 ///
 /// The history takes 8 bytes per value. With the [defaults](MonitorBuilder::keep), it covers an hour and takes at most
 /// 14 MB. Values of series beyond the limit are dropped and counted.

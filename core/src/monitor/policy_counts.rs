@@ -11,7 +11,7 @@ use crate::keyed::{InUse, Notice};
 use crate::policy::{Listener, PolicyEvent};
 
 /// Counts the events of a policy, a retry or a breaker, so that [`watch`](super::Registry::watch) can export them.
-/// Clones share the counts. See `mtaio::guide::monitoring` for an example.
+/// Clones share the counts. See `mtaio::guide::monitoring#metrics` for an example.
 #[derive(Clone, Debug, Default)]
 pub struct PolicyCounts {
     counts: Arc<Counts>,

@@ -91,11 +91,30 @@ impl Registry {
     /// run updates the metrics whenever it waits or yields, and counts as cancelled if it is
     /// dropped. The registry doesn't keep the pipeline alive.
     ///
-    /// See `mtaio::guide::monitoring` for an example.
-    ///
     /// # Errors
     ///
     /// The same as [`watch`](Self::watch).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::stream;
+    /// use mtaio::monitor::Registry;
+    /// use mtaio::pipeline::pipeline;
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let registry = Registry::new();
+    ///     let orders = pipeline::<std::io::Error>().filter(|cents: &u32| *cents > 0).build()?;
+    ///     registry.watch_pipeline("orders", &orders)?;
+    ///
+    ///     let report = orders.run(&Tokio::current()?, stream::iter([250, 0, 990])).await.into_result()?;
+    ///     assert_eq!(report.delivered, 2);
+    ///     assert!(registry.render().contains(r#"mtaio_pipeline_items_total{name="orders",outcome="delivered"} 2"#));
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn watch_pipeline<In, Out, E, C: ?Sized, A>(
         &self,
         name: &str,

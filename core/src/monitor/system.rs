@@ -114,6 +114,8 @@ pub struct Process {
 }
 
 /// A [`System`] field that is not available.
+///
+/// Outside Linux, use `Sysinfo` from `mtaio-telemetry`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsupported {
     what: &'static str,

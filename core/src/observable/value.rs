@@ -176,6 +176,8 @@ pub struct Transaction<T: Send + Sync + 'static> {
 }
 
 /// The value has been set since the transaction began. The error holds the changed copy.
+///
+/// Begin a new transaction, or use `update`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Conflict<T>(pub T);
 

@@ -370,7 +370,7 @@ impl<In, Out, E, First, S, N, A: Arity> Builder<In, Out, E, Chain<First, Worker<
     /// or panics, the item fails with the sink's error: a run ends, and a [source](super::Source)
     /// retries the item.
     ///
-    /// See `mtaio::guide::streams` for an example.
+    /// See `mtaio::guide::redis_streams#a-log-shipper` for an example.
     #[doc(alias = "dead letter")]
     #[doc(alias = "dead letter queue")]
     pub fn try_dead_letter<F>(

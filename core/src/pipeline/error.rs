@@ -12,7 +12,7 @@ use crate::retryable::{Retryable, retryable_as};
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PipelineError<E> {
-    /// A stage returned an error.
+    /// A stage or its dead-letter sink returned an error.
     Failed {
         /// The stage's name.
         stage: String,
@@ -29,7 +29,8 @@ pub enum PipelineError<E> {
     /// The runtime was shut down before the stages were set up or closed.
     RuntimeGone,
     /// A stage called its own pipeline with a key that it was holding, which would deadlock. See
-    /// [`Parallel::across_calls`](super::Parallel::across_calls).
+    /// [`Parallel::across_calls`](super::Parallel::across_calls). Make that call from a later
+    /// stage.
     Reentered {
         /// The stage's name.
         stage: String,

@@ -84,7 +84,31 @@ impl<K> Parallel<ByKey<K>> {
     /// [`PipelineError::Reentered`]. As with any lock, it can still deadlock by awaiting another
     /// task that needs its key, or if two items each call the pipeline with the other's key.
     ///
-    /// See `mtaio::guide::streams` for an example.
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::future::try_join_all;
+    /// use mtaio::pipeline::{Parallel, pipeline};
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// struct Update { account: u64, version: u64 }
+    ///
+    /// async fn apply(update: Update) -> std::io::Result<()> {
+    ///     println!("account {} is at version {}", update.account, update.version);
+    ///     Ok(())
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let per_account = Parallel::by_key(16, |update: &Update| update.account).across_calls();
+    ///     let updates = pipeline::<std::io::Error>().map_async(per_account, apply).build()?;
+    ///     let updates = updates.open(&Tokio::current()?).await?;
+    ///
+    ///     let calls = (1..=20).map(|version| updates.process(Update { account: 7, version }));
+    ///     try_join_all(calls).await?;
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn across_calls<In, Key>(self) -> Parallel<AcrossCalls<K, Key>>
     where
         K: Fn(&In) -> Key,

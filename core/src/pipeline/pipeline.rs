@@ -279,7 +279,7 @@ where
     /// Passes an item through all stages.
     ///
     /// With a batch or a transform, outputs don't correspond to single items. [Run](Pipeline::run) such a pipeline over
-    /// a queue instead, as shown in `mtaio::guide::streams`.
+    /// a queue instead, as shown in `mtaio::guide::streams#batching-single-items`.
     ///
     /// Each call is a run of its own, so the limits of stages count per call: concurrent calls enter
     /// even a sequential stage concurrently. To process one item per key at a time, use

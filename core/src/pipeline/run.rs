@@ -110,7 +110,35 @@ impl<'a, In, Out, E, C: ?Sized, A, R, S> Run<'a, In, Out, E, C, A, R, S> {
     /// Commit in a sequential stage, because a concurrent one may have started later items already.
     /// Unordered and keyed stages let items overtake each other, so don't put them before the commit.
     ///
-    /// See `mtaio::guide::streams` for an example.
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::stream;
+    /// use mtaio::pipeline::{Parallel, pipeline};
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// async fn look_up(line: u64) -> Result<u64, String> {
+    ///     if line == 3 { Err(format!("line {line} has an unknown customer")) } else { Ok(line) }
+    /// }
+    ///
+    /// async fn commit(line: u64) -> Result<u64, String> {
+    ///     Ok(line) // Store the row and its line number in one transaction.
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let rt = Tokio::current()?;
+    ///     let import = pipeline::<String>()
+    ///         .map_async(Parallel::ordered(8), look_up)
+    ///         .then(commit)
+    ///         .build()?;
+    ///
+    ///     let (committed, report) = import.run(&rt, stream::iter(1..=6)).stop_at_failure().collect().await;
+    ///     assert_eq!(committed, [1, 2]);
+    ///     assert!(report.into_result().is_err());
+    ///     Ok(())
+    /// }
+    /// ```
     #[doc(alias = "fail fast")]
     #[doc(alias = "checkpoint")]
     pub const fn stop_at_failure(mut self) -> Self {

@@ -95,7 +95,8 @@ impl<E> ServeReport<E> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServeError<E> {
-    /// The pipeline has a batch without a time limit, which could hold an item forever.
+    /// The pipeline has a batch without a time limit, which could hold an item forever. Set one
+    /// with `Batch::within`.
     Refused(ConfigError),
     /// A stage failed to set up or to close.
     Stage(PipelineError<E>),

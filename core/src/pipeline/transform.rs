@@ -25,7 +25,7 @@ use crate::contain::Contained;
 /// once the outputs are delivered. If a call emits earlier items but keeps the current one, it must
 /// call [`Emit::hold`]. An earlier item can't be held past an output.
 ///
-/// See `mtaio::guide::extending` for an example.
+/// See `mtaio::guide::extending#a-stateful-pipeline-stage` for an example.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a transform of items of type `{In}`",
     label = "not a transform of `{In}`",

@@ -22,7 +22,38 @@ use crate::sync::lock;
 /// [`Policy::boxed_for`] and is [run for](Policy::run_for) a key. Clones share the policy. Boxing costs one allocation
 /// per call and one per attempt.
 ///
-/// See `mtaio::guide::policies` for a client with such a field.
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio::policy::{BoxPolicy, Policy, PolicyError, Retry};
+/// use mtaio::{ConfigError, Runtime};
+///
+/// struct Shop {
+///     policy: BoxPolicy<u32, std::io::Error>,
+/// }
+///
+/// impl Shop {
+///     fn new(rt: &impl Runtime) -> Result<Self, ConfigError> {
+///         let policy = Policy::builder(rt).retry(Retry::builder().build()?).timeout(Duration::from_secs(1)).build()?;
+///         Ok(Self { policy: policy.boxed() })
+///     }
+///
+///     /// Retried after an error or a timeout.
+///     async fn price(&self) -> Result<u32, PolicyError<std::io::Error>> {
+///         self.policy.run(async |_| send("GET", "/price").await).await
+///     }
+///
+///     /// Sent once, with the same timeout.
+///     async fn pay(&self) -> Result<u32, PolicyError<std::io::Error>> {
+///         self.policy.run_once(async |_| send("POST", "/payments").await).await
+///     }
+/// }
+///
+/// async fn send(_method: &str, _path: &str) -> std::io::Result<u32> {
+///     Ok(3) // Your HTTP client.
+/// }
+/// ```
 pub type BoxPolicy<T, E, Q = ()> = Policy<BoxStages<T, E, Q>>;
 
 /// The future of a wrapped function.

@@ -12,8 +12,28 @@ use crate::retryable::verdict::{Deferral, provide_verdict};
 use crate::retryable::{Retryable, retryable_as};
 use crate::time::Elapsed;
 
-/// The error from a call made under a [`Policy`](super::Policy): either the call's own error or a stage's. See
-/// `mtaio::guide::errors` for how to handle each variant.
+/// The error from a call made under a [`Policy`](super::Policy): either the call's own error or a
+/// stage's.
+///
+/// # Examples
+///
+/// Map the errors to HTTP statuses:
+///
+/// ```
+/// use mtaio::limit::AcquireError;
+/// use mtaio::policy::PolicyError;
+///
+/// fn status<E>(error: &PolicyError<E>) -> u16 {
+///     match error.last() { // After retries, the error of the last attempt.
+///         PolicyError::Elapsed(_) => 504,
+///         PolicyError::Open(_) => 503,
+///         PolicyError::Limited(AcquireError::Weight(_)) => 413, // Too large to ever be admitted.
+///         PolicyError::Limited(AcquireError::Unavailable { .. } | AcquireError::RuntimeGone) => 503,
+///         PolicyError::Limited(_) => 429, // Or 503 for a global limit.
+///         _ => 502, // The call failed.
+///     }
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PolicyError<E> {

@@ -99,7 +99,8 @@ impl Hedge {
         Ok(self)
     }
 
-    /// Charges each extra call to `budget`, which may be shared. While the budget is empty, no extra calls are made.
+    /// Charges each extra call to `budget`, which may be shared. Default: no budget. While the
+    /// budget is empty, no extra calls are made.
     ///
     /// Each call makes a deposit. In a policy, if an enclosing retry uses the same budget, the retry makes the deposit
     /// instead.

@@ -22,6 +22,8 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// This stage doesn't wait for the limiter. Add it after the [`rate_limit`](Self::rate_limit) or
     /// [`cost_limit`](Self::cost_limit) that does.
     ///
+    /// `max` can be up to an hour.
+    ///
     /// # Examples
     ///
     /// ```

@@ -31,8 +31,8 @@ use crate::time::{Backoff, Jitter};
 /// service.
 ///
 /// Pass them to [`Builder::settings`], and to [`Policy::apply`](super::Policy::apply) to change a policy while it is in
-/// use. With the `serde` feature they can be read from a file; see `mtaio::guide::policies`. `None`, written as `false`
-/// in a file, disables a stage.
+/// use. With the `serde` feature they can be read from a file; see
+/// `mtaio::guide::settings#policies`. `None`, written as `false` in a file, disables a stage.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicySettings {
     /// The total time for all attempts, including backoff. Default: 30 s.

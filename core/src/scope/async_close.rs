@@ -61,6 +61,8 @@ impl<T: AsyncClose + Send + Sync> AsyncClose for Arc<T> {
 }
 
 /// A resource was not closed, because other references to it exist. It will be dropped with the last reference.
+///
+/// Drop the clones before the scope ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StillShared {
     others: usize,

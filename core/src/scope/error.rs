@@ -69,7 +69,8 @@ pub enum CloseFailure {
     Failed(Box<dyn Error + Send + Sync>),
     /// Closing panicked.
     Panicked(Panic),
-    /// Closing exceeded its time limit, and the resource was dropped.
+    /// Closing exceeded its time limit, and the resource was dropped. Raise `close_within` to allow
+    /// more time.
     TimedOut(Duration),
     /// The guard, or the future that closed the resource early, was leaked with [`std::mem::forget`], so the scope
     /// could not close the resource.

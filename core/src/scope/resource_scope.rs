@@ -152,7 +152,7 @@ impl<R: Runtime> ResourceScope<R> {
     }
 
     /// Like [`run`](Self::run), for a scope whose resources depend on those of `outer`, as a
-    /// transaction depends on its connection. See `mtaio::guide::shutdown` for an example.
+    /// transaction depends on its connection.
     ///
     /// If `outer` is shared, finish or drop this future before you call [`close_all`](Self::close_all),
     /// which doesn't wait for an inner scope that is still running.
@@ -163,6 +163,26 @@ impl<R: Runtime> ResourceScope<R> {
     /// for it before closing its own. For the [time limit](Self#the-time-limit) and reports of
     /// `outer`, that wait counts as a resource named `inner scope`. Closing a single resource early,
     /// with [`Scoped::close`], doesn't wait.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::time::timeout;
+    /// use mtaio::{ResourceScope, Runtime};
+    ///
+    /// async fn transfer(rt: &impl Runtime) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let work = ResourceScope::new(rt).run(async |outer| {
+    ///         outer.defer("connection", async || println!("closed last"));
+    ///         let transaction = ResourceScope::new(rt).run_in(outer, async |inner| {
+    ///             inner.defer("transaction", async || println!("closed first"));
+    ///             // Your queries.
+    ///         });
+    ///         transaction.await.into_value()
+    ///     });
+    ///     Ok(timeout(rt, Duration::from_secs(5), work).await?.into_result()?)
+    /// }
+    /// ```
     #[doc(alias = "nested")]
     #[doc(alias = "child")]
     pub fn run_in<F, T>(mut self, outer: &Self, body: F) -> impl Future<Output = Outcome<T>>

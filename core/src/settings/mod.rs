@@ -59,8 +59,9 @@
 //! # }).unwrap();
 //! ```
 //!
-//! A reload preserves in-flight calls, waiters, permits, token counts and cached entries. See `mtaio::guide::settings`
-//! for which settings of each component can be changed at runtime.
+//! A reload preserves in-flight calls, waiters, permits, token counts and cached entries. See
+//! `mtaio::guide::settings#sections` for which settings of each component can be changed at
+//! runtime.
 //!
 //! The file is not watched automatically: call [`reload`](SettingsFile::reload) periodically or on a signal.
 

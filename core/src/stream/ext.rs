@@ -102,7 +102,7 @@ pub trait StreamExt: Stream {
     ///
     /// Each group ends when the source ends. Dropping a group frees its memory and discards its
     /// unread items, and the next item with the same key starts a new group. To free idle groups
-    /// without losing items, use [`timeout_each`](Timed::timeout_each) as `mtaio::guide::streams`
+    /// without losing items, use [`timeout_each`](Timed::timeout_each) as `mtaio::guide::streams#freeing-idle-groups`
     /// shows.
     ///
     /// # Examples

@@ -48,7 +48,8 @@
 //! Dropping a future that waits for the next item of a stream loses nothing. Types that hold more than
 //! items, such as running calls, document what happens when they are dropped.
 //!
-//! An operator's settings bound the number of items it holds; see `mtaio::guide::streams` for the exceptions.
+//! An operator's settings bound the number of items it holds; see
+//! `mtaio::guide::streams#guarantees` for the exceptions.
 
 mod broadcast;
 mod distinct;

@@ -125,6 +125,29 @@ impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
     /// # Errors
     ///
     /// [`ConfigError`] if `time` is zero or more than 100 years.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::io;
+    /// use std::pin::pin;
+    /// use std::time::Duration;
+    /// use futures::{TryStreamExt, stream};
+    /// use mtaio::Runtime;
+    /// use mtaio::stream::retry_stream;
+    /// use mtaio::time::{Backoff, Jitter};
+    ///
+    /// async fn follow(rt: &impl Runtime) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let connect = |_items_so_far| stream::iter([io::Result::Ok("hello")]); // Your feed.
+    ///     let backoff = Backoff::exponential(Duration::from_secs(1)).with_jitter(Jitter::Full);
+    ///     let feed = retry_stream(rt, backoff, connect)?.healthy_after(Duration::from_secs(30))?;
+    ///     let mut feed = pin!(feed.max_attempts(10)?);
+    ///     while let Some(message) = feed.try_next().await? {
+    ///         println!("{message}");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn healthy_after(mut self, time: Duration) -> Result<Self, ConfigError> {
         check_period("healthy_after", time)?;
         self.attempts.healthy_after = Some(time);

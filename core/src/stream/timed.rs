@@ -13,7 +13,8 @@ use crate::format::debug_shows;
 /// The stream operators that need a clock. Get them with
 /// [`StreamExt::timed`](super::StreamExt::timed).
 ///
-/// See `mtaio::guide::streams` for how each operator handles a burst of items. These rules apply to all of them:
+/// See `mtaio::guide::streams#throttling` for how each operator handles a burst of items. These
+/// rules apply to all of them:
 ///
 /// - A duration of zero or more than 100 years, or a size of 0, is rejected with a [`ConfigError`].
 /// - An item's timestamp is the moment the operator takes it from the source, that is, when it is polled.
@@ -64,9 +65,42 @@ impl<S: Stream, R: Runtime> Timed<S, R> {
     /// Creates tumbling windows by arrival time: consecutive periods of `length`, starting at the first poll. Windows
     /// without items are skipped.
     ///
-    /// For event-time windows, see `mtaio::guide::streams`.
-    ///
     /// The number of items in a window is unlimited.
+    ///
+    /// # Examples
+    ///
+    /// This operator uses arrival times. For event-time windows, keep each window open for a while
+    /// yourself. An event that arrives after its window has closed opens a second window with the
+    /// same number.
+    ///
+    /// ```
+    /// use std::collections::BTreeMap;
+    /// use std::mem;
+    /// use futures::{StreamExt as _, stream};
+    ///
+    /// /// Seconds.
+    /// const LENGTH: u64 = 60;
+    /// /// A window closes once an event arrives this long after its end.
+    /// const LATENESS: u64 = 10;
+    ///
+    /// #[tokio::main]
+    /// async fn main() {
+    ///     // Event timestamps, in arrival order.
+    ///     let events = stream::iter([5_u64, 62, 58, 71, 130]);
+    ///
+    ///     let (mut open, mut newest) = (BTreeMap::<u64, Vec<u64>>::new(), 0);
+    ///     let windows = events.map(Some).chain(stream::iter([None])).flat_map(|event| {
+    ///         newest = newest.max(event.unwrap_or(u64::MAX)); // The end completes all windows.
+    ///         if let Some(event) = event {
+    ///             open.entry(event / LENGTH).or_default().push(event);
+    ///         }
+    ///         let rest = open.split_off(&(newest.saturating_sub(LATENESS) / LENGTH));
+    ///         stream::iter(mem::replace(&mut open, rest))
+    ///     });
+    ///     let windows: Vec<_> = windows.collect().await;
+    ///     assert_eq!(windows, [(0, vec![5, 58]), (1, vec![62, 71]), (2, vec![130])]);
+    /// }
+    /// ```
     #[doc(alias = "tumbling window")]
     pub fn tumbling(self, length: Duration) -> Result<Tumbling<S, R>, ConfigError> {
         self.by(TimeWindows::new(length, length, |_| None), "length", length)

@@ -31,7 +31,7 @@ impl Restart {
         Self { max: 0, ..Self::new() }
     }
 
-    /// Sets the backoff before restarts.
+    /// Sets the backoff before restarts. Default: 100 ms, doubling up to 30 s, with equal jitter.
     pub const fn backoff(self, backoff: Backoff) -> Self {
         Self { backoff, ..self }
     }
@@ -41,8 +41,9 @@ impl Restart {
         Self { healthy_after: time, ..self }
     }
 
-    /// Sets the maximum number of `restarts` within a period. If a task exits again after that, the supervisor gives up
-    /// and the service stops. Default: 10 within 600 s.
+    /// Sets the maximum number of `restarts` within a period. If a task exits again after that, the
+    /// supervisor gives up and the service stops. Default: 10 within 600 s. The number can be 0 to
+    /// 10,000.
     pub const fn give_up_after(self, restarts: usize, within: Duration) -> Self {
         Self { max: restarts, within, ..self }
     }

@@ -24,8 +24,8 @@ use crate::retryable::{Retryable, retryable_as};
 /// [`fallback`](Cascade::fallback) may supply the value. If an attempt returns an error, the cascade
 /// ends with that error. An inherited deadline ends the running attempt and the cascade.
 ///
-/// `f` and what it captures are cloned for each attempt. If attempts need to mutate captured variables, use the loop
-/// shown in `mtaio::guide::time`.
+/// `f` and what it captures are cloned for each attempt. If attempts need to mutate captured variables, call
+/// `timeout` in a loop instead.
 ///
 /// An attempt that timed out may still have taken effect, so `f` must be idempotent. To retry failed attempts, use
 /// [`Retry`](crate::policy::Retry).
@@ -104,7 +104,8 @@ pub struct Step {
 /// The error from a [`cascade`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CascadeError<E> {
-    /// Every attempt timed out. This is the error of the last one.
+    /// Every attempt timed out. This is the error of the last one. Add a `fallback` to return a
+    /// value instead.
     Elapsed(Elapsed),
     /// An attempt or the fallback returned this error.
     Failed(E),

@@ -9,6 +9,8 @@ use mtaio_core::ConfigError;
 /// A request's path and query are appended to it. A request for `/` goes to the base URL exactly as written. `Debug`
 /// shows only the host, because some providers put an API key in the path.
 ///
+/// It must be an `http` or `https` URL without credentials or a query.
+///
 /// # Examples
 ///
 /// ```

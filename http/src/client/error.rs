@@ -27,6 +27,8 @@ pub enum SentOnce {
 ///
 /// It stays [`Retryable`] in a `Box<dyn Error>` or an `anyhow::Error`, unless the request isn't idempotent and may have
 /// arrived. So box it if you retry around the client: the bare error only says whether a later call may succeed.
+///
+/// If the circuit breaker opens during a backoff, the error reports the last status.
 #[derive(Clone, Debug)]
 pub struct ClientError<E> {
     /// Boxed to keep the error small.

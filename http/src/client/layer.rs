@@ -157,6 +157,9 @@ impl ClientLayer {
     /// Add a circuit breaker with `breaker_with(&breaker, Failure::is_outage)`. Plain `breaker` would also count a busy
     /// server's 429 responses.
     ///
+    /// `Retry-After` and [`permanent_if`](Self::permanent_if) only apply to a retry with
+    /// `only_retryable`.
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] if `make` fails for the fallback policy. If it fails for an authority, that authority uses the
@@ -353,6 +356,10 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     ///
     /// The requests share one policy, with the key `endpoints`. A request that must not be retried moves on to another
     /// endpoint only if [nothing was sent](Self::unsent_if).
+    ///
+    /// For HTTP/2 without TLS, set the version again inside the layer, for example with tower's
+    /// `map_request`. HTTP/2 has no `Upgrade` header, so to forward upgrades with a client other
+    /// than `mtaio-hyper`'s, limit it to HTTP/1.1, as with reqwest's `http1_only`.
     #[doc(alias = "failover")]
     pub fn upstream_endpoints(mut self, endpoints: &Endpoints<BaseUrl>) -> Self {
         self.shared.endpoints = Some(endpoints.clone());
@@ -415,6 +422,9 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     ///
     /// Retries and the policy's timeouts still end at the head. A response with a [failed](Self::failure_if) status has
     /// already been counted, and holds no permit.
+    ///
+    /// A response to `HEAD`, or with status 204 or 304, holds no permit either. To read the body
+    /// with reqwest's methods, use `reqwest::Response::from(response.map(reqwest::Body::wrap))`.
     ///
     /// # Errors
     ///
@@ -514,6 +524,8 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// The client must not follow redirects, which reqwest does by default. If a `POST` is redirected to a host that
     /// refuses the connection, the error looks the same even though the first host has executed the request.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use hyper_util::client::legacy::Error;
     /// use mtaio_http::ClientLayer;
@@ -523,6 +535,27 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// # let _ = layer;
     /// # Ok::<(), mtaio::ConfigError>(())
     /// # }).unwrap();
+    /// ```
+    ///
+    /// An HTTP/2 server that restarts sends `GOAWAY` with the last request it accepted. reqwest
+    /// retries later requests automatically. With `hyper-util`, detect them like this:
+    ///
+    /// ```
+    /// use std::error::Error;
+    /// use std::iter::successors;
+    /// use h2::Reason;
+    /// use hyper_util::client::legacy;
+    ///
+    /// /// For `unsent_if`.
+    /// fn is_unsent(error: &legacy::Error) -> bool {
+    ///     let causes = successors(error.source(), |&error| error.source());
+    ///     let mut errors = causes.filter_map(|cause| cause.downcast_ref::<h2::Error>()).filter(|error| error.is_remote());
+    ///     error.is_connect()
+    ///         || errors.any(|error| match error.reason() {
+    ///             Some(Reason::NO_ERROR) => error.is_go_away(),
+    ///             reason => error.is_reset() && reason == Some(Reason::REFUSED_STREAM),
+    ///         })
+    /// }
     /// ```
     pub fn unsent_if<E, F>(mut self, is_unsent: F) -> Self
     where
@@ -537,6 +570,9 @@ impl<C, const COVERS_BODIES: bool> ClientLayer<C, COVERS_BODIES> {
     /// is the inner client's error type. Default: none. `mtaio_hyper::Client` reports such errors by itself.
     ///
     /// The attempt fails with [`Failure::RequestBody`], which doesn't count against the host.
+    ///
+    /// With `mtaio-hyper`, the breaker, endpoints and adaptive limiters also ignore a timeout that
+    /// occurs while the request's body is stalled, except in gRPC.
     pub fn body_error_if<E, F>(mut self, is_body_error: F) -> Self
     where
         E: 'static,

@@ -137,6 +137,10 @@ impl ServerBuilder {
     }
 
     /// Pings an HTTP/2 client that has been silent for this long, to detect that it has vanished. Default: 60 s.
+    ///
+    /// The server also pings before the last frame of a response, if it has written 16 KiB since
+    /// the previous ping. The acknowledgement confirms delivery. A client that sends its own pings
+    /// gets no such ping. Unconfirmed data is assumed to travel at 8 kB/s.
     pub const fn ping_interval(mut self, interval: Duration) -> Self {
         self.http2.ping_interval = Some(interval);
         self
@@ -190,7 +194,7 @@ impl ServerBuilder {
     /// or one with your own options. TLS, limits and shutdown work as usual.
     ///
     /// A listener without IP addresses can report a placeholder, which handlers see as the [`Peer`](crate::Peer).
-    /// The networking guide has an example.
+    /// `mtaio::guide::networking#a-unix-socket` has an example.
     ///
     /// # Errors
     ///

@@ -25,6 +25,9 @@ pub enum BindError {
 
 /// A graceful shutdown took longer than [`drain_within`](crate::ServerBuilder::drain_within), so requests in
 /// flight were cancelled.
+///
+/// It is also returned if an HTTP/2 response may not have reached its client. Raise the limit, or
+/// end long streams when the token is cancelled.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("shutdown cancelled requests in flight on {connections} connection(s) after {limit:?}")]
 #[non_exhaustive]

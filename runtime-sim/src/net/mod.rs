@@ -61,8 +61,9 @@
 //! # Real protocol stacks
 //!
 //! Code runs unchanged if it lets its caller provide tasks, timers and connections, as hyper, axum's `Router`, tonic's
-//! generated code, and `mtaio-redis` do. The distributed testing guide (`mtaio::guide::distributed_testing`) shows how
-//! to test a whole service, and how to handle other code.
+//! generated code, and `mtaio-redis` do. The distributed testing guide
+//! (`mtaio::guide::distributed_testing#simulating-your-service`) shows how to test a whole service,
+//! and how to handle other code.
 //!
 //! # Guarantees
 //!

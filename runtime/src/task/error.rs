@@ -10,7 +10,8 @@ use super::panic_log::{LoggedPanic, PanicLog};
 /// The reason why a [`Task`](crate::Task) returned no value. No variants will be added.
 #[derive(Debug)]
 pub enum JoinError {
-    /// The task was aborted. Its future has been dropped.
+    /// The task was aborted. Its future has been dropped. Dropping a task's handle also aborts it,
+    /// so keep the handle or detach it.
     Cancelled,
     /// The future panicked, in a poll or while it was dropped.
     Panicked(Panic),

@@ -77,7 +77,9 @@ impl SharedRateLimiterBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if the name isn't 1 to 128 bytes long or contains `|`, if the burst is
+    /// invalid, if `batch` isn't between 1 and the burst, or if a duration isn't between 10 ms and
+    /// a day.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<SharedRateLimiter, ConfigError> {
         let rt = DynRuntime::new(rt);
         let server = self.server.build(&rt, "rate", rate::terms(&self.rate))?;
@@ -129,7 +131,9 @@ impl SharedConcurrencyLimiterBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if the name isn't 1 to 128 bytes long or contains `|`, if the limit is zero,
+    /// if a local fallback isn't between 1 and the limit, or if a duration isn't between 10 ms and
+    /// a day.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<SharedConcurrencyLimiter, ConfigError> {
         let lease::Settings { limit, ttl, fallback } = self.settings;
         let server = self.server.build(&DynRuntime::new(rt), "permits", lease::terms(limit))?;

@@ -230,6 +230,14 @@ impl SharedRateLimiter {
     /// immediately, even during an outage. A background task sends it to the server, and other instances stop once they
     /// have used the tokens that they already hold. It empties the bucket, so calls resume at the rate, up to 200 ms
     /// after `until`.
+    ///
+    /// Refunds are discarded during a pause, but not during a suspension with `suspend_for`. The
+    /// server stores a pause as missing tokens, so changing the rate meanwhile changes its length
+    /// for other instances.
+    ///
+    /// If a pause or a suspension outlasts a waiting caller's deadline, the call fails immediately
+    /// with `AcquireError::Elapsed` ("not done by the inherited deadline"), which has no
+    /// `retry_after`. A `without_waiting()` handle returns `Limited` with the time left.
     #[doc(alias = "Retry-After")]
     pub fn pause_until(&self, until: Instant) {
         let now = self.bucket.server.runtime().now();

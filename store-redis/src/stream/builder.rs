@@ -131,7 +131,8 @@ impl ConsumerBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if a setting is invalid. The names of the stream and the group must be 1 to
+    /// 512 bytes long, `lease` 1 s to 1 h, `poll_interval` 1 ms to 1 h, and counts at least 1.
     pub fn build<R: Runtime>(self, rt: &R) -> Result<Consumer, ConfigError> {
         let Self { node, stream, group, start, settings, max_dead, deletes } = self;
         check_name("stream", &stream)?;

@@ -27,6 +27,21 @@ use crate::eviction::Eviction;
 /// finishes it, and retried if it fails. The guide (`mtaio::guide::redis_streams`) has an example and the guarantees.
 ///
 /// Clones refer to the same consumer. Once the last one is dropped, its entries are no longer renewed.
+///
+/// # Failures
+///
+/// - **A missing stream or group** is created. The group starts at the oldest entry, unless you set
+///   `start`.
+/// - **A deleted stream or group** is recreated, and resumes after the last entry that this
+///   instance read. Entries that other instances read later are redelivered. Entries awaiting a
+///   retry, or held by a crashed instance, are skipped.
+/// - **An entry trimmed during processing** is finished normally, or dead-lettered if it fails. If
+///   its instance crashed, it is lost and counted in `mtaio_stream_trimmed_total`, as is an entry
+///   that was trimmed before anyone read it.
+/// - **An unreachable server, a refused login or a missing permission** is retried with a backoff
+///   of up to 10 s.
+/// - **A wrong key type** ends the run with the server's error. If only the acknowledgement fails,
+///   the entry counts as lost and is redelivered after its lease.
 #[doc(alias = "XREADGROUP")]
 #[doc(alias = "consumer group")]
 #[doc(alias = "subscriber")]

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::error::{CodecError, EnvelopeError};
 use super::hash::xxh64;
 
-/// The header of a value on a node; see `mtaio::guide::formats`.
+/// The header of a value on a node; see `mtaio::guide::formats#shared-cache-values`.
 ///
 /// The full key is stored, so a reader never accepts another key's value, even if a node mixes up keys.
 ///

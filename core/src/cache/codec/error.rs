@@ -38,7 +38,7 @@ impl Retryable for CodecError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EnvelopeError {
-    /// The data was not written by this library.
+    /// The data was not written by this library. Give the cache a `namespace` of its own.
     Foreign,
     /// The data was written by a newer release of this library, in an unknown format.
     Format {

@@ -45,14 +45,16 @@ impl<K, V> DistributedCacheBuilder<K, V> {
 }
 
 impl<K: 'static, V: 'static, KC, VC> DistributedCacheBuilder<K, V, KC, VC> {
-    /// Adds a node. Its name determines which keys it holds. All processes that share the cache must use the same
-    /// names, and a replacement machine should take over the old one's name.
+    /// Adds a node. Its name determines which keys it holds. All processes that share the cache
+    /// must use the same names, and a replacement machine should take over the old one's name. A
+    /// cache has 1 to 256 nodes, with different names.
     pub fn node(mut self, name: impl Into<Arc<str>>, node: impl CacheNode) -> Self {
         self.nodes.push((name.into(), Arc::new(node)));
         self
     }
 
-    /// Sets how many nodes hold each key: 1 to 8. Default: 1.
+    /// Sets how many nodes hold each key: 1 to 8. Default: 1. It must not exceed the number of
+    /// nodes, nor be less than a quorum.
     pub const fn replication(mut self, nodes: usize) -> Self {
         self.settings.replication = nodes;
         self
@@ -156,6 +158,9 @@ impl<K: 'static, V: 'static, KC, VC> DistributedCacheBuilder<K, V, KC, VC> {
 
     /// Sets the maximum number of in-flight calls per node. Up to four times as many can be queued. Each write in a
     /// batched request counts as one call. Default: 256.
+    ///
+    /// Multi-key methods write up to this many values per request. A custom node should override
+    /// `get_many` and `write_many`, which default to one call per key.
     pub const fn node_calls(mut self, max: u32) -> Self {
         self.settings.node_calls = max;
         self
@@ -172,8 +177,14 @@ impl<K: 'static, V: 'static, KC, VC> DistributedCacheBuilder<K, V, KC, VC> {
     /// removes all values with a tag, for all processes. Default: no tags.
     ///
     /// Reading or writing a tagged value takes an extra request, to the nodes that hold its tags. A
-    /// [`LayeredCache`](crate::cache::LayeredCache) serves near-cache hits without that request. Older releases without
-    /// tag support can't read such values, and load them instead.
+    /// [`LayeredCache`](crate::cache::LayeredCache) serves near-cache hits without that request.
+    ///
+    /// A tagged value lives for its own TTL, because writes extend the life of its tags. That
+    /// happens about once in eight TTLs, and evicts the tag's values from near caches, including
+    /// stale ones. A custom `CacheNode` must declare `has_atomic_insert_if` for this; otherwise a
+    /// tag expires after about ten TTLs, and takes its values along. With replication, only
+    /// `default_ttl` is guaranteed: a longer extension could outlive an invalidation that its node
+    /// missed.
     pub fn tags_of<T>(mut self, tags_of: impl Fn(&K, &V) -> T + Send + Sync + 'static) -> Self
     where
         T: IntoIterator<Item: AsRef<str>>,

@@ -16,7 +16,7 @@ use crate::retryable::{Retryable, retryable_as};
 pub enum DistributedError {
     /// Too few of a key's nodes responded.
     Quorum(QuorumError),
-    /// A value could not be decoded.
+    /// A value could not be decoded. Increment the cache's `schema` when its type changes.
     Decode {
         /// The key of the value.
         key: Box<str>,
@@ -77,6 +77,8 @@ impl From<QuorumError> for DistributedError {
 }
 
 /// The error when too few nodes responded.
+///
+/// A write may still have taken effect.
 #[derive(Debug)]
 pub struct QuorumError {
     pub(super) operation: &'static str,

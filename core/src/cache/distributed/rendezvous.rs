@@ -8,9 +8,10 @@ use crate::format::debug_shows;
 
 /// Maps keys to nodes by rendezvous hashing of the node names.
 ///
-/// A key maps to the same nodes in every process and release; see `mtaio::guide::formats` for the algorithm. When a
-/// node leaves, only its own keys move. A new node takes an equal share from each of the others. The order in which the
-/// nodes are named makes no difference. (Thaler and Ravishankar, 1998.)
+/// A key maps to the same nodes in every process and release; see
+/// `mtaio::guide::formats#shared-cache-keys` for the algorithm. When a node leaves, only its own
+/// keys move. A new node takes an equal share from each of the others. The order in which the nodes
+/// are named makes no difference. (Thaler and Ravishankar, 1998.)
 ///
 /// # Examples
 ///

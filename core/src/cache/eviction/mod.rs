@@ -13,7 +13,7 @@ pub(crate) use self::shadow::Share;
 /// A large cache is divided into [shards](super::TtlCacheBuilder::shards), and each shard applies the policy
 /// to its own entries. A cache of up to 1,023 entries has one shard.
 ///
-/// See `mtaio::guide::caches` for how to choose one.
+/// See `mtaio::guide::caches#tuning-the-hit-ratio` for how to choose one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "eviction policy")]

@@ -227,7 +227,7 @@ where
     /// Keeps values in the process for up to `period` while the nodes don't respond. Default: off.
     ///
     /// The origin then sees one load per key per `period`, and a returned value is at most `period` out of date. See
-    /// `mtaio::guide::shared_caches` for how to choose it.
+    /// `mtaio::guide::shared_caches#outages` for how to choose it.
     pub const fn keep_near_while_unreachable(mut self, period: Duration) -> Self {
         self.settings.keep_near_while_unreachable = Some(period);
         self
@@ -270,7 +270,8 @@ where
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] for a setting that is out of range.
+    /// [`ConfigError`] for a setting that is out of range. The capacity must be 1 to 2^48, and
+    /// durations positive and at most 100 years. A stale period can be zero, which turns it off.
     pub fn build(self) -> Result<LayeredCache<K, V, R>, ConfigError> {
         let Self {
             remote,

@@ -15,7 +15,8 @@ use crate::time::Elapsed;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LayeredError<E = Infallible> {
-    /// Too few nodes responded, or the value could not be decoded.
+    /// Too few nodes responded, or the value could not be decoded. `keep_near_while_unreachable`
+    /// serves near values during an outage.
     Remote(Arc<DistributedError>),
     /// The load failed.
     ///

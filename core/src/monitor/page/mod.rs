@@ -27,7 +27,7 @@ use crate::sync::lock;
 /// [`json`](Self::json) from its own path with `.json` appended. You can use any HTTP server. The page reveals names,
 /// routes and error rates, so serve it alongside your metrics, not publicly.
 ///
-/// See `mtaio::guide::monitoring` for an example, and for how to save the page of a finished run.
+/// See `mtaio::guide::monitoring#the-live-page` for an example, and for how to save the page of a finished run.
 ///
 /// # Cost
 ///

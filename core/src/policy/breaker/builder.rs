@@ -45,8 +45,8 @@ impl<L> BreakerBuilder<L> {
         self.with(|config| config.window(calls))
     }
 
-    /// Uses a window covering the last `time`, with a resolution of one tenth of `time`, instead of a count-based
-    /// [`window`](Self::window).
+    /// Uses a window covering the last `time`, with a resolution of one tenth of `time`, instead of
+    /// a count-based [`window`](Self::window). It must be at least 10 ns.
     pub fn time_window(self, time: Duration) -> Self {
         self.with(|config| config.time_window(time))
     }

@@ -93,6 +93,13 @@ impl<V: Send + Sync + 'static> EndpointsBuilder<V> {
     /// Sets how long an attempt waits for an endpoint's limits before it spills over to the next endpoint. It spills
     /// over immediately if a limiter knows that the wait would be longer. If no endpoint admits it in time, it takes
     /// the first one that can. Default: 1 s.
+    ///
+    /// A retry goes to the endpoints that the call has tried least often. It waits for their limits
+    /// even if an endpoint that has already failed the call is idle.
+    ///
+    /// When an endpoint has capacity again, it takes over calls that are waiting for other
+    /// endpoints one at a time. With a shared limiter, each of them takes a round trip, unless the
+    /// limiter has a `batch`.
     pub const fn max_wait(mut self, max: Duration) -> Self {
         self.settings.max_wait = max;
         self

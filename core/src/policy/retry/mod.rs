@@ -227,7 +227,8 @@ impl<C, L> RetryBuilder<C, L> {
         self
     }
 
-    /// Sets how long after the start of the call another attempt may still begin. Default: no limit.
+    /// Sets how long after the start of the call another attempt may still begin. Default: no
+    /// limit.
     pub const fn max_time(mut self, time: Duration) -> Self {
         self.0.settings.max_time = Some(time);
         self
@@ -244,7 +245,8 @@ impl<C, L> RetryBuilder<C, L> {
     }
 
     /// Waits while a circuit breaker inside the retry is open, instead of giving up with
-    /// [`GaveUp::Open`](super::GaveUp::Open). Use it for work that can wait; see `mtaio::guide::policies`.
+    /// [`GaveUp::Open`](super::GaveUp::Open). Use it for work that can wait; see
+    /// `mtaio::guide::policies#waiting-out-an-outage`.
     ///
     /// The wait doesn't count as an attempt and uses no budget. For that reason, [`run_once`](super::Policy::run_once)
     /// waits too. It ends at the deadline, at [`max_time`](Self::max_time), or when the breaker is [forced

@@ -57,7 +57,7 @@ pub use self::service::IdempotencyService;
 ///
 /// `Router::nest` strips its prefix from the URI, so a layer inside it can't distinguish `/payments` from `/refunds`.
 /// Add the layer to the outermost router, or have `user` append the path of axum's `OriginalUri`, as the guide
-/// (`mtaio::guide::http`) does.
+/// (`mtaio::guide::http#idempotency-keys`) does.
 ///
 /// # Storage
 ///
