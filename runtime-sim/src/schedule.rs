@@ -163,7 +163,7 @@ mod tests {
         assert_ne!(
             picker.pick(&ready, &mut generator),
             first,
-            "a new task has a higher priority than one that yielded"
+            "a new task should have a higher priority than one that yielded"
         );
     }
 }

@@ -25,8 +25,8 @@ impl Host for Owner {
 
     fn run<F: Future>(&self, body: impl FnOnce(Tokio) -> F) -> F::Output {
         let runtime = (self.builder)().worker_threads(2).enable_all().build();
-        let runtime = runtime.expect("the system has threads for tokio");
-        let rt = Tokio::new(runtime.handle().clone()).expect("it was built with timers");
+        let runtime = runtime.expect("the runtime should start");
+        let rt = Tokio::new(runtime.handle().clone()).expect("timers should be enabled");
         block_on(&runtime, body((self.handle)(rt)))
     }
 }
@@ -39,7 +39,7 @@ impl Host for Current {
 
     fn run<F: Future>(&self, body: impl FnOnce(CurrentTokio) -> F) -> F::Output {
         let runtime = (self.0)().worker_threads(2).enable_all().build();
-        let runtime = runtime.expect("the system has threads for tokio");
+        let runtime = runtime.expect("the runtime should start");
         block_on(&runtime, async { body(CurrentTokio).await })
     }
 
@@ -55,7 +55,7 @@ impl Host for Strict {
 
     fn run<F: Future>(&self, body: impl FnOnce(StrictTokio) -> F) -> F::Output {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build();
-        let runtime = runtime.expect("the system has threads for tokio");
+        let runtime = runtime.expect("the runtime should start");
         block_on(&runtime, async { body(StrictTokio).await })
     }
 
@@ -193,11 +193,11 @@ mod network {
     #[test]
     fn a_runtime_without_io_returns_errors() -> io::Result<()> {
         let runtime = Builder::new_current_thread().enable_time().build()?;
-        let rt = Tokio::new(runtime.handle().clone()).expect("it was built with timers");
+        let rt = Tokio::new(runtime.handle().clone()).unwrap();
         let server = std::net::TcpListener::bind("127.0.0.1:0")?;
         let dialed = runtime.block_on(rt.dial("127.0.0.1", server.local_addr()?.port()));
         for result in [dialed.map(drop), rt.bind(([127, 0, 0, 1], 0).into()).map(drop)] {
-            let error = result.expect_err("there is no I/O driver");
+            let error = result.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unsupported);
             assert!(error.to_string().contains("`enable_io`"), "{error}");
         }
@@ -206,7 +206,7 @@ mod network {
 
     #[test]
     fn current_tokio_returns_an_error_outside_a_runtime() {
-        let error = CurrentTokio.bind(([127, 0, 0, 1], 0).into()).expect_err("there is no runtime");
+        let error = CurrentTokio.bind(([127, 0, 0, 1], 0).into()).unwrap_err();
         assert!(error.to_string().starts_with("no tokio runtime"), "{error}");
     }
 }

@@ -139,7 +139,7 @@ mod tests {
         let mut next = Coop::new();
         assert!(next.poll_proceed(&cx).is_pending());
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        assert!(next.poll_proceed(&cx).is_ready(), "it has yielded");
+        assert!(next.poll_proceed(&cx).is_ready(), "the budget should be reset after a yield");
         assert!((0..128).all(|_| Coop::new().poll_proceed(&cx).is_ready()));
         assert!(Coop::new().poll_proceed(&cx).is_pending());
     }

@@ -235,7 +235,7 @@ mod tests {
         assert!(after >= before + Duration::from_nanos(PERIOD), "{after:?}");
         time.store(10 * PERIOD, Ordering::Relaxed);
         processor.increment(2 * PERIOD);
-        assert!(clock.now(reference) >= reference(), "it follows its reference again");
+        assert!(clock.now(reference) >= reference(), "the clock should follow its reference again");
     }
 
     #[test]

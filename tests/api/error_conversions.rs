@@ -122,7 +122,9 @@ fn errors_that_are_rarely_matched() {
     kept(HandlerError::Failed(elapsed().into()), false);
     kept(ServeError::<Error>::Source(elapsed().into()), true);
 
-    let Error::Other(other) = Error::from(GaveUp::Budget) else { panic!("another variant") };
+    let Error::Other(other) = Error::from(GaveUp::Budget) else {
+        panic!("expected `Error::Other`")
+    };
     assert_eq!(other.downcast_ref(), Some(&GaveUp::Budget));
 }
 

@@ -30,7 +30,7 @@ const NAMES: &str = "
 
 #[test]
 fn the_page_has_every_name() {
-    let (_, names) = PAGE.split_once("\n## Names\n").expect("it has a list of names");
+    let (_, names) = PAGE.split_once("\n## Names\n").expect("the page should have a Names section");
     let missing: Vec<_> =
         NAMES.split_whitespace().filter(|name| !names.contains(&format!("`{name}`"))).collect();
     assert!(missing.is_empty(), "docs/start/from_python.md: missing: {missing:?}");
@@ -44,14 +44,18 @@ on_every_runtime!(seeds = 3;
 async fn priorities_have_the_order_that_the_page_names<R: Runtime>(_rt: R) {
     let queue = PriorityQueue::unbounded();
     for number in [2, 1, 3] {
-        queue.put(Reverse(number), number).await.expect("it is open");
+        queue.put(Reverse(number), number).await.expect("`put` should succeed");
     }
     for number in 1..=3 {
-        assert_eq!(queue.get().await, Ok((Reverse(number), number)), "as in Python");
+        assert_eq!(
+            queue.get().await,
+            Ok((Reverse(number), number)),
+            "the order should match Python's"
+        );
     }
     let stack = LifoQueue::unbounded();
-    stack.put("first").await.expect("it is open");
-    stack.put("second").await.expect("it is open");
+    stack.put("first").await.expect("`put` should succeed");
+    stack.put("second").await.expect("`put` should succeed");
     assert_eq!(stack.get().await, Ok("second"));
 
     let called = Arc::new(Mutex::new(Vec::new()));
@@ -59,11 +63,11 @@ async fn priorities_have_the_order_that_the_page_names<R: Runtime>(_rt: R) {
     for priority in [Priority::NORMAL, Priority::LOW, Priority::HIGH] {
         let called = Arc::clone(&called);
         emitter.named::<u8>("event").on_with(priority, async move |_: &u8| {
-            called.lock().expect("no panic").push(priority);
+            called.lock().expect("the lock should not be poisoned").push(priority);
         });
     }
     emitter.emit_named("event", 1_u8).await;
-    let called = called.lock().expect("no panic").clone();
+    let called = called.lock().expect("the lock should not be poisoned").clone();
     assert_eq!(called, [Priority::HIGH, Priority::NORMAL, Priority::LOW]);
 }
 
@@ -101,7 +105,7 @@ impl CacheInvalidator {
 }
 
 async fn the_cache_invalidator_of_the_guide_can_be_ported<R: Runtime>(rt: R) {
-    let service = CacheInvalidator::new(&rt).expect("good settings");
+    let service = CacheInvalidator::new(&rt).expect("valid settings");
     for key in ["a", "b", "c"] {
         service.cache.insert(key.to_owned(), "old".to_owned());
     }

@@ -40,7 +40,7 @@ where
     Fut: Future<Output = ()> + Send + 'static,
 {
     for _ in 0..2 {
-        rt.spawn(handler.clone()(state.clone())).await.expect("it ends");
+        rt.spawn(handler.clone()(state.clone())).await.unwrap();
     }
 }
 

@@ -87,8 +87,8 @@ impl Host for TokioPaused {
 }
 
 fn on_tokio<F: Future>(builder: &mut Builder, body: impl FnOnce(Tokio) -> F) -> F::Output {
-    let runtime = builder.enable_time().build().expect("the system has threads for tokio");
-    let rt = Tokio::new(runtime.handle().clone()).expect("it was built with timers");
+    let runtime = builder.enable_time().build().expect("the runtime should start");
+    let rt = Tokio::new(runtime.handle().clone()).expect("timers should be enabled");
     runtime.block_on(erased(body(rt)))
 }
 

@@ -23,7 +23,7 @@ pub fn eventually<R: Runtime>(
     async move {
         let end = rt.now() + super::LONG;
         while !holds() {
-            assert!(rt.now() < end, "{caller}: never came true: {what}");
+            assert!(rt.now() < end, "{caller}: timed out waiting until {what}");
             rt.sleep(Duration::from_millis(1)).await;
         }
     }

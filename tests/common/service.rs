@@ -65,18 +65,18 @@ impl Profile {
 impl Service {
     pub(crate) fn new(rt: &Sim, profile: Profile) -> Self {
         let rate = Rate::hertz(f64::from(profile.workers) / profile.mean.as_secs_f64());
-        let quota = RateLimiter::with_runtime(rt, rate.expect("a rate"), profile.workers);
+        let quota = RateLimiter::with_runtime(rt, rate.expect("valid rate"), profile.workers);
         Self {
             rt: rt.clone(),
             profile: Arc::new(Mutex::new(profile)),
-            workers: ConcurrencyLimiter::with_runtime(rt, profile.workers).expect("a capacity"),
-            quota: quota.expect("a burst"),
+            workers: ConcurrencyLimiter::with_runtime(rt, profile.workers).expect("valid capacity"),
+            quota: quota.expect("valid burst"),
         }
     }
 
     pub(crate) fn set(&self, profile: Profile) {
         *self.profile() = profile;
-        self.workers.set_limit(profile.workers).expect("a capacity");
+        self.workers.set_limit(profile.workers).expect("valid capacity");
     }
 
     /// The running and queued calls per worker.
@@ -109,7 +109,7 @@ impl Service {
     }
 
     fn profile(&self) -> MutexGuard<'_, Profile> {
-        self.profile.lock().expect("nobody panics")
+        self.profile.lock().expect("the lock should not be poisoned")
     }
 
     /// A sample with a mean of 1.

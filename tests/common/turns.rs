@@ -11,7 +11,7 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 pub async fn lets_others_run<R: Runtime>(rt: &R, endless: impl Future) {
     let other = rt.spawn(async {});
     match select(pin!(endless), other).await {
-        Either::Left(_) => panic!("the loop has ended"),
-        Either::Right((ran, _)) => ran.expect("it does nothing"),
+        Either::Left(_) => panic!("the loop should never end"),
+        Either::Right((ran, _)) => ran.expect("the task should finish"),
     }
 }

@@ -18,12 +18,12 @@ pub fn watched<T: Send + 'static>(name: &str, body: impl FnOnce() -> T + Send + 
         // Fails only after the time limit.
         let _ = ended.send(value);
     });
-    let thread = thread.expect("the system has a thread for a test");
+    let thread = thread.expect("the thread should start");
     match end.recv_timeout(limit()) {
         Ok(value) => value,
-        Err(RecvTimeoutError::Timeout) => panic!("{name} hangs: no end within {:?}", limit()),
+        Err(RecvTimeoutError::Timeout) => panic!("{name} did not finish within {:?}", limit()),
         Err(RecvTimeoutError::Disconnected) => match thread.join() {
-            Ok(()) => unreachable!("a body that ends without a panic sends its value"),
+            Ok(()) => unreachable!("the thread ended without a result"),
             Err(panic) => resume_unwind(panic),
         },
     }

@@ -17,7 +17,7 @@ fn cache(rt: &Sim) -> Arc<TtlCache<u32, u32, Sim>> {
     // With the default patience, a lost load would only be replaced later.
     let builder = TtlCache::builder(10).default_ttl(ms(50)).load_patience(None);
     let cache = builder.build_with_runtime(rt);
-    Arc::new(cache.expect("it makes sense"))
+    Arc::new(cache.expect("valid settings"))
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_load_continues_whichever_caller_is_cancelled() {
         for caller in callers {
             done_or_dropped(caller.await);
         }
-        assert_eq!((census.now(), census.most()), (0, 1), "one load at a time");
+        assert_eq!((census.now(), census.most()), (0, 1), "loads should not overlap");
         let value = cache.get_or_load(&7, || async { Ok::<_, u32>(9) }).await;
         assert!(value.is_ok());
     });
@@ -66,7 +66,7 @@ fn an_overtaken_load_is_not_cached() {
                             Ok::<_, Infallible>(value)
                         };
                         let before = origin.load(Ordering::SeqCst);
-                        let value = cache.get_or_load(&7, load).await.expect("it can't fail");
+                        let value = cache.get_or_load(&7, load).await.unwrap();
                         // At least as new as the value at the time of the request, except for a
                         // change whose writer hasn't reached the cache yet.
                         assert!(value + 1 >= before, "{value} after {before}");
@@ -94,7 +94,7 @@ fn an_overtaken_load_is_not_cached() {
         for reader in readers {
             done_or_dropped(reader.await);
         }
-        writer.await.expect("nobody drops it");
+        writer.await.unwrap();
         let last = origin.load(Ordering::SeqCst);
         assert!(cache.get(&7).is_none_or(|held| held == last));
     });
@@ -124,7 +124,7 @@ fn a_value_invalidated_by_an_event_does_not_return() {
                             lease.fill(read().await);
                         } else {
                             let load = || async { Ok::<_, Infallible>(read().await) };
-                            cache.get_or_load(&7, load).await.expect("it can't fail");
+                            cache.get_or_load(&7, load).await.unwrap();
                         }
                         rt.yield_now().await;
                     }
@@ -152,7 +152,7 @@ fn a_value_invalidated_by_an_event_does_not_return() {
         for reader in readers {
             done_or_dropped(reader.await);
         }
-        writer.await.expect("nobody drops it");
+        writer.await.unwrap();
         let last = origin.load(Ordering::SeqCst);
         assert!(cache.get(&7).is_none_or(|held| held == last));
     });
@@ -192,7 +192,7 @@ fn copies_that_write_by_leases_agree() {
                             rt.yield_now().await;
                             Ok::<_, Infallible>(read)
                         };
-                        cache.get_or_load(&7, load).await.expect("it can't fail");
+                        cache.get_or_load(&7, load).await.unwrap();
                     }
                 })
             })
@@ -206,18 +206,21 @@ fn copies_that_write_by_leases_agree() {
                         rt.yield_now().await;
                         Ok::<_, Infallible>(read)
                     };
-                    cache.get_or_load(&7, load).await.expect("it can't fail");
+                    cache.get_or_load(&7, load).await.unwrap();
                     rt.yield_now().await;
                 }
             }
         });
         done_or_dropped(reader.await);
         for writer in writers {
-            writer.await.expect("nobody drops it");
+            writer.await.unwrap();
         }
         for cache in copies {
             let (held, last) = (cache.get(&7), origin.load(Ordering::SeqCst));
-            assert!(held.is_none_or(|held| held == last), "{held:?}, where {last} was written");
+            assert!(
+                held.is_none_or(|held| held == last),
+                "cached {held:?}, but {last} was written last"
+            );
         }
     });
 }
@@ -226,7 +229,7 @@ fn copies_that_write_by_leases_agree() {
 fn a_leaked_leader_is_superseded_whichever_caller_is_cancelled() {
     survives(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10).load_patience(ms(20)).build_with_runtime(&rt);
-        let cache = Arc::new(cache.expect("it makes sense"));
+        let cache = Arc::new(cache.unwrap());
         let mut forgotten = Box::pin({
             let cache = Arc::clone(&cache);
             async move { cache.get_or_load(&7, pending::<Result<u32, Infallible>>).await }
@@ -244,7 +247,7 @@ fn a_leaked_leader_is_superseded_whichever_caller_is_cancelled() {
                 rt.clone().spawn_named(if number < 3 { WORKER } else { "other" }, async move {
                     rt.sleep(ms(number.into())).await;
                     let load = || async { Ok::<_, Infallible>(number) };
-                    cache.get_or_load(&7, load).await.expect("it can't fail")
+                    cache.get_or_load(&7, load).await.unwrap()
                 })
             })
             .collect();
@@ -265,7 +268,7 @@ fn one_caller_refreshes_and_none_waits() {
             .refresh_ahead(0.5)
             .stale_while_revalidate(ms(1_000))
             .build_with_runtime(&rt);
-        let (cache, census) = (Arc::new(cache.expect("it makes sense")), Census::default());
+        let (cache, census) = (Arc::new(cache.unwrap()), Census::default());
         cache.insert(7, 0);
         rt.sleep(ms(15)).await;
         let workers: Vec<_> = (0..4)
@@ -281,7 +284,10 @@ fn one_caller_refreshes_and_none_waits() {
                         };
                         let begun = rt.now();
                         let answer = cache.get_or_refresh(&7, load).await;
-                        assert!(answer.is_ok() && rt.now() == begun, "it is there");
+                        assert!(
+                            answer.is_ok() && rt.now() == begun,
+                            "the cached value should be returned immediately"
+                        );
                         rt.sleep(ms(7)).await;
                     }
                 })
@@ -291,6 +297,6 @@ fn one_caller_refreshes_and_none_waits() {
             done_or_dropped(worker.await);
         }
         rt.sleep(ms(30)).await;
-        assert_eq!((census.now(), census.most()), (0, 1), "one refresh at a time");
+        assert_eq!((census.now(), census.most()), (0, 1), "refreshes should not overlap");
     });
 }

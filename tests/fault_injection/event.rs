@@ -20,8 +20,12 @@ async fn emitting(rt: Sim, concurrent: bool) {
     let told = Arc::new(Mutex::new(Vec::new()));
     let hook = Arc::clone(&told);
     let builder = EventEmitter::builder().after(move |event, report| {
-        let number = event.get::<Number>().expect("a number").0;
-        hook.lock().expect("no panic").push((number, report.ran, report.dropped));
+        let number = event.get::<Number>().expect("expected a number").0;
+        hook.lock().expect("the lock should not be poisoned").push((
+            number,
+            report.ran,
+            report.dropped,
+        ));
     });
     let emitter = if concurrent { builder.concurrent().build() } else { builder.build() };
     let ended = Arc::new(Mutex::new([0; 3]));
@@ -33,7 +37,7 @@ async fn emitting(rt: Sim, concurrent: bool) {
                 1 => rt.yield_now().await,
                 _ => rt.sleep(ms(time)).await,
             }
-            ended.lock().expect("no panic")[number.0] += 1;
+            ended.lock().expect("the lock should not be poisoned")[number.0] += 1;
         });
     }
     let once = Arc::new(AtomicUsize::new(0));
@@ -52,14 +56,14 @@ async fn emitting(rt: Sim, concurrent: bool) {
         async move { emitter.emit(Number(1)).await.ran }
     });
     let first = done_or_dropped(worker.await);
-    let second = other.await.expect("it is not dropped");
+    let second = other.await.expect("the task should finish");
     assert!(second == 3 || second == 4);
     assert!(once.load(Ordering::SeqCst) <= 1);
     assert_eq!(emitter.emit(Number(2)).await.failed(), 0);
-    let ended = *ended.lock().expect("no panic");
-    assert_eq!((ended[1], ended[2]), (3, 3), "it is as usable as before");
+    let ended = *ended.lock().expect("the lock should not be poisoned");
+    assert_eq!((ended[1], ended[2]), (3, 3), "the emitter should still work");
     // If the emit was polled at all, the report says which handlers ran.
-    let told = told.lock().expect("no panic");
+    let told = told.lock().expect("the lock should not be poisoned");
     match (first, told.iter().find(|(number, ..)| *number == 0)) {
         (Some(ran), found) => {
             assert_eq!(found, Some(&(0, ran, false)));
@@ -67,7 +71,11 @@ async fn emitting(rt: Sim, concurrent: bool) {
         }
         (None, Some(&(_, ran, dropped))) => {
             assert!(dropped);
-            assert!(ran == ended[0] || ran == ended[0] + 1, "{ran} and {}", ended[0]);
+            assert!(
+                ran == ended[0] || ran == ended[0] + 1,
+                "{ran} handlers ran, {} ended",
+                ended[0]
+            );
         }
         (None, None) => assert_eq!(ended[0], 0),
     }
@@ -110,7 +118,7 @@ fn off_is_cancel_safe_and_no_call_starts_after_it_returns() {
         listener.off().await;
         let before = calls.load(Ordering::SeqCst);
         for emit in emits {
-            emit.await.expect("it ends");
+            emit.await.unwrap();
         }
         assert_eq!(calls.load(Ordering::SeqCst), before);
         assert_eq!(emitter.stats().listeners, 0);
@@ -122,7 +130,7 @@ fn a_publish_is_dropped_anywhere() {
     survives(|rt| async move {
         let topics = Topics::new();
         let readers = [1, 2].map(|room| {
-            let mut reader = topics.subscribe("t.*", Overflow::Block(room)).expect("room");
+            let mut reader = topics.subscribe("t.*", Overflow::Block(room)).unwrap();
             let rt = rt.clone();
             rt.clone().spawn(async move {
                 let mut seen = Vec::new();
@@ -137,17 +145,17 @@ fn a_publish_is_dropped_anywhere() {
             let topics = topics.clone();
             rt.spawn_named(name, async move {
                 for number in numbers {
-                    topics.publish("t.x", number).await.expect("it is open");
+                    topics.publish("t.x", number).await.unwrap();
                 }
             })
         };
         let (worker, other) = (publish(WORKER, 0..4), publish("other", 10..14));
         drop(worker.await);
-        other.await.expect("it is not dropped");
+        other.await.unwrap();
         topics.close();
         let [one, two] = readers;
-        let (one, two) = (one.await.expect("it ends"), two.await.expect("it ends"));
-        assert_eq!(one, two, "all of them, in one order");
+        let (one, two) = (one.await.unwrap(), two.await.unwrap());
+        assert_eq!(one, two, "both should get the same messages in the same order");
         let others: Vec<_> = one.iter().filter(|number| **number >= 10).collect();
         assert_eq!(others, [&10, &11, &12, &13]);
     });

@@ -45,7 +45,11 @@ async fn batching(rt: Sim) {
             _ => {}
         }
         let events = events.iter().map(|event| **event).collect();
-        see.lock().expect("no panic").push(Handled { events, begun, ended: clock.now() });
+        see.lock().expect("the lock should not be poisoned").push(Handled {
+            events,
+            begun,
+            ended: clock.now(),
+        });
     };
     let batches = emitter.of::<Stamped>().batch(SIZE).within(ms(WITHIN));
     let batches = match rt.entropy() % 3 {
@@ -53,14 +57,14 @@ async fn batching(rt: Sim) {
         1 => batches.buffer(Overflow::Block(1)),
         _ => batches,
     };
-    let batches = batches.on(&rt, handler).expect("a size and a time");
+    let batches = batches.on(&rt, handler).expect("valid settings");
     let emits = [WORKER, "one", "two"].into_iter().enumerate().map(|(from, name)| {
         let (rt, emitter, taken) = (rt.clone(), emitter.clone(), Arc::clone(&taken));
         rt.clone().spawn_named(name, async move {
             for number in 0..6 {
                 let report = emitter.emit(Stamped { from, number, at: rt.now() }).await;
                 if report.ran == 1 && report.failed() == 0 {
-                    taken.lock().expect("no panic").push((from, number));
+                    taken.lock().expect("the lock should not be poisoned").push((from, number));
                 }
                 match rt.entropy() % 4 {
                     0 => rt.sleep(ms(rt.entropy() % 20)).await,
@@ -77,24 +81,27 @@ async fn batching(rt: Sim) {
     let off = rt.now();
     let stats = batches.shutdown().await;
 
-    let handled = handled.lock().expect("no panic");
+    let handled = handled.lock().expect("the lock should not be poisoned");
     let all: Vec<_> = handled.iter().flat_map(|batch| &batch.events).collect();
     assert_eq!((stats.events, stats.batches), (all.len() as u64, handled.len() as u64));
     assert_eq!((stats.failed, stats.waiting), (0, 0));
-    for (from, number) in taken.lock().expect("no panic").iter() {
+    for (from, number) in taken.lock().expect("the lock should not be poisoned").iter() {
         let times = all.iter().filter(|event| (event.from, event.number) == (*from, *number));
-        assert_eq!(times.count(), 1, "{number} of {from} was taken in");
+        assert_eq!(times.count(), 1, "event {number} of {from} should be handled once");
     }
     for from in 0..3 {
         let numbers = all.iter().filter(|event| event.from == from).map(|event| event.number);
-        assert!(numbers.is_sorted_by(|one, next| one < next), "in order, and each once");
+        assert!(
+            numbers.is_sorted_by(|one, next| one < next),
+            "events should be in order, without duplicates"
+        );
     }
     let mut free = Instant::ZERO;
     for batch in handled.iter() {
         assert!((1..=SIZE).contains(&batch.events.len()));
         let oldest = batch.events[0].at;
         let due = oldest.saturating_add(ms(WITHIN));
-        assert!(batch.begun <= due.max(free).saturating_add(ms(LATE)), "it is late");
+        assert!(batch.begun <= due.max(free).saturating_add(ms(LATE)), "the batch started late");
         // An incomplete batch has reached its time limit, or is the last.
         assert!(batch.events.len() == SIZE || batch.begun >= due || batch.begun >= off);
         free = batch.ended;

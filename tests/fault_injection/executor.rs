@@ -14,7 +14,7 @@ use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
 const LIMIT: usize = 3;
 
 fn limited(rt: &Sim) -> TaskExecutor {
-    TaskExecutor::new(rt).limit(LIMIT).expect("a limit")
+    TaskExecutor::new(rt).limit(LIMIT).expect("valid limit")
 }
 
 /// Checks that no permit is lost: exactly `LIMIT` jobs can run concurrently.
@@ -30,7 +30,7 @@ async fn all_permits_are_there(rt: &Sim, executor: &TaskExecutor) {
             }
         }
     });
-    meeting.values().await.expect("they all come");
+    meeting.values().await.expect("all tasks should succeed");
     assert_eq!((census.most(), census.now()), (LIMIT, 0));
 }
 
@@ -59,16 +59,21 @@ async fn map(rt: Sim, how: How) {
                 item * 2
             };
             match how {
-                How::Tasks => executor.map(0..8, call).values().await.expect("none fails"),
+                How::Tasks => {
+                    executor.map(0..8, call).values().await.expect("all tasks should succeed")
+                }
                 How::Unordered => {
                     let doubled = executor.map(0..8, call).unordered().values().await;
-                    let mut doubled = doubled.expect("none fails");
+                    let mut doubled = doubled.expect("all tasks should succeed");
                     doubled.sort_unstable();
                     doubled
                 }
-                How::Inline => {
-                    executor.inline().map(0..8, call).values().await.expect("none fails")
-                }
+                How::Inline => executor
+                    .inline()
+                    .map(0..8, call)
+                    .values()
+                    .await
+                    .expect("all tasks should succeed"),
             }
         })
     };
@@ -79,9 +84,13 @@ async fn map(rt: Sim, how: How) {
         }
         None => assert!(done.load(Ordering::SeqCst) <= 8),
     }
-    assert!(census.most() <= LIMIT, "{} at once", census.most());
+    assert!(census.most() <= LIMIT, "{} ran concurrently", census.most());
     rt.run_until_stalled().await;
-    assert_eq!((census.now(), executor.stats().live), (0, 0), "all ended with the worker");
+    assert_eq!(
+        (census.now(), executor.stats().live),
+        (0, 0),
+        "all tasks should end with the worker"
+    );
     all_permits_are_there(&rt, &executor).await;
 }
 
@@ -115,8 +124,7 @@ fn a_gather_ends_at_its_first_error() {
                         if item == 2 { Err(item) } else { Ok(item) }
                     }
                 });
-                let error =
-                    executor.gather(futures.collect::<Vec<_>>()).await.expect_err("2 fails");
+                let error = executor.gather(futures.collect::<Vec<_>>()).await.unwrap_err();
                 // The failure is only reported once all other jobs have ended.
                 assert_eq!(census.now(), 0);
                 error.into_failed()
@@ -176,7 +184,7 @@ fn a_shutdown_may_be_dropped_and_called_again() {
             let (executor, census) = (executor.clone(), census.clone());
             rt.spawn_named(WORKER, async move {
                 let report = executor.shutdown(Drain::within(ms(20))).await;
-                assert_eq!(census.now(), 0, "after an awaited shutdown nothing runs");
+                assert_eq!(census.now(), 0, "nothing should run after the shutdown");
                 assert_eq!(report.stuck, []);
                 report.finished + report.cancelled
             })

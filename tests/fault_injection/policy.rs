@@ -22,9 +22,9 @@ fn config() -> BreakerConfig {
 #[test]
 fn probes_are_bounded_and_never_lost() {
     survives(|rt| async move {
-        let breaker = CircuitBreaker::with_runtime(&rt, config()).expect("good settings");
+        let breaker = CircuitBreaker::with_runtime(&rt, config()).unwrap();
         for _ in 0..2 {
-            breaker.try_begin().expect("it is closed").failure();
+            breaker.try_begin().unwrap().failure();
         }
         rt.sleep(ms(1_000)).await;
         let census = Census::default();
@@ -56,7 +56,7 @@ fn probes_are_bounded_and_never_lost() {
         assert_eq!(census.now(), 0);
         // All probes are available, so successful calls close the breaker.
         while breaker.state() != BreakerState::Closed {
-            breaker.try_begin().expect("there is a place").success();
+            breaker.try_begin().unwrap().success();
         }
         let stats = breaker.stats();
         assert_eq!((stats.opened, stats.failures), (1, 0));
@@ -93,16 +93,16 @@ fn a_breaker_closes_when_the_service_recovers() {
                 listener.0.lock().unwrap_or_else(PoisonError::into_inner).push(*event);
             }
         });
-        let breaker = CircuitBreaker::with_runtime(&rt, config).expect("good settings");
+        let breaker = CircuitBreaker::with_runtime(&rt, config).unwrap();
         let is_up = Arc::new(AtomicBool::new(false));
-        let budget = RetryBudget::builder(2.0).build().expect("good settings");
+        let budget = RetryBudget::builder(2.0).build().unwrap();
         let workers: Vec<_> = (0..4_u64)
             .map(|number| {
                 let (inner, breaker, is_up) = (rt.clone(), breaker.clone(), Arc::clone(&is_up));
                 let budget = budget.clone();
                 rt.spawn_named(WORKER, async move {
                     let retry = Retry::constant(ms(7)).max_attempts(4).budget(&budget);
-                    let retry = retry.build().expect("good settings");
+                    let retry = retry.build().unwrap();
                     let begun = inner.now();
                     let answer = retry.run(&inner, async |_: Attempt| {
                         let call = async {
@@ -134,7 +134,7 @@ fn a_breaker_closes_when_the_service_recovers() {
         for worker in workers {
             done_or_dropped(worker.await);
         }
-        rescuer.await.expect("it ends");
+        rescuer.await.unwrap();
         let stats = budget.stats();
         assert!(stats.granted + stats.saved <= 8, "{stats:?}");
         heard.check();
@@ -144,10 +144,10 @@ fn a_breaker_closes_when_the_service_recovers() {
         while breaker.state() != BreakerState::Closed {
             match breaker.run(async { Ok::<_, ()>(()) }).await {
                 Ok(()) => {}
-                Err(BreakerError::Failed(())) => unreachable!("it succeeds"),
+                Err(BreakerError::Failed(())) => unreachable!("the call should succeed"),
                 Err(_) => {
                     rounds += 1;
-                    assert!(rounds <= 2, "it is wedged: {:?}", breaker.stats());
+                    assert!(rounds <= 2, "the breaker is stuck: {:?}", breaker.stats());
                     rt.sleep(ms(20)).await;
                 }
             }

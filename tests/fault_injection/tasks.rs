@@ -26,7 +26,7 @@ fn children_end_with_the_task_that_holds_them() {
                     .collect();
                 let mut sum = 0;
                 for child in children {
-                    sum += child.await.expect("nobody aborts it");
+                    sum += child.await.unwrap();
                 }
                 sum
             })
@@ -85,7 +85,7 @@ fn an_abort_returns_one_result_under_any_fault() {
             })
         };
         let answer = target.await;
-        assert_eq!(census.now(), 0, "it has been dropped when it answers");
+        assert_eq!(census.now(), 0, "the future should be dropped before the task returns");
         assert!(matches!(answer, Ok(7) | Err(JoinError::Cancelled)), "{answer:?}");
         done_or_dropped(worker.await);
     });

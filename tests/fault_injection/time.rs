@@ -58,7 +58,7 @@ impl Borrowed {
     }
 
     async fn tick(&mut self) -> Instant {
-        self.ticks.as_mut().expect("it is nobody else's").tick().await
+        self.ticks.as_mut().expect("should not be taken yet").tick().await
     }
 }
 
@@ -71,7 +71,7 @@ impl Drop for Borrowed {
 /// Takes five ticks, the third one late. If the worker is dropped, another one continues. `check` gets the
 /// time of each tick, the time at which it was taken, and all earlier ones.
 async fn ticks(rt: Sim, missed: MissedTick, check: fn(Instant, Instant, &[(Instant, Instant)])) {
-    let ticks = interval(&rt, ms(10)).expect("a period").missed(missed);
+    let ticks = interval(&rt, ms(10)).expect("valid period").missed(missed);
     let shared = Arc::new(Mutex::new(Some(ticks)));
     let taken = Arc::new(Mutex::new(Vec::new()));
     for name in [WORKER, "next worker"] {
@@ -95,7 +95,7 @@ async fn ticks(rt: Sim, missed: MissedTick, check: fn(Instant, Instant, &[(Insta
     let taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
     assert_eq!(taken.len(), 5);
     for (number, &(due, at)) in taken.iter().enumerate() {
-        assert!(at >= due, "{due:?} was taken at {at:?}");
+        assert!(at >= due, "the tick due at {due:?} fired early, at {at:?}");
         check(due, at, &taken[..number]);
     }
 }
@@ -104,7 +104,7 @@ async fn ticks(rt: Sim, missed: MissedTick, check: fn(Instant, Instant, &[(Insta
 fn a_bursting_interval_loses_no_tick() {
     survives(|rt| {
         ticks(rt, MissedTick::Burst, |due, _, before| {
-            assert_eq!(due, Instant::ZERO + ms(10) * u32::try_from(before.len()).expect("few"));
+            assert_eq!(due, Instant::ZERO + ms(10) * u32::try_from(before.len()).unwrap());
         })
     });
 }
@@ -167,7 +167,10 @@ fn nested_scopes_end_at_the_earliest_deadline() {
             Err(_) => assert!(ended >= begun + a),
         }
         // Timers are at most 3 ms late; nothing else takes time.
-        assert!(ended <= begun + earliest.min(needed) + ms(3), "{ended:?} of {drawn:?}");
+        assert!(
+            ended <= begun + earliest.min(needed) + ms(3),
+            "ended at {ended:?} with limits {drawn:?}"
+        );
     });
 }
 
@@ -183,9 +186,9 @@ fn a_deadline_is_inherited_down_to_grandchildren() {
                     let child = rt.spawn(async move {
                         let (rt, _alive) = (inner.clone(), census.enter());
                         let grandchild = inner.spawn(async move { sleep(&rt, ms(500)).await });
-                        grandchild.await.expect("it ends")
+                        grandchild.await.unwrap()
                     });
-                    child.await.expect("it ends")
+                    child.await.unwrap()
                 };
                 let begun = rt.now();
                 let late = Deadline::after(&rt, ms(8)).run(&rt, family).await;
@@ -206,7 +209,7 @@ fn a_group_leaks_no_task() {
         let worker = {
             let (rt, census) = (rt.clone(), census.clone());
             rt.clone().spawn_named(WORKER, async move {
-                let mut group = TimeoutGroup::with_runtime(&rt, ms(5)).expect("a limit");
+                let mut group = TimeoutGroup::with_runtime(&rt, ms(5)).unwrap();
                 for time in [1, 4, 30, 60] {
                     let (rt, census) = (rt.clone(), census.clone());
                     group.spawn(async move {
@@ -216,7 +219,7 @@ fn a_group_leaks_no_task() {
                     });
                 }
                 let results = group.join().await;
-                assert_eq!(census.now(), 0, "nothing of it runs when it answers");
+                assert_eq!(census.now(), 0, "no task should outlive the group");
                 assert!(results[2].is_err() && results[3].is_err());
             })
         };
@@ -242,7 +245,7 @@ fn a_cascade_tries_one_after_the_other() {
                     }
                 };
                 let begun = rt.now();
-                let tried = cascade(&rt, [ms(2), ms(4), ms(50)], attempt).expect("they make sense");
+                let tried = cascade(&rt, [ms(2), ms(4), ms(50)], attempt).unwrap();
                 assert_eq!(tried.await, Ok(2));
                 assert!(rt.now() >= begun + ms(7));
             })

@@ -60,9 +60,9 @@ async fn keys_beyond_the_limit_share_a_component<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 2);
     assert_eq!([*parts.get("a"), *parts.get("b"), *parts.get("c"), *parts.get("d")], [1, 2, 0, 0]);
     assert_eq!((parts.get("c").key(), parts.len()), (None, 2));
-    assert_eq!(*parts.get("a"), 1, "known keys keep theirs");
+    assert_eq!(*parts.get("a"), 1, "existing keys should keep their component");
     sweep(&rt, &parts).await;
-    assert_ne!(*parts.get("c"), 0, "idle keys have left");
+    assert_ne!(*parts.get("c"), 0, "idle keys should be evicted");
 }
 
 async fn tasks_share_the_component_of_a_key<R: Runtime>(rt: R) {

@@ -211,7 +211,7 @@ async fn hours_of_noise(rt: Sim, hours: u32) {
 
     let (log, told) = (log.lock().unwrap(), told.lock().unwrap());
     let looks = log.gauges[0].len();
-    assert!(looks as u32 >= hours * 200, "{looks} looks");
+    assert!(looks as u32 >= hours * 200, "only {looks} readings");
     assert_eq!(monitor.stats().looks, looks as u64);
     check_against_reference(&cases, &log, &told);
     check_episodes(&told);
@@ -220,8 +220,7 @@ async fn hours_of_noise(rt: Sim, hours: u32) {
 fn check_against_reference(cases: &[Case], log: &Log, told: &[Alert]) {
     let mut by_series: BTreeMap<(&str, usize), Vec<Told>> = BTreeMap::new();
     for alert in told {
-        let series =
-            alert.labels.get("series").expect("every series has this label").parse().unwrap();
+        let series = alert.labels.get("series").unwrap().parse().unwrap();
         let key = (&*alert.name, series);
         by_series.entry(key).or_default().push((alert.state, alert.at, alert.since));
     }
@@ -243,12 +242,12 @@ fn check_against_reference(cases: &[Case], log: &Log, told: &[Alert]) {
             all += must.len();
             let is = by_series.remove(&(case.name, series)).unwrap_or_default();
             let differ = must.iter().zip(&is).position(|(must, is)| must != is);
-            assert_eq!(differ, None, "{} of {series}: {must:?} must be, {is:?} is", case.name);
+            assert_eq!(differ, None, "{} of {series}: expected {must:?}, got {is:?}", case.name);
             assert_eq!(must.len(), is.len(), "{} of {series}", case.name);
         }
     }
     assert!(by_series.is_empty(), "{by_series:?}");
-    assert!(all > 100, "only {all} alerts: nothing was tried");
+    assert!(all > 100, "only {all} alerts, too few for a meaningful test");
 }
 
 /// Each episode fires once, and is resolved at most once, later.
@@ -356,7 +355,7 @@ fn an_alert_has_the_labels_and_the_last_value_of_its_series() {
         assert_eq!(monitor.firing(), []);
         errors.with(["/users"]).inc();
         rt.sleep(Duration::from_secs(10)).await;
-        let [firing] = &monitor.firing()[..] else { panic!("it fires") };
+        let [firing] = &monitor.firing()[..] else { panic!("expected one firing alert") };
         assert_eq!((firing.since, firing.at), (Instant::ZERO + PERIOD * 10 / 15, firing.since));
         errors.with(["/users"]).inc();
         rt.sleep(Duration::from_secs(10)).await;

@@ -9,10 +9,10 @@ use crate::common::ms;
 #[test]
 fn updating_a_metric_allocates_nothing() {
     let registry = Registry::new();
-    let counter = registry.counter("a_total", "A.").expect("new");
-    let gauge = registry.gauge("b", "B.").expect("new");
-    let histogram = registry.histogram("c", "C.").expect("new");
-    let labelled = registry.counters("d_total", "D.", ["x"]).expect("new");
+    let counter = registry.counter("a_total", "A.").unwrap();
+    let gauge = registry.gauge("b", "B.").unwrap();
+    let histogram = registry.histogram("c", "C.").unwrap();
+    let labelled = registry.counters("d_total", "D.", ["x"]).unwrap();
     labelled.with(["1"]).add(10_000);
     let use_them = || {
         for step in 0..5_000_u32 {
@@ -33,7 +33,7 @@ fn a_histogram_takes_no_more_memory_than_documented() {
     let of = |values: fn(&Histogram)| {
         let mut kept = None;
         let taken = measure(|| {
-            let histogram = Histogram::new(&HistogramOptions::new()).expect("the default");
+            let histogram = Histogram::new(&HistogramOptions::new()).unwrap();
             values(&histogram);
             kept = Some(histogram);
         });
@@ -59,7 +59,7 @@ fn a_histogram_takes_no_more_memory_than_documented() {
 fn the_memory_of_a_window_is_bounded() {
     Sim::run(0, |rt| async move {
         let options = HistogramOptions::new().window(&rt, ms(60));
-        let histogram = Histogram::new(&options).expect("a window");
+        let histogram = Histogram::new(&options).unwrap();
         let fill = |from: u32| {
             for step in from..from + 1_000 {
                 histogram.record(f64::from(step));
@@ -73,14 +73,14 @@ fn the_memory_of_a_window_is_bounded() {
             taken += measure(|| fill(1)).bytes_current;
             assert!(taken < 8 * 16 * 340 * 2, "{taken}");
         }
-        assert!(taken > 16 * 340, "it keeps something: {taken}");
+        assert!(taken > 16 * 340, "the window should use memory: {taken} bytes");
     });
 }
 
 #[test]
 fn the_limit_of_series_bounds_the_memory() {
-    let registry = Registry::with_max_series(100).expect("not zero");
-    let counters = registry.counters("a_total", "A.", ["user"]).expect("new");
+    let registry = Registry::with_max_series(100).unwrap();
+    let counters = registry.counters("a_total", "A.", ["user"]).unwrap();
     let ask = |users: std::ops::Range<u32>| {
         users.for_each(|user| counters.with([&format!("user number {user}")]).inc());
     };
@@ -107,7 +107,7 @@ fn a_counter_takes_no_more_memory_than_documented() {
 #[test]
 fn the_text_is_rendered_into_one_allocation() {
     let registry = Registry::new();
-    let counters = registry.counters("a_total", "A.", ["n"]).expect("new");
+    let counters = registry.counters("a_total", "A.", ["n"]).unwrap();
     (0..1_000).for_each(|n: u32| counters.with([&n.to_string()]).inc());
     let first = registry.render();
     let again = measure(|| assert_eq!(registry.render(), first));

@@ -20,7 +20,7 @@ fn machine(name: &str) -> Fixture {
 }
 
 fn memory(system: &System) -> (u64, u64) {
-    let Memory { total, available, .. } = system.memory.clone().expect("it is there");
+    let Memory { total, available, .. } = system.memory.clone().unwrap();
     (total / MIB, available / MIB)
 }
 
@@ -138,7 +138,7 @@ fn a_saturated_cpuset_has_its_own_cores_and_no_idle_time() {
         fixture.write(file, text);
         let saturated = Cpu { busy: SECOND * 20, idle: Duration::ZERO, cores: 2 };
         assert_eq!(fixture.limited().cpu, Ok(saturated), "{file}");
-        assert_eq!(fixture.proc().read().cpu.unwrap().cores, 32, "the host has no limits");
+        assert_eq!(fixture.proc().read().cpu.unwrap().cores, 32, "the host should have no limits");
     }
 }
 

@@ -27,7 +27,7 @@ fn a_collector_is_called_for_each_reading() {
             metrics.sum("asked_seconds_total", "Asked.", &[], 0.5);
         }
     };
-    let id = registry.register(collector).expect("its metrics are valid");
+    let id = registry.register(collector).unwrap();
     assert_eq!(told(&registry, "asked_total"), Some(1.0));
     assert_eq!(told(&registry, "asked_total"), Some(2.0));
     assert!(registry.render().contains("asked_seconds_total 0.5\n"));
@@ -35,17 +35,17 @@ fn a_collector_is_called_for_each_reading() {
     assert_eq!(registry.render(), "");
     assert_eq!(asked.load(Ordering::Relaxed), 4);
     // Its names are free again.
-    registry.gauge("asked", "A.").expect("new");
-    registry.counter("asked_total", "Another.").expect("free again");
+    registry.gauge("asked", "A.").unwrap();
+    registry.counter("asked_total", "Another.").unwrap();
 }
 
 #[test]
 fn invalid_metrics_at_registration_are_an_error() {
     let registry = Registry::new();
-    registry.counter("mine_total", "Mine.").expect("new");
+    registry.counter("mine_total", "Mine.").unwrap();
     registry
         .register(|metrics: &mut Collection| metrics.gauge("told", "Told.", &[("a", "1")], 1.0))
-        .expect("new");
+        .unwrap();
     let bad: [fn(&mut Collection); 11] = [
         |metrics| metrics.counter("no name_total", "", &[], 1),
         |metrics| metrics.counter("requests", "", &[], 1),
@@ -74,14 +74,14 @@ fn invalid_metrics_at_registration_are_an_error() {
     assert!(registry.gauge("told", "Told.").is_err());
     // But another collector may report other series of it.
     let more = |metrics: &mut Collection| metrics.gauge("told", "Told.", &[("a", "0")], 2.0);
-    registry.register(more).expect("another series");
+    registry.register(more).unwrap();
     let text = registry.render();
     assert!(text.contains("told{a=\"0\"} 2\ntold{a=\"1\"} 1\n"), "{text}");
 }
 
 #[test]
 fn later_invalid_metrics_are_left_out_and_counted() {
-    let registry = Registry::with_max_series(3).expect("not zero");
+    let registry = Registry::with_max_series(3).unwrap();
     let is_bad = Arc::new(AtomicBool::new(false));
     let collector = {
         let is_bad = Arc::clone(&is_bad);
@@ -97,14 +97,14 @@ fn later_invalid_metrics_are_left_out_and_counted() {
             }
         }
     };
-    registry.register(collector).expect("it is good");
-    registry.gauge("mine", "Mine.").expect("the collector does not report it yet").set(3.0);
+    registry.register(collector).unwrap();
+    registry.gauge("mine", "Mine.").unwrap().set(3.0);
     assert_eq!(registry.stats().refused, 0);
     is_bad.store(true, Ordering::Relaxed);
     let text = registry.render();
     assert_eq!(parse(&text).len(), 3);
     assert!(text.contains("mine 3\n") && text.contains("good 1\n"), "{text}");
-    assert_eq!(registry.gather().family("many").expect("it is reported").samples.len(), 3);
+    assert_eq!(registry.gather().family("many").unwrap().samples.len(), 3);
     // Twice: `mine`, the second `good`, the bad name, and two series beyond the limit.
     assert_eq!(registry.stats().refused, 10);
 }
@@ -123,14 +123,18 @@ fn a_panic_affects_only_its_own_collector() {
             }
         }
     };
-    registry.register(collector).expect("it is good");
+    registry.register(collector).unwrap();
     registry
         .register(|metrics: &mut Collection| metrics.gauge("other", "Other.", &[], 1.0))
-        .expect("it is good");
-    registry.gauge("mine", "Mine.").expect("new");
+        .unwrap();
+    registry.gauge("mine", "Mine.").unwrap();
     assert_eq!(parse(&registry.render()).len(), 3);
     is_bad.store(true, Ordering::Relaxed);
-    assert_eq!(parse(&registry.render()).len(), 2, "what it told this time is left out");
+    assert_eq!(
+        parse(&registry.render()).len(),
+        2,
+        "the panicking collector's samples should be omitted"
+    );
     assert_eq!(registry.stats().panicked, 1);
     is_bad.store(false, Ordering::Relaxed);
     assert_eq!(parse(&registry.render()).len(), 3);
@@ -145,21 +149,22 @@ fn a_collector_may_use_the_registry() {
         let (registry, id, calls) = (registry.clone(), Arc::clone(&id), Arc::clone(&calls));
         move |metrics: &mut Collection| {
             let call = calls.fetch_add(1, Ordering::Relaxed);
-            registry
-                .counter("calls_total", "Calls.")
-                .expect("it is the same metric each time")
-                .inc();
+            registry.counter("calls_total", "Calls.").unwrap().inc();
             metrics.gauge("series", "Series.", &[], registry.stats().series as f64);
             if call == 2 {
-                assert!(registry.unregister(*id.get().expect("it was registered before")));
+                assert!(registry.unregister(*id.get().unwrap()));
                 let other = |metrics: &mut Collection| metrics.gauge("late", "", &[], 1.0);
-                registry.register(other).expect("it is good");
+                registry.register(other).unwrap();
             }
         }
     };
-    id.set(registry.register(collector).expect("it is good")).expect("once");
-    assert_eq!(told(&registry, "calls_total"), Some(2.0), "what it makes is shown");
-    assert_eq!(told(&registry, "series"), Some(1.0), "it is still asked to its end");
+    id.set(registry.register(collector).unwrap()).unwrap();
+    assert_eq!(
+        told(&registry, "calls_total"),
+        Some(2.0),
+        "a metric created by a collector should be exported"
+    );
+    assert_eq!(told(&registry, "series"), Some(1.0), "the running collection should complete");
     assert_eq!((told(&registry, "series"), told(&registry, "late")), (None, Some(1.0)));
 }
 
@@ -189,8 +194,8 @@ fn a_panic_in_a_destructor_is_contained() {
             assert!(registry.register(AtItsEnd(Registry::new())).is_err());
             assert!(registry.unregister(id));
         })
-        .expect("it is good");
-    let id = registry.register(AtItsEnd(registry.clone())).expect("it is good");
+        .unwrap();
+    let id = registry.register(AtItsEnd(registry.clone())).unwrap();
     assert_eq!(told(&registry, "a"), Some(1.0));
     assert!(registry.unregister(id));
     assert_eq!(registry.stats().collectors, 0);
@@ -200,15 +205,15 @@ fn a_panic_in_a_destructor_is_contained() {
 fn the_name_label_distinguishes_components_of_one_type() {
     Sim::run(0, |rt| async move {
         let registry = Registry::new();
-        let cache = || Arc::new(TtlCache::<u32, u32>::new(&rt, 10).expect("not zero"));
+        let cache = || Arc::new(TtlCache::<u32, u32>::new(&rt, 10).unwrap());
         let (one, two) = (cache(), cache());
         let of = |cache: &Arc<TtlCache<u32, u32>>| {
             let cache = Arc::downgrade(cache);
             move || cache.upgrade().map(|cache| cache.stats())
         };
-        registry.watch("one", of(&one)).expect("new");
-        registry.watch("two\"\n", of(&two)).expect("new");
-        assert!(registry.watch("one", of(&two)).is_err(), "the name is taken");
+        registry.watch("one", of(&one)).unwrap();
+        registry.watch("two\"\n", of(&two)).unwrap();
+        assert!(registry.watch("one", of(&two)).is_err(), "a duplicate name should be rejected");
         two.insert(1, 1);
         let snapshot = registry.gather();
         let entries = |name| snapshot.get("mtaio_cache_entries", &[("name", name)]);
@@ -233,7 +238,7 @@ fn an_application_can_implement_stats() {
     }
 
     let registry = Registry::new();
-    registry.watch("shop", || Own(5)).expect("new");
+    registry.watch("shop", || Own(5)).unwrap();
     let labels = [("kind", "new"), ("name", "shop")];
     let orders = registry.gather().get("app_orders_total", &labels).map(|value| value.as_f64());
     assert_eq!(orders, Some(5.0));
@@ -241,9 +246,9 @@ fn an_application_can_implement_stats() {
 
 #[test]
 fn a_registry_can_watch_itself_without_a_leak() {
-    let registry = Registry::with_max_series(1).expect("not zero");
-    registry.watch_itself("main").expect("new");
-    let counters = registry.counters("a_total", "A.", ["x"]).expect("new");
+    let registry = Registry::with_max_series(1).unwrap();
+    registry.watch_itself("main").unwrap();
+    let counters = registry.counters("a_total", "A.", ["x"]).unwrap();
     (0..3_u32).for_each(|x| counters.with([&x.to_string()]).inc());
     let text = registry.render();
     for line in ["overflowed_total{name=\"main\"} 2\n", "series{name=\"main\"} 2\n"] {
@@ -251,9 +256,9 @@ fn a_registry_can_watch_itself_without_a_leak() {
     }
     let kept = Arc::new(());
     let seen = Arc::downgrade(&kept);
-    registry.register(move |_: &mut Collection| _ = &kept).expect("it reports nothing");
+    registry.register(move |_: &mut Collection| _ = &kept).unwrap();
     drop((registry, counters));
-    assert_eq!(seen.strong_count(), 0, "the registry is gone with its last handle");
+    assert_eq!(seen.strong_count(), 0, "the registry should be dropped with its last handle");
 }
 
 #[test]
@@ -266,7 +271,7 @@ fn registering_calls_no_other_collector() {
             calls.fetch_add(1, Ordering::Relaxed);
             metrics.gauge("part", "A part.", &[("number", &number.to_string())], 1.0);
         };
-        registry.register(collector).expect("each has a series of its own");
+        registry.register(collector).unwrap();
     }
     assert_eq!(calls.load(Ordering::Relaxed), 100);
 }
@@ -277,9 +282,12 @@ fn a_name_is_free_again_when_its_component_is_dropped() {
     for _ in 0..3 {
         let part = Arc::new(Registry::new());
         let seen = Arc::downgrade(&part);
-        registry.watch("part", move || seen.upgrade().map(|part| part.stats())).expect("free");
+        registry.watch("part", move || seen.upgrade().map(|part| part.stats())).unwrap();
         let same = Arc::clone(&part);
-        assert!(registry.watch("part", move || same.stats()).is_err(), "it is there");
+        assert!(
+            registry.watch("part", move || same.stats()).is_err(),
+            "the name should still be taken"
+        );
     }
 }
 
@@ -287,9 +295,9 @@ fn a_name_is_free_again_when_its_component_is_dropped() {
 fn registering_costs_the_same_however_many_there_are() {
     grows_with_the_work("registered parts", |count| {
         let count = count / 4;
-        let registry = Registry::with_max_series(count).expect("more than zero");
+        let registry = Registry::with_max_series(count).unwrap();
         for number in 0..count {
-            registry.watch(&number.to_string(), RegistryStats::default).expect("new");
+            registry.watch(&number.to_string(), RegistryStats::default).unwrap();
         }
     });
 }
@@ -299,7 +307,7 @@ fn registering_costs_the_same_however_many_there_are() {
 #[test]
 fn collectors_share_the_series_limit_of_a_name() {
     const ROOM: usize = 100;
-    let registry = Registry::with_max_series(ROOM).expect("more than zero");
+    let registry = Registry::with_max_series(ROOM).unwrap();
     let calls = Arc::new(AtomicUsize::new(0));
     let watch = |peer: usize| {
         let (part, calls) = (Arc::new(RegistryStats::default()), Arc::clone(&calls));
@@ -310,25 +318,25 @@ fn collectors_share_the_series_limit_of_a_name() {
         };
         registry.watch(&peer.to_string(), stats).map(|_| part)
     };
-    let mut parts: Vec<_> = (0..ROOM).map(|peer| watch(peer).expect("there is room")).collect();
-    let refused = watch(ROOM).expect_err("there is no room");
+    let mut parts: Vec<_> = (0..ROOM).map(|peer| watch(peer).unwrap()).collect();
+    let refused = watch(ROOM).unwrap_err();
     assert!(refused.value().ends_with("with more than 100 series"), "{refused}");
     let series = || registry.gather().family("mtaio_registry_series").map(|it| it.samples.len());
     assert_eq!((series(), registry.stats().collectors), (Some(ROOM), ROOM));
 
     parts.truncate(ROOM / 2);
-    parts.extend((0..ROOM / 2).map(|peer| watch(ROOM + peer).expect("the others are gone")));
+    parts.extend((0..ROOM / 2).map(|peer| watch(ROOM + peer).unwrap()));
     assert_eq!(series(), Some(ROOM));
 
     calls.store(0, Ordering::Relaxed);
     assert!((0..1_000).all(|peer| watch(1_000 + peer).is_err()));
     let calls = calls.load(Ordering::Relaxed);
-    assert!(calls < 12_000, "{calls} calls for 1,000 refused parts");
+    assert!(calls < 12_000, "{calls} calls for 1,000 rejected components");
 }
 
 #[test]
 fn dropped_collectors_free_their_share_of_the_series_limit() {
-    let registry = Registry::with_max_series(100).expect("more than zero");
+    let registry = Registry::with_max_series(100).unwrap();
     for part in 0..9 {
         let alive = Arc::new(());
         let seen = Arc::downgrade(&alive);
@@ -339,7 +347,7 @@ fn dropped_collectors_free_their_share_of_the_series_limit() {
                 metrics.gauge("level", "Levels.", &[("part", &part), ("number", &number)], 1.0);
             }
         };
-        registry.register(collector).expect("the others are gone");
+        registry.register(collector).unwrap();
         drop(alive);
     }
 }

@@ -33,16 +33,16 @@ const NASTY: [&str; 16] = [
 #[test]
 fn the_text_has_the_exact_format() {
     let registry = Registry::new();
-    let replies = registry.counters("replies_total", "Replies.", ["status", "route"]).expect("new");
+    let replies = registry.counters("replies_total", "Replies.", ["status", "route"]).unwrap();
     replies.with(["500", "/b"]).add(2);
     replies.with(["200", "/b"]).inc();
     replies.with(["200", "/a"]).add(u64::MAX);
-    registry.gauge("heat_celsius", "How hot\nit \\ is.").expect("new").set(-0.5);
+    registry.gauge("heat_celsius", "How hot\nit \\ is.").unwrap().set(-0.5);
     let sizes = HistogramOptions::new().bounds([0.5, 1.0, 1.01, 256.0]);
-    let sizes = registry.histograms("size_bytes", "Sizes.", ["kind"], &sizes).expect("new");
+    let sizes = registry.histograms("size_bytes", "Sizes.", ["kind"], &sizes).unwrap();
     let sizes = sizes.with(["x"]);
     [0.25, 1.0, 1.0, 300.0].into_iter().for_each(|size| sizes.record(size));
-    registry.histogram("idle_seconds", "Never.").expect("new");
+    registry.histogram("idle_seconds", "Never.").unwrap();
 
     let idle = (0..15).map(|step| {
         let bound = 2_f64.powi(step - 10);
@@ -85,7 +85,7 @@ fn a_window_makes_a_summary() {
     Sim::run(0, |rt| async move {
         let registry = Registry::new();
         let window = HistogramOptions::new().window(&rt, ms(60_000));
-        let latency = registry.histogram_with("reply_seconds", "How long.", &window).expect("new");
+        let latency = registry.histogram_with("reply_seconds", "How long.", &window).unwrap();
         let empty = parse(&registry.render());
         assert_eq!(empty[0].kind, "summary");
         assert_eq!(empty[0].lines.len(), 7);
@@ -104,7 +104,7 @@ fn a_window_makes_a_summary() {
 
         // With bounds, it is a histogram in spite of the window.
         let both = HistogramOptions::new().window(&rt, ms(60_000)).bounds([1.0]);
-        registry.histogram_with("both_seconds", "Both.", &both).expect("new").record(2.0);
+        registry.histogram_with("both_seconds", "Both.", &both).unwrap().record(2.0);
         assert_eq!(parse(&registry.render())[0].kind, "histogram");
     });
 }
@@ -113,7 +113,7 @@ fn a_window_makes_a_summary() {
 fn a_bucket_ends_exactly_at_the_bound_that_was_asked_for() {
     let registry = Registry::new();
     let bounds = HistogramOptions::new().bounds([1e-12, 0.1, 0.3, 1e300]);
-    let seconds = registry.histogram_with("a_seconds", "A.", &bounds).expect("new");
+    let seconds = registry.histogram_with("a_seconds", "A.", &bounds).unwrap();
     for value in [0.0, 1e-12, 1.1e-12, 0.3, 0.3005, 0.3_f64.next_up(), 1e300, f64::MAX] {
         seconds.record(value);
     }
@@ -133,8 +133,8 @@ fn a_bucket_ends_exactly_at_the_bound_that_was_asked_for() {
 fn the_usual_bounds_of_client_libraries_are_one_call_away() {
     let registry = Registry::new();
     let of = |name: &str, options: HistogramOptions| {
-        let histogram = registry.histogram_with(name, "", &options).expect("new");
-        histogram.value().bounds().expect("it has some").to_vec()
+        let histogram = registry.histogram_with(name, "", &options).unwrap();
+        histogram.value().bounds().unwrap().to_vec()
     };
     let prometheus = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
     assert_eq!(of("a", HistogramOptions::new().prometheus_bounds()), prometheus);
@@ -146,12 +146,12 @@ fn the_usual_bounds_of_client_libraries_are_one_call_away() {
 #[test]
 fn openmetrics_shows_exemplars() {
     let registry = Registry::new();
-    registry.counter("jobs_total", "All \"jobs\".").expect("new").add(3);
+    registry.counter("jobs_total", "All \"jobs\".").unwrap().add(3);
     // With these names beside it, a counter can't have the short name that the format wants.
-    registry.counter("open_total", "Opened.").expect("new").inc();
-    registry.gauge("open", "Open.").expect("new").set(1.5);
+    registry.counter("open_total", "Opened.").unwrap().inc();
+    registry.gauge("open", "Open.").unwrap().set(1.5);
     let bounds = HistogramOptions::new().bounds([0.3, 1.0]);
-    let seconds = registry.histogram_with("job_seconds", "Time.", &bounds).expect("new");
+    let seconds = registry.histogram_with("job_seconds", "Time.", &bounds).unwrap();
     seconds.record_in_trace(0.1, "first");
     seconds.record_in_trace(0.2, "a\"b");
     seconds.record(0.25);
@@ -187,10 +187,10 @@ fn an_exemplar_leads_to_the_span_of_the_profiler() {
     Sim::run(0, |rt| async move {
         let registry = Registry::new();
         let with_exemplars = HistogramOptions::new().exemplars();
-        let seconds = registry.histogram_with("a_seconds", "A.", &with_exemplars).expect("new");
+        let seconds = registry.histogram_with("a_seconds", "A.", &with_exemplars).unwrap();
         let profiler = Profiler::new(&rt);
         seconds.record(1.0);
-        assert!(!registry.render_openmetrics().contains("trace_id"), "there is no trace");
+        assert!(!registry.render_openmetrics().contains("trace_id"));
         profiler.span("request").run(|| seconds.record(1.0));
         let id = format!("trace_id=\"{:016x}\"", profiler.spans()[0].mark);
         assert!(registry.render_openmetrics().contains(&id));
@@ -203,7 +203,7 @@ fn label_values_and_help_texts_are_escaped() {
     let registry = Registry::new();
     for (number, help) in NASTY.into_iter().enumerate() {
         let counters = registry.counters(&format!("c{number}_total"), help, ["one", "two"]);
-        let counters = counters.expect("new");
+        let counters = counters.unwrap();
         for value in NASTY {
             counters.with([value, help]).add(number as u64 + 1);
         }
@@ -232,7 +232,7 @@ fn texts_of_collectors_are_escaped_too() {
             });
         }
     };
-    registry.register(collector).expect("all labels are allowed");
+    registry.register(collector).unwrap();
     let told = parse(&registry.render());
     let mut values: Vec<_> = told[0].lines.iter().map(|line| line.labels[0].1.as_str()).collect();
     let mut nasty = NASTY;
@@ -245,7 +245,7 @@ fn texts_of_collectors_are_escaped_too() {
 #[test]
 fn nan_and_infinity_are_exported() {
     let registry = Registry::new();
-    let gauges = registry.gauges("gauge", "All of them.", ["of"]).expect("new");
+    let gauges = registry.gauges("gauge", "All of them.", ["of"]).unwrap();
     let some = [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0, 5e-324, f64::MAX, 0.1, -1e15];
     for (number, value) in some.into_iter().enumerate() {
         gauges.with([&number.to_string()]).set(value);
@@ -264,8 +264,8 @@ fn nan_and_infinity_are_exported() {
         assert!(line.value == value || (line.value.is_nan() && value.is_nan()), "{line:?}");
     }
     let json = registry.gather().to_json();
-    let json: Json = serde_json::from_str(&json).expect("it is JSON");
-    let told = json["families"][0]["samples"].as_array().expect("a list");
+    let json: Json = serde_json::from_str(&json).unwrap();
+    let told = json["families"][0]["samples"].as_array().unwrap();
     assert_eq!(["NaN", "+Inf", "-Inf"], [0, 1, 2].map(|at| told[at]["value"].as_str().unwrap()));
     assert_eq!(told[5]["value"].as_f64(), Some(f64::MAX));
 }
@@ -281,7 +281,7 @@ fn any_registry_is_read_back() {
             assert_eq!(snapshot.to_prometheus(), text);
             same_as_text(&snapshot, &parse(&text));
             let json = snapshot.to_json();
-            same_as_json(&snapshot, &serde_json::from_str(&json).expect("it is JSON"));
+            same_as_json(&snapshot, &serde_json::from_str(&json).unwrap());
         });
     }
 }
@@ -289,17 +289,17 @@ fn any_registry_is_read_back() {
 fn anything<R: Runtime>(rt: &R) -> Registry {
     let below = |n: u64| (rt.entropy() >> 33) % n;
     let text = || NASTY[below(16) as usize];
-    let registry = Registry::with_max_series(1 + below(20) as usize).expect("not zero");
+    let registry = Registry::with_max_series(1 + below(20) as usize).unwrap();
     for family in 0..below(8) {
         let help = text();
         match below(4) {
             0 => {
                 let name = format!("f{family}_total");
-                let counters = registry.counters(&name, help, ["b", "a"]).expect("new");
+                let counters = registry.counters(&name, help, ["b", "a"]).unwrap();
                 (0..below(30)).for_each(|_| counters.with([text(), text()]).add(rt.entropy() >> 8));
             }
             1 => {
-                let gauges = registry.gauges(&format!("f{family}"), help, ["x"]).expect("new");
+                let gauges = registry.gauges(&format!("f{family}"), help, ["x"]).unwrap();
                 (0..below(30))
                     .for_each(|_| gauges.with([text()]).set(f64::from_bits(rt.entropy())));
             }
@@ -309,7 +309,7 @@ fn anything<R: Runtime>(rt: &R) -> Registry {
                     options = options.window(rt, ms(1 + below(1_000)));
                 }
                 let name = format!("f{family}");
-                let histograms = registry.histograms(&name, help, ["y"], &options).expect("new");
+                let histograms = registry.histograms(&name, help, ["y"], &options).unwrap();
                 for _ in 0..below(100) {
                     histograms.with([text()]).record(f64::from_bits(rt.entropy() >> 2));
                 }
@@ -332,7 +332,7 @@ fn same_as_text(snapshot: &Snapshot, told: &[Parsed]) {
                         line.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
                     line.suffix == suffix && own.collect::<BTreeMap<_, _>>() == labels
                 };
-                told.lines.iter().find(is_it).expect("every series is exported")
+                told.lines.iter().find(is_it).unwrap()
             };
             match &sample.value {
                 Value::Counter(count) => assert_eq!(find("").text, count.to_string()),
@@ -351,13 +351,13 @@ fn same_as_text(snapshot: &Snapshot, told: &[Parsed]) {
 }
 
 fn same_as_json(snapshot: &Snapshot, json: &Json) {
-    let told = json["families"].as_array().expect("a list");
+    let told = json["families"].as_array().unwrap();
     assert_eq!(snapshot.families.len(), told.len());
     for (family, told) in snapshot.families.iter().zip(told) {
         assert_eq!(told["name"], *family.name);
         assert_eq!(told["help"], *family.help);
         assert_eq!(told["type"], family.kind.name());
-        let samples = told["samples"].as_array().expect("a list");
+        let samples = told["samples"].as_array().unwrap();
         assert_eq!(samples.len(), family.samples.len());
         for (sample, told) in family.samples.iter().zip(samples) {
             let labels = sample.labels.iter().map(|(name, value)| (name.to_owned(), value.into()));
@@ -393,5 +393,5 @@ fn same(told: &Json, value: Option<f64>) {
 }
 
 fn family<'a>(families: &'a [Parsed], name: &str) -> &'a Parsed {
-    families.iter().find(|family| family.name == name).expect("it is exported")
+    families.iter().find(|family| family.name == name).unwrap()
 }

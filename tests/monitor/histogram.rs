@@ -89,9 +89,9 @@ fn values_out_of_range_count_as_the_extremes() {
     let values = [1e-300, 1e-12, 1.0, 1e20, 1e300];
     let all = recorded(&values);
     assert_eq!((all.count(), all.min(), all.max()), (5, Some(1e-300), Some(1e300)));
-    assert_eq!(all.percentile(40.0), Some(1e-300), "small values count as the smallest");
-    assert_eq!(all.percentile(80.0), Some(1e300), "large values count as the largest");
-    assert!((all.percentile(50.0).expect("there are values") - 1.0).abs() < 0.01);
+    assert_eq!(all.percentile(40.0), Some(1e-300), "small values should count as the minimum");
+    assert_eq!(all.percentile(80.0), Some(1e300), "large values should count as the maximum");
+    assert!((all.percentile(50.0).unwrap() - 1.0).abs() < 0.01);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_value_can_be_recorded_many_times() {
     histogram.record_many(300.0, 0);
     let total = histogram.total();
     assert_eq!((total.count(), total.sum(), total.max()), (1_000, 257.75, Some(8.0)));
-    assert!((total.percentile(99.9).expect("there are values") / 0.25 - 1.0).abs() < 0.01);
+    assert!((total.percentile(99.9).unwrap() / 0.25 - 1.0).abs() < 0.01);
     assert_eq!(total.percentile(99.91), Some(8.0));
     assert_eq!(total.percentile(1_000.0), Some(8.0));
     assert_eq!(total.percentile(-1.0), Some(0.25));
@@ -156,7 +156,7 @@ fn near_to_sort(name: &str, values: &[f64], told: &Distribution) {
     assert_eq!((told.min(), told.max()), (sorted.first().copied(), sorted.last().copied()));
     for percent in PERCENTS {
         let exact = sorted[rank(percent, sorted.len()) - 1];
-        let near = told.percentile(percent).expect("there are values");
+        let near = told.percentile(percent).unwrap();
         let error = (near / exact - 1.0).abs();
         assert!(error <= 0.01, "{name}, {percent} % of {}: {near}, not {exact}", values.len());
     }
@@ -181,7 +181,7 @@ fn recorded(values: &[f64]) -> Distribution {
 }
 
 fn histogram() -> Histogram {
-    Histogram::new(&HistogramOptions::new()).expect("the options are the default")
+    Histogram::new(&HistogramOptions::new()).unwrap()
 }
 
 /// The number of seeds, which the soak multiplies.

@@ -41,7 +41,7 @@ async fn blocking_fires_the_guides_alert<R: Runtime>(rt: R) {
     rt.sleep(ms(10)).await;
 
     std::thread::sleep(ms(400));
-    assert!(value(&registry, MAX) > 0.3, "a stall is visible before it ends");
+    assert!(value(&registry, MAX) > 0.3, "a stall should be visible before it ends");
     assert_eq!(&*alerts.next().await.unwrap().name, "runtime_blocked");
     let problem = Page::new(&rt, "shop", &registry).problems()[0].to_string();
     assert!(problem.starts_with("main was blocked or overloaded: tasks ran "), "{problem}");

@@ -79,7 +79,7 @@ async fn readings_are_taken_until_stop<R: Runtime>(rt: R) {
     assert!(monitor.is_running());
     eventually(&rt, "it takes several readings", || asked.load(Ordering::SeqCst) >= 3).await;
     requests.inc();
-    let alert = alerts.next().await.expect("the emitter is there");
+    let alert = alerts.next().await.unwrap();
     assert_eq!((&*alert.name, alert.state), ("busy", AlertState::Firing));
     monitor.shutdown().await;
     monitor.shutdown().await;
@@ -94,17 +94,21 @@ async fn readings_are_taken_until_stop<R: Runtime>(rt: R) {
     assert_eq!(series[0].points.len(), looks as usize);
     assert!(series[0].points.windows(2).all(|two| two[0].at < two[1].at));
     rt.sleep(ms(20)).await;
-    assert_eq!(asked.load(Ordering::SeqCst), looks, "it has stopped");
+    assert_eq!(asked.load(Ordering::SeqCst), looks, "readings should have stopped");
 
     monitor.start();
     eventually(&rt, "it goes on", || asked.load(Ordering::SeqCst) > looks).await;
     drop(monitor);
-    assert!(alerts.next().await.is_none(), "the stream ends with the monitor");
+    assert!(alerts.next().await.is_none(), "the stream should end with the monitor");
     // A reading that has begun is completed.
     rt.sleep(ms(20)).await;
     let looks = asked.load(Ordering::SeqCst);
     rt.sleep(ms(20)).await;
-    assert_eq!(asked.load(Ordering::SeqCst), looks, "dropping it has ended it");
+    assert_eq!(
+        asked.load(Ordering::SeqCst),
+        looks,
+        "dropping the monitor should stop the readings"
+    );
 }
 
 on_every_runtime!(seeds = 20; readings_are_taken_until_stop);
@@ -119,7 +123,7 @@ fn readings_start_immediately_and_follow_the_interval() {
         monitor.start();
         rt.sleep(SECOND * 7 / 2).await;
         monitor.shutdown().await;
-        assert_eq!(rt.now(), begun + SECOND * 7 / 2, "stopping takes no time");
+        assert_eq!(rt.now(), begun + SECOND * 7 / 2, "stopping should take no time");
         let series = monitor.history("system_load1", ..);
         let times: Vec<_> = series[0].points.iter().map(|point| point.at).collect();
         assert_eq!(times, [0, 1, 2, 3].map(|n| begun + SECOND * n));
@@ -170,7 +174,7 @@ fn slow_and_panicking_handlers_delay_no_readings() {
             rt.sleep(SECOND).await;
         }
         rt.sleep(SECOND * 10).await;
-        assert_eq!(monitor.stats().looks, 14, "readings go on");
+        assert_eq!(monitor.stats().looks, 14, "readings should continue");
         assert_eq!((states(&told).len(), monitor.stats().waiting), (0, 2));
         gate.open();
         monitor.delivered().await;

@@ -40,7 +40,11 @@ fn a_burst_on_a_new_label_fires_and_resolves() {
         let errors = registry.counters("errors_total", "Errors.", ["status"]).unwrap();
         errors.with(["503"]).add(5_000);
         let monitor = running(&rt, &registry, "errors_total", 100).await;
-        assert_eq!(monitor.stats().episodes, 0, "totals from before the monitor fire nothing");
+        assert_eq!(
+            monitor.stats().episodes,
+            0,
+            "totals from before the monitor should fire no alert"
+        );
 
         errors.with(["500"]).add(1_000);
         assert_eq!(firing(&rt, &monitor).await, [1_000.0]);
@@ -50,7 +54,7 @@ fn a_burst_on_a_new_label_fires_and_resolves() {
         assert!(firing(&rt, &monitor).await.is_empty());
 
         errors.with(["500"]).add(1_001);
-        assert_eq!(firing(&rt, &monitor).await, [1_001.0], "a recreated series starts over");
+        assert_eq!(firing(&rt, &monitor).await, [1_001.0], "a recreated series should start over");
         monitor.shutdown().await;
     });
 }

@@ -57,7 +57,7 @@ async fn the_metrics_of_each_key_come_and_go_with_its_component<R: Runtime>(rt: 
     .await;
     assert_eq!(in_use(&registry, Some("b")), Some(0.0));
     drop(limiters);
-    assert_eq!(registry.render(), "", "the registry keeps no part alive");
+    assert_eq!(registry.render(), "", "the registry should keep no component alive");
 }
 
 on_every_runtime!(seeds = 10; the_metrics_of_each_key_come_and_go_with_its_component);
@@ -76,13 +76,13 @@ fn a_flood_of_keys_displaces_no_metrics() {
         assert!(registry.stats().refused >= 900);
 
         let own = ConcurrencyLimiter::new(&rt, 1).unwrap();
-        registry.watch("own", move || own.stats()).expect("it has room of its own");
+        registry.watch("own", move || own.stats()).unwrap();
         let metrics = registry.gather();
         let family = metrics.family("mtaio_concurrency_limit_most").unwrap();
         assert_eq!(family.samples.len(), 5);
 
         let late = registry.watch_per_key("late", &limiters, ConcurrencyLimiter::stats);
-        late.expect("there may be too many keys already");
+        late.unwrap();
         let metrics = registry.gather();
         let labels = [("name", "late"), ("key", "x")];
         assert!(metrics.get("mtaio_concurrency_limit_most", &labels).is_some());
@@ -141,7 +141,11 @@ fn a_report_costs_time_proportional_to_its_size() {
         asked.store(0, Ordering::Relaxed);
         let text = registry.render();
         assert!(text.contains("key=\"0\"") && !text.contains("key=\"19999\""));
-        assert_eq!(asked.load(Ordering::Relaxed), 101, "with the shared part");
+        assert_eq!(
+            asked.load(Ordering::Relaxed),
+            101,
+            "expected 100 keys and the shared component"
+        );
         assert!(registry.stats().refused >= 19_900);
         drop(parts);
     });

@@ -116,7 +116,7 @@ fn events_are_listed_until_a_minute_after_the_last_one() {
         rt.sleep(MINUTE).await;
         assert_eq!(texts(&page), ["mails loses mails: 7"]);
         rt.sleep(SECOND).await;
-        assert_eq!(texts(&page), [""; 0], "it is over");
+        assert_eq!(texts(&page), [""; 0], "the problem should no longer be listed");
 
         // The next ones are counted anew, since the reading before.
         let before = rt.now();
@@ -199,7 +199,7 @@ fn an_open_breaker_is_listed_while_it_rejects_calls() {
         assert_eq!(texts(&page), ["payments is open and rejects calls"]);
         assert!(breaker.stats().is_rejecting);
         rt.sleep(SECOND).await;
-        assert_eq!(texts(&page), [""; 0], "it admits the next call");
+        assert_eq!(texts(&page), [""; 0], "a breaker that admits calls should not be listed");
         let stats = breaker.stats();
         assert_eq!((stats.state, stats.is_rejecting), (BreakerState::Open, false));
 
@@ -212,7 +212,11 @@ fn an_open_breaker_is_listed_while_it_rejects_calls() {
         assert_eq!(texts(&page), [half_open]);
         drop(probe);
         assert!(!breaker.stats().is_rejecting);
-        assert_eq!(texts(&page), [""; 0], "nobody may call it for a long time");
+        assert_eq!(
+            texts(&page),
+            [""; 0],
+            "a half-open breaker without a probe should not be listed"
+        );
         breaker.force_open();
         assert!(breaker.stats().is_rejecting);
     });
@@ -237,7 +241,7 @@ fn a_cache_node_is_listed_while_it_gets_no_calls() {
         assert!(is_down(&page));
         assert_eq!(cache.stats().unreachable, 1);
         rt.sleep(MINUTE).await;
-        assert!(!is_down(&page), "nobody knows whether it is still down");
+        assert!(!is_down(&page), "an idle node should not be listed as down");
         assert_eq!(cache.stats().unreachable, 0);
     });
 }

@@ -19,12 +19,10 @@ use crate::common::{Wakes, block_on, is_soak, on_every_runtime, poll_with};
 /// The parents of all spans, by name. Names must be unique.
 fn parents(spans: &[SpanRecord]) -> BTreeMap<String, Option<String>> {
     let names: HashMap<_, _> = spans.iter().map(|span| (span.id, span.name.to_string())).collect();
-    let parent = |span: &SpanRecord| {
-        span.parent.map(|parent| names.get(&parent).expect("the parent is kept").clone())
-    };
+    let parent = |span: &SpanRecord| span.parent.map(|parent| names.get(&parent).unwrap().clone());
     let parents: BTreeMap<_, _> =
         spans.iter().map(|span| (span.name.to_string(), parent(span))).collect();
-    assert_eq!(parents.len(), spans.len(), "two spans of one name");
+    assert_eq!(parents.len(), spans.len(), "span names should be unique");
     parents
 }
 
@@ -93,7 +91,7 @@ async fn many(rt: impl Runtime, tasks: u32) {
         task.await.unwrap();
     }
     let spans = profiler.spans();
-    assert_eq!(spans.len(), tasks as usize * 6, "none is lost");
+    assert_eq!(spans.len(), tasks as usize * 6, "no span should be lost");
     assert_eq!((profiler.stats().running, profiler.stats().dropped), (0, 0));
     let parents = parents(&spans);
     for (name, parent) in &parents {
@@ -257,7 +255,7 @@ fn waiting_busy_and_idle_times_are_distinguished() {
             assert!(poll_with(traced.as_mut(), &wakes).is_pending());
             rt.pass(wait);
         }
-        let [running] = &profiler.spans()[..] else { panic!("it runs") };
+        let [running] = &profiler.spans()[..] else { panic!("expected one running span") };
         assert_eq!((running.outcome, running.polls), (Outcome::Running, 3));
         assert_eq!((running.busy, running.idle()), (nanos(105), nanos(6)));
         assert_eq!(traced.id(), Some(running.id));
@@ -265,7 +263,7 @@ fn waiting_busy_and_idle_times_are_distinguished() {
 
         assert!(poll_with(traced.as_mut(), &wakes).is_ready());
         rt.pass(10_000);
-        let [span] = &profiler.spans()[..] else { panic!("it ended") };
+        let [span] = &profiler.spans()[..] else { panic!("expected one finished span") };
         assert_eq!((span.waited, span.begun), (nanos(200), Instant::from_nanos(1_200)));
         assert_eq!((span.took(), span.busy, span.idle()), (nanos(111), nanos(105), nanos(6)));
         assert_eq!((span.polls, span.longest_poll), (4, nanos(70)));
@@ -304,7 +302,7 @@ fn dropped_and_panicked_spans_are_distinguished() {
         }
         let panics = AssertUnwindSafe(|| profiler.span("panics too").run(|| panic!("on purpose")));
         assert!(catch_unwind(panics).is_err());
-        assert_eq!(profiler.current(), None, "the ambient context is restored");
+        assert_eq!(profiler.current(), None, "the ambient context should be restored");
         drop(profiler.span("never polled").trace(pending::<()>()));
 
         let spans = profiler.spans();
@@ -323,7 +321,7 @@ fn dropped_and_panicked_spans_are_distinguished() {
                 ("panics too", Outcome::Panicked, nanos(0), nanos(0)),
             ]
         );
-        assert_eq!(spans[1].parent, None, "it was created before the other span began");
+        assert_eq!(spans[1].parent, None, "a span created earlier should have no parent");
     });
 }
 
@@ -350,7 +348,7 @@ fn the_last_spans_are_kept_and_all_are_summarized() {
         let summary = profiler.summary();
         assert_eq!(summary.names.len(), 1_001);
         assert_eq!(summary.get("(others)").map(|row| row.spans), Some(100));
-        assert_eq!(summary.names[0].name, "(others)", "the busiest first");
+        assert_eq!(summary.names[0].name, "(others)", "the busiest name should come first");
         for wrong in [0, usize::MAX] {
             let refused = Profiler::with_runtime(&rt).keep_last(wrong).unwrap_err();
             assert_eq!(refused.field(), "keep_last");
@@ -475,7 +473,7 @@ fn a_summary_of_running_spans_has_a_bounded_number_of_names() {
         rt.sleep(Duration::from_millis(1)).await;
         let summary = profiler.summary();
         assert_eq!(summary.names.len(), 1_001);
-        let others = summary.get("(others)").expect("500 names share a row");
+        let others = summary.get("(others)").unwrap();
         assert_eq!((others.spans, others.running), (500, 500));
         drop(tasks);
     });

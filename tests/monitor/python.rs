@@ -31,18 +31,18 @@ fn the_client_for_python_parses_the_text() {
     let python = python();
     let [text, openmetrics] = Sim::run(0, |rt| async move {
         let registry = Registry::new();
-        let counters = registry.counters("a_total", "A \\ B\nC", ["text", "n"]).expect("new");
+        let counters = registry.counters("a_total", "A \\ B\nC", ["text", "n"]).unwrap();
         for (number, text) in TEXTS.into_iter().enumerate() {
             counters.with([text, &number.to_string()]).add(number as u64);
         }
-        let gauges = registry.gauges("b", "B.", ["n"]).expect("new");
+        let gauges = registry.gauges("b", "B.", ["n"]).unwrap();
         for (number, value) in VALUES.into_iter().enumerate() {
             gauges.with([&number.to_string()]).set(value);
         }
         let bounds = HistogramOptions::new().bounds([0.3, 1.0, 2.5]);
-        let histogram = registry.histogram_with("c_bytes", "C.", &bounds).expect("new");
+        let histogram = registry.histogram_with("c_bytes", "C.", &bounds).unwrap();
         let window = HistogramOptions::new().window(&rt, ms(1_000));
-        let summary = registry.histogram_with("d_seconds", "D.", &window).expect("new");
+        let summary = registry.histogram_with("d_seconds", "D.", &window).unwrap();
         for value in [0.25, 0.5, 2.0, 9.0] {
             histogram.record_in_trace(value, "4bf92f\"");
             summary.record(value);
@@ -58,29 +58,29 @@ fn the_client_for_python_parses_the_text() {
 /// Checks what a parser has read, and returns the exemplar of the first bucket.
 fn check(told: &Json) -> Json {
     let family = |name: &str| {
-        let families = told.as_array().expect("a list");
-        families.iter().find(|family| family[0] == name).expect("it is read")
+        let families = told.as_array().unwrap();
+        families.iter().find(|family| family[0] == name).unwrap()
     };
     // It removes `_total` from the names of counters.
     let counters = family("a");
     assert_eq!((&counters[1], &counters[2]), (&Json::from("counter"), &Json::from("A \\ B\nC")));
     for (number, text) in TEXTS.into_iter().enumerate() {
-        let samples = counters[3].as_array().expect("a list");
+        let samples = counters[3].as_array().unwrap();
         let label = number.to_string();
         let is_it = |sample: &&Json| sample[1]["n"] == label;
-        let sample = samples.iter().find(is_it).expect("it is read");
+        let sample = samples.iter().find(is_it).unwrap();
         assert_eq!(sample[0], "a_total");
         assert_eq!(sample[1]["text"], text);
         assert_eq!(sample[2], format!("{number}.0"));
     }
     let gauges: Vec<f64> = family("b")[3]
         .as_array()
-        .expect("a list")
+        .unwrap()
         .iter()
-        .map(|sample| sample[2].as_str().expect("a text").parse().expect("a number"))
+        .map(|sample| sample[2].as_str().unwrap().parse().unwrap())
         .collect();
     assert_eq!(format!("{gauges:?}"), format!("{VALUES:?}"));
-    let buckets = family("c_bytes")[3].as_array().expect("a list");
+    let buckets = family("c_bytes")[3].as_array().unwrap();
     let told: Vec<_> = buckets
         .iter()
         .map(|s| (s[1]["le"].as_str().map(|bound| bound.trim_end_matches(".0")), s[2].as_str()))
@@ -110,11 +110,11 @@ fn read(python: &str, parser: &str, text: &str) -> Json {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("it was there just now");
-    child.stdin.take().expect("it is piped").write_all(text.as_bytes()).expect("it reads");
-    let output = child.wait_with_output().expect("it ends");
-    assert!(output.status.success(), "the client refuses it:\n{text}");
-    serde_json::from_slice(&output.stdout).expect("it is JSON")
+        .unwrap();
+    child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success(), "the Python client rejected:\n{text}");
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 /// Returns the Python that `MTAIO_PYTHON` names, or the system's, and checks that it has the client.

@@ -40,7 +40,7 @@ async fn an_alert_repeats_while_there_are_too_many_errors<R: Runtime>(rt: R) {
     assert_eq!(alerts[0], (AlertState::Firing, 101.0, 1));
     assert_eq!(alerts[2], (AlertState::Firing, 102.0, 1));
     let ended = alerts.iter().position(|(state, ..)| *state == AlertState::Resolved);
-    assert_eq!(ended, Some(alerts.len() - 1), "none comes after the end");
+    assert_eq!(ended, Some(alerts.len() - 1), "no alert should follow the resolution");
     monitor.shutdown().await;
 }
 

@@ -9,20 +9,20 @@ use crate::parser::parse;
 #[test]
 fn the_same_name_gives_the_same_metric() {
     let registry = Registry::new();
-    registry.counter("a_total", "A.").expect("new").inc();
-    registry.clone().counter("a_total", "A.").expect("the same").inc();
-    assert_eq!(registry.counter("a_total", "A.").expect("the same").get(), 2);
+    registry.counter("a_total", "A.").unwrap().inc();
+    registry.clone().counter("a_total", "A.").unwrap().inc();
+    assert_eq!(registry.counter("a_total", "A.").unwrap().get(), 2);
 
-    registry.gauge("b", "B.").expect("new").set(1.5);
-    assert_eq!(registry.gauge("b", "B.").expect("the same").get(), 1.5);
+    registry.gauge("b", "B.").unwrap().set(1.5);
+    assert_eq!(registry.gauge("b", "B.").unwrap().get(), 1.5);
 
-    registry.histogram("c", "C.").expect("new").record(1.0);
-    assert_eq!(registry.histogram("c", "C.").expect("the same").total().count(), 1);
+    registry.histogram("c", "C.").unwrap().record(1.0);
+    assert_eq!(registry.histogram("c", "C.").unwrap().total().count(), 1);
 
     // The order of the label names does not matter.
-    let one = registry.counters("d_total", "D.", ["x", "y"]).expect("new");
+    let one = registry.counters("d_total", "D.", ["x", "y"]).unwrap();
     one.with(["1", "2"]).inc();
-    let other = registry.counters("d_total", "D.", ["y", "x"]).expect("the same");
+    let other = registry.counters("d_total", "D.", ["y", "x"]).unwrap();
     assert_eq!(other.with(["2", "1"]).get(), 1);
     assert_eq!((one.len(), other.is_empty()), (1, false));
 }
@@ -30,17 +30,17 @@ fn the_same_name_gives_the_same_metric() {
 #[test]
 fn a_name_with_another_type_help_or_labels_is_refused() {
     let registry = Registry::new();
-    registry.counter("a_total", "A.").expect("new");
-    registry.gauge("b", "B.").expect("new");
-    registry.histogram("c", "C.").expect("new");
+    registry.counter("a_total", "A.").unwrap();
+    registry.gauge("b", "B.").unwrap();
+    registry.histogram("c", "C.").unwrap();
     let options = HistogramOptions::new();
     let bounded = HistogramOptions::new().bounds([1.0, 2.0]);
     let windowed = mtaio_sim::Sim::run(0, |rt| async move {
         [1, 2].map(|length| HistogramOptions::new().window(&rt, ms(length)).bounds([1.0, 2.0]))
     });
-    registry.histogram_with("d", "D.", &bounded).expect("new");
-    registry.histogram_with("e", "E.", &windowed[0]).expect("new");
-    registry.histogram_with("e", "E.", &windowed[0]).expect("the same");
+    registry.histogram_with("d", "D.", &bounded).unwrap();
+    registry.histogram_with("e", "E.", &windowed[0]).unwrap();
+    registry.histogram_with("e", "E.", &windowed[0]).unwrap();
     let refused = [
         registry.counter("a_total", "Another.").err(),
         registry.counters("a_total", "A.", ["x"]).err(),
@@ -56,7 +56,7 @@ fn a_name_with_another_type_help_or_labels_is_refused() {
     for (number, refused) in refused.into_iter().enumerate() {
         assert_eq!(refused.map(|error| error.field()), Some("name"), "{number}");
     }
-    assert_eq!(registry.stats().families, 5, "refused requests create nothing");
+    assert_eq!(registry.stats().families, 5, "rejected requests should create nothing");
 }
 
 #[test]
@@ -75,9 +75,15 @@ fn invalid_names_are_refused() {
         let expected = if name.is_empty() || name.ends_with(['m', 't']) { 2 } else { 3 };
         assert_eq!(errors.iter().flatten().count(), expected, "{name:?}: {errors:?}");
     }
-    assert!(registry.counter("requests", "").is_err(), "a counter ends with `_total`");
-    assert!(registry.gauge("requests_total", "").is_err(), "a gauge does not");
-    assert!(registry.histogram("requests_total", "").is_err(), "nor does a histogram");
+    assert!(registry.counter("requests", "").is_err(), "a counter's name must end in `_total`");
+    assert!(
+        registry.gauge("requests_total", "").is_err(),
+        "a gauge's name must not end in `_total`"
+    );
+    assert!(
+        registry.histogram("requests_total", "").is_err(),
+        "a histogram's name must not end in `_total`"
+    );
     for name in ["", "1", "a-b", "__a", "le", "quantile", "overflow", "ü", "a\"", "a=\"\",b"] {
         let error = registry.counters("labelled_total", "", [name]).err();
         assert_eq!(error.map(|error| error.field()), Some("labels"), "{name:?}");
@@ -86,7 +92,7 @@ fn invalid_names_are_refused() {
     assert!(registry.counters("labelled_total", "", ["a", "b", "a"]).is_err());
     assert!(Labels::new(&[("a", "1"), ("a", "2")]).is_err());
     for name in ["a:b_total", "_total", "A9_total"] {
-        registry.counter(name, "").expect("the name is valid");
+        registry.counter(name, "").unwrap();
     }
     assert!(Registry::with_max_series(0).is_err());
     for bounds in
@@ -109,11 +115,10 @@ fn invalid_names_are_refused() {
 
 #[test]
 fn series_are_limited_and_sums_stay_right() {
-    let registry = Registry::with_max_series(100).expect("not zero");
-    let hits = registry.counters("hits_total", "Hits.", ["user"]).expect("new");
-    let times = registry
-        .histograms("hit_seconds", "Times.", ["user"], &HistogramOptions::new())
-        .expect("new");
+    let registry = Registry::with_max_series(100).unwrap();
+    let hits = registry.counters("hits_total", "Hits.", ["user"]).unwrap();
+    let times =
+        registry.histograms("hit_seconds", "Times.", ["user"], &HistogramOptions::new()).unwrap();
     for user in 0..1_000 {
         hits.with([&user.to_string()]).add(2);
         times.with([&user.to_string()]).record(1.0);
@@ -123,10 +128,10 @@ fn series_are_limited_and_sums_stay_right() {
     assert_eq!((stats.series, stats.overflowed), (202, 1_800));
 
     let snapshot = registry.gather();
-    let family = snapshot.family("hits_total").expect("it is there");
+    let family = snapshot.family("hits_total").unwrap();
     let sum: f64 = family.samples.iter().map(|sample| sample.value.as_f64()).sum();
     assert_eq!(sum, 2_000.0);
-    assert_eq!(family.get(&[("overflow", "true")]).expect("it is there").as_f64(), 1_800.0);
+    assert_eq!(family.get(&[("overflow", "true")]).unwrap().as_f64(), 1_800.0);
     parse(&registry.render());
 
     // Existing series stay, and a removed one makes room.
@@ -140,18 +145,18 @@ fn series_are_limited_and_sums_stay_right() {
 #[test]
 fn a_removed_series_is_not_exported() {
     let registry = Registry::new();
-    let open = registry.gauges("open", "Open.", ["shard", "zone"]).expect("new");
+    let open = registry.gauges("open", "Open.", ["shard", "zone"]).unwrap();
     let kept = open.with(["1", "b"]);
     open.with(["2", "a"]).set(1.0);
     assert!(open.remove(["1", "b"]));
     kept.set(9.0);
-    assert_eq!(registry.gather().family("open").expect("it is there").samples.len(), 1);
-    assert_eq!(open.with(["1", "b"]).get(), 0.0, "it is a new metric");
+    assert_eq!(registry.gather().family("open").unwrap().samples.len(), 1);
+    assert_eq!(open.with(["1", "b"]).get(), 0.0, "a recreated series should start at zero");
 }
 
 #[test]
 fn a_counter_never_wraps_around() {
-    let counter = Registry::new().counter("a_total", "A.").expect("new");
+    let counter = Registry::new().counter("a_total", "A.").unwrap();
     counter.add(u64::MAX - 1);
     counter.inc();
     assert_eq!(counter.get(), u64::MAX);
@@ -171,14 +176,14 @@ fn a_counter_never_wraps_around() {
 #[test]
 fn a_snapshot_is_searched_by_name_and_labels() {
     let registry = Registry::new();
-    registry.counters("a_total", "A.", ["x", "y"]).expect("new").with(["1", "2"]).add(3);
-    registry.gauge("b", "B.").expect("new").set(f64::NAN);
+    registry.counters("a_total", "A.", ["x", "y"]).unwrap().with(["1", "2"]).add(3);
+    registry.gauge("b", "B.").unwrap().set(f64::NAN);
     let snapshot = registry.gather();
     let of = |labels| snapshot.get("a_total", labels).map(|value| value.as_f64());
     assert_eq!(of(&[("y", "2"), ("x", "1")]), Some(3.0));
-    assert_eq!(of(&[("x", "1")]), None, "all labels are required");
+    assert_eq!(of(&[("x", "1")]), None, "all labels should be required");
     assert_eq!(of(&[("x", "1"), ("y", "2"), ("z", "")]), None);
-    assert!(snapshot.get("b", &[]).expect("it is there").as_f64().is_nan());
+    assert!(snapshot.get("b", &[]).unwrap().as_f64().is_nan());
     assert!(snapshot.family("c").is_none());
     assert_eq!(snapshot.family("b").map(|family| family.kind), Some(Kind::Gauge));
 }
@@ -199,9 +204,9 @@ fn a_removed_histogram_is_dropped_without_a_lock() {
         let end = UsesTheRegistry(of_sink.clone());
         Some(Box::new(move |_, _| _ = &end))
     };
-    registry.forward_histograms(connect).expect("the first receiver");
+    registry.forward_histograms(connect).unwrap();
     let options = HistogramOptions::new();
-    let sizes = registry.histograms("sizes", "Sizes.", ["of"], &options).expect("new");
+    let sizes = registry.histograms("sizes", "Sizes.", ["of"], &options).unwrap();
     sizes.with(["a"]).record(1.0);
     assert!(sizes.remove(["a"]));
 }
@@ -209,8 +214,8 @@ fn a_removed_histogram_is_dropped_without_a_lock() {
 #[test]
 fn a_series_costs_the_same_however_many_there_are() {
     grows_with_the_work("labelled series", |count| {
-        let registry = Registry::with_max_series(count).expect("more than zero");
-        let family = registry.counters("series_total", "Series.", ["number"]).expect("new");
+        let registry = Registry::with_max_series(count).unwrap();
+        let family = registry.counters("series_total", "Series.", ["number"]).unwrap();
         (0..count).rev().for_each(|number| family.with([&number.to_string()]).inc());
         (0..count).for_each(|number| assert!(family.remove([&number.to_string()])));
     });
@@ -219,13 +224,13 @@ fn a_series_costs_the_same_however_many_there_are() {
 #[test]
 fn a_lookup_in_a_snapshot_costs_the_same_however_many_series_there_are() {
     grows_with_the_work("lookups in a snapshot", |count| {
-        let registry = Registry::with_max_series(count).expect("more than zero");
-        let family = registry.gauges("level", "Levels.", ["number"]).expect("new");
+        let registry = Registry::with_max_series(count).unwrap();
+        let family = registry.gauges("level", "Levels.", ["number"]).unwrap();
         let numbers: Vec<_> = (0..count).map(|number| number.to_string()).collect();
         numbers.iter().for_each(|number| family.with([number]).set(1.0));
         let snapshot = registry.gather();
         for number in &numbers {
-            let value = snapshot.get("level", &[("number", number)]).expect("it is there");
+            let value = snapshot.get("level", &[("number", number)]).unwrap();
             assert_eq!(value.as_f64(), 1.0);
         }
     });

@@ -166,7 +166,7 @@ fn infinity_fires_and_nan_does_not() {
     };
     assert_eq!(only(&told(f64::INFINITY)), f64::INFINITY);
     assert_eq!(told(f64::NAN), []);
-    assert_eq!(told(f64::NEG_INFINITY), [], "it is not above itself");
+    assert_eq!(told(f64::NEG_INFINITY), [], "a value equal to the threshold should not fire");
 }
 
 #[test]

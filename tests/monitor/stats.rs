@@ -39,7 +39,7 @@ fn shows_owned<S: Stats>(
     expected: &[(String, f64)],
 ) {
     let registry = Registry::new();
-    registry.watch("it", stats).expect("the names are free");
+    registry.watch("it", stats).unwrap();
     let mut told = Vec::new();
     for family in parse(&registry.render()) {
         let (unit, name) = (family.name.trim_end_matches("_total"), &family.name);
@@ -66,7 +66,7 @@ fn shows_owned<S: Stats>(
 #[test]
 fn cache_metrics() {
     Sim::run(0, |rt| async move {
-        let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 2).expect("not zero"));
+        let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 2).unwrap());
         for key in 0..5 {
             cache.insert(key, key);
         }
@@ -101,9 +101,9 @@ fn cache_metrics() {
 #[test]
 fn limiter_metrics() {
     Sim::run(0, |rt| async move {
-        let rate = Rate::per_second(10).expect("not zero");
-        let limiter = RateLimiter::new(&rt, rate, 5).expect("not zero");
-        limiter.try_acquire().expect("it is full");
+        let rate = Rate::per_second(10).unwrap();
+        let limiter = RateLimiter::new(&rt, rate, 5).unwrap();
+        limiter.try_acquire().unwrap();
         shows(
             move || limiter.stats(),
             &[
@@ -114,8 +114,8 @@ fn limiter_metrics() {
             ],
         );
         let window = Window::Fixed(ms(1_000));
-        let limiter = WindowLimiter::new(&rt, window, 3).expect("not zero");
-        limiter.try_acquire().expect("it is empty");
+        let limiter = WindowLimiter::new(&rt, window, 3).unwrap();
+        limiter.try_acquire().unwrap();
         shows(
             move || limiter.stats(),
             &[
@@ -124,8 +124,8 @@ fn limiter_metrics() {
                 ("window_limit_waiting", 0.0),
             ],
         );
-        let limiter = ConcurrencyLimiter::new(&rt, 2).expect("not zero");
-        let permit = limiter.try_acquire().expect("it is free");
+        let limiter = ConcurrencyLimiter::new(&rt, 2).unwrap();
+        let permit = limiter.try_acquire().unwrap();
         let limiter = limiter.clone();
         shows(
             move || limiter.stats(),
@@ -138,12 +138,12 @@ fn limiter_metrics() {
             ],
         );
         drop(permit);
-        let limiter = Arc::new(KeyedRateLimiter::<u32>::new(&rt, rate, 1).expect("not zero"));
-        limiter.try_acquire(&7).expect("it is full");
+        let limiter = Arc::new(KeyedRateLimiter::<u32>::new(&rt, rate, 1).unwrap());
+        limiter.try_acquire(&7).unwrap();
         let bytes = limiter.stats().bytes as f64;
         shows(move || limiter.stats(), &[("keyed_limit_keys", 1.0), ("keyed_limit_bytes", bytes)]);
         let limiter = AdaptiveRateLimiter::<String>::new(&rt);
-        limiter.adjust_rate("db", 0.95).expect("a load");
+        limiter.adjust_rate("db", 0.95).unwrap();
         shows(
             move || limiter.stats(),
             &[
@@ -152,7 +152,7 @@ fn limiter_metrics() {
                 ("adaptive_rate_waiting", 0.0),
             ],
         );
-        let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new().start(7)).expect("a range");
+        let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new().start(7)).unwrap();
         assert_eq!(limiter.stats().latency, None);
         shows(
             move || limiter.stats(),
@@ -173,19 +173,19 @@ fn limiter_metrics() {
 fn policy_metrics() {
     Sim::run(0, |rt| async move {
         let counts = PolicyCounts::new();
-        let budget = RetryBudget::builder(0.5).build().expect("a ratio");
+        let budget = RetryBudget::builder(0.5).build().unwrap();
         let retry = Retry::constant(ms(1)).max_attempts(2).listener(counts.clone()).build();
-        let retry = retry.expect("it makes sense");
+        let retry = retry.unwrap();
         let second =
             async |attempt: Attempt| if attempt.number() == 1 { Err("busy") } else { Ok(()) };
-        retry.run(&rt, second).await.expect("the second is good");
-        retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await.expect_err("it is down");
+        retry.run(&rt, second).await.unwrap();
+        retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await.unwrap_err();
         for event in [PolicyEvent::Limited, PolicyEvent::TimedOut { limit: ms(1) }] {
             counts.hear(&event);
         }
         let breaker = CircuitBreaker::new(&rt, BreakerConfig::new().listener(counts.clone()));
-        let breaker = breaker.expect("the default");
-        breaker.run(async { Err::<(), _>("down") }).await.expect_err("it is down");
+        let breaker = breaker.unwrap();
+        breaker.run(async { Err::<(), _>("down") }).await.unwrap_err();
         let states = ["closed", "open", "half_open", "forced_closed", "forced_open"];
         let numbers = |state: &str, calls: f64, refused: f64| {
             let state =
@@ -237,7 +237,7 @@ fn policy_metrics() {
         let bulk = Batcher::builder(&rt, async |inputs: Vec<u32>| {
             inputs.into_iter().map(Ok::<_, String>).collect()
         });
-        let bulk = bulk.max_size(2).max_delay(ms(1)).build().expect("it makes sense");
+        let bulk = bulk.max_size(2).max_delay(ms(1)).build().unwrap();
         let (one, two) = futures::join!(bulk.call(1), bulk.call(2));
         assert!(one.is_ok() && two.is_ok());
         shows(
@@ -275,7 +275,7 @@ fn event_metrics() {
             ],
         );
         let topics = Topics::<u32>::retaining(5);
-        topics.publish_retained("a", 1).await.expect("a topic");
+        topics.publish_retained("a", 1).await.unwrap();
         shows(
             move || topics.stats(),
             &[
@@ -307,7 +307,7 @@ fn event_metrics() {
 fn task_and_queue_metrics() {
     Sim::run(0, |rt| async move {
         let executor = TaskExecutor::new(&rt);
-        executor.run(async {}).await.expect("it ends");
+        executor.run(async {}).await.unwrap();
         let expected = [
             ("executor_started_total", 1.0),
             ("executor_live", 0.0),
@@ -317,7 +317,7 @@ fn task_and_queue_metrics() {
         shows(move || executor.stats(), &expected);
         let timeouts = Timeouts::new(&rt);
         let slow = mtaio::RuntimeExt::sleep(&rt, ms(100));
-        timeouts.run_with(ms(1), slow).await.expect_err("it is slow");
+        timeouts.run_with(ms(1), slow).await.unwrap_err();
         let seen = timeouts.clone();
         shows(
             move || seen.stats(),
@@ -333,13 +333,13 @@ fn task_and_queue_metrics() {
         let (queue, heap, stack) =
             (Queue::unbounded(), PriorityQueue::unbounded(), LifoQueue::unbounded());
         for number in [1, 2] {
-            queue.try_put(number).expect("there is room");
-            heap.try_put(number, number).expect("there is room");
-            stack.try_put(number).expect("there is room");
+            queue.try_put(number).unwrap();
+            heap.try_put(number, number).unwrap();
+            stack.try_put(number).unwrap();
         }
-        queue.try_get().expect("there are two");
-        heap.try_get().expect("there are two");
-        stack.try_get().expect("there are two");
+        queue.try_get().unwrap();
+        heap.try_get().unwrap();
+        stack.try_get().unwrap();
         shows(move || queue.stats(), &expected);
         shows(move || heap.stats(), &expected);
         shows(move || stack.stats(), &expected);
@@ -370,13 +370,13 @@ fn pipeline_metrics() {
             .skip()
             .filter(|number: &u64| number % 2 == 1)
             .build()
-            .expect("it makes sense");
+            .unwrap();
         for words in [vec!["1", "x", "2"], vec!["3"]] {
             let (_, report) = numbers.run(&rt, stream::iter(words)).collect().await;
             totals.add(&report);
         }
         let registry = Registry::new();
-        registry.watch("it", move || totals.clone()).expect("new");
+        registry.watch("it", move || totals.clone()).unwrap();
         let snapshot = registry.gather();
         parse(&registry.render());
         let of = |name: &str, labels: &[(&str, &str)]| {
@@ -392,11 +392,11 @@ fn pipeline_metrics() {
         assert_eq!(counts, [2.0, 0.0, 0.0, 0.0].map(Some));
         assert_eq!((of("taken_total", &[]), of("outputs_total", &[])), (Some(4.0), Some(2.0)));
         assert_eq!(of("close_errors_total", &[]), Some(0.0));
-        let family = snapshot.family("mtaio_pipeline_stage_taken_total").expect("there are stages");
+        let family = snapshot.family("mtaio_pipeline_stage_taken_total").unwrap();
         let first = family.samples.iter().find(|sample| sample.labels.get("position") == Some("0"));
-        let first = first.expect("there is a first one");
+        let first = first.unwrap();
         assert!(first.labels.get("stage").is_some_and(|name| !name.is_empty()));
-        assert_eq!(first.value.as_f64(), 4.0, "the first stage began with all of them");
+        assert_eq!(first.value.as_f64(), 4.0, "the first stage should take all items");
         let labels: Vec<_> = first.labels.iter().filter(|(name, _)| *name != "name").collect();
         assert_eq!(of("stage_errors_total", &labels), Some(1.0));
         assert_eq!(of("stage_given_total", &labels), Some(3.0));
@@ -426,7 +426,7 @@ fn metrics_for_each_failure_reason_and_run_outcome() {
         }
 
         let numbers = pipeline::<()>().filter(|number: &u32| number % 2 == 1).build();
-        let numbers = numbers.expect("it makes sense");
+        let numbers = numbers.unwrap();
         let (_, mut report) = numbers.run(&rt, stream::iter(1..4)).collect().await;
         let ends = [
             (RunEnd::Finished, "finished"),
@@ -441,8 +441,8 @@ fn metrics_for_each_failure_reason_and_run_outcome() {
         }
 
         let registry = Registry::new();
-        registry.watch("it", move || counts.clone()).expect("new");
-        registry.watch("it", move || totals.clone()).expect("new");
+        registry.watch("it", move || counts.clone()).unwrap();
+        registry.watch("it", move || totals.clone()).unwrap();
         let metrics = registry.gather();
         let of = |metric: &str, label: (&str, &str)| {
             metrics.get(metric, &[("name", "it"), label]).map(|value| value.as_f64())

@@ -112,14 +112,14 @@ fn only_unreadable_parts_are_missing() {
 fn linux_has_all_parts() {
     let mut proc = Proc::new();
     let system = proc.read();
-    let memory = system.memory.expect("every Linux has memory");
+    let memory = system.memory.unwrap();
     assert!(memory.total > 0 && memory.available <= memory.total);
-    let process = system.process.expect("we run");
+    let process = system.process.unwrap();
     assert!(process.threads > 0 && process.resident > 0);
-    let cpu = system.cpu.expect("every Linux has processors");
+    let cpu = system.cpu.unwrap();
     assert!(cpu.cores > 0 && cpu.busy > Duration::ZERO);
-    assert!(system.load.expect("every Linux has a load").threads > 0);
-    let later = proc.read().cpu.expect("it is there still");
+    assert!(system.load.unwrap().threads > 0);
+    let later = proc.read().cpu.unwrap();
     assert!(later.busy >= cpu.busy);
 }
 
@@ -178,7 +178,11 @@ fn a_script_replaces_the_system_and_becomes_metrics() {
             values("system_cpu_usage_ratio"),
             [(String::new(), vec![3.0 / 13.0, 5.0 / 15.0])]
         );
-        assert_eq!(values("system_network_sent_bytes_total"), [], "the script does not report it");
+        assert_eq!(
+            values("system_network_sent_bytes_total"),
+            [],
+            "an unscripted metric should be absent"
+        );
         let reading = monitor.current().unwrap();
         assert_eq!(reading.cpu_usage, Some(5.0 / 15.0));
         assert_eq!(missing(&reading.system), ["network", "process"]);

@@ -16,7 +16,7 @@ fn many() -> u64 {
 #[test]
 fn no_update_is_lost_between_threads() {
     let (counter, gauge) = (Counter::new(), Gauge::new());
-    let histogram = Histogram::new(&HistogramOptions::new()).expect("the default");
+    let histogram = Histogram::new(&HistogramOptions::new()).unwrap();
     let barrier = Barrier::new(6);
     thread::scope(|scope| {
         for thread in 1..=6 {
@@ -46,9 +46,9 @@ fn no_update_is_lost_between_threads() {
 fn readings_are_consistent_while_others_write() {
     let registry = Registry::new();
     let is_over = AtomicBool::new(false);
-    let counters = registry.counters("c_total", "C.", ["n"]).expect("new");
+    let counters = registry.counters("c_total", "C.", ["n"]).unwrap();
     let options = HistogramOptions::new().bounds([0.5, 1.0, 2.0]);
-    let times = registry.histograms("t_seconds", "T.", ["n"], &options).expect("new");
+    let times = registry.histograms("t_seconds", "T.", ["n"], &options).unwrap();
     thread::scope(|scope| {
         for thread in 0..3_u32 {
             let (counters, times, is_over) = (counters.clone(), times.clone(), &is_over);
@@ -113,7 +113,7 @@ fn a_moving_window_loses_no_values() {
     TokioMultiThread::run(|rt| async move {
         let window = std::time::Duration::from_micros(60);
         let options = HistogramOptions::new().window(&rt, window);
-        let histogram = Histogram::new(&options).expect("a window");
+        let histogram = Histogram::new(&options).unwrap();
         thread::scope(|scope| {
             for _ in 0..3 {
                 let histogram = &histogram;

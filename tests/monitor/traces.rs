@@ -52,13 +52,13 @@ async fn busy(rt: Sim) -> Profiler<Sim> {
 }
 
 fn events(trace: &str) -> Vec<Value> {
-    let trace: Value = serde_json::from_str(trace).expect("it is JSON");
-    trace["traceEvents"].as_array().expect("an array of events").clone()
+    let trace: Value = serde_json::from_str(trace).unwrap();
+    trace["traceEvents"].as_array().unwrap().clone()
 }
 
 /// Microseconds with three decimals, as nanoseconds.
 fn nanos(value: &Value) -> u64 {
-    (value.as_f64().expect("a number") * 1_000.0).round() as u64
+    (value.as_f64().unwrap() * 1_000.0).round() as u64
 }
 
 fn phase<'a>(events: &'a [Value], phase: &'a str) -> impl Iterator<Item = &'a Value> {
@@ -72,9 +72,7 @@ fn check(events: &[Value], spans: &[SpanRecord]) {
     let arrows: HashMap<u64, [&Value; 2]> = phase(events, "s")
         .map(|from| {
             let id = from["id"].as_u64().unwrap();
-            let to = phase(events, "f")
-                .find(|to| to["id"] == from["id"])
-                .expect("every arrow has an end");
+            let to = phase(events, "f").find(|to| to["id"] == from["id"]).unwrap();
             (id, [from, to])
         })
         .collect();
@@ -101,8 +99,8 @@ fn check(events: &[Value], spans: &[SpanRecord]) {
         let above = open.last().map(|(above, ..)| *above);
         match arrows.get(&id) {
             Some([from, to]) => {
-                assert_eq!(above, None, "it has a line of its own");
-                let parent = known[&parent.expect("arrows come from parents")];
+                assert_eq!(above, None, "the span should have its own track");
+                let parent = known[&parent.unwrap()];
                 let left = nanos(&from["ts"]);
                 assert!(parent.begun.as_nanos() <= left && left <= parent.ended.as_nanos());
                 assert_eq!((nanos(&to["ts"]), &to["tid"]), (begun, &event["tid"]));
@@ -112,7 +110,7 @@ fn check(events: &[Value], spans: &[SpanRecord]) {
         }
         open.push((id, begun, begun + took));
     }
-    assert_eq!(seen, spans.len(), "none is lost");
+    assert_eq!(seen, spans.len(), "no span should be lost");
     let names = phase(events, "M").filter(|event| event["name"] == "thread_name").count();
     assert_eq!(names, lanes.len());
 }
@@ -147,7 +145,11 @@ fn a_seed_always_gives_the_same_trace() {
             assert_eq!(trace(seed, schedule), trace(seed, schedule), "seed {seed}");
         }
     }
-    assert_ne!(trace(0, Schedule::Random), trace(1, Schedule::Random), "seeds differ");
+    assert_ne!(
+        trace(0, Schedule::Random),
+        trace(1, Schedule::Random),
+        "different seeds should give different traces"
+    );
 }
 
 #[test]

@@ -18,11 +18,11 @@ struct Told(Arc<Mutex<Vec<String>>>);
 
 impl Told {
     fn lines(&self) -> Vec<String> {
-        self.0.lock().expect("nobody panics here").clone()
+        self.0.lock().unwrap().clone()
     }
 
     fn push(&self, line: String) {
-        self.0.lock().expect("nobody panics here").push(line);
+        self.0.lock().unwrap().push(line);
     }
 }
 
@@ -73,7 +73,7 @@ fn a_panic_of_a_collector_is_an_event() {
     let collector = move |_: &mut Collection| {
         assert_eq!(calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed), 0, "on purpose");
     };
-    registry.register(collector).expect("it does not panic yet");
+    registry.register(collector).unwrap();
     let _guard = set_subscriber(told.clone());
     registry.gather();
     let lines = told.lines();
@@ -88,7 +88,7 @@ fn an_alert_is_an_event_with_a_level_by_severity() {
     let told = Told::default();
     let _guard = set_subscriber(told.clone());
     Sim::run(0, |rt| async move {
-        let monitor = Monitor::builder(&rt).without_system().build().expect("it makes sense");
+        let monitor = Monitor::builder(&rt).without_system().build().unwrap();
         for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
             monitor.alert(severity, "too \"many\" errors");
         }

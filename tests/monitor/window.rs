@@ -12,7 +12,7 @@ use crate::profiler::{ByHand, by_hand};
 async fn old_values_leave_the_window<R: Runtime>(rt: R) {
     let registry = Registry::new();
     let options = HistogramOptions::new().window(&rt, ms(60));
-    let latency = registry.histogram_with("a_seconds", "A.", &options).expect("new");
+    let latency = registry.histogram_with("a_seconds", "A.", &options).unwrap();
     latency.record_duration(ms(250));
     assert_eq!(latency.total().max(), Some(0.25));
     rt.sleep(ms(80)).await;
@@ -23,7 +23,7 @@ async fn old_values_leave_the_window<R: Runtime>(rt: R) {
         panic!("{snapshot:?}");
     };
     assert_eq!(value.total.count(), 2);
-    let recent = value.recent.as_ref().expect("it has a window");
+    let recent = value.recent.as_ref().unwrap();
     assert!(recent.count() <= 1, "{recent:?}");
 }
 
@@ -36,7 +36,7 @@ fn recent_values_are_those_of_the_window() {
         let below = |n: u64| (rt.entropy() >> 33) % n;
         let length = Duration::from_nanos([1, 5, 6, 1_000, 60_000_000_000][below(5) as usize]);
         let options = HistogramOptions::new().window(&rt, length);
-        let histogram = Histogram::new(&options).expect("a window");
+        let histogram = Histogram::new(&options).unwrap();
         let step = (length / 6).max(Duration::from_nanos(1));
         let mut values: Vec<(Instant, f64)> = Vec::new();
         for _ in 0..below(300) {
@@ -96,7 +96,7 @@ const fn at(secs: u64) -> Instant {
 /// A histogram with a window of a minute, used for the first time now.
 fn minute(rt: &ByHand) -> Histogram {
     let options = HistogramOptions::new().window(rt, Duration::from_secs(60));
-    let histogram = Histogram::new(&options).expect("a window");
+    let histogram = Histogram::new(&options).unwrap();
     assert!(histogram.recent().is_empty());
     histogram
 }

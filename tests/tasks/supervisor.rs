@@ -109,7 +109,7 @@ async fn a_task_that_fails_too_often_stops_the_service<R: Runtime>(rt: R) {
     let reason = || String::from("it failed: disk full");
     let again = || (reason(), NextStep::Restart(ms(1)));
     assert_eq!(ends, [again(), again(), (reason(), NextStep::GiveUp)]);
-    tasks.shutdown(LONG).await.expect("the error is returned once");
+    tasks.shutdown(LONG).await.expect("the error should be returned only once");
 }
 
 async fn a_task_without_restarts_stops_the_service_immediately<R: Runtime>(rt: R) {
@@ -189,7 +189,7 @@ async fn a_stop_is_not_a_failure<R: Runtime>(rt: R) {
     let ended = |reason: &str| (NextStep::Stop, reason.to_owned());
     assert_eq!(ends, [ended("it failed: the connection was closed"), ended("it returned")]);
 
-    tasks.spawn("too late", || async { unreachable!("the service has stopped") });
+    tasks.spawn("too late", || async { unreachable!("no task should start after the stop") });
     tasks.shutdown(LONG).await.unwrap();
 }
 
@@ -288,7 +288,10 @@ async fn the_report_names_the_tasks_that_were_cut_off<R: Runtime>(rt: R) {
     assert!(report.stuck.is_empty());
     let failed = report.into_result().unwrap_err();
     assert_eq!(failed.to_string(), "task `server` ended: it failed: the port is in use");
-    assert!(tasks.shutdown(ms(5)).report().await.cut_off.is_empty(), "each is named once");
+    assert!(
+        tasks.shutdown(ms(5)).report().await.cut_off.is_empty(),
+        "each task should be reported once"
+    );
 }
 
 async fn panics_of_destructors_and_hooks_are_contained<R: Runtime>(rt: R) {
@@ -316,7 +319,7 @@ async fn a_panic_during_a_restart_counts_as_another_failure<R: Runtime>(rt: R) {
     let (mut starts, last) = (0, reached.clone());
     tasks.spawn("worker", move || {
         starts += 1;
-        assert!(starts != 2, "before there is a future");
+        assert!(starts != 2, "on purpose");
         let last = (starts == 3).then(|| last.clone());
         async move {
             if let Some(last) = last {
@@ -371,7 +374,7 @@ async fn service<R: Runtime>(rt: R, alive: Census) -> Result<(), TaskFailed> {
     let mut starts = 0;
     tasks.try_spawn("flaky", move || {
         starts += 1;
-        assert!(starts != 2, "during a restart");
+        assert!(starts != 2, "on purpose");
         let (alive, rt, start) = (alive.enter(), rt.clone(), starts);
         let bomb = (start == 3).then(|| Bomb("when dropped"));
         async move {

@@ -27,35 +27,35 @@ fn real_now() -> std::time::Instant {
 
 #[test]
 fn there_is_no_current_runtime_outside_tokio() {
-    let refused = Tokio::current().expect_err("no runtime is entered here");
+    let refused = Tokio::current().unwrap_err();
     assert_eq!(refused, InvalidRuntime::NoContext);
     assert!(refused.to_string().contains("no tokio runtime in this context"), "{refused}");
 }
 
 #[tokio::test]
 async fn the_current_runtime_is_that_of_the_context() {
-    let rt = Tokio::current().expect("it runs on tokio");
+    let rt = Tokio::current().expect("should run on tokio");
     assert_eq!(rt.handle().id(), tokio::runtime::Handle::current().id());
-    assert_eq!(rt.spawn(async { 1 }).await.expect("it ends"), 1);
+    assert_eq!(rt.spawn(async { 1 }).await.expect("the task should finish"), 1);
 }
 
 #[test]
 fn a_runtime_without_timers_is_refused() {
-    let runtime = Builder::new_current_thread().build().expect("it needs nothing");
-    let refused = Tokio::new(runtime.handle().clone()).expect_err("it has no timers");
+    let runtime = Builder::new_current_thread().build().unwrap();
+    let refused = Tokio::new(runtime.handle().clone()).unwrap_err();
     assert_eq!(refused, InvalidRuntime::NoTimers);
     assert!(refused.to_string().contains("enable_time"), "{refused}");
     let current = runtime.block_on(async { Tokio::current() });
-    assert_eq!(current.expect_err("it has no timers"), InvalidRuntime::NoTimers);
+    assert_eq!(current.unwrap_err(), InvalidRuntime::NoTimers);
 }
 
 #[test]
 fn handles_work_inside_another_runtime() {
     watched("handles_work_inside_another_runtime", || {
         let ours = Builder::new_multi_thread().worker_threads(1).enable_time().build();
-        let ours = ours.expect("the system has threads");
-        let rt = Tokio::new(ours.handle().clone()).expect("it has timers");
-        let other = Builder::new_current_thread().build().expect("it needs nothing");
+        let ours = ours.unwrap();
+        let rt = Tokio::new(ours.handle().clone()).unwrap();
+        let other = Builder::new_current_thread().build().unwrap();
         // The other runtime has no timers, and is not the one that our handle refers to.
         other.block_on(async move {
             let deadline = rt.now() + Duration::from_millis(3);
@@ -63,14 +63,14 @@ fn handles_work_inside_another_runtime() {
             assert!(rt.now() >= deadline);
             let expected = rt.handle().id();
             let id = rt.spawn(async { tokio::runtime::Handle::current().id() }).await;
-            assert_eq!(id.expect("it ends"), expected);
+            assert_eq!(id.unwrap(), expected);
         });
     });
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_clock_drives_ours() {
-    let rt = Tokio::current().expect("it runs on tokio");
+    let rt = Tokio::current().expect("should run on tokio");
     let (started, real) = (rt.now(), real_now());
     rt.sleep(HOUR).await;
     assert_eq!(rt.now() - started, HOUR);
@@ -83,7 +83,7 @@ async fn a_paused_clock_drives_ours() {
             rt.now()
         }
     });
-    let woke = task.await.expect("it ends");
+    let woke = task.await.expect("the task should finish");
     assert_eq!(woke - started, HOUR * 25);
     assert_eq!(rt.now(), woke);
     assert!(real.elapsed() < LONG);
@@ -91,7 +91,7 @@ async fn a_paused_clock_drives_ours() {
 
 #[tokio::test(start_paused = true)]
 async fn a_paused_clock_stands_still() {
-    let rt = Tokio::current().expect("it runs on tokio");
+    let rt = Tokio::current().expect("should run on tokio");
     let erased = DynRuntime::new(&rt);
     let start = rt.now();
     for _ in 0..100 {
@@ -105,7 +105,7 @@ async fn a_paused_clock_stands_still() {
 
 #[tokio::test(start_paused = true)]
 async fn an_advance_moves_our_clock_and_our_timers() {
-    let rt = Tokio::current().expect("it runs on tokio");
+    let rt = Tokio::current().expect("should run on tokio");
     let start = rt.now();
     let mut sleep = Box::pin(rt.sleep(HOUR));
     assert!(poll_once(&mut sleep).await.is_pending());
@@ -124,7 +124,7 @@ async fn an_advance_moves_our_clock_and_our_timers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_resumed_clock_runs_on() {
-    let rt = Tokio::current().expect("it runs on tokio");
+    let rt = Tokio::current().expect("should run on tokio");
     rt.sleep(HOUR).await;
     let start = rt.now();
     tokio::time::resume();
@@ -135,10 +135,10 @@ async fn a_resumed_clock_runs_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_non_tokio_thread_sees_the_paused_clock() {
-    let rt = Tokio::current().expect("it runs on tokio");
+    let rt = Tokio::current().expect("should run on tokio");
     let read_elsewhere = || {
         let rt = rt.clone();
-        thread::spawn(move || rt.now()).join().expect("it needs no context")
+        thread::spawn(move || rt.now()).join().expect("the call should need no tokio context")
     };
     let start = rt.now();
     assert_eq!(read_elsewhere(), start);
@@ -149,14 +149,16 @@ async fn a_non_tokio_thread_sees_the_paused_clock() {
 
     // A timer that is made there too.
     let elsewhere = rt.clone();
-    let made = thread::spawn(move || elsewhere.sleep(HOUR)).join().expect("it needs no context");
+    let made = thread::spawn(move || elsewhere.sleep(HOUR))
+        .join()
+        .expect("the call should need no tokio context");
     made.await;
     assert_eq!(rt.now() - start, HOUR * 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sleep_ends_by_the_fast_clock_which_does_not_follow_the_paused_one() {
-    let rt = Tokio::current().expect("it runs on tokio").with_fast_clock();
+    let rt = Tokio::current().expect("should run on tokio").with_fast_clock();
     // Tokio's timers expire immediately; ours only expire once the clock that we read has reached
     // the deadline.
     for millis in [1, 5, 20] {
@@ -171,8 +173,8 @@ async fn a_sleep_ends_by_the_fast_clock_which_does_not_follow_the_paused_one() {
 fn our_sleep_fires_in_an_executor_of_smol() {
     watched("our_sleep_fires_in_an_executor_of_smol", || {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build();
-        let runtime = runtime.expect("the system has threads");
-        let rt = Tokio::new(runtime.handle().clone()).expect("it has timers");
+        let runtime = runtime.unwrap();
+        let rt = Tokio::new(runtime.handle().clone()).unwrap();
         let deadline = rt.now() + Duration::from_millis(5);
         smol::block_on(rt.sleep_until(deadline));
         assert!(rt.now() >= deadline);
@@ -221,15 +223,15 @@ async fn fires_beside<R: Runtime>(rt: R, burner: impl Future<Output = ()>) {
 fn a_sleep_fires_beside_one_that_burns_the_budget() {
     watched("a_sleep_fires_beside_one_that_burns_the_budget", || {
         for builder in [&mut Builder::new_current_thread(), &mut Builder::new_multi_thread()] {
-            let runtime = builder.enable_time().build().expect("the system has threads");
-            let rt = Tokio::new(runtime.handle().clone()).expect("it has timers");
+            let runtime = builder.enable_time().build().unwrap();
+            let rt = Tokio::new(runtime.handle().clone()).unwrap();
             runtime.block_on(fires_beside(rt.clone(), burns_the_budget()));
             // In a task, where the budget counts too.
             let task = rt.spawn(fires_beside(rt.clone(), burns_the_budget()));
-            runtime.block_on(task).expect("it ends");
+            runtime.block_on(task).unwrap();
             let erased = DynRuntime::new(&rt);
             let task = rt.spawn(fires_beside(erased, burns_the_budget()));
-            runtime.block_on(task).expect("it ends");
+            runtime.block_on(task).unwrap();
         }
     });
 }
@@ -238,20 +240,20 @@ fn a_sleep_fires_beside_one_that_burns_the_budget() {
 fn a_sleep_fires_beside_a_channel_that_is_always_ready() {
     watched("a_sleep_fires_beside_a_channel_that_is_always_ready", || {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_time().build();
-        let runtime = runtime.expect("the system has threads");
-        let rt = Tokio::new(runtime.handle().clone()).expect("it has timers");
+        let runtime = runtime.unwrap();
+        let rt = Tokio::new(runtime.handle().clone()).unwrap();
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let refill = sender.clone();
         for number in 0..1_000 {
-            sender.send(number).expect("it is open");
+            sender.send(number).unwrap();
         }
         let busy = async move {
             while let Some(number) = receiver.recv().await {
-                refill.send(number).expect("it is open");
+                refill.send(number).unwrap();
             }
         };
         let task = rt.spawn(fires_beside(rt.clone(), busy));
-        runtime.block_on(task).expect("it ends");
+        runtime.block_on(task).unwrap();
     });
 }
 
@@ -259,8 +261,8 @@ fn a_sleep_fires_beside_a_channel_that_is_always_ready() {
 fn a_loop_of_sleeps_yields() {
     watched("a_loop_of_sleeps_yields", || {
         let runtime = Builder::new_current_thread().enable_time().build();
-        let runtime = runtime.expect("it needs little");
-        let rt = Tokio::new(runtime.handle().clone()).expect("it has timers");
+        let runtime = runtime.unwrap();
+        let rt = Tokio::new(runtime.handle().clone()).unwrap();
         let seen = Arc::new(std::sync::atomic::AtomicBool::new(false));
         let looping = rt.spawn({
             let (rt, seen) = (rt.clone(), Arc::clone(&seen));
@@ -274,8 +276,8 @@ fn a_loop_of_sleeps_yields() {
         });
         let other = rt.spawn(async move { seen.store(true, std::sync::atomic::Ordering::SeqCst) });
         runtime.block_on(async move {
-            looping.await.expect("it ends");
-            other.await.expect("it ends");
+            looping.await.unwrap();
+            other.await.unwrap();
         });
     });
 }

@@ -27,9 +27,13 @@ fn invalid_code_gets_a_clear_compiler_error() {
     if env::var_os("TRYBUILD").is_some_and(|mode| mode == "overwrite") {
         return check(&copied(&cases));
     }
-    let own = env::current_exe().expect("a test has a program");
+    let own = env::current_exe().unwrap();
     let refused = Command::new(own).arg("--nocapture").env("TRYBUILD", "overwrite").status();
-    assert!(refused.is_ok_and(|status| status.success()), "with {}", compiler());
+    assert!(
+        refused.is_ok_and(|status| status.success()),
+        "unexpected compiler output with {}",
+        compiler()
+    );
 }
 
 fn check(cases: &[PathBuf]) {
@@ -40,8 +44,8 @@ fn check(cases: &[PathBuf]) {
 }
 
 fn cases() -> Vec<PathBuf> {
-    let entries = fs::read_dir("cases").expect("tests run in the folder of their package");
-    let files = entries.map(|entry| entry.expect("it can be read").path());
+    let entries = fs::read_dir("cases").expect("the folder should be readable");
+    let files = entries.map(|entry| entry.expect("the folder should be readable").path());
     let mut cases: Vec<_> =
         files.filter(|file| file.extension().is_some_and(|extension| extension == "rs")).collect();
     cases.sort();
@@ -50,10 +54,10 @@ fn cases() -> Vec<PathBuf> {
 
 fn copied(cases: &[PathBuf]) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ui");
-    fs::create_dir_all(&folder).expect("the target folder can be written to");
+    fs::create_dir_all(&folder).expect("the folder should be writable");
     let copy = |case: &PathBuf| {
-        let copy = folder.join(case.file_name().expect("it is a file"));
-        fs::copy(case, &copy).expect("it can be copied");
+        let copy = folder.join(case.file_name().expect("expected a file name"));
+        fs::copy(case, &copy).expect("`copy` should succeed");
         copy
     };
     cases.iter().map(copy).collect()
@@ -62,7 +66,7 @@ fn copied(cases: &[PathBuf]) -> Vec<PathBuf> {
 /// The version of the compiler that the cases are given to, as `1.95.0`.
 fn compiler() -> String {
     let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let output = Command::new(rustc).arg("--version").output().expect("the compiler is there");
-    let told = String::from_utf8(output.stdout).expect("it tells its version in plain text");
-    told.split_whitespace().nth(1).expect("its name is first").to_owned()
+    let output = Command::new(rustc).arg("--version").output().expect("rustc should run");
+    let told = String::from_utf8(output.stdout).expect("valid UTF-8");
+    told.split_whitespace().nth(1).expect("expected a version").to_owned()
 }

@@ -286,7 +286,10 @@ fn the_backoff_follows_retry_after() {
             let code = ("grpc-status", "14".to_owned());
             let fields = vec![code, ("grpc-retry-pushback-ms", asked.to_owned())];
             let (sent, took) = pause(Status(200, fields)).await;
-            assert!(sent == attempts && took >= least, "{asked}: {sent} in {took:?}");
+            assert!(
+                sent == attempts && took >= least,
+                "Retry-After {asked}: {sent} requests in {took:?}"
+            );
         }
         // Malformed: the backoff decides.
         let long = "9".repeat(10_000) + "x";
@@ -309,7 +312,7 @@ fn a_boxed_failure_keeps_its_retry_after() {
         let response = client.send(post()).await.unwrap();
         let boxed: Box<dyn Error + Send + Sync> = client.failure(&response).unwrap().into();
         assert_eq!((boxed.is_retryable(), boxed.retry_after()), (true, Some(seconds(20))));
-        assert!(!boxed.is_outage(), "a busy server is not down");
+        assert!(!boxed.is_outage(), "a busy server should not count as down");
         assert_eq!(boxed.to_string(), "status 429 Too Many Requests");
     });
 }
@@ -378,7 +381,7 @@ fn a_policy_is_shared_by_all_services_of_a_layer() {
             layer.layer(server.clone()).send(request(Method::GET, uri)).await.unwrap_err();
             assert_eq!(server.requests().len(), attempts);
         }
-        assert!(layer.apply(&PolicySettings::default()).is_err(), "it has no settings");
+        assert!(layer.apply(&PolicySettings::default()).is_err());
     });
 }
 

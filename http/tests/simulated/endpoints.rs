@@ -255,7 +255,7 @@ fn the_list_can_be_replaced_and_its_metrics_name_only_the_hosts() {
             r#"mtaio_endpoint_attempts_total{endpoint="b.test:81",name="api"} 1"#,
             r#"mtaio_policy_retries_total{key="endpoints",name="api"} 1"#,
         ] {
-            assert!(text.contains(line), "{line} in {text}");
+            assert!(text.contains(line), "expected {line} in {text}");
         }
         assert!(!format!("{text}{layer:?}{:?}", url("http://a.test/secret")).contains("secret"));
     });

@@ -98,7 +98,10 @@ fn the_windows_limit_what_is_sent_ahead() {
             let _uploads = [(); 2].map(|()| host.spawn(post_h2(&client, "/endless", endless(&up))));
             host.sleep(secs(5)).await;
             for taken in [down, up].map(|taken| taken.load(Ordering::Relaxed)) {
-                assert!((expected..expected + 70_000).contains(&taken), "{taken} for {expected}");
+                assert!(
+                    (expected..expected + 70_000).contains(&taken),
+                    "sent {taken} bytes, expected about {expected}"
+                );
             }
             Ok(())
         });

@@ -91,14 +91,14 @@ fn small_replies(seed: u64, commands: &[Command]) -> String {
     let bytes = encode(commands);
     Sim::run(seed, |rt| async move {
         let net = Net::new(&rt);
-        Redis::new(&rt).listen(&net.host("redis"), 6379).expect("the port is free");
-        let mut client = net.host("client").connect("redis:6379").await.expect("it listens");
-        client.write_all(bytes.as_bytes()).await.expect("it reads");
+        Redis::new(&rt).listen(&net.host("redis"), 6379).expect("a port should be free");
+        let mut client = net.host("client").connect("redis:6379").await.expect("should connect");
+        client.write_all(bytes.as_bytes()).await.expect("`write_all` should succeed");
         let mut replies = String::new();
         while !replies.ends_with("the-end\r\n") {
             let mut some = [0; 4096];
-            let count = client.read(&mut some).await.expect("it replies to all");
-            assert!(count > 0, "it closes the connection");
+            let count = client.read(&mut some).await.expect("`read` should succeed");
+            assert!(count > 0, "the server closed the connection");
             replies.push_str(&String::from_utf8_lossy(&some[..count]));
         }
         replies

@@ -15,12 +15,12 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn start() -> Self {
         let mut tries = (0..20).filter_map(|_| Self::try_start());
-        tries.next().expect("redis-server starts")
+        tries.next().expect("redis-server should start")
     }
 
     fn try_start() -> Option<Self> {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("there are free ports");
-        let port = listener.local_addr().expect("it is bound").port();
+        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port should be free");
+        let port = listener.local_addr().expect("the socket should be bound").port();
         drop(listener);
         let spawned = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
@@ -33,7 +33,7 @@ impl Server {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 panic!("redis-server is missing (on Debian: apt-get install redis-server)")
             }
-            spawned => spawned.expect("it can be started"),
+            spawned => spawned.expect("redis-server should start"),
         };
         let mut server = Self { process, port };
         // Another process may have taken the port.
@@ -50,20 +50,20 @@ impl Server {
     }
 
     pub(crate) fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).expect("it is there");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a valid time");
+        let stream = TcpStream::connect(("127.0.0.1", self.port)).expect("should connect");
+        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("valid duration");
         stream
     }
 
     /// Sends commands on a new connection, and reads until the reply to `ECHO the-end`.
     pub(crate) fn ask(&self, commands: &str) -> String {
         let mut stream = self.connect();
-        stream.write_all(commands.as_bytes()).expect("it reads");
+        stream.write_all(commands.as_bytes()).expect("`write_all` should succeed");
         let mut replies = Vec::new();
         while !replies.ends_with(b"the-end\r\n") {
             let mut some = [0; 4096];
-            let count = stream.read(&mut some).expect("it replies to all");
-            assert!(count > 0, "it closes the connection");
+            let count = stream.read(&mut some).expect("`read` should succeed");
+            assert!(count > 0, "the server closed the connection");
             replies.extend_from_slice(&some[..count]);
         }
         String::from_utf8_lossy(&replies).into_owned()

@@ -46,7 +46,11 @@ fn a_snapshot_has_all_data_and_no_later_changes() {
         assert_eq!(READS.map(|read| call(&replica, read)), before);
         assert_eq!(call(&primary, "DBSIZE"), Reply::Integer(0));
         rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(call(&replica, "GET text"), Reply::Null, "it expires at the same time");
+        assert_eq!(
+            call(&replica, "GET text"),
+            Reply::Null,
+            "the key should expire on the replica too"
+        );
     });
 }
 
@@ -56,7 +60,7 @@ fn after_a_failover_clients_connect_and_send_scripts_again() {
         let (net, primary) = (Net::new(&rt), Redis::new(&rt));
         let (text, sha1) = ("return 1", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         primary.script(text, sha1, |_| Reply::Integer(1));
-        primary.listen(&net.host("redis"), 6379).expect("the port is free");
+        primary.listen(&net.host("redis"), 6379).unwrap();
         let ask = async |client: &mut _, command: [&str; 3]| {
             let command = encode(&[command.map(str::to_owned).to_vec()]);
             AsyncWriteExt::write_all(client, command.as_bytes()).await?;
@@ -65,21 +69,21 @@ fn after_a_failover_clients_connect_and_send_scripts_again() {
             std::io::Result::Ok(String::from_utf8_lossy(&some[..count]).into_owned())
         };
         let client = net.host("client");
-        let mut connection = client.connect("redis:6379").await.expect("it listens");
-        assert_eq!(ask(&mut connection, ["EVALSHA", sha1, "0"]).await.expect("a reply"), ":1\r\n");
+        let mut connection = client.connect("redis:6379").await.unwrap();
+        assert_eq!(ask(&mut connection, ["EVALSHA", sha1, "0"]).await.unwrap(), ":1\r\n");
 
         let replica = primary.snapshot();
-        replica.listen(&net.host("redis").restart(), 6379).expect("the port is free");
+        replica.listen(&net.host("redis").restart(), 6379).unwrap();
         let reply = ask(&mut connection, ["EVALSHA", sha1, "0"]).await;
-        assert!(reply.is_err(), "the connection is open: {reply:?}");
+        assert!(reply.is_err(), "the connection should be closed: {reply:?}");
 
-        let mut connection = client.connect("redis:6379").await.expect("it listens");
+        let mut connection = client.connect("redis:6379").await.unwrap();
         for (command, begin) in [
             (["EVALSHA", sha1, "0"], "-NOSCRIPT"),
             (["EVAL", text, "0"], ":1"),
             (["EVALSHA", sha1, "0"], ":1"),
         ] {
-            let reply = ask(&mut connection, command).await.expect("a reply");
+            let reply = ask(&mut connection, command).await.unwrap();
             assert!(reply.starts_with(begin), "{command:?}: {reply}");
         }
     });

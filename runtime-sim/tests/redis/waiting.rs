@@ -12,19 +12,22 @@ use mtaio_sim::{Explore, Sim};
 use crate::{encode, words};
 
 async fn send(client: &mut Connection, command: &str) {
-    client.write_all(encode(&[words(command)]).as_bytes()).await.expect("it reads");
+    client
+        .write_all(encode(&[words(command)]).as_bytes())
+        .await
+        .expect("`write_all` should succeed");
 }
 
 async fn read(client: &mut Connection) -> String {
     let mut some = [0; 4096];
-    let count = client.read(&mut some).await.expect("it replies");
+    let count = client.read(&mut some).await.expect("`read` should succeed");
     String::from_utf8_lossy(&some[..count]).into_owned()
 }
 
 fn start(rt: &Sim) -> (Net, Redis) {
     let net = Net::new(rt);
     let redis = Redis::new(rt);
-    redis.listen(&net.host("redis"), 6379).expect("the port is free");
+    redis.listen(&net.host("redis"), 6379).expect("a port should be free");
     redis.call(&[b"XGROUP", b"CREATE", b"s", b"g", b"$", b"MKSTREAM"]);
     (net, redis)
 }
@@ -39,7 +42,7 @@ fn consumers_wait_for_entries_first_in_first_out() {
         let (net, redis) = start(&rt);
         let mut clients = Vec::new();
         for name in ["ada", "bob"] {
-            let mut client = net.host(name).connect("redis:6379").await.expect("it listens");
+            let mut client = net.host(name).connect("redis:6379").await.unwrap();
             // The second command has to wait for the reply to the first one.
             send(&mut client, &format!("XREADGROUP GROUP g {name} COUNT 1 BLOCK 0 STREAMS s >"))
                 .await;
@@ -62,7 +65,7 @@ fn consumers_wait_for_entries_first_in_first_out() {
 fn a_consumer_waits_no_longer_than_it_asked_to() {
     Sim::explore(Explore::new(), |rt| async move {
         let (net, redis) = start(&rt);
-        let mut client = net.host("ada").connect("redis:6379").await.expect("it listens");
+        let mut client = net.host("ada").connect("redis:6379").await.unwrap();
         let began = rt.now();
         send(&mut client, "XREADGROUP GROUP g ada BLOCK 1500 STREAMS s >").await;
         assert_eq!(read(&mut client).await, "*-1\r\n");
@@ -78,7 +81,7 @@ fn a_consumer_waits_no_longer_than_it_asked_to() {
 fn an_entry_is_not_lost_with_a_client_that_left() {
     Sim::explore(Explore::new(), |rt| async move {
         let (net, redis) = start(&rt);
-        let mut client = net.host("ada").connect("redis:6379").await.expect("it listens");
+        let mut client = net.host("ada").connect("redis:6379").await.unwrap();
         send(&mut client, "XREADGROUP GROUP g ada BLOCK 0 STREAMS s >").await;
         rt.sleep(Duration::from_millis(1)).await;
         drop(client);
@@ -103,7 +106,7 @@ fn a_scan_returns_each_key_that_stays() {
         let mut calls = 0;
         loop {
             let Reply::Array(reply) = redis.call(&[b"SCAN", &cursor, b"COUNT", b"7"]) else {
-                panic!("no array")
+                panic!("expected an array")
             };
             let [Reply::Bulk(next), Reply::Array(keys)] = &reply[..] else { panic!("{reply:?}") };
             assert!(keys.len() <= 7);

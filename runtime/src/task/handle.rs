@@ -193,7 +193,7 @@ mod tests {
 
     impl Wake for Memory {
         fn wake(self: sync::Arc<Self>) {
-            panic!("there is nothing to wake after the end");
+            panic!("a finished task should not be woken");
         }
     }
 

@@ -37,6 +37,6 @@ fn promises_hold_on_a_cluster() {
 async fn check_nodes(on: &On, nodes: [impl CacheNode + Clone; 2]) {
     let keys: Vec<_> = (0..3_000).map(|number| format!("other:{number}")).collect();
     let inserts = keys.iter().map(|key| nodes[0].insert(key.as_bytes(), b"1", None));
-    try_join_all(inserts).await.expect("the servers are up");
+    try_join_all(inserts).await.expect("the inserts should succeed");
     check(&on.rt, nodes.map(|node| Client::new(node, |_| None)), false).await;
 }

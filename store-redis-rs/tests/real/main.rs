@@ -37,12 +37,12 @@ async fn connect(server: &Server, parameters: &str) -> ConnectionManager {
 
 async fn connect_to_port(port: u16, parameters: &str) -> ConnectionManager {
     let url = format!("redis://127.0.0.1:{port}{parameters}");
-    let client = Client::open(url).expect("a URL");
+    let client = Client::open(url).expect("valid URL");
     let config = redis::aio::ConnectionManagerConfig::new()
         .set_response_timeout(Some(PATIENCE))
         .set_connection_timeout(Some(PATIENCE))
         .set_number_of_retries(2);
-    ConnectionManager::new_with_config(client, config).await.expect("it is there")
+    ConnectionManager::new_with_config(client, config).await.expect("should connect")
 }
 
 #[test]
@@ -63,23 +63,30 @@ fn one_server() {
             limits_are_shared(&on.rt, &one, &other).await;
 
             let node = RedisRsNode::new(connect(&server, "").await).with_max_size(4_000_000);
-            let error = node.insert(b"key", &[1; 4_000_000], None).await.expect_err("too large");
+            let error = node
+                .insert(b"key", &[1; 4_000_000], None)
+                .await
+                .expect_err("the size limit should apply");
             assert!(matches!(error, NodeError::TooLarge { limit: 4_000_000, .. }), "{error}");
             server.say("CONFIG SET proto-max-bulk-len 2mb");
-            let error = node.insert(b"key", &[1; 3_000_000], None).await.expect_err("too large");
+            let error = node
+                .insert(b"key", &[1; 3_000_000], None)
+                .await
+                .expect_err("the size limit should apply");
             assert!(matches!(error, NodeError::TooLarge { limit: 2_097_152, .. }), "{error}");
 
             server.say("LPUSH list 1");
-            let error = node.get(b"list").await.expect_err("it is no string");
+            let error =
+                node.get(b"list").await.expect_err("a key of another type should be an error");
             assert!(
                 matches!(&error, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE"))
             );
             server.say("CONFIG SET maxmemory 1");
-            let error = node.insert(b"key", b"1", None).await.expect_err("it is full");
+            let error = node.insert(b"key", b"1", None).await.unwrap_err();
             assert!(matches!(error, NodeError::Full { .. }), "{error}");
 
             server.kill();
-            let error = node.get(b"key").await.expect_err("it is gone");
+            let error = node.get(b"key").await.unwrap_err();
             assert!(error.is_fault() && error.is_retryable(), "{error}");
             server.restart();
             on.until_reachable(&node).await;
@@ -90,11 +97,11 @@ fn one_server() {
 fn client(cluster: &Cluster) -> ClusterClient {
     let urls = cluster.0.iter().map(|server| format!("redis://127.0.0.1:{}", server.port()));
     let client = ClusterClientBuilder::new(urls).retries(1).response_timeout(PATIENCE).build();
-    client.expect("settings")
+    client.expect("valid settings")
 }
 
 async fn connect_to(cluster: &Cluster) -> ClusterConnection {
-    client(cluster).get_async_connection().await.expect("it is there")
+    client(cluster).get_async_connection().await.expect("should connect")
 }
 
 /// A connection that can die silently.
@@ -138,12 +145,12 @@ impl Opener {
         let client = Client::open(("127.0.0.1", self.port.load(Ordering::Relaxed)))?;
         let connection = client.get_multiplexed_async_connection().await?;
         let is_dead = Arc::<AtomicBool>::default();
-        self.lives.lock().expect("nothing panics in it").push(Arc::clone(&is_dead));
+        self.lives.lock().expect("the lock should not be poisoned").push(Arc::clone(&is_dead));
         Ok(Mortal { connection, is_dead })
     }
 
     fn count(&self) -> usize {
-        self.lives.lock().expect("nothing panics in it").len()
+        self.lives.lock().expect("the lock should not be poisoned").len()
     }
 }
 
@@ -161,18 +168,18 @@ fn a_dead_connection_is_replaced() {
             // In a task, to check that the future is `Send`.
             let rt = on.rt.clone();
             let node = on.rt.spawn(async move { RedisRsNode::connect(&rt, connect).await });
-            let node = node.await.expect("no panic").expect("it is there");
+            let node = node.await.unwrap().unwrap();
             let node = node.with_timeout(PATIENCE);
-            node.insert(b"ada", b"36", None).await.expect("it is there");
+            node.insert(b"ada", b"36", None).await.unwrap();
             let node = node.with_timeout(ms(200));
 
-            opener.lives.lock().expect("nothing panics in it")[0].store(true, Ordering::Relaxed);
+            opener.lives.lock().unwrap()[0].store(true, Ordering::Relaxed);
             for _ in 0..2 {
                 // A caller with a shorter deadline drops its call, which counts too.
                 let patience = Deadline::after(&on.rt, ms(150));
                 let error = patience.run(&on.rt, node.get(b"ada")).await;
                 assert!(!matches!(error, Ok(Ok(_))), "{error:?}");
-                assert_eq!(opener.count(), 1, "it may be slow");
+                assert_eq!(opener.count(), 1, "a slow connection should not be replaced");
             }
             on.until("it stays", async || node.get(b"ada").await.is_ok()).await;
             let connections = opener.count();
@@ -187,7 +194,8 @@ fn a_dead_connection_is_replaced() {
             let primary = Server::start();
             server.say(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
             opener.port.store(primary.port(), Ordering::Relaxed);
-            let error = node.insert(b"ada", b"37", None).await.expect_err("it is a replica");
+            let error =
+                node.insert(b"ada", b"37", None).await.expect_err("a replica should reject writes");
             assert!(error.is_retryable(), "{error}");
             on.until("it stays", async || node.insert(b"ada", b"37", None).await.is_ok()).await;
             assert_eq!(primary.say("GET ada"), "37");
@@ -205,10 +213,10 @@ fn slots_move_under_load() {
         on_tokio(async |on| {
             let client = client(&cluster);
             let connect = async move || client.get_async_connection().await;
-            let node = RedisRsNode::connect(&on.rt, connect).await.expect("it is there");
+            let node = RedisRsNode::connect(&on.rt, connect).await.unwrap();
             let keys: Vec<String> = (0..30).map(|i| format!("key-{i}")).collect();
             for key in &keys {
-                node.insert(key.as_bytes(), b"0", None).await.expect("it is there");
+                node.insert(key.as_bytes(), b"0", None).await.unwrap();
             }
             let is_over = Arc::<AtomicBool>::default();
             let callers: Vec<_> = (0..50)
@@ -235,7 +243,7 @@ fn slots_move_under_load() {
             let moving = Arc::clone(&cluster);
             let moved = keys.clone();
             let moving = on.rt.unblock(move || (0..3).for_each(|_| moving.move_slots(&moved)));
-            moving.await.expect("they move");
+            moving.await.unwrap();
             let all_work = async || {
                 let reads = keys.iter().map(|key| node.get(key.as_bytes()));
                 futures_util::future::join_all(reads).await.iter().all(Result::is_ok)
@@ -244,13 +252,13 @@ fn slots_move_under_load() {
             is_over.store(true, Ordering::Relaxed);
             let (mut done, mut failed) = (0, 0);
             for caller in callers {
-                let (of_caller, errors) = caller.await.expect("no panic");
+                let (of_caller, errors) = caller.await.unwrap();
                 (done, failed) = (done + of_caller, failed + errors);
             }
             println!("{done} calls succeeded, {failed} failed");
-            assert!(done > failed, "{done} and {failed}");
+            assert!(done > failed, "{done} calls succeeded, {failed} failed");
             for key in &keys {
-                let value = node.get(key.as_bytes()).await.expect("it is there");
+                let value = node.get(key.as_bytes()).await.unwrap();
                 assert_eq!(value.as_deref(), Some(key.as_bytes()));
             }
         });
@@ -267,41 +275,44 @@ fn a_cluster() {
             story::everything_works(&on.rt, &node).await;
 
             let cache = DistributedCache::<u32, String>::builder().node("cache", node.clone());
-            let cache = cache.namespace("users").build(&on.rt).expect("settings");
+            let cache = cache.namespace("users").build(&on.rt).unwrap();
             for user in 0..100 {
-                cache.insert(&user, &user.to_string()).await.expect("it is put in");
+                cache.insert(&user, &user.to_string()).await.unwrap();
             }
-            assert_eq!(cache.get(&7).await.expect("an answer").as_deref(), Some("7"));
+            assert_eq!(cache.get(&7).await.unwrap().as_deref(), Some("7"));
             for server in &cluster.0 {
-                assert_ne!(server.say("DBSIZE"), ":0", "each shard has some");
+                assert_ne!(server.say("DBSIZE"), ":0", "each shard should have keys");
             }
-            cache.clear().await.expect("all are reachable");
+            cache.clear().await.unwrap();
             for server in &cluster.0 {
                 let left = server.say("DBSIZE");
-                assert!(left == ":0" || left == ":1", "{left}: more than the mark of the clear");
+                assert!(
+                    left == ":0" || left == ":1",
+                    "only the marker of `clear` should remain, found {left} keys"
+                );
             }
 
             let other = RedisRsNode::new(connect_to(&cluster).await);
             limits_are_shared(&on.rt, &node, &other).await;
             story::values_leave_with_their_tag(&on.rt, [node.clone(), other]).await;
 
-            let prefixed = node.clone().with_key_prefix("app:").expect("a valid prefix");
+            let prefixed = node.clone().with_key_prefix("app:").unwrap();
             let prefixed = prefixed.with_max_size(8 << 20);
-            node.insert(b"other", b"1", None).await.expect("it is stored");
-            prefixed.insert(b"ada", b"36", None).await.expect("it is stored");
-            assert!(node.get(b"app:ada").await.expect("a reply").is_some());
-            prefixed.clear(b"").await.expect("all are reachable");
-            let left = node.get_many(&[b"app:ada", b"other"]).await.expect("a reply");
+            node.insert(b"other", b"1", None).await.unwrap();
+            prefixed.insert(b"ada", b"36", None).await.unwrap();
+            assert!(node.get(b"app:ada").await.unwrap().is_some());
+            prefixed.clear(b"").await.unwrap();
+            let left = node.get_many(&[b"app:ada", b"other"]).await.unwrap();
             assert_eq!(left, [None, Some(b"1".to_vec())]);
 
             // A connection to one shard is not enough.
             let shard = RedisRsNode::new(connect(&cluster.0[0], "").await);
-            let text = shard.clear(b"").await.expect_err("two are left out").to_string();
+            let text = shard.clear(b"").await.unwrap_err().to_string();
             assert!(text.contains("one of 3 shards"), "{text}");
 
             cluster.0[2].kill();
             for prefix in [&b""[..], b"users"] {
-                let error = node.clear(prefix).await.expect_err("one shard is gone");
+                let error = node.clear(prefix).await.unwrap_err();
                 assert!(error.is_retryable(), "{error}");
             }
         });
@@ -318,14 +329,14 @@ fn jobs_are_on_a_cluster_whose_slots_move() {
         on_tokio(async |on| {
             let client = client(&cluster);
             let connect = async move || client.get_async_connection().await;
-            let node = RedisRsNode::connect(&on.rt, connect).await.expect("it is there");
+            let node = RedisRsNode::connect(&on.rt, connect).await.unwrap();
             Suite::new(&on.rt).steps(40).check(async || RedisJobs::new(&node)).await;
 
             let builder = JobQueue::<u32>::builder("moving").max_attempts(1_000);
-            let queue = builder.build(&on.rt, RedisJobs::new(&node)).expect("settings");
+            let queue = builder.build(&on.rt, RedisJobs::new(&node)).unwrap();
             let (stop, done) = (CancellationToken::new(), Mutex::new(Vec::new()));
             let run = queue.run(8, async |job: Job<u32>| {
-                let mut done = done.lock().expect("nothing panics in it");
+                let mut done = done.lock().unwrap();
                 done.push((*job % 4, *job));
                 if done.len() == JOBS as usize {
                     stop.cancel();
@@ -361,9 +372,9 @@ fn jobs_are_on_a_cluster_whose_slots_move() {
             });
             let all = futures_util::future::join3(run.until(&stop).into_future(), pushing, moving);
             let (report, (), moved) = all.await;
-            moved.expect("they move");
+            moved.unwrap();
             assert!(report.error.is_none() && report.lost == 0, "{report:?}");
-            let mut done = done.into_inner().expect("nothing panics in it");
+            let mut done = done.into_inner().unwrap();
             done.sort_by_key(|(key, _)| *key);
             assert!(done.is_sorted(), "the order was lost: {done:?}");
             assert_eq!(done.len(), JOBS as usize, "a job ran twice");

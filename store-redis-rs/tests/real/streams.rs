@@ -13,8 +13,8 @@ use crate::common::hosts::{PATIENCE, on_tokio, watched};
 async fn clients(cluster: &Cluster) -> [impl StreamNode + Clone; 2] {
     let urls = cluster.0.iter().map(|server| format!("redis://127.0.0.1:{}", server.port()));
     let client = ClusterClientBuilder::new(urls).response_timeout(PATIENCE).build();
-    let client = client.expect("settings");
-    let connect = async || client.get_async_connection().await.expect("it is there");
+    let client = client.expect("valid settings");
+    let connect = async || client.get_async_connection().await.expect("should connect");
     [connect().await, connect().await].map(RedisRsNode::new)
 }
 

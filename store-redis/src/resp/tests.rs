@@ -19,7 +19,7 @@ fn decoded_by(decoder: &mut Decoder, bytes: &[u8], piece: usize) -> Result<Vec<F
         while let Some(frame) = decoder.decode(&mut input)? {
             frames.push(frame);
         }
-        assert!(input.is_empty(), "all of it is taken");
+        assert!(input.is_empty(), "all input should be consumed");
     }
     Ok(frames)
 }
@@ -147,7 +147,7 @@ fn garbage() {
         for piece in [1, 3, 100] {
             // With single bytes, the error appears earlier and shows less of the data.
             let Err(Garbage(seen)) = decoded(bytes, piece) else {
-                panic!("{} was taken", bytes.escape_ascii())
+                panic!("{} should be rejected", bytes.escape_ascii())
             };
             assert!(piece != 100 || seen.contains(told), "{seen}");
         }
@@ -157,7 +157,7 @@ fn garbage() {
     assert!(decoded(&b"*1\r\n".repeat(17), 4096).is_err());
     assert!(decoded(&[b"+".as_slice(), &[b'x'; 70_000]].concat(), 4096).is_err());
     let many = [b"*2\r\n".as_slice(), b"*1048575\r\n"].concat();
-    assert!(decoded(&many, 4096).is_err(), "all items together are too many");
+    assert!(decoded(&many, 4096).is_err(), "the total number of items should be limited");
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn theirs(value: &Value) -> Frame {
         Value::Map(pairs) => {
             Frame::Map(pairs.iter().flat_map(|(key, value)| [theirs(key), theirs(value)]).collect())
         }
-        other => panic!("it was not made: {other:?}"),
+        other => panic!("unexpected value: {other:?}"),
     }
 }
 

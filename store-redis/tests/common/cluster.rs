@@ -32,7 +32,7 @@ impl Cluster {
             says("cluster_state:ok") && says(&format!("cluster_size:{size}"))
         };
         while !servers.iter().all(is_ready) {
-            assert!(Instant::now() < end, "the cluster does not start");
+            assert!(Instant::now() < end, "timed out waiting for the cluster to start");
             thread::sleep(Duration::from_millis(20));
         }
         Self(servers)
@@ -47,7 +47,7 @@ impl Cluster {
             assert_eq!(replica.say(&meet), "+OK");
             let end = Instant::now() + START;
             while replica.say(&format!("CLUSTER REPLICATE {id}")) != "+OK" {
-                assert!(Instant::now() < end, "the replica does not join");
+                assert!(Instant::now() < end, "timed out waiting for the replica to join");
                 thread::sleep(Duration::from_millis(20));
             }
             replica

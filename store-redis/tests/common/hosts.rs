@@ -63,7 +63,7 @@ impl On {
     }
 
     pub fn build(&self, builder: RedisBuilder) -> RedisNode {
-        builder.build(&self.rt, self.connect).expect("settings")
+        builder.build(&self.rt, self.connect).expect("valid settings")
     }
 
     /// A [`patient`] node.
@@ -84,7 +84,7 @@ impl On {
     pub async fn until(&self, what: &str, mut is_so: impl AsyncFnMut() -> bool) {
         let end = self.rt.now() + PATIENCE;
         while !is_so().await {
-            assert!(self.rt.now() < end, "{what}");
+            assert!(self.rt.now() < end, "timed out: {what}");
             self.rt.sleep(Duration::from_millis(10)).await;
         }
     }
@@ -95,8 +95,8 @@ pub fn on_tokio<F: Future<Output = ()>>(scenario: impl FnOnce(On) -> F) {
         .worker_threads(2)
         .enable_all()
         .build()
-        .expect("the system has threads for tokio");
-    let rt = Tokio::new(runtime.handle().clone()).expect("it was built with timers");
+        .expect("the runtime should start");
+    let rt = Tokio::new(runtime.handle().clone()).expect("timers should be enabled");
     runtime.block_on(scenario(On::new(&rt, connect_by_tokio)));
 }
 

@@ -14,32 +14,33 @@ use super::hosts::PATIENCE;
 pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &N, other: &N) {
     let hour = Duration::from_secs(3_600);
     let rate = |node: &N| {
-        let per_hour = Rate::new(1, hour).expect("a good rate");
+        let per_hour = Rate::new(1, hour).expect("valid rate");
         let builder = SharedRateLimiter::builder(node, "calls", per_hour, 10);
-        builder.timeout(PATIENCE).build(rt).expect("settings").without_waiting()
+        builder.timeout(PATIENCE).build(rt).expect("valid settings").without_waiting()
     };
     let (ours, theirs) = (rate(one), rate(other));
     // The keys are on different shards of a cluster.
     for user in 0..20 {
         let user = format!("user {user}");
-        let [ours, theirs] = [&ours, &theirs].map(|all| all.for_key(&user).expect("a short key"));
-        ours.acquire_many(7).await.expect("it is admitted");
-        let error = theirs.acquire_many(4).await.expect_err("only 3 are left");
-        let after = error.retry_after().expect("it says when");
+        let [ours, theirs] = [&ours, &theirs].map(|all| all.for_key(&user).expect("valid key"));
+        ours.acquire_many(7).await.expect("should be admitted");
+        let error = theirs.acquire_many(4).await.expect_err("the limit should be reached");
+        let after = error.retry_after().expect("expected a retry delay");
         assert!(after > hour - 5 * PATIENCE && after <= hour, "{after:?}");
-        theirs.acquire_many(3).await.expect("it is admitted");
-        ours.acquire().await.expect_err("none is left");
+        theirs.acquire_many(3).await.expect("should be admitted");
+        ours.acquire().await.expect_err("the limit should be reached");
     }
 
     let calls = |node: &N| {
         let builder = SharedConcurrencyLimiter::builder(node, "calls", 3);
-        builder.timeout(PATIENCE).build(rt).expect("settings")
+        builder.timeout(PATIENCE).build(rt).expect("valid settings")
     };
     let (ours, theirs) = (calls(one), calls(other));
-    let two = ours.acquire_many(2).await.expect("it is admitted");
-    let third = theirs.acquire().await.expect("it is admitted");
-    let error = theirs.clone().without_waiting().acquire().await.expect_err("the limit is reached");
+    let two = ours.acquire_many(2).await.expect("should be admitted");
+    let third = theirs.acquire().await.expect("should be admitted");
+    let error =
+        theirs.clone().without_waiting().acquire().await.expect_err("the limit should be reached");
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
     drop(two);
-    drop((theirs.acquire_many(2).await.expect("they are free"), third));
+    drop((theirs.acquire_many(2).await.expect("should be admitted"), third));
 }

@@ -21,8 +21,8 @@ pub struct Network {
 
 impl Network {
     pub fn to(server: u16, latency: Duration) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-        let port = listener.local_addr().expect("it is bound").port();
+        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port should be free");
+        let port = listener.local_addr().expect("the socket should be bound").port();
         let is_cut = Arc::new(AtomicBool::new(false));
         let cut = Arc::clone(&is_cut);
         thread::spawn(move || {

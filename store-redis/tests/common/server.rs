@@ -47,9 +47,9 @@ impl Server {
         let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
         let folder =
             std::env::temp_dir().join(format!("mtaio-redis-{}-{number}", std::process::id()));
-        fs::create_dir_all(&folder).expect("a temporary folder");
+        fs::create_dir_all(&folder).expect("the folder should be writable");
         for (name, content) in files {
-            fs::write(folder.join(name), content).expect("it can be written");
+            fs::write(folder.join(name), content).expect("`write` should succeed");
         }
         let settings: Vec<_> = settings.iter().map(|setting| (*setting).to_owned()).collect();
         // The Valkey build on PyPI has no TLS.
@@ -82,8 +82,8 @@ impl Server {
     /// Kills the server to simulate a crash.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            process.kill().expect("it can be killed");
-            process.wait().expect("it was a child");
+            process.kill().expect("`kill` should succeed");
+            process.wait().expect("`wait` should succeed");
         }
     }
 
@@ -97,9 +97,9 @@ impl Server {
     }
 
     fn signal(&self, signal: &str) {
-        let process = self.process.as_ref().expect("it runs").id().to_string();
+        let process = self.process.as_ref().expect("the server should be running").id().to_string();
         let status = Command::new("kill").args([signal, &process]).status();
-        assert!(status.expect("there is a `kill`").success());
+        assert!(status.expect("`kill` should run").success());
     }
 
     /// Starts it again on the same port, without data.
@@ -107,7 +107,7 @@ impl Server {
         self.kill();
         let end = Instant::now() + START;
         while !self.try_start() {
-            assert!(Instant::now() < end, "the port {} was taken by another", self.port);
+            assert!(Instant::now() < end, "port {} was taken by another process", self.port);
         }
     }
 
@@ -118,8 +118,11 @@ impl Server {
 
     /// Sends several commands on one connection.
     pub fn say_all(&self, commands: &[&str]) -> Vec<String> {
-        let mut stream = self.connect().expect("it is there");
-        commands.iter().map(|command| ask(&mut stream, command).expect("it answers")).collect()
+        let mut stream = self.connect().expect("should connect");
+        commands
+            .iter()
+            .map(|command| ask(&mut stream, command).expect("the call should succeed"))
+            .collect()
     }
 
     fn connect(&self) -> std::io::Result<TcpStream> {
@@ -146,12 +149,12 @@ impl Server {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 panic!("{} is missing (on Debian: apt-get install redis-server)", self.program)
             }
-            Err(error) => panic!("{} does not start: {error}", self.program),
+            Err(error) => panic!("failed to start {}: {error}", self.program),
         };
         let own = format!("process_id:{}\r\n", process.id());
         let end = Instant::now() + START;
         while Instant::now() < end {
-            if process.try_wait().expect("it is a child").is_some() {
+            if process.try_wait().expect("`try_wait` should succeed").is_some() {
                 self.process = None;
                 return false;
             }
@@ -178,8 +181,8 @@ impl Drop for Server {
 }
 
 pub fn free_port() -> u16 {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("there are free ports");
-    listener.local_addr().expect("it is bound").port()
+    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port should be free");
+    listener.local_addr().expect("the socket should be bound").port()
 }
 
 /// Sends a RESP2 command, and reads a single-line or bulk string reply.

@@ -16,28 +16,36 @@ on_tokio_and_smol!(a_key_prefix_applies_to_everything, a_hidden_eviction_policy_
 /// Uses every component once, and returns the problems reported afterwards.
 async fn use_everything(on: &On, node: &mtaio_redis::RedisNode) -> Vec<String> {
     let (rt, registry) = (&on.rt, Registry::new());
-    let lease = Lease::builder(node, "work").timeout(PATIENCE).build(rt).expect("settings");
-    lease.run(async |_fence| ()).await.expect("it is allowed");
-    registry.watch("lease", move || lease.stats()).expect("a free name");
+    let lease = Lease::builder(node, "work").timeout(PATIENCE).build(rt).expect("valid settings");
+    lease.run(async |_fence| ()).await.expect("the ACL should allow the call");
+    registry.watch("lease", move || lease.stats()).expect("`watch` should succeed");
 
-    let once = Once::builder(node, "reports").timeout(PATIENCE).build(rt).expect("settings");
-    assert!(once.claim("monday").await.expect("it is allowed").is_some());
+    let once = Once::builder(node, "reports").timeout(PATIENCE).build(rt).expect("valid settings");
+    assert!(once.claim("monday").await.expect("the ACL should allow the call").is_some());
 
-    let rate = SharedRateLimiter::builder(node, "calls", Rate::per_minute(1).expect("a rate"), 1);
-    let rate = rate.timeout(PATIENCE).build(rt).expect("settings");
-    rate.acquire().await.expect("it is allowed");
-    registry.watch("rate", move || rate.stats()).expect("a free name");
+    let rate =
+        SharedRateLimiter::builder(node, "calls", Rate::per_minute(1).expect("valid rate"), 1);
+    let rate = rate.timeout(PATIENCE).build(rt).expect("valid settings");
+    rate.acquire().await.expect("the ACL should allow the call");
+    registry.watch("rate", move || rate.stats()).expect("`watch` should succeed");
 
     let permits = SharedConcurrencyLimiter::builder(node, "calls", 1).timeout(PATIENCE);
-    drop(permits.build(rt).expect("settings").acquire().await.expect("it is allowed"));
+    drop(
+        permits
+            .build(rt)
+            .expect("valid settings")
+            .acquire()
+            .await
+            .expect("the ACL should allow the call"),
+    );
 
     #[cfg(feature = "jobs")]
     {
         let store = mtaio_redis::jobs::RedisJobs::new(node);
         let queue =
-            mtaio_jobs::JobQueue::<u32>::builder("mails").build(rt, store).expect("settings");
-        assert!(queue.push(&1).await.expect("it is allowed").is_new);
-        registry.watch("jobs", move || queue.stats()).expect("a free name");
+            mtaio_jobs::JobQueue::<u32>::builder("mails").build(rt, store).expect("valid settings");
+        assert!(queue.push(&1).await.expect("the ACL should allow the call").is_new);
+        registry.watch("jobs", move || queue.stats()).expect("`watch` should succeed");
     }
     let mut problems: Vec<_> =
         Page::new(rt, "shop", &registry).problems().iter().map(ToString::to_string).collect();
@@ -65,13 +73,13 @@ async fn a_key_prefix_applies_to_everything(on: On) {
     let keys = "app:mtaio:lease:work app:mtaio:once:reports|monday app:mtaio:rate:calls";
     assert_eq!(server.say(&format!("EXISTS {keys}")), ":3");
 
-    let mut changes = node.invalidations(8).expect("it tracks");
+    let mut changes = node.invalidations(8).expect("should subscribe");
     server.say("SET app:users:ada 36");
     assert_eq!(changes.next().await, Some(Invalidation::Key((*b"users:ada").into())));
 
-    node.clear(b"").await.expect("it is allowed");
+    node.clear(b"").await.expect("the ACL should allow the call");
     story::everything_works(&on.rt, &node).await;
-    assert_eq!(server.say("GET other"), "1", "`clear` stays within the prefix");
+    assert_eq!(server.say("GET other"), "1", "`clear` should stay within the prefix");
 }
 
 async fn a_hidden_eviction_policy_needs_attention(on: On) {

@@ -20,11 +20,11 @@ async fn a_loop_of_rejected_calls_can_time_out(on: On) {
     let builder = RedisNode::builder(server.endpoint());
     let node = on.build(builder.backoff(Backoff::constant(Duration::from_secs(1_000))));
     server.kill();
-    while node.ping().await.expect_err("it is gone").retry_after().is_none() {}
+    while node.ping().await.expect_err("should fail during the outage").retry_after().is_none() {}
     let endless = async {
         loop {
-            node.get(b"ada").await.expect_err("it is gone");
-            node.get_many(&[]).await.expect("nothing to ask");
+            node.get(b"ada").await.expect_err("should fail during the outage");
+            node.get_many(&[]).await.expect("`get_many` should succeed");
         }
     };
     assert!(timeout(&on.rt, ms(20), endless).await.is_err());
@@ -32,14 +32,15 @@ async fn a_loop_of_rejected_calls_can_time_out(on: On) {
 
 async fn connected(on: On, server: &Server) -> RedisNode {
     let node = on.node(server);
-    node.ping().await.expect("it is there");
+    node.ping().await.expect("`ping` should succeed");
     node
 }
 
 async fn fails_at_once<R: Runtime>(rt: R, node: &RedisNode) {
     for _ in 0..3 {
         let called = timeout(&rt, PATIENCE, node.get(b"ada")).await;
-        let error = called.expect("it waits for nothing").expect_err("nobody has the connection");
+        let error =
+            called.expect("the call should return immediately").expect_err("the call should fail");
         assert!(matches!(error, NodeError::Unavailable { .. }), "{error}");
     }
 }
@@ -50,8 +51,8 @@ fn after_the_end_of_tokio() {
     let server = Server::start();
     let connect = connect_by_tokio;
     let node = mtaio_tokio::block_on(async |rt| connected(On::new(&rt, connect), &server).await);
-    let node = node.expect("tokio starts");
-    mtaio_tokio::block_on(async |rt| fails_at_once(rt, &node).await).expect("tokio starts");
+    let node = node.unwrap();
+    mtaio_tokio::block_on(async |rt| fails_at_once(rt, &node).await).unwrap();
 }
 
 #[test]
@@ -60,6 +61,6 @@ fn after_the_end_of_smol() {
     let server = Server::start();
     let connect = connect_by_smol;
     let node = mtaio_smol::block_on(async |rt| connected(On::new(&rt, connect), &server).await);
-    let node = node.expect("smol starts");
-    mtaio_smol::block_on(async |rt| fails_at_once(rt, &node).await).expect("smol starts");
+    let node = node.unwrap();
+    mtaio_smol::block_on(async |rt| fails_at_once(rt, &node).await).unwrap();
 }

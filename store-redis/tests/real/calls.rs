@@ -30,9 +30,9 @@ async fn everything_works(on: On) {
     assert_eq!(server.say("DBSIZE"), ":0");
 
     server.say("LPUSH list 1");
-    let refused = node.get(b"list").await.expect_err("it is no string");
+    let refused = node.get(b"list").await.expect_err("a key of another type should be an error");
     assert!(matches!(&refused, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE")));
-    assert_eq!(node.get(b"plain").await.expect("the next call works"), None);
+    assert_eq!(node.get(b"plain").await.expect("the next call should succeed"), None);
     assert_eq!(node.stats().connections, 1);
 }
 
@@ -65,33 +65,35 @@ async fn entries_of_earlier_releases(on: On) {
               \x00\x00\x00\x00\x00\n\x00\x00\x00lists:v1:7\x02\x01\xac\x02\x8aC\xe8\x9a2:\xd4d",
         ),
     ] {
-        node.insert(key, value, None).await.expect("it is put in");
+        node.insert(key, value, None).await.expect("`insert` should succeed");
     }
     let users = DistributedCache::<u32, String>::builder().namespace("users").schema(3);
-    let users = users.node("cache-1", node.clone()).build(&on.rt).expect("settings");
-    assert_eq!(users.get(&7).await.expect("an answer").as_deref(), Some("Ada"));
-    assert_eq!(users.get(&8).await.expect("an answer"), None);
-    let users = LayeredCache::builder(&users).build().expect("settings");
+    let users = users.node("cache-1", node.clone()).build(&on.rt).expect("valid settings");
+    assert_eq!(users.get(&7).await.expect("`get` should succeed").as_deref(), Some("Ada"));
+    assert_eq!(users.get(&8).await.expect("`get` should succeed"), None);
+    let users = LayeredCache::builder(&users).build().expect("valid settings");
     let load = async || Err(std::io::Error::other("it is known that there is no value"));
-    assert_eq!(users.get_or_load(&9, load).await.expect("an answer"), None);
+    assert_eq!(users.get_or_load(&9, load).await.expect("the load should succeed"), None);
 
     let lists = DistributedCache::<u32, Vec<u32>>::builder().namespace("lists").codec(Postcard);
-    let lists = lists.node("cache-1", node).build(&on.rt).expect("settings");
-    assert_eq!(lists.get(&7).await.expect("an answer"), Some(vec![1, 300]));
+    let lists = lists.node("cache-1", node).build(&on.rt).expect("valid settings");
+    assert_eq!(lists.get(&7).await.expect("`get` should succeed"), Some(vec![1, 300]));
 }
 
 async fn times_to_live(on: On) {
     let server = Server::start();
     let node = on.node(&server);
-    let insert = async |ttl| node.insert(b"key", b"value", ttl).await.expect("it is put in");
+    let insert =
+        async |ttl| node.insert(b"key", b"value", ttl).await.expect("`insert` should succeed");
 
     insert(Some(Duration::from_secs(100))).await;
-    let left: u64 = server.say("PTTL key").trim_start_matches(':').parse().expect("a number");
+    let left: u64 =
+        server.say("PTTL key").trim_start_matches(':').parse().expect("expected a number");
     assert!((90_000..=100_000).contains(&left), "{left}");
     insert(None).await;
     assert_eq!(server.say("PTTL key"), ":-1");
     insert(Some(Duration::ZERO)).await;
-    assert_eq!(server.say("EXISTS key"), ":0", "what has no time left takes the old one with it");
+    assert_eq!(server.say("EXISTS key"), ":0", "a TTL of zero should remove the old value");
     insert(Some(Duration::MAX)).await;
     assert_eq!(server.say("EXISTS key"), ":1");
 }
@@ -100,21 +102,21 @@ async fn databases_and_users(on: On) {
     let server = Server::start();
     server.say("ACL SETUSER app on >s:cr/et ~app:* &* +@all");
     let url = format!("redis://app:s%3Acr%2Fet@127.0.0.1:{}/3", server.port());
-    let endpoint = url.parse().expect("a URL");
+    let endpoint = url.parse().expect("valid URL");
     let node = on.node_at(endpoint);
-    node.insert(b"app:1", b"1", None).await.expect("it is put in");
+    node.insert(b"app:1", b"1", None).await.expect("`insert` should succeed");
     assert_eq!(server.say_all(&["SELECT 3", "GET app:1"])[1], "1");
     assert_eq!(server.say("EXISTS app:1"), ":0");
-    let refused = node.get(b"other").await.expect_err("it is another's");
+    let refused = node.get(b"other").await.expect_err("permission should be denied");
     assert!(matches!(&refused, NodeError::Refused { reason } if reason.starts_with("NOPERM")));
-    assert!(node.get(b"app:1").await.expect("the next call works").is_some());
+    assert!(node.get(b"app:1").await.expect("the next call should succeed").is_some());
 
     // A password without a user belongs to the default user.
     let server = Server::start_with(&["--requirepass secret"]);
     let url = format!("redis://:secret@127.0.0.1:{}", server.port());
-    let endpoint = url.parse().expect("a URL");
+    let endpoint = url.parse().expect("valid URL");
     let node = on.node_at(endpoint);
-    node.ping().await.expect("it is let in");
+    node.ping().await.expect("`ping` should succeed");
 }
 
 async fn sizes(on: On) {
@@ -125,26 +127,28 @@ async fn sizes(on: On) {
     };
     let (small, large) = (node(1_000), node(100_000));
 
-    small.insert(b"key", &[1; 997], None).await.expect("it just fits");
-    let refused = small.insert(b"key", &[1; 998], None).await.expect_err("it does not");
+    small.insert(b"key", &[1; 997], None).await.expect("a value at the limit should fit");
+    let refused =
+        small.insert(b"key", &[1; 998], None).await.expect_err("the size limit should apply");
     assert!(matches!(refused, NodeError::TooLarge { size: 1_001, limit: 1_000 }), "{refused}");
     assert_eq!(
-        small.get(b"key").await.expect("it is as it was").map(|value| value.len()),
+        small.get(b"key").await.expect("`get` should succeed").map(|value| value.len()),
         Some(997)
     );
 
     // A value written by another client.
-    large.insert(b"key", &[1; 50_000], None).await.expect("it fits");
-    let refused = small.get(b"key").await.expect_err("it does not");
+    large.insert(b"key", &[1; 50_000], None).await.expect("`insert` should succeed");
+    let refused = small.get(b"key").await.expect_err("the size limit should apply");
     assert!(matches!(refused, NodeError::TooLarge { size: 50_000, limit: 1_000 }), "{refused}");
-    let refused = small.get_many(&[b"other", b"key"]).await.expect_err("it does not");
+    let refused =
+        small.get_many(&[b"other", b"key"]).await.expect_err("the size limit should apply");
     assert!(matches!(refused, NodeError::TooLarge { .. }), "{refused}");
     let (one, other) = ([b'1'; 700], [b'2'; 700]);
-    small.insert(&one, b"1", None).await.expect("it fits");
-    let values = small.get_many(&[&one, &other, &one]).await.expect("in three commands");
+    small.insert(&one, b"1", None).await.expect("`insert` should succeed");
+    let values = small.get_many(&[&one, &other, &one]).await.expect("`get_many` should succeed");
     assert_eq!(values, [Some(b"1".to_vec()), None, Some(b"1".to_vec())]);
-    assert_eq!(small.get(b"other").await.expect("the next call works"), None);
-    assert_eq!(small.stats().connections, 1, "and on the same connection");
+    assert_eq!(small.get(b"other").await.expect("the next call should succeed"), None);
+    assert_eq!(small.stats().connections, 1, "the connection should be reused");
 }
 
 async fn many_share_one_connection(on: On) {
@@ -159,15 +163,20 @@ async fn many_share_one_connection(on: On) {
                 for round in 0..20_u32 {
                     // Some values are large.
                     let value = round.to_string().repeat(1 + 10_000 * usize::from(i % 7 == 0));
-                    node.insert(key.as_bytes(), value.as_bytes(), None).await.expect("put in");
-                    let got = node.get(key.as_bytes()).await.expect("an answer");
-                    assert!(got.as_deref() == Some(value.as_bytes()), "another's answer");
+                    node.insert(key.as_bytes(), value.as_bytes(), None)
+                        .await
+                        .expect("`insert` should succeed");
+                    let got = node.get(key.as_bytes()).await.expect("`get` should succeed");
+                    assert!(
+                        got.as_deref() == Some(value.as_bytes()),
+                        "got the reply to another call"
+                    );
                 }
             })
         })
         .collect();
     for task in tasks {
-        task.await.expect("all is well");
+        task.await.expect("the task should finish");
     }
     let stats = node.stats();
     assert_eq!((stats.connections, stats.calls, stats.failed), (1, 64 * 40, 0));
@@ -185,18 +194,19 @@ async fn a_near_cache_follows_other_clients(on: On) {
     let server = Server::start();
     let remote = |node: &RedisNode| {
         let builder = DistributedCache::<u64, u64>::builder().node("redis", node.clone());
-        builder.build(&on.rt).expect("settings")
+        builder.build(&on.rt).expect("valid settings")
     };
     let node = on.build(patient(server.endpoint()).track(""));
-    let told = node.invalidations(100).expect("it is tracked");
-    let near = LayeredCache::builder(&remote(&node)).invalidations(told).build().expect("settings");
+    let told = node.invalidations(100).expect("should subscribe");
+    let near =
+        LayeredCache::builder(&remote(&node)).invalidations(told).build().expect("valid settings");
     let other = remote(&on.node(&server));
     for value in 0..200 {
-        other.insert(&1, &value).await.expect("it is put in");
+        other.insert(&1, &value).await.expect("`insert` should succeed");
         // All invalidations so far arrive before the reply.
-        node.ping().await.expect("it is there");
+        node.ping().await.expect("`ping` should succeed");
         for _ in 0..2 {
-            assert_eq!(near.get(&1).await.expect("an answer"), Some(value));
+            assert_eq!(near.get(&1).await.expect("`get` should succeed"), Some(value));
         }
     }
     assert!(near.stats().local.hits >= 100, "{:?}", near.stats());
@@ -207,10 +217,11 @@ async fn near_values_leave_with_their_tag(on: On) {
     let server = Server::start();
     let client = async || {
         let node = on.build(patient(server.endpoint()).track(""));
-        node.ping().await.expect("it is there");
-        let told = node.invalidations(100).expect("it is tracked");
+        node.ping().await.expect("`ping` should succeed");
+        let told = node.invalidations(100).expect("should subscribe");
         let shared = story::with_tags(&on.rt, node.clone());
-        let near = LayeredCache::builder(&shared).invalidations(told).build().expect("settings");
+        let near =
+            LayeredCache::builder(&shared).invalidations(told).build().expect("valid settings");
         (node, near)
     };
     let ((_, one), (node, other)) = (client().await, client().await);
@@ -219,15 +230,15 @@ async fn near_values_leave_with_their_tag(on: On) {
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, key)));
     assert_eq!(one.get_or_load_many(&keys, load).await.ok(), Some(all.clone()));
     // All invalidations so far arrive before the reply.
-    node.ping().await.expect("it is there");
+    node.ping().await.expect("`ping` should succeed");
     for _ in 0..2 {
         assert_eq!(other.get_many(&keys).await.ok(), Some(all.clone()));
     }
     let before = other.stats();
-    assert_eq!(before.local.hits, 20, "they are near");
+    assert_eq!(before.local.hits, 20, "the near cache should serve the values");
 
-    one.invalidate_tag("digit:7").await.expect("it is done");
-    node.ping().await.expect("it is there");
+    one.invalidate_tag("digit:7").await.expect("`invalidate_tag` should succeed");
+    node.ping().await.expect("`ping` should succeed");
     let left: Vec<_> = keys.iter().map(|key| (key % 10 != 7).then_some(*key)).collect();
     for cache in [&other, &one] {
         assert_eq!(cache.get_many(&keys).await.ok(), Some(left.clone()));

@@ -19,14 +19,17 @@ fn builder(endpoint: Endpoint) -> RedisBuilder {
 }
 
 fn on_both_runtimes(scenario: impl AsyncFn(DynNetwork)) {
-    mtaio_tokio::block_on(|rt| scenario(DynNetwork::new(&rt))).expect("a runtime");
-    mtaio_smol::block_on(|rt| scenario(DynNetwork::new(&rt))).expect("a runtime");
+    mtaio_tokio::block_on(|rt| scenario(DynNetwork::new(&rt))).expect("the runtime should start");
+    mtaio_smol::block_on(|rt| scenario(DynNetwork::new(&rt))).expect("the runtime should start");
 }
 
 async fn round_trip(rt: &impl Runtime, node: &RedisNode) {
     let value = rt.entropy().to_be_bytes();
-    node.insert(b"ada", &value, None).await.expect("the server is up");
-    assert_eq!(node.get(b"ada").await.expect("the server is up").as_deref(), Some(&value[..]));
+    node.insert(b"ada", &value, None).await.expect("the server should be up");
+    assert_eq!(
+        node.get(b"ada").await.expect("the server should be up").as_deref(),
+        Some(&value[..])
+    );
 }
 
 /// A server with a self-signed certificate.
@@ -39,7 +42,7 @@ struct TlsServer {
 impl TlsServer {
     fn start(name: &str) -> Self {
         let identity =
-            rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
+            rcgen::generate_simple_self_signed([name.to_owned()]).expect("valid certificate");
         let (cert, key, port) =
             (identity.cert.pem(), identity.signing_key.serialize_pem(), free_port());
         let files = "--tls-cert-file cert.pem --tls-key-file key.pem --tls-ca-cert-file cert.pem";
@@ -58,7 +61,7 @@ impl TlsServer {
     #[allow(deprecated, reason = "the tests link only one crypto provider")]
     fn config(&self) -> ClientConfig {
         let mut roots = RootCertStore::empty();
-        roots.add(self.identity.cert.der().clone()).expect("a certificate");
+        roots.add(self.identity.cert.der().clone()).expect("valid certificate");
         ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()
     }
 }
@@ -68,7 +71,7 @@ impl TlsServer {
 fn tcp() {
     let server = Server::start();
     on_both_runtimes(async |rt| {
-        round_trip(&rt, &builder(server.endpoint()).connect(&rt).expect("settings")).await;
+        round_trip(&rt, &builder(server.endpoint()).connect(&rt).unwrap()).await;
     });
 }
 
@@ -78,11 +81,11 @@ fn tls_accepts_only_a_trusted_certificate_for_the_host() {
     let (server, other) = (TlsServer::start("127.0.0.1"), TlsServer::start("other.example"));
     on_both_runtimes(async |rt| {
         let node = |to: &TlsServer, trusting: &TlsServer| {
-            builder(to.endpoint()).tls_config(trusting.config()).connect(&rt).expect("settings")
+            builder(to.endpoint()).tls_config(trusting.config()).connect(&rt).unwrap()
         };
         round_trip(&rt, &node(&server, &server)).await;
         for rejected in [node(&server, &other), node(&other, &other)] {
-            let error = rejected.ping().await.expect_err("a wrong certificate");
+            let error = rejected.ping().await.expect_err("the certificate should be rejected");
             let error = mtaio::with_causes(&error);
             assert!(error.contains("invalid peer certificate"), "{error}");
         }
@@ -96,11 +99,11 @@ fn an_unencrypted_sentinel_leads_to_an_encrypted_primary() {
     let config = format!("sentinel monitor main 127.0.0.1 {} 1\n", primary.port);
     let sentinel = Server::start_in(&[("server.conf", &config)], &["--sentinel"]);
     on_both_runtimes(async |rt| {
-        let node = builder("rediss://main".parse().expect("a URL"))
+        let node = builder("rediss://main".parse().unwrap())
             .sentinels([sentinel.endpoint()])
             .tls_config(primary.config())
             .connect(&rt);
-        round_trip(&rt, &node.expect("settings")).await;
+        round_trip(&rt, &node.unwrap()).await;
     });
 }
 
@@ -114,7 +117,7 @@ fn tls_trusts_the_system_roots_by_default() {
             let node = builder(url.parse()?).connect(&rt)?;
             Ok::<_, Box<dyn std::error::Error>>(node.ping().await?)
         });
-        match outcome.expect("a runtime") {
+        match outcome.unwrap() {
             Ok(()) => println!("the server replied"),
             Err(error) => println!("{}", mtaio::with_causes(&*error)),
         }
@@ -126,13 +129,13 @@ fn tls_trusts_the_system_roots_by_default() {
         (other.server.path("cert.pem"), "invalid peer certificate"),
         (other.server.path("missing.pem"), "invalid `tls_config`: no root certificates"),
     ] {
-        let child = Command::new(env::current_exe().expect("a test binary"))
+        let child = Command::new(env::current_exe().unwrap())
             .args(["tls_trusts_the_system_roots_by_default", "--include-ignored", "--nocapture"])
             .env(URL, format!("rediss://127.0.0.1:{}", server.port))
             .env("SSL_CERT_FILE", roots)
             .env_remove("SSL_CERT_DIR")
             .output();
-        let printed = String::from_utf8(child.expect("it starts").stdout).expect("text");
+        let printed = String::from_utf8(child.unwrap().stdout).unwrap();
         assert!(printed.contains(expected), "expected {expected:?} in:\n{printed}");
     }
 }

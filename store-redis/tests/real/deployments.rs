@@ -39,7 +39,7 @@ async fn a_server_without_resp3(on: On) {
     }
     let wrong = server.endpoint().with_login("default", "s3cret");
     let node = on.build(patient(wrong));
-    let text = node.ping().await.expect_err("the password is wrong").to_string();
+    let text = node.ping().await.expect_err("authentication should fail").to_string();
     assert!(text.contains("WRONGPASS") && !text.contains("s3cret"), "{text}");
 
     let endpoint = server.endpoint().with_login("app", "pw").with_resp2();
@@ -60,13 +60,13 @@ async fn a_user_without_client_commands(on: On) {
 /// Near cache values are treated as possibly stale periodically, and on each ping.
 async fn changes_are_doubted<R: Runtime>(rt: &R, node: &RedisNode) {
     assert!(!node.stats().is_tracking && node.stats().is_connected);
-    let mut told = node.invalidations(10).expect("it is tracked");
+    let mut told = node.invalidations(10).expect("should subscribe");
     let began = rt.now();
     assert_eq!(told.next().await, Some(Invalidation::Lost));
     assert_eq!(told.next().await, Some(Invalidation::Lost));
     assert!(rt.now() - began >= ms(50));
     while told.next().now_or_never().is_some() {}
-    node.ping().await.expect("it is there");
+    node.ping().await.expect("`ping` should succeed");
     assert_eq!(told.next().now_or_never(), Some(Some(Invalidation::Lost)));
 }
 
@@ -83,8 +83,8 @@ async fn passwords_that_expire(on: On) {
     };
     let builder = patient(server.endpoint()).login(login);
     let node = on.build(builder);
-    node.insert(b"ada", b"36", None).await.expect("it is let in");
-    node.get(b"ada").await.expect("on the same connection");
+    node.insert(b"ada", b"36", None).await.expect("`insert` should succeed");
+    node.get(b"ada").await.expect("the connection should still work");
     assert_eq!(asked.load(Ordering::Relaxed), 1);
 
     server.say("ACL SETUSER app resetpass >token-1");
@@ -94,7 +94,8 @@ async fn passwords_that_expire(on: On) {
 }
 
 async fn an_encrypted_connection(on: On) {
-    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let made =
+        rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("valid certificate");
     let files = [("cert.pem", &*made.cert.pem()), ("key.pem", &*made.signing_key.serialize_pem())];
     let port = free_port();
     let server = Server::start_in(
@@ -107,29 +108,30 @@ async fn an_encrypted_connection(on: On) {
     );
     let mut roots = RootCertStore::empty();
     let strangers = roots.clone();
-    roots.add(made.cert.der().clone()).expect("a certificate");
+    roots.add(made.cert.der().clone()).expect("valid certificate");
     let connect = |roots| {
         #[expect(deprecated, reason = "it builds faster than the recommended one")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .expect("there are some")
+            .expect("valid settings")
             .with_root_certificates(roots)
             .with_no_client_auth();
         Tls::new(on.connect, Arc::new(config))
     };
-    let endpoint: Endpoint = format!("rediss://127.0.0.1:{port}").parse().expect("a URL");
+    let endpoint: Endpoint = format!("rediss://127.0.0.1:{port}").parse().expect("valid URL");
     let node = patient(endpoint.clone()).track("");
-    let node = node.build(&on.rt, connect(roots)).expect("settings");
+    let node = node.build(&on.rt, connect(roots)).expect("valid settings");
     story::everything_works(&on.rt, &node).await;
     assert!(node.stats().is_tracking);
     assert_eq!(server.say("DBSIZE"), ":0");
 
     let node = patient(endpoint.clone()).build(&on.rt, connect(strangers));
-    let error = node.expect("settings").ping().await.expect_err("nobody knows the certificate");
+    let error =
+        node.expect("valid settings").ping().await.expect_err("the certificate should be rejected");
     assert!(mtaio::with_causes(&error).contains("certificate"), "{error}");
     let refused = patient(endpoint).build(&on.rt, on.connect);
-    let refused = refused.map(drop).expect_err("the connector does not encrypt");
+    let refused = refused.map(drop).expect_err("a connector without TLS should be rejected");
     let told = "invalid `endpoint`: rediss://, expected a connector that encrypts";
     assert!(refused.to_string().starts_with(told), "{refused}");
 }
@@ -146,13 +148,13 @@ async fn a_failover_by_sentinel(on: On) {
     let sentinel = Server::start_in(&[("server.conf", &config)], &["--sentinel"]);
 
     // The first one never replies.
-    let silent = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    let port = silent.local_addr().expect("it is bound").port();
+    let silent = TcpListener::bind(("127.0.0.1", 0)).expect("a port should be free");
+    let port = silent.local_addr().expect("the socket should be bound").port();
     let sentinels = [Endpoint::new("127.0.0.1", port), sentinel.endpoint()];
     let connect = Sentinel::new(sentinels, on.connect);
-    let builder = patient("redis://main".parse().expect("a URL"));
+    let builder = patient("redis://main".parse().expect("valid URL"));
     let builder = builder.connect_timeout(ms(500)).backoff(Backoff::constant(ms(200)));
-    let node = builder.build(&on.rt, connect).expect("settings");
+    let node = builder.build(&on.rt, connect).expect("valid settings");
     let put = async |value| node.insert(b"ada", value, None).await.is_ok();
     on.until("no replica is there", async || put(b"36").await).await;
     assert_eq!(primary.say("GET ada"), "36");
@@ -164,8 +166,13 @@ async fn a_failover_by_sentinel(on: On) {
     on.until("the node does not follow", follows).await;
 
     let connect = Sentinel::new([sentinel.endpoint()], on.connect);
-    let other = patient("redis://other".parse().expect("a URL"));
-    let error = other.build(&on.rt, connect).expect("settings").ping().await.expect_err("unknown");
+    let other = patient("redis://other".parse().expect("valid URL"));
+    let error = other
+        .build(&on.rt, connect)
+        .expect("valid settings")
+        .ping()
+        .await
+        .expect_err("an unknown primary should be an error");
     assert!(mtaio::with_causes(&error).contains("it knows no service \"other\""), "{error}");
 }
 
@@ -194,12 +201,12 @@ fn one_of_several_shards() {
             let builder = patient(cluster.0[0].endpoint());
             let node = on.build(builder);
             // The slots of these keys: 12182 and 5061.
-            let error = node.get(b"foo").await.expect_err("another shard has it");
+            let error = node.get(b"foo").await.unwrap_err();
             let text = error.to_string();
             assert!(text.contains("MOVED 12182") && text.contains("mtaio-redis-rs"), "{text}");
-            node.insert(b"bar", b"1", None).await.expect("this shard has it");
+            node.insert(b"bar", b"1", None).await.unwrap();
             for prefix in [&b"ba"[..], b""] {
-                let error = node.clear(prefix).await.expect_err("others may have such keys");
+                let error = node.clear(prefix).await.unwrap_err();
                 let text = error.to_string();
                 assert!(matches!(error, NodeError::Refused { .. }), "{text}");
                 assert!(
@@ -217,20 +224,20 @@ fn a_unix_socket() {
     watched("a_unix_socket", || {
         let server = Server::start_with(&["--unixsocket redis.sock"]);
         let url = format!("unix://{}?db=2", server.path("redis.sock").display());
-        let node = || patient(url.parse().expect("a URL"));
+        let node = || patient(url.parse().unwrap());
         on_tokio(async |on| {
             let connect = async |to: Address| {
-                let path = to.path().expect("it has one");
+                let path = to.path().unwrap();
                 Ok(::tokio::net::UnixStream::connect(path).await?.compat())
             };
-            let node = node().build(&on.rt, connect).expect("settings");
+            let node = node().build(&on.rt, connect).unwrap();
             story::everything_works(&on.rt, &node).await;
         });
         on_smol(async |on| {
             let connect = async |to: Address| {
-                ::smol::net::unix::UnixStream::connect(to.path().expect("it has one")).await
+                ::smol::net::unix::UnixStream::connect(to.path().unwrap()).await
             };
-            let node = node().build(&on.rt, connect).expect("settings");
+            let node = node().build(&on.rt, connect).unwrap();
             story::everything_works(&on.rt, &node).await;
         });
     });

@@ -39,14 +39,14 @@ async fn writes_go_on_at_the_new_primary(on: On) {
     make_replica(&new, &old);
     let port = Arc::new(AtomicU16::new(old.port()));
     let builder = patient(old.endpoint()).track("");
-    let node = builder.build(&on.rt, by_name(&port, on.connect)).expect("settings");
-    node.insert(b"ada", b"36", None).await.expect("it is put in");
+    let node = builder.build(&on.rt, by_name(&port, on.connect)).expect("valid settings");
+    node.insert(b"ada", b"36", None).await.expect("`insert` should succeed");
     on.until("no replication", async || new.say("GET ada") == "36").await;
 
     assert_eq!(new.say("REPLICAOF NO ONE"), "+OK");
     make_replica(&old, &new);
     // The name still resolves to the old primary.
-    let error = node.insert(b"ada", b"37", None).await.expect_err("it is a replica");
+    let error = node.insert(b"ada", b"37", None).await.expect_err("a replica should reject writes");
     println!("{error}");
     port.store(new.port(), Ordering::Relaxed);
     let mut failed = 1;
@@ -68,18 +68,18 @@ async fn a_process_that_only_reads_follows_the_primary(on: On) {
     make_replica(&new, &old);
     let port = Arc::new(AtomicU16::new(old.port()));
     let builder = patient(old.endpoint());
-    let node = builder.build(&on.rt, by_name(&port, on.connect)).expect("settings");
-    node.ping().await.expect("it is there");
+    let node = builder.build(&on.rt, by_name(&port, on.connect)).expect("valid settings");
+    node.ping().await.expect("`ping` should succeed");
     assert_eq!(new.say("REPLICAOF NO ONE"), "+OK");
     make_replica(&old, &new);
     port.store(new.port(), Ordering::Relaxed);
     let follows = async || {
-        node.get(b"ada").await.expect("no read fails");
+        node.get(b"ada").await.expect("`get` should succeed");
         node.stats().connections > 1 && !node.stats().is_replica
     };
     on.until("it stays on the replica", follows).await;
     let reads = new.say("INFO commandstats");
-    node.get(b"ada").await.expect("no read fails");
+    node.get(b"ada").await.expect("`get` should succeed");
     assert_ne!(new.say("INFO commandstats"), reads);
 }
 
@@ -89,15 +89,15 @@ async fn a_replica_without_a_primary_is_abandoned(on: On) {
     on.until("no replication", async || replica.say("GET ada") == "$-1").await;
     let port = Arc::new(AtomicU16::new(replica.port()));
     let builder = patient(replica.endpoint());
-    let node = builder.build(&on.rt, by_name(&port, on.connect)).expect("settings");
-    assert_eq!(node.get(b"ada").await.expect("a replica can be read"), None);
+    let node = builder.build(&on.rt, by_name(&port, on.connect)).expect("valid settings");
+    assert_eq!(node.get(b"ada").await.expect("a replica should serve reads"), None);
 
     old.kill();
     let is_alone = async || replica.say("GET ada").starts_with("-MASTERDOWN");
     on.until("it serves", is_alone).await;
     port.store(new.port(), Ordering::Relaxed);
-    let error = node.get(b"ada").await.expect_err("it has lost its primary");
+    let error = node.get(b"ada").await.expect_err("the call should fail");
     assert!(error.to_string().contains("MASTERDOWN") && error.is_retryable(), "{error}");
-    assert_eq!(node.get(b"ada").await.expect("the next call works"), None);
+    assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
     assert_eq!(node.stats().connections, 2);
 }

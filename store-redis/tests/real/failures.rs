@@ -23,22 +23,26 @@ on_tokio_and_smol!(
 async fn a_server_is_killed_and_comes_back(on: On) {
     let mut server = Server::start();
     let node = on.node(&server);
-    node.insert(b"ada", b"36", None).await.expect("it is put in");
+    node.insert(b"ada", b"36", None).await.expect("`insert` should succeed");
     for _ in 0..3 {
         server.kill();
         for _ in 0..5 {
-            let error = node.get(b"ada").await.expect_err("it is gone");
+            let error = node.get(b"ada").await.expect_err("should fail during the outage");
             assert!(error.is_fault(), "{error}");
         }
         server.restart();
         on.until_reachable(&node).await;
-        assert_eq!(node.get(b"ada").await.expect("an answer"), None, "it kept nothing");
-        node.insert(b"ada", b"36", None).await.expect("it is put in");
+        assert_eq!(
+            node.get(b"ada").await.expect("`get` should succeed"),
+            None,
+            "the restarted server should be empty"
+        );
+        node.insert(b"ada", b"36", None).await.expect("`insert` should succeed");
     }
     // The node was idle meanwhile: the next call detects the disconnect, and the one after it succeeds.
     server.restart();
     drop(node.ping().await);
-    node.ping().await.expect("the next call works");
+    node.ping().await.expect("the next call should succeed");
 }
 
 async fn a_full_server(on: On) {
@@ -50,7 +54,7 @@ async fn a_full_server(on: On) {
             Ok(()) => put_in += 1,
             Err(error) => break error,
         }
-        assert!(put_in < 1_000, "it never is");
+        assert!(put_in < 1_000, "the server never filled up");
     };
     let is_full = |error: &NodeError| {
         matches!(error, NodeError::Full { reason } if reason.starts_with("OOM"))
@@ -58,12 +62,14 @@ async fn a_full_server(on: On) {
     };
     assert!(is_full(&error), "{error}");
     for (key, expected) in [(b"0", Some(&[0; 100_000][..])), (b"x", None)] {
-        let error =
-            node.insert_if(key, expected, &[1; 100_000], None).await.expect_err("it is full");
+        let error = node
+            .insert_if(key, expected, &[1; 100_000], None)
+            .await
+            .expect_err("the call should fail");
         assert!(is_full(&error), "{error}");
     }
-    assert!(node.get(b"0").await.expect("reading works").is_some());
-    node.clear(b"").await.expect("it makes room");
+    assert!(node.get(b"0").await.expect("a full server should allow this").is_some());
+    node.clear(b"").await.expect("a full server should allow this");
     // The server frees memory after the reply.
     on.until("it stays full", async || node.insert(b"ada", b"36", None).await.is_ok()).await;
     assert_eq!(node.stats().connections, 1);
@@ -79,18 +85,18 @@ async fn wrong_passwords(on: On) {
     ] {
         let node = node(endpoint);
         for _ in 0..3 {
-            let error = node.get(b"ada").await.expect_err("it is not let in");
+            let error = node.get(b"ada").await.expect_err("authentication should fail");
             let text = error.to_string();
             assert!(matches!(error, NodeError::Refused { .. }) && text.contains(told), "{text}");
             assert!(!text.contains("s3cret"), "{text}");
         }
     }
     let wrong = node(server.endpoint().with_login("default", "right").with_database(99));
-    let error = wrong.ping().await.expect_err("there is no such database");
+    let error = wrong.ping().await.expect_err("an unknown database should be an error");
     assert!(matches!(&error, NodeError::Refused { reason } if reason.contains("out of range")));
 
     let right = node(server.endpoint().with_login("default", "right"));
-    right.ping().await.expect("it is let in");
+    right.ping().await.expect("`ping` should succeed");
 }
 
 async fn a_user_without_permission_to_kill_clients(on: On) {
@@ -101,7 +107,7 @@ async fn a_user_without_permission_to_kill_clients(on: On) {
     let node = on.build(builder);
     on.until_reachable(&node).await;
     server.pause();
-    let error = node.insert(b"ada", b"36", None).await.expect_err("it sleeps");
+    let error = node.insert(b"ada", b"36", None).await.expect_err("should time out");
     server.resume();
     assert!(error.is_fault(), "{error}");
     on.until_reachable(&node).await;
@@ -110,8 +116,8 @@ async fn a_user_without_permission_to_kill_clients(on: On) {
 
 /// Accepts connections one at a time, and passes them to `each`.
 fn listen(each: fn(std::net::TcpStream)) -> Endpoint {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    let port = listener.local_addr().expect("it is bound").port();
+    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port should be free");
+    let port = listener.local_addr().expect("the socket should be bound").port();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             thread::spawn(move || each(stream));
@@ -158,7 +164,7 @@ async fn non_redis_servers(on: On) {
         let builder = RedisNode::builder(endpoint).timeout(2 * PATIENCE).connect_timeout(limit);
         let node = on.build(builder);
         for _ in 0..2 {
-            let error = node.get(b"ada").await.expect_err("that is no server");
+            let error = node.get(b"ada").await.expect_err("the call should fail");
             assert!(error.to_string().contains(told), "{error}");
             assert_eq!(matches!(error, NodeError::Protocol { .. }), is_protocol, "{error}");
         }
@@ -171,7 +177,7 @@ async fn too_many_clients(on: On) {
     let (first, second) = (on.node(&server), on.node(&server));
     // The server may not have noticed yet that other clients have disconnected.
     on.until_reachable(&first).await;
-    let error = second.ping().await.expect_err("and for no other");
+    let error = second.ping().await.expect_err("a second client should be rejected");
     assert!(matches!(error, NodeError::Unavailable { .. }), "{error}");
     drop(first);
     on.until_reachable(&second).await;

@@ -53,7 +53,7 @@ async fn trouble_under_load(on: On) {
     is_over.store(true, Ordering::Relaxed);
     let mut failed = 0;
     for task in tasks {
-        failed += task.await.expect("it ends");
+        failed += task.await.expect("the task should finish");
     }
     println!("{failed} failed, {:?}", node.stats());
     assert_eq!(node.stats().in_flight, 0);
@@ -84,10 +84,13 @@ async fn write_and_read<R: Runtime>(
         let read = node.get(key.as_bytes()).await;
         if let Ok(Some(value)) = &read {
             let value = String::from_utf8_lossy(value);
-            let (of, held) = value.split_once(':').expect("it was written here");
-            let held: u64 = held.parse().expect("it was written here");
-            assert_eq!(of, task.to_string(), "a value of another key");
-            assert!((confirmed..=number).contains(&held), "{held} after {confirmed}, {number}");
+            let (of, held) = value.split_once(':').expect("expected a separator");
+            let held: u64 = held.parse().expect("`parse` should succeed");
+            assert_eq!(of, task.to_string(), "got the value of another key");
+            assert!(
+                (confirmed..=number).contains(&held),
+                "read {held}, expected {confirmed} to {number}"
+            );
         }
         for error in [written.err(), read.err()].into_iter().flatten() {
             assert!(limit.is_zero() || error.is_fault(), "{error}");

@@ -23,29 +23,33 @@ async fn leases_and_claims_continue(on: On) {
     let node = on.node(&server);
     let lease = Lease::builder(&node, "work").ttl(TTL).timeout(PATIENCE).build(&on.rt);
     let once = Once::builder(&node, "reports").timeout(PATIENCE).build(&on.rt);
-    let (lease, once) = (lease.expect("settings"), once.expect("settings"));
-    let held = lease.acquire().await.expect("it is free");
-    let claim = once.claim("monday").await.expect("a reply").expect("it is free");
+    let (lease, once) = (lease.expect("valid settings"), once.expect("valid settings"));
+    let held = lease.acquire().await.expect("should be available");
+    let claim =
+        once.claim("monday").await.expect("`claim` should succeed").expect("should be available");
     fill(&server);
 
-    assert!(once.claim("monday").await.expect("it only reads").is_none());
-    claim.release().await.expect("it only releases");
-    let error = once.claim("tuesday").await.expect_err("it needs a new key");
+    assert!(once.claim("monday").await.expect("a full server should allow this").is_none());
+    claim.release().await.expect("a full server should allow this");
+    let error = once.claim("tuesday").await.expect_err("a full server should reject a new key");
     assert!(matches!(error, LeaseError::Server(NodeError::Full { .. })), "{error}");
 
     let entry = server.say("GET mtaio:lease:work");
     let renewal =
         on.until("it is not renewed", async || server.say("GET mtaio:lease:work") != entry);
-    held.run(renewal).await.expect("it is kept");
+    held.run(renewal).await.expect("`run` should succeed");
     held.release().await;
-    assert!(lease.try_acquire().await.expect("a reply").is_some(), "it was not released");
+    assert!(
+        lease.try_acquire().await.expect("`try_acquire` should succeed").is_some(),
+        "the lease should be released"
+    );
 }
 
 async fn permits_continue(on: On) {
     let server = Server::start();
     let limiter = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 3);
-    let limiter = limiter.ttl(TTL).timeout(PATIENCE).build(&on.rt).expect("settings");
-    let permit = limiter.acquire().await.expect("it is free");
+    let limiter = limiter.ttl(TTL).timeout(PATIENCE).build(&on.rt).expect("valid settings");
+    let permit = limiter.acquire().await.expect("should be available");
     fill(&server);
     // Two renewals, so that the settings are refreshed too.
     let calls = limiter.stats().calls;
@@ -63,11 +67,16 @@ async fn records_are_read_and_completed(on: On) {
         let expected = expected.map(str::as_bytes);
         node.insert_if(key.as_bytes(), expected, value.as_bytes(), Some(10 * PATIENCE)).await
     };
-    assert!(put("a", None, "running").await.expect("there is room"));
+    assert!(put("a", None, "running").await.expect("`put` should succeed"));
     fill(&server);
-    assert!(put("a", Some("running"), "running").await.expect("it only renews"));
-    assert!(put("a", Some("running"), "the response").await.expect("it only finishes"));
-    assert!(!put("a", None, "running").await.expect("it writes nothing"));
-    assert_eq!(node.get(b"a").await.expect("it reads").as_deref(), Some(&b"the response"[..]));
+    assert!(put("a", Some("running"), "running").await.expect("a full server should allow this"));
+    assert!(
+        put("a", Some("running"), "the response").await.expect("a full server should allow this")
+    );
+    assert!(!put("a", None, "running").await.expect("a full server should allow this"));
+    assert_eq!(
+        node.get(b"a").await.expect("`get` should succeed").as_deref(),
+        Some(&b"the response"[..])
+    );
     assert!(matches!(put("b", None, "running").await, Err(NodeError::Full { .. })));
 }

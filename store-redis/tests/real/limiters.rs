@@ -32,35 +32,35 @@ on_tokio_and_smol!(
 
 async fn keys_expire_and_scripts_are_cached(on: On) {
     let server = Server::start();
-    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("a good rate");
+    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
     let limiter = || {
         let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 10);
-        builder.timeout(PATIENCE).build(&on.rt).expect("settings").without_waiting()
+        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     };
-    limiter().acquire_many(10).await.expect("it is admitted");
+    limiter().acquire_many(10).await.expect("should be admitted");
     limits_are_shared(&on.rt, &on.node(&server), &on.node(&server)).await;
 
-    let ttl: u64 = server.say("PTTL mtaio:rate:calls")[1..].parse().expect("a number");
+    let ttl: u64 = server.say("PTTL mtaio:rate:calls")[1..].parse().expect("expected a number");
     assert!(ttl > 35_700_000 && ttl <= 36_000_100, "{ttl}");
     let stats = server.say("INFO commandstats");
     // The scripts for rates, permits, their settings, and the eviction check.
-    assert!(stats.contains("cmdstat_eval:calls=4,"), "each text is sent once: {stats}");
+    assert!(stats.contains("cmdstat_eval:calls=4,"), "each script should be sent once: {stats}");
 
     server.say("SET mtaio:rate:calls text");
     let other = limiter();
-    let error = other.acquire().await.expect_err("it is the key of somebody else");
+    let error = other.acquire().await.expect_err("a key with foreign data should be an error");
     assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
-    let cause = other.last_error().expect("there is one").to_string();
+    let cause = other.last_error().expect("expected an error").to_string();
     assert!(cause.contains("the key holds no rate limit"), "{cause}");
     assert_eq!(server.say("GET mtaio:rate:calls"), "text");
 }
 
 async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     let server = Server::start();
-    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("a good rate");
+    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("valid rate");
     let [ours, theirs] = [(); 2].map(|()| {
         let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10);
-        builder.timeout(PATIENCE).build(&on.rt).expect("settings").without_waiting()
+        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     });
     let stored = async |debt: f64, is_paused: bool| {
         let is_stored = async || {
@@ -70,39 +70,39 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
         };
         on.until("the server has another value", is_stored).await;
     };
-    ours.reserve(8).await.expect("it is admitted").settle(2);
+    ours.reserve(8).await.expect("should be admitted").settle(2);
     stored(2.0, false).await;
     let (cheap, costly) = (theirs.reserve(3).await, theirs.reserve(3).await);
 
     ours.pause_until(on.rt.now() + Duration::from_secs(3_600));
     stored(9.0, true).await;
-    let error = theirs.acquire().await.expect_err("it is paused");
+    let error = theirs.acquire().await.expect_err("the limiter should be paused");
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
     let calls = theirs.stats().calls;
-    drop(cheap.expect("it is admitted"));
+    drop(cheap.expect("should be admitted"));
     on.until("the refund isn't sent", async || theirs.stats().calls > calls).await;
     stored(9.0, true).await;
-    costly.expect("it is admitted").settle(u32::MAX);
+    costly.expect("should be admitted").settle(u32::MAX);
     stored(10.0 + 3.15e9 / 86_400.0, true).await;
     assert!(ours.last_error().is_none() && theirs.last_error().is_none());
 }
 
 async fn a_suspension_keeps_the_tokens_and_pauses_the_first_release(on: On) {
     let server = Server::start();
-    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("a good rate");
+    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("valid rate");
     let build = |builder: SharedRateLimiterBuilder| {
-        builder.timeout(PATIENCE).build(&on.rt).expect("settings").without_waiting()
+        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     };
     let new = || build(SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10));
     let old =
         build(SharedRateLimiter::builder(&FirstRelease(on.node(&server)), "calls", per_day, 10));
     let (ours, hour) = (new(), Duration::from_secs(3_600));
-    ours.acquire_many(3).await.expect("it is admitted");
+    ours.acquire_many(3).await.expect("should be admitted");
     ours.suspend_for(hour);
     let stored = || server.say("GET mtaio:rate:calls");
     on.until("the suspension isn't sent", async || stored().contains("e0 ")).await;
     for limiter in [new(), old] {
-        let error = limiter.acquire().await.expect_err("it is suspended");
+        let error = limiter.acquire().await.expect_err("the call should fail");
         assert!(
             error.retry_after().is_some_and(|after| after > hour / 2 && after <= hour),
             "{error}"
@@ -111,32 +111,34 @@ async fn a_suspension_keeps_the_tokens_and_pauses_the_first_release(on: On) {
 
     // Let the hour pass.
     let stored = stored();
-    let (number, time) = stored.split_once(' ').expect("two fields");
-    let earlier = time.parse::<u128>().expect("a number") - hour.as_micros();
+    let (number, time) = stored.split_once(' ').expect("expected two fields");
+    let earlier = time.parse::<u128>().expect("expected a number") - hour.as_micros();
     let set = "return(redis.call('SET',KEYS[1],ARGV[1]..string.char(32)..ARGV[2]))";
     assert_eq!(server.say(&format!("EVAL {set} 1 mtaio:rate:calls {number} {earlier}")), "+OK");
     let later = new();
-    later.acquire_many(7).await.expect("the tokens were kept");
-    later.acquire().await.expect_err("none is left");
+    later.acquire_many(7).await.expect("the tokens should be unspent");
+    later.acquire().await.expect_err("the limit should be reached");
 }
 
 async fn leases_are_renewed_and_released(on: On) {
     let server = Server::start();
     let limiter = || {
         let builder = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 3);
-        builder.ttl(ms(9_000)).timeout(PATIENCE).build(&on.rt).expect("settings")
+        builder.ttl(ms(9_000)).timeout(PATIENCE).build(&on.rt).expect("valid settings")
     };
     let (one, other) = (limiter(), limiter());
-    let two = one.acquire_many(2).await.expect("it is admitted");
-    let third = other.acquire().await.expect("it is admitted");
-    let ttl = || server.say("PTTL mtaio:permits:calls")[1..].parse::<i64>().expect("a number");
+    let two = one.acquire_many(2).await.expect("should be admitted");
+    let third = other.acquire().await.expect("should be admitted");
+    let ttl =
+        || server.say("PTTL mtaio:permits:calls")[1..].parse::<i64>().expect("expected a number");
     let mut last = ttl();
     on.until("they are not renewed", async || std::mem::replace(&mut last, ttl()) + 1_000 < last)
         .await;
-    let error = other.clone().without_waiting().acquire().await.expect_err("the limit is reached");
+    let error =
+        other.clone().without_waiting().acquire().await.expect_err("the limit should be reached");
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
     drop(two);
-    let two = other.acquire_many(2).await.expect("they are free");
+    let two = other.acquire_many(2).await.expect("should be admitted");
     drop((two, third));
     let is_free = async || server.say("EXISTS mtaio:permits:calls") == ":0";
     on.until("they are not given back", is_free).await;
@@ -148,26 +150,26 @@ async fn a_lost_instance_keeps_its_permits_for_one_ttl_at_most(on: On) {
     let entry = "'9'..string.char(32)..'9'..string.char(32)..'9999999999999'";
     server.say(&format!("EVAL redis.call('HSET','mtaio:permits:calls','lost',{entry}) 0"));
     let builder = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 9);
-    let limiter = builder.ttl(ms(200)).timeout(PATIENCE).build(&on.rt).expect("settings");
-    let (began, _permit) = (on.rt.now(), limiter.acquire().await.expect("it is free at last"));
+    let limiter = builder.ttl(ms(200)).timeout(PATIENCE).build(&on.rt).expect("valid settings");
+    let (began, _permit) = (on.rt.now(), limiter.acquire().await.expect("should be admitted"));
     assert!(on.rt.now() - began >= ms(200));
 }
 
 async fn a_restart_fills_the_bucket(on: On) {
     let mut server = Server::start();
-    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("a good rate");
+    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
     let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 5);
     let limiter =
-        builder.fallback(Fallback::Refuse).timeout(PATIENCE).build(&on.rt).expect("settings");
+        builder.fallback(Fallback::Refuse).timeout(PATIENCE).build(&on.rt).expect("valid settings");
     let limiter = limiter.without_waiting();
-    limiter.acquire_many(5).await.expect("it is admitted");
+    limiter.acquire_many(5).await.expect("should be admitted");
     server.kill();
     on.rt.sleep(ms(1_100)).await;
-    let error = limiter.acquire().await.expect_err("it is unreachable");
+    let error = limiter.acquire().await.expect_err("should fail during the outage");
     assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
     server.restart();
     on.until("the limit is not back", async || limiter.acquire_many(5).await.is_ok()).await;
-    limiter.acquire().await.expect_err("one burst only");
+    limiter.acquire().await.expect_err("the limit should be reached");
 }
 
 async fn a_missing_permission_is_an_outage(on: On) {
@@ -175,12 +177,12 @@ async fn a_missing_permission_is_an_outage(on: On) {
     server.say("ACL SETUSER app on >pw ~* &* +@all -@scripting");
     let endpoint = server.endpoint().with_login("app", "pw");
     let node = on.node_at(endpoint);
-    let rate = Rate::per_second(10).expect("a good rate");
+    let rate = Rate::per_second(10).expect("valid rate");
     let builder = SharedRateLimiter::builder(&node, "calls", rate, 1);
     let limiter =
-        builder.fallback(Fallback::Admit).timeout(PATIENCE).build(&on.rt).expect("settings");
-    limiter.acquire().await.expect("the fallback admits it");
-    let cause = limiter.last_error().expect("there is one").to_string();
+        builder.fallback(Fallback::Admit).timeout(PATIENCE).build(&on.rt).expect("valid settings");
+    limiter.acquire().await.expect("the fallback should admit the call");
+    let cause = limiter.last_error().expect("expected an error").to_string();
     assert!(cause.contains("NOPERM"), "{cause}");
 }
 
@@ -191,10 +193,10 @@ async fn a_server_that_evicts_keys_is_reported(on: On) {
         // As on managed servers.
         server.say("ACL SETUSER app on >pw ~* &* +@all -config");
         let node = on.node_at(server.endpoint().with_login("app", "pw"));
-        let rate = Rate::per_second(10).expect("a good rate");
+        let rate = Rate::per_second(10).expect("valid rate");
         let builder = SharedRateLimiter::builder(&node, "calls", rate, 10);
-        let limiter = builder.timeout(PATIENCE).build(&on.rt).expect("settings");
-        limiter.acquire().await.expect("it is admitted");
+        let limiter = builder.timeout(PATIENCE).build(&on.rt).expect("valid settings");
+        limiter.acquire().await.expect("should be admitted");
         let has_asked = async || server.say("INFO commandstats").contains("cmdstat_info:calls=");
         on.until("it does not ask", has_asked).await;
         on.rt.sleep(ms(50)).await;
@@ -248,13 +250,13 @@ async fn instances_of_the_first_release_share_the_limits(on: On) {
         } else {
             SharedConcurrencyLimiter::builder(&FirstRelease(node), "calls", LIMIT)
         };
-        let limiter = limiter.timeout(PATIENCE).build(&on.rt).expect("settings");
+        let limiter = limiter.timeout(PATIENCE).build(&on.rt).expect("valid settings");
         let callers = [(); 12].map(|()| {
             let (rt, limiter, in_use) = (on.rt.clone(), limiter.clone(), Arc::clone(&in_use));
             on.rt.spawn(async move {
                 let mut most = 0;
                 for _ in 0..10 {
-                    let _permit = limiter.acquire().await.expect("it is admitted");
+                    let _permit = limiter.acquire().await.expect("should be admitted");
                     most = most.max(in_use.fetch_add(1, Ordering::Relaxed) + 1);
                     rt.sleep(ms(20)).await;
                     in_use.fetch_sub(1, Ordering::Relaxed);
@@ -266,19 +268,19 @@ async fn instances_of_the_first_release_share_the_limits(on: On) {
     }
     // Every caller is eventually served.
     for caller in instances.into_iter().flatten() {
-        let most = caller.await.expect("no panic");
+        let most = caller.await.expect("the task should not panic");
         assert!(most <= LIMIT, "{most}");
     }
 
     // Tokens taken by one client are unavailable to the other.
-    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("a good rate");
+    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
     let first = SharedRateLimiter::builder(&FirstRelease(on.node(&server)), "calls", per_hour, 5);
     let new = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 5);
     let [first, new] = [first, new].map(|builder| {
-        builder.timeout(PATIENCE).build(&on.rt).expect("settings").without_waiting()
+        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     });
-    first.acquire_many(3).await.expect("it is admitted");
-    new.acquire_many(2).await.expect("it is admitted");
-    first.acquire().await.expect_err("none is left");
-    new.acquire().await.expect_err("none is left");
+    first.acquire_many(3).await.expect("should be admitted");
+    new.acquire_many(2).await.expect("should be admitted");
+    first.acquire().await.expect_err("the limit should be reached");
+    new.acquire().await.expect_err("the limit should be reached");
 }

@@ -27,12 +27,15 @@ async fn an_oversized_value_does_not_close_the_connection(on: On) {
             let node = node.clone();
             on.rt.spawn(async move {
                 for _ in 0..300 {
-                    node.ping().await.expect("nobody else notices");
+                    node.ping().await.expect("other calls should be unaffected");
                 }
             })
         });
         for size in [limit + 1, 3 * MIB] {
-            let refused = node.insert(b"key", &vec![1; size], None).await.expect_err("too large");
+            let refused = node
+                .insert(b"key", &vec![1; size], None)
+                .await
+                .expect_err("the size limit should apply");
             assert!(
                 matches!(refused, NodeError::TooLarge { size: s, limit: l } if (s, l) == (size, limit)),
                 "{refused}",
@@ -40,13 +43,13 @@ async fn an_oversized_value_does_not_close_the_connection(on: On) {
             let change = node.insert_if(b"key", Some(b"1"), &vec![1; size], None).await;
             assert!(matches!(change, Err(NodeError::TooLarge { .. })));
         }
-        node.insert(b"key", &vec![1; limit], None).await.expect("it just fits");
+        node.insert(b"key", &vec![1; limit], None).await.expect("a value at the limit should fit");
         assert_eq!(
-            node.get(b"key").await.expect("an answer").map(|value| value.len()),
+            node.get(b"key").await.expect("`get` should succeed").map(|value| value.len()),
             Some(limit)
         );
         for other in others {
-            other.await.expect("nobody else notices");
+            other.await.expect("other calls should be unaffected");
         }
         assert_eq!(node.stats().connections, 1, "{setting}");
     }
@@ -56,11 +59,14 @@ async fn a_new_connection_may_have_another_limit(on: On) {
     let server = Server::start();
     let builder = patient(server.endpoint());
     let node = on.build(builder);
-    node.insert(b"key", &vec![1; 3 * MIB], None).await.expect("it is put in");
+    node.insert(b"key", &vec![1; 3 * MIB], None).await.expect("`insert` should succeed");
     server.say("CONFIG SET proto-max-bulk-len 2mb");
     server.say("CLIENT KILL TYPE normal SKIPME yes");
     on.until_reachable(&node).await;
-    let refused = node.insert(b"key", &vec![1; 3 * MIB], None).await.expect_err("too large");
+    let refused = node
+        .insert(b"key", &vec![1; 3 * MIB], None)
+        .await
+        .expect_err("the size limit should apply");
     assert!(matches!(refused, NodeError::TooLarge { limit, .. } if limit == 2 * MIB), "{refused}");
 }
 
@@ -71,9 +77,13 @@ async fn large_values_are_stored_without_permission_to_read_the_limit(on: On) {
     let builder = patient(endpoint);
     let node = on.build(builder);
     for _ in 0..3 {
-        node.insert(b"key", &vec![1; 3 * MIB], None).await.expect("it is put in");
+        node.insert(b"key", &vec![1; 3 * MIB], None).await.expect("`insert` should succeed");
     }
-    assert_eq!((node.stats().connections, node.stats().calls), (1, 4), "it asks once");
+    assert_eq!(
+        (node.stats().connections, node.stats().calls),
+        (1, 4),
+        "the limit should be queried once"
+    );
 }
 
 async fn many_large_values_come_in_several_replies(on: On) {
@@ -82,11 +92,11 @@ async fn many_large_values_come_in_several_replies(on: On) {
     let node = on.build(builder);
     let keys: Vec<Vec<u8>> = (0..24).map(|i| vec![i]).collect();
     for key in &keys {
-        node.insert(key, &key.repeat(4 * MIB), None).await.expect("it is put in");
+        node.insert(key, &key.repeat(4 * MIB), None).await.expect("`insert` should succeed");
     }
     let asked: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
     let before = node.stats().calls;
-    let values = node.get_many(&asked).await.expect("all of them");
+    let values = node.get_many(&asked).await.expect("`get_many` should succeed");
     assert!(
         values.len() == 24
             && values.iter().zip(&keys).all(|(value, key)| {

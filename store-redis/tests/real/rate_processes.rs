@@ -29,18 +29,18 @@ const PORT: &str = "MTAIO_TEST_LIMITER";
 fn child() {
     let Ok(port) = std::env::var(PORT) else { return };
     on_tokio(async |on| {
-        let node = on.node_at(Endpoint::new("127.0.0.1", port.parse().expect("a port")));
-        let rate = |count| Rate::per_second(count).expect("a valid rate");
+        let node = on.node_at(Endpoint::new("127.0.0.1", port.parse().unwrap()));
+        let rate = |count| Rate::per_second(count).unwrap();
         let limiter = SharedRateLimiter::builder(&node, "calls", rate(RATE), BURST)
             .fallback(Fallback::Local(rate(RATE / 4)))
             .build(&on.rt)
-            .expect("settings");
+            .unwrap();
         let callers = (0..CALLERS).map(|_| async {
             loop {
-                limiter.acquire().await.expect("it is admitted");
+                limiter.acquire().await.unwrap();
                 // One line per call, so that the calls of a killed process count too.
                 let line = format!("admitted {}\n", limiter.stats().fallbacks);
-                std::io::stdout().write_all(line.as_bytes()).expect("the parent reads it");
+                std::io::stdout().write_all(line.as_bytes()).unwrap();
             }
         });
         futures_util::future::join_all(callers).await;
@@ -68,21 +68,22 @@ struct Process {
 
 impl Process {
     fn start(server: &Server) -> Self {
-        let mut child = Command::new(std::env::current_exe().expect("it is a file"))
-            .args(["--exact", "rate_processes::child", "--ignored", "--nocapture"])
-            .env(PORT, server.port().to_string())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("it starts");
-        let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let mut child =
+            Command::new(std::env::current_exe().expect("the test binary should exist"))
+                .args(["--exact", "rate_processes::child", "--ignored", "--nocapture"])
+                .env(PORT, server.port().to_string())
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("the process should start");
+        let lines = BufReader::new(child.stdout.take().expect("stdio should be piped")).lines();
         let counts = Arc::<Mutex<Counts>>::default();
         let shared = Arc::clone(&counts);
         thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
                 if let Some(fallbacks) = line.strip_prefix("admitted ") {
-                    let mut counts = shared.lock().expect("no panic");
+                    let mut counts = shared.lock().expect("the lock should not be poisoned");
                     counts.admitted += 1;
-                    counts.fallbacks = fallbacks.parse().expect("a number");
+                    counts.fallbacks = fallbacks.parse().expect("expected a number");
                 }
             }
         });
@@ -90,7 +91,7 @@ impl Process {
     }
 
     fn counts(&self) -> Counts {
-        *self.counts.lock().expect("no panic")
+        *self.counts.lock().expect("the lock should not be poisoned")
     }
 }
 
@@ -136,7 +137,7 @@ fn never_exceed_the_rate(fault: fn(&Server, &mut [Process])) {
 #[test]
 #[ignore = "needs redis-server"]
 fn four_processes_keep_one_rate_while_one_is_killed() {
-    never_exceed_the_rate(|_, processes| processes[0].child.kill().expect("it runs"));
+    never_exceed_the_rate(|_, processes| processes[0].child.kill().unwrap());
 }
 
 #[test]

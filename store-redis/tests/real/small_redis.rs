@@ -64,24 +64,24 @@ fn encode(commands: &[Command]) -> String {
 /// Sends all commands to the simulated Redis, and returns its replies.
 async fn ask_small(rt: &Sim, commands: &[Command]) -> String {
     let net = Net::new(rt);
-    Redis::new(rt).listen(&net.host("redis"), 6379).expect("the port is free");
-    let mut client = net.host("client").connect("redis:6379").await.expect("it listens");
-    client.write_all(encode(commands).as_bytes()).await.expect("it reads");
-    client.close().await.expect("it is open");
+    Redis::new(rt).listen(&net.host("redis"), 6379).expect("a port should be free");
+    let mut client = net.host("client").connect("redis:6379").await.expect("should connect");
+    client.write_all(encode(commands).as_bytes()).await.expect("`write_all` should succeed");
+    client.close().await.expect("`close` should succeed");
     let mut replies = String::new();
-    client.read_to_string(&mut replies).await.expect("it replies to all");
+    client.read_to_string(&mut replies).await.expect("`read_to_string` should succeed");
     replies
 }
 
 /// Reads until the reply to the last command.
 fn ask(port: u16, commands: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it is there");
-    stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a valid time");
-    stream.write_all(commands.as_bytes()).expect("it reads");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("should connect");
+    stream.set_read_timeout(Some(Duration::from_secs(10))).expect("valid duration");
+    stream.write_all(commands.as_bytes()).expect("`write_all` should succeed");
     let mut replies = Vec::new();
     while !replies.ends_with(END.as_bytes()) {
         let mut some = [0; 4096];
-        let count = stream.read(&mut some).expect("it replies to all");
+        let count = stream.read(&mut some).expect("`read` should succeed");
         replies.extend_from_slice(&some[..count]);
     }
     String::from_utf8_lossy(&replies).into_owned()
@@ -112,8 +112,8 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Vec<[String; 2]> {
     async fn read(client: &mut (impl AsyncRead + Unpin), seen: &mut String) {
         let mut some = [0; 4096];
-        let count = client.read(&mut some).await.expect("it replies");
-        assert!(count > 0, "it closes the connection after {seen}");
+        let count = client.read(&mut some).await.expect("`read` should succeed");
+        assert!(count > 0, "the server closed the connection after {seen}");
         seen.push_str(&String::from_utf8_lossy(&some[..count]));
     }
 
@@ -121,12 +121,12 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     for (by, command) in steps {
         let mut seen = [String::new(), String::new()];
         let command = encode(std::slice::from_ref(command));
-        clients[*by].write_all(command.as_bytes()).await.expect("it reads");
+        clients[*by].write_all(command.as_bytes()).await.expect("`write_all` should succeed");
         // Invalidations are sent before the reply.
         read(&mut clients[*by], &mut seen[*by]).await;
         for (client, seen) in clients.iter_mut().zip(&mut seen) {
             let end = encode(&[words("ECHO the-end")]);
-            client.write_all(end.as_bytes()).await.expect("it reads");
+            client.write_all(end.as_bytes()).await.expect("`write_all` should succeed");
             while !seen.ends_with(END) {
                 read(client, seen).await;
             }
@@ -162,15 +162,15 @@ fn it_reports_changes_like_a_real_server() {
                 }
             }
             let net = Net::new(&rt);
-            Redis::new(&rt).listen(&net.host("redis"), 6379).expect("the port is free");
+            Redis::new(&rt).listen(&net.host("redis"), 6379).unwrap();
             let connect = || net.host("client").connect("redis:6379");
-            let clients = [connect().await.expect("it is there"), connect().await.expect("too")];
+            let clients = [connect().await.unwrap(), connect().await.unwrap()];
             let seen = exchange(clients, &steps).await;
             (steps, seen)
         });
         let theirs = smol::block_on(async {
             let connect = || smol::net::TcpStream::connect(("127.0.0.1", server.port()));
-            let clients = [connect().await.expect("it is there"), connect().await.expect("too")];
+            let clients = [connect().await.unwrap(), connect().await.unwrap()];
             exchange(clients, &steps).await
         });
         // `HELLO` replies name the server.
@@ -217,15 +217,15 @@ fn it_publishes_like_a_real_server() {
         let steps = steps.clone();
         async move {
             let net = Net::new(&rt);
-            Redis::new(&rt).listen(&net.host("redis"), 6379).expect("the port is free");
+            Redis::new(&rt).listen(&net.host("redis"), 6379).unwrap();
             let connect = || net.host("client").connect("redis:6379");
-            let clients = [connect().await.expect("it is there"), connect().await.expect("too")];
+            let clients = [connect().await.unwrap(), connect().await.unwrap()];
             exchange(clients, &steps).await
         }
     });
     let theirs = smol::block_on(async {
         let connect = || smol::net::TcpStream::connect(("127.0.0.1", server.port()));
-        let clients = [connect().await.expect("it is there"), connect().await.expect("too")];
+        let clients = [connect().await.unwrap(), connect().await.unwrap()];
         exchange(clients, &steps).await
     });
     assert_eq!(ours[1..], theirs[1..]);
@@ -244,7 +244,7 @@ fn it_shares_limits_like_a_real_server() {
     for seed in 0..50 {
         let (commands, ours, time) = Sim::run(seed, |rt| async move {
             let draw = |below: u64| rt.entropy() % below;
-            let time = rt.wall_clock().duration_since(UNIX_EPOCH).expect("it is later").as_secs();
+            let time = rt.wall_clock().duration_since(UNIX_EPOCH).unwrap().as_secs();
             let mut all = vec![words("FLUSHALL")];
             for _ in 0..20 {
                 let (wanted, least, spare) = (1 + draw(4), draw(4), draw(3));
@@ -291,7 +291,10 @@ fn it_shares_limits_like_a_real_server() {
                     assert!(ours.abs_diff(time as i64 * 1_000_000) < 60_000_000, "{ours}");
                 }
                 (Some(ours), Some(theirs)) if is_time(ours) || is_time(theirs) => {
-                    assert!(ours.abs_diff(theirs) < 60_000_000, "{ours} and {theirs}");
+                    assert!(
+                        ours.abs_diff(theirs) < 60_000_000,
+                        "simulated: {ours}, real: {theirs}"
+                    );
                 }
                 _ => assert_eq!(ours, theirs, "{commands:#?}"),
             }

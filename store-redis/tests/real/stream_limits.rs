@@ -17,12 +17,13 @@ on_tokio_and_smol!(
 );
 
 fn consumer(on: &On, server: &Server, group: &str) -> Consumer {
-    Consumer::builder(&on.node(server), "orders", group).build(&on.rt).expect("settings")
+    Consumer::builder(&on.node(server), "orders", group).build(&on.rt).expect("valid settings")
 }
 
 async fn finish_one(orders: &Consumer) {
-    let (_, receipt) = orders.take().await.expect("a reply").expect("an entry");
-    orders.settle(&receipt, &Outcome::Finish).await.expect("it is stored");
+    let (_, receipt) =
+        orders.take().await.expect("`take` should succeed").expect("expected an entry");
+    orders.settle(&receipt, &Outcome::Finish).await.expect("`settle` should succeed");
 }
 
 async fn entries_that_are_trimmed_unread_are_counted_once(on: On) {
@@ -47,34 +48,40 @@ async fn entries_that_are_trimmed_unread_are_counted_once(on: On) {
 
     let late = consumer(&on, &server, "shipping");
     finish_one(&late).await;
-    assert_eq!(late.stats().trimmed, 0, "the group didn't exist yet");
+    assert_eq!(
+        late.stats().trimmed,
+        0,
+        "entries trimmed before the group existed should not count"
+    );
 }
 
 async fn any_length_is_accepted_and_a_full_server_stores_dead_letters(on: On) {
     let server = Server::start();
     let node = on.node(&server);
-    let publisher = Publisher::new(&node, "orders", u64::MAX).expect("settings");
+    let publisher = Publisher::new(&node, "orders", u64::MAX).expect("valid settings");
     let orders = Consumer::builder(&node, "orders", "billing").max_dead(u64::MAX);
-    let orders = orders.build(&on.rt).expect("settings");
+    let orders = orders.build(&on.rt).expect("valid settings");
     for _ in 0..3 {
-        publisher.publish([("number", "1")]).await.expect("published");
+        publisher.publish([("number", "1")]).await.expect("`publish` should succeed");
     }
     finish_one(&orders).await;
     fill(&server);
     finish_one(&orders).await;
-    let (_, receipt) = orders.take().await.expect("a reply").expect("an entry");
+    let (_, receipt) =
+        orders.take().await.expect("`take` should succeed").expect("expected an entry");
     orders
         .settle(&receipt, &Outcome::GiveUp(Failure::new("malformed")))
         .await
-        .expect("it is stored");
-    assert_eq!(orders.dead(None, 10).await.expect("a reply").len(), 1);
+        .expect("`settle` should succeed");
+    assert_eq!(orders.dead(None, 10).await.expect("`dead` should succeed").len(), 1);
 }
 
 async fn a_refused_login_or_command_does_not_end_the_run(on: On) {
     let server = Server::start();
     server.say("ACL SETUSER app on >old ~* &* +@all -@dangerous");
     let node = on.node_at(server.endpoint().with_login("app", "new"));
-    let orders = Consumer::builder(&node, "orders", "billing").build(&on.rt).expect("settings");
+    let orders =
+        Consumer::builder(&node, "orders", "billing").build(&on.rt).expect("valid settings");
     let stop = CancellationToken::new();
     let operator = async {
         for (done, (fault, fix)) in
@@ -91,20 +98,25 @@ async fn a_refused_login_or_command_does_not_end_the_run(on: On) {
         stop.cancel();
     };
     let serving = async {
-        let same = pipeline::<String>().map(|entry: Entry| entry).build().expect("settings");
-        same.serve(&on.rt, &orders).until(&stop).await.into_result().expect("no error").finished
+        let same = pipeline::<String>().map(|entry: Entry| entry).build().expect("valid settings");
+        same.serve(&on.rt, &orders)
+            .until(&stop)
+            .await
+            .into_result()
+            .expect("the run should succeed")
+            .finished
     };
     assert_eq!(join(serving, operator).await.0, 3);
 }
 
 async fn large_entries_come_in_smaller_batches(on: On) {
     let server = Server::start();
-    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("settings");
+    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("valid settings");
     for size in [600_000, 600_000, 1, 1, 1] {
-        publisher.publish([("data", vec![0; size])]).await.expect("published");
+        publisher.publish([("data", vec![0; size])]).await.expect("`publish` should succeed");
     }
     let orders = consumer(&on, &server, "billing");
-    let first = orders.take_batch(10).await.expect("a reply");
-    let second = orders.take_batch(2).await.expect("a reply");
+    let first = orders.take_batch(10).await.expect("`take_batch` should succeed");
+    let second = orders.take_batch(2).await.expect("`take_batch` should succeed");
     assert_eq!((first.len(), second.len()), (2, 2));
 }

@@ -36,7 +36,7 @@ async fn instances_share_the_entries(on: On) {
         let line =
             stats.lines().find(|line| line.starts_with(&format!("cmdstat_{command}:calls=")));
         let calls = line.and_then(|line| line.split(['=', ',']).nth(1));
-        calls.map_or(0, |calls| calls.parse::<u32>().expect("a number"))
+        calls.map_or(0, |calls| calls.parse::<u32>().expect("expected a number"))
     };
     // Each call that misses the script cache adds one to both. How many do depends on timing.
     assert!(calls("evalsha") > calls("eval") + 20, "{stats}");
@@ -56,12 +56,14 @@ async fn entries_of_other_programs_work_as_they_are(on: On) {
     // Another program in the same group died while holding the first entry.
     server.say("XGROUP CREATE orders billing 0");
     server.say("XREADGROUP GROUP billing python COUNT 1 STREAMS orders >");
-    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
-    let (entry, _receipt) = orders.take().await.expect("a reply").expect("an entry");
+    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("valid settings");
+    let (entry, _receipt) =
+        orders.take().await.expect("`take` should succeed").expect("expected an entry");
     assert_eq!((entry.id(), entry.attempt()), ("5-2", 1));
     assert_eq!(entry.fields().map(|(_, value)| value).collect::<Vec<_>>(), [b"1", b"2"]);
     server.say("XCLAIM orders billing python 0 5-1 IDLE 30000 JUSTID");
-    let (entry, receipt) = orders.take().await.expect("a reply").expect("it is claimed");
+    let (entry, receipt) =
+        orders.take().await.expect("`take` should succeed").expect("expected an entry");
     assert_eq!((entry.id(), entry.attempt()), ("5-1", 2));
     assert_eq!((entry.text("customer"), entry.parse("cents")), (Ok("ada"), Ok(1_200)));
     drop(receipt);
@@ -73,12 +75,13 @@ async fn entries_of_other_programs_work_as_they_are(on: On) {
 async fn an_entry_in_progress_is_renewed(on: On) {
     let server = Server::start();
     server.say("XADD orders 5-1 customer ada");
-    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
-    let _in_progress = orders.take().await.expect("a reply").expect("an entry");
+    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("valid settings");
+    let _in_progress =
+        orders.take().await.expect("`take` should succeed").expect("expected an entry");
     let idle = || {
         let idle =
             server.say("EVAL return(redis.call('XPENDING','orders','billing','-','+',1)[1][3]) 0");
-        idle[1..].parse::<u64>().expect("a number")
+        idle[1..].parse::<u64>().expect("expected a number")
     };
     let mut last = 0;
     on.until("its idle time only grows", async || {
@@ -89,18 +92,19 @@ async fn an_entry_in_progress_is_renewed(on: On) {
 
 async fn entries_outlive_their_group_and_their_stream(on: On) {
     let server = Server::start();
-    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("settings");
+    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("valid settings");
     let publish = async |number: &str| {
-        publisher.publish([("number", number)]).await.expect("published");
+        publisher.publish([("number", number)]).await.expect("`publish` should succeed");
     };
-    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
+    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("valid settings");
     let take = async |number: &str| {
-        let (entry, receipt) = orders.take().await.expect("a reply").expect("an entry");
+        let (entry, receipt) =
+            orders.take().await.expect("`take` should succeed").expect("expected an entry");
         assert_eq!(entry.text("number"), Ok(number));
         receipt
     };
     let finish = async |receipt| {
-        orders.settle(&receipt, &Outcome::Finish).await.expect("it is stored");
+        orders.settle(&receipt, &Outcome::Finish).await.expect("`settle` should succeed");
     };
     publish("1").await;
     finish(take("1").await).await;
@@ -135,10 +139,11 @@ async fn entries_outlive_their_group_and_their_stream(on: On) {
     let trimmed = take("7").await;
     assert_eq!(server.say("XTRIM orders MAXLEN 0"), ":2");
     let failed = Outcome::Retry(Failure::new("busy"));
-    orders.settle(&trimmed, &failed).await.expect("it is stored");
+    orders.settle(&trimmed, &failed).await.expect("`settle` should succeed");
     let letters = Consumer::builder(&on.node(&server), orders.dead_letters(), "repair");
-    let letters = letters.build(&on.rt).expect("settings");
-    let (letter, _receipt) = letters.take().await.expect("a reply").expect("a letter");
+    let letters = letters.build(&on.rt).expect("valid settings");
+    let (letter, _receipt) =
+        letters.take().await.expect("`take` should succeed").expect("expected a dead letter");
     assert_eq!(letter.text("number"), Ok("7"));
     assert!(letter.text("dead:error").is_ok_and(|error| error.contains("has lost the entry")));
 }
@@ -148,10 +153,11 @@ async fn a_trimmed_entry_is_not_waited_for(on: On) {
     let server = Server::start();
     server.say("XADD orders * number 1");
     let orders = consumer(&on.node(&server), "billing").backoff(Backoff::constant(ms(600_000)));
-    let orders = orders.build(&on.rt).expect("settings");
-    let (_, receipt) = orders.take().await.expect("a reply").expect("an entry");
+    let orders = orders.build(&on.rt).expect("valid settings");
+    let (_, receipt) =
+        orders.take().await.expect("`take` should succeed").expect("expected an entry");
     let failed = Outcome::Retry(Failure::new("busy"));
-    orders.settle(&receipt, &failed).await.expect("it is stored");
+    orders.settle(&receipt, &failed).await.expect("`settle` should succeed");
     drop(receipt);
     assert_eq!(server.say("XTRIM orders MAXLEN 0"), ":1");
     on.until("it is counted", async || orders.stats().trimmed == 1).await;
@@ -159,37 +165,38 @@ async fn a_trimmed_entry_is_not_waited_for(on: On) {
 
 async fn many_dead_letters_come_in_pages(on: On) {
     let server = Server::start();
-    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
+    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("valid settings");
     let dead = orders.dead_letters();
     for number in 1..=501 {
         server.say(&format!("XADD {dead} {number}-1 dead:id 1-1 dead:error busy dead:attempts 1"));
     }
-    let page = async |after| orders.dead(after, usize::MAX).await.expect("a reply");
+    let page = async |after| orders.dead(after, usize::MAX).await.expect("`dead` should succeed");
     let first = page(None).await;
     assert_eq!(first.len(), 500);
     let rest = page(Some(&first[499].id)).await;
     assert_eq!((rest.len(), &*rest[0].id, &*rest[0].error), (1, "501-1", "busy"));
     assert_eq!(page(Some(&rest[0].id)).await, []);
     // Their entry is gone, so they stay.
-    assert_eq!(orders.retry_all().await.expect("a reply"), 0);
+    assert_eq!(orders.retry_all().await.expect("`retry_all` should succeed"), 0);
 }
 
 async fn a_group_starts_at_the_configured_position(on: On) {
     let server = Server::start();
-    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("settings");
-    publisher.publish([("number", "0")]).await.expect("published");
+    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("valid settings");
+    publisher.publish([("number", "0")]).await.expect("`publish` should succeed");
     let first = async |group: &str, start: Start| {
         let orders = consumer(&on.node(&server), group).start(start).build(&on.rt);
-        let orders = orders.expect("settings");
-        let (entry, _receipt) = orders.take().await.expect("a reply").expect("an entry");
-        entry.parse::<u32>("number").expect("a number")
+        let orders = orders.expect("valid settings");
+        let (entry, _receipt) =
+            orders.take().await.expect("`take` should succeed").expect("expected an entry");
+        entry.parse::<u32>("number").expect("expected a number")
     };
     let publish = async {
         on.until("no group", async || server.say("XPENDING orders next") == "*4").await;
-        publisher.publish([("number", "1")]).await.expect("published")
+        publisher.publish([("number", "1")]).await.expect("`publish` should succeed")
     };
     let (next, id) = join(first("next", Start::Next), publish).await;
-    publisher.publish([("number", "2")]).await.expect("published");
+    publisher.publish([("number", "2")]).await.expect("`publish` should succeed");
     assert_eq!((next, first("oldest", Start::Oldest).await), (1, 0));
     assert_eq!(first("after", Start::After(id)).await, 2);
 }
@@ -199,8 +206,8 @@ async fn the_state_of_the_group_is_known(on: On) {
     for number in 0..3 {
         server.say(&format!("XADD orders * number {number}"));
     }
-    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
-    let _in_work = orders.take().await.expect("a reply").expect("an entry");
+    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("valid settings");
+    let _in_work = orders.take().await.expect("`take` should succeed").expect("expected an entry");
     let is_known = async || {
         let stats = orders.stats();
         (stats.pending, stats.lag, stats.dead, stats.in_work) == (1, Some(2), 0, 1)
@@ -212,11 +219,11 @@ async fn the_state_of_the_group_is_known(on: On) {
 async fn a_key_of_another_type_ends_the_run(on: On) {
     let server = Server::start();
     server.say("SET orders text");
-    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("settings");
-    let same = pipeline::<String>().map(|entry: Entry| entry).build().expect("settings");
+    let orders = consumer(&on.node(&server), "billing").build(&on.rt).expect("valid settings");
+    let same = pipeline::<String>().map(|entry: Entry| entry).build().expect("valid settings");
     let report = same.serve(&on.rt, &orders).await;
-    let error = report.into_result().expect_err("it is no stream");
+    let error = report.into_result().expect_err("a key of another type should be an error");
     assert!(mtaio::with_causes(&error).contains("WRONGTYPE"), "{error}");
-    let error = orders.take().await.expect_err("it is no stream");
+    let error = orders.take().await.expect_err("a key of another type should be an error");
     assert!(matches!(error, StreamError::Server(_)), "{error}");
 }

@@ -178,14 +178,18 @@ fn clear_has_a_timeout_for_each_step_of_a_long_scan() {
         let begun = rt.now();
         cache.clear().await.unwrap();
         assert!(rt.now() - begun > KEEP_REMOVALS);
-        assert_eq!(redis.call(&[b"DBSIZE"]), Reply::Integer(40_001), "the marker is still there");
+        assert_eq!(
+            redis.call(&[b"DBSIZE"]),
+            Reply::Integer(40_001),
+            "the marker should still exist"
+        );
 
         let begun = rt.now();
         let cut = async {
             rt.sleep(ms(100)).await;
             net.partition(["a"], ["redis"]);
         };
-        join(cache.clear(), cut).await.0.expect_err("the node is silent");
+        join(cache.clear(), cut).await.0.unwrap_err();
         assert!(rt.now() - begun < ms(1_200));
     });
 }

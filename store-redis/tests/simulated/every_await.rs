@@ -32,11 +32,11 @@ fn survives<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
 async fn own_values(node: RedisNode, name: &'static str, rounds: u32) {
     for round in 0..rounds {
         let value = format!("{name}-{round}");
-        node.insert(name.as_bytes(), value.as_bytes(), None).await.expect("it is put in");
-        let got = node.get(name.as_bytes()).await.expect("an answer");
-        assert_eq!(got.as_deref(), Some(value.as_bytes()), "another's answer");
-        assert!(node.remove(name.as_bytes()).await.expect("an answer"));
-        assert!(!node.remove(name.as_bytes()).await.expect("an answer"));
+        node.insert(name.as_bytes(), value.as_bytes(), None).await.unwrap();
+        let got = node.get(name.as_bytes()).await.unwrap();
+        assert_eq!(got.as_deref(), Some(value.as_bytes()), "got the reply to another call");
+        assert!(node.remove(name.as_bytes()).await.unwrap());
+        assert!(!node.remove(name.as_bytes()).await.unwrap());
     }
 }
 
@@ -50,11 +50,11 @@ fn no_call_gets_the_reply_of_a_dropped_one() {
         let others = ["ada", "bob"].map(|name| rt.spawn(own_values(node.clone(), name, 2)));
         drop(worker.await);
         for other in others {
-            other.await.expect("it is not disturbed");
+            other.await.expect("other calls should be unaffected");
         }
-        assert_eq!(node.get(b"ada").await.expect("an answer"), None);
+        assert_eq!(node.get(b"ada").await.unwrap(), None);
         let stats = node.stats();
-        assert_eq!((stats.in_flight, stats.connections), (0, 1), "all is answered");
+        assert_eq!((stats.in_flight, stats.connections), (0, 1), "all calls should have finished");
     });
 }
 
@@ -62,10 +62,10 @@ fn no_call_gets_the_reply_of_a_dropped_one() {
 async fn count_up(node: RedisNode, times: u32) {
     let mut counted = 0;
     while counted < times {
-        let held = node.get(b"counter").await.expect("an answer");
+        let held = node.get(b"counter").await.unwrap();
         let next = [held.as_deref().map_or(0, |held| held[0]) + 1];
         let put = node.insert_if(b"counter", held.as_deref(), &next, None);
-        counted += u32::from(put.await.expect("an answer"));
+        counted += u32::from(put.await.unwrap());
     }
 }
 
@@ -82,11 +82,14 @@ fn compare_and_set_loses_no_increment() {
             Err(_) => 0..=2,
         };
         for other in others {
-            other.await.expect("it is not disturbed");
+            other.await.expect("other calls should be unaffected");
         }
-        ours.ping().await.expect("it is there");
-        let counted = ours.get(b"counter").await.expect("an answer").expect("it was counted");
-        assert!(by_worker.contains(&(counted[0] - 6)), "{counted:?}, of which 6 by others");
+        ours.ping().await.unwrap();
+        let counted = ours.get(b"counter").await.unwrap().unwrap();
+        assert!(
+            by_worker.contains(&(counted[0] - 6)),
+            "counted {counted:?}, including 6 by other tasks"
+        );
     });
 }
 
@@ -97,7 +100,7 @@ fn the_call_that_opened_the_connection_may_be_dropped() {
         let node = peer.node();
         let worker = rt.spawn_named("worker", {
             let node = node.clone();
-            async move { node.ping().await.expect("it is there") }
+            async move { node.ping().await.unwrap() }
         });
         rt.yield_now().await;
         own_values(node.clone(), "ada", 1).await;
@@ -111,21 +114,21 @@ fn the_reply_of_a_timed_out_call_is_discarded() {
     survives(|rt| async move {
         let peer = Peer::new(&rt);
         let node = peer.node();
-        node.insert(b"ada", b"36", None).await.expect("it is put in");
+        node.insert(b"ada", b"36", None).await.unwrap();
         let worker = rt.spawn_named("worker", {
             let (node, rt) = (node.clone(), rt.clone());
             async move {
                 for impatience in 0..4 {
                     let get = node.get(b"ada");
                     drop(mtaio::time::timeout(&rt, ms(impatience), get).await);
-                    assert_eq!(node.get(b"bob").await.expect("an answer"), None);
+                    assert_eq!(node.get(b"bob").await.unwrap(), None);
                 }
             }
         });
         for _ in 0..4 {
-            assert_eq!(node.get(b"eve").await.expect("an answer"), None);
+            assert_eq!(node.get(b"eve").await.unwrap(), None);
         }
         drop(worker.await);
-        assert!(node.get(b"ada").await.expect("an answer").is_some());
+        assert!(node.get(b"ada").await.unwrap().is_some());
     });
 }

@@ -31,7 +31,7 @@ impl Pair {
     }
 
     fn node(&self, rt: &Sim) -> RedisNode {
-        self.peers[0].builder().track("").build(rt, self.connector()).expect("settings")
+        self.peers[0].builder().track("").build(rt, self.connector()).unwrap()
     }
 
     fn connector(&self) -> impl Connector + use<> {
@@ -78,17 +78,22 @@ fn writes_reach_the_new_primary_after_one_that_failed() {
     explore(100, |rt| async move {
         let pair = Pair::new(&rt);
         let node = pair.node(&rt);
-        let mut told = node.invalidations(10).expect("it is tracked");
-        node.insert(b"ada", b"36", None).await.expect("it is put in");
-        assert_eq!(told.next().await, Some(Invalidation::Lost), "nothing was known before");
+        let mut told = node.invalidations(10).unwrap();
+        node.insert(b"ada", b"36", None).await.unwrap();
+        assert_eq!(
+            told.next().await,
+            Some(Invalidation::Lost),
+            "a new subscription should start with `Lost`"
+        );
 
         pair.fail_over();
         pair.publish();
-        let error = node.insert(b"ada", b"37", None).await.expect_err("it is a replica");
+        let error =
+            node.insert(b"ada", b"37", None).await.expect_err("a replica should reject writes");
         assert!(is_read_only(&error) && error.retry_after().is_none(), "{error}");
-        node.insert(b"ada", b"37", None).await.expect("the next call works");
+        node.insert(b"ada", b"37", None).await.expect("the next call should succeed");
         assert_eq!(pair.peers[1].get(b"ada").as_deref(), Some(&b"37"[..]));
-        assert_eq!(told.next().await, Some(Invalidation::Lost), "changes may have been missed");
+        assert_eq!(told.next().await, Some(Invalidation::Lost), "a failover should report `Lost`");
         assert_eq!((pair.connections(), node.stats().connections), ([1, 1], 2));
     });
 }
@@ -99,13 +104,13 @@ fn no_other_call_fails_when_a_connection_is_replaced() {
     let scenario = |rt: Sim| async move {
         let pair = Pair::new(&rt);
         let node = pair.node(&rt);
-        node.insert(b"ada", b"36", None).await.expect("it is put in");
+        node.insert(b"ada", b"36", None).await.unwrap();
         let read = |name, times: u32| {
             let node = node.clone();
             rt.spawn_named(name, async move {
                 for _ in 0..times {
-                    let got = node.get(b"ada").await.expect("a replica can be read");
-                    assert_eq!(got.as_deref(), Some(&b"36"[..]), "another's answer");
+                    let got = node.get(b"ada").await.expect("a replica should serve reads");
+                    assert_eq!(got.as_deref(), Some(&b"36"[..]), "got the reply to another call");
                 }
             })
         };
@@ -131,13 +136,13 @@ fn no_other_call_fails_when_a_connection_is_replaced() {
         pair.publish();
         let mut refused = 0;
         for writer in writers {
-            refused += writer.await.expect("it gets there");
+            refused += writer.await.unwrap();
         }
         for reader in readers {
             let read = reader.await;
             assert!(!matches!(read, Err(error) if error.is_panicked()));
         }
-        assert!(refused <= 2, "each writer fails once at most: {refused}");
+        assert!(refused <= 2, "each writer should fail at most once: {refused}");
         let written = [b"bob", b"eve"].map(|key| pair.peers[1].get(key));
         assert!(refused == 0 || written == [Some(vec![3]), Some(vec![3])], "{written:?}");
     };
@@ -153,14 +158,14 @@ fn a_process_that_only_reads_follows_the_primary() {
         let pair = Pair::new(&rt);
         pair.peers.iter().for_each(|peer| peer.lock().is_old = true);
         let node = pair.node(&rt);
-        node.insert(b"ada", b"36", None).await.expect("it is put in");
+        node.insert(b"ada", b"36", None).await.unwrap();
         pair.fail_over();
         pair.peers[1].insert(b"ada", b"37");
         let read = async |time| {
             let end = rt.now() + time;
             let mut last = None;
             while rt.now() < end {
-                last = node.get(b"ada").await.expect("no read fails");
+                last = node.get(b"ada").await.unwrap();
                 rt.sleep(ms(100)).await;
             }
             last
@@ -186,12 +191,12 @@ fn an_endpoint_of_replicas_keeps_its_connection() {
         peer.lock().is_old = true;
         peer.lock().is_replica = true;
         let node = peer.node();
-        node.ping().await.expect("it is there");
+        node.ping().await.unwrap();
         let begun = peer.line(0);
         rt.sleep(Duration::from_secs(60)).await;
-        node.ping().await.expect("it is there");
+        node.ping().await.unwrap();
         assert!(node.stats().is_replica);
-        assert!(begun.upgrade().is_some(), "the connection was replaced");
+        assert!(begun.upgrade().is_some(), "the connection should be kept");
     });
 }
 
@@ -201,15 +206,15 @@ fn a_near_cache_serves_nothing_from_before_the_failover() {
     explore(200, |rt| async move {
         let pair = Pair::new(&rt);
         let node = pair.node(&rt);
-        let told = node.invalidations(10).expect("it is tracked");
+        let told = node.invalidations(10).unwrap();
         let near = LayeredCache::builder(&remote(&rt, &node)).invalidations(told);
-        let near = near.build().expect("settings");
-        near.insert(&1, &36).await.expect("it is put in");
+        let near = near.build().unwrap();
+        near.insert(&1, &36).await.unwrap();
         let reader = rt.spawn({
             let near = near.clone();
             async move {
                 for _ in 0..8 {
-                    near.get(&1).await.expect("a replica can be read");
+                    near.get(&1).await.expect("a replica should serve reads");
                 }
             }
         });
@@ -220,13 +225,13 @@ fn a_near_cache_serves_nothing_from_before_the_failover() {
             async move { new.insert(&1, &37).await }
         });
         while near.insert(&2, &1).await.is_err() {}
-        other.await.expect("it ends").expect("it is put in");
+        other.await.unwrap().unwrap();
         for reader in [None, Some(reader)] {
             if let Some(reader) = reader {
-                reader.await.expect("it reads");
+                reader.await.unwrap();
             }
-            node.ping().await.expect("it is there");
-            assert_eq!(near.get(&1).await.expect("an answer"), Some(37));
+            node.ping().await.unwrap();
+            assert_eq!(near.get(&1).await.unwrap(), Some(37));
         }
     });
 }
@@ -236,16 +241,17 @@ fn the_old_server_is_connected_to_once_per_backoff() {
     explore(5, |rt| async move {
         let pair = Pair::new(&rt);
         let node = pair.node(&rt);
-        node.insert(b"ada", b"36", None).await.expect("it is put in");
+        node.insert(b"ada", b"36", None).await.unwrap();
         pair.fail_over();
         // The connector points to the old server for a minute.
         let end = rt.now() + Duration::from_secs(60);
         let mut waits = Vec::new();
         while rt.now() < end {
-            let error = node.insert(b"ada", b"37", None).await.expect_err("it is a replica");
+            let error =
+                node.insert(b"ada", b"37", None).await.expect_err("a replica should reject writes");
             assert!(is_read_only(&error), "{error}");
             waits.extend(error.retry_after());
-            assert!(node.get(b"ada").await.expect("it can be read").is_some());
+            assert!(node.get(b"ada").await.unwrap().is_some());
             rt.sleep(ms(50)).await;
         }
         let [old, new] = pair.connections();
@@ -263,7 +269,8 @@ fn the_old_server_is_connected_to_once_per_backoff() {
         // Much later, it is replaced immediately again.
         rt.sleep(Duration::from_secs(100)).await;
         pair.peers[1].lock().refuses_writes = Some(READONLY);
-        let error = node.insert(b"ada", b"38", None).await.expect_err("it is a replica");
+        let error =
+            node.insert(b"ada", b"38", None).await.expect_err("a replica should reject writes");
         assert_eq!(error.retry_after(), None);
     });
 }
@@ -296,13 +303,13 @@ fn which_errors_replace_the_connection() {
             let node = peer.node();
             peer.lock().answers_all = Some(Reply::Error(answer.into()));
             for expected in connections {
-                let error = node.get(b"ada").await.expect_err("it is an error");
+                let error = node.get(b"ada").await.unwrap_err();
                 assert!(error.to_string().contains(answer), "{error}");
                 rt.sleep(Duration::from_secs(1)).await;
                 assert_eq!(peer.connections(), expected, "{answer}");
             }
             peer.lock().answers_all = None;
-            assert_eq!(node.get(b"ada").await.expect("the next call works"), None);
+            assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
         });
     }
 }
@@ -317,7 +324,7 @@ fn a_wrong_answer_to_a_call_that_waited_is_noticed() {
             let node = node.clone();
             rt.spawn(async move { node.get(b"ada").await })
         };
-        node.ping().await.expect("it is there");
+        node.ping().await.unwrap();
         peer.set_mood(Mood::Stuck);
         let under_way = [ask(), ask()];
         rt.sleep(ms(10)).await;
@@ -333,16 +340,16 @@ fn a_wrong_answer_to_a_call_that_waited_is_noticed() {
         peer.set_mood(Mood::Well);
         let mut refused = 0;
         for call in under_way {
-            match call.await.expect("it ends") {
+            match call.await.unwrap() {
                 Ok(got) => assert_eq!(got, None),
                 Err(error) => refused += u32::from(is_read_only(&error)),
             }
         }
-        assert_eq!(refused, 1, "the other one was answered before the connection was left");
-        let error = waits.await.expect("it ends").expect_err("that is no value");
+        assert_eq!(refused, 1, "only one call should be rejected");
+        let error = waits.await.unwrap().unwrap_err();
         assert!(matches!(error, NodeError::Protocol { .. }), "{error}");
         peer.lock().answers_all = None;
-        assert_eq!(node.get(b"ada").await.expect("the next call works"), None);
-        assert_eq!(peer.connections(), 3, "the second one is not believed any more");
+        assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
+        assert_eq!(peer.connections(), 3, "the second connection should be replaced");
     });
 }

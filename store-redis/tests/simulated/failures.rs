@@ -27,14 +27,14 @@ fn explore<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
 async fn connected(rt: &Sim) -> (Peer, RedisNode) {
     let peer = Peer::new(rt);
     let node = peer.build(peer.builder().timeout(ms(300)).connect_timeout(ms(200)));
-    node.ping().await.expect("it is there");
+    node.ping().await.unwrap();
     (peer, node)
 }
 
 /// The connection error that caused the error of a call.
 fn connection_error(error: NodeError) -> ConnectionError {
     match error {
-        NodeError::Unavailable { source, .. } => *source.downcast().expect("a connection's"),
+        NodeError::Unavailable { source, .. } => *source.downcast().unwrap(),
         other => panic!("{other}"),
     }
 }
@@ -48,11 +48,11 @@ fn a_server_that_is_stuck() {
         // Stuck from the start.
         peer.set_mood(Mood::Stuck);
         let began = rt.now();
-        let slow = connection_error(node.ping().await.expect_err("nobody answers"));
+        let slow = connection_error(node.ping().await.unwrap_err());
         assert!(matches!(slow, ConnectionError::Slow { limit, .. } if limit == ms(100)), "{slow}");
         assert_eq!(rt.now() - began, ms(100));
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("the next call works");
+        node.ping().await.expect("the next call should succeed");
 
         // Stuck later.
         peer.set_mood(Mood::Stuck);
@@ -64,12 +64,12 @@ fn a_server_that_is_stuck() {
             })
             .collect();
         for other in others {
-            let error = other.await.expect("it ends").expect_err("nobody answers");
+            let error = other.await.unwrap().unwrap_err();
             assert!(error.is_fault() && error.is_retryable(), "{error}");
         }
         assert_eq!(rt.now() - began, ms(300));
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("the next call works, on a new connection");
+        node.ping().await.expect("the node should reconnect");
         assert_eq!(peer.connections(), 3);
     });
 }
@@ -86,7 +86,7 @@ fn a_stuck_server_is_detected_also_by_short_calls() {
         // The first call has timed out by now.
         rt.sleep(ms(20)).await;
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("on a new connection");
+        node.ping().await.expect("the node should reconnect");
         assert_eq!(peer.connections(), 2);
     });
 }
@@ -104,7 +104,7 @@ fn a_reply_that_never_ends() {
             peer.say(b"x");
         }
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("on a new connection");
+        node.ping().await.expect("the node should reconnect");
         assert_eq!(peer.connections(), 2);
     });
 }
@@ -117,12 +117,12 @@ fn a_deadline_of_the_caller_closes_no_connection() {
         let late = Deadline::after(&rt, ms(50)).run(&rt, node.ping()).await;
         match late {
             Ok(Err(error)) => assert!(!error.is_fault() && !error.is_retryable(), "{error}"),
-            Ok(Ok(())) => panic!("nobody answers"),
+            Ok(Ok(())) => panic!("the call should fail without a reply"),
             Err(elapsed) => assert_eq!(elapsed.limit(), ms(50)),
         }
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("it is there");
-        assert_eq!(peer.connections(), 1, "the connection is not given up for that");
+        node.ping().await.unwrap();
+        assert_eq!(peer.connections(), 1, "the connection should stay open");
     });
 }
 
@@ -132,7 +132,7 @@ fn a_lost_command_is_not_executed_after_later_ones() {
         let (peer, node) = connected(&rt).await;
         peer.set_mood(Mood::Stuck);
         let failed = node.insert(b"ada", b"old", None).await;
-        assert!(failed.is_err(), "nobody knows what became of it");
+        assert!(failed.is_err(), "a lost command should fail");
         // The server resumes no earlier than during the next handshake.
         let later = rt.spawn({
             let node = node.clone();
@@ -140,7 +140,7 @@ fn a_lost_command_is_not_executed_after_later_ones() {
         });
         rt.sleep(ms(rt.entropy() % 100)).await;
         peer.set_mood(Mood::Well);
-        later.await.expect("it ends").expect("on a new connection");
+        later.await.unwrap().expect("the node should reconnect");
         rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(peer.get(b"ada").as_deref(), Some(&b"new"[..]));
     });
@@ -153,13 +153,13 @@ fn a_server_with_another_protocol() {
         let node = peer.node();
         for _ in 0..2 {
             peer.set_mood(Mood::Senseless);
-            let error = node.ping().await.expect_err("that is no answer");
+            let error = node.ping().await.unwrap_err();
             assert!(
                 matches!(&error, NodeError::Protocol { reason } if reason.contains("begins with \"H")),
                 "{error}",
             );
             peer.set_mood(Mood::Well);
-            node.ping().await.expect("the next call works");
+            node.ping().await.expect("the next call should succeed");
         }
     });
 }
@@ -186,7 +186,7 @@ fn replies_of_the_wrong_type() {
             if let Err(error) = result {
                 assert!(error.to_string().contains(told), "{error}");
             }
-            assert_eq!(node.get(b"ada").await.expect("the next call works"), None);
+            assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
             assert_eq!(peer.connections(), 2);
         });
     }
@@ -204,9 +204,9 @@ fn a_reply_to_a_different_command() {
         if node.stats().in_flight == 1 {
             peer.say(b":7\r\n");
         }
-        drop(get.await.expect("it ends"));
+        drop(get.await.unwrap());
         assert_eq!(node.get(b"ada").await.ok().flatten(), None);
-        assert_eq!(node.get(b"ada").await.expect("the next call works"), None);
+        assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
     });
 }
 
@@ -223,10 +223,10 @@ fn a_wrong_reply_closes_the_connection() {
             });
             rt.sleep(ms(10)).await;
             peer.say(said);
-            let error = get.await.expect("it ends").expect_err("that is no value");
+            let error = get.await.unwrap().unwrap_err();
             assert!(matches!(error, NodeError::Protocol { .. }), "{error}");
             peer.set_mood(Mood::Well);
-            assert_eq!(node.get(b"ada").await.expect("the next call works"), None);
+            assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
             assert_eq!(peer.connections(), 2);
         });
     }
@@ -244,12 +244,12 @@ fn a_node_that_is_dropped_stops_connecting() {
                 std::future::pending::<std::io::Result<mtaio_sim::net::Connection>>().await
             }
         };
-        let node = peer.builder().build(&rt, connect).expect("settings");
+        let node = peer.builder().build(&rt, connect).unwrap();
         assert!(mtaio::time::timeout(&rt, ms(10), node.ping()).await.is_err());
-        assert!(Arc::strong_count(&connecting) > 2, "it connects");
+        assert!(Arc::strong_count(&connecting) > 2, "the node should be connecting");
         drop(node);
         rt.run_until_stalled().await;
-        assert_eq!(Arc::strong_count(&connecting), 1, "nobody is left who could call");
+        assert_eq!(Arc::strong_count(&connecting), 1, "a dropped node should stop connecting");
     });
 }
 
@@ -267,9 +267,9 @@ fn a_late_wrong_reply_does_not_close_the_next_connection() {
         peer.set_mood(Mood::Well);
         peer.cut(true);
         rt.sleep(ms(100)).await;
-        node.ping().await.expect("on a new connection");
+        node.ping().await.expect("the node should reconnect");
         assert!(matches!(get.await, Err(NodeError::Protocol { .. })));
-        node.ping().await.expect("it is still there");
+        node.ping().await.unwrap();
         assert_eq!(peer.connections(), 2);
     });
 }
@@ -279,9 +279,8 @@ fn errors_never_contain_the_password() {
     explore(|rt| async move {
         for password in ["secret".to_owned(), "secret".repeat(50)] {
             let endpoint = || Endpoint::new("peer", 1).with_login("app", password.clone());
-            let node = |peer: &Peer| {
-                RedisNode::builder(endpoint()).build(&rt, peer.connector()).expect("settings")
-            };
+            let node =
+                |peer: &Peer| RedisNode::builder(endpoint()).build(&rt, peer.connector()).unwrap();
 
             // An old server echoes the unknown command, and the handshake is then retried without
             // it.
@@ -289,7 +288,7 @@ fn errors_never_contain_the_password() {
             peer.lock().is_old = true;
             peer.lock().password = Some("other");
             let old = node(&peer);
-            let error = old.ping().await.expect_err("the password is wrong");
+            let error = old.ping().await.expect_err("authentication should fail");
             assert!(matches!(error, NodeError::Refused { .. }), "{error}");
             assert!(error.to_string().contains("WRONGPASS"), "{error}");
             assert!(!error.to_string().contains("secret") && !error.is_retryable(), "{error}");
@@ -299,7 +298,7 @@ fn errors_never_contain_the_password() {
             // This server echoes every command.
             let peer = Peer::new(&rt);
             peer.set_mood(Mood::Echo);
-            let error = node(&peer).ping().await.expect_err("that is no answer");
+            let error = node(&peer).ping().await.unwrap_err();
             assert!(matches!(error, NodeError::Protocol { .. }), "{error}");
             assert!(error.to_string().ends_with("Hello was answered with an array"), "{error}");
         }
@@ -314,27 +313,31 @@ fn a_node_of_small_values() {
         let builder = peer.builder().track("a").max_size(4);
         let builder = builder.timeout(ms(300)).connect_timeout(ms(200));
         let node = peer.build(builder);
-        let mut told = node.invalidations(10).expect("it is tracked");
-        node.insert(b"a", b"old", None).await.expect("it is put in");
-        assert_eq!(told.next().await, Some(Invalidation::Lost), "nothing was known before");
+        let mut told = node.invalidations(10).unwrap();
+        node.insert(b"a", b"old", None).await.unwrap();
+        assert_eq!(
+            told.next().await,
+            Some(Invalidation::Lost),
+            "a new subscription should start with `Lost`"
+        );
         peer.insert(b"a", b"mine");
         assert_eq!(told.next().await, Some(Invalidation::Key((*b"a").into())));
         let key: Vec<u8> = b"a".repeat(4);
-        assert_eq!(node.get(&key).await.expect("an answer"), None);
+        assert_eq!(node.get(&key).await.unwrap(), None);
         peer.insert(&key, b"large");
-        let error = node.get(&key).await.expect_err("it is larger than allowed");
+        let error = node.get(&key).await.expect_err("the size limit should apply");
         assert!(matches!(error, NodeError::TooLarge { size: 5, limit: 4 }), "{error}");
 
         // Reconnecting makes the server close the abandoned connection.
         peer.set_mood(Mood::Stuck);
-        node.insert(b"a", b"x", None).await.expect_err("nobody answers");
+        node.insert(b"a", b"x", None).await.unwrap_err();
         let later = rt.spawn({
             let node = node.clone();
             async move { node.insert(b"a", b"new", None).await }
         });
         rt.sleep(ms(rt.entropy() % 100)).await;
         peer.set_mood(Mood::Well);
-        later.await.expect("it ends").expect("on a new connection");
+        later.await.unwrap().expect("the node should reconnect");
         rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(peer.get(b"a").as_deref(), Some(&b"new"[..]));
     });
@@ -348,10 +351,10 @@ fn attempts_to_connect_follow_the_backoff() {
         peer.cut(false);
         let mut waits = Vec::new();
         while waits.len() < 12 {
-            match node.ping().await.expect_err("it is gone") {
+            match node.ping().await.unwrap_err() {
                 NodeError::Unavailable { retry_after: None, .. } => {}
                 NodeError::Unavailable { retry_after: Some(wait), .. } => {
-                    let again = node.ping().await.expect_err("it is not time yet");
+                    let again = node.ping().await.unwrap_err();
                     assert_eq!(again.retry_after(), Some(wait));
                     waits.push(wait);
                     rt.sleep(wait).await;
@@ -362,7 +365,7 @@ fn attempts_to_connect_follow_the_backoff() {
         assert!(waits[0] <= ms(50) && waits[0] >= ms(25), "{waits:?}");
         assert!(waits[11] <= Duration::from_secs(5) && waits[11] >= ms(2_500), "{waits:?}");
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("it is back");
+        node.ping().await.unwrap();
     });
 }
 
@@ -372,14 +375,14 @@ fn a_loop_of_refused_calls_lets_others_run() {
         let peer = Peer::new(&rt);
         let node = peer.node();
         peer.set_mood(Mood::Gone);
-        while node.ping().await.expect_err("it is gone").retry_after().is_none() {}
+        while node.ping().await.unwrap_err().retry_after().is_none() {}
         // From here on, calls fail immediately.
         let other = rt.spawn(async {});
         let mut calls = 0;
         while !other.is_finished() {
-            node.ping().await.expect_err("it is gone");
+            node.ping().await.unwrap_err();
             calls += 1;
-            assert!(calls < 10_000, "nobody else runs");
+            assert!(calls < 10_000, "the loop should let other tasks run");
         }
     });
 }
@@ -390,9 +393,13 @@ fn a_dead_connection_is_detected_by_the_keepalive() {
         let peer = Peer::new(&rt);
         let builder = peer.builder().track("").timeout(ms(300)).keepalive(ms(1_000));
         let node = peer.build(builder);
-        let mut told = node.invalidations(10).expect("it is tracked");
-        node.ping().await.expect("it is there");
-        assert_eq!(told.next().await, Some(Invalidation::Lost), "nothing was known before");
+        let mut told = node.invalidations(10).unwrap();
+        node.ping().await.unwrap();
+        assert_eq!(
+            told.next().await,
+            Some(Invalidation::Lost),
+            "a new subscription should start with `Lost`"
+        );
 
         // An idle server that answers the pings is fine.
         rt.sleep(Duration::from_secs(10)).await;
@@ -406,16 +413,20 @@ fn a_dead_connection_is_detected_by_the_keepalive() {
         peer.set_mood(Mood::Well);
 
         // Reported again with the next connection, before anything is read.
-        assert_eq!(node.get(b"ada").await.expect("an answer"), None);
+        assert_eq!(node.get(b"ada").await.unwrap(), None);
         assert_eq!(told.next().await, Some(Invalidation::Lost));
         peer.insert(b"ada", b"36");
         assert_eq!(told.next().await, Some(Invalidation::Key((*b"ada").into())));
         peer.flush();
         assert_eq!(told.next().await, Some(Invalidation::All));
-        node.insert(b"ada", b"37", None).await.expect("it is put in");
-        node.ping().await.expect("everything was reported");
+        node.insert(b"ada", b"37", None).await.unwrap();
+        node.ping().await.unwrap();
         drop(node);
-        assert_eq!(told.next().await, Some(Invalidation::Lost), "not what it wrote itself");
+        assert_eq!(
+            told.next().await,
+            Some(Invalidation::Lost),
+            "the node's own write should not be reported"
+        );
         assert_eq!(told.next().await, None);
     });
 }
@@ -427,9 +438,13 @@ fn a_late_reply_does_not_delay_the_keepalive() {
         let peer = Peer::new(&rt);
         let builder = peer.builder().track("").timeout(ms(2_000)).keepalive(ms(100));
         let node = peer.build(builder);
-        let mut told = node.invalidations(10).expect("it is tracked");
-        node.ping().await.expect("it is there");
-        assert_eq!(told.next().await, Some(Invalidation::Lost), "nothing was known before");
+        let mut told = node.invalidations(10).unwrap();
+        node.ping().await.unwrap();
+        assert_eq!(
+            told.next().await,
+            Some(Invalidation::Lost),
+            "a new subscription should start with `Lost`"
+        );
         peer.set_mood(Mood::Stuck);
         let late = rt.spawn({
             let node = node.clone();
@@ -437,7 +452,7 @@ fn a_late_reply_does_not_delay_the_keepalive() {
         });
         rt.sleep(ms(250)).await;
         peer.set_mood(Mood::Well);
-        late.await.expect("it ends").expect("it is answered");
+        late.await.unwrap().unwrap();
 
         let began = rt.now();
         peer.set_mood(Mood::Stuck);
@@ -459,10 +474,10 @@ fn a_connector_that_panics_costs_only_its_connection() {
                 mtaio_redis::Connector::connect(&peer, to).await
             }
         };
-        let node = peer.builder().build(&rt, connect).expect("settings");
-        let error = connection_error(node.ping().await.expect_err("it panicked"));
+        let node = peer.builder().build(&rt, connect).unwrap();
+        let error = connection_error(node.ping().await.unwrap_err());
         assert!(error.to_string().contains("on purpose"), "{error}");
-        node.ping().await.expect("the next call works");
+        node.ping().await.expect("the next call should succeed");
     });
 }
 
@@ -483,10 +498,14 @@ fn servers_that_report_no_changes() {
             let endpoint = if is_old { endpoint.with_login("app", "pw") } else { endpoint };
             let builder = RedisNode::builder(endpoint).track("").near_ttl(ms(700));
             let node = peer.build(builder);
-            let mut told = node.invalidations(10).expect("it is tracked");
-            node.insert(b"ada", b"36", None).await.expect("it is put in");
+            let mut told = node.invalidations(10).unwrap();
+            node.insert(b"ada", b"36", None).await.unwrap();
             assert!(node.stats().is_connected && !node.stats().is_tracking);
-            assert_eq!(told.next().await, Some(Invalidation::Lost), "nothing was known before");
+            assert_eq!(
+                told.next().await,
+                Some(Invalidation::Lost),
+                "a new subscription should start with `Lost`"
+            );
             let mut before = rt.now();
             for _ in 0..3 {
                 assert_eq!(told.next().await, Some(Invalidation::Lost));
@@ -494,7 +513,7 @@ fn servers_that_report_no_changes() {
                 before = rt.now();
             }
             peer.insert(b"ada", b"37");
-            node.ping().await.expect("it is there");
+            node.ping().await.unwrap();
             assert_eq!(told.next().now_or_never(), Some(Some(Invalidation::Lost)));
             assert_eq!(peer.connections(), 1);
         });

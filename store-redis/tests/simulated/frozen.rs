@@ -30,11 +30,11 @@ impl Process {
     }
 
     pub(crate) fn freeze(&self) {
-        self.state.lock().expect("nothing panics in it").is_frozen = true;
+        self.state.lock().unwrap().is_frozen = true;
     }
 
     pub(crate) fn thaw(&self) {
-        let mut state = self.state.lock().expect("nothing panics in it");
+        let mut state = self.state.lock().unwrap();
         state.is_frozen = false;
         let stopped = std::mem::take(&mut state.stopped);
         drop(state);
@@ -42,7 +42,7 @@ impl Process {
     }
 
     fn poll_thawed(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut state = self.state.lock().expect("nothing panics in it");
+        let mut state = self.state.lock().unwrap();
         if state.is_frozen {
             state.stopped.push(cx.waker().clone());
             return Poll::Pending;

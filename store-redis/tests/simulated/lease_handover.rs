@@ -17,7 +17,7 @@ use super::limit_client::{Client, Condition, explore};
 use crate::common::ms;
 
 fn lease(rt: &Sim, client: &Client) -> Lease {
-    Lease::builder(client, "work").build(rt).expect("valid settings")
+    Lease::builder(client, "work").build(rt).unwrap()
 }
 
 /// The job ignores the stop token, as in the guide. The stop may also arrive while the lease is being
@@ -31,11 +31,11 @@ fn the_lease_is_free_when_the_shutdown_returns() {
             let job = async |_fence| pending::<Result<(), String>>().await;
             tasks.try_spawn("work", lease(&rt, &leader).leading(&stop, job));
             rt.sleep(ms(running)).await;
-            tasks.shutdown(ms(running)).await.expect("no task has failed");
+            tasks.shutdown(ms(running)).await.unwrap();
             // The process exits.
             leader.set(Condition::Gone);
-            let next = lease(&rt, &client).try_acquire().await.expect("a reply");
-            next.expect("the lease was left behind").release().await;
+            let next = lease(&rt, &client).try_acquire().await.unwrap();
+            next.expect("the lease should be released").release().await;
         });
     }
 }
@@ -47,11 +47,11 @@ fn a_shutdown_does_not_wait_long_for_a_silent_server() {
         let tasks = Supervisor::new(&rt, &stop);
         let leader = Lease::builder(&client, "work").timeout(Duration::from_secs(60)).build(&rt);
         let job = async |_fence| pending::<Result<(), String>>().await;
-        tasks.try_spawn("work", leader.expect("valid settings").leading(&stop, job));
+        tasks.try_spawn("work", leader.unwrap().leading(&stop, job));
         rt.sleep(ms(100)).await;
         client.set(Condition::Silent);
         let began = rt.now();
-        tasks.shutdown(Duration::ZERO).await.expect("no task has failed");
+        tasks.shutdown(Duration::ZERO).await.unwrap();
         assert_eq!(rt.now() - began, Duration::from_secs(2));
         rt.sleep(Duration::from_secs(60)).await;
     });
@@ -66,15 +66,15 @@ fn instances_that_run_in_a_loop_take_turns() {
                 (lease(&rt, &client.another()), rt.clone(), Arc::clone(&turns));
             rt.spawn(async move {
                 for _ in 0..4 {
-                    lease.run(|_fence| clock.sleep(ms(300))).await.expect("it gets the lease");
-                    turns.lock().expect("no panic").push(who);
+                    lease.run(|_fence| clock.sleep(ms(300))).await.unwrap();
+                    turns.lock().unwrap().push(who);
                 }
             })
         });
         for instance in instances {
-            instance.await.expect("no panic");
+            instance.await.unwrap();
         }
-        let turns = turns.lock().expect("no panic");
+        let turns = turns.lock().unwrap();
         assert!(turns.iter().zip(&turns[3..]).all(|(one, next)| one == next), "{turns:?}");
     });
 }
@@ -85,7 +85,7 @@ fn a_waiter_that_is_gone_does_not_block_the_others() {
         explore(|rt| async move {
             let client = Client::new(&rt);
             let (holder, waiter) = (lease(&rt, &client), client.another());
-            let held = holder.acquire().await.expect("it is free");
+            let held = holder.acquire().await.unwrap();
             let waiting = lease(&rt, &waiter);
             assert!(!matches!(timeout(&rt, ms(5_000), waiting.acquire()).await, Ok(Ok(_))));
             if crashes {
@@ -94,7 +94,7 @@ fn a_waiter_that_is_gone_does_not_block_the_others() {
             rt.sleep(ms(20)).await;
             held.release().await;
             let began = rt.now();
-            holder.acquire().await.expect("it is free").release().await;
+            holder.acquire().await.unwrap().release().await;
             assert!(rt.now() - began < limit, "{:?}", rt.now() - began);
         });
     }

@@ -25,7 +25,7 @@ const TTL: Duration = Duration::from_secs(1);
 
 fn lease(rt: &impl Runtime, client: &Client) -> Lease {
     let builder = Lease::builder(client, "work").ttl(TTL).timeout(ms(200));
-    builder.build(rt).expect("good settings")
+    builder.build(rt).unwrap()
 }
 
 #[test]
@@ -39,20 +39,24 @@ fn only_one_holder_works_at_a_time() {
                 let mut last = 0;
                 for _ in 0..3 {
                     let work = async |fence| {
-                        assert!(fence > last, "{fence} after {last}");
+                        assert!(fence > last, "fencing token {fence} should exceed {last}");
                         last = fence;
-                        assert_eq!(inside.fetch_add(1, Ordering::Relaxed), 0, "another one works");
+                        assert_eq!(
+                            inside.fetch_add(1, Ordering::Relaxed),
+                            0,
+                            "the lease has two holders"
+                        );
                         let _leave = Leave(&inside);
                         rt.sleep(ms(20)).await;
                     };
-                    lease.run(work).await.expect("it gets the lease");
+                    lease.run(work).await.unwrap();
                 }
             })
         };
         let (worker, others) = (task("worker"), [task("ada"), task("bob")]);
         drop(worker.await);
         for other in others {
-            other.await.expect("it is not disturbed");
+            other.await.expect("other calls should be unaffected");
         }
         // Dropping the holder releases the lease without waiting for it to expire.
         assert!(rt.now() <= Instant::ZERO + Duration::from_secs(9), "{:?}", rt.now());
@@ -76,8 +80,8 @@ fn work_is_cancelled_before_another_instance_can_have_the_lease() {
             (client.another(), client)
         };
         let (lost, other) = (lease(&rt, &lost_client), lease(&rt, &client));
-        let held = lost.acquire().await.expect("it is free");
-        assert!(other.try_acquire().await.expect("an answer").is_none());
+        let held = lost.acquire().await.unwrap();
+        assert!(other.try_acquire().await.unwrap().is_none());
 
         // It is renewed while the holder is alive.
         let ended = held.run(rt.sleep(5 * TTL)).await;
@@ -91,7 +95,7 @@ fn work_is_cancelled_before_another_instance_can_have_the_lease() {
         let ended = held.run(std::future::pending::<()>()).await;
         assert!(matches!(ended, Err(LeaseError::Lost)));
         let (cancelled, is_lost) = (rt.now(), !held.is_valid());
-        let (taken, next) = waiting.await.expect("no panic").expect("it is free at last");
+        let (taken, next) = waiting.await.unwrap().unwrap();
         assert!(cancelled < taken, "{cancelled:?}, {taken:?}");
         assert!(is_lost && next.fence() > held.fence());
         assert_eq!((lost.stats().lost, lost.stats().is_held), (1, false));
@@ -101,7 +105,7 @@ fn work_is_cancelled_before_another_instance_can_have_the_lease() {
         );
         let deadline = Deadline::after(&rt, ms(100));
         let third = deadline.run(&rt, async { other.acquire().await }).await;
-        drop(third.expect("in time").expect("it was released"));
+        drop(third.unwrap().expect("the lease should be released"));
         rt.sleep(ms(500)).await;
     });
 }
@@ -112,7 +116,7 @@ fn a_claim_is_made_once() {
         let client = Client::new(&rt);
         let once = |ttl| {
             let builder = Once::builder(&client.another(), "reports").ttl(ttl);
-            builder.build(&rt).expect("good settings")
+            builder.build(&rt).unwrap()
         };
         let day = Duration::from_secs(86_400);
         let claims = [(); 6].map(|()| {
@@ -120,24 +124,25 @@ fn a_claim_is_made_once() {
             rt.clone().spawn(async move {
                 rt.sleep(ms(rt.entropy() % 10)).await;
                 // The work finishes immediately, which doesn't release the claim.
-                once.claim("monday").await.expect("an answer").is_some()
+                once.claim("monday").await.unwrap().is_some()
             })
         });
         let mut count = 0;
         for claim in claims {
-            count += u32::from(claim.await.expect("no panic"));
+            count += u32::from(claim.await.unwrap());
         }
         assert_eq!(count, 1);
         rt.sleep(day / 2).await;
         let (first, late) = (once(day), once(day));
-        assert!(late.claim("monday").await.expect("an answer").is_none());
+        assert!(late.claim("monday").await.unwrap().is_none());
 
-        let tuesday = first.claim("tuesday").await.expect("an answer").expect("it is another id");
-        assert!(late.claim("tuesday").await.expect("an answer").is_none());
-        tuesday.release().await.expect("an answer");
-        assert!(late.claim("tuesday").await.expect("an answer").is_some());
+        let tuesday =
+            first.claim("tuesday").await.unwrap().expect("another id should be claimable");
+        assert!(late.claim("tuesday").await.unwrap().is_none());
+        tuesday.release().await.unwrap();
+        assert!(late.claim("tuesday").await.unwrap().is_some());
         rt.sleep(day / 2).await;
-        assert!(late.claim("monday").await.expect("an answer").is_some(), "its time is over");
+        assert!(late.claim("monday").await.unwrap().is_some(), "the claim should have expired");
         assert!(late.claim(&"x".repeat(257)).await.is_err());
     });
 }
@@ -149,18 +154,18 @@ fn a_shorter_ttl_ends_no_lease_and_no_claim_of_others() {
         let client = Client::new(&rt);
         let lease = |seconds| {
             let builder = Lease::builder(&client.another(), "work");
-            builder.ttl(Duration::from_secs(seconds)).build(&rt).expect("good settings")
+            builder.ttl(Duration::from_secs(seconds)).build(&rt).unwrap()
         };
         let once = |seconds| {
             let builder = Once::builder(&client.another(), "reports");
-            builder.ttl(Duration::from_secs(seconds)).build(&rt).expect("good settings")
+            builder.ttl(Duration::from_secs(seconds)).build(&rt).unwrap()
         };
-        let held = lease(300).acquire().await.expect("it is free");
-        assert!(once(86_400).claim("monday").await.expect("an answer").is_some());
+        let held = lease(300).acquire().await.unwrap();
+        assert!(once(86_400).claim("monday").await.unwrap().is_some());
         let (shorter, late) = (lease(10), once(10));
         for _ in 0..15 {
-            assert!(shorter.try_acquire().await.expect("an answer").is_none());
-            assert!(late.claim("monday").await.expect("an answer").is_none());
+            assert!(shorter.try_acquire().await.unwrap().is_none());
+            assert!(late.claim("monday").await.unwrap().is_none());
             rt.sleep(Duration::from_secs(1)).await;
         }
         assert!(held.is_valid());
@@ -173,11 +178,11 @@ fn a_shorter_ttl_ends_no_lease_and_no_claim_of_others() {
 fn a_dead_holder_keeps_a_lease_for_its_ttl_after_the_clock_went_back() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let now = rt.wall_clock().duration_since(UNIX_EPOCH).expect("it is later").as_millis();
+        let now = rt.wall_clock().duration_since(UNIX_EPOCH).unwrap().as_millis();
         let entry = format!("7 {} dead 5000", now + 3_600_000);
         client.redis.call(&[b"SET", b"mtaio:lease:work", entry.as_bytes(), b"PX", b"90000000"]);
         let (other, start) = (lease(&rt, &client), rt.now());
-        let held = other.acquire().await.expect("it is free at last");
+        let held = other.acquire().await.unwrap();
         let took = rt.now() - start;
         assert!(took >= Duration::from_secs(5) && took < Duration::from_secs(7), "{took:?}");
         held.release().await;
@@ -195,11 +200,11 @@ fn a_lease_whose_reply_was_lost_goes_to_the_next_callers() {
         let (one, other) = join(lease.try_acquire(), lease.try_acquire()).await;
         assert!(one.is_err() && other.is_err());
         client.set(Condition::Well);
-        let mut held = lease.try_acquire().await.expect("an answer");
+        let mut held = lease.try_acquire().await.unwrap();
         if held.is_none() {
-            held = lease.try_acquire().await.expect("an answer");
+            held = lease.try_acquire().await.unwrap();
         }
-        held.expect("no other instance has it").release().await;
+        held.unwrap().release().await;
         rt.sleep(ms(50)).await;
     });
 }
@@ -226,26 +231,29 @@ impl Service {
         let connect = async move |to: Address| host.connect(&to.to_string()).await;
         let builder = RedisNode::builder(Endpoint::new("redis", 6379));
         let builder = builder.timeout(ms(200)).connect_timeout(ms(200));
-        let node = builder.build(&process, connect).expect("good settings");
+        let node = builder.build(&process, connect).unwrap();
         let leader = Lease::builder(&node, "work").ttl(TTL).timeout(ms(400));
-        let leader = leader.build(&process).expect("good settings");
+        let leader = leader.build(&process).unwrap();
         let (own, ledger) = (process.clone(), Arc::clone(&self.ledger));
         let work = async move |fence| {
             let is_known = |ledger: &Ledger| ledger.leaders.contains(&fence);
             {
-                let mut ledger = ledger.lock().expect("nothing panics in it");
-                assert!(!is_known(&ledger), "two leaders have the number {fence}");
+                let mut ledger = ledger.lock().unwrap();
+                assert!(!is_known(&ledger), "two leaders have the fencing token {fence}");
                 assert!(
                     ledger.leaders.iter().all(|other| *other < fence),
-                    "{fence} is not greater"
+                    "fencing token {fence} should exceed all earlier ones"
                 );
                 ledger.leaders.push(fence);
             }
             loop {
                 {
-                    let mut ledger = ledger.lock().expect("nothing panics in it");
+                    let mut ledger = ledger.lock().unwrap();
                     let is_last = ledger.leaders.last() == Some(&fence);
-                    assert!(is_last || own.now() < ledger.forgetful_until, "it leads no more");
+                    assert!(
+                        is_last || own.now() < ledger.forgetful_until,
+                        "a former leader is still working"
+                    );
                     ledger.steps += 1;
                 }
                 own.sleep(ms(10)).await;
@@ -262,7 +270,7 @@ impl Service {
     }
 
     fn ledger<T>(&self, look: impl FnOnce(&mut Ledger) -> T) -> T {
-        look(&mut self.ledger.lock().expect("nothing panics in it"))
+        look(&mut self.ledger.lock().unwrap())
     }
 }
 
@@ -279,7 +287,7 @@ fn the_last_leader_keeps_working_under_faults() {
         let net = Net::new(&rt);
         net.set_all_links(Link::new().latency(ms(1)).partial_io(0.1));
         let mut redis = Redis::new(&rt);
-        redis.listen(&net.host("redis"), 6379).expect("the port is free");
+        redis.listen(&net.host("redis"), 6379).unwrap();
         let ledger = Ledger { leaders: Vec::new(), steps: 0, forgetful_until: Instant::ZERO };
         let ledger = Arc::new(Mutex::new(ledger));
         let service = Service { net: net.clone(), ledger };
@@ -308,7 +316,7 @@ fn the_last_leader_keeps_working_under_faults() {
                         redis.call(&[b"SET", b"mtaio:lease:work", &held, b"PX", b"86400000"]);
                     }
                     let server = net.host("redis").restart();
-                    redis.listen(&server, 6379).expect("the port is free");
+                    redis.listen(&server, 6379).unwrap();
                     service.ledger(|ledger| ledger.forgetful_until = rt.now() + TTL);
                 }
             }
@@ -317,13 +325,13 @@ fn the_last_leader_keeps_working_under_faults() {
         let before = service.ledger(|ledger| ledger.steps);
         rt.sleep(TTL).await;
         let (steps, leaders) = service.ledger(|ledger| (ledger.steps, ledger.leaders.len()));
-        assert!(steps > before + 80, "nobody leads");
+        assert!(steps > before + 80, "a leader should keep working");
         counted.fetch_add(leaders as u32 - 1, Ordering::Relaxed);
         processes.iter().for_each(|process| process.host.crash());
     });
     let changes = changes.load(Ordering::Relaxed);
     println!("{changes} changes of the leader");
-    assert!(u64::from(changes) > rounds(40), "nothing happened: {changes}");
+    assert!(u64::from(changes) > rounds(40), "too few leader changes: {changes}");
 }
 
 /// A supervisor restarts the task when it fails, but not when another instance is the leader.
@@ -363,13 +371,17 @@ fn a_supervised_task_runs_in_one_instance() {
         cut.set(Condition::Gone);
         rt.sleep(Duration::from_secs(60)).await;
         assert_eq!(leader.stats().tasks[0].restarts, 1);
-        assert!(counts().iter().all(|count| *count >= 1), "the other one leads: {:?}", counts());
+        assert!(
+            counts().iter().all(|count| *count >= 1),
+            "the other instance should take over: {:?}",
+            counts()
+        );
         cut.set(Condition::Well);
 
         // Both the waiting instance and the leader stop immediately.
         let begin = rt.now();
         for service in [leader, waiting] {
-            service.shutdown(Duration::from_secs(10)).await.expect("nothing was given up");
+            service.shutdown(Duration::from_secs(10)).await.unwrap();
         }
         assert!(rt.now() - begin < Duration::from_secs(1), "{:?}", rt.now() - begin);
         rt.sleep(Duration::from_secs(2)).await;

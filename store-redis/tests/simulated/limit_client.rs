@@ -71,7 +71,7 @@ impl Client {
     }
 
     pub(crate) fn set(&self, condition: Condition) {
-        *self.condition.lock().expect("nothing panics in it") = condition;
+        *self.condition.lock().unwrap() = condition;
     }
 
     async fn travel(&self, is_reply: bool) -> Result<(), NodeError> {
@@ -80,7 +80,7 @@ impl Client {
         } else {
             self.rt.yield_now().await;
         }
-        let condition = *self.condition.lock().expect("nothing panics in it");
+        let condition = *self.condition.lock().unwrap();
         match condition {
             Condition::Well => Ok(()),
             Condition::Unheard if !is_reply => Ok(()),

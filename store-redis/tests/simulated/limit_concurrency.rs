@@ -37,7 +37,7 @@ impl Gauge {
         }
         let in_use = self.0.fetch_add(weight, Ordering::Relaxed) + weight;
         let _leave = Leave(self, weight);
-        assert!(in_use <= limit, "{in_use} of {limit}");
+        assert!(in_use <= limit, "{in_use} in use, limit {limit}");
         rt.sleep(ms(5)).await;
     }
 }
@@ -52,19 +52,18 @@ async fn check_released(rt: &Sim, client: &Client) {
 fn a_stream_keeps_its_permit_for_longer_than_the_ttl() {
     explore_seeds(2, |rt| async move {
         let client = Client::new(&rt);
-        let [own, other] = [(); 2].map(|()| {
-            builder(&client.another(), 1).ttl(ms(3_000)).build(&rt).expect("good settings")
-        });
-        let policy = Policy::builder(&rt).concurrency_limit(&own).build().expect("good settings");
+        let [own, other] =
+            [(); 2].map(|()| builder(&client.another(), 1).ttl(ms(3_000)).build(&rt).unwrap());
+        let policy = Policy::builder(&rt).concurrency_limit(&own).build().unwrap();
         let reply = policy.run_stream(async |_| Ok(stream::iter([Ok(1), Err("broken")]))).await;
-        let mut reply = reply.expect("it is admitted");
+        let mut reply = reply.unwrap();
         drop((policy, own));
 
         let mut waiting = pin!(other.acquire());
         assert!(mtaio::time::timeout(&rt, ms(10_000), &mut waiting).await.is_err());
         assert_eq!(reply.by_ref().count().await, 2);
         let permit = mtaio::time::timeout(&rt, ms(1_000), waiting).await;
-        drop(permit.expect("the error has released the permit").expect("it is admitted"));
+        drop(permit.expect("the permit should be released").unwrap());
         check_released(&rt, &client).await;
     });
 }
@@ -74,11 +73,11 @@ fn all_instances_together_keep_the_limit() {
     survive_cancellation(|rt| async move {
         let (client, gauge) = (Client::new(&rt), Arc::new(Gauge::default()));
         let task = |name: &'static str, weights: &'static [u32]| {
-            let limiter = builder(&client.another(), 3).build(&rt).expect("good settings");
+            let limiter = builder(&client.another(), 3).build(&rt).unwrap();
             let (rt, gauge) = (rt.clone(), Arc::clone(&gauge));
             let calls = async move {
                 for &weight in weights {
-                    let permit = limiter.acquire_many(weight).await.expect("it is admitted");
+                    let permit = limiter.acquire_many(weight).await.unwrap();
                     gauge.work(&rt, weight, 3).await;
                     drop(permit);
                 }
@@ -91,7 +90,7 @@ fn all_instances_together_keep_the_limit() {
             [task("ada", &[1; 6]), task("bob", &[2, 1, 3]), task("eve", &[3, 1])].map(spawn);
         drop(worker.await);
         for other in others {
-            other.await.expect("it is not disturbed");
+            other.await.expect("other calls should be unaffected");
         }
         assert!(rt.now() < Instant::ZERO + Duration::from_secs(5), "{:?}", rt.now());
         check_released(&rt, &client).await;
@@ -117,7 +116,7 @@ impl Load {
     /// Starts an instance that always has more callers than permits, until `end`.
     fn start(&mut self, end: Instant) {
         let limiter = builder(&self.client.another(), self.limit).build(&self.rt);
-        let limiter = limiter.expect("good settings");
+        let limiter = limiter.unwrap();
         let served = Arc::<AtomicU32>::default();
         self.served.push(Arc::clone(&served));
         for _ in 0..self.limit + 2 {
@@ -125,9 +124,9 @@ impl Load {
             let (in_use, served) = (Arc::clone(&self.in_use), Arc::clone(&served));
             let calls = async move {
                 while rt.now() < end {
-                    let _permit = limiter.acquire().await.expect("it is admitted");
+                    let _permit = limiter.acquire().await.unwrap();
                     let count = in_use.fetch_add(1, Ordering::Relaxed) + 1;
-                    assert!(count <= limit, "{count} of {limit}");
+                    assert!(count <= limit, "{count} in use, limit {limit}");
                     served.fetch_add(1, Ordering::Relaxed);
                     rt.sleep(ms(50 + rt.entropy() % 100)).await;
                     in_use.fetch_sub(1, Ordering::Relaxed);
@@ -183,7 +182,10 @@ fn each_instance_gets_its_turn_where_permits_are_few() {
                 load.served.iter().map(|served| served.load(Ordering::Relaxed)).collect();
             load.mean(Duration::from_secs(6)).await;
             for (served, before) in load.served.iter().zip(before) {
-                assert!(served.load(Ordering::Relaxed) > before, "one was not served for 6 s");
+                assert!(
+                    served.load(Ordering::Relaxed) > before,
+                    "an instance got no permit for 6 s"
+                );
             }
         }
     });
@@ -211,9 +213,9 @@ fn instances_that_come_and_go_leave_no_permit_unused() {
 fn an_instance_that_dies_while_it_waits_reserves_nothing() {
     Sim::explore(busy(), |rt| async move {
         let mut load = Load::new(&rt, 10);
-        let limiter = |client: &Client| builder(client, 10).build(&rt).expect("good settings");
+        let limiter = |client: &Client| builder(client, 10).build(&rt).unwrap();
         let (first, lost_client) = (limiter(&load.client), load.client.another());
-        let all = first.acquire_many(10).await.expect("it is admitted");
+        let all = first.acquire_many(10).await.unwrap();
         let lost = limiter(&lost_client);
         let waiting = [(); 9].map(|()| {
             let lost = lost.clone();
@@ -234,28 +236,27 @@ fn an_instance_that_dies_while_it_waits_reserves_nothing() {
 fn a_limit_changes_while_it_is_in_use() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let [ours, theirs] =
-            [(); 2].map(|()| builder(&client.another(), 8).build(&rt).expect("good settings"));
+        let [ours, theirs] = [(); 2].map(|()| builder(&client.another(), 8).build(&rt).unwrap());
         let eight = [ours.acquire_many(4).await, theirs.acquire_many(4).await];
-        drop(eight.map(|permit| permit.expect("it is admitted")));
+        drop(eight.map(|permit| permit.unwrap()));
 
         // The lowest limit applies to all.
-        ours.set_limit(2).expect("a good limit");
-        drop(ours.acquire_many(2).await.expect("it is admitted"));
+        ours.set_limit(2).unwrap();
+        drop(ours.acquire_many(2).await.unwrap());
         assert!(matches!(ours.acquire_many(3).await, Err(AcquireError::Weight(_))));
         rt.sleep(Duration::from_secs(4)).await;
         let two = [theirs.acquire().await, theirs.acquire().await];
         let theirs = theirs.without_waiting();
-        let error = theirs.acquire().await.expect_err("the limit is 2");
+        let error = theirs.acquire().await.unwrap_err();
         assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
         drop(two);
 
-        ours.set_limit(8).expect("a good limit");
+        ours.set_limit(8).unwrap();
         rt.sleep(Duration::from_secs(13)).await;
-        drop(ours.acquire_many(8).await.expect("it is raised"));
+        drop(ours.acquire_many(8).await.unwrap());
         // This instance briefly keeps the permits for its next caller.
         rt.sleep(ms(50)).await;
-        drop(theirs.acquire_many(8).await.expect("it is raised"));
+        drop(theirs.acquire_many(8).await.unwrap());
         assert!(ours.set_limit(0).is_err());
         rt.sleep(ms(700)).await;
     });
@@ -265,24 +266,24 @@ fn a_limit_changes_while_it_is_in_use() {
 fn a_busy_instance_leaves_others_their_share() {
     explore_seeds(10, |rt| async move {
         let client = Client::new(&rt);
-        let busy = builder(&client, 4).build(&rt).expect("good settings");
+        let busy = builder(&client, 4).build(&rt).unwrap();
         let load = [(); 8].map(|()| {
             let (rt, busy) = (rt.clone(), busy.clone());
             rt.clone().spawn(async move {
                 for _ in 0..60 {
-                    let _permit = busy.acquire().await.expect("it is admitted");
+                    let _permit = busy.acquire().await.unwrap();
                     rt.sleep(ms(10)).await;
                 }
             })
         });
         rt.sleep(ms(50)).await;
-        let other = builder(&client.another(), 4).build(&rt).expect("good settings");
+        let other = builder(&client.another(), 4).build(&rt).unwrap();
         let start = rt.now();
         let permits = [other.acquire().await, other.acquire().await];
         assert!(rt.now() - start < ms(700), "{:?}", rt.now() - start);
         drop(permits);
         for task in load {
-            task.await.expect("all are served");
+            task.await.unwrap();
         }
         check_released(&rt, &client).await;
     });
@@ -294,11 +295,11 @@ fn calls_with_pauses_keep_the_limit() {
     explore(|rt| async move {
         let (client, gauge) = (Client::new(&rt), Arc::new(Gauge::default()));
         let callers = [(); 3].map(|()| {
-            let limiter = builder(&client.another(), 1).build(&rt).expect("good settings");
+            let limiter = builder(&client.another(), 1).build(&rt).unwrap();
             let (own, gauge) = (rt.clone(), Arc::clone(&gauge));
             rt.spawn(async move {
                 for _ in 0..20 {
-                    let permit = limiter.acquire().await.expect("it is admitted");
+                    let permit = limiter.acquire().await.unwrap();
                     gauge.work(&own, 1, 1).await;
                     drop(permit);
                     own.sleep(ms(8 + own.entropy() % 5)).await;
@@ -306,7 +307,7 @@ fn calls_with_pauses_keep_the_limit() {
             })
         });
         for caller in callers {
-            caller.await.expect("the limit is kept");
+            caller.await.unwrap();
         }
         check_released(&rt, &client).await;
     });
@@ -317,21 +318,21 @@ fn calls_with_pauses_keep_the_limit() {
 fn steady_calls_hold_back_no_permits() {
     explore(|rt| async move {
         let (client, ttl) = (Client::new(&rt), Duration::from_secs(1));
-        let limiter = |client: &Client| builder(client, 4).ttl(ttl).build(&rt).expect("settings");
+        let limiter = |client: &Client| builder(client, 4).ttl(ttl).build(&rt).unwrap();
         let (steady, other) = (limiter(&client), limiter(&client.another()));
-        drop(steady.acquire_many(4).await.expect("it is admitted"));
+        drop(steady.acquire_many(4).await.unwrap());
         let gauge = Arc::new(Gauge::default());
         let calls = rt.spawn({
             let (rt, gauge) = (rt.clone(), Arc::clone(&gauge));
             async move {
                 for _ in 0..400 {
-                    let _permit = steady.acquire().await.expect("it is admitted");
+                    let _permit = steady.acquire().await.unwrap();
                     gauge.work(&rt, 1, 4).await;
                 }
             }
         });
         let start = rt.now();
-        let permit = other.acquire_many(3).await.expect("they are free");
+        let permit = other.acquire_many(3).await.unwrap();
         assert!(rt.now() - start < ms(700), "{:?}", rt.now() - start);
         drop(permit);
         let other = other.without_waiting();
@@ -341,7 +342,7 @@ fn steady_calls_hold_back_no_permits() {
             }
             rt.sleep(ms(50)).await;
         }
-        calls.await.expect("the limit is kept");
+        calls.await.unwrap();
         check_released(&rt, &client).await;
     });
 }
@@ -352,9 +353,9 @@ fn a_lost_instance_frees_its_permits() {
         let client = Client::new(&rt);
         let lost_client = client.another();
         let ttl = Duration::from_secs(3);
-        let lost = builder(&lost_client, 2).ttl(ttl).build(&rt).expect("good settings");
-        let other = builder(&client, 2).ttl(ttl).build(&rt).expect("good settings");
-        let held = lost.acquire_many(2).await.expect("it is admitted");
+        let lost = builder(&lost_client, 2).ttl(ttl).build(&rt).unwrap();
+        let other = builder(&client, 2).ttl(ttl).build(&rt).unwrap();
+        let held = lost.acquire_many(2).await.unwrap();
 
         // The lease is renewed.
         let wait = async { other.acquire().await };
@@ -362,7 +363,7 @@ fn a_lost_instance_frees_its_permits() {
         assert!(matches!(ended, Err(_) | Ok(Err(AcquireError::Elapsed(_)))), "{ended:?}");
         lost_client.set(Condition::Silent);
         let start = rt.now();
-        let permit = other.acquire_many(2).await.expect("it is free at last");
+        let permit = other.acquire_many(2).await.unwrap();
         assert!(rt.now() - start <= ttl + ms(300), "{:?}", rt.now() - start);
         drop((held, permit));
         check_released(&rt, &client).await;
@@ -376,12 +377,12 @@ fn a_shorter_ttl_ends_no_permits_of_others() {
         let client = Client::new(&rt);
         let limiter = |seconds| {
             let builder = builder(&client.another(), 2).ttl(Duration::from_secs(seconds));
-            builder.build(&rt).expect("good settings")
+            builder.build(&rt).unwrap()
         };
         let (long, short) = (limiter(9), limiter(1).without_waiting());
-        let held = long.acquire_many(2).await.expect("it is admitted");
+        let held = long.acquire_many(2).await.unwrap();
         for _ in 0..4 {
-            let error = short.acquire().await.expect_err("the limit is reached");
+            let error = short.acquire().await.unwrap_err();
             assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
             rt.sleep(ms(1_400)).await;
         }
@@ -395,9 +396,9 @@ fn a_shorter_ttl_ends_no_permits_of_others() {
 fn a_waiter_is_not_refused_while_the_server_answers_again() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 1).build(&rt).expect("good settings");
+        let limiter = builder(&client, 1).build(&rt).unwrap();
         client.set(Condition::Gone);
-        limiter.acquire().await.expect_err("it is unreachable");
+        limiter.acquire().await.unwrap_err();
         rt.sleep(Duration::from_secs(4)).await;
         client.set(Condition::Well);
         let (mut waiting, mut polls) = (pin!(limiter.acquire()), 0);
@@ -409,7 +410,7 @@ fn a_waiter_is_not_refused_while_the_server_answers_again() {
             }
             waiting.as_mut().poll(cx)
         });
-        drop(permit.await.expect("the server is back"));
+        drop(permit.await.expect("the shared limit should apply again"));
         check_released(&rt, &client).await;
     });
 }
@@ -421,17 +422,17 @@ fn a_lost_lease_admits_no_calls() {
         let (client, timeout) = (Client::new(&rt), Duration::from_secs(1));
         let limiter = |client: &Client| {
             let builder = builder(client, 2).ttl(ms(100)).timeout(timeout);
-            builder.build(&rt).expect("good settings")
+            builder.build(&rt).unwrap()
         };
         let lost_client = client.another();
         let (lost, other) = (limiter(&lost_client), limiter(&client));
-        let one = lost.acquire().await.expect("it is admitted");
-        let two = lost.acquire().await.expect("it is admitted");
+        let one = lost.acquire().await.unwrap();
+        let two = lost.acquire().await.unwrap();
         lost_client.set(Condition::Silent);
-        let theirs = other.acquire_many(2).await.expect("they are free at last");
+        let theirs = other.acquire_many(2).await.unwrap();
         drop(one);
-        assert!(lost.try_acquire_many(1).is_err(), "the other instance has it");
-        assert!(lost.stats().is_reachable, "it does not know yet");
+        assert!(lost.try_acquire_many(1).is_err(), "the other instance should hold the permit");
+        assert!(lost.stats().is_reachable, "the outage should not be detected yet");
         assert_eq!((lost.stats().in_use, other.stats().in_use), (Some(1), Some(2)));
         drop((two, theirs));
         lost_client.set(Condition::Well);
@@ -444,20 +445,20 @@ fn a_lost_lease_admits_no_calls() {
 fn a_handle_without_waiting_rejects() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 2).build(&rt).expect("good settings").without_waiting();
-        let other = builder(&client.another(), 2).build(&rt).expect("good settings");
-        let first = limiter.acquire().await.expect("it is admitted");
-        let second = other.acquire().await.expect("it is admitted");
+        let limiter = builder(&client, 2).build(&rt).unwrap().without_waiting();
+        let other = builder(&client.another(), 2).build(&rt).unwrap();
+        let first = limiter.acquire().await.unwrap();
+        let second = other.acquire().await.unwrap();
         for _ in 0..20 {
-            let error = limiter.acquire().await.expect_err("the limit is reached");
+            let error = limiter.acquire().await.unwrap_err();
             assert_eq!(error, AcquireError::Limited { retry_after: None });
             rt.sleep(ms(1)).await;
         }
         drop(second);
         rt.sleep(ms(40)).await;
-        let second = limiter.acquire().await.expect("it is free");
+        let second = limiter.acquire().await.unwrap();
         drop((first, second));
-        let again = limiter.try_acquire_many(2).expect("the instance still has both");
+        let again = limiter.try_acquire_many(2).unwrap();
         assert!(matches!(limiter.try_acquire_many(1), Err(TryAcquireError::Limited { .. })));
         drop(again);
         check_released(&rt, &client).await;
@@ -471,22 +472,26 @@ fn the_fallback_decides_during_an_outage() {
             let client = Client::new(&rt);
             let with = |fallback| {
                 let builder = builder(&client, 3).timeout(ms(100)).fallback(fallback);
-                builder.build(&rt).expect("good settings")
+                builder.build(&rt).unwrap()
             };
             let (refuse, admit) = (with(Fallback::Refuse), with(Fallback::Admit));
             let local = with(Fallback::Local(2));
             client.set(condition);
             let start = rt.now();
             for _ in 0..10 {
-                let error = refuse.acquire().await.expect_err("it is unreachable");
+                let error = refuse.acquire().await.unwrap_err();
                 assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
             }
             let mut admitted = Vec::new();
             for _ in 0..10 {
-                admitted.push(admit.acquire().await.expect("all are admitted"));
+                admitted.push(admit.acquire().await.unwrap());
             }
             let two = [local.acquire().await, local.acquire().await];
-            assert!(rt.now() - start <= ms(330), "only the first waits: {:?}", rt.now() - start);
+            assert!(
+                rt.now() - start <= ms(330),
+                "only the first call should wait: {:?}",
+                rt.now() - start
+            );
             let third = rt.spawn({
                 let local = local.clone();
                 async move { local.acquire().await.map(drop) }
@@ -494,7 +499,7 @@ fn the_fallback_decides_during_an_outage() {
             rt.sleep(ms(20)).await;
             assert!(!third.is_finished());
             drop(two);
-            third.await.expect("no panic").expect("it is admitted");
+            third.await.unwrap().unwrap();
 
             // The permits in use count again.
             client.set(Condition::Well);
@@ -503,7 +508,7 @@ fn the_fallback_decides_during_an_outage() {
             let late = late.await;
             assert!(matches!(late, Err(_) | Ok(Err(AcquireError::Elapsed(_)))), "{late:?}");
             drop(admitted);
-            drop(refuse.acquire_many(3).await.expect("all are free"));
+            drop(refuse.acquire_many(3).await.unwrap());
             check_released(&rt, &client).await;
         }
     });

@@ -32,7 +32,7 @@ fn daily() -> Rate {
 async fn has_exactly(limiter: &SharedRateLimiter, tokens: u32) {
     let limiter = limiter.clone().without_waiting();
     limiter.acquire_many(tokens).await.unwrap();
-    assert!(limiter.acquire().await.is_err(), "more than {tokens}");
+    assert!(limiter.acquire().await.is_err(), "expected only {tokens} tokens");
 }
 
 #[test]
@@ -105,7 +105,10 @@ fn a_pause_holds_on_all_instances_and_is_never_shortened() {
             rt.now()
         }));
         for time in admitted.await {
-            assert!(time >= until && time < until + ms(400), "{time:?}, not {until:?}");
+            assert!(
+                time >= until && time < until + ms(400),
+                "admitted at {time:?}, expected {until:?}"
+            );
         }
 
         ours.pause_for(Duration::MAX);
@@ -173,9 +176,16 @@ fn a_pause_of_an_endpoint_delays_all_instances_and_keeps_their_quota() {
         let calls = [&ours, &theirs].repeat(10).into_iter();
         let calls = calls.map(|on| on.run(&policy, async |_, _| Ok::<_, RetryAfter>(rt.now())));
         for time in join_all(calls).await.into_iter().map(Result::unwrap) {
-            assert!(time >= until && time < until + ms(100), "{time:?}, not {until:?}");
+            assert!(
+                time >= until && time < until + ms(100),
+                "admitted at {time:?}, expected {until:?}"
+            );
         }
-        assert!(limiters[1].stats().calls < 15, "it polls: {:?}", limiters[1].stats());
+        assert!(
+            limiters[1].stats().calls < 15,
+            "too many calls during the pause: {:?}",
+            limiters[1].stats()
+        );
         has_exactly(&instance(&client, daily()).build(&rt).unwrap(), 979).await;
     });
 }

@@ -19,7 +19,7 @@ use super::limit_client::{Client, Condition, explore, explore_seeds, survive_can
 use crate::common::ms;
 
 fn per_second(count: u32) -> Rate {
-    Rate::per_second(count).expect("a good rate")
+    Rate::per_second(count).unwrap()
 }
 
 fn builder(client: &Client, rate: u32, burst: u32) -> SharedRateLimiterBuilder {
@@ -32,21 +32,24 @@ type Log = Arc<Mutex<Vec<(Instant, u32)>>>;
 /// Checks that no window `w` admits more than `burst + rate * w`, allowing `late` for replies and
 /// timers.
 fn check_rate(log: &Log, rate: f64, burst: u32, late: Duration) {
-    let log = log.lock().expect("nothing panics in it");
+    let log = log.lock().unwrap();
     for (i, (from, _)) in log.iter().enumerate() {
         let mut sum = 0;
         for (to, weight) in &log[i..] {
             sum += weight;
             let most = f64::from(burst) + rate * (*to - *from + late).as_secs_f64();
-            assert!(f64::from(sum) <= most + 0.01, "{sum} from {from:?} to {to:?}, not {most}");
+            assert!(
+                f64::from(sum) <= most + 0.01,
+                "admitted {sum} from {from:?} to {to:?}, limit {most}"
+            );
         }
     }
 }
 
 async fn acquire_often(rt: Sim, limiter: SharedRateLimiter, log: Log, weights: Vec<u32>) {
     for weight in weights {
-        limiter.acquire_many(weight).await.expect("it is admitted");
-        log.lock().expect("nothing panics in it").push((rt.now(), weight));
+        limiter.acquire_many(weight).await.unwrap();
+        log.lock().unwrap().push((rt.now(), weight));
     }
 }
 
@@ -56,7 +59,7 @@ fn all_instances_together_keep_the_rate() {
         let (client, log) = (Client::new(&rt), Log::default());
         let start = rt.now();
         let task = |name: &'static str, weights: &[u32]| {
-            let limiter = builder(&client.another(), 100, 4).build(&rt).expect("good settings");
+            let limiter = builder(&client.another(), 100, 4).build(&rt).unwrap();
             let call = acquire_often(rt.clone(), limiter, Arc::clone(&log), weights.to_vec());
             rt.spawn_named(name, call)
         };
@@ -64,7 +67,7 @@ fn all_instances_together_keep_the_rate() {
         let others = [task("ada", &[1; 12]), task("bob", &[3, 1, 4, 2]), task("eve", &[4, 4])];
         let is_cancelled = worker.await.is_err();
         for other in others {
-            other.await.expect("it is not disturbed");
+            other.await.expect("other calls should be unaffected");
         }
         // 36 tokens, 4 of which are available immediately. A cancelled worker may waste its token.
         let took = rt.now() - start;
@@ -84,7 +87,7 @@ async fn admitted(rt: &Sim, limiters: &[SharedRateLimiter], time: Duration) -> u
     let callers = limiters.iter().flat_map(|limiter| [limiter; 3]).map(async |limiter| {
         let mut count = 0;
         loop {
-            limiter.acquire().await.expect("it is admitted");
+            limiter.acquire().await.unwrap();
             if rt.now() >= end {
                 return count;
             }
@@ -100,12 +103,12 @@ fn the_lowest_settings_apply_while_instances_have_different_ones() {
     explore_seeds(5, |rt| async move {
         let client = Client::new(&rt);
         let limiter = |rate, burst| builder(&client.another(), rate, burst).build(&rt);
-        let old = limiter(40, 8).expect("good settings");
+        let old = limiter(40, 8).unwrap();
         let ten = Duration::from_secs(10);
         let alone = admitted(&rt, std::slice::from_ref(&old), ten).await;
         assert!((395..=410).contains(&alone), "{alone}");
 
-        let new = limiter(10, 2).expect("good settings");
+        let new = limiter(10, 2).unwrap();
         let both = [old, new];
         // The old instance notices it within 3 s.
         let changing = admitted(&rt, &both, Duration::from_secs(3)).await;
@@ -119,13 +122,13 @@ fn the_lowest_settings_apply_while_instances_have_different_ones() {
         assert!((95..=105).contains(&alone), "{alone}");
 
         // It is raised again, on this instance first.
-        let other = limiter(10, 2).expect("good settings");
-        new.apply(&settings(40, 8)).expect("good settings");
+        let other = limiter(10, 2).unwrap();
+        new.apply(&settings(40, 8)).unwrap();
         let both = [new, other];
         admitted(&rt, &both, Duration::from_secs(4)).await;
         let together = admitted(&rt, &both, ten).await;
         assert!((95..=105).contains(&together), "{together}");
-        both[1].apply(&settings(40, 8)).expect("good settings");
+        both[1].apply(&settings(40, 8)).unwrap();
         admitted(&rt, &both, Duration::from_secs(13)).await;
         let together = admitted(&rt, &both, ten).await;
         assert!((395..=410).contains(&together), "{together}");
@@ -136,11 +139,11 @@ fn the_lowest_settings_apply_while_instances_have_different_ones() {
 fn a_rate_changes_while_it_is_in_use() {
     explore_seeds(2, |rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 10, 4).batch(2).build(&rt).expect("good settings");
-        let user = limiter.for_key("ada").expect("a short key");
+        let limiter = builder(&client, 10, 4).batch(2).build(&rt).unwrap();
+        let user = limiter.for_key("ada").unwrap();
         let ten = Duration::from_secs(10);
         for (rate, burst) in [(50, 8), (5, 2), (200, 20)] {
-            limiter.apply(&settings(rate, burst)).expect("good settings");
+            limiter.apply(&settings(rate, burst)).unwrap();
             admitted(&rt, std::slice::from_ref(&limiter), Duration::from_secs(14)).await;
             for limiter in [&limiter, &user] {
                 let count = admitted(&rt, std::slice::from_ref(limiter), ten).await;
@@ -148,18 +151,18 @@ fn a_rate_changes_while_it_is_in_use() {
                 assert!(count + 2 >= expected && count <= expected + burst + 2, "{count}");
             }
             assert!(matches!(limiter.acquire_many(burst + 1).await, Err(AcquireError::Weight(_))));
-            limiter.acquire_many(burst).await.expect("it is admitted");
+            limiter.acquire_many(burst).await.unwrap();
         }
         for (refused, field) in [(settings(1, 1), "batch"), (settings(1, 0), "burst")] {
-            let error = limiter.apply(&refused).expect_err("it is refused");
+            let error = limiter.apply(&refused).unwrap_err();
             assert!(error.to_string().contains(field), "{error}");
         }
-        limiter.acquire_many(20).await.expect("nothing has changed");
+        limiter.acquire_many(20).await.unwrap();
 
         // Settings from a file change it too.
         let mut file = ServiceSettings::default();
         file.rate_limits.insert("calls".into(), settings(10, 3));
-        file.apply(&[("calls", &limiter)]).expect("good settings");
+        file.apply(&[("calls", &limiter)]).unwrap();
         assert!(matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_))));
     });
 }
@@ -168,13 +171,13 @@ fn a_rate_changes_while_it_is_in_use() {
 fn callers_of_one_instance_share_round_trips() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 1_000, 100).build(&rt).expect("good settings");
+        let limiter = builder(&client, 1_000, 100).build(&rt).unwrap();
         let calls = [(); 50].map(|()| {
             let limiter = limiter.clone();
             rt.spawn(async move { limiter.acquire().await })
         });
         for call in calls {
-            call.await.expect("no panic").expect("it is admitted");
+            call.await.unwrap().unwrap();
         }
         assert!(limiter.stats().calls <= 30, "{:?}", limiter.stats());
         assert!(rt.now() <= Instant::ZERO + ms(150), "{:?}", rt.now());
@@ -185,25 +188,25 @@ fn callers_of_one_instance_share_round_trips() {
 fn a_batch_saves_round_trips() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 10, 20).batch(5).build(&rt).expect("good settings");
+        let limiter = builder(&client, 10, 20).batch(5).build(&rt).unwrap();
         assert!(matches!(
             limiter.try_acquire_many(1),
             Err(TryAcquireError::Limited { retry_after: None })
         ));
         for _ in 0..10 {
-            limiter.acquire().await.expect("it is admitted");
+            limiter.acquire().await.unwrap();
         }
         assert_eq!(limiter.stats().calls, 2);
-        limiter.acquire().await.expect("it is admitted");
+        limiter.acquire().await.unwrap();
         for _ in 0..4 {
-            limiter.try_acquire_many(1).expect("it was fetched");
+            limiter.try_acquire_many(1).unwrap();
         }
         assert!(limiter.try_acquire_many(1).is_err());
         assert_eq!(limiter.stats().calls, 3);
 
         // Refunded tokens are used first.
         limiter.refund(2);
-        limiter.acquire_many(2).await.expect("it is admitted");
+        limiter.acquire_many(2).await.unwrap();
         assert_eq!(limiter.stats().calls, 3);
         limiter.refund(2);
         // The bucket is full again, and has no room for them.
@@ -216,23 +219,27 @@ fn a_batch_saves_round_trips() {
 fn a_handle_without_waiting_rejects() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 2, 3).build(&rt).expect("good settings").without_waiting();
-        let other = builder(&client.another(), 2, 3).build(&rt).expect("good settings");
+        let limiter = builder(&client, 2, 3).build(&rt).unwrap().without_waiting();
+        let other = builder(&client.another(), 2, 3).build(&rt).unwrap();
         for _ in 0..2 {
-            limiter.acquire().await.expect("it is admitted");
+            limiter.acquire().await.unwrap();
         }
-        other.acquire().await.expect("it is admitted");
+        other.acquire().await.unwrap();
         for _ in 0..100 {
-            let error = limiter.acquire().await.expect_err("no token is left");
+            let error = limiter.acquire().await.unwrap_err();
             let AcquireError::Limited { retry_after: Some(after) } = error else {
                 panic!("{error}")
             };
             assert!(after > ms(400) && after <= ms(510), "{after:?}");
         }
-        assert_eq!(limiter.stats().calls, 3, "one round trip tells when the next token comes");
+        assert_eq!(
+            limiter.stats().calls,
+            3,
+            "one round trip should report when the next token is due"
+        );
         rt.sleep(ms(500)).await;
-        limiter.acquire().await.expect("a token has come");
-        let error = limiter.acquire_many(4).await.expect_err("it is more than the burst");
+        limiter.acquire().await.unwrap();
+        let error = limiter.acquire_many(4).await.unwrap_err();
         assert_eq!(error.to_string(), "invalid `weight`: 4, expected 1 to 3");
     });
 }
@@ -241,16 +248,16 @@ fn a_handle_without_waiting_rejects() {
 fn calls_that_need_no_reply_let_others_run() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 1, 1).build(&rt).expect("good settings").without_waiting();
-        limiter.acquire().await.expect("it is admitted");
-        limiter.acquire().await.expect_err("no token is left");
+        let limiter = builder(&client, 1, 1).build(&rt).unwrap().without_waiting();
+        limiter.acquire().await.unwrap();
+        limiter.acquire().await.unwrap_err();
         // From here on, calls are rejected without a round trip.
         let other = rt.spawn(async {});
         let mut calls = 0;
         while !other.is_finished() {
-            limiter.acquire().await.expect_err("no token is left");
+            limiter.acquire().await.unwrap_err();
             calls += 1;
-            assert!(calls < 10_000, "nobody else runs");
+            assert!(calls < 10_000, "the loop should let other tasks run");
         }
     });
 }
@@ -259,8 +266,8 @@ fn calls_that_need_no_reply_let_others_run() {
 fn a_deadline_ends_the_wait_and_loses_no_token() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 1, 1).build(&rt).expect("good settings");
-        limiter.acquire().await.expect("it is admitted");
+        let limiter = builder(&client, 1, 1).build(&rt).unwrap();
+        limiter.acquire().await.unwrap();
         let start = rt.now();
         for limit in [ms(0), ms(10), ms(100), ms(500)] {
             let call = async { limiter.acquire().await };
@@ -271,8 +278,12 @@ fn a_deadline_ends_the_wait_and_loses_no_token() {
                 other => panic!("{other:?}"),
             }
         }
-        assert!(rt.now() - start < ms(60), "it ends at once: {:?}", rt.now() - start);
-        limiter.acquire().await.expect("it is admitted");
+        assert!(
+            rt.now() - start < ms(60),
+            "the wait should end immediately: {:?}",
+            rt.now() - start
+        );
+        limiter.acquire().await.unwrap();
         let took = rt.now() - start;
         assert!(took <= ms(1_030), "{took:?}");
     });
@@ -282,23 +293,23 @@ fn a_deadline_ends_the_wait_and_loses_no_token() {
 fn each_key_has_its_own_bucket() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let all = builder(&client, 1, 1).build(&rt).expect("good settings").without_waiting();
+        let all = builder(&client, 1, 1).build(&rt).unwrap().without_waiting();
         let per_user = PerKey::<String, _>::builder(&rt).build(move |_, user| match user {
             Some(user) => all.for_key(user),
             None => Ok(all.clone()),
         });
-        let per_user = per_user.expect("good settings");
+        let per_user = per_user.unwrap();
         // A key that is too long falls back to the shared bucket.
         let long = "x".repeat(257);
         for user in ["ada", "bob", "a:b|c\0\n", "", &long] {
-            per_user.get(user).acquire().await.expect("it is admitted");
+            per_user.get(user).acquire().await.unwrap();
             assert!(per_user.get(user).acquire().await.is_err(), "{user:?}");
         }
         // One of the keys holds the settings.
         assert_eq!(client.redis.call(&[b"DBSIZE"]), Reply::Integer(6));
         assert_eq!(client.redis.call(&[b"EXISTS", b"mtaio:rate:calls|ada"]), Reply::Integer(1));
-        let limiter = builder(&client, 1, 1).build(&rt).expect("good settings");
-        let error = limiter.for_key(&long).expect_err("it is too long");
+        let limiter = builder(&client, 1, 1).build(&rt).unwrap();
+        let error = limiter.for_key(&long).unwrap_err();
         assert_eq!(error.to_string(), "invalid `key`: 257 bytes, expected at most 256 bytes");
     });
 }
@@ -310,37 +321,41 @@ fn the_fallback_decides_during_an_outage() {
             let client = Client::new(&rt);
             let with = |fallback| {
                 let builder = builder(&client, 1_000, 10).timeout(ms(100)).fallback(fallback);
-                builder.build(&rt).expect("good settings")
+                builder.build(&rt).unwrap()
             };
             let refuse = with(Fallback::Refuse);
             let admit = with(Fallback::Admit);
             let local = with(Fallback::Local(per_second(10)));
             for limiter in [&refuse, &admit, &local] {
-                limiter.acquire().await.expect("it is admitted");
+                limiter.acquire().await.unwrap();
                 assert!(limiter.last_error().is_none() && limiter.stats().is_reachable);
             }
             client.set(condition);
             let start = rt.now();
             for round in 0..100 {
-                let error = refuse.acquire().await.expect_err("it is unreachable");
+                let error = refuse.acquire().await.unwrap_err();
                 let AcquireError::Unavailable { retry_after: Some(after) } = error else {
                     panic!("{error}")
                 };
                 assert!(error.is_retryable() && after <= ms(1_100), "{round}: {after:?}");
-                admit.acquire_many(10).await.expect("all are admitted");
+                admit.acquire_many(10).await.unwrap();
             }
-            assert!(rt.now() - start <= ms(230), "only the first waits: {:?}", rt.now() - start);
+            assert!(
+                rt.now() - start <= ms(230),
+                "only the first call should wait: {:?}",
+                rt.now() - start
+            );
             assert!(refuse.last_error().is_some() && !refuse.stats().is_reachable);
             let start = rt.now();
             for user in ["ada", "bob", "eve"] {
-                let user = refuse.for_key(user).expect("a short key");
-                user.acquire().await.expect_err("it is unreachable for all keys");
+                let user = refuse.for_key(user).unwrap();
+                user.acquire().await.unwrap_err();
             }
             assert_eq!(rt.now(), start);
 
             let start = rt.now();
             for _ in 0..20 {
-                local.acquire().await.expect("it is admitted by its share");
+                local.acquire().await.unwrap();
             }
             let took = rt.now() - start;
             // One caller per second waits for the server.
@@ -349,7 +364,7 @@ fn the_fallback_decides_during_an_outage() {
             client.set(Condition::Well);
             rt.sleep(ms(1_100)).await;
             for limiter in [&refuse, &admit, &local] {
-                limiter.acquire_many(10).await.expect("the shared limit is back");
+                limiter.acquire_many(10).await.expect("the shared limit should apply again");
                 assert!(limiter.stats().is_reachable && limiter.last_error().is_none());
             }
         }
@@ -363,11 +378,11 @@ fn the_bucket_of_the_fallback_is_in_use_until_it_is_full() {
         let client = Client::new(&rt);
         let limiter =
             builder(&client, 1, 5).timeout(ms(100)).fallback(Fallback::Local(per_second(1)));
-        let limiter = limiter.build(&rt).expect("good settings");
-        limiter.acquire().await.expect("it is admitted");
-        assert!(!limiter.is_in_use(), "the server keeps its bucket");
+        let limiter = limiter.build(&rt).unwrap();
+        limiter.acquire().await.unwrap();
+        assert!(!limiter.is_in_use(), "a bucket on the server should not count as in use");
         client.set(Condition::Gone);
-        limiter.acquire().await.expect("the fallback admits it");
+        limiter.acquire().await.expect("the fallback should admit the call");
         assert!(limiter.is_in_use());
         rt.sleep(ms(1_100)).await;
         assert!(!limiter.is_in_use());
@@ -379,17 +394,17 @@ fn refunds_during_an_outage_add_no_tokens() {
     explore(|rt| async move {
         let client = Client::new(&rt);
         let limiter = builder(&client, 1, 5).timeout(ms(100)).fallback(Fallback::Admit);
-        let limiter = limiter.build(&rt).expect("good settings");
+        let limiter = limiter.build(&rt).unwrap();
         client.set(Condition::Gone);
         for _ in 0..50 {
-            limiter.acquire().await.expect("it is admitted");
+            limiter.acquire().await.unwrap();
             limiter.refund(1);
         }
         client.set(Condition::Well);
         rt.sleep(ms(1_100)).await;
         let start = rt.now();
         for _ in 0..8 {
-            limiter.acquire().await.expect("it is admitted");
+            limiter.acquire().await.unwrap();
         }
         assert!(rt.now() - start >= ms(2_900), "{:?}", rt.now() - start);
     });
@@ -399,14 +414,14 @@ fn refunds_during_an_outage_add_no_tokens() {
 fn it_works_in_policies_and_limiter_sets() {
     explore(|rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 100, 1).build(&rt).expect("good settings");
-        let policy = Policy::builder(&rt).rate_limit(&limiter).build().expect("a good policy");
+        let limiter = builder(&client, 100, 1).build(&rt).unwrap();
+        let policy = Policy::builder(&rt).rate_limit(&limiter).build().unwrap();
         for _ in 0..3 {
             let answer = policy.run(async |_: Attempt| Ok::<_, String>(42)).await;
-            assert_eq!(answer.expect("it is admitted"), 42);
+            assert_eq!(answer.unwrap(), 42);
         }
-        let other = limiter.for_key("other").expect("a short key");
-        acquire_all((&limiter, &other)).await.expect("both admit");
+        let other = limiter.for_key("other").unwrap();
+        acquire_all((&limiter, &other)).await.unwrap();
         assert!(rt.now() >= Instant::ZERO + ms(28), "{:?}", rt.now());
     });
 }
@@ -416,7 +431,7 @@ fn a_server_clock_jump_blocks_no_calls() {
     let jumps = Faults::new().wall_clock_jumps(Duration::from_secs(24 * 3_600));
     Sim::explore(Explore::new().faults(jumps), |rt| async move {
         let client = Client::new(&rt);
-        let limiter = builder(&client, 1, 1).build(&rt).expect("good settings").without_waiting();
+        let limiter = builder(&client, 1, 1).build(&rt).unwrap().without_waiting();
         for _ in 0..10 {
             while let Err(error) = limiter.acquire().await {
                 rt.sleep(error.retry_after().unwrap_or(ms(100))).await;
@@ -431,9 +446,9 @@ fn a_registry_shows_the_limiter_and_its_server() {
     Sim::run(0, |rt| async move {
         let client = Client::new(&rt);
         let builder = builder(&client, 1, 1).timeout(ms(100)).fallback(Fallback::Admit);
-        let (limiter, registry) = (builder.build(&rt).expect("good settings"), Registry::new());
+        let (limiter, registry) = (builder.build(&rt).unwrap(), Registry::new());
         let watched = limiter.clone();
-        registry.watch("calls", move || watched.stats()).expect("valid metrics");
+        registry.watch("calls", move || watched.stats()).unwrap();
         let check = |expected: [(&str, u32); 5]| {
             let page = registry.render();
             for (name, value) in expected {
@@ -441,7 +456,7 @@ fn a_registry_shows_the_limiter_and_its_server() {
                 assert!(page.contains(&line), "{line}{page}");
             }
         };
-        limiter.acquire().await.expect("it is admitted");
+        limiter.acquire().await.unwrap();
         let waiter = rt.spawn({
             let limiter = limiter.clone();
             async move { limiter.acquire().await }
@@ -455,8 +470,8 @@ fn a_registry_shows_the_limiter_and_its_server() {
             ("fallback_total", 0),
         ]);
         client.set(Condition::Gone);
-        waiter.await.expect("no panic").expect("it is admitted");
-        limiter.acquire().await.expect("it is admitted");
+        waiter.await.unwrap().unwrap();
+        limiter.acquire().await.unwrap();
         check([
             ("reachable", 0),
             ("waiting", 0),

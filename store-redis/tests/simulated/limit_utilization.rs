@@ -25,16 +25,16 @@ fn check_utilization(fault: Fault, expected: std::ops::RangeInclusive<f64>) {
     let expected = &expected;
     Sim::explore(Explore::new().seeds(0..5), |rt| async move {
         let (server, admitted) = (Client::new(&rt), Arc::<AtomicU32>::default());
-        let rate = |count| Rate::per_second(count).expect("a valid rate");
+        let rate = |count| Rate::per_second(count).unwrap();
         let clients = [(); 4].map(|()| server.another());
         let mut instances = Vec::from(clients.each_ref().map(|client| {
             let limiter = SharedRateLimiter::builder(client, "calls", rate(RATE), BURST);
             let limiter = limiter.fallback(Fallback::Local(rate(RATE / 4))).build(&rt);
-            let (limiter, admitted) = (limiter.expect("valid settings"), Arc::clone(&admitted));
+            let (limiter, admitted) = (limiter.unwrap(), Arc::clone(&admitted));
             rt.spawn(async move {
                 let callers = (0..3).map(|_| async {
                     loop {
-                        limiter.acquire().await.expect("it is admitted");
+                        limiter.acquire().await.unwrap();
                         admitted.fetch_add(1, Ordering::Relaxed);
                     }
                 });

@@ -48,7 +48,7 @@ impl Subscriber for Log {
 impl Visit for Log {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let text = format!("{field}={value:?}\n");
-        self.0.lock().expect("nothing panics in it").push_str(&text);
+        self.0.lock().unwrap().push_str(&text);
     }
 }
 
@@ -62,17 +62,17 @@ fn a_server_that_evicts_keys_is_reported_once() {
             let (text, sha1) = (include_str!("../../src/may_evict.lua"), "any hash");
             let answer = Reply::Array(vec![Reply::Integer(policy)]);
             client.redis.script(text, sha1, move |_| answer.clone());
-            let rate = Rate::per_second(10).expect("a good rate");
+            let rate = Rate::per_second(10).unwrap();
             let limiter = SharedRateLimiter::builder(&client, "calls", rate, 10).build(&rt);
-            let limiter = limiter.expect("good settings");
-            let once = Once::builder(&client, "reports").build(&rt).expect("good settings");
+            let limiter = limiter.unwrap();
+            let once = Once::builder(&client, "reports").build(&rt).unwrap();
             for id in ["monday", "tuesday"] {
-                limiter.acquire().await.expect("it is admitted");
-                drop(once.claim(id).await.expect("an answer"));
+                limiter.acquire().await.unwrap();
+                drop(once.claim(id).await.unwrap());
             }
             assert_eq!(limiter.stats().may_be_evicted, policy == 1);
         });
-        let log = log.0.lock().expect("nothing panics in it");
+        let log = log.0.lock().unwrap();
         let expected = usize::from(warning.is_some());
         assert!(warning.is_none_or(|warning| log.contains(warning)), "{log}");
         assert_eq!(log.matches("`noeviction`").count(), 2 * expected, "{log}");
@@ -88,7 +88,7 @@ fn each_outage_of_a_lease_is_logged_once() {
     let _guard = set_subscriber(log.clone());
     Sim::run(0, |rt| async move {
         let client = Client::new(&rt);
-        let lease = Lease::builder(&client, "work").build(&rt).expect("good settings");
+        let lease = Lease::builder(&client, "work").build(&rt).unwrap();
         for condition in [Condition::Refused, Condition::Well, Condition::Refused] {
             client.set(condition);
             for _ in 0..5 {
@@ -99,13 +99,13 @@ fn each_outage_of_a_lease_is_logged_once() {
             }
         }
     });
-    let log = log.0.lock().expect("nothing panics in it");
+    let log = log.0.lock().unwrap();
     assert_eq!(log.matches("NOPERM").count(), 2, "{log}");
 }
 
 #[test]
 fn outages_recoveries_and_pauses_of_shared_limits_are_logged_once() {
-    let rate = Rate::per_second(10).expect("a good rate");
+    let rate = Rate::per_second(10).unwrap();
     for (rate_fallback, permits_fallback) in [
         (Fallback::Local(rate), Fallback::Local(1)),
         (Fallback::Admit, Fallback::Admit),
@@ -116,10 +116,10 @@ fn outages_recoveries_and_pauses_of_shared_limits_are_logged_once() {
         Sim::run(0, |rt| async move {
             let client = Client::new(&rt);
             let calls = SharedRateLimiter::builder(&client, "calls", rate, 10);
-            let calls = calls.fallback(rate_fallback).build(&rt).expect("good settings");
-            let calls = calls.for_key("secret").expect("a short key");
+            let calls = calls.fallback(rate_fallback).build(&rt).unwrap();
+            let calls = calls.for_key("secret").unwrap();
             let permits = SharedConcurrencyLimiter::builder(&client, "permits", 2);
-            let permits = permits.fallback(permits_fallback).build(&rt).expect("good settings");
+            let permits = permits.fallback(permits_fallback).build(&rt).unwrap();
             for condition in [Condition::Refused, Condition::Well, Condition::Refused] {
                 client.set(condition);
                 for _ in 0..5 {
@@ -130,7 +130,7 @@ fn outages_recoveries_and_pauses_of_shared_limits_are_logged_once() {
             }
             calls.pause_for(ms(3_000));
         });
-        let log = log.0.lock().expect("nothing panics in it");
+        let log = log.0.lock().unwrap();
         for name in ["calls", "permits"] {
             let count = |text| log.matches(&format!("{text}\nlimiter={name:?}\n")).count();
             assert_eq!((count("its fallback applies"), count("has recovered")), (2, 1), "{log}");

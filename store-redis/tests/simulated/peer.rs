@@ -63,14 +63,14 @@ impl Peer {
         let (net, redis, state) = (Net::new(rt), Redis::new(rt), Arc::<Mutex<State>>::default());
         // Writes often block, and reads and writes are often partial.
         net.set_all_links(Link::new().buffer(200).partial_io(0.3));
-        let listener = Arc::new(net.host("peer").listen(1).expect("the port is free"));
+        let listener = Arc::new(net.host("peer").listen(1).unwrap());
         let replies = Arc::clone(&state);
-        redis.intercept(move |command| replies.lock().expect("no panic").reply(command));
+        redis.intercept(move |command| replies.lock().unwrap().reply(command));
         Self { rt: rt.clone(), net, listener, redis, state }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nothing panics in it")
+        self.state.lock().unwrap()
     }
 
     pub(crate) fn builder(&self) -> RedisBuilder {
@@ -78,7 +78,7 @@ impl Peer {
     }
 
     pub(crate) fn build(&self, builder: RedisBuilder) -> RedisNode {
-        builder.build(&self.rt, self.connector()).expect("settings")
+        builder.build(&self.rt, self.connector()).unwrap()
     }
 
     /// A node with the default settings.
@@ -132,8 +132,10 @@ impl Peer {
     }
 
     pub(crate) fn copy_to(&self, other: &Self) {
-        let Reply::Array(found) = self.redis.call(&[b"SCAN", b"0"]) else { panic!("no keys") };
-        let Reply::Array(keys) = &found[1] else { panic!("no keys") };
+        let Reply::Array(found) = self.redis.call(&[b"SCAN", b"0"]) else {
+            panic!("expected an array of keys")
+        };
+        let Reply::Array(keys) = &found[1] else { panic!("expected an array of keys") };
         for key in keys {
             if let Reply::Bulk(key) = key
                 && let Some(value) = self.get(key)
@@ -165,7 +167,7 @@ impl Peer {
 
     fn change_all(&self, change: impl Fn(&mut Line)) {
         for line in self.lock().lines.iter().filter_map(Weak::upgrade) {
-            let mut line = line.lock().expect("nothing panics in it");
+            let mut line = line.lock().unwrap();
             change(&mut line);
             line.waker.take().into_iter().for_each(Waker::wake);
         }
@@ -235,7 +237,7 @@ impl Tap {
     }
 
     fn lock(&self) -> MutexGuard<'_, Line> {
-        self.0.lock().expect("nothing panics in it")
+        self.0.lock().unwrap()
     }
 }
 

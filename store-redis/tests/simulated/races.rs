@@ -23,7 +23,7 @@ const NEVER: BreakerConfig = BreakerConfig::new().failure_rate(1.0).window(1_000
 
 pub(crate) fn remote(rt: &Sim, node: &RedisNode) -> DistributedCache<u64, u64> {
     let builder = DistributedCache::builder().node("peer", node.clone()).node_breaker(NEVER);
-    builder.build(rt).expect("settings")
+    builder.build(rt).unwrap()
 }
 
 /// Readers and writers of a layered cache, and another process that writes through its own node.
@@ -31,9 +31,9 @@ async fn layered_race(rt: Sim) {
     let peer = Peer::new(&rt);
     let build = || peer.builder().timeout(ms(100)).connect_timeout(ms(50));
     let node = peer.build(build().track(""));
-    let told = node.invalidations(4).expect("it is tracked");
+    let told = node.invalidations(4).unwrap();
     let layered = LayeredCache::builder(&remote(&rt, &node)).invalidations(told);
-    let layered = layered.local_capacity(10).build().expect("settings");
+    let layered = layered.local_capacity(10).build().unwrap();
     let others = peer.build(build());
     let other = remote(&rt, &others);
 
@@ -60,21 +60,21 @@ async fn layered_race(rt: Sim) {
             _ => drop(other.insert(&(rt.entropy() % 2), &round).await),
         }
     }
-    ours.await.expect("it is done");
+    ours.await.unwrap();
     for reader in [None, Some(reader)] {
         if let Some(reader) = reader {
-            reader.await.expect("it is done");
+            reader.await.unwrap();
         }
         barrier(&rt, &node).await;
         barrier(&rt, &others).await;
         for key in 0..2 {
-            let truth = other.get(&key).await.expect("after a barrier");
-            let served = layered.get(&key).await.expect("after a barrier");
+            let truth = other.get(&key).await.unwrap();
+            let served = layered.get(&key).await.unwrap();
             assert_eq!(served, truth, "stale: {key}");
             let hits = layered.stats().local.hits;
-            layered.get(&key).await.expect("after a barrier");
+            layered.get(&key).await.unwrap();
             let is_near = layered.stats().local.hits > hits;
-            assert!(is_near || truth.is_none(), "what nobody changes is served from here");
+            assert!(is_near || truth.is_none(), "an unchanged value should be in the near cache");
         }
     }
 }

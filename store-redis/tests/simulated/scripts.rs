@@ -7,22 +7,21 @@ use mtaio_sim::redis::{Redis, Reply};
 
 fn load(redis: &Redis, text: &str) -> &'static str {
     let Reply::Bulk(sha1) = redis.call(&[b"SCRIPT", b"LOAD", text.as_bytes()]) else {
-        panic!("no hash")
+        panic!("expected the script's hash")
     };
-    String::from_utf8(sha1).expect("hex digits").leak()
+    String::from_utf8(sha1).unwrap().leak()
 }
 
 #[test]
 fn an_outdated_hash_does_not_run_the_old_script() {
     Sim::run(0, |rt| async move {
         let (net, redis) = (Net::new(&rt), Redis::new(&rt));
-        redis.listen(&net.host("redis"), 6379).expect("the port is free");
+        redis.listen(&net.host("redis"), 6379).unwrap();
         let host = net.host("a");
         let connect = async move |to: Address| host.connect(&to.to_string()).await;
-        let node =
-            RedisNode::builder(Endpoint::new("redis", 6379)).build(&rt, connect).expect("settings");
+        let node = RedisNode::builder(Endpoint::new("redis", 6379)).build(&rt, connect).unwrap();
         let script = Script::new("return {2}", load(&redis, "return {1}"));
-        assert_eq!(node.run_script(&script, b"key", &[]).await.expect("it runs"), [2]);
+        assert_eq!(node.run_script(&script, b"key", &[]).await.unwrap(), [2]);
     });
 }
 

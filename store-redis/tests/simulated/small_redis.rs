@@ -15,7 +15,7 @@ use crate::common::{ms, story};
 fn start(rt: &Sim, link: Link) -> Net {
     let net = Net::new(rt);
     net.set_all_links(link);
-    Redis::new(rt).listen(&net.host("redis"), 6379).expect("the port is free");
+    Redis::new(rt).listen(&net.host("redis"), 6379).unwrap();
     net
 }
 
@@ -23,7 +23,7 @@ fn node(net: &Net, host: &str) -> RedisNode {
     let (host, own) = (net.host(host), net.host(host));
     let connect = async move |to: Address| own.connect(&to.to_string()).await;
     let builder = RedisNode::builder(Endpoint::new("redis", 6379)).track("user:");
-    builder.build(&host, connect).expect("valid settings")
+    builder.build(&host, connect).unwrap()
 }
 
 #[test]
@@ -39,12 +39,12 @@ fn clients_receive_invalidations_and_share_limits() {
     Sim::explore(Explore::new(), |rt| async move {
         let net = start(&rt, Link::new().latency(ms(1)).partial_io(0.2));
         let (ours, theirs) = (node(&net, "a"), node(&net, "b"));
-        let mut changes = theirs.invalidations(64).expect("it tracks");
-        theirs.ping().await.expect("it is there");
-        assert!(ours.insert_if(b"user:ada", None, b"36", None).await.expect("it is there"));
-        assert!(ours.insert_if(b"user:ada", Some(b"36"), b"37", None).await.expect("it is there"));
+        let mut changes = theirs.invalidations(64).unwrap();
+        theirs.ping().await.unwrap();
+        assert!(ours.insert_if(b"user:ada", None, b"36", None).await.unwrap());
+        assert!(ours.insert_if(b"user:ada", Some(b"36"), b"37", None).await.unwrap());
         while changes.next().await != Some(Invalidation::Key((*b"user:ada").into())) {}
-        assert_eq!(theirs.get(b"user:ada").await.expect("it is there"), Some(b"37".to_vec()));
+        assert_eq!(theirs.get(b"user:ada").await.unwrap(), Some(b"37".to_vec()));
         limits_are_shared(&net.host("a"), &ours, &theirs).await;
     });
 }
@@ -59,12 +59,12 @@ fn a_proxy_gets_only_commands_that_it_knows() {
             assert!(matches!(command[0], b"PING" | b"GET" | b"SET" | b"UNLINK"), "{command:?}");
             None
         });
-        redis.listen(&net.host("redis"), 6379).expect("the port is free");
+        redis.listen(&net.host("redis"), 6379).unwrap();
         let host = net.host("a");
         let connect = async move |to: Address| host.connect(&to.to_string()).await;
         let endpoint = Endpoint::new("redis", 6379).with_resp2();
-        let node = RedisNode::builder(endpoint).track("").build(&rt, connect).expect("settings");
-        node.ping().await.expect("it is there");
+        let node = RedisNode::builder(endpoint).track("").build(&rt, connect).unwrap();
+        node.ping().await.unwrap();
         story::values_of_all_kinds(&node).await;
     });
 }
@@ -75,15 +75,15 @@ fn a_node_connects_to_a_server_that_was_restarted() {
     Sim::explore(Explore::new(), |rt| async move {
         let net = start(&rt, Link::new().latency(ms(10)));
         let node = node(&net, "client");
-        node.ping().await.expect("it is there");
+        node.ping().await.unwrap();
         let lost = rt.spawn({
             let node = node.clone();
             async move { node.ping().await }
         });
         rt.sleep(ms(5)).await;
         let server = net.host("redis").restart();
-        Redis::new(&rt).listen(&server, 6379).expect("the port is free");
-        assert!(lost.await.expect("no panic").is_err(), "its server is gone");
-        node.ping().await.expect("the new server closes no other connection");
+        Redis::new(&rt).listen(&server, 6379).unwrap();
+        assert!(lost.await.unwrap().is_err(), "a call to the old server should fail");
+        node.ping().await.expect("the connection should stay open");
     });
 }

@@ -22,7 +22,7 @@ async fn serve(
     let stop = CancellationToken::new();
     let billing = pipeline::<anyhow::Error>()
         .map_async(Parallel::unordered(32), async move |entry: Entry| work(&entry));
-    let billing = billing.build().expect("valid settings");
+    let billing = billing.build().unwrap();
     let (report, ()) = join(billing.serve(rt, orders).until(&stop).into_future(), async {
         meanwhile.await;
         stop.cancel();
@@ -37,7 +37,7 @@ fn a_round_trip_fetches_as_many_entries_as_there_is_room_for() {
         let (net, redis) = start(&rt);
         net.set_all_links(Link::new().latency(ms(10)));
         (0..400).for_each(|number| drop(publish(&redis, number, number)));
-        let orders = orders(&node(&rt, &net.host("a"))).build(&rt).expect("valid settings");
+        let orders = orders(&node(&rt, &net.host("a"))).build(&rt).unwrap();
         serve(&rt, &orders, |_| Ok(()), rt.sleep(Duration::from_secs(1))).await;
         assert_eq!(orders.stats().finished, 400);
     });
@@ -48,7 +48,7 @@ fn give_up_and_retry_after_work_through_anyhow() {
     Sim::run(0, |rt| async move {
         let (net, redis) = start(&rt);
         (0..2).for_each(|number| drop(publish(&redis, number, number)));
-        let orders = orders(&node(&rt, &net.host("a"))).build(&rt).expect("valid settings");
+        let orders = orders(&node(&rt, &net.host("a"))).build(&rt).unwrap();
         let work = |entry: &Entry| match (entry.text("number")?, entry.attempt()) {
             ("0", _) => Err(GiveUp::new("malformed").into()),
             (_, 1) => Err(RetryAfter::new(Duration::from_secs(10), "busy").into()),
@@ -74,7 +74,7 @@ fn start_next_skips_nothing_if_the_stream_or_group_is_lost_before_the_first_read
             publish(&redis, 0, 0);
             redis.call(&[b"XGROUP", b"CREATE", b"orders", b"billing", b"$"]);
             let orders = orders(&node(&rt, &net.host("a"))).start(Start::Next);
-            let orders = orders.build(&rt).expect("valid settings");
+            let orders = orders.build(&rt).unwrap();
             serve(&rt, &orders, |_| Ok(()), async {
                 rt.sleep(Duration::from_secs(1)).await;
                 redis.call(loss);

@@ -24,10 +24,10 @@ where
     Fut: Future<Output = Result<(), String>> + Send + 'static,
 {
     let (rt, stop) = (host.clone(), stop.clone());
-    let orders = orders.build(host).expect("good settings");
+    let orders = orders.build(host).unwrap();
     let serving = host.spawn(async move {
         let billing = pipeline::<String>().map_async(Parallel::unordered(1), work).skip();
-        billing.build().expect("good settings").serve(&rt, &orders).until(&stop).await
+        billing.build().unwrap().serve(&rt, &orders).until(&stop).await
     });
     serving.detach();
 }
@@ -65,7 +65,7 @@ fn work_ends_when_another_consumer_gets_its_entry() {
                 let (clock, running) = (clock.clone(), Arc::clone(&running));
                 async move {
                     for _ in 0..300 {
-                        running.lock().expect("no panic").push((name, clock.now()));
+                        running.lock().unwrap().push((name, clock.now()));
                         clock.sleep(ms(100)).await;
                     }
                     Ok(())
@@ -80,11 +80,11 @@ fn work_ends_when_another_consumer_gets_its_entry() {
             }
         }
         rt.sleep(Duration::from_secs(20)).await;
-        let running = running.lock().expect("no panic");
+        let running = running.lock().unwrap();
         let last = |of| running.iter().rev().find(|(name, _)| *name == of).map(|(_, at)| *at);
-        let both = [last("a"), last("b")].map(|at| at.expect("both have begun"));
+        let both = [last("a"), last("b")].map(|at| at.unwrap());
         let gap = both[0].max(both[1]) - both[0].min(both[1]);
-        assert!(gap > Duration::from_secs(10), "both went on");
+        assert!(gap > Duration::from_secs(10), "both consumers kept working on the entry");
         stop.cancel();
     });
 }
@@ -97,18 +97,19 @@ fn entries_published_after_a_restart_without_data_are_not_missed() {
         let (host, seen) = (net.host("a"), Arc::<Mutex<Vec<String>>>::default());
         let (noted, stop) = (Arc::clone(&seen), CancellationToken::new());
         serve(&host, orders(&node(&host, &host)).start(Start::Next), &stop, move |entry| {
-            noted
-                .lock()
-                .expect("no panic")
-                .push(entry.text("number").expect("a number").to_owned());
+            noted.lock().unwrap().push(entry.text("number").unwrap().to_owned());
             std::future::ready(Ok(()))
         });
         rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(*seen.lock().expect("no panic"), Vec::<String>::new(), "it is an old one");
+        assert_eq!(
+            *seen.lock().unwrap(),
+            Vec::<String>::new(),
+            "an old entry should not be delivered"
+        );
         redis.call(&[b"FLUSHALL"]);
         publish(&redis, 1, 1);
         rt.sleep(Duration::from_secs(1)).await;
-        assert_eq!(*seen.lock().expect("no panic"), ["1"]);
+        assert_eq!(*seen.lock().unwrap(), ["1"]);
         stop.cancel();
     });
 }

@@ -47,7 +47,7 @@ fn mistakes_are_refused_early() {
             (Publisher::new(&node, "", 1).err(), "invalid `stream`: \"\", expected 1 to 512 bytes"),
             (Publisher::new(&node, "a", 0).err(), "invalid `max_len`: 0, expected 1 or more"),
         ] {
-            let refused = refused.expect("it is a mistake").to_string();
+            let refused = refused.expect("the setting should be rejected").to_string();
             assert!(refused.contains(text), "{refused}");
         }
         for (stream, dead) in [
@@ -55,7 +55,7 @@ fn mistakes_are_refused_early() {
             ("{eu}:orders", "{eu}:orders:billing:dead"),
             ("{orders", "{{orders}:billing:dead"),
         ] {
-            let orders = named(stream, "billing").build(&rt).expect("good settings");
+            let orders = named(stream, "billing").build(&rt).unwrap();
             assert_eq!(orders.dead_letters(), dead);
         }
     });
@@ -65,9 +65,9 @@ fn mistakes_are_refused_early() {
 fn dead_letters_and_lost_entries_need_attention() {
     Sim::run(0, |rt| async move {
         let (net, redis) = start(&rt);
-        let orders = orders(&node(&rt, &net.host("a"))).build(&rt).expect("good settings");
+        let orders = orders(&node(&rt, &net.host("a"))).build(&rt).unwrap();
         let (registry, watched) = (Registry::new(), orders.clone());
-        registry.watch("orders", move || watched.stats()).expect("the name is free");
+        registry.watch("orders", move || watched.stats()).unwrap();
         let page = Page::new(&rt, "shop", &registry);
         let problems = || page.problems().iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(problems(), [""; 0]);
@@ -80,10 +80,10 @@ fn dead_letters_and_lost_entries_need_attention() {
         redis.call(&[b"XTRIM", b"orders", b"MAXLEN", b"0"]);
         rt.sleep(Duration::from_secs(2)).await;
         publish(&redis, 1, 2);
-        let (entry, receipt) = orders.take().await.expect("a reply").expect("an entry");
+        let (entry, receipt) = orders.take().await.unwrap().unwrap();
         assert_eq!(entry.text("number"), Ok("2"));
         let given_up = Outcome::GiveUp(Failure::new("it is malformed"));
-        orders.settle(&receipt, &given_up).await.expect("it is stored");
+        orders.settle(&receipt, &given_up).await.unwrap();
         rt.sleep(Duration::from_secs(1)).await;
         let mut problems = problems();
         problems.sort();

@@ -24,7 +24,7 @@ const LEASE: Duration = Duration::from_secs(1);
 pub(crate) fn start(rt: &Sim) -> (Net, Redis) {
     let (net, redis) = (Net::new(rt), Redis::new(rt));
     net.set_all_links(Link::new().latency(ms(1)).partial_io(0.1));
-    redis.listen(&net.host("redis"), 6379).expect("the port is free");
+    redis.listen(&net.host("redis"), 6379).unwrap();
     (net, redis)
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn node<R: Runtime>(rt: &R, host: &Host) -> RedisNode {
     let host = host.clone();
     let connect = async move |to: Address| host.connect(&to.to_string()).await;
     let builder = RedisNode::builder(Endpoint::new("redis", 6379));
-    builder.timeout(ms(200)).connect_timeout(ms(200)).build(rt, connect).expect("good settings")
+    builder.timeout(ms(200)).connect_timeout(ms(200)).build(rt, connect).unwrap()
 }
 
 pub(crate) fn orders(node: &RedisNode) -> ConsumerBuilder {
@@ -52,7 +52,7 @@ pub(crate) fn publish(redis: &Redis, customer: u64, number: u64) -> String {
         number.as_bytes(),
     ]);
     let Reply::Bulk(id) = id else { panic!("{id:?}") };
-    String::from_utf8(id).expect("digits")
+    String::from_utf8(id).unwrap()
 }
 
 fn count(redis: &Redis, command: &[&[u8]]) -> i64 {
@@ -96,28 +96,28 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 impl World {
     fn with<T>(&self, look: impl FnOnce(&mut Ledger) -> T) -> T {
-        look(&mut self.ledger.lock().expect("nothing panics in it"))
+        look(&mut self.ledger.lock().unwrap())
     }
 
     /// Starts an instance, replacing the previous one with this name.
     fn start(&self, who: usize) -> Process {
         let process = Process::new(self.net.host(NAMES[who]).restart());
         let node = node(&process, &process.host);
-        let orders = orders(&node).build(&process).expect("good settings");
+        let orders = orders(&node).build(&process).unwrap();
         let (own, world) = (process.clone(), self.clone());
         let instance = self.with(|ledger| {
             ledger.instances += 1;
             ledger.instances
         });
         let work = async move |entry: Entry| world.work(&own, who, instance, &entry).await;
-        let customer = |entry: &Entry| entry.parse::<u64>("customer").expect("a number");
+        let customer = |entry: &Entry| entry.parse::<u64>("customer").unwrap();
         let own = process.clone();
         process
             .spawn(async move {
                 let billing = pipeline::<String>().map_async(Parallel::by_key(4, customer), work);
-                let billing = billing.build().expect("good settings");
+                let billing = billing.build().unwrap();
                 let report = billing.serve(&own, &orders).await;
-                panic!("a stream has no end: {report:?}");
+                panic!("the run ended unexpectedly: {report:?}");
             })
             .detach();
         process
@@ -144,7 +144,9 @@ impl World {
         for _ in 0..rt.entropy() % 30 {
             rt.sleep(ms(20)).await;
             // No instance works on an entry that another one owns.
-            self.with(|ledger| assert_eq!(ledger.started[entry.id()], start, "{who} has lost it"));
+            self.with(|ledger| {
+                assert_eq!(ledger.started[entry.id()], start, "{who} no longer owns the entry")
+            });
         }
         if rt.entropy().is_multiple_of(10) {
             return Err("busy".to_owned());
@@ -200,7 +202,10 @@ fn every_entry_is_processed_under_faults() {
                     let near = |(other, fault): &(usize, Instant)| {
                         other == who && *fault + 2 * LEASE > *at && *at + LEASE > *fault
                     };
-                    assert!(ledger.faults.iter().any(near), "{id} was repeated: {done:?}");
+                    assert!(
+                        ledger.faults.iter().any(near),
+                        "{id} was redelivered without a fault: {done:?}"
+                    );
                     repeated.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -211,8 +216,8 @@ fn every_entry_is_processed_under_faults() {
     });
     let [repeated, taken_over] = [repeated, taken_over].map(|count| count.load(Ordering::Relaxed));
     println!("{taken_over} more starts than entries, {repeated} entries done again");
-    assert!(taken_over > rounds(40), "nothing happened");
-    assert!(repeated < taken_over / 4, "{repeated} of {taken_over}");
+    assert!(taken_over > rounds(40), "too few entries were taken over");
+    assert!(repeated < taken_over / 4, "{repeated} duplicates in {taken_over} takeovers");
 }
 
 #[test]
@@ -225,15 +230,15 @@ fn a_stop_hands_entries_to_other_consumers_quickly() {
         let serve = async |host: &str, work: Duration, stop: &CancellationToken| {
             let host = net.host(host);
             let orders = orders(&node(&host, &host)).lease(Duration::from_secs(600));
-            let orders = orders.build(&host).expect("good settings");
+            let orders = orders.build(&host).unwrap();
             let own = host.clone();
             let done = async move |entry: Entry| {
-                assert_eq!(entry.attempt(), 1, "a stop counts no attempt");
+                assert_eq!(entry.attempt(), 1, "a shutdown should not count as an attempt");
                 own.sleep(work).await;
                 Ok::<_, String>(())
             };
             let billing = pipeline::<String>().map_async(Parallel::unordered(4), done);
-            let billing = billing.build().expect("good settings");
+            let billing = billing.build().unwrap();
             billing.serve(&host, &orders).until(stop).drain_within(ms(50)).await
         };
         let stop = CancellationToken::new();
@@ -243,7 +248,7 @@ fn a_stop_hands_entries_to_other_consumers_quickly() {
             stopping.cancel();
         });
         let report = serve("a", Duration::from_secs(3_600), &stop).await;
-        stopper.await.expect("it ends");
+        stopper.await.unwrap();
         assert_eq!((report.taken, report.given_back), (4, 4), "{report:?}");
 
         let (stop, began) = (CancellationToken::new(), rt.now());
@@ -255,7 +260,7 @@ fn a_stop_hands_entries_to_other_consumers_quickly() {
             stopping.cancel();
         });
         let report = serve("b", ms(10), &stop).await;
-        watcher.await.expect("it ends");
+        watcher.await.unwrap();
         assert_eq!(report.finished, 4, "{report:?}");
         assert!(rt.now() - began < ms(1_500), "{:?}", rt.now() - began);
     });
@@ -272,29 +277,29 @@ fn a_dropped_run_keeps_no_entry() {
             let (host, stop, done) = (net.host(name), stop.clone(), Arc::clone(&done));
             // No instance has to wait for a lease to expire.
             let orders = orders(&node(&host, &host)).lease(Duration::from_secs(3_600));
-            let orders = orders.build(&host).expect("good settings");
+            let orders = orders.build(&host).unwrap();
             rt.spawn_named(name, async move {
                 let clock = host.clone();
                 let work = async move |entry: Entry| {
                     clock.sleep(ms(3)).await;
-                    done.lock().expect("no panic").insert(entry.id().to_owned());
+                    done.lock().unwrap().insert(entry.id().to_owned());
                     Ok::<_, String>(())
                 };
                 let billing = pipeline::<String>().map_async(Parallel::unordered(2), work);
-                let billing = billing.build().expect("good settings");
+                let billing = billing.build().unwrap();
                 let report = billing.serve(&host, &orders).until(&stop).await;
                 assert!(report.error.is_none(), "{report:?}");
             })
         };
         let (worker, other) = (serve("worker"), serve("other"));
         let end = rt.now() + Duration::from_secs(10);
-        while done.lock().expect("no panic").len() < 4 || pending(&redis) > 0 {
-            assert!(rt.now() < end, "some are left");
+        while done.lock().unwrap().len() < 4 || pending(&redis) > 0 {
+            assert!(rt.now() < end, "timed out with entries left");
             rt.sleep(ms(20)).await;
         }
         stop.cancel();
         drop(worker.await);
-        other.await.expect("it is not disturbed");
+        other.await.expect("other calls should be unaffected");
     });
 }
 
@@ -307,7 +312,7 @@ fn no_new_entries_are_taken_while_many_wait_for_their_next_attempt() {
         let host = net.host("a");
         let backoff = Backoff::constant(Duration::from_secs(20));
         let orders = orders(&node(&host, &host)).backoff(backoff).max_retrying(10);
-        let orders = orders.build(&host).expect("good settings");
+        let orders = orders.build(&host).unwrap();
         let (stop, is_well) = (CancellationToken::new(), Arc::<AtomicBool>::default());
         let (seen, told, own) = (orders.clone(), Arc::clone(&is_well), stop.clone());
         let running = host.clone().spawn(async move {
@@ -315,7 +320,7 @@ fn no_new_entries_are_taken_while_many_wait_for_their_next_attempt() {
                 if told.load(Ordering::Relaxed) { Ok(()) } else { Err("it is down") }
             };
             let billing = pipeline::<String>().map_async(Parallel::unordered(4), work);
-            let billing = billing.build().expect("good settings");
+            let billing = billing.build().unwrap();
             billing.serve(&host, &orders).until(&own).await
         });
         rt.sleep(Duration::from_secs(10)).await;
@@ -327,6 +332,6 @@ fn no_new_entries_are_taken_while_many_wait_for_their_next_attempt() {
         rt.sleep(Duration::from_secs(15)).await;
         assert_eq!((seen.stats().finished, pending(&redis)), (40, 0), "{:?}", seen.stats());
         stop.cancel();
-        assert_eq!(running.await.expect("no panic").finished, 40);
+        assert_eq!(running.await.unwrap().finished, 40);
     });
 }

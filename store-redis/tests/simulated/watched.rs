@@ -21,11 +21,11 @@ fn a_dead_node_needs_attention_until_it_answers_again() {
         let node = peer.build(peer.builder().timeout(ms(300)).connect_timeout(ms(200)));
         let registry = Registry::new();
         let watched = node.clone();
-        registry.watch("sessions", move || watched.stats()).expect("the name is free");
+        registry.watch("sessions", move || watched.stats()).unwrap();
         let page = Page::new(&rt, "shop", &registry);
         let problems = || page.problems().iter().map(ToString::to_string).collect::<Vec<_>>();
-        assert_eq!(problems(), [""; 0], "nobody has called it");
-        node.ping().await.expect("it is there");
+        assert_eq!(problems(), [""; 0], "an unused node should report no problem");
+        node.ping().await.unwrap();
         assert_eq!(problems(), [""; 0]);
 
         peer.set_mood(Mood::Stuck);
@@ -33,7 +33,7 @@ fn a_dead_node_needs_attention_until_it_answers_again() {
         assert_eq!(problems(), ["sessions doesn't answer: 1"]);
 
         peer.set_mood(Mood::Well);
-        node.ping().await.expect("it is back");
+        node.ping().await.unwrap();
         rt.sleep(Duration::from_secs(61)).await;
         assert_eq!(problems(), [""; 0]);
     });
@@ -43,12 +43,12 @@ fn a_dead_node_needs_attention_until_it_answers_again() {
 fn a_task_that_may_not_ask_for_its_lease_needs_attention() {
     Sim::run(0, async |rt| {
         let client = Client::new(&rt);
-        let lease = Lease::builder(&client, "invoices").build(&rt).expect("good settings");
+        let lease = Lease::builder(&client, "invoices").build(&rt).unwrap();
         let (registry, watched) = (Registry::new(), lease.clone());
-        registry.watch("invoices", move || watched.stats()).expect("the name is free");
+        registry.watch("invoices", move || watched.stats()).unwrap();
         let page = Page::new(&rt, "shop", &registry);
         let problems = || page.problems().iter().map(ToString::to_string).collect::<Vec<_>>();
-        assert_eq!(problems(), [""; 0], "it has not asked");
+        assert_eq!(problems(), [""; 0], "an unused lease should report no problem");
 
         client.set(Condition::Refused);
         let job = async |_fence| Ok::<_, std::io::Error>(());
@@ -57,7 +57,7 @@ fn a_task_that_may_not_ask_for_its_lease_needs_attention() {
         assert_eq!(problems(), ["invoices can't use its server"]);
 
         client.set(Condition::Well);
-        leading.await.expect("no panic").expect("it has led");
+        leading.await.unwrap().unwrap();
         assert_eq!(problems(), [""; 0]);
     });
 }

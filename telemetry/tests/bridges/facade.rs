@@ -36,7 +36,7 @@ struct Metric {
 
 impl CounterFn for Metric {
     fn increment(&self, _: u64) {
-        panic!("counters are set to their value");
+        panic!("counters should be set, not incremented");
     }
 
     fn absolute(&self, value: u64) {
@@ -93,7 +93,7 @@ fn the_facade_gets_all_metrics() {
     metrics::with_local_recorder(&seen, || {
         let registry = Registry::new();
         let bridge = MetricsBridge::new(&registry).unwrap();
-        assert!(MetricsBridge::new(&registry).is_err(), "a registry has one bridge");
+        assert!(MetricsBridge::new(&registry).is_err(), "a second bridge should be rejected");
 
         let replies = registry.counters("replies_total", "Replies.", ["route"]).unwrap();
         replies.with(["/\"a\""]).add(2);

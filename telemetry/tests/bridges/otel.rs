@@ -114,7 +114,7 @@ fn the_sdk_reads_all_metrics_on_a_runtime_with_one_thread() {
         ] {
             assert_eq!(exported.get(series).as_deref(), Some(value), "{series}");
         }
-        assert_eq!(reads.load(Ordering::Relaxed) - before, 1, "the registry is read once");
+        assert_eq!(reads.load(Ordering::Relaxed) - before, 1, "the registry should be read once");
 
         registry.gauge("open_bytes", "Open.").unwrap().set(7.0);
         replies.with(["/b"]).inc();

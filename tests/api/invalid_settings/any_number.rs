@@ -182,7 +182,7 @@ fn times_to_live() {
         }
         for value in [0, 1] {
             local.insert(1, value);
-            assert_eq!(local.get(&1), None, "it has no time, or is too heavy");
+            assert_eq!(local.get(&1), None, "an expired or oversized entry should not be cached");
         }
         let nodes = Rendezvous::new(["a"], 1).unwrap();
         assert_eq!(nodes.name(0), "a");
@@ -366,7 +366,7 @@ fn metrics() {
         histogram.record(value);
         histogram.record_many(value, 0);
     }
-    assert_eq!(histogram.value().total.count(), 1, "the others are none");
+    assert_eq!(histogram.value().total.count(), 1, "invalid values should be ignored");
     histogram.record_duration(Duration::MAX);
     histogram.record_many(1.0, u64::MAX);
     let total = histogram.value().total;

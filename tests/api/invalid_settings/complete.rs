@@ -155,7 +155,7 @@ fn error_fields_have_names_that_users_know() {
         .rows()
         .iter()
         .filter(|row| {
-            let (rest, name) = row.of.rsplit_once("::").expect("it has a module");
+            let (rest, name) = row.of.rsplit_once("::").unwrap();
             let of_type = rest.rsplit("::").next().is_some_and(|of| of.to_lowercase() == row.field);
             let is_own = name == row.field || of_type || known[row.of].names.contains(row.field);
             let is_set = || known.keys().any(|of| of.starts_with(rest) && of.ends_with(row.field));
@@ -171,8 +171,8 @@ fn signatures() -> BTreeMap<String, Signature> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
     let mut known = BTreeMap::new();
     for file in files(&root) {
-        let within = file.strip_prefix(&root).expect("it was found there").to_owned();
-        let text = fs::read_to_string(&file).expect("it can be read");
+        let within = file.strip_prefix(&root).unwrap().to_owned();
+        let text = fs::read_to_string(&file).unwrap();
         if within.ends_with("tests.rs")
             || (within.starts_with("policy/tower") && !cfg!(feature = "tower"))
         {
@@ -192,8 +192,8 @@ fn home(within: &Path) -> String {
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("the folder is there");
-    let paths = entries.map(|entry| entry.expect("it can be read").path());
+    let entries = fs::read_dir(folder).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path());
     let (folders, files): (Vec<_>, Vec<_>) = paths.partition(|path| path.is_dir());
     let rust = files.into_iter().filter(|path| path.extension().is_some_and(|end| end == "rs"));
     rust.chain(folders.iter().flat_map(|folder| self::files(folder))).collect()

@@ -59,7 +59,7 @@ fn live(rt: &Sim, table: &mut Table) {
     table.each("limit::ResourceLimiter::apply", "burst", [0_u32], SOME, |n| {
         limiter.apply(&both(2, n))
     });
-    assert_eq!(limiter.concurrency().limit(), 1, "nothing has changed");
+    assert_eq!(limiter.concurrency().limit(), 1, "the value should be unchanged");
     table.each("limit::ResourceSettings::build", "limit", [0_u32], SOME, |n| both(n, 1).build(rt));
 }
 

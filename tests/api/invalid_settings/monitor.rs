@@ -156,7 +156,7 @@ fn collectors(rt: &Sim, table: &mut Table) {
         "collector",
         "one that panicked",
         "a collector that does not panic",
-        all.register(|_: &mut Collection| panic!("no tea (this panic is a part of the test)")),
+        all.register(|_: &mut Collection| panic!("on purpose")),
     );
 
     let all = Registry::new();

@@ -11,7 +11,7 @@ use mtaio_sim::{Explore, Faults, Schedule, Sim};
 #[track_caller]
 fn panics<T>(setting: &str, build: impl FnOnce() -> T + UnwindSafe) {
     let panic = match catch_unwind(build) {
-        Ok(_) => panic!("{setting} accepts it"),
+        Ok(_) => panic!("{setting} should reject the value"),
         Err(panic) => panic,
     };
     let message = text(&*panic);
@@ -21,7 +21,7 @@ fn panics<T>(setting: &str, build: impl FnOnce() -> T + UnwindSafe) {
 
 fn text(panic: &(dyn Any + Send)) -> String {
     let literal = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    literal.or_else(|| panic.downcast_ref::<String>().cloned()).expect("a panic has a message")
+    literal.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap()
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn invalid_settings_panic_before_the_simulation() {
 fn an_invalid_probability_is_named_with_its_value() {
     for probability in [f64::NAN, -0.1, 1.1] {
         let asked = Sim::try_run(0, |rt| async move { rt.buggify(probability) });
-        let told = asked.expect_err("it is refused").to_string();
+        let told = asked.unwrap_err().to_string();
         let message = format!("`Sim::buggify` was given {probability}, expected 0 to 1");
         assert!(told.contains(&message), "{told}");
     }

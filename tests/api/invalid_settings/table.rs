@@ -40,7 +40,7 @@ impl Table {
         allowed: &str,
         answer: Result<T, ConfigError>,
     ) {
-        let Err(error) = answer else { panic!("{of} accepts `{field}` {value}") };
+        let Err(error) = answer else { panic!("{of} should reject `{field}` = {value}") };
         let message = error.to_string();
         assert_eq!(message, format!("invalid `{field}`: {value}, expected {allowed}"), "{of}");
         let told = (error.field(), error.value(), error.allowed());

@@ -25,7 +25,7 @@ impl Door {
 
     /// Returns the result immediately.
     fn ask(&self, attempt: u64) -> Result<(), u64> {
-        assert!(attempt < 1_000, "no other task has run");
+        assert!(attempt < 1_000, "the loop should let other tasks run");
         if self.0.load(Ordering::Relaxed) { Ok(()) } else { Err(attempt) }
     }
 }

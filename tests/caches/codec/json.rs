@@ -16,7 +16,7 @@ fn returns<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
 
 #[track_caller]
 fn refuses<T: Serialize + DeserializeOwned + Debug>(value: T, names: &str) {
-    let error = sent(&Json, &value).expect_err("it can't come back");
+    let error = sent(&Json, &value).expect_err("the round trip should fail");
     assert!(error.starts_with("encode: ") && error.contains(names), "{error}");
 }
 
@@ -91,8 +91,8 @@ fn a_type_may_gain_and_lose_fields() {
         name: String,
     }
     let mut bytes = Vec::new();
-    Json.encode(&Old { name: "ada".into(), gone: 1 }, &mut bytes).expect("it is plain");
-    let new: New = Json.decode(&bytes).expect("the age has a default");
+    Json.encode(&Old { name: "ada".into(), gone: 1 }, &mut bytes).unwrap();
+    let new: New = Json.decode(&bytes).expect("a missing field should get its default");
     assert_eq!(new, New { age: 0, name: "ada".into() });
 }
 
@@ -153,12 +153,12 @@ fn numbers_round_trip_exactly() {
 #[test]
 fn invalid_bytes_are_an_error() {
     let mut bytes = Vec::new();
-    Json.encode(&[Id::Number(7), Id::Name("seven".into())], &mut bytes).expect("it is plain");
+    Json.encode(&[Id::Number(7), Id::Name("seven".into())], &mut bytes).unwrap();
     for end in 0..bytes.len() {
         assert!(Codec::<[Id; 2]>::decode(&Json, &bytes[..end]).is_err());
     }
     bytes.push(b'1');
-    assert!(Codec::<[Id; 2]>::decode(&Json, &bytes).is_err(), "all of it has to be the value");
+    assert!(Codec::<[Id; 2]>::decode(&Json, &bytes).is_err(), "trailing bytes should be rejected");
     let deep = "[".repeat(1_000_000);
     assert!(Codec::<serde_json::Value>::decode(&Json, deep.as_bytes()).is_err());
 }

@@ -22,6 +22,6 @@ use mtaio::cache::Codec;
 pub fn sent<T, C: Codec<T>>(codec: &C, value: &T) -> Result<T, String> {
     let mut bytes = b"before".to_vec();
     codec.encode(value, &mut bytes).map_err(|error| format!("encode: {error}"))?;
-    let bytes = bytes.strip_prefix(b"before").expect("it appends");
+    let bytes = bytes.strip_prefix(b"before").expect("the codec should append");
     codec.decode(bytes).map_err(|error| format!("decode: {error}"))
 }

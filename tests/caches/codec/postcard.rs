@@ -16,7 +16,7 @@ fn returns<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
 
 #[track_caller]
 fn refuses<T: Serialize + DeserializeOwned + Debug>(value: T, step: &str, names: &str) {
-    let error = sent(&Postcard, &value).expect_err("it can't come back");
+    let error = sent(&Postcard, &value).expect_err("the round trip should fail");
     assert!(error.starts_with(step) && error.contains(names), "{error}");
     assert!(error.contains("`mtaio::cache::Json`"), "{error}");
 }
@@ -150,7 +150,7 @@ fn values_of_all_kinds_round_trip() {
     returns((true, 'ß', "text".to_owned(), (), [1_i8, -1], Some(Some(1_u8)), Some(None::<u8>)));
     returns((i64::MIN, u64::MAX, i128::MIN, u128::MAX, f32::MIN_POSITIVE, f64::INFINITY));
     returns(BTreeMap::from([((1_u8, 'a'), vec![Ok::<u8, String>(1), Err("no".into())])]));
-    assert!(sent(&Postcard, &f64::NAN).expect("it has one").is_nan());
+    assert!(sent(&Postcard, &f64::NAN).unwrap().is_nan());
     let address = std::net::IpAddr::from([127, 0, 0, 1]);
     returns((address, std::time::Duration::MAX));
 }
@@ -160,6 +160,6 @@ fn the_format_matches_the_postcard_crate() {
     let person = Person { nickname: Some(1), age: 36, tags: vec![7, 8] };
     let value = (300_u16, -2_i32, "ada".to_owned(), Some(1.5_f32), vec![Event::Left(person)]);
     let mut bytes = Vec::new();
-    Postcard.encode(&value, &mut bytes).expect("it is plain");
+    Postcard.encode(&value, &mut bytes).unwrap();
     assert_eq!(bytes, b"\xac\x02\x03\x03ada\x01\0\0\xc0\x3f\x01\x01\x01\x01\x24\x02\x07\x08");
 }

@@ -92,19 +92,19 @@ fn caches<R: Runtime>(
 }
 
 async fn data_from_earlier_releases_is_readable<R: Runtime>(rt: R) {
-    let node = MemoryNode::new(&rt, 1 << 20).expect("settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     for (key, value) in [TEXT, NUMBER, ABSENT, REMOVED].into_iter().chain(PEOPLE) {
-        node.insert(key, value, None).await.expect("it has room");
+        node.insert(key, value, None).await.expect("`insert` should succeed");
     }
     let (text, numbers, everybody) = caches(&rt, &node);
-    let read = async |key: &str| text.get(&key.to_owned()).await.expect("it is there");
+    let read = async |key: &str| text.get(&key.to_owned()).await.expect("`get` should succeed");
     assert_eq!(read("text").await.as_deref(), Some("grün"));
-    assert_eq!(numbers.get(&"number".to_owned()).await.expect("it is there"), Some(-7));
+    assert_eq!(numbers.get(&"number".to_owned()).await.expect("`get` should succeed"), Some(-7));
     for (key, person) in people() {
-        assert_eq!(everybody.get(&key).await.expect("it is there"), Some(person));
+        assert_eq!(everybody.get(&key).await.expect("`get` should succeed"), Some(person));
     }
     assert_eq!((read("absent").await, read("removed").await), (None, None));
-    let layered = LayeredCache::builder(&text).build().expect("settings");
+    let layered = LayeredCache::builder(&text).build().expect("valid settings");
     let load = async || -> Result<Option<String>, String> { Err("nobody has to load it".into()) };
     assert_eq!(layered.get_or_load(&"absent".to_owned(), load).await.ok(), Some(None));
 }
@@ -115,17 +115,20 @@ fn lasting(envelope: &[u8]) -> (&[u8], &[u8]) {
 }
 
 async fn the_stored_bytes_are_unchanged<R: Runtime>(rt: R) {
-    let node = MemoryNode::new(&rt, 1 << 20).expect("settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let (text, numbers, everybody) = caches(&rt, &node);
-    text.insert(&"text".into(), &"grün".into()).await.expect("it is put in");
-    text.insert_absent(&"absent".into(), Duration::from_secs(9)).await.expect("it is put in");
-    text.remove(&"removed".into()).await.expect("it is taken out");
-    numbers.insert(&"number".into(), &-7).await.expect("it is put in");
+    text.insert(&"text".into(), &"grün".into()).await.expect("`insert` should succeed");
+    text.insert_absent(&"absent".into(), Duration::from_secs(9))
+        .await
+        .expect("`insert_absent` should succeed");
+    text.remove(&"removed".into()).await.expect("`remove` should succeed");
+    numbers.insert(&"number".into(), &-7).await.expect("`insert` should succeed");
     for (key, person) in people() {
-        everybody.insert(&key, &person).await.expect("it is put in");
+        everybody.insert(&key, &person).await.expect("`insert` should succeed");
     }
     for (key, stored) in [TEXT, NUMBER, ABSENT, REMOVED].into_iter().chain(PEOPLE) {
-        let written = node.get(key).await.expect("it answers").expect("it is there");
+        let written =
+            node.get(key).await.expect("`get` should succeed").expect("the call should succeed");
         assert_eq!(lasting(&written), lasting(stored), "{}", key.escape_ascii());
     }
 }

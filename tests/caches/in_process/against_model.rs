@@ -71,7 +71,7 @@ fn with_a_probation() {
     Sim::explore(Explore::new().seeds(seeds()), |rt| async move {
         let builder = TtlCache::<usize, u32>::builder(100).weigher(|_, value| value % 5 + 1);
         let cache = builder.default_ttl(nanos(400)).build_with_runtime(&rt);
-        let cache = cache.expect("it makes sense");
+        let cache = cache.unwrap();
         // The newest value of each key, and its expiry time.
         let mut newest = BTreeMap::new();
         for value in 0..1_000 {
@@ -89,7 +89,7 @@ fn with_a_probation() {
                 }
                 4 => {
                     if cache.update(&key, |old| *old = value).is_some() {
-                        newest.get_mut(&key).expect("it was inserted").0 = value;
+                        newest.get_mut(&key).unwrap().0 = value;
                     }
                 }
                 _ => assert_eq!(cache.get(&key).is_some(), cache.contains(&key)),
@@ -134,7 +134,7 @@ fn nanos(nanos: u64) -> Duration {
 impl Subject {
     fn new(rt: &Sim, eviction: Eviction, kind: Kind) -> Self {
         let told = Told::default();
-        let capacity = usize::try_from(kind.capacity).expect("it is small");
+        let capacity = usize::try_from(kind.capacity).expect("the number should fit");
         let mut builder = TtlCache::builder(capacity)
             .eviction(eviction)
             .shards(1)
@@ -150,7 +150,7 @@ impl Subject {
         if kind.is_weighed {
             builder = builder.weigher(|_, value| weight(*value) as u32);
         }
-        let cache = builder.build_with_runtime(rt).expect("it makes sense");
+        let cache = builder.build_with_runtime(rt).expect("valid settings");
         let model = Model::new(eviction, kind.capacity, kind.idle, Arc::clone(&told));
         Self { cache, model, told, kind, next_value: 0 }
     }
@@ -256,7 +256,7 @@ impl Subject {
         assert_eq!(self.cache.update(&key, |value| std::mem::replace(value, new)), old);
         if old.is_some() {
             self.model.use_it(key, now);
-            self.model.entries.get_mut(&key).expect("it is there").value = new;
+            self.model.entries.get_mut(&key).expect("the key should exist").value = new;
             self.model.reweigh(key, self.weight(new));
         }
     }

@@ -24,7 +24,7 @@ fn a_full_cache_rarely_allocates() {
     for eviction in [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo] {
         Sim::run(0, |rt| async move {
             let cache = TtlCache::<u64, u64>::builder(1_000).eviction(eviction).build(&rt);
-            let cache = cache.expect("it makes sense");
+            let cache = cache.unwrap();
             cache.insert_many((0..20_000).map(|key| (key % 3_000, key)));
             let gets = measure(|| {
                 for key in 0..10_000 {
@@ -48,7 +48,7 @@ fn a_full_cache_rarely_allocates() {
 #[test]
 fn a_hit_allocates_nothing() {
     Sim::run(0, |rt| async move {
-        let cache = TtlCache::<String, u64>::new(&rt, 1_000).expect("a capacity");
+        let cache = TtlCache::<String, u64>::new(&rt, 1_000).unwrap();
         let cache = Arc::new(cache);
         let load = async |_: u32| Ok::<_, String>(7);
         // The state of the load for other waiters, and two copies of the key.
@@ -61,15 +61,15 @@ fn a_hit_allocates_nothing() {
         let policy = Policy::builder(&rt)
             .deadline(std::time::Duration::from_secs(9))
             .cache(&cache)
-            .retry(retry.expect("it makes sense"))
+            .retry(retry.unwrap())
             .timeout(std::time::Duration::from_secs(1))
             .build()
-            .expect("it makes sense");
+            .unwrap();
         assert_eq!(allocations(policy.run_for("a", async |_| Ok::<_, String>(7))), 0);
 
-        let squares = Arc::new(TtlCache::<u32, u32>::new(&rt, 1_000).expect("a capacity"));
+        let squares = Arc::new(TtlCache::<u32, u32>::new(&rt, 1_000).unwrap());
         let square = cached(&squares, |n: &u32| *n, async |n: u32| Ok::<_, String>(n * n));
-        square.call(3).await.expect("it can't fail");
+        square.call(3).await.unwrap();
         assert_eq!(allocations(square.call(3)), 0);
     });
 }

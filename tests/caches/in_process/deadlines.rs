@@ -45,7 +45,7 @@ async fn short_leader<R: Runtime>(rt: &R, cache: &Cache<R>, takes: Duration) -> 
 }
 
 async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
-    let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
+    let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid capacity"));
     let begun = rt.now();
     let leader = short_leader(&rt, &cache, LONG).await;
     let waits = rt.spawn({
@@ -54,10 +54,10 @@ async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
     });
     eventually(&rt, "both ask", || cache.stats().misses == 2).await;
 
-    let late = leader.await.expect("it ends").expect_err("its deadline passed");
+    let late = leader.await.expect("the task should finish").expect_err("should time out");
     assert!(matches!(late, LoadError::Elapsed(elapsed) if elapsed.is_inherited()), "{late}");
     assert!(rt.now() - begun >= ms(20));
-    assert_eq!(waits.await.expect("it ends").expect("it loads by itself"), 2);
+    assert_eq!(waits.await.expect("the task should finish").expect("the load should succeed"), 2);
     assert!(rt.now() - begun < LONG);
     assert_eq!((cache.get(&7), cache.stats().load_failures), (Some(2), 1));
 }
@@ -65,7 +65,7 @@ async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
 /// The first caller times out or is dropped. Its load continues for the caller that still has time.
 async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
     for is_dropped in [false, true] {
-        let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
+        let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid capacity"));
         let (begun, gate) = (Gate::default(), Gate::default());
         let limit = if is_dropped { LONG } else { ms(20) };
         let first = spawn_with_deadline(&rt, limit, {
@@ -91,12 +91,15 @@ async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
         if is_dropped {
             drop(first);
         } else {
-            first.await.expect("it ends").expect_err("its deadline passed");
+            first.await.expect("the task should finish").expect_err("should time out");
         }
         rt.sleep(ms(10)).await;
         gate.open();
         for other in others {
-            assert_eq!(other.await.expect("it ends").expect("it is loaded"), 1);
+            assert_eq!(
+                other.await.expect("the task should finish").expect("the load should succeed"),
+                1
+            );
         }
         let stats = cache.stats();
         assert_eq!((cache.get(&7), stats.loads, stats.load_failures), (Some(1), 1, 0));
@@ -104,21 +107,21 @@ async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
 }
 
 async fn a_load_that_finishes_in_time_serves_all_callers<R: Runtime>(rt: R) {
-    let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
+    let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid capacity"));
     // Timers of a real runtime may be late, but by less than the caller's deadline.
     let load = || async {
-        assert_eq!(Deadline::current(), None, "it serves others as well");
+        assert_eq!(Deadline::current(), None, "a shared load should have no deadline");
         Ok::<_, Elapsed>(1)
     };
     let loaded = spawn_with_deadline(&rt, LONG, {
         let cache = Arc::clone(&cache);
         async move { cache.get_or_load(&7, load).await }
     });
-    assert_eq!(loaded.await.expect("it ends").expect("it is quick"), 1);
+    assert_eq!(loaded.await.expect("the task should finish").expect("the load should succeed"), 1);
     // Even with a deadline in the past, since the load is polled before the clock is read.
     let loaded = Ambient::current().with_deadline(rt.now());
     let loaded = loaded.attach(cache.get_or_load(&8, || async { Ok::<_, Elapsed>(8) })).await;
-    assert_eq!(loaded.expect("it is quick"), 8);
+    assert_eq!(loaded.expect("the load should succeed"), 8);
 }
 
 async fn a_stale_value_is_returned_at_the_deadline<R: Runtime>(rt: R) {
@@ -126,7 +129,7 @@ async fn a_stale_value_is_returned_at_the_deadline<R: Runtime>(rt: R) {
         .default_ttl(ms(1))
         .stale_on_error(10 * LONG)
         .build_with_runtime(&rt);
-    let cache: Cache<R> = Arc::new(cache.expect("it makes sense"));
+    let cache: Cache<R> = Arc::new(cache.expect("valid settings"));
     cache.insert(7, 70);
     rt.sleep(ms(2)).await;
     let leader = short_leader(&rt, &cache, LONG).await;
@@ -135,7 +138,10 @@ async fn a_stale_value_is_returned_at_the_deadline<R: Runtime>(rt: R) {
         async move { cache.get_or_load(&7, std::future::pending::<Result<u32, Elapsed>>).await }
     });
     for caller in [waits, leader] {
-        assert_eq!(caller.await.expect("it ends").expect("there is an expired one"), 70);
+        assert_eq!(
+            caller.await.expect("the task should finish").expect("expected the stale value"),
+            70
+        );
     }
 }
 
@@ -144,7 +150,7 @@ async fn a_refresh_inherits_no_deadline<R: Runtime>(rt: R) {
         .default_ttl(10 * LONG)
         .refresh_ahead(0.000_01)
         .build_with_runtime(&rt);
-    let cache: Cache<R> = Arc::new(cache.expect("it makes sense"));
+    let cache: Cache<R> = Arc::new(cache.expect("valid settings"));
     cache.insert(7, 1);
     rt.sleep(ms(2)).await;
     let refreshed = spawn_with_deadline(&rt, ms(5), {
@@ -154,7 +160,10 @@ async fn a_refresh_inherits_no_deadline<R: Runtime>(rt: R) {
             cache.get_or_refresh(&7, load).await
         }
     });
-    assert_eq!(refreshed.await.expect("it ends").expect("it is there"), 1);
+    assert_eq!(
+        refreshed.await.expect("the task should finish").expect("the call should succeed"),
+        1
+    );
     eventually(&rt, "it is loaded anew", || cache.get(&7) == Some(2)).await;
     assert_eq!(cache.stats().load_failures, 0);
 }
@@ -177,7 +186,7 @@ crate::common::in_virtual_time!(
 #[test]
 fn deadlines_and_drops_in_any_order() {
     survives(|rt| async move {
-        let cache: Cache<_> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
+        let cache: Cache<_> = Arc::new(TtlCache::with_runtime(&rt, 100).unwrap());
         let census = Census::default();
         let callers: Vec<_> = (0..6)
             .map(|number| {
@@ -205,7 +214,7 @@ fn deadlines_and_drops_in_any_order() {
         for caller in callers {
             done_or_dropped(caller.await);
         }
-        assert_eq!((census.now(), census.most()), (0, 1), "one load at a time");
+        assert_eq!((census.now(), census.most()), (0, 1), "loads should not overlap");
         assert!(cache.get(&7).is_some());
     });
 }
@@ -215,7 +224,7 @@ fn deadlines_and_drops_in_any_order() {
 #[test]
 fn a_load_outlives_its_callers_in_any_order() {
     survives(|rt| async move {
-        let cache: Cache<_> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("a capacity"));
+        let cache: Cache<_> = Arc::new(TtlCache::with_runtime(&rt, 100).unwrap());
         let census = Census::default();
         let callers: Vec<_> = (0..6)
             .map(|number| {
@@ -240,7 +249,7 @@ fn a_load_outlives_its_callers_in_any_order() {
         for caller in callers {
             done_or_dropped(caller.await);
         }
-        assert_eq!((census.now(), census.most()), (0, 1), "one load at a time");
+        assert_eq!((census.now(), census.most()), (0, 1), "loads should not overlap");
         assert!(cache.get(&7).is_some());
     });
 }

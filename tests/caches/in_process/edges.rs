@@ -17,9 +17,7 @@ fn on_sim<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
 #[test]
 fn invalid_settings_are_rejected_by_name() {
     on_sim(|rt| async move {
-        let refused = |built: Result<TtlCache<u32, u32>, ConfigError>| {
-            built.expect_err("it makes no sense").field()
-        };
+        let refused = |built: Result<TtlCache<u32, u32>, ConfigError>| built.unwrap_err().field();
         let cache = |capacity| TtlCache::<u32, u32>::builder(capacity);
         assert_eq!(refused(TtlCache::new(&rt, 0)), "capacity");
         assert_eq!(refused(cache(usize::MAX).build(&rt)), "capacity");
@@ -47,7 +45,7 @@ fn invalid_settings_are_rejected_by_name() {
 #[test]
 fn extreme_ttls() {
     on_sim(|rt| async move {
-        let cache = TtlCache::new(&rt, 100).expect("a capacity");
+        let cache = TtlCache::new(&rt, 100).unwrap();
         cache.insert_with_ttl("none", 1, Duration::ZERO);
         cache.insert_with_ttl("all", 2, Duration::MAX);
         cache.insert_with_ttl("tick", 3, Duration::from_nanos(1));
@@ -75,7 +73,7 @@ fn an_overweight_value_is_never_inserted() {
             .weigher(|_, value| *value)
             .shards(1)
             .build(&rt)
-            .expect("it makes sense");
+            .unwrap();
         cache.insert(1, 10);
         cache.insert(2, 11);
         assert_eq!((cache.get(&1), cache.get(&2)), (Some(10), None));
@@ -84,11 +82,11 @@ fn an_overweight_value_is_never_inserted() {
         // A weight of 0 counts as 1.
         cache.insert_many((0..20).map(|key| (key, 0)));
         assert_eq!((cache.len(), cache.weight()), (10, 10));
-        let grown = cache.iter().next().expect("there are ten").0;
+        let grown = cache.iter().next().unwrap().0;
         cache.update(&grown, |value| *value = 8);
         assert!(cache.weight() <= 10, "{}", cache.weight());
         cache.insert(99, 1);
-        let held = cache.iter().next().expect("there is one").0;
+        let held = cache.iter().next().unwrap().0;
         cache.update(&held, |value| *value = 11);
         assert!(!cache.contains(&held));
     });
@@ -97,7 +95,7 @@ fn an_overweight_value_is_never_inserted() {
 #[test]
 fn an_expired_value_is_freed_when_it_is_read() {
     on_sim(|rt| async move {
-        let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 10).expect("a capacity"));
+        let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 10).unwrap());
         for turn in 1..3 {
             cache.insert_with_ttl(1, 1, ms(1));
             rt.sleep(ms(1)).await;
@@ -141,7 +139,7 @@ fn a_removed_key_is_dropped_without_a_lock() {
 
     watched("a_removed_key_is_dropped_without_a_lock", || {
         on_sim(|rt| async move {
-            let cache = Arc::new(TtlCache::new(&rt, 10).expect("a capacity"));
+            let cache = Arc::new(TtlCache::new(&rt, 10).unwrap());
             cache.insert(Key(1, Arc::downgrade(&cache)), 7);
             assert_eq!(cache.remove(&Key(1, Weak::new())), Some(7));
         });
@@ -160,7 +158,7 @@ fn a_function_that_finds_no_value_is_dropped_without_a_lock() {
 
     watched("a_function_that_finds_no_value_is_dropped_without_a_lock", || {
         on_sim(|rt| async move {
-            let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 10).expect("a capacity"));
+            let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 10).unwrap());
             let looks = Looks(Arc::clone(&cache));
             assert_eq!(cache.update(&1, move |_| drop(looks)), None);
         });
@@ -172,7 +170,7 @@ fn a_capacity_of_one() {
     for eviction in [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo] {
         on_sim(move |rt| async move {
             let cache = TtlCache::<u32, u32>::builder(1).eviction(eviction).build(&rt);
-            let cache = cache.expect("it makes sense");
+            let cache = cache.unwrap();
             for key in 0..10 {
                 cache.insert(key, key);
                 assert_eq!((cache.get(&key), cache.len()), (Some(key), 1));
@@ -193,7 +191,7 @@ fn a_value_that_gets_heavier_evicts_others() {
     for eviction in [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo] {
         on_sim(move |rt| async move {
             let builder = TtlCache::<u32, u32>::builder(10).weigher(|_, weight| *weight);
-            let cache = builder.eviction(eviction).build(&rt).expect("it makes sense");
+            let cache = builder.eviction(eviction).build(&rt).unwrap();
             for (key, change) in (0..5).flat_map(|key| changes.map(|change| (key, change))) {
                 cache.clear();
                 cache.insert_many((0..5).map(|key| (key, 2)));
@@ -213,7 +211,7 @@ fn a_value_that_grows_to_nearly_the_capacity_evicts_the_rest() {
     watched("a_value_that_grows_to_nearly_the_capacity_evicts_the_rest", || {
         on_sim(|rt| async move {
             let cache = TtlCache::<u32, u32>::builder(100).weigher(|_, weight| *weight);
-            let cache = cache.build(&rt).expect("it makes sense");
+            let cache = cache.build(&rt).unwrap();
             cache.insert_many([(1, 96), (2, 3), (1, 98)]);
             assert_eq!((cache.get(&1), cache.get(&2)), (Some(98), None));
         });
@@ -223,7 +221,7 @@ fn a_value_that_grows_to_nearly_the_capacity_evicts_the_rest() {
 #[test]
 fn keys_and_values_may_be_zero_sized() {
     on_sim(|rt| async move {
-        let cache = TtlCache::<(), ()>::new(&rt, 10).expect("a capacity");
+        let cache = TtlCache::<(), ()>::new(&rt, 10).unwrap();
         cache.insert((), ());
         assert!(cache.contains(&()) && cache.invalidate(&()) && cache.is_empty());
     });
@@ -234,7 +232,7 @@ fn keys_and_values_may_be_zero_sized() {
 fn the_work_per_operation_is_bounded() {
     on_sim(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10_000).shards(1).default_ttl(ms(1));
-        let cache = cache.build(&rt).expect("it makes sense");
+        let cache = cache.build(&rt).unwrap();
         cache.insert_many((0..10_000).map(|key| (key, key)));
         (0..3).for_each(|_| (0..10_000).for_each(|key| assert!(cache.touch(&key))));
         cache.insert(10_000, 0);
@@ -256,7 +254,7 @@ fn jitter_shortens_and_spreads() {
             .default_ttl(ms(100))
             .ttl_jitter(0.5)
             .build(&rt)
-            .expect("it makes sense");
+            .unwrap();
         cache.insert_many((0..500).map(|key| (key, key)));
         rt.sleep(ms(50) - Duration::from_nanos(1)).await;
         assert_eq!(cache.iter().count(), 500);
@@ -274,14 +272,14 @@ fn closures_that_see_entries_in_place_may_not_use_the_cache() {
         let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             use_it();
         }));
-        let panic = panic.expect_err("it is refused");
+        let panic = panic.unwrap_err();
         let words = panic.downcast_ref::<&str>().copied().map(String::from);
-        let words = words.or_else(|| panic.downcast_ref::<String>().cloned()).expect("words");
+        let words = words.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap();
         assert!(words.contains("would wait for itself"), "{name}: {words}");
     }
     on_sim(|rt| async move {
-        let cache = TtlCache::<u32, u32>::new(&rt, 10_000).expect("a capacity");
-        let other = TtlCache::<u32, u32>::new(&rt, 10).expect("a capacity");
+        let cache = TtlCache::<u32, u32>::new(&rt, 10_000).unwrap();
+        let other = TtlCache::<u32, u32>::new(&rt, 10).unwrap();
         cache.insert_many([(1, 1), (2, 2)]);
         // This also applies to keys in other shards.
         for key in 1..40 {
@@ -307,7 +305,7 @@ fn closures_that_see_entries_in_place_may_not_use_the_cache() {
 #[test]
 fn changes_survive_a_panic_in_the_closure() {
     on_sim(|rt| async move {
-        let cache = TtlCache::<u32, u32>::new(&rt, 10).expect("a capacity");
+        let cache = TtlCache::<u32, u32>::new(&rt, 10).unwrap();
         cache.insert_many([(1, 1), (2, 2)]);
         let update = || {
             cache.update(&1, |value| {
@@ -341,7 +339,7 @@ fn a_custom_hasher_with_colliding_keys() {
 
     on_sim(|rt| async move {
         let cache = TtlCache::<u32, u32>::builder(100).hasher(Constant).build_with_hasher(&rt);
-        let cache = cache.expect("it makes sense");
+        let cache = cache.unwrap();
         cache.insert_many((0..1_000).map(|key| (key, key)));
         assert!(cache.len() <= 100);
         assert!(cache.iter().all(|(key, value)| key == value && cache.get(&key) == Some(value)));
@@ -357,10 +355,10 @@ fn consecutive_integers_spread_over_all_shards() {
         let state = KeyedState::with_keys(0, 70_837, 70_837, 0);
         let wide =
             TtlCache::<u64, ()>::builder(10_000).hasher(state.clone()).build_with_hasher(&rt);
-        let wide = wide.expect("it makes sense");
+        let wide = wide.unwrap();
         wide.insert_many((0..5_000).map(|key| (key, ())));
         let narrow = TtlCache::<u32, ()>::builder(10_000).hasher(state).build_with_hasher(&rt);
-        let narrow = narrow.expect("it makes sense");
+        let narrow = narrow.unwrap();
         narrow.insert_many((0..5_000).map(|key| (key, ())));
         assert_eq!((wide.len(), narrow.len()), (5_000, 5_000));
     });
@@ -381,8 +379,8 @@ fn the_hasher_is_keyed() {
             for key in &chosen {
                 together[place(&drawn, *key) as usize] += 1;
             }
-            let most = together.iter().max().expect("there are some");
-            assert!(*most < 12, "{most} of 1000 fall together");
+            let most = together.iter().max().unwrap();
+            assert!(*most < 12, "{most} of 1000 keys collide");
             let other = KeyedState::new(&rt);
             assert_ne!(drawn.hash_one(7_u64), other.hash_one(7_u64));
         }
@@ -392,7 +390,7 @@ fn the_hasher_is_keyed() {
 #[test]
 fn bulk_operations_match_single_ones() {
     on_sim(|rt| async move {
-        let cache = Arc::new(TtlCache::new(&rt, 100).expect("a capacity"));
+        let cache = Arc::new(TtlCache::new(&rt, 100).unwrap());
         cache.insert_many([("one".to_owned(), 1), ("two".to_owned(), 2)]);
         assert_eq!(cache.get_many(["two", "six", "one"]), [Some(2), None, Some(1)]);
         assert_eq!(cache.remove_many(["one", "one"]), [Some(1), None]);

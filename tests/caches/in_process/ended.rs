@@ -19,7 +19,7 @@ fn outlives_its_runtime<H: Host>(name: &'static str) {
                 .default_ttl(Duration::from_secs(1_000))
                 .refresh_ahead(0.000_005)
                 .build_with_runtime(&rt);
-            Arc::new(cache.expect("it makes sense"))
+            Arc::new(cache.expect("valid settings"))
         });
         cache.insert(7, 0);
         H::run(|rt| async move {
@@ -28,14 +28,14 @@ fn outlives_its_runtime<H: Host>(name: &'static str) {
                 rt.sleep(ms(20)).await;
                 let origin = origin.clone();
                 let load = move || async move { Ok::<_, Infallible>(origin.next()) };
-                let value = cache.get_or_refresh(&7, load).await.expect("it can't fail");
+                let value = cache.get_or_refresh(&7, load).await.expect("the load should succeed");
                 assert_eq!((value, cache.get(&7)), (expected, Some(expected)));
             }
             rt.sleep(ms(20)).await;
             // A failed load keeps the value, and the next call tries again.
             for _ in 0..2 {
                 let value = cache.get_or_refresh(&7, || async { Err::<u32, _>("down") }).await;
-                assert_eq!(value.expect("the old value holds"), 3);
+                assert_eq!(value.expect("expected the stale value"), 3);
             }
             assert_eq!(cache.stats().load_failures, 2);
 

@@ -33,7 +33,7 @@ const FREQUENCY: Load = Load {
 /// Runs the workloads in sequence, each for 40 times the cache size, and checks the second half of each.
 fn check(loads: &'static [Load], seeds: u64) {
     Sim::explore(Explore::new().seeds(0..crate::common::scaled(seeds)), move |rt| async move {
-        let cache = TtlCache::<(usize, usize), ()>::new(&rt, 500).expect("a capacity");
+        let cache = TtlCache::<(usize, usize), ()>::new(&rt, 500).expect("valid capacity");
         for (number, load) in loads.iter().enumerate() {
             let run = |requests: std::ops::Range<usize>| {
                 let before = cache.stats().hits;
@@ -71,7 +71,7 @@ fn changing_workloads() {
 fn a_seed_decides_which_entries_stay() {
     let run = |seed| {
         Sim::run(seed, |rt| async move {
-            let cache = TtlCache::<usize, ()>::new(&rt, 2_000).expect("a capacity");
+            let cache = TtlCache::<usize, ()>::new(&rt, 2_000).unwrap();
             for at in 0..40_000 {
                 let key = if at < 20_000 { at % 2_400 } else { at / 2 - below(&rt, 1_200) };
                 if cache.get(&key).is_none() {
@@ -91,7 +91,7 @@ fn a_seed_decides_which_entries_stay() {
 fn recent_writes_are_hits() {
     Sim::explore(Explore::new().seeds(0..5), |rt| async move {
         for capacity in [512, 2_000, 20_000] {
-            let cache = TtlCache::<usize, ()>::new(&rt, capacity).expect("a capacity");
+            let cache = TtlCache::<usize, ()>::new(&rt, capacity).unwrap();
             (0..capacity).for_each(|key| cache.insert(key, ()));
             let written = 100_000..101_000;
             let hits = written.filter(|key| {
@@ -108,7 +108,7 @@ fn recent_writes_are_hits() {
 #[test]
 fn back_and_forth_reads_hit_as_often_as_with_lru() {
     Sim::explore(Explore::new().seeds(0..5), |rt| async move {
-        let cache = TtlCache::<usize, ()>::new(&rt, 1_024).expect("a capacity");
+        let cache = TtlCache::<usize, ()>::new(&rt, 1_024).unwrap();
         let run = |turns| {
             let before = cache.stats().hits;
             for key in (0..turns).flat_map(|_| (0..1_700).chain((0..1_700).rev())) {
@@ -128,7 +128,7 @@ fn back_and_forth_reads_hit_as_often_as_with_lru() {
 #[test]
 fn a_loop_that_nearly_fits_gets_the_small_share_with_each_seed() {
     Sim::explore(Explore::new().seeds(0..crate::common::scaled(40)), |rt| async move {
-        let cache = TtlCache::<usize, ()>::new(&rt, 970).expect("a capacity");
+        let cache = TtlCache::<usize, ()>::new(&rt, 970).unwrap();
         let round = || {
             let misses = (0..1_000).filter(|key| cache.get(key).is_none());
             1_000 - misses.map(|key| cache.insert(key, ())).count()
@@ -142,7 +142,7 @@ fn a_loop_that_nearly_fits_gets_the_small_share_with_each_seed() {
 #[test]
 fn a_tie_does_not_end_eviction_by_age() {
     Sim::explore(Explore::new().seeds(0..crate::common::scaled(3)), |rt| async move {
-        let cache = TtlCache::<usize, ()>::new(&rt, 1_433).expect("a capacity");
+        let cache = TtlCache::<usize, ()>::new(&rt, 1_433).unwrap();
         let round = || {
             let misses = (0..2_000).chain((1..=2_000).rev()).filter(|key| cache.get(key).is_none());
             4_000 - misses.map(|key| cache.insert(key, ())).count()
@@ -164,8 +164,7 @@ fn a_loop_of_twice_the_capacity_keeps_its_entries() {
                 for weight in [1, 7] {
                     let cache =
                         TtlCache::<usize, ()>::builder(capacity * weight).ttl_jitter(0.1).shards(1);
-                    let cache =
-                        cache.weigher(move |_, ()| weight as u32).build(&rt).expect("a capacity");
+                    let cache = cache.weigher(move |_, ()| weight as u32).build(&rt).unwrap();
                     let round = || {
                         let misses = (0..keys).filter(|key| cache.get(key).is_none());
                         keys - misses.map(|key| cache.insert(key, ())).count()
@@ -187,7 +186,7 @@ fn a_loop_of_twice_the_capacity_keeps_its_entries() {
 #[test]
 fn shards_follow_the_load() {
     Sim::run(0, |rt| async move {
-        let cache = TtlCache::<usize, ()>::new(&rt, 8_000).expect("a capacity");
+        let cache = TtlCache::<usize, ()>::new(&rt, 8_000).unwrap();
         // Each key is requested again after 7,000 others, and then never again: only FIFO eviction keeps them.
         let read = |key| {
             let is_hit = cache.get(&key).is_some();
@@ -212,7 +211,7 @@ fn a_value_of_a_tenth_of_the_capacity_is_kept() {
             let cache = TtlCache::<u32, u32>::builder(capacity)
                 .weigher(|_, weight| *weight)
                 .build(&rt)
-                .expect("it makes sense");
+                .unwrap();
             let (light, heavy) = (capacity as u32 / 100, capacity as u32 / 10);
             cache.insert_many((0..200).map(|key| (key, light)));
             for key in 1_000..1_010 {
@@ -235,7 +234,7 @@ fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
         let cache = TtlCache::builder(capacity as usize)
             .ttl_jitter(0.1)
             .weigher(move |key, ()| weight(*key));
-        let cache = cache.build(&rt).expect("a capacity");
+        let cache = cache.build(&rt).unwrap();
         let round = || {
             let misses = (0..1_000).filter(|key| cache.get(key).is_none());
             1_000 - misses.map(|key| cache.insert(key, ())).count()
@@ -257,7 +256,7 @@ fn a_zigzag_over_entries_of_different_weights_gets_its_hits() {
             let cache = TtlCache::builder(capacity as usize)
                 .ttl_jitter(0.1)
                 .weigher(move |key, ()| weight(*key));
-            let cache = cache.build(&rt).expect("a capacity");
+            let cache = cache.build(&rt).unwrap();
             let round = || {
                 let misses =
                     (0..2_000).chain((0..2_000).rev()).filter(|key| cache.get(key).is_none());
@@ -278,7 +277,7 @@ fn equal_weights_change_nothing() {
             let weighed = TtlCache::<usize, ()>::builder(500_000).weigher(|_, _| 1_000).shards(4);
             let caches = [counted, weighed].map(|cache| {
                 let cache = cache.hasher(KeyedState::with_keys(1, 2, 3, 4));
-                cache.build_with_hasher(&rt).expect("it makes sense")
+                cache.build_with_hasher(&rt).unwrap()
             });
             for at in 0..18_000 {
                 let key = (load.keys)(at, &|n| below(&rt, n));

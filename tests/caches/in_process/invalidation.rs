@@ -23,7 +23,7 @@ impl Event for Cleared {
 }
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    let cache = Arc::new(TtlCache::with_runtime(rt, 100).expect("a capacity"));
+    let cache = Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"));
     cache.insert_many([(1, 10), (2, 20), (3, 30)]);
     cache
 }
@@ -110,7 +110,10 @@ async fn a_load_that_overlaps_an_invalidation_is_not_cached<R: Runtime>(rt: R) {
             emitter.emit(Updated(vec![7])).await;
         }
         gate.open();
-        assert_eq!(loads.await.expect("it ends").expect("it can't fail"), 70);
+        assert_eq!(
+            loads.await.expect("the task should finish").expect("the load should succeed"),
+            70
+        );
         assert_eq!(cache.get(&7), None);
     }
 }
@@ -157,7 +160,7 @@ async fn a_lease_does_not_block_loads<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let (first, second) = (cache.lease(&7), cache.lease(&7));
     let load = || async { Ok::<_, Infallible>(70) };
-    assert_eq!(cache.get_or_load(&7, load).await.expect("it can't fail"), 70);
+    assert_eq!(cache.get_or_load(&7, load).await.expect("the load should succeed"), 70);
     // Leases from before the load can't replace its value.
     assert!(!first.fill(71) && !second.fill(72));
     assert_eq!(cache.get(&7), Some(70));
@@ -168,7 +171,7 @@ async fn a_lease_does_not_block_loads<R: Runtime>(rt: R) {
     let (gate, loads) = held_load(&rt, &cache, || Ok::<_, Infallible>(73)).await;
     assert!(cache.lease(&7).fill(74));
     gate.open();
-    assert_eq!(loads.await.expect("it ends").expect("it can't fail"), 73);
+    assert_eq!(loads.await.expect("the task should finish").expect("the load should succeed"), 73);
     assert_eq!(cache.get(&7), Some(74));
 }
 

@@ -28,7 +28,7 @@ async fn removals_are_reported_before_the_call_returns<R: Runtime>(rt: R) {
             move |key, value, cause| push(&list, *key, *value, cause)
         })
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     cache.insert(1, 10);
     cache.insert(1, 11);
     assert_eq!(told(&list), [(1, 10, RemovalCause::Replaced)]);
@@ -38,7 +38,10 @@ async fn removals_are_reported_before_the_call_returns<R: Runtime>(rt: R) {
     assert!(left.len() == 1 && left[0].2 == RemovalCause::Capacity, "{left:?}");
     let held = if left[0].0 == 1 { 2 } else { 1 };
     let value = cache.remove(&held);
-    assert_eq!(told(&list), [(held, value.expect("it was there"), RemovalCause::Removed)]);
+    assert_eq!(
+        told(&list),
+        [(held, value.expect("the key should be cached"), RemovalCause::Removed)]
+    );
     cache.insert_with_ttl(4, 40, Duration::ZERO);
     assert_eq!(told(&list), [(4, 40, RemovalCause::Expired)]);
     cache.clear();
@@ -53,11 +56,11 @@ async fn evictions_by_a_load_or_a_lease_are_reported<R: Runtime>(rt: R) {
             move |key, value, cause| push(&list, *key, *value, cause)
         })
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     cache.insert(1, 10);
     let loaded = cache.get_or_load(&2, async || Ok::<_, String>(20)).await;
     assert_eq!(
-        (loaded.expect("it loads"), told(&list)),
+        (loaded.expect("the load should succeed"), told(&list)),
         (20, vec![(1, 10, RemovalCause::Capacity)])
     );
     assert!(cache.lease(&3).fill(30));
@@ -77,7 +80,7 @@ async fn a_listener_may_use_the_cache<R: Runtime>(rt: R) {
             let (list, own) = (Arc::clone(&list), Arc::clone(&own));
             move |key: &u32, value: &u32, cause| {
                 push(&list, *key, *value, cause);
-                let cache = own.get().and_then(Weak::upgrade).expect("it is alive");
+                let cache = own.get().and_then(Weak::upgrade).expect("should still be alive");
                 // The entry is already gone. Removals by the listener are reported too.
                 assert_eq!(cache.get(key), None);
                 if *key > 0 {
@@ -87,9 +90,9 @@ async fn a_listener_may_use_the_cache<R: Runtime>(rt: R) {
             }
         })
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     let cache = Arc::new(cache);
-    own.set(Arc::downgrade(&cache)).expect("once");
+    own.set(Arc::downgrade(&cache)).expect("should be set only once");
     cache.insert(3, 7);
     assert_eq!(cache.remove(&3), Some(7));
     let expected: Vec<_> = (0..=3).rev().map(|key| (key, 7, RemovalCause::Removed)).collect();
@@ -115,14 +118,15 @@ async fn an_expired_value_is_reported_before_the_next_one_is_there<R: Runtime>(r
                     let (list, own) = (Arc::clone(&list), Arc::clone(&own));
                     move |key: &u32, value: &u32, cause| {
                         push(&list, *key, *value, cause);
-                        let cache = own.get().and_then(Weak::upgrade).expect("it is alive");
+                        let cache =
+                            own.get().and_then(Weak::upgrade).expect("should still be alive");
                         assert_eq!(cache.get(key), None);
                     }
                 })
                 .build_with_runtime(&rt)
-                .expect("it makes sense");
+                .expect("valid settings");
             let cache = Arc::new(cache);
-            own.set(Arc::downgrade(&cache)).expect("once");
+            own.set(Arc::downgrade(&cache)).expect("should be set only once");
             cache.insert_with_ttl(1, 10, ms(1));
             rt.sleep(ms(2)).await;
             insert(&cache);
@@ -142,7 +146,7 @@ async fn an_expired_value_stays_if_the_next_one_is_not_inserted<R: Runtime>(rt: 
             move |key, value, cause| push(&list, *key, *value, cause)
         })
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     cache.insert_with_ttl(1, 10, ms(1));
     rt.sleep(ms(2)).await;
     let lease = cache.lease(&1);
@@ -157,7 +161,7 @@ async fn a_panic_of_the_listener_is_counted<R: Runtime>(rt: R) {
     let cache: Cache<R> = TtlCache::builder(100)
         .on_removed(|key: &u32, _: &u32, _| assert!(*key != 1, "on purpose"))
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     cache.insert_many([(1, 1), (2, 2)]);
     assert_eq!(cache.remove(&1), Some(1));
     assert_eq!(cache.remove(&2), Some(2));
@@ -166,7 +170,7 @@ async fn a_panic_of_the_listener_is_counted<R: Runtime>(rt: R) {
 
 async fn a_panicking_destructor_affects_no_other_entry<R: Runtime>(rt: R) {
     let cache: TtlCache<u32, Option<Bomb>, R> =
-        TtlCache::builder(1).build_with_runtime(&rt).expect("it makes sense");
+        TtlCache::builder(1).build_with_runtime(&rt).expect("valid settings");
     cache.insert(1, Some(Bomb("in the cache")));
     cache.insert(2, None);
     assert_eq!((cache.len(), cache.contains(&2)), (1, true));
@@ -197,7 +201,7 @@ fn removals_of_a_key_are_reported_in_order_across_threads() {
                     move |key, value, cause| push(&list, *key, *value, cause)
                 })
                 .build(&mtaio_smol::Smol::global())
-                .expect("it makes sense")
+                .unwrap()
         });
         thread::scope(|scope| {
             for thread in 0..THREADS {
@@ -239,14 +243,14 @@ fn a_removal_is_reported_before_the_keys_next_insert_across_threads() {
             .on_removed({
                 let own = Arc::clone(&own);
                 move |key, _, cause| {
-                    let cache = own.get().and_then(Weak::upgrade).expect("it is alive");
+                    let cache = own.get().and_then(Weak::upgrade).unwrap();
                     assert!(cause == RemovalCause::Replaced || cache.get(key).is_none());
                 }
             })
             .build(&mtaio_smol::Smol::global())
-            .expect("it makes sense");
+            .unwrap();
         let cache = Arc::new(cache);
-        own.set(Arc::downgrade(&cache)).expect("once");
+        own.set(Arc::downgrade(&cache)).unwrap();
         thread::scope(|scope| {
             for thread in 0..4 {
                 let cache = &cache;
@@ -271,16 +275,16 @@ fn a_hit_does_not_wait_for_the_listener() {
             .on_removed({
                 let own = Arc::clone(&own);
                 move |_, _, _| {
-                    let cache = own.get().and_then(Weak::upgrade).expect("it is alive");
+                    let cache = own.get().and_then(Weak::upgrade).unwrap();
                     let hit = || (cache.get(&2), cache.get_or_insert_with(2, || 0));
                     let hit = thread::scope(|scope| scope.spawn(hit).join());
-                    assert_eq!(hit.expect("it ends"), (Some(20), 20));
+                    assert_eq!(hit.unwrap(), (Some(20), 20));
                 }
             })
             .build(&mtaio_smol::Smol::global())
-            .expect("it makes sense");
+            .unwrap();
         let cache = Arc::new(cache);
-        own.set(Arc::downgrade(&cache)).expect("once");
+        own.set(Arc::downgrade(&cache)).unwrap();
         cache.insert_many([(1, 10), (2, 20)]);
         assert_eq!((cache.remove(&1), cache.stats().listener_panics), (Some(10), 0));
     });
@@ -294,7 +298,7 @@ fn deprecated_names_work() {
         let list = Told::default();
         let told_to = Arc::clone(&list);
         let note = move |key: &u32, value: &u32, cause: Cause| push(&told_to, *key, *value, cause);
-        let cache = TtlCache::builder(2).on_evicted(note).build(&rt).expect("a capacity");
+        let cache = TtlCache::builder(2).on_evicted(note).build(&rt).unwrap();
         cache.insert(1, 10);
         cache.insert(1, 11);
         assert_eq!(told(&list), [(1, 10, Replaced)]);

@@ -15,7 +15,7 @@ use crate::common::{Gate, eventually, ms, on_every_runtime};
 pub type Cache<R> = Arc<TtlCache<u32, u32, R>>;
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::with_runtime(rt, 100).expect("a capacity"))
+    Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"))
 }
 
 /// Counts the loads. Each load returns its number.
@@ -28,7 +28,7 @@ impl Origin {
     }
 
     pub fn next(&self) -> u32 {
-        u32::try_from(self.0.fetch_add(1, Ordering::SeqCst) + 1).expect("there are few")
+        u32::try_from(self.0.fetch_add(1, Ordering::SeqCst) + 1).expect("the number should fit")
     }
 }
 
@@ -64,12 +64,12 @@ async fn many_callers_load_once<R: Runtime>(rt: R) {
                     rt.sleep(ms(5)).await;
                     Ok::<_, Infallible>(origin.next())
                 };
-                cache.get_or_load(&7, load).await.expect("it can't fail")
+                cache.get_or_load(&7, load).await.expect("the load should succeed")
             })
         })
         .collect();
     for caller in callers {
-        assert_eq!(caller.await.expect("it ends"), 1);
+        assert_eq!(caller.await.expect("the task should finish"), 1);
     }
     let stats = cache.stats();
     assert_eq!((origin.loads(), stats.loads, stats.load_failures), (1, 1, 0));
@@ -89,7 +89,7 @@ async fn an_error_is_shared_and_not_cached<R: Runtime>(rt: R) {
                     gate.passed().await;
                     Err::<u32, _>(origin.next())
                 };
-                cache.get_or_load(&7, load).await.expect_err("it fails")
+                cache.get_or_load(&7, load).await.expect_err("the call should fail")
             })
         })
         .collect();
@@ -99,11 +99,11 @@ async fn an_error_is_shared_and_not_cached<R: Runtime>(rt: R) {
     rt.sleep(ms(20)).await;
     gate.open();
     for caller in callers {
-        assert_eq!(caller.await.expect("it ends").failure(), Some(&1));
+        assert_eq!(caller.await.expect("the task should finish").failure(), Some(&1));
     }
     assert_eq!(cache.stats().load_failures, 1);
     let again = cache.get_or_load(&7, || async { Ok::<_, u32>(origin.next()) }).await;
-    assert_eq!(again.expect("it is well now"), 2);
+    assert_eq!(again.expect("the load should succeed"), 2);
 }
 
 async fn a_waiter_with_another_error_type_loads_again<R: Runtime>(rt: R) {
@@ -111,16 +111,21 @@ async fn a_waiter_with_another_error_type_loads_again<R: Runtime>(rt: R) {
     let (gate, first) = held_load(&rt, &cache, || Err("words")).await;
     let second = rt.spawn({
         let cache = Arc::clone(&cache);
-        async move { cache.get_or_load(&7, || async { Ok::<_, u8>(5) }).await.expect("it loads") }
+        async move {
+            cache
+                .get_or_load(&7, || async { Ok::<_, u8>(5) })
+                .await
+                .expect("the load should succeed")
+        }
     });
     eventually(&rt, "both ask", || cache.stats().misses == 2).await;
     gate.open();
-    match first.await.expect("it ends") {
+    match first.await.expect("the task should finish") {
         Err(error) => assert_eq!(error.failure(), Some(&"words")),
         // The other load was faster.
         Ok(value) => assert_eq!(value, 5),
     }
-    assert_eq!(second.await.expect("it ends"), 5);
+    assert_eq!(second.await.expect("the task should finish"), 5);
 }
 
 async fn a_panic_reaches_only_its_caller_and_another_caller_loads<R: Runtime>(rt: R) {
@@ -128,12 +133,17 @@ async fn a_panic_reaches_only_its_caller_and_another_caller_loads<R: Runtime>(rt
     let (gate, panics) = held_load::<_, Infallible>(&rt, &cache, || panic!("on purpose")).await;
     let waits = rt.spawn({
         let cache = Arc::clone(&cache);
-        async move { cache.get_or_load(&7, || async { Ok::<_, u8>(5) }).await.expect("it loads") }
+        async move {
+            cache
+                .get_or_load(&7, || async { Ok::<_, u8>(5) })
+                .await
+                .expect("the load should succeed")
+        }
     });
     eventually(&rt, "both ask", || cache.stats().misses == 2).await;
     gate.open();
-    assert!(panics.await.expect_err("it panicked").is_panicked());
-    assert_eq!(waits.await.expect("it ends"), 5);
+    assert!(panics.await.expect_err("expected a panic").is_panicked());
+    assert_eq!(waits.await.expect("the task should finish"), 5);
     assert_eq!((cache.stats().loads, cache.stats().load_failures), (1, 1));
 }
 
@@ -154,9 +164,15 @@ async fn a_change_overtakes_a_load<R: Runtime>(rt: R) {
         });
         // Callers after the change don't get the value of the earlier load.
         let expected = if number == 3 { 70 } else { 2 };
-        assert_eq!(after.await.expect("it ends").expect("it can't fail"), expected);
+        assert_eq!(
+            after.await.expect("the task should finish").expect("the load should succeed"),
+            expected
+        );
         gate.open();
-        assert_eq!(loads.await.expect("it ends").expect("it can't fail"), 1);
+        assert_eq!(
+            loads.await.expect("the task should finish").expect("the load should succeed"),
+            1
+        );
         assert_eq!(cache.get(&7), Some(expected));
     }
 }
@@ -171,7 +187,7 @@ async fn a_change_in_place_overtakes_a_refresh<R: Runtime>(rt: R) {
             .default_ttl(Duration::from_secs(100))
             .refresh_ahead(0.000_01)
             .build_with_runtime(&rt)
-            .expect("it makes sense");
+            .expect("valid settings");
         let cache = Arc::new(cache);
         cache.insert(7, 1);
         rt.sleep(ms(2)).await;
@@ -184,7 +200,7 @@ async fn a_change_in_place_overtakes_a_refresh<R: Runtime>(rt: R) {
                 Ok::<_, Infallible>(1)
             }
         };
-        assert_eq!(cache.get_or_refresh(&7, load).await.expect("it can't fail"), 1);
+        assert_eq!(cache.get_or_refresh(&7, load).await.expect("the load should succeed"), 1);
         begun.passed().await;
         change(&cache);
         gate.open();
@@ -210,7 +226,7 @@ async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     let deadline = rt.now() + ms(10);
     let waits = cache.get_or_load(&7, pending::<Result<u32, Infallible>>);
     let answer = Ambient::current().with_deadline(deadline).attach(waits).await;
-    let error = answer.expect_err("nobody loads it");
+    let error = answer.expect_err("the call should fail");
     assert!(matches!(error, LoadError::Elapsed(_)));
     assert!(rt.now() >= deadline);
     // The caller's own deadline has passed, so a retry makes no sense.
@@ -219,7 +235,7 @@ async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     // The next caller starts its own load.
     drop(stuck);
     let value = cache.get_or_load(&7, || async { Ok::<_, Infallible>(3) }).await;
-    assert_eq!(value.expect("it can't fail"), 3);
+    assert_eq!(value.expect("the load should succeed"), 3);
 }
 
 async fn a_value_is_refreshed_before_it_expires<R: Runtime>(rt: R) {
@@ -227,17 +243,17 @@ async fn a_value_is_refreshed_before_it_expires<R: Runtime>(rt: R) {
         .default_ttl(Duration::from_secs(100))
         .refresh_ahead(0.000_2)
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     let (cache, origin) = (Arc::new(cache), Origin::default());
     let load = |origin: &Origin| {
         let origin = origin.clone();
         move || async move { Ok::<_, Infallible>(origin.next()) }
     };
-    assert_eq!(cache.get_or_refresh(&7, load(&origin)).await.expect("it can't fail"), 1);
+    assert_eq!(cache.get_or_refresh(&7, load(&origin)).await.expect("the load should succeed"), 1);
     assert_eq!(origin.loads(), 1);
     rt.sleep(ms(20)).await;
     // The stale value is returned immediately.
-    assert_eq!(cache.get_or_refresh(&7, load(&origin)).await.expect("it can't fail"), 1);
+    assert_eq!(cache.get_or_refresh(&7, load(&origin)).await.expect("the load should succeed"), 1);
     eventually(&rt, "it is loaded anew", || cache.get(&7) == Some(2)).await;
     assert_eq!((origin.loads(), cache.stats().misses), (2, 1));
 }
@@ -247,7 +263,7 @@ async fn a_stale_value_is_returned_while_it_is_reloaded<R: Runtime>(rt: R) {
         .default_ttl(ms(10))
         .stale_while_revalidate(Duration::from_secs(50))
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     let cache = Arc::new(cache);
     cache.insert(7, 1);
     rt.sleep(ms(10)).await;
@@ -259,7 +275,7 @@ async fn a_stale_value_is_returned_while_it_is_reloaded<R: Runtime>(rt: R) {
             gate.passed().await;
             Ok::<_, Infallible>(origin.next() + 1)
         };
-        assert_eq!(cache.get_or_refresh(&7, load).await.expect("it can't fail"), 1);
+        assert_eq!(cache.get_or_refresh(&7, load).await.expect("the load should succeed"), 1);
     }
     gate.open();
     eventually(&rt, "it is loaded anew", || cache.stats().loads == 1).await;
@@ -272,26 +288,26 @@ async fn a_stale_value_is_returned_on_error<R: Runtime>(rt: R) {
         .default_ttl(ms(10))
         .stale_on_error(Duration::from_secs(50))
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     cache.insert(7, 1);
     rt.sleep(ms(10)).await;
     let fails = || async { Err::<u32, _>("down") };
-    assert_eq!(cache.get_or_load(&7, fails).await.expect("there is a stale one"), 1);
+    assert_eq!(cache.get_or_load(&7, fails).await.expect("expected the stale value"), 1);
     assert_eq!(
-        cache.get_or_load(&8, fails).await.expect_err("never heard").failure(),
+        cache.get_or_load(&8, fails).await.expect_err("the call should fail").failure(),
         Some(&"down")
     );
     let value = cache.get_or_load(&7, || async { Ok::<_, &str>(2) }).await;
-    assert_eq!((value.expect("it is well"), cache.get(&7)), (2, Some(2)));
+    assert_eq!((value.expect("the load should succeed"), cache.get(&7)), (2, Some(2)));
 }
 
 async fn absence_has_a_time_of_its_own<R: Runtime>(rt: R) {
     let planes = TtlCache::<u32, Option<u32>>::builder(100)
         .ttl_of(|_, plane| plane.is_none().then_some(ms(10)))
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     let unknown = || async { Ok::<_, Infallible>(None) };
-    assert_eq!(planes.get_or_load(&7, unknown).await.expect("it can't fail"), None);
+    assert_eq!(planes.get_or_load(&7, unknown).await.expect("the load should succeed"), None);
     assert_eq!(planes.get(&7), Some(None));
     planes.insert(8, Some(1));
     rt.sleep(ms(10)).await;
@@ -300,7 +316,7 @@ async fn absence_has_a_time_of_its_own<R: Runtime>(rt: R) {
 
 async fn a_cached_function_is_called_once_per_argument<R: Runtime>(rt: R) {
     let (lengths, origin) =
-        (Arc::new(TtlCache::with_runtime(&rt, 100).expect("it fits")), Origin::default());
+        (Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid settings")), Origin::default());
     let calls = origin.clone();
     let length = cached(
         &lengths,
@@ -312,7 +328,7 @@ async fn a_cached_function_is_called_once_per_argument<R: Runtime>(rt: R) {
     );
     for word in ["one", "three", "one"] {
         let length = length.clone().call(word.to_owned()).await;
-        assert_eq!(length.expect("it can't fail"), word.len());
+        assert_eq!(length.expect("the load should succeed"), word.len());
     }
     assert_eq!((origin.loads(), length.cache().len()), (2, 2));
 }
@@ -322,25 +338,25 @@ async fn a_loader_may_use_the_cache<R: Runtime>(rt: R) {
     let load = || async {
         cache.insert(8, 80);
         let eight = cache.get_or_load(&8, || async { Ok::<_, Infallible>(0) }).await;
-        Ok::<_, Infallible>(eight.expect("it can't fail") + 1)
+        Ok::<_, Infallible>(eight.expect("the load should succeed") + 1)
     };
-    assert_eq!(cache.get_or_load(&7, load).await.expect("it can't fail"), 81);
+    assert_eq!(cache.get_or_load(&7, load).await.expect("the load should succeed"), 81);
 }
 
 async fn maintenance_frees_expired_entries<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(2_000)
         .default_ttl(ms(500))
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     let cache = Arc::new(cache);
     cache.insert_many((0..1_000).map(|key| (key, key)));
     let held = cache.len();
     assert!(held > 800);
-    let task = cache.maintain_every(ms(5)).expect("a period");
+    let task = cache.maintain_every(ms(5)).expect("valid period");
     eventually(&rt, "all are freed", || cache.is_empty()).await;
     assert_eq!(cache.stats().expirations + cache.stats().evictions, 1_000);
     drop(cache);
-    task.await.expect("it ends with the cache");
+    task.await.expect("the task should end with the cache");
     assert!(rt.now() < Instant::MAX);
 }
 

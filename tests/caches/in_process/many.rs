@@ -32,7 +32,7 @@ impl Origin {
 }
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::with_runtime(rt, 100).expect("a capacity"))
+    Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"))
 }
 
 /// Starts a call whose load returns the result of `end` when the gate is opened.
@@ -81,12 +81,15 @@ async fn missing_keys_are_loaded_in_one_call<R: Runtime>(rt: R) {
     cache.insert(2, 21);
     for expected in [vec![vec![3, 1]], vec![]] {
         let values = cache.get_or_load_many(&[3, 2, 1, 3], async |keys| origin.load(keys)).await;
-        assert_eq!(values.expect("it loads"), [Some(30), Some(21), Some(10), Some(30)]);
+        assert_eq!(
+            values.expect("the load should succeed"),
+            [Some(30), Some(21), Some(10), Some(30)]
+        );
         assert_eq!(origin.asked(), expected);
     }
     assert_eq!((cache.get(&1), cache.get(&3), cache.stats().loads), (Some(10), Some(30), 2));
     let none = cache.get_or_load_many(&[0; 0], async |keys| origin.load(keys)).await;
-    assert_eq!((none.expect("it is nothing"), origin.asked()), (vec![], vec![]));
+    assert_eq!((none.expect("the load should succeed"), origin.asked()), (vec![], vec![]));
 }
 
 /// Even if another caller changes the key while this call looks it up.
@@ -95,7 +98,7 @@ async fn a_key_that_comes_twice_is_loaded_once<R: Runtime>(rt: R) {
     let keys: [u32; 2] = [1, 1];
     let keys = keys.iter().inspect(|_| cache.clear());
     let values = cache.get_or_load_many(keys, async |keys| origin.load(keys)).await;
-    assert_eq!(values.expect("it loads"), [Some(10), Some(10)]);
+    assert_eq!(values.expect("the load should succeed"), [Some(10), Some(10)]);
     assert_eq!(origin.asked(), [[1]]);
 }
 
@@ -103,7 +106,7 @@ async fn a_loader_may_return_missing_extra_and_unrelated_keys<R: Runtime>(rt: R)
     let cache = cache(&rt);
     let load = async |_| Ok::<_, &str>([(3, 30), (9, 90), (1, 10), (1, 11)]);
     let values = cache.get_or_load_many(&[1, 2, 3], load).await;
-    assert_eq!(values.expect("it loads"), [Some(10), None, Some(30)]);
+    assert_eq!(values.expect("the load should succeed"), [Some(10), None, Some(30)]);
     assert_eq!(cache.get_many(&[1, 2, 3, 9]), [Some(10), None, Some(30), None]);
     assert_eq!((cache.stats().loads, cache.stats().load_failures), (2, 0));
 }
@@ -112,10 +115,10 @@ async fn absence_is_remembered_as_a_value<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, Option<u32>>::builder(100)
         .ttl_of(|_, value| value.is_none().then_some(ms(10)))
         .build_with_runtime(&rt)
-        .expect("it makes sense");
+        .expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, &str>(keys.into_iter().map(|key| (key, None)));
     let values = cache.get_or_load_many(&[1, 2], load).await;
-    assert_eq!(values.expect("it loads"), [Some(None), Some(None)]);
+    assert_eq!(values.expect("the load should succeed"), [Some(None), Some(None)]);
     assert_eq!(cache.get(&1), Some(None));
     rt.sleep(ms(11)).await;
     assert_eq!(cache.get(&1), None);
@@ -127,8 +130,11 @@ async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     let many = waiting(&rt, &cache, &[6, 7, 8], &origin).await;
     assert_eq!(origin.asked(), [[6, 8]]);
     gate.open();
-    assert_eq!(single.await.expect("it ends").expect("it loads"), 71);
-    assert_eq!(many.await.expect("it ends").expect("it loads"), [Some(60), Some(71), Some(80)]);
+    assert_eq!(single.await.expect("the task should finish").expect("the load should succeed"), 71);
+    assert_eq!(
+        many.await.expect("the task should finish").expect("the load should succeed"),
+        [Some(60), Some(71), Some(80)]
+    );
 
     // A caller that waits for a single key loads it if the others found no value.
     cache.clear();
@@ -141,10 +147,14 @@ async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     eventually(&rt, "both ask", || cache.stats().misses == misses + 2).await;
     rt.sleep(ms(20)).await;
     gate.open();
-    assert_eq!(many.await.expect("it ends").expect("it loads"), [Some(70), None]);
+    assert_eq!(
+        many.await.expect("the task should finish").expect("the load should succeed"),
+        [Some(70), None]
+    );
     let mut values = Vec::new();
     for single in singles {
-        values.push(single.await.expect("it ends").expect("it loads"));
+        values
+            .push(single.await.expect("the task should finish").expect("the load should succeed"));
     }
     assert_eq!(values, [70, 1]);
 }
@@ -155,30 +165,37 @@ async fn callers_share_errors_and_absence<R: Runtime>(rt: R) {
     let second = waiting(&rt, &cache, &[80, 70], &origin).await;
     gate.open();
     for caller in [first, second] {
-        assert_eq!(caller.await.expect("it ends").expect("it loads"), [None, None]);
+        assert_eq!(
+            caller.await.expect("the task should finish").expect("the load should succeed"),
+            [None, None]
+        );
     }
     let (gate, first) = held(&rt, &cache, &[1, 2], |_| Err("down")).await;
     let second = waiting(&rt, &cache, &[2, 3], &origin).await;
     assert_eq!(origin.asked(), [[3]]);
     gate.open();
     for caller in [first, second] {
-        let error = caller.await.expect("it ends").expect_err("it failed");
+        let error =
+            caller.await.expect("the task should finish").expect_err("the call should fail");
         assert_eq!(error.failure(), Some(&"down"));
     }
     // The loaded values are cached, and the failure is not.
     let values = cache.get_or_load_many(&[1, 2, 3], async |keys| origin.load(keys)).await;
-    assert_eq!(values.expect("it loads"), [Some(10), Some(20), Some(30)]);
+    assert_eq!(values.expect("the load should succeed"), [Some(10), Some(20), Some(30)]);
     assert_eq!((origin.asked(), cache.stats().load_failures), (vec![vec![1, 2]], 2));
 }
 
 async fn an_expired_value_is_returned_on_error<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100).default_ttl(ms(5)).stale_on_error(LONG * 9);
-    let cache = cache.build_with_runtime(&rt).expect("it makes sense");
+    let cache = cache.build_with_runtime(&rt).expect("valid settings");
     cache.insert_many([(1, 11), (2, 21)]);
     rt.sleep(ms(6)).await;
     let fails = async |_| Err::<Vec<_>, _>("down");
     let values = cache.get_or_load_many(&[1, 2], fails).await;
-    assert_eq!((values.expect("it has both"), cache.stats().stale), (vec![Some(11), Some(21)], 2));
+    assert_eq!(
+        (values.expect("the load should succeed"), cache.stats().stale),
+        (vec![Some(11), Some(21)], 2)
+    );
     assert!(cache.get_or_load_many(&[1, 2, 3], fails).await.is_err());
 }
 
@@ -191,11 +208,12 @@ async fn the_next_caller_takes_over_an_abandoned_load<R: Runtime>(rt: R) {
             drop(first);
         } else {
             gate.open();
-            assert!(first.await.expect_err("it panicked").is_panicked());
+            assert!(first.await.expect_err("expected a panic").is_panicked());
         }
-        let values = second.await.expect("it ends").expect("it loads by itself");
+        let values =
+            second.await.expect("the task should finish").expect("the load should succeed");
         assert_eq!((values, cache.stats().load_failures), (vec![Some(20), Some(10)], 2));
-        assert_eq!(origin.asked(), [[2, 1]], "one call for both");
+        assert_eq!(origin.asked(), [[2, 1]], "both keys should be loaded in one call");
     }
 }
 
@@ -207,7 +225,10 @@ async fn a_deadline_ends_the_wait_of_its_caller_alone<R: Runtime>(rt: R) {
     let late = deadline.attach(cache.get_or_load_many(&[1, 2], load)).await;
     assert!(matches!(late, Err(LoadError::Elapsed(elapsed)) if elapsed.is_inherited()));
     gate.open();
-    assert_eq!(first.await.expect("it ends").expect("it goes on"), [Some(10), Some(20)]);
+    assert_eq!(
+        first.await.expect("the task should finish").expect("the call should succeed"),
+        [Some(10), Some(20)]
+    );
 
     // The load itself inherits none, but ends with its caller.
     let deadline = Ambient::current().with_deadline(rt.now() + ms(10));
@@ -225,7 +246,10 @@ async fn a_key_that_changes_during_the_load_is_not_cached<R: Runtime>(rt: R) {
     cache.invalidate(&1);
     cache.insert(2, 22);
     gate.open();
-    assert_eq!(many.await.expect("it ends").expect("it loads"), [Some(10), Some(20), Some(30)]);
+    assert_eq!(
+        many.await.expect("the task should finish").expect("the load should succeed"),
+        [Some(10), Some(20), Some(30)]
+    );
     assert_eq!(cache.get_many(&[1, 2, 3]), [None, Some(22), Some(30)]);
 }
 
@@ -259,7 +283,7 @@ fn callers_never_wait_for_each_other() {
                         clock.sleep(ms(below(&clock, 3) as u64)).await;
                         origin.load(missing)
                     };
-                    let values = cache.get_or_load_many(&keys, load).await.expect("it loads");
+                    let values = cache.get_or_load_many(&keys, load).await.unwrap();
                     assert!(keys.iter().zip(values).all(|(key, value)| value == Some(key * 10)));
                 };
                 rt.spawn_named(if number < 2 { WORKER } else { "other" }, caller)
@@ -268,6 +292,9 @@ fn callers_never_wait_for_each_other() {
         for caller in callers {
             done_or_dropped(caller.await);
         }
-        assert!(rt.now().as_nanos() < Duration::from_secs(1).as_nanos() as u64, "without patience");
+        assert!(
+            rt.now().as_nanos() < Duration::from_secs(1).as_nanos() as u64,
+            "no caller should wait for `patience` to elapse"
+        );
     });
 }

@@ -29,7 +29,7 @@ fn an_expired_cache_is_small() {
                 .eviction(eviction)
                 .default_ttl(Duration::from_secs(1))
                 .build(&rt)
-                .expect("it makes sense");
+                .unwrap();
             let peak = grown(|| cache.insert_many((0..20_000).map(|key| (key, [0; 256]))));
             rt.sleep(Duration::from_secs(1)).await;
             let left = peak + grown(|| cache.run_maintenance());
@@ -46,7 +46,7 @@ fn memory_shrinks_after_most_entries_are_removed() {
             let cache = TtlCache::<u64, u64>::builder(20_000).eviction(eviction);
             cache.time_to_idle(Duration::from_secs(9)).build_with_runtime(&rt)
         });
-        let cache = cache.expect("it makes sense");
+        let cache = cache.unwrap();
         let peak = grown(|| {
             cache.insert_many((0..24_000).map(|key| (key, key)));
             // Different numbers of uses, for LFU.
@@ -75,7 +75,7 @@ fn a_fluctuating_load_rarely_reallocates() {
                 .eviction(eviction)
                 .build_with_runtime(&rt)
         });
-        let cache = cache.expect("it makes sense");
+        let cache = cache.unwrap();
         cache.insert_many((0..4_096).map(|key| (key, key)));
         for edge in [1_024, 512, 256, 64, 16, 4, 1] {
             cache.retain(|key, _| *key < edge);
@@ -97,7 +97,7 @@ fn a_fluctuating_load_rarely_reallocates() {
 fn churn_does_not_make_it_grow() {
     let cache = Sim::run(0, |rt| async move {
         let cache = TtlCache::<u64, u64>::builder(10_000).shards(1).eviction(Eviction::Fifo);
-        cache.build_with_runtime(&rt).expect("it makes sense")
+        cache.build_with_runtime(&rt).unwrap()
     });
     let size = grown(|| cache.insert_many((0..10_000).map(|key| (key, key))));
     let more = grown(|| cache.insert_many((10_000..80_000).map(|key| (key, key))));
@@ -119,7 +119,7 @@ fn adaptive_eviction_uses_little_memory() {
         let size = grown(|| {
             let built = cache.insert(Sim::run(0, move |rt| async move {
                 let cache = TtlCache::<u64, u64>::builder(capacity).default_ttl(None);
-                cache.build(&rt).expect("it makes sense")
+                cache.build(&rt).unwrap()
             }));
             built.insert_many((0..2 * capacity as u64).map(|key| (key, key)));
         });
@@ -131,7 +131,7 @@ fn adaptive_eviction_uses_little_memory() {
 #[test]
 fn memory_shrinks_after_most_loads_have_finished() {
     let cache = Sim::run(0, |rt| async move { TtlCache::<u64, u64, Sim>::with_runtime(&rt, 100) });
-    let cache = cache.expect("a capacity");
+    let cache = cache.unwrap();
     type Load<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
     let load = |key: u64| -> Load<'_> {
         let cache = &cache;
@@ -160,7 +160,7 @@ fn memory_shrinks_after_most_loads_have_finished() {
 
 #[test]
 fn consumed_invalidations_free_their_memory() {
-    let (invalidator, told) = Invalidations::channel(100_000).expect("a capacity");
+    let (invalidator, told) = Invalidations::channel(100_000).unwrap();
     let mut told = futures::executor::block_on_stream(told);
     let peak = grown(|| (0..100_000_u32).for_each(|key| invalidator.key(key.to_le_bytes())));
     let left = peak + grown(|| assert_eq!(told.by_ref().take(99_999).count(), 99_999));
@@ -173,7 +173,7 @@ fn a_listener_leaves_nothing_behind() {
     let cache = Sim::run(0, |rt| async move {
         TtlCache::<u64, u64>::builder(100_000).shards(1).on_removed(|_, _, _| {}).build(&rt)
     });
-    let cache = cache.expect("it makes sense");
+    let cache = cache.unwrap();
     let left = grown(|| {
         cache.insert_many((0..100_000).map(|key| (key, key)));
         cache.clear();

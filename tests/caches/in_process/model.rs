@@ -105,7 +105,7 @@ impl Model {
         if weight > self.capacity {
             return self.leave(key, RemovalCause::TooHeavy);
         }
-        self.entries.get_mut(&key).expect("it is there").weight = weight;
+        self.entries.get_mut(&key).expect("the key should exist").weight = weight;
         while self.weight() > self.capacity {
             self.evict(Some(key));
         }
@@ -113,7 +113,7 @@ impl Model {
 
     pub fn touch(&mut self, key: u64, ttl: Option<u64>, now: u64) {
         self.use_it(key, now);
-        let entry = self.entries.get_mut(&key).expect("it is there");
+        let entry = self.entries.get_mut(&key).expect("the key should exist");
         entry.at_most = ttl.map_or(u64::MAX, |ttl| now.saturating_add(ttl));
         entry.deadline =
             self.idle.map_or(entry.at_most, |idle| entry.at_most.min(now.saturating_add(idle)));
@@ -127,7 +127,7 @@ impl Model {
 
     pub fn use_it(&mut self, key: u64, now: u64) {
         if let Some(idle) = self.idle {
-            let entry = self.entries.get_mut(&key).expect("it is there");
+            let entry = self.entries.get_mut(&key).expect("the key should exist");
             entry.deadline = entry.deadline.max(entry.at_most.min(now.saturating_add(idle)));
         }
         self.use_it_keeping_times(key);
@@ -135,7 +135,7 @@ impl Model {
 
     fn use_it_keeping_times(&mut self, key: u64) {
         self.uses += 1;
-        let entry = self.entries.get_mut(&key).expect("it is there");
+        let entry = self.entries.get_mut(&key).expect("the key should exist");
         (entry.uses, entry.last_use) = (entry.uses + 1, self.uses);
         if self.eviction == Eviction::Lru {
             self.order.retain(|it| *it != key);
@@ -144,7 +144,7 @@ impl Model {
     }
 
     pub fn leave(&mut self, key: u64, cause: RemovalCause) {
-        let entry = self.entries.remove(&key).expect("it is there");
+        let entry = self.entries.remove(&key).expect("`remove` should succeed");
         self.order.retain(|it| *it != key);
         self.tell(key, entry.value, cause);
     }
@@ -158,13 +158,13 @@ impl Model {
             RemovalCause::Replaced => &mut stats.replacements,
             RemovalCause::Removed => &mut stats.removals,
             RemovalCause::TooHeavy => &mut stats.rejections,
-            _ => unreachable!("there is no other"),
+            _ => unreachable!("unexpected removal cause"),
         } += 1;
     }
 
     fn come(&mut self, key: u64) {
         self.uses += 1;
-        let entry = self.entries.get_mut(&key).expect("it is there");
+        let entry = self.entries.get_mut(&key).expect("the key should exist");
         (entry.uses, entry.last_use) = (1, self.uses);
         self.order.push_back(key);
     }
@@ -176,7 +176,7 @@ impl Model {
             Eviction::Lfu => {
                 let rank = |key: &u64| (self.entries[key].uses, self.entries[key].last_use);
                 let others = self.entries.keys().copied().filter(|key| Some(*key) != kept);
-                others.min_by_key(rank).expect("it is full")
+                others.min_by_key(rank).expect("expected an item")
             }
             _ => {
                 if Some(self.order[0]) == kept {
@@ -195,6 +195,6 @@ impl Model {
         let is_evicted = |gone: &&(u64, u64, RemovalCause)| gone.2 == RemovalCause::Capacity;
         let known = self.gone.iter().filter(is_evicted).count();
         let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.iter().filter(is_evicted).nth(known).expect("the cache evicts, too").0
+        told.iter().filter(is_evicted).nth(known).expect("the cache should evict like the model").0
     }
 }

@@ -17,7 +17,7 @@ async fn cache<R: Runtime>(
     rt: &R,
     stale: fn(TtlCacheBuilder<u32, u32>) -> TtlCacheBuilder<u32, u32>,
 ) -> Cache<R> {
-    let cache = stale(TtlCache::builder(100)).build_with_runtime(rt).expect("it makes sense");
+    let cache = stale(TtlCache::builder(100)).build_with_runtime(rt).expect("valid settings");
     cache.insert_with_ttl(7, 70, ms(1));
     rt.sleep(ms(2)).await;
     Arc::new(cache)
@@ -28,7 +28,7 @@ async fn many_reads_in_an_outage_call_the_origin_only_twice<R: Runtime>(rt: R) {
         (cache(&rt, |cache| cache.stale_on_error(3_600 * SECOND)).await, Origin::default());
     let fails = async || Err::<u32, _>(origin.next());
     for _ in 0..500 {
-        assert_eq!(cache.get_or_load(&7, fails).await.expect("there is an old value"), 70);
+        assert_eq!(cache.get_or_load(&7, fails).await.expect("expected the stale value"), 70);
     }
     // The first failure may be a fluke.
     assert!(origin.loads() <= 3, "{} loads", origin.loads());
@@ -37,14 +37,17 @@ async fn many_reads_in_an_outage_call_the_origin_only_twice<R: Runtime>(rt: R) {
     for number in 1..4 {
         let failed = async || Err::<u32, u32>(number);
         assert_eq!(
-            cache.get_or_load(&8, failed).await.expect_err("it fails").failure(),
+            cache.get_or_load(&8, failed).await.expect_err("the call should fail").failure(),
             Some(&number)
         );
     }
     // A new value ends the backoff.
     cache.insert_with_ttl(7, 71, ms(1));
     rt.sleep(ms(2)).await;
-    assert_eq!(cache.get_or_load(&7, async || Ok::<_, u32>(72)).await.expect("it is well"), 72);
+    assert_eq!(
+        cache.get_or_load(&7, async || Ok::<_, u32>(72)).await.expect("the load should succeed"),
+        72
+    );
 }
 
 on_every_runtime!(seeds = 5; many_reads_in_an_outage_call_the_origin_only_twice);
@@ -74,7 +77,11 @@ fn the_backoff_grows_for_every_way_to_load() {
         let read = || async { on_error.get_or_load(&7, async || Err(origin.next())).await.ok() };
         assert_eq!(asked(&rt, read, &origin).await, expected);
         let well = async || Ok::<_, u32>(71);
-        assert_eq!(on_error.get_or_load(&7, well).await.ok(), Some(70), "the pause goes on");
+        assert_eq!(
+            on_error.get_or_load(&7, well).await.ok(),
+            Some(70),
+            "the backoff should still apply"
+        );
         rt.sleep(30 * SECOND).await;
         assert_eq!(on_error.get_or_load(&7, well).await.ok(), Some(71));
 
@@ -98,7 +105,7 @@ fn backoffs_take_no_memory_without_entries() {
     let run = || {
         Sim::run(0, |rt| async move {
             let cache = TtlCache::<u32, u32>::builder(10).shards(1);
-            let cache = cache.stale_on_error(3_600 * SECOND).build(&rt).expect("it makes sense");
+            let cache = cache.stale_on_error(3_600 * SECOND).build(&rt).unwrap();
             for key in 0..5_000 {
                 cache.insert_with_ttl(key, 1, ms(1));
                 rt.sleep(ms(2)).await;
@@ -118,7 +125,7 @@ fn backoffs_take_no_memory_without_entries() {
 fn a_stale_value_that_retain_rejects_is_never_served() {
     Sim::run(0, |rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10).default_ttl(ms(10)).stale_on_error(ms(1_000));
-        let cache = cache.build(&rt).expect("valid settings");
+        let cache = cache.build(&rt).unwrap();
         cache.insert_many([(1, 10), (2, 20)]);
         rt.sleep(ms(20)).await;
 

@@ -27,7 +27,7 @@ async fn forget<R: Runtime>(cache: &Cache<R>, key: u32) {
 
 fn patient<R: Runtime>(rt: &R, patience: impl Into<Option<Duration>>) -> Cache<R> {
     let cache = TtlCache::builder(100).load_patience(patience).build_with_runtime(rt);
-    Arc::new(cache.expect("it makes sense"))
+    Arc::new(cache.expect("valid settings"))
 }
 
 async fn a_leaked_leader_is_superseded<R: Runtime>(rt: R) {
@@ -39,12 +39,12 @@ async fn a_leaked_leader_is_superseded<R: Runtime>(rt: R) {
             let (rt, cache, origin) = (rt.clone(), Arc::clone(&cache), origin.clone());
             rt.clone().spawn(async move {
                 let load = || async { Ok::<_, Infallible>(origin.next()) };
-                cache.get_or_load(&7, load).await.expect("it can't fail")
+                cache.get_or_load(&7, load).await.expect("the load should succeed")
             })
         })
         .collect();
     for caller in callers {
-        assert_eq!(caller.await.expect("it ends"), 1);
+        assert_eq!(caller.await.expect("the task should finish"), 1);
     }
     assert!(rt.now() - begun >= ms(30));
     assert_eq!((origin.loads(), cache.get(&7)), (1, Some(1)));
@@ -61,8 +61,8 @@ async fn a_waiter_may_be_leaked_too<R: Runtime>(rt: R) {
     });
     eventually(&rt, "both ask", || cache.stats().misses == 3).await;
     gate.open();
-    assert!(leads.await.expect_err("it panicked").is_panicked());
-    assert_eq!(waits.await.expect("it ends").expect("it can't fail"), 1);
+    assert!(leads.await.expect_err("expected a panic").is_panicked());
+    assert_eq!(waits.await.expect("the task should finish").expect("the load should succeed"), 1);
 }
 
 async fn the_first_who_succeeds_is_for_all<R: Runtime>(rt: R) {
@@ -81,17 +81,17 @@ async fn the_first_who_succeeds_is_for_all<R: Runtime>(rt: R) {
                     rt.sleep(ms(40)).await;
                     Ok::<_, &str>(number)
                 };
-                cache.get_or_load(&7, load).await.expect("it does not fail")
+                cache.get_or_load(&7, load).await.expect("the load should succeed")
             })
         };
         let waiting = [waiting(2), waiting(2), waiting(2)];
         second.passed().await;
         gate.open();
-        let landed = leads.await.expect("it ends");
+        let landed = leads.await.expect("the task should finish");
         assert_eq!(landed.is_err(), fails);
         let mut got = Vec::new();
         for waits in waiting {
-            got.push(waits.await.expect("it ends"));
+            got.push(waits.await.expect("the task should finish"));
         }
         got.sort_unstable();
         if fails {
@@ -121,7 +121,7 @@ async fn the_watch_is_handed_on<R: Runtime>(rt: R) {
     let late = caller();
     eventually(&rt, "all ask", || cache.stats().misses == 5).await;
     drop(early);
-    assert_eq!(late.await.expect("it ends").expect("it can't fail"), 1);
+    assert_eq!(late.await.expect("the task should finish").expect("the load should succeed"), 1);
     assert!(rt.now() - begun >= ms(60));
 }
 
@@ -135,7 +135,7 @@ async fn without_patience_a_leader_is_never_superseded<R: Runtime>(rt: R) {
     // After a change, the next caller may load.
     cache.invalidate(&7);
     let loaded = cache.get_or_load(&7, || async { Ok::<_, Infallible>(2) }).await;
-    assert_eq!(loaded.expect("it can't fail"), 2);
+    assert_eq!(loaded.expect("the load should succeed"), 2);
 }
 
 async fn dropping_a_superseded_leader_starts_no_new_load<R: Runtime>(rt: R) {
@@ -163,7 +163,7 @@ async fn dropping_a_superseded_leader_starts_no_new_load<R: Runtime>(rt: R) {
                 gate.passed().await;
                 Ok::<_, Infallible>(number)
             };
-            cache.get_or_load(&7, load).await.expect("it can't fail")
+            cache.get_or_load(&7, load).await.expect("the load should succeed")
         })
     });
     second.passed().await;
@@ -172,9 +172,9 @@ async fn dropping_a_superseded_leader_starts_no_new_load<R: Runtime>(rt: R) {
     rt.sleep(ms(2)).await;
     gate.open();
     for waits in waiting {
-        assert_eq!(waits.await.expect("it ends"), 1);
+        assert_eq!(waits.await.expect("the task should finish"), 1);
     }
-    assert_eq!(origin.loads(), 1, "nobody else loads beside the second");
+    assert_eq!(origin.loads(), 1, "no further load should start");
 }
 
 async fn a_superseding_leader_can_be_superseded_too<R: Runtime>(rt: R) {
@@ -188,7 +188,7 @@ async fn a_superseding_leader_can_be_superseded_too<R: Runtime>(rt: R) {
     // Another waiting caller.
     forget(&cache, 7).await;
     let waits = cache.get_or_load(&7, || async { Ok::<_, Infallible>(1) }).await;
-    assert_eq!(waits.expect("it can't fail"), 1);
+    assert_eq!(waits.expect("the load should succeed"), 1);
     drop(hangs);
 }
 

@@ -38,7 +38,7 @@ async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
     let builder = any_settings(&rt).builder::<u64, u64>().on_removed(move |_, _, cause| {
         told.lock().unwrap_or_else(PoisonError::into_inner).insert(format!("{cause:?}"));
     });
-    let cache = Arc::new(builder.build_with_runtime(&rt).expect("it makes sense"));
+    let cache = Arc::new(builder.build_with_runtime(&rt).expect("valid settings"));
     let gate = Gate::default();
     let callers: Vec<_> = (0..4)
         .map(|caller| {
@@ -70,7 +70,7 @@ async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
             continue;
         }
         let settings = any_settings(&rt);
-        cache.apply(&settings).expect("it makes sense");
+        cache.apply(&settings).expect("valid settings");
         let (after, fit) = (keys(), before.len().min(settings.capacity as usize));
         assert!(
             after.len() == fit && after.is_subset(&before),
@@ -103,8 +103,8 @@ fn new_times_apply_from_now_on() {
             ttl_jitter: 0.0,
             ..CacheSettings::default()
         };
-        let cache = settings.builder::<&str, u32>().build(&rt).expect("it makes sense");
-        let apply = |settings: CacheSettings| cache.apply(&settings).expect("it makes sense");
+        let cache = settings.builder::<&str, u32>().build(&rt).unwrap();
+        let apply = |settings: CacheSettings| cache.apply(&settings).unwrap();
         let sleep = async |seconds| rt.sleep(Duration::from_secs(seconds)).await;
 
         cache.insert("old", 1);
@@ -137,9 +137,9 @@ fn new_times_apply_from_now_on() {
         // Entries without an expiry time get one.
         let eternal = CacheSettings { default_ttl: None, ..CacheSettings::default() };
         let cache = TtlCache::<u32, u32>::builder(10).default_ttl(None).build(&rt);
-        let cache = cache.expect("a capacity");
+        let cache = cache.unwrap();
         cache.insert(1, 1);
-        cache.apply(&CacheSettings { time_to_idle: seconds(5), ..eternal }).expect("it fits");
+        cache.apply(&CacheSettings { time_to_idle: seconds(5), ..eternal }).unwrap();
         sleep(4).await;
         assert_eq!(cache.get(&1), Some(1));
         sleep(5).await;
@@ -153,11 +153,11 @@ fn an_unchanged_time_to_idle_keeps_running() {
     Sim::run(0, |rt| async move {
         let idle = Some(Duration::from_secs(5));
         let settings = CacheSettings { time_to_idle: idle, ..CacheSettings::default() };
-        let cache = settings.builder::<u32, u32>().build(&rt).expect("it makes sense");
+        let cache = settings.builder::<u32, u32>().build(&rt).unwrap();
         cache.insert(1, 1);
         for _ in 0..2 {
             rt.sleep(Duration::from_secs(3)).await;
-            cache.apply(&settings).expect("it makes sense");
+            cache.apply(&settings).unwrap();
         }
         assert_eq!(cache.get(&1), None);
     });
@@ -169,10 +169,10 @@ fn only_the_entry_that_became_too_heavy_is_evicted() {
         for eviction in [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo] {
             let settings = CacheSettings { capacity: 100, ..CacheSettings::default() };
             let builder = settings.builder::<u32, u32>().weigher(|_, weight| *weight);
-            let cache = builder.eviction(eviction).build(&rt).expect("it makes sense");
+            let cache = builder.eviction(eviction).build(&rt).unwrap();
             cache.insert_many((1..=10).map(|key| (key, 1)));
             cache.insert(0, 60);
-            cache.apply(&CacheSettings { capacity: 50, ..settings }).expect("it makes sense");
+            cache.apply(&CacheSettings { capacity: 50, ..settings }).unwrap();
             assert_eq!((cache.len(), cache.get(&0)), (10, None), "{eviction:?}");
         }
     });
@@ -182,9 +182,9 @@ fn only_the_entry_that_became_too_heavy_is_evicted() {
 #[test]
 fn a_capacity_below_the_number_of_shards_is_possible() {
     Sim::run(0, |rt| async move {
-        let cache = TtlCache::<u32, u32>::new(&rt, 10_000).expect("a capacity");
+        let cache = TtlCache::<u32, u32>::new(&rt, 10_000).unwrap();
         cache.insert_many((0..10_000).map(|key| (key, key)));
-        cache.apply(&CacheSettings { capacity: 10, ..CacheSettings::default() }).expect("it fits");
+        cache.apply(&CacheSettings { capacity: 10, ..CacheSettings::default() }).unwrap();
         assert_eq!((cache.len(), cache.capacity()), (16, 16));
         cache.insert(7, 70);
         assert_eq!((cache.get(&7), cache.len()), (Some(70), 16));

@@ -27,7 +27,7 @@ fn a_cache_keeps_the_same_entries_with_a_listener() {
                     .hasher(KeyedState::with_keys(secret, 1, 2, 3))
             };
             let caches = [builder(), builder().on_removed(|_, _, _| {})]
-                .map(|builder| builder.build_with_hasher(&rt).expect("a capacity"));
+                .map(|builder| builder.build_with_hasher(&rt).unwrap());
             for step in 0..3_000 {
                 let (key, action) = (below(&rt, 3 * capacity), below(&rt, 20));
                 let [short, long] = caches.each_ref().map(|cache| match action {
@@ -35,7 +35,7 @@ fn a_cache_keeps_the_same_entries_with_a_listener() {
                     1 => {
                         let lease = cache.lease(&key);
                         cache.insert(key, step);
-                        assert!(!lease.fill(0), "the key has changed");
+                        assert!(!lease.fill(0), "the fill should fail after the key changed");
                         None
                     }
                     2 if step > 2_500 => {
@@ -68,7 +68,7 @@ impl Drop for Curious {
     fn drop(&mut self) {
         if let Some(cache) = self.0.upgrade() {
             self.1.store(cache.len(), Ordering::Relaxed);
-            panic!("a destructor");
+            panic!("on purpose");
         }
     }
 }
@@ -76,8 +76,7 @@ impl Drop for Curious {
 #[test]
 fn an_evicted_value_is_dropped_without_the_lock_and_may_panic() {
     Sim::run(0, |rt| async move {
-        let cache =
-            Arc::new(TtlCache::builder(1).default_ttl(None).build(&rt).expect("a capacity"));
+        let cache = Arc::new(TtlCache::builder(1).default_ttl(None).build(&rt).unwrap());
         let seen = Arc::new(AtomicUsize::new(0));
         for key in [1, 2] {
             cache.insert(key, Curious(Arc::downgrade(&cache), Arc::clone(&seen)));

@@ -17,7 +17,7 @@ async fn cache<R: Runtime>(rt: &R) -> Cache<R> {
         .stale_on_error(Duration::from_secs(1_000))
         .soft_timeout(ms(20))
         .build_with_runtime(rt);
-    let cache = Arc::new(cache.expect("it makes sense"));
+    let cache = Arc::new(cache.expect("valid settings"));
     cache.insert_with_ttl(7, 1, ms(1));
     rt.sleep(ms(2)).await;
     cache
@@ -33,24 +33,27 @@ async fn a_slow_reload_goes_on<R: Runtime>(rt: R) {
         }
     };
     let begun = rt.now();
-    let old = cache.get_maybe_stale(&7, load(2)).await.expect("there is an old one");
+    let old = cache.get_maybe_stale(&7, load(2)).await.expect("expected the stale value");
     assert!(old.is_stale() && old.value == 1 && old.expired >= Some(ms(1)), "{old:?}");
     assert!(rt.now() - begun >= ms(20));
     // Later callers don't wait, and don't load.
     rt.sleep(ms(20)).await;
     for _ in 0..3 {
-        assert_eq!(cache.get_or_refresh(&7, load(3)).await.expect("there is an old one"), 1);
+        assert_eq!(cache.get_or_refresh(&7, load(3)).await.expect("expected the stale value"), 1);
     }
     assert_eq!((cache.stats().stale, cache.stats().loads), (4, 0));
     gate.open();
     eventually(&rt, "it is loaded", || cache.stats().loads == 1).await;
-    let new = cache.get_maybe_stale(&7, load(4)).await.expect("it is there");
+    let new = cache.get_maybe_stale(&7, load(4)).await.expect("`get_maybe_stale` should succeed");
     assert_eq!((new.value, new.expired, cache.stats().stale), (2, None, 4));
 }
 
 async fn callers_wait_for_a_quick_reload<R: Runtime>(rt: R) {
     let cache = cache(&rt).await;
-    let new = cache.get_maybe_stale(&7, async || Ok::<_, &str>(2)).await.expect("it loads");
+    let new = cache
+        .get_maybe_stale(&7, async || Ok::<_, &str>(2))
+        .await
+        .expect("the load should succeed");
     assert_eq!((new.value, new.is_stale(), cache.stats().stale), (2, false, 0));
     // Without an expired value, callers wait for the load, however long it takes.
     let slow = rt.clone();
@@ -58,14 +61,14 @@ async fn callers_wait_for_a_quick_reload<R: Runtime>(rt: R) {
         slow.sleep(ms(50)).await;
         Ok::<_, &str>(8)
     };
-    assert_eq!(cache.get_or_refresh(&8, load).await.expect("it loads"), 8);
+    assert_eq!(cache.get_or_refresh(&8, load).await.expect("the load should succeed"), 8);
 }
 
 async fn a_failed_reload_is_not_a_slow_one<R: Runtime>(rt: R) {
     let cache = cache(&rt).await;
     for stale in 1..=2 {
         let old = cache.get_maybe_stale(&7, async || Err::<u32, _>("down")).await;
-        assert_eq!(old.expect("there is an old one").value, 1);
+        assert_eq!(old.expect("expected the stale value").value, 1);
         assert_eq!((cache.stats().stale, cache.stats().load_failures), (stale, stale));
     }
 }
@@ -87,10 +90,10 @@ async fn a_removed_value_is_not_returned<R: Runtime>(rt: R) {
     cache.invalidate(&7);
     rt.sleep(ms(30)).await;
     gate.open();
-    let value = caller.await.expect("it ends").expect("it loads");
+    let value = caller.await.expect("the task should finish").expect("the load should succeed");
     // On a busy machine the 20 ms may have passed before the removal.
     assert!(value == 2 || cache.stats().stale == 1);
-    assert_eq!(cache.get(&7), None, "it was changed during the load");
+    assert_eq!(cache.get(&7), None, "a load should not restore a removed value");
 }
 
 async fn a_deadline_ends_the_wait_and_not_the_reload<R: Runtime>(rt: R) {
@@ -101,7 +104,8 @@ async fn a_deadline_ends_the_wait_and_not_the_reload<R: Runtime>(rt: R) {
         Ok::<_, &str>(2)
     };
     let deadline = Ambient::current().with_deadline(rt.now() + ms(5));
-    let old = deadline.attach(cache.get_maybe_stale(&7, load)).await.expect("there is an old one");
+    let old =
+        deadline.attach(cache.get_maybe_stale(&7, load)).await.expect("expected the stale value");
     assert_eq!(old.value, 1);
     eventually(&rt, "it is loaded", || cache.get(&7) == Some(2)).await;
 
@@ -117,11 +121,11 @@ async fn a_stale_value_is_counted_even_without_waiters<R: Runtime>(rt: R) {
         .default_ttl(ms(1))
         .stale_while_revalidate(LONG * 9)
         .build_with_runtime(&rt);
-    let cache = Arc::new(cache.expect("it makes sense"));
+    let cache = Arc::new(cache.expect("valid settings"));
     cache.insert(7, 1);
     rt.sleep(ms(2)).await;
     let old = cache.get_maybe_stale(&7, async || Ok::<_, &str>(2)).await;
-    assert!(old.expect("there is an old one").is_stale());
+    assert!(old.expect("expected the stale value").is_stale());
     assert_eq!((cache.stats().stale, cache.stats().misses), (1, 1));
     eventually(&rt, "it is loaded", || cache.stats().loads == 1).await;
 }
@@ -152,7 +156,7 @@ fn later_callers_get_the_old_value_immediately() {
                 slow.sleep(ms(3_000)).await;
                 Ok::<_, &str>(2)
             };
-            let old = cache.get_maybe_stale(&7, load).await.expect("there is an old one");
+            let old = cache.get_maybe_stale(&7, load).await.expect("expected the stale value");
             assert_eq!((old.value, rt.now() - begun), (1, ms(20)));
         }
         rt.sleep(ms(3_000)).await;
@@ -182,7 +186,7 @@ fn a_continued_reload_goes_on() {
             let (get, sleep) = (std::pin::pin!(get(2)), std::pin::pin!(rt.sleep(ms(10))));
             futures::future::select(get, sleep).await;
         };
-        assert_eq!(futures::join!(first, second).1.ok(), Some(1), "it has expired");
+        assert_eq!(futures::join!(first, second).1.ok(), Some(1), "expected the stale value");
         rt.sleep(ms(100)).await;
         assert_eq!((cache.get(&7), cache.stats().loads), (Some(2), 1));
     });

@@ -17,7 +17,7 @@ use crate::common::{LONG, eventually, ms, on_every_runtime};
 type Cache<R> = Arc<TtlCache<String, u32, R>>;
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::with_runtime(rt, 100).expect("a capacity"))
+    Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"))
 }
 
 /// Counts the calls.
@@ -36,14 +36,14 @@ impl Calls {
 
 async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("it makes sense");
+    let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("valid settings");
     let policy = Policy::with_runtime(&rt)
         .deadline(Duration::from_secs(60))
         .cache(&cache)
         .retry(retry)
         .timeout(Duration::from_secs(50))
         .build()
-        .expect("it makes sense");
+        .expect("valid settings");
     for (key, expected) in [("a", 3), ("a", 3), ("b", 4), ("a", 3)] {
         let call = async |attempt: Attempt| match calls.next() {
             // The first two attempts fail. The retry is inside the cache's stage.
@@ -58,7 +58,7 @@ async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
 
 async fn an_error_reaches_all_waiters_and_is_not_cached<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("it makes sense");
+    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("valid settings");
     let run = || {
         let (rt, calls) = (rt.clone(), calls.clone());
         policy.run_for("a", async move |_: Attempt| {
@@ -79,7 +79,7 @@ async fn outer_stages_run_for_each_caller<R: Runtime>(rt: R) {
         .deadline(ms(20))
         .cache(&cache)
         .build()
-        .expect("it makes sense");
+        .expect("valid settings");
     let slow = rt.clone();
     let answer = policy.run_for("a", async move |_: Attempt| {
         slow.sleep(Duration::from_secs(500)).await;
@@ -92,7 +92,7 @@ async fn outer_stages_run_for_each_caller<R: Runtime>(rt: R) {
 
 async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("it makes sense");
+    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("valid settings");
     let hangs = rt.spawn({
         let (policy, calls) = (policy.clone(), calls.clone());
         async move {
@@ -117,9 +117,9 @@ async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
 
 async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("it makes sense");
+    let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("valid settings");
     let policy = Policy::with_runtime(&rt).cache(&cache).retry(retry).timeout(60 * LONG);
-    let policy = policy.build().expect("it makes sense");
+    let policy = policy.build().expect("valid settings");
     let run = || {
         let (policy, calls) = (policy.clone(), calls.clone());
         async move {
@@ -134,21 +134,22 @@ async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
     let short = deadline.enter(|| rt.spawn(run()));
     eventually(&rt, "the first has called", || calls.count() == 1).await;
     assert_eq!(run().await, Ok(2));
-    assert!(matches!(short.await.expect("it ends"), Err(PolicyError::Elapsed(_))));
+    assert!(matches!(short.await.expect("the task should finish"), Err(PolicyError::Elapsed(_))));
 }
 
 async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let builder = || Policy::with_runtime(&rt);
-    let breaker = CircuitBreaker::with_runtime(&rt, BreakerConfig::new()).expect("it makes sense");
-    let hedge = Hedge::after(ms(5)).expect("it makes sense");
+    let breaker = CircuitBreaker::with_runtime(&rt, BreakerConfig::new()).expect("valid settings");
+    let hedge = Hedge::after(ms(5)).expect("valid settings");
     let refused = [
         builder().breaker(&breaker).cache(&cache).build().map(drop),
         builder().hedge(hedge).cache(&cache).build().map(drop),
         builder().cache(&cache).fallback(Fallback::value(0)).build().map(drop),
         builder().cache(&cache).cache(&cache).build().map(drop),
     ];
-    let fields = refused.map(|refused| refused.expect_err("no sense").field());
+    let fields =
+        refused.map(|refused| refused.expect_err("the setting should be rejected").field());
     assert_eq!(fields, ["breaker", "hedge", "fallback", "cache"]);
     assert!(builder().cache(&cache).breaker(&breaker).build().is_ok());
 }

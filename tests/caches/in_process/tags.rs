@@ -23,7 +23,7 @@ fn tags(value: u32) -> Vec<String> {
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
     let cache = TtlCache::<u32, u32>::builder(1_000).shards(4);
     let cache = cache.tags_of(|_, value| tags(*value)).build_with_runtime(rt);
-    Arc::new(cache.expect("it makes sense"))
+    Arc::new(cache.expect("valid settings"))
 }
 
 fn held<R: Runtime>(cache: &Cache<R>) -> Vec<u32> {
@@ -61,20 +61,29 @@ async fn a_running_load_does_not_restore_invalidated_entries<R: Runtime>(rt: R) 
         let (gate, loads) = held_load(&rt, &cache, || Ok::<_, String>(77)).await;
         cache.invalidate_tag(tag);
         gate.open();
-        assert_eq!(loads.await.expect("it ends").expect("it loads"), 77);
+        assert_eq!(
+            loads.await.expect("the task should finish").expect("the load should succeed"),
+            77
+        );
         assert_eq!(cache.get(&7).is_some(), is_kept, "{tag}");
         let [one, two] = leases;
         assert_eq!((one.fill(17), two.fill(12)), (is_kept, true));
         // A load that began later is cached.
         let loaded = cache.get_or_load(&9, async || Ok::<_, String>(77)).await;
-        assert_eq!((loaded.expect("it loads"), cache.get(&9)), (77, Some(77)));
+        assert_eq!((loaded.expect("the load should succeed"), cache.get(&9)), (77, Some(77)));
     }
     // After many invalidated tags, the cache no longer tracks which ones they were.
     let cache = cache(&rt);
     let (gate, loads) = held_load(&rt, &cache, || Ok::<_, String>(77)).await;
     (0..2_000).for_each(|tag| cache.invalidate_tag(&format!("other:{tag}")));
     gate.open();
-    assert_eq!((loads.await.expect("it ends").expect("it loads"), cache.get(&7)), (77, None));
+    assert_eq!(
+        (
+            loads.await.expect("the task should finish").expect("the load should succeed"),
+            cache.get(&7)
+        ),
+        (77, None)
+    );
 }
 
 /// Callers that arrive after an invalidation don't get the value of a load that began before it.
@@ -95,9 +104,12 @@ async fn later_callers_load_again<R: Runtime>(rt: R) {
     });
     rt.sleep(ms(5)).await;
     gate.open();
-    assert_eq!(loads.await.expect("it ends").expect("it loads"), 71);
+    assert_eq!(loads.await.expect("the task should finish").expect("the load should succeed"), 71);
     for later in later {
-        assert_eq!(later.await.expect("it ends").expect("it loads"), Some(73));
+        assert_eq!(
+            later.await.expect("the task should finish").expect("the load should succeed"),
+            Some(73)
+        );
     }
     assert_eq!(cache.get(&7), Some(73));
 }
@@ -122,7 +134,7 @@ fn callers_share_a_load_whatever_else_changes() {
             })
             .collect();
         for caller in callers {
-            assert_eq!(caller.await.expect("it ends").ok(), Some(77));
+            assert_eq!(caller.await.unwrap().ok(), Some(77));
         }
         assert_eq!((cache.stats().loads, cache.get(&7)), (1, Some(77)));
     });
@@ -146,12 +158,12 @@ fn many_entries_are_invalidated_immediately_and_dropped_later() {
             .weigher(|_, _| 2)
             .tags_of(|key, _| [if key % 2 == 0 { "even" } else { "odd" }, "all"])
             .build(&rt)
-            .expect("it makes sense");
+            .unwrap();
         let insert = |key| cache.insert(key, (key, Arc::clone(&alive)));
         (0..MANY).for_each(insert);
         cache.invalidate_tag("odd");
         let dropped = MANY as usize + 1 - Arc::strong_count(&alive);
-        assert!(dropped <= 1_000, "{dropped} were dropped at once");
+        assert!(dropped <= 1_000, "{dropped} entries were dropped immediately");
 
         let half = MANY as usize / 2;
         let stats = cache.stats();
@@ -182,7 +194,7 @@ fn removed_entries_free_their_capacity() {
     Sim::run(0, |rt| async move {
         let cache = TtlCache::<u32, u32>::builder(10_000).shards(1);
         let cache = cache.tags_of(|_, value| [format!("{}", value % 2)]).build(&rt);
-        let cache = cache.expect("it makes sense");
+        let cache = cache.unwrap();
         cache.insert_many((0..10_000).map(|key| (key, key)));
         cache.invalidate_tag("1");
         cache.insert_many((10_000..15_000).map(|key| (key, 0)));
@@ -196,7 +208,7 @@ fn tags_agree_with_a_model() {
     Sim::explore(Explore::new().seeds(0..crate::common::scaled(3)), |rt| async move {
         let cache = TtlCache::<usize, usize>::builder(1 << 16).shards(2);
         let cache = cache.tags_of(|_, value| [format!("{}", value % 3), format!("{}", value % 7)]);
-        let cache = cache.build(&rt).expect("it makes sense");
+        let cache = cache.build(&rt).unwrap();
         let mut model = BTreeMap::new();
         for value in 0..600 {
             let key = below(&rt, 3_000);
@@ -261,7 +273,7 @@ fn a_tag_is_found_without_a_search() {
             CALLS.set(CALLS.get() + 1);
             [if key.0 < 3 { "few" } else { "many" }]
         });
-        cache.build(&rt).expect("it makes sense")
+        cache.build(&rt).unwrap()
     });
     cache.insert_many((0..10_000).map(|key| (Counted(key), 0)));
     CALLS.set(0);
@@ -284,7 +296,7 @@ fn tags_take_no_memory_without_entries() {
                 })
                 .build(&rt);
             rt.yield_now().await;
-            (cache.expect("it makes sense"), removed)
+            (cache.unwrap(), removed)
         });
         let peak = measure(|| cache.insert_many((0..10_000).map(|key| (key, key)))).bytes_current;
         let held = cache.len() as u32;

@@ -19,18 +19,18 @@ fn turns() -> u64 {
 #[test]
 fn no_update_is_lost() {
     watched("no_update_is_lost", || {
-        let cache = TtlCache::new(&Smol::global(), 1_000).expect("a capacity");
+        let cache = TtlCache::new(&Smol::global(), 1_000).unwrap();
         cache.insert_many((0..8).map(|key| (key, 0_u64)));
         thread::scope(|scope| {
             for _ in 0..THREADS {
                 scope.spawn(|| {
                     for turn in 0..turns() {
-                        cache.update(&(turn % 8), |count| *count += 1).expect("it stays");
+                        cache.update(&(turn % 8), |count| *count += 1).unwrap();
                     }
                 });
             }
         });
-        let sum: u64 = (0..8).map(|key| cache.get(&key).expect("it stays")).sum();
+        let sum: u64 = (0..8).map(|key| cache.get(&key).unwrap()).sum();
         assert_eq!(sum, THREADS * turns());
     });
 }
@@ -39,7 +39,7 @@ fn no_update_is_lost() {
 #[test]
 fn a_shard_may_be_locked_for_long() {
     watched("a_shard_may_be_locked_for_long", || {
-        let cache = TtlCache::new(&Smol::global(), 10).expect("a capacity");
+        let cache = TtlCache::new(&Smol::global(), 10).unwrap();
         cache.insert(1, 0);
         let (locked, free) = (AtomicU64::new(0), AtomicU64::new(0));
         thread::scope(|scope| {
@@ -73,7 +73,7 @@ fn a_shard_may_be_locked_for_long() {
 fn no_partial_change_is_visible() {
     watched("no_partial_change_is_visible", || {
         let cache = TtlCache::<u64, [u64; 2]>::builder(64).shards(2).eviction(Eviction::Lru);
-        let cache = cache.build_with_runtime(&Smol::global()).expect("it makes sense");
+        let cache = cache.build_with_runtime(&Smol::global()).unwrap();
         cache.insert_many((0..4).map(|key| (key, [0; 2])));
         thread::scope(|scope| {
             for thread in 0..THREADS {
@@ -89,8 +89,8 @@ fn no_partial_change_is_visible() {
                             });
                         }
                         let [one, other] = match turn % 3 {
-                            0 => cache.with(&key, |halves| *halves).expect("it stays"),
-                            _ => cache.get(&key).expect("it stays"),
+                            0 => cache.with(&key, |halves| *halves).unwrap(),
+                            _ => cache.get(&key).unwrap(),
                         };
                         assert!(one == other && one >= seen[key as usize]);
                         seen[key as usize] = one;
@@ -98,7 +98,7 @@ fn no_partial_change_is_visible() {
                 });
             }
         });
-        let sum: u64 = (0..4).map(|key| cache.get(&key).expect("it stays")[0]).sum();
+        let sum: u64 = (0..4).map(|key| cache.get(&key).unwrap()[0]).sum();
         assert_eq!(sum, THREADS / 2 * turns());
     });
 }
@@ -106,7 +106,7 @@ fn no_partial_change_is_visible() {
 #[test]
 fn each_value_is_created_only_once() {
     watched("each_value_is_created_only_once", || {
-        let cache = TtlCache::new(&Smol::global(), 100_000).expect("a capacity");
+        let cache = TtlCache::new(&Smol::global(), 100_000).unwrap();
         let made = AtomicU64::new(0);
         thread::scope(|scope| {
             for _ in 0..THREADS {
@@ -146,7 +146,7 @@ fn torture(eviction: Eviction) {
             }
         })
         .build_with_runtime(&Smol::global())
-        .expect("it makes sense");
+        .expect("valid settings");
     let gets = AtomicU64::new(0);
     thread::scope(|scope| {
         for thread in 0..THREADS {
@@ -224,7 +224,7 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
                 }
             })
             .build_with_runtime(&Smol::global())
-            .expect("it makes sense");
+            .unwrap();
         let cache = Arc::new(cache);
         assert!(own.set(Arc::downgrade(&cache)).is_ok());
         let turns = turns() / 10;
@@ -240,7 +240,7 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
                             Ok::<_, std::convert::Infallible>(key)
                         };
                         let loaded = smol::block_on(cache.get_or_load(&key, load));
-                        loaded.expect("it can't fail");
+                        loaded.unwrap();
                         cache.remove(&(key + 1));
                     }
                 });
@@ -255,8 +255,7 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
 fn ten_thousand_callers_load_once() {
     watched("ten_thousand_callers_load_once", || {
         let host = |rt: Smol| async move {
-            let cache =
-                Arc::new(TtlCache::<u64, u64, Smol>::with_runtime(&rt, 10).expect("it fits"));
+            let cache = Arc::new(TtlCache::<u64, u64, Smol>::with_runtime(&rt, 10).unwrap());
             let loads = Arc::new(AtomicU64::new(0));
             let callers: Vec<_> = (0..10_000)
                 .map(|_| {
@@ -267,12 +266,12 @@ fn ten_thousand_callers_load_once() {
                             mtaio::RuntimeExt::sleep(&rt, Duration::from_millis(50)).await;
                             Ok::<_, std::convert::Infallible>(7)
                         };
-                        cache.get_or_load(&1, load).await.expect("it can't fail")
+                        cache.get_or_load(&1, load).await.unwrap()
                     })
                 })
                 .collect();
             for caller in callers {
-                assert_eq!(caller.await.expect("it ends"), 7);
+                assert_eq!(caller.await.unwrap(), 7);
             }
             assert_eq!(loads.load(Ordering::Relaxed), 1);
         };
@@ -282,7 +281,7 @@ fn ten_thousand_callers_load_once() {
 
 #[test]
 fn values_that_are_not_clone_can_be_read_in_place() {
-    let cache = TtlCache::<u64, Option<Bomb>>::new(&Smol::global(), 10).expect("it fits");
+    let cache = TtlCache::<u64, Option<Bomb>>::new(&Smol::global(), 10).unwrap();
     cache.insert(1, None);
     assert_eq!(cache.with(&1, Option::is_none), Some(true));
     assert!(cache.invalidate(&1) && !cache.invalidate(&1));

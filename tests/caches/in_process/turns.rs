@@ -22,42 +22,42 @@ async fn ends<R: Runtime, F: Future>(rt: &R, mut operation: impl FnMut() -> F) {
             operation().await;
         }
     };
-    timeout(rt, ms(20), endless).await.expect_err("it has no end");
+    timeout(rt, ms(20), endless).await.expect_err("should time out");
 }
 
 async fn a_cache_in_the_process<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100).refresh_ahead(0.9).build_with_runtime(&rt);
-    let cache = Arc::new(cache.expect("it makes sense"));
+    let cache = Arc::new(cache.expect("valid settings"));
     cache.insert_with_ttl(7, 70, Duration::from_secs(1_000));
     let load = || async { Ok::<_, Infallible>(1) };
     ends(&rt, || cache.get_or_load(&7, load)).await;
     ends(&rt, || cache.get_or_refresh(&7, load)).await;
     let function = cached(&cache, |key: &u32| *key, async |key: u32| Ok::<_, Infallible>(key));
     ends(&rt, || function.call(7)).await;
-    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("it makes sense");
+    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("valid settings");
     ends(&rt, || policy.run_for(&7, async |_| Ok::<_, String>(1))).await;
 }
 
 async fn a_shared_cache<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
+    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
     ends(&rt, || node.get(b"key")).await;
     let remote = DistributedCache::<u32, u32>::builder().node("ada", node);
-    let remote = remote.build_with_runtime(&rt).expect("it makes sense");
+    let remote = remote.build_with_runtime(&rt).expect("valid settings");
     ends(&rt, || remote.insert(&7, &70)).await;
     ends(&rt, || remote.get(&7)).await;
     ends(&rt, || remote.settled()).await;
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     ends(&rt, || cache.get(&7)).await;
     ends(&rt, || cache.get_or_load(&7, async || Ok::<_, Infallible>(None))).await;
 
-    let (invalidator, mut told) = Invalidations::channel(1).expect("a capacity");
+    let (invalidator, mut told) = Invalidations::channel(1).expect("valid capacity");
     let endless = async {
         loop {
             invalidator.all();
             told.next().await;
         }
     };
-    timeout(&rt, ms(20), endless).await.expect_err("it has no end");
+    timeout(&rt, ms(20), endless).await.expect_err("should time out");
 }
 
 on_every_real_runtime!(a_cache_in_the_process, a_shared_cache);

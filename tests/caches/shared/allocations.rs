@@ -14,11 +14,11 @@ use crate::shared::{over, three};
 fn a_near_hit_allocates_nothing() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes, 1).build_with_runtime(&rt).expect("it makes sense");
-        let told = nodes[0].node().client().invalidations(10).expect("it makes sense");
+        let remote = over(&nodes, 1).build_with_runtime(&rt).unwrap();
+        let told = nodes[0].node().client().invalidations(10).unwrap();
         let cache = LayeredCache::builder(&remote).invalidations(told).build();
-        let cache = cache.expect("it makes sense");
-        cache.insert(&1, &10).await.expect("all are there");
+        let cache = cache.unwrap();
+        cache.insert(&1, &10).await.unwrap();
         let wakes = Wakes::new();
         let counted = measure(|| {
             for _ in 0..100 {

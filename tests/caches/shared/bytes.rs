@@ -12,12 +12,12 @@ type Cache = DistributedCache<String, String>;
 
 fn cache(rt: &Sim, node: &MemoryNode, schema: u32) -> Cache {
     let cache = DistributedCache::builder().node("ada", node.clone()).schema(schema);
-    cache.build(rt).expect("it makes sense")
+    cache.build(rt).expect("valid settings")
 }
 
 /// Reads a key with damaged data, and returns the reason.
 async fn damage(cache: &Cache, key: &str) -> EnvelopeError {
-    let error = cache.get(&key.to_owned()).await.expect_err("it is damaged");
+    let error = cache.get(&key.to_owned()).await.expect_err("decoding should fail");
     let DistributedError::Quorum(error) = &error else { panic!("{error}") };
     assert!(error.key().is_some_and(|name| name.ends_with(key)), "{error}");
     assert!(error.to_string().contains(key), "{error}");
@@ -27,12 +27,12 @@ async fn damage(cache: &Cache, key: &str) -> EnvelopeError {
 #[test]
 fn any_flipped_byte_is_noticed() {
     Sim::explore(Explore::new().seeds(0..50).run_twice(50), |rt| async move {
-        let node = MemoryNode::new(&rt, 1 << 20).expect("it makes sense");
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let cache = cache(&rt, &node, 1);
         let value = "x".repeat(below(&rt, 100));
-        cache.insert(&"some key".to_owned(), &value).await.expect("the node is there");
+        cache.insert(&"some key".to_owned(), &value).await.unwrap();
         let key = b"mtaio:v1:some key";
-        let whole = node.get(key).await.expect("it answers").expect("it is there");
+        let whole = node.get(key).await.unwrap().unwrap();
         for _ in 0..200 {
             let mut bytes = whole.clone();
             match below(&rt, 4) {
@@ -46,12 +46,12 @@ fn any_flipped_byte_is_noticed() {
                 }
             }
             if bytes != whole {
-                node.insert(key, &bytes, None).await.expect("it has room");
+                node.insert(key, &bytes, None).await.unwrap();
                 damage(&cache, "some key").await;
             }
         }
         // Restored data can be read again.
-        node.insert(key, &whole, None).await.expect("it has room");
+        node.insert(key, &whole, None).await.unwrap();
         assert_eq!(cache.get(&"some key".to_owned()).await.ok(), Some(Some(value)));
     });
 }
@@ -59,13 +59,13 @@ fn any_flipped_byte_is_noticed() {
 #[test]
 fn data_of_another_schema_is_an_error() {
     Sim::run(0, |rt| async move {
-        let node = MemoryNode::new(&rt, 1 << 20).expect("it makes sense");
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let (one, two) = (cache(&rt, &node, 1), cache(&rt, &node, 2));
-        one.insert(&"key".into(), &"value".into()).await.expect("the node is there");
-        one.insert(&"other".into(), &"secret".into()).await.expect("the node is there");
-        let raw = async |key: &[u8]| node.get(key).await.ok().flatten().expect("it is there");
+        one.insert(&"key".into(), &"value".into()).await.unwrap();
+        one.insert(&"other".into(), &"secret".into()).await.unwrap();
+        let raw = async |key: &[u8]| node.get(key).await.ok().flatten().unwrap();
         let put = async |key: &[u8], value: &[u8]| {
-            node.insert(key, value, None).await.expect("it has room");
+            node.insert(key, value, None).await.unwrap();
         };
 
         // Another schema version has its own keys. Data copied to them is an error.
@@ -74,7 +74,7 @@ fn data_of_another_schema_is_an_error() {
         assert_eq!(damage(&two, "key").await, EnvelopeError::Schema { found: 1, expected: 2 });
 
         put(b"mtaio:v1:key", &raw(b"mtaio:v1:other").await).await;
-        one.insert(&"yek".into(), &"secret".into()).await.expect("the node is there");
+        one.insert(&"yek".into(), &"secret".into()).await.unwrap();
         let found = "mtaio:v1:other".into();
         assert_eq!(damage(&one, "key").await, EnvelopeError::OtherKey { found });
         put(b"mtaio:v1:key", &raw(b"mtaio:v1:yek").await).await;
@@ -91,7 +91,7 @@ fn data_of_another_schema_is_an_error() {
         assert_eq!(damage(&one, "key").await, EnvelopeError::Damaged);
 
         // A new write replaces it.
-        one.insert(&"key".into(), &"new".into()).await.expect("the node is there");
+        one.insert(&"key".into(), &"new".into()).await.unwrap();
         assert_eq!(one.get(&"key".into()).await.ok(), Some(Some("new".into())));
         assert_eq!(one.stats().damaged, 9);
     });
@@ -100,35 +100,35 @@ fn data_of_another_schema_is_an_error() {
 #[test]
 fn a_damaged_value_is_read_from_another_node() {
     Sim::run(0, |rt| async move {
-        let nodes = [0; 3].map(|_| MemoryNode::new(&rt, 1 << 20).expect("it makes sense"));
+        let nodes = [0; 3].map(|_| MemoryNode::new(&rt, 1 << 20).unwrap());
         let cache = Cache::builder()
             .node("ada", nodes[0].clone())
             .node("bob", nodes[1].clone())
             .node("eve", nodes[2].clone())
             .replication(3);
-        let cache = cache.build(&rt).expect("it makes sense");
+        let cache = cache.build(&rt).unwrap();
         let key = "key".to_owned();
-        cache.insert(&key, &"value".into()).await.expect("the nodes are there");
+        cache.insert(&key, &"value".into()).await.unwrap();
         cache.settled().await;
         let mut repaired = 0;
         for damaged in &nodes {
-            damaged.insert(b"mtaio:v1:key", b"foreign", None).await.expect("it has room");
+            damaged.insert(b"mtaio:v1:key", b"foreign", None).await.unwrap();
             assert_eq!(cache.get(&key).await.ok(), Some(Some("value".into())));
             cache.settled().await;
             let bytes = damaged.get(b"mtaio:v1:key").await.ok().flatten();
             repaired += usize::from(bytes.is_some_and(|bytes| bytes.starts_with(b"mt")));
-            cache.insert(&key, &"value".into()).await.expect("the nodes are there");
+            cache.insert(&key, &"value".into()).await.unwrap();
             cache.settled().await;
         }
-        assert_eq!(repaired, 2, "those that were asked");
+        assert_eq!(repaired, 2, "the queried nodes should be repaired");
         for node in &nodes {
-            node.insert(b"mtaio:v1:key", b"foreign", None).await.expect("it has room");
+            node.insert(b"mtaio:v1:key", b"foreign", None).await.unwrap();
         }
-        let error = cache.get(&key).await.expect_err("nobody has it");
+        let error = cache.get(&key).await.unwrap_err();
         let DistributedError::Quorum(error) = error else { panic!("{error}") };
         let is_value = |reason: &ReplicaFailure| matches!(reason, ReplicaFailure::Value(_));
         assert!(error.failures().iter().all(|failure| is_value(failure.reason())), "{error}");
-        assert_eq!(error.failures().len(), 2, "the third can't help any more: {error}");
+        assert_eq!(error.failures().len(), 2, "two failures should end the read: {error}");
     });
 }
 
@@ -155,16 +155,16 @@ impl Codec<u32> for Picky {
 #[test]
 fn codec_errors_identify_the_value() {
     Sim::run(0, |rt| async move {
-        let node = MemoryNode::new(&rt, 1 << 20).expect("it makes sense");
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let cache = DistributedCache::<u32, u32>::builder().node("ada", node).codec(Picky);
-        let cache = cache.build(&rt).expect("it makes sense");
-        let error = cache.insert(&1, &3).await.expect_err("it is odd");
+        let cache = cache.build(&rt).unwrap();
+        let error = cache.insert(&1, &3).await.unwrap_err();
         let message = "can't encode the value of `mtaio:v1:1`: it is odd";
         assert_eq!(error.to_string(), message);
-        cache.insert(&2, &70).await.expect("the node is there");
-        let error = cache.get(&2).await.expect_err("it begins with a 7");
+        cache.insert(&2, &70).await.unwrap();
+        let error = cache.get(&2).await.unwrap_err();
         assert_eq!(error.to_string(), "can't decode the value of `mtaio:v1:2`: it begins with a 7");
-        cache.insert(&2, &80).await.expect("the node is there");
+        cache.insert(&2, &80).await.unwrap();
         assert_eq!(cache.get(&2).await.ok(), Some(Some(80)));
     });
 }
@@ -172,18 +172,20 @@ fn codec_errors_identify_the_value() {
 #[test]
 fn oversized_values_are_not_sent() {
     Sim::run(0, |rt| async move {
-        let node = MemoryNode::new(&rt, 2_000).expect("it makes sense");
+        let node = MemoryNode::new(&rt, 2_000).unwrap();
         let cache = Cache::builder().node("ada", node.clone()).max_value_size(1_000);
-        let cache = cache.build(&rt).expect("it makes sense");
+        let cache = cache.build(&rt).unwrap();
         let key = "key".to_owned();
-        let error = cache.insert(&key, &"x".repeat(1_001)).await.expect_err("it is too large");
+        let error =
+            cache.insert(&key, &"x".repeat(1_001)).await.expect_err("the size limit should apply");
         let message = "the value of `mtaio:v1:key` is too large: 1001 bytes, expected 1000 or less";
         assert_eq!(error.to_string(), message);
         assert_eq!(node.stats().insertions, 0);
-        cache.insert(&key, &"x".repeat(1_000)).await.expect("it is not too large");
+        cache.insert(&key, &"x".repeat(1_000)).await.unwrap();
         // The limit of the node itself.
         let large = "k".repeat(1_500);
-        let error = cache.insert(&large, &"x".repeat(900)).await.expect_err("it is too large");
+        let error =
+            cache.insert(&large, &"x".repeat(900)).await.expect_err("the size limit should apply");
         assert!(error.to_string().contains("expected 1936 or less"), "{error}");
         assert_eq!(cache.get(&key).await.ok(), Some(Some("x".repeat(1_000))));
     });

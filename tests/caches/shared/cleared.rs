@@ -15,14 +15,14 @@ type Cache<R> = LayeredCache<u32, u64, R>;
 fn two<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> [Cache<R>; 2] {
     [(); 2].map(|()| {
         let remote = DistributedCache::<u32, u64>::builder().node("ada", node.client());
-        let remote = remote.build_with_runtime(rt).expect("it makes sense");
-        LayeredCache::builder(&remote).build().expect("it makes sense")
+        let remote = remote.build_with_runtime(rt).expect("valid settings");
+        LayeredCache::builder(&remote).build().expect("valid settings")
     })
 }
 
 async fn a_load_leaves_nothing_behind<R: Runtime>(rt: R) {
     for clearing in 0..2 {
-        let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("a size");
+        let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid size");
         let caches = two(&rt, &node);
         let (begun, gate) = (Gate::default(), Gate::default());
         let loads = rt.spawn({
@@ -37,11 +37,15 @@ async fn a_load_leaves_nothing_behind<R: Runtime>(rt: R) {
             }
         });
         begun.passed().await;
-        caches[clearing].clear().await.expect("it is there");
+        caches[clearing].clear().await.expect("`clear` should succeed");
         gate.open();
-        assert_eq!(loads.await.expect("it ends").ok(), Some(Some(7)));
+        assert_eq!(loads.await.expect("the task should finish").ok(), Some(Some(7)));
         for cache in &caches {
-            assert_eq!(cache.get(&1).await.ok(), Some(None), "{clearing} has cleared it");
+            assert_eq!(
+                cache.get(&1).await.ok(),
+                Some(None),
+                "{clearing} should have cleared the key"
+            );
         }
         // What is loaded later stays.
         rt.sleep(ms(2)).await;
@@ -56,19 +60,19 @@ on_every_runtime!(seeds = 10; a_load_leaves_nothing_behind, a_repair_does_not_re
 /// A read finds a lagging node, and repairs it while the cache is being cleared.
 async fn a_repair_does_not_restore_cleared_values<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
-    let cache = over(&nodes, 3).build_with_runtime(&rt).expect("it makes sense");
+    let cache = over(&nodes, 3).build_with_runtime(&rt).expect("valid settings");
     for key in 0..5 {
-        cache.insert(&key, &7).await.expect("all are there");
+        cache.insert(&key, &7).await.expect("`insert` should succeed");
         cache.settled().await;
         let behind = &nodes[below(&rt, 3)];
-        behind.node().clear(b"").await.expect("it answers");
+        behind.node().clear(b"").await.expect("`clear` should succeed");
         let reads = rt.spawn({
             let cache = cache.clone();
             async move { cache.get(&key).await.is_ok() }
         });
         rt.sleep(Duration::from_micros(500 * below(&rt, 12) as u64)).await;
-        cache.clear().await.expect("all are there");
-        assert!(reads.await.expect("it ends"));
+        cache.clear().await.expect("`clear` should succeed");
+        assert!(reads.await.expect("the task should finish"));
         cache.settled().await;
         assert_eq!(cache.get(&key).await.ok(), Some(None));
     }
@@ -79,10 +83,10 @@ async fn a_repair_does_not_restore_cleared_values<R: Runtime>(rt: R) {
 fn a_read_during_a_clear_restores_nothing() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let cache = over(&nodes[..2], 2).build_with_runtime(&rt).expect("it makes sense");
-        cache.insert(&1, &7).await.expect("both are there");
+        let cache = over(&nodes[..2], 2).build_with_runtime(&rt).unwrap();
+        cache.insert(&1, &7).await.unwrap();
         // It writes the marker after 10 ms, and is cleared after 30 ms.
-        nodes[1].set_faults(NodeFaults::new().latency(ms(20), ms(20))).expect("a latency");
+        nodes[1].set_faults(NodeFaults::new().latency(ms(20), ms(20))).unwrap();
         let late = async {
             rt.sleep(ms(5)).await;
             cache.get(&1).await.ok()

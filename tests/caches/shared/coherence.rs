@@ -25,7 +25,7 @@ const NEVER: BreakerConfig = BreakerConfig::new().failure_rate(1.0).window(1_000
 
 fn remote(rt: &Sim, node: impl CacheNode) -> Remote {
     let remote = DistributedCache::<u32, u64>::builder().node("ada", node).node_breaker(NEVER);
-    remote.build_with_runtime(rt).expect("it makes sense")
+    remote.build_with_runtime(rt).expect("valid settings")
 }
 
 /// A process with its connection and its cache.
@@ -43,7 +43,7 @@ impl Process {
             1 => cache.keep_near_while_unreachable(ms(10_000)),
             _ => cache.stale_on_error(ms(1)).keep_near_while_unreachable(ms(10_000)),
         };
-        let cache = cache.local_capacity(10).build().expect("it makes sense");
+        let cache = cache.local_capacity(10).build().expect("valid settings");
         Self { connection, cache }
     }
 
@@ -87,12 +87,12 @@ async fn barrier(rt: &Sim, engine: &MemoryNode<Sim>, processes: &[Process]) {
     let truth = remote(rt, engine.client());
     for process in processes {
         process.connection.mend();
-        process.connection.ping().await.expect("nobody cuts it");
+        process.connection.ping().await.expect("`ping` should succeed");
     }
     for process in processes {
         for key in 0..KEYS {
-            let told = process.cache.get(&key).await.expect("nobody cuts it");
-            let is = truth.get(&key).await.expect("it is there");
+            let told = process.cache.get(&key).await.expect("`get` should succeed");
+            let is = truth.get(&key).await.expect("`get` should succeed");
             assert_eq!(told, is, "key {key} is stale");
         }
     }
@@ -103,7 +103,7 @@ async fn race(rt: Sim) {
 }
 
 async fn rounds(rt: Sim, count: u32, steps: usize) {
-    let engine = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
+    let engine = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
     let processes = [(); 2].map(|()| Process::new(&rt, &engine));
     let numbers = Arc::new(AtomicU64::new(1));
     for _ in 0..count {
@@ -140,21 +140,20 @@ fn nothing_is_stale_over_several_nodes() {
     let explore = || Explore::new().seeds(0..crate::common::scaled(100));
     for explore in [explore(), explore().schedule(Schedule::Pct(3)).faults(FAULTS)] {
         Sim::explore(explore, |rt| async move {
-            let engines =
-                [(); 3].map(|()| MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense"));
+            let engines = [(); 3].map(|()| MemoryNode::with_runtime(&rt, 1 << 20).unwrap());
             let process = || {
                 let mut remote = DistributedCache::<u32, u64>::builder().replication(3);
                 let mut told = Vec::new();
                 for (engine, name) in engines.iter().zip(crate::shared::NAMES) {
                     let client = engine.client();
-                    told.push(client.invalidations(8).expect("it makes sense"));
+                    told.push(client.invalidations(8).unwrap());
                     remote = remote.node(name, client);
                 }
-                let remote = remote.build_with_runtime(&rt).expect("it makes sense");
+                let remote = remote.build_with_runtime(&rt).unwrap();
                 let builder = LayeredCache::builder(&remote);
                 let builder =
                     told.into_iter().fold(builder, |builder, told| builder.invalidations(told));
-                builder.build().expect("it makes sense")
+                builder.build().unwrap()
             };
             let processes: [Layered; 3] = [process(), process(), process()];
             let actors = processes.iter().enumerate().map(|(number, cache)| {
@@ -163,22 +162,22 @@ fn nothing_is_stale_over_several_nodes() {
                     for turn in 0..6 {
                         let value = 10 * turn + number as u64;
                         match below(&rt, 4) {
-                            0 => cache.insert(&1, &value).await.expect("all are there"),
-                            1 => cache.remove(&1).await.expect("all are there"),
-                            _ => drop(cache.get(&1).await.expect("all are there")),
+                            0 => cache.insert(&1, &value).await.unwrap(),
+                            1 => cache.remove(&1).await.unwrap(),
+                            _ => drop(cache.get(&1).await.unwrap()),
                         }
                         rt.yield_now().await;
                     }
                 })
             });
             for actor in actors.collect::<Vec<_>>() {
-                actor.await.expect("nobody drops it");
+                actor.await.unwrap();
             }
             for cache in &processes {
                 cache.remote().settled().await;
             }
             // One more write without concurrent ones reaches all nodes.
-            processes[0].insert(&1, &1_000).await.expect("all are there");
+            processes[0].insert(&1, &1_000).await.unwrap();
             processes[0].remote().settled().await;
             for cache in &processes {
                 assert_eq!(cache.get(&1).await.ok(), Some(Some(1_000)));
@@ -192,7 +191,7 @@ fn nothing_is_stale_over_several_nodes() {
 #[test]
 fn an_overtaken_load_leaves_nothing_behind() {
     survives(|rt| async move {
-        let engine = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
+        let engine = MemoryNode::with_runtime(&rt, 1 << 20).unwrap();
         let processes = [(); 2].map(|()| Process::new(&rt, &engine));
         let origin = Arc::new(AtomicU64::new(1));
         let loaders: Vec<_> = processes
@@ -207,7 +206,7 @@ fn an_overtaken_load_leaves_nothing_behind() {
                             rt.yield_now().await;
                             Ok::<_, ()>(Some(value))
                         };
-                        cache.get_or_load(&1, load).await.expect("nobody cuts it");
+                        cache.get_or_load(&1, load).await.unwrap();
                     }
                 })
             })
@@ -217,18 +216,18 @@ fn an_overtaken_load_leaves_nothing_behind() {
             async move {
                 rt.yield_now().await;
                 origin.store(2, Ordering::SeqCst);
-                cache.remove(&1).await.expect("nobody cuts it");
+                cache.remove(&1).await.unwrap();
             }
         });
-        changer.await.expect("nobody drops it");
+        changer.await.unwrap();
         for loader in loaders {
             drop(loader.await);
         }
         barrier(&rt, &engine, &processes).await;
         for process in &processes {
             let load = || async { Ok::<_, ()>(Some(2)) };
-            let value = process.cache.get_or_load(&1, load).await.expect("nobody cuts it");
-            assert_eq!(value, Some(2), "it was changed before it was removed");
+            let value = process.cache.get_or_load(&1, load).await.unwrap();
+            assert_eq!(value, Some(2), "the newer value should win");
         }
     });
 }
@@ -244,7 +243,7 @@ impl Codec<u32> for Hooked {
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<u32, CodecError> {
-        let hook = self.0.lock().expect("nobody panics").take();
+        let hook = self.0.lock().expect("the lock should not be poisoned").take();
         hook.into_iter().for_each(|hook| hook());
         Plain.decode(bytes)
     }
@@ -258,23 +257,31 @@ fn concurrent_readers_all_apply_invalidations() {
         for arriving in [1..2_u8, 1..4] {
             let (hook, node) = (Hook::default(), MemoryNode::with_runtime(&rt, 1 << 20));
             let remote = DistributedCache::<u32, u64>::builder().key_codec(Hooked(hook.clone()));
-            let remote = remote.node("ada", node.expect("a size")).build_with_runtime(&rt);
-            let remote = remote.expect("it makes sense");
-            let (invalidator, told) = Invalidations::channel(2).expect("a capacity");
+            let remote = remote.node("ada", node.unwrap()).build_with_runtime(&rt);
+            let remote = remote.unwrap();
+            let (invalidator, told) = Invalidations::channel(2).unwrap();
             let cache = LayeredCache::builder(&remote).invalidations(told).build();
-            let cache = cache.expect("it makes sense");
+            let cache = cache.unwrap();
             for value in [1, 2] {
                 for key in 0..4 {
-                    remote.insert(&key, &value).await.expect("it is there");
-                    assert_eq!(cache.get(&key).await.ok(), Some(Some(1)), "nobody has told");
+                    remote.insert(&key, &value).await.unwrap();
+                    assert_eq!(
+                        cache.get(&key).await.ok(),
+                        Some(Some(1)),
+                        "no invalidation should have arrived yet"
+                    );
                 }
             }
             let key = |key: u8| format!("mtaio:v1:{key}").into_bytes();
             invalidator.key(key(0));
             let (other, sender) = (cache.clone(), invalidator.clone());
             let last = u32::from(arriving.end) - 1;
-            *hook.lock().expect("nobody panics") = Some(Box::new(move || {
-                assert_eq!(block_on(other.get(&0)).ok(), Some(Some(2)), "it is applied twice");
+            *hook.lock().unwrap() = Some(Box::new(move || {
+                assert_eq!(
+                    block_on(other.get(&0)).ok(),
+                    Some(Some(2)),
+                    "the other reader should apply the invalidation too"
+                );
                 arriving.for_each(|number| sender.key(key(number)));
             }));
             for key in [0, last] {

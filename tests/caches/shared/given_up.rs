@@ -51,16 +51,16 @@ on_every_runtime!(seeds = 10; a_value_read_during_a_cancelled_write_is_not_trust
 
 async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R) {
     for is_removal in [false, true] {
-        let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("it makes sense");
+        let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
         let shared = DistributedCache::<u32, u64>::builder().node("ada", node.clone());
-        let shared = shared.build_with_runtime(&rt).expect("it makes sense");
-        shared.insert(&1, &1).await.expect("it is there");
+        let shared = shared.build_with_runtime(&rt).expect("valid settings");
+        shared.insert(&1, &1).await.expect("`insert` should succeed");
 
         let gates = Arc::<[Gate; 3]>::default();
         let gated = Gated { node, gates: Arc::clone(&gates) };
         let shared = DistributedCache::<u32, u64>::builder().node("ada", gated);
-        let shared = shared.build_with_runtime(&rt).expect("it makes sense");
-        let cache = LayeredCache::builder(&shared).build().expect("it makes sense");
+        let shared = shared.build_with_runtime(&rt).expect("valid settings");
+        let cache = LayeredCache::builder(&shared).build().expect("valid settings");
         assert_eq!(cache.get(&1).await.ok(), Some(Some(1)));
 
         let writer = rt.spawn({
@@ -68,16 +68,20 @@ async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R)
             async move {
                 let changed =
                     if is_removal { cache.remove(&1).await } else { cache.insert(&1, &2).await };
-                changed.expect("it is there");
+                changed.expect("the call should succeed");
             }
         });
         rt.yield_now().await;
-        assert_eq!(cache.get(&1).await.ok(), Some(Some(1)), "it is on its way");
+        assert_eq!(cache.get(&1).await.ok(), Some(Some(1)), "the write should still be in flight");
         gates[0].open();
         gates[2].passed().await;
         writer.abort();
-        assert!(writer.await.is_err(), "it was given up");
+        assert!(writer.await.is_err(), "the write should be cancelled");
         let expected = if is_removal { None } else { Some(2) };
-        assert_eq!(cache.get(&1).await.ok(), Some(expected), "the node had it");
+        assert_eq!(
+            cache.get(&1).await.ok(),
+            Some(expected),
+            "the read should return the node's value"
+        );
     }
 }

@@ -11,7 +11,7 @@ use crate::shared::{Node, alone, below, over, three};
 type Cache = DistributedCache<u32, u64, Sim>;
 
 fn cache(rt: &Sim, nodes: &[Node<Sim>]) -> Cache {
-    over(nodes, 3).build_with_runtime(rt).expect("it makes sense")
+    over(nodes, 3).build_with_runtime(rt).expect("valid settings")
 }
 
 /// Writes and reads two keys in turn, and returns their last values.
@@ -19,10 +19,10 @@ async fn work(cache: &Cache) -> [u64; 2] {
     let mut last = [0; 2];
     for number in 1..=6_u64 {
         let key = (number % 2) as u32;
-        cache.insert(&key, &number).await.expect("two of three are there");
+        cache.insert(&key, &number).await.expect("two nodes should be a quorum");
         last[key as usize] = number;
-        let read = cache.get(&key).await.expect("two of three are there");
-        assert_eq!(read, Some(number), "it was acknowledged");
+        let read = cache.get(&key).await.expect("two nodes should be a quorum");
+        assert_eq!(read, Some(number), "an acknowledged write was lost");
     }
     last
 }
@@ -44,14 +44,14 @@ fn one_node_is_lost_at_any_point() {
                 // The node is back, with its data or empty, and another one is lost.
                 nodes[lost].set_link(Link::Up);
                 if below(&rt, 2) == 0 {
-                    nodes[lost].node().clear(b"").await.expect("it answers");
+                    nodes[lost].node().clear(b"").await.unwrap();
                 }
                 rt.sleep(ms(6_000)).await;
                 for (key, value) in [0, 1].into_iter().zip(last) {
                     // A read repairs the nodes that it uses, so each pair of nodes is read.
                     for (away, node) in nodes.iter().enumerate() {
                         node.set_link(Link::Down);
-                        let read = cache.get(&key).await.expect("two of three are there");
+                        let read = cache.get(&key).await.expect("two nodes should be a quorum");
                         assert_eq!(read, Some(value), "without {away}");
                         cache.settled().await;
                         node.set_link(Link::Up);
@@ -74,26 +74,26 @@ fn two_nodes_are_lost() {
     Sim::explore(Explore::new().seeds(0..30), |rt| async move {
         let nodes = three(&rt, ms(10));
         let cache = cache(&rt, &nodes);
-        cache.insert(&1, &10).await.expect("all are there");
+        cache.insert(&1, &10).await.unwrap();
         cache.settled().await;
         let (up, link) = (below(&rt, 3), [Link::Down, Link::Silent][below(&rt, 2)]);
         (0..3).filter(|node| *node != up).for_each(|node| nodes[node].set_link(link));
 
         let begun = rt.now();
-        let error = cache.get(&1).await.expect_err("one is no quorum");
+        let error = cache.get(&1).await.expect_err("one node should not be a quorum");
         assert!(error.to_string().starts_with("read of `mtaio:v1:1`: "), "{error}");
         assert!(mtaio::Retryable::is_retryable(&error));
-        let error = cache.insert(&1, &11).await.expect_err("one is no quorum");
+        let error = cache.insert(&1, &11).await.expect_err("one node should not be a quorum");
         assert!(error.to_string().starts_with("insertion of `mtaio:v1:1`: "), "{error}");
-        let error = cache.remove(&2).await.expect_err("one is no quorum");
+        let error = cache.remove(&2).await.expect_err("one node should not be a quorum");
         assert!(error.to_string().starts_with("removal of `mtaio:v1:2`: "), "{error}");
-        assert!(rt.now() - begun <= ms(4 * 100), "each within its timeouts");
+        assert!(rt.now() - begun <= ms(4 * 100), "each call should end within its timeouts");
         cache.settled().await;
 
         nodes.iter().for_each(|node| node.set_link(Link::Up));
         rt.sleep(ms(6_000)).await;
         // An unacknowledged value may exist. Once read, it stays.
-        let read = cache.get(&1).await.expect("all are there").expect("it is there");
+        let read = cache.get(&1).await.unwrap().unwrap();
         assert!(read == 10 || read == 11, "{read}");
         cache.settled().await;
         // Earlier failures may still open each breaker once.
@@ -103,7 +103,7 @@ fn two_nodes_are_lost() {
             cache.settled().await;
         }
         rt.sleep(ms(6_000)).await;
-        cache.insert(&1, &12).await.expect("all are there");
+        cache.insert(&1, &12).await.unwrap();
         assert_eq!(cache.get(&1).await.ok(), Some(Some(12)));
         cache.settled().await;
     });
@@ -114,11 +114,10 @@ fn a_lost_node_adds_latency_only_until_its_breaker_opens() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let cache = cache(&rt, &nodes);
-        cache.insert(&1, &10).await.expect("all are there");
+        cache.insert(&1, &10).await.unwrap();
         cache.settled().await;
-        let first = cache.nodes_of(&1).expect("it has bytes")[0].to_owned();
-        let lost =
-            crate::shared::NAMES.iter().position(|name| *name == first).expect("it is one of them");
+        let first = cache.nodes_of(&1).unwrap()[0].to_owned();
+        let lost = crate::shared::NAMES.iter().position(|name| *name == first).unwrap();
         nodes[lost].set_link(Link::Silent);
         let mut times = Vec::new();
         for _ in 0..20 {
@@ -139,16 +138,16 @@ fn a_quorum_waits_only_for_its_slowest_member() {
         let nodes = three(&rt, ms(0));
         for node in &nodes {
             let faults = mtaio::cache::NodeFaults::new().latency(ms(7), ms(7));
-            node.set_faults(faults).expect("it makes sense");
+            node.set_faults(faults).unwrap();
         }
         let cache = cache(&rt, &nodes);
         for _ in 0..10 {
             let begun = rt.now();
-            cache.insert(&1, &10).await.expect("all are there");
+            cache.insert(&1, &10).await.unwrap();
             assert_eq!(rt.now() - begun, ms(7));
             let begun = rt.now();
             assert_eq!(cache.get(&1).await.ok(), Some(Some(10)));
-            assert_eq!(rt.now() - begun, ms(7), "two nodes are asked at once");
+            assert_eq!(rt.now() - begun, ms(7), "two nodes should be queried concurrently");
             let begun = rt.now();
             assert_eq!(cache.get_many(&[1, 2, 1]).await.ok(), Some(vec![Some(10), None, Some(10)]));
             assert_eq!(rt.now() - begun, ms(7));
@@ -162,7 +161,7 @@ fn a_quorum_waits_only_for_its_slowest_member() {
 
 /// The number of calls to read three keys at two nodes each, with one call to each node.
 fn calls_of_many(cache: &Cache) -> u64 {
-    let nodes_of = |key: u32| cache.nodes_of(&key).expect("it has bytes")[..2].to_vec();
+    let nodes_of = |key: u32| cache.nodes_of(&key).expect("valid key")[..2].to_vec();
     let mut asked = [nodes_of(1), nodes_of(2)].concat();
     asked.sort_unstable();
     asked.dedup();
@@ -175,12 +174,12 @@ fn a_dropped_writer_leaves_no_partial_write() {
     survives(|rt| async move {
         let nodes = three(&rt, ms(3));
         let cache = cache(&rt, &nodes);
-        cache.insert(&1, &1).await.expect("all are there");
+        cache.insert(&1, &1).await.unwrap();
         let writer = rt.spawn_named(WORKER, {
             let cache = cache.clone();
             async move {
                 for (key, value) in [(1, 2), (2, 20), (1, 3)] {
-                    cache.insert(&key, &value).await.expect("all are there");
+                    cache.insert(&key, &value).await.unwrap();
                 }
                 assert_eq!(cache.get(&1).await.ok(), Some(Some(3)));
             }
@@ -189,16 +188,16 @@ fn a_dropped_writer_leaves_no_partial_write() {
             let (rt, cache) = (rt.clone(), cache.clone());
             async move {
                 for _ in 0..2 {
-                    let read = cache.get(&1).await.expect("all are there").expect("it has one");
+                    let read = cache.get(&1).await.unwrap().unwrap();
                     assert!((1..4).contains(&read), "{read}");
-                    let other = cache.get(&2).await.expect("all are there");
+                    let other = cache.get(&2).await.unwrap();
                     assert!(other.is_none_or(|other| other == 20), "{other:?}");
                     rt.yield_now().await;
                 }
             }
         });
         let is_done = done_or_dropped(writer.await).is_some();
-        reader.await.expect("nobody drops it");
+        reader.await.unwrap();
         if is_done {
             assert_eq!(cache.get(&1).await.ok(), Some(Some(3)));
             assert_eq!(cache.get(&2).await.ok(), Some(Some(20)));
@@ -224,7 +223,7 @@ fn acknowledged_writes_are_read() {
             let faulty = &nodes[below(&rt, 3)];
             let faults = mtaio::cache::NodeFaults::new().latency(ms(0), ms(8));
             let faults = faults.errors(0.2).lost_requests(0.1).lost_replies(0.2);
-            faulty.set_faults(faults).expect("it makes sense");
+            faulty.set_faults(faults).unwrap();
             let cache = cache(&rt, &nodes);
             let writers: Vec<_> = (0..3)
                 .map(|key| {
@@ -233,13 +232,16 @@ fn acknowledged_writes_are_read() {
                         let mut acknowledged = None;
                         for number in 0..6 {
                             if below(&rt, 4) == 0 {
-                                cache.remove(&key).await.expect("one is lost at the most");
+                                cache.remove(&key).await.expect("two nodes should be a quorum");
                                 acknowledged = None;
                             } else {
-                                cache.insert(&key, &number).await.expect("one at the most");
+                                cache
+                                    .insert(&key, &number)
+                                    .await
+                                    .expect("two nodes should be a quorum");
                                 acknowledged = Some(number);
                             }
-                            let read = cache.get(&key).await.expect("one at the most");
+                            let read = cache.get(&key).await.expect("two nodes should be a quorum");
                             assert_eq!(read, acknowledged, "key {key}");
                         }
                         (key, acknowledged)
@@ -248,7 +250,7 @@ fn acknowledged_writes_are_read() {
                 .collect();
             let mut last = Vec::new();
             for writer in writers {
-                last.push(writer.await.expect("nobody drops it"));
+                last.push(writer.await.unwrap());
             }
             cache.settled().await;
             for (key, value) in last {

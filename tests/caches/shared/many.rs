@@ -28,14 +28,14 @@ on_every_runtime!(
 async fn many_keys_wait_for_their_turn<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = over(&nodes, 1).node_calls(10).node_timeout(ms(5_000));
-    let remote = remote.build_with_runtime(&rt).expect("it makes sense");
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = remote.build_with_runtime(&rt).expect("valid settings");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     let keys: Vec<u32> = (0..500).collect();
     let values: Vec<u64> = (0..500).collect();
-    remote.insert_many(keys.iter().zip(&values)).await.expect("each has its turn");
+    remote.insert_many(keys.iter().zip(&values)).await.expect("`insert_many` should succeed");
     let expected: Vec<_> = values.into_iter().map(Some).collect();
     assert_eq!(cache.get_many(&keys).await.ok(), Some(expected));
-    remote.remove_many(&keys).await.expect("each has its turn");
+    remote.remove_many(&keys).await.expect("`remove_many` should succeed");
     assert_eq!(remote.get_many(&keys).await.ok(), Some(vec![None; 500]));
     let stats = remote.node_stats();
     assert!(stats.iter().all(|node| node.calls.turned_away == 0), "{stats:?}");
@@ -48,8 +48,8 @@ fn calls<R: Runtime>(nodes: &[Node<R>]) -> Vec<u64> {
 async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     // More than the keys of each node, and fewer than all keys.
-    let remote = over(&nodes, 1).node_calls(60).build_with_runtime(&rt).expect("it makes sense");
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = over(&nodes, 1).node_calls(60).build_with_runtime(&rt).expect("valid settings");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     let (asked, began) = (AtomicU64::new(0), AtomicU64::new(0));
     // Every third key has no value.
     let load = async |keys: Vec<u32>| {
@@ -62,18 +62,18 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
         keys.iter().map(|key| (key % 3 > 0).then_some(u64::from(*key))).collect()
     };
     assert_eq!(cache.get_or_load_many(&keys, &load).await.ok(), Some(values(&keys)));
-    assert_eq!(calls(&nodes), [2; 3], "one to read and one to write");
+    assert_eq!(calls(&nodes), [2; 3], "expected one read and one write per node");
     assert_eq!((began.load(Ordering::SeqCst), asked.load(Ordering::SeqCst)), (1, 100));
 
     // Both values and absences are cached in the process and in the nodes.
     assert_eq!(cache.get_or_load_many(&keys, &load).await.ok(), Some(values(&keys)));
     assert_eq!(calls(&nodes), [2; 3]);
-    let other = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let other = LayeredCache::builder(&remote).build().expect("valid settings");
     let again = [&keys[..], &keys[..]].concat();
     assert_eq!(other.get_or_load_many(&again, &load).await.ok(), Some(values(&again)));
     assert_eq!((calls(&nodes), asked.load(Ordering::SeqCst)), (vec![3; 3], 100));
-    remote.remove_many(&keys).await.expect("all are there");
-    remote.insert_many(keys.iter().zip(&[7; 100])).await.expect("all are there");
+    remote.remove_many(&keys).await.expect("`remove_many` should succeed");
+    remote.insert_many(keys.iter().zip(&[7; 100])).await.expect("`insert_many` should succeed");
     assert_eq!(remote.get_many(&keys).await.ok(), Some(vec![Some(7); 100]));
     assert_eq!(calls(&nodes), [6; 3]);
 
@@ -81,19 +81,19 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     assert_eq!(other.get_or_load_many(&[200], twice).await.ok(), Some(vec![Some(1)]));
 
     let failed = other.get_or_load_many(&[1, 100], async |_| Err::<Vec<_>, _>("down")).await;
-    assert_eq!(failed.expect_err("it has no value").failure(), Some(&"down"));
+    assert_eq!(failed.expect_err("the call should fail").failure(), Some(&"down"));
 }
 
 /// A value that no node accepts is still returned, and the others are stored.
 async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1_000).expect("a size");
+    let node = MemoryNode::with_runtime(&rt, 1_000).expect("valid size");
     let remote = DistributedCache::<u32, String>::builder().node("ada", node.clone());
-    let remote = remote.max_value_size(2_000).build_with_runtime(&rt).expect("it makes sense");
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = remote.max_value_size(2_000).build_with_runtime(&rt).expect("valid settings");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     let value = |key: u32| "x".repeat([10, 1_500, 20, 3_000, 30][key as usize]);
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, value(key))));
     let keys: Vec<u32> = (0..5).collect();
-    let loaded = cache.get_or_load_many(&keys, load).await.expect("the origin is there");
+    let loaded = cache.get_or_load_many(&keys, load).await.expect("the load should succeed");
     assert!(loaded.into_iter().eq(keys.iter().map(|key| Some(value(*key)))));
     assert_eq!((node.stats().len, cache.stats().local.len, cache.stats().unkept), (3, 3, 2));
 }
@@ -101,8 +101,8 @@ async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
 /// Callers with overlapping keys load each key from the origin once.
 async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(1));
-    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("it makes sense");
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     let asked = Arc::new(AtomicU64::new(0));
     let callers = [0..60_u32, 40..100, 20..80].map(|keys| {
         let (clock, cache, asked) = (rt.clone(), cache.clone(), Arc::clone(&asked));
@@ -118,7 +118,7 @@ async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
         })
     });
     for caller in callers {
-        caller.await.expect("nobody drops it");
+        caller.await.expect("the task should finish");
     }
     assert_eq!(asked.load(Ordering::SeqCst), 100);
 }
@@ -169,17 +169,17 @@ impl<R: Runtime> CacheNode for Simple<R> {
 
 /// And one failed write doesn't affect the others.
 async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("a size");
+    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid size");
     let (running, most) = (AtomicU64::new(0), AtomicU64::new(0));
     let node = Arc::new(Simple { rt: rt.clone(), node, running, most });
     let shared = DistributedCache::<u32, u64>::builder().node("ada", Arc::clone(&node));
     let shared = shared.node_calls(8).node_timeout(ms(5_000)).build_with_runtime(&rt);
-    let cache = LayeredCache::builder(&shared.expect("it makes sense")).build();
-    let cache = cache.expect("it makes sense");
+    let cache = LayeredCache::builder(&shared.expect("valid settings")).build();
+    let cache = cache.expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, 7)));
     let callers = (0..4).map(async |caller: u32| {
         let keys: Vec<u32> = (8 * caller..8 * caller + 8).collect();
-        cache.get_or_load_many(&keys, &load).await.expect("the origin is there")
+        cache.get_or_load_many(&keys, &load).await.expect("the load should succeed")
     });
     assert_eq!(join_all(callers).await, vec![vec![Some(7); 8]; 4]);
     assert!(node.most.load(Ordering::SeqCst) <= 8, "{:?}", node.most);
@@ -188,8 +188,8 @@ async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt
 
 async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("it makes sense");
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     nodes.iter().for_each(|node| node.set_link(Link::Down));
     for _ in 0..2 {
         let loads = AtomicU64::new(0);
@@ -198,7 +198,7 @@ async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
             Ok::<_, ()>(keys.into_iter().map(|key| (key, 7)))
         };
         assert_eq!(cache.get_or_load_many(&[1, 2, 3], load).await.ok(), Some(vec![Some(7); 3]));
-        assert_eq!(loads.load(Ordering::SeqCst), 1, "nothing is kept");
+        assert_eq!(loads.load(Ordering::SeqCst), 1, "the origin should be called once");
     }
 }
 
@@ -206,8 +206,8 @@ async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
 async fn more_keys_than_calls_take_several_writes<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = over(&nodes[..1], 1).node_calls(10).node_timeout(ms(5_000));
-    let remote = remote.build_with_runtime(&rt).expect("it makes sense");
-    let cache = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = remote.build_with_runtime(&rt).expect("valid settings");
+    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     let loads = AtomicU64::new(0);
     // Every third key has no value.
     let load = async |keys: Vec<u32>| {
@@ -236,13 +236,16 @@ fn a_slow_node_brings_no_removed_value_back() {
         for slow in 0..3 {
             let nodes = three(&rt, ms(1));
             let faults = NodeFaults::new().latency(ms(50), ms(50));
-            nodes[slow].set_faults(faults).expect("it makes sense");
+            nodes[slow].set_faults(faults).unwrap();
             let remote = over(&nodes, 3).node_calls(2).node_timeout(ms(1_000));
             let remote = remote.keep_removals(ms(5_000)).build_with_runtime(&rt);
-            let remote = remote.expect("it makes sense");
+            let remote = remote.unwrap();
             let keys: Vec<u32> = (0..6).collect();
-            remote.insert_many(keys.iter().zip(&[7; 6])).await.expect("two nodes are fast");
-            remote.remove(&5).await.expect("two nodes are fast");
+            remote
+                .insert_many(keys.iter().zip(&[7; 6]))
+                .await
+                .expect("two nodes should be a quorum");
+            remote.remove(&5).await.expect("two nodes should be a quorum");
             remote.settled().await;
             rt.sleep(ms(5_000)).await;
             assert_eq!(remote.get(&5).await.ok(), Some(None), "node {slow} is slow");

@@ -51,9 +51,9 @@ pub const NAMES: [&str; 3] = ["ada", "bob", "eve"];
 /// Three nodes with a latency of up to `latency`.
 pub fn three<R: Runtime>(rt: &R, latency: Duration) -> [Node<R>; 3] {
     NAMES.map(|_| {
-        let memory = MemoryNode::with_runtime(rt, 1 << 20).expect("it makes sense");
+        let memory = MemoryNode::with_runtime(rt, 1 << 20).expect("valid settings");
         let faults = NodeFaults::new().latency(Duration::ZERO, latency);
-        FaultNode::with_runtime(rt, memory, faults).expect("it makes sense")
+        FaultNode::with_runtime(rt, memory, faults).expect("valid settings")
     })
 }
 
@@ -78,5 +78,5 @@ pub fn over<R: Runtime>(
 /// A cache that uses only one of the nodes.
 pub fn alone<R: Runtime>(rt: &R, nodes: &[Node<R>], node: usize) -> DistributedCache<u32, u64, R> {
     let cache = DistributedCache::<u32, u64>::builder().node(NAMES[node], nodes[node].clone());
-    cache.build_with_runtime(rt).expect("it makes sense")
+    cache.build_with_runtime(rt).expect("valid settings")
 }

@@ -16,7 +16,7 @@ fn numbered(count: usize) -> Vec<String> {
 
 fn over(names: &[String], replication: usize) -> Rendezvous {
     let names = names.iter().map(String::as_str);
-    Rendezvous::new(names, replication).expect("it makes sense")
+    Rendezvous::new(names, replication).expect("valid settings")
 }
 
 /// The smallest and the largest number of keys whose first node is the same.
@@ -92,7 +92,7 @@ fn the_order_of_the_names_makes_no_difference() {
 /// Services on different releases share nodes, so this placement must never change.
 #[test]
 fn placement_is_the_same_in_every_release() {
-    let few = Rendezvous::new(["ada", "bob", "eve"], 3).expect("it makes sense");
+    let few = Rendezvous::new(["ada", "bob", "eve"], 3).unwrap();
     let many = over(&numbered(10), 3);
     let places = |places: &Rendezvous, key: &str| {
         let picked = places.pick(key.as_bytes());

@@ -23,7 +23,7 @@ async fn instances(rt: &Sim) -> [Cache; 2] {
         let cache = LayeredCache::builder(&shared).invalidations(invalidations).absent_ttl(None);
         cache.refresh_ahead(0.5).stale_while_revalidate(ms(10_000)).build().expect("valid settings")
     });
-    caches[0].insert(&0, &1).await.expect("the node is up");
+    caches[0].insert(&0, &1).await.expect("`insert` should succeed");
     rt.sleep(ms(51_000)).await;
     caches
 }
@@ -54,11 +54,11 @@ fn another_instance_takes_over_from_a_hung_refresh() {
         assert_eq!(a.get_or_refresh(&0, pending::<Loaded>).await.ok(), Some(Some(1)));
         for _ in 0..35 {
             rt.sleep(ms(1_000)).await;
-            read(&b, Ok(Some(2))).await.expect("there is a value");
+            read(&b, Ok(Some(2))).await.unwrap();
         }
         assert_eq!(a.get(&0).await.ok(), Some(Some(2)));
         rt.sleep(ms(70_000)).await;
-        assert_eq!(a.stats().local.load_failures, 1, "the hung load is dropped");
+        assert_eq!(a.stats().local.load_failures, 1, "the hung load should be dropped");
     });
 }
 
@@ -85,7 +85,7 @@ fn a_cancelled_refresh_is_started_again() {
                 sleep.await;
                 Loaded::Ok(Some(2))
             };
-            cache.get_or_refresh(&0, load).await.expect("there is a value");
+            cache.get_or_refresh(&0, load).await.unwrap();
             rt.sleep(ms(5_000)).await;
         }
         assert_eq!(cache.get(&0).await.ok(), Some(Some(2)));
@@ -103,10 +103,10 @@ fn no_read_returns_a_value_from_before_a_change() {
             let action = below(&rt, 24);
             current += u64::from(action < 4);
             match action {
-                0 => cache.insert(&0, &current).await.expect("the node is up"),
-                1 => cache.remove(&0).await.expect("the node is up"),
-                2 => cache.invalidate_tag("all").await.expect("the node is up"),
-                3 => cache.clear().await.expect("the node is up"),
+                0 => cache.insert(&0, &current).await.unwrap(),
+                1 => cache.remove(&0).await.unwrap(),
+                2 => cache.invalidate_tag("all").await.unwrap(),
+                3 => cache.clear().await.unwrap(),
                 _ => {
                     let sleep = rt.sleep(ms(below(&rt, 30_000) as u64));
                     let load = move || async move {
@@ -139,16 +139,16 @@ fn a_change_during_a_refresh_wins() {
             Sim::run(0, |rt| async move {
                 let [a, b] = instances(&rt).await;
                 rt.sleep(ms(delay)).await;
-                a.get(&0).await.expect("the node is up");
+                a.get(&0).await.unwrap();
                 let change_it = async {
                     rt.sleep(ms(700)).await;
                     match change {
-                        "remove" => b.remove(&0).await.expect("the node is up"),
-                        "tag" => b.invalidate_tag("all").await.expect("the node is up"),
-                        _ => b.clear().await.expect("the node is up"),
+                        "remove" => b.remove(&0).await.unwrap(),
+                        "tag" => b.invalidate_tag("all").await.unwrap(),
+                        _ => b.clear().await.unwrap(),
                     }
                 };
-                join(read_slowly(&rt, &a, 1_000), change_it).await.0.expect("there is a value");
+                join(read_slowly(&rt, &a, 1_000), change_it).await.0.unwrap();
                 rt.sleep(ms(1_000)).await;
                 assert_eq!(a.get(&0).await.ok(), Some(None), "{change} after {delay} ms");
             });

@@ -11,7 +11,7 @@ use mtaio_sim::Sim;
 
 fn refused<T>(built: Result<T, ConfigError>, message: &str) {
     match built {
-        Ok(_) => panic!("accepted, where {message}"),
+        Ok(_) => panic!("expected the error: {message}"),
         Err(error) => assert_eq!(error.to_string(), message),
     }
 }
@@ -20,7 +20,7 @@ fn refused<T>(built: Result<T, ConfigError>, message: &str) {
 fn distributed() {
     Sim::run(0, |rt| async move {
         let with = |nodes: &[&str]| {
-            let node = || MemoryNode::new(&rt, 1_000).expect("it makes sense");
+            let node = || MemoryNode::new(&rt, 1_000).unwrap();
             let builder = DistributedCache::<u32, u64>::builder();
             nodes.iter().fold(builder, |builder, name| builder.node(*name, node()))
         };
@@ -71,9 +71,9 @@ fn distributed() {
 #[test]
 fn layered() {
     Sim::run(0, |rt| async move {
-        let node = MemoryNode::new(&rt, 1_000).expect("it makes sense");
+        let node = MemoryNode::new(&rt, 1_000).unwrap();
         let remote = DistributedCache::builder().node("ada", node).build(&rt);
-        let remote: DistributedCache<u32, u64> = remote.expect("it makes sense");
+        let remote: DistributedCache<u32, u64> = remote.unwrap();
         let builder = || LayeredCache::builder(&remote);
         let allowed = "expected more than zero and at most 100 years";
         refused(
@@ -97,7 +97,7 @@ fn nodes() {
         refused(Invalidations::channel(0), "invalid `capacity`: 0, expected 1 or more");
         refused(MemoryNode::new(&rt, 0), "invalid `capacity`: 0, expected 1 to 2^48");
         let with = |faults| {
-            let node = MemoryNode::new(&rt, 1_000).expect("it makes sense");
+            let node = MemoryNode::new(&rt, 1_000).unwrap();
             FaultNode::new(&rt, node, faults)
         };
         refused(with(NodeFaults::new().errors(1.5)), "invalid `errors`: 1.5, expected 0 to 1");

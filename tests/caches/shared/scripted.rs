@@ -36,8 +36,8 @@ impl Connection {
     /// Connects a client to `engine`. Returns it with its invalidations.
     pub fn new(rt: &Sim, engine: &MemoryNode<Sim>) -> (Self, Invalidations) {
         let engine = engine.client();
-        let tap = Mutex::new(engine.invalidations(1_000).expect("it makes sense"));
-        let (listener, told) = Invalidations::channel(16).expect("it makes sense");
+        let tap = Mutex::new(engine.invalidations(1_000).expect("valid settings"));
+        let (listener, told) = Invalidations::channel(16).expect("valid settings");
         let inner = Inner {
             rt: rt.clone(),
             engine,
@@ -53,7 +53,7 @@ impl Connection {
     /// Cuts the connection: neither replies nor invalidations arrive any more.
     pub fn cut(&self) {
         self.0.is_up.store(false, Ordering::SeqCst);
-        *self.0.cuts.lock().expect("nobody panics") += 1;
+        *self.0.cuts.lock().expect("the lock should not be poisoned") += 1;
         self.0.listener.lost();
     }
 
@@ -63,7 +63,7 @@ impl Connection {
             return;
         }
         while self.told().is_some() {}
-        self.0.wire.lock().expect("nobody panics").0.clear();
+        self.0.wire.lock().expect("the lock should not be poisoned").0.clear();
         self.0.listener.lost();
         self.0.is_up.store(true, Ordering::SeqCst);
     }
@@ -71,26 +71,26 @@ impl Connection {
     /// Delivers some of the invalidations in transit.
     pub fn deliver_some(&self) {
         self.enqueue();
-        let waiting = self.0.wire.lock().expect("nobody panics").0.len();
+        let waiting = self.0.wire.lock().expect("the lock should not be poisoned").0.len();
         self.deliver(below(&self.0.rt, waiting + 1));
     }
 
     fn told(&self) -> Option<Invalidation> {
-        self.0.tap.lock().expect("nobody panics").next().now_or_never().flatten()
+        self.0.tap.lock().expect("the lock should not be poisoned").next().now_or_never().flatten()
     }
 
     /// Sends all pending invalidations, and returns the number of the last one.
     fn enqueue(&self) -> u64 {
         while let Some(told) = self.told() {
-            self.0.wire.lock().expect("nobody panics").0.push_back(told);
+            self.0.wire.lock().expect("the lock should not be poisoned").0.push_back(told);
         }
-        let wire = self.0.wire.lock().expect("nobody panics");
+        let wire = self.0.wire.lock().expect("the lock should not be poisoned");
         wire.1 + wire.0.len() as u64
     }
 
     fn deliver(&self, count: usize) {
         for _ in 0..count {
-            let mut wire = self.0.wire.lock().expect("nobody panics");
+            let mut wire = self.0.wire.lock().expect("the lock should not be poisoned");
             let arrived = wire.0.pop_front();
             wire.1 += u64::from(arrived.is_some());
             drop(wire);
@@ -115,7 +115,7 @@ impl Connection {
             let before = self.enqueue();
             self.way().await;
             self.check(cuts)?;
-            let arrived = self.0.wire.lock().expect("nobody panics").1;
+            let arrived = self.0.wire.lock().expect("the lock should not be poisoned").1;
             self.deliver(before.saturating_sub(arrived) as usize);
             Ok(answer)
         })
@@ -130,7 +130,7 @@ impl Connection {
     }
 
     fn cuts(&self) -> u64 {
-        *self.0.cuts.lock().expect("nobody panics")
+        *self.0.cuts.lock().expect("the lock should not be poisoned")
     }
 
     /// Fails if the connection was cut after the request.

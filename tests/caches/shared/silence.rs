@@ -29,7 +29,7 @@ async fn a_silent_node_is_bypassed_until_it_responds<R: Runtime>(rt: R) {
 
     nodes[0].set_link(Link::Up);
     rt.sleep(ms(2_100)).await;
-    shared.insert(&1, &1).await.expect("the node is back");
+    shared.insert(&1, &1).await.expect("`insert` should succeed");
     assert_eq!(shared.stats().unreachable, 0);
 }
 
@@ -42,5 +42,5 @@ async fn hurried_callers_never_eject_a_slow_node<R: Runtime>(rt: R) {
         assert!(!matches!(timeout(&rt, ms(100), shared.get(&key)).await, Ok(Ok(_))));
         assert!(rt.now() - begun >= ms(100), "call {key} was rejected");
     }
-    shared.insert(&1, &1).await.expect("the node is healthy");
+    shared.insert(&1, &1).await.expect("`insert` should succeed");
 }

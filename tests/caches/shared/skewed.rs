@@ -70,24 +70,23 @@ fn a_write_is_newer_than_any_version_its_writer_has_seen() {
             let nodes = three(&rt, ms(0));
             let skew = Arc::new(AtomicU64::new(seconds));
             let ahead = Ahead(rt.clone(), Arc::clone(&skew));
-            let ahead = over(&nodes, 3).build_with_runtime(&ahead).expect("it makes sense");
-            let cache = over(&nodes, 3).build_with_runtime(&rt).expect("it makes sense");
-            ahead.insert(&1, &1).await.expect("all are there");
+            let ahead = over(&nodes, 3).build_with_runtime(&ahead).unwrap();
+            let cache = over(&nodes, 3).build_with_runtime(&rt).unwrap();
+            ahead.insert(&1, &1).await.unwrap();
             ahead.settled().await;
             if second == Second::AnotherThatHasRead {
                 assert_eq!(cache.get(&1).await.ok(), Some(Some(1)));
             }
             skew.store(0, Ordering::Relaxed);
             // One of the first two nodes misses the second write, and is read afterwards.
-            let first = cache.nodes_of(&1).expect("it has bytes")[0].to_owned();
-            let away =
-                crate::shared::NAMES.iter().position(|name| *name == first).expect("it is one");
+            let first = cache.nodes_of(&1).unwrap()[0].to_owned();
+            let away = crate::shared::NAMES.iter().position(|name| *name == first).unwrap();
             nodes[away].set_link(Link::Down);
             if second == Second::TheSame {
-                ahead.insert(&1, &2).await.expect("two of three are there");
+                ahead.insert(&1, &2).await.expect("two nodes should be a quorum");
                 ahead.settled().await;
             } else {
-                cache.insert(&1, &2).await.expect("two of three are there");
+                cache.insert(&1, &2).await.expect("two nodes should be a quorum");
                 cache.settled().await;
             }
             nodes[away].set_link(Link::Up);

@@ -33,11 +33,11 @@ fn a_busy_tag_is_extended_rarely_and_loses_no_value() {
         for replication in [1, 3] {
             let cache = tagged(&rt, over(&three(&rt, ms(0)), replication));
             for key in 0..25 {
-                cache.insert(&key, &7).await.expect("the nodes are up");
+                cache.insert(&key, &7).await.unwrap();
                 rt.sleep(TTL - ms(500)).await;
                 assert_eq!(cache.get(&key).await.ok(), Some(Some(7)), "key {key}");
             }
-            assert_eq!(cache.stats().writes, 25 + 3, "one creation and two extensions");
+            assert_eq!(cache.stats().writes, 25 + 3, "expected one creation and two extensions");
         }
     });
 }
@@ -48,22 +48,22 @@ fn an_extension_never_undoes_a_concurrent_invalidation() {
         for (replication, is_lost) in [(1, false), (1, true), (3, false)] {
             let nodes = three(&rt, ms(4));
             let [a, b] = [(); 2].map(|()| tagged(&rt, over(&nodes, replication)));
-            a.insert(&1, &7).await.expect("the nodes are up");
+            a.insert(&1, &7).await.unwrap();
             rt.sleep(TTL * 79 / 10).await;
-            a.insert(&1, &7).await.expect("the nodes are up");
+            a.insert(&1, &7).await.unwrap();
             // From now on, a write extends the generation.
             rt.sleep(TTL / 2).await;
 
             let invalidate = async {
                 rt.sleep(ms(below(&rt, 6) as u64)).await;
                 if !is_lost {
-                    return b.invalidate_tag("all").await.expect("the nodes are up");
+                    return b.invalidate_tag("all").await.unwrap();
                 }
                 for node in &nodes {
-                    node.node().clear(b"mtaio:v1:\0tag:").await.expect("the node is up");
+                    node.node().clear(b"mtaio:v1:\0tag:").await.unwrap();
                 }
             };
-            join(a.insert_with_ttl(&2, &7, DAY), invalidate).await.0.expect("the nodes are up");
+            join(a.insert_with_ttl(&2, &7, DAY), invalidate).await.0.unwrap();
             for cache in [&a, &b] {
                 assert_eq!(cache.get(&1).await.ok(), Some(None));
                 cache.settled().await;
@@ -75,15 +75,15 @@ fn an_extension_never_undoes_a_concurrent_invalidation() {
 async fn an_extended_generation_does_not_outlive_a_missed_invalidation<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let cache = tagged(&rt, over(&nodes, 3));
-    cache.insert(&1, &7).await.expect("the nodes are up");
-    cache.insert_with_ttl(&1, &7, DAY).await.expect("the nodes are up");
+    cache.insert(&1, &7).await.expect("`insert` should succeed");
+    cache.insert_with_ttl(&1, &7, DAY).await.expect("`insert_with_ttl` should succeed");
     cache.settled().await;
 
     let away = &nodes[below(&rt, 3)];
     away.set_link(Link::Down);
     // This process exits before it could replay the write.
     let other = tagged(&rt, over(&nodes, 3));
-    other.invalidate_tag("all").await.expect("two nodes are up");
+    other.invalidate_tag("all").await.expect("two nodes should be a quorum");
     other.settled().await;
     drop(other);
     away.set_link(Link::Up);
@@ -94,9 +94,9 @@ async fn an_extended_generation_does_not_outlive_a_missed_invalidation<R: Runtim
 async fn a_node_without_atomic_writes_gets_no_extension<R: Runtime>(rt: R) {
     let [node, ..] = three(&rt, ms(0));
     let cache = tagged(&rt, DistributedCache::builder().node("basic", Basic(node)));
-    cache.insert(&1, &7).await.expect("the node is up");
-    cache.insert_with_ttl(&2, &7, DAY).await.expect("the node is up");
-    assert_eq!(cache.stats().writes, 3, "two values and one generation");
+    cache.insert(&1, &7).await.expect("`insert` should succeed");
+    cache.insert_with_ttl(&2, &7, DAY).await.expect("`insert_with_ttl` should succeed");
+    assert_eq!(cache.stats().writes, 3, "expected two values and one generation");
 }
 
 /// A node with only the required methods.

@@ -19,7 +19,7 @@ fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64, R>
     // The breaker from `over` stays open for longer than the default one.
     let breaker = mtaio::policy::BreakerConfig::new().window(20).min_calls(5);
     let cache = cache.node_breaker(breaker.open_for(Duration::from_secs(1)).probes(1));
-    cache.build_with_runtime(rt).expect("it makes sense")
+    cache.build_with_runtime(rt).expect("valid settings")
 }
 
 on_every_runtime!(seeds = 10; everything_works_with_either_node);
@@ -29,13 +29,17 @@ async fn everything_works_with_either_node<R: Runtime>(rt: R) {
         let nodes = three(&rt, ms(1));
         let cache = cache(&rt, &nodes);
         for key in 0..KEYS {
-            cache.insert(&key, &1).await.expect("both are there");
-            assert_eq!(cache.get(&key).await.ok(), Some(Some(1)), "the next read finds it");
+            cache.insert(&key, &1).await.expect("`insert` should succeed");
+            assert_eq!(
+                cache.get(&key).await.ok(),
+                Some(Some(1)),
+                "the next read should find the value"
+            );
         }
         nodes[away].set_link(Link::Down);
         for key in 0..KEYS {
             assert_eq!(cache.get(&key).await.ok(), Some(Some(1)));
-            cache.insert(&key, &2).await.expect("one is there");
+            cache.insert(&key, &2).await.expect("one node should be enough");
             assert_eq!(cache.get(&key).await.ok(), Some(Some(2)));
         }
         let keys: Vec<u32> = (0..KEYS).collect();
@@ -50,13 +54,16 @@ fn no_replaced_value_is_served_for_long() {
             let nodes = three(&rt, ms(1));
             let (cache, other) = (cache(&rt, &nodes), cache(&rt, &nodes));
             for key in 0..KEYS {
-                cache.insert_with_ttl(&key, &1, None).await.expect("both are there");
+                cache.insert_with_ttl(&key, &1, None).await.unwrap();
             }
             nodes[away].set_link(Link::Down);
             for key in 0..KEYS {
                 match key % 3 {
-                    0 => cache.remove(&key).await.expect("one is there"),
-                    1 => cache.insert_with_ttl(&key, &2, None).await.expect("one is there"),
+                    0 => cache.remove(&key).await.expect("one node should be enough"),
+                    1 => cache
+                        .insert_with_ttl(&key, &2, None)
+                        .await
+                        .expect("one node should be enough"),
                     _ => {}
                 }
             }
@@ -83,18 +90,18 @@ fn a_clear_needs_one_node() {
         let nodes = three(&rt, ms(0));
         let cache = cache(&rt, &nodes);
         for key in 0..KEYS {
-            cache.insert(&key, &1).await.expect("both are there");
+            cache.insert(&key, &1).await.unwrap();
         }
         nodes[0].set_link(Link::Down);
-        cache.clear().await.expect("one is there");
-        cache.insert(&0, &2).await.expect("one is there");
+        cache.clear().await.expect("one node should be enough");
+        cache.insert(&0, &2).await.expect("one node should be enough");
         nodes[0].set_link(Link::Up);
         rt.sleep(BACK).await;
         for key in 0..KEYS {
             assert_eq!(cache.get(&key).await.ok(), Some((key == 0).then_some(2)));
         }
         nodes.iter().for_each(|node| node.set_link(Link::Down));
-        cache.clear().await.expect_err("nobody is there");
+        cache.clear().await.unwrap_err();
     });
 }
 
@@ -105,16 +112,16 @@ fn a_node_that_comes_back_empty_is_filled() {
         let nodes = three(&rt, ms(0));
         let cache = cache(&rt, &nodes);
         for key in 0..KEYS {
-            cache.insert(&key, &1).await.expect("both are there");
+            cache.insert(&key, &1).await.unwrap();
         }
         for node in &nodes[..2] {
-            node.node().clear(b"").await.expect("it answers");
+            node.node().clear(b"").await.unwrap();
             for key in 0..KEYS {
                 assert_eq!(cache.get(&key).await.ok(), Some(Some(1)));
             }
             // A node that is not a key's first choice is only filled by batch reads.
             let keys: Vec<u32> = (0..KEYS).collect();
-            cache.get_many(&keys).await.expect("both are there");
+            cache.get_many(&keys).await.unwrap();
             cache.settled().await;
         }
     });
@@ -127,19 +134,19 @@ fn a_node_that_missed_too_much_is_emptied() {
         let nodes = three(&rt, ms(0));
         let builder = DistributedCache::<u32, Vec<u8>>::builder();
         let builder = builder.node("ada", nodes[0].clone()).node("bob", nodes[1].clone());
-        let cache = builder.high_availability().build_with_runtime(&rt).expect("it makes sense");
-        cache.insert(&0, &vec![1]).await.expect("both are there");
+        let cache = builder.high_availability().build_with_runtime(&rt).unwrap();
+        cache.insert(&0, &vec![1]).await.unwrap();
         nodes[0].set_link(Link::Down);
-        cache.insert(&0, &vec![2]).await.expect("one is there");
+        cache.insert(&0, &vec![2]).await.expect("one node should be enough");
         for key in 1..40 {
             // The other node has no room for all of them.
-            cache.insert(&key, &vec![0; 500_000]).await.expect("one is there");
+            cache.insert(&key, &vec![0; 500_000]).await.expect("one node should be enough");
         }
         nodes[0].set_link(Link::Up);
         rt.sleep(BACK).await;
         let first = DistributedCache::<u32, Vec<u8>>::builder().node("ada", nodes[0].clone());
-        let first = first.build_with_runtime(&rt).expect("it makes sense").get(&0).await;
-        assert_ne!(first.ok(), Some(Some(vec![1])), "it was replaced");
+        let first = first.build_with_runtime(&rt).unwrap().get(&0).await;
+        assert_ne!(first.ok(), Some(Some(vec![1])), "the old value should be replaced");
     });
 }
 
@@ -156,13 +163,13 @@ fn nothing_is_handed_over_after_a_clear() {
             let nodes = three(&rt, ms(0));
             let caches = [cache(&rt, &nodes), cache(&rt, &nodes)];
             nodes[0].set_link(Link::Down);
-            caches[0].insert_with_ttl(&1, &7, None).await.expect("one is there");
+            caches[0].insert_with_ttl(&1, &7, None).await.expect("one node should be enough");
             if is_back {
                 nodes[0].set_link(Link::Up);
             }
             // So the other process is the first to reach the node.
             rt.sleep(ms(500)).await;
-            caches[clearing].clear().await.expect("one is there");
+            caches[clearing].clear().await.expect("one node should be enough");
             rt.sleep(ms(700)).await;
             nodes[0].set_link(Link::Up);
             for _ in 0..5 {
@@ -215,18 +222,18 @@ fn a_large_node_is_emptied_once() {
         let cache = DistributedCache::<u32, u64>::builder().high_availability();
         let cache = cache.node("ada", Large(nodes[0].clone(), rt.clone()));
         let cache = cache.node("bob", nodes[1].clone()).build_with_runtime(&rt);
-        let cache = cache.expect("it makes sense");
-        cache.insert(&1, &1).await.expect("both are there");
+        let cache = cache.unwrap();
+        cache.insert(&1, &1).await.unwrap();
         nodes[0].set_link(Link::Down);
-        cache.clear().await.expect("one is there");
+        cache.clear().await.expect("one node should be enough");
         // Changes that it misses after the `clear` are still remembered.
-        cache.insert_with_ttl(&2, &2, None).await.expect("one is there");
+        cache.insert_with_ttl(&2, &2, None).await.expect("one node should be enough");
         nodes[0].set_link(Link::Up);
         rt.sleep(Duration::from_secs(30)).await;
-        cache.insert_with_ttl(&3, &3, None).await.expect("both are there");
+        cache.insert_with_ttl(&3, &3, None).await.unwrap();
         rt.sleep(Duration::from_secs(30)).await;
         for (key, is_there) in [(1, false), (2, true), (3, true)] {
-            let left = nodes[0].get(&name(key)).await.expect("it answers");
+            let left = nodes[0].get(&name(key)).await.unwrap();
             assert_eq!(left.is_some(), is_there, "{key}");
         }
     });
@@ -240,8 +247,8 @@ fn a_damaged_copy_is_ignored() {
         let cache = cache(&rt, &nodes);
         for node in &nodes[..2] {
             for key in 0..KEYS {
-                cache.insert(&key, &1).await.expect("both are there");
-                node.insert(&name(key), b"damaged", None).await.expect("it answers");
+                cache.insert(&key, &1).await.unwrap();
+                node.insert(&name(key), b"damaged", None).await.unwrap();
             }
             let keys: Vec<u32> = (0..KEYS).collect();
             assert_eq!(cache.get_many(&keys).await.ok(), Some(vec![Some(1); KEYS as usize]));

@@ -19,13 +19,13 @@ const SECOND: Duration = Duration::from_secs(1);
 fn cache<R: Runtime>(rt: &R, keep: Option<Duration>) -> (Node<R>, Invalidator, Cache<R>) {
     let [node, ..] = three(rt, ms(0));
     let remote = over(std::slice::from_ref(&node), 1).build_with_runtime(rt);
-    let (invalidator, told) = Invalidations::channel(100).expect("a capacity");
-    let builder = LayeredCache::builder(&remote.expect("it makes sense")).invalidations(told);
+    let (invalidator, told) = Invalidations::channel(100).expect("valid capacity");
+    let builder = LayeredCache::builder(&remote.expect("valid settings")).invalidations(told);
     let builder = match keep {
         Some(period) => builder.keep_near_while_unreachable(period),
         None => builder,
     };
-    (node, invalidator, builder.build().expect("it makes sense"))
+    (node, invalidator, builder.build().expect("valid settings"))
 }
 
 fn cut<R: Runtime>(node: &Node<R>, invalidator: &Invalidator) {
@@ -38,7 +38,7 @@ on_every_runtime!(seeds = 10; near_values_can_be_configured_to_outlast_their_nod
 async fn near_values_can_be_configured_to_outlast_their_node<R: Runtime>(rt: R) {
     for keep in [None, Some(60 * SECOND)] {
         let (node, invalidator, cache) = cache(&rt, keep);
-        cache.insert(&1, &10).await.expect("it is there");
+        cache.insert(&1, &10).await.expect("`insert` should succeed");
         cut(&node, &invalidator);
         assert_eq!(cache.get(&1).await.ok(), keep.map(|_| Some(10)));
     }
@@ -49,7 +49,7 @@ async fn near_values_can_be_configured_to_outlast_their_node<R: Runtime>(rt: R) 
 async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
     let (node, invalidator, cache) = cache(rt, keep);
     for key in 0..KEYS {
-        cache.insert(&key, &0).await.expect("it is there");
+        cache.insert(&key, &0).await.expect("`insert` should succeed");
     }
     // The near values are old, and no change was reported.
     rt.sleep(10 * SECOND).await;
@@ -64,8 +64,8 @@ async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
     };
     while now() < 10_000 {
         for key in 0..KEYS {
-            let value = cache.get_or_load(&key, load).await.expect("the origin is there");
-            let age = now() - value.expect("it has one");
+            let value = cache.get_or_load(&key, load).await.expect("the load should succeed");
+            let age = now() - value.expect("expected a value");
             assert!(Duration::from_millis(age) <= keep.unwrap_or(ms(3)), "{age} ms old");
         }
         rt.sleep(ms(10)).await;
@@ -77,8 +77,8 @@ async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
     invalidator.lost();
     rt.sleep(10 * SECOND).await;
     for key in 0..KEYS {
-        cache.get(&key).await.expect("it is there");
-        cache.remote().insert(&key, &77).await.expect("it is there");
+        cache.get(&key).await.expect("`get` should succeed");
+        cache.remote().insert(&key, &77).await.expect("`insert` should succeed");
         invalidator.key(format!("mtaio:v1:{key}").into_bytes());
         assert_eq!(cache.get(&key).await.ok(), Some(Some(77)));
     }
@@ -100,7 +100,7 @@ fn the_grace_period_starts_when_the_connection_is_lost() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (node, invalidator, cache) = cache(&rt, Some(SECOND));
         for key in 0..4 {
-            cache.insert(&key, &10).await.expect("it is there");
+            cache.insert(&key, &10).await.unwrap();
         }
         rt.sleep(SECOND).await;
         cut(&node, &invalidator);
@@ -112,7 +112,7 @@ fn the_grace_period_starts_when_the_connection_is_lost() {
         assert_eq!(cache.get(&1).await.ok(), Some(Some(10)));
         rt.sleep(ms(400)).await;
         for key in 0..3 {
-            assert!(cache.get(&key).await.is_err(), "{key}: nobody has heard of it for a second");
+            assert!(cache.get(&key).await.is_err(), "{key}: the grace period should be over");
         }
 
         // After a short disconnect, the node is read once.
@@ -128,17 +128,20 @@ fn local_changes_are_not_reverted() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let (node, invalidator, cache) = cache(&rt, Some(SECOND));
         for key in 0..4 {
-            cache.insert(&key, &10).await.expect("it is there");
+            cache.insert(&key, &10).await.unwrap();
         }
         cut(&node, &invalidator);
         // Before and after the loss is detected.
-        cache.insert(&0, &11).await.expect_err("nobody is there");
-        cache.remove(&1).await.expect_err("nobody is there");
+        cache.insert(&0, &11).await.unwrap_err();
+        cache.remove(&1).await.unwrap_err();
         assert_eq!(cache.get_many(&[2, 3]).await.ok(), Some(vec![Some(10), Some(10)]));
-        cache.insert(&2, &11).await.expect_err("nobody is there");
-        cache.remove(&3).await.expect_err("nobody is there");
+        cache.insert(&2, &11).await.unwrap_err();
+        cache.remove(&3).await.unwrap_err();
         for key in 0..4 {
-            assert!(cache.get(&key).await.is_err(), "{key} may have another value");
+            assert!(
+                cache.get(&key).await.is_err(),
+                "{key} may have changed, so the read should fail"
+            );
         }
         let loaded = cache.get_or_load(&0, async || Ok::<_, ()>(Some(12))).await;
         assert_eq!((loaded.ok(), cache.get(&0).await.ok()), (Some(Some(12)), Some(Some(12))));
@@ -174,15 +177,15 @@ fn a_doubtful_value_expires_when_it_is_read() {
     Sim::run(0, |rt| async move {
         let [node, ..] = three(&rt, ms(0));
         let remote = over(std::slice::from_ref(&node), 1).build_with_runtime(&rt);
-        let (invalidator, told) = Invalidations::channel(9).expect("a capacity");
-        let cache = LayeredCache::builder(&remote.expect("it makes sense")).invalidations(told);
-        let cache = cache.stale_on_error(SECOND).build().expect("it makes sense");
-        cache.insert(&1, &10).await.expect("it is there");
+        let (invalidator, told) = Invalidations::channel(9).unwrap();
+        let cache = LayeredCache::builder(&remote.unwrap()).invalidations(told);
+        let cache = cache.stale_on_error(SECOND).build().unwrap();
+        cache.insert(&1, &10).await.unwrap();
         cut(&node, &invalidator);
-        assert!(cache.get(&2).await.is_err(), "of that nothing is known");
+        assert!(cache.get(&2).await.is_err(), "an uncached key should fail");
         rt.sleep(5 * SECOND).await;
         assert_eq!(cache.get(&1).await.ok(), Some(Some(10)));
         rt.sleep(2 * SECOND).await;
-        assert!(cache.get(&1).await.is_err(), "it expired two seconds ago");
+        assert!(cache.get(&1).await.is_err(), "the value should have expired");
     });
 }

@@ -18,15 +18,15 @@ on_every_runtime!(seeds = 10; keeping_unwritten_values_can_be_enabled);
 
 async fn keeping_unwritten_values_can_be_enabled<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("it makes sense");
-    let plain = LayeredCache::builder(&remote).build().expect("it makes sense");
+    let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("valid settings");
+    let plain = LayeredCache::builder(&remote).build().expect("valid settings");
     let keeps = LayeredCache::builder(&remote).keep_writes_while_unreachable(60 * SECOND);
-    let keeps = keeps.build().expect("it makes sense");
-    keeps.insert(&1, &10).await.expect("it is there");
+    let keeps = keeps.build().expect("valid settings");
+    keeps.insert(&1, &10).await.expect("`insert` should succeed");
     nodes[0].set_link(Link::Down);
-    let failed = plain.insert(&1, &11).await.expect_err("nobody is there");
+    let failed = plain.insert(&1, &11).await.expect_err("should fail during the outage");
     assert!(matches!(failed, DistributedError::Quorum(_)));
-    keeps.insert(&1, &11).await.expect("it is kept");
+    keeps.insert(&1, &11).await.expect("`insert` should succeed");
     assert_eq!(keeps.get(&1).await.ok(), Some(Some(11)));
     assert!(plain.get(&1).await.is_err());
 }
@@ -35,17 +35,17 @@ async fn keeping_unwritten_values_can_be_enabled<R: Runtime>(rt: R) {
 fn an_unwritten_value_is_kept_and_written_later() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("it makes sense");
-        let (invalidator, told) = Invalidations::channel(9).expect("a capacity");
+        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
+        let (invalidator, told) = Invalidations::channel(9).unwrap();
         let cache = LayeredCache::builder(&remote).invalidations(told);
-        let cache = cache.keep_writes_while_unreachable(10 * SECOND).build().expect("a time");
+        let cache = cache.keep_writes_while_unreachable(10 * SECOND).build().unwrap();
         for key in 0..3 {
-            cache.insert(&key, &10).await.expect("it is there");
+            cache.insert(&key, &10).await.unwrap();
         }
         nodes[0].set_link(Link::Down);
         invalidator.lost();
-        cache.insert(&1, &11).await.expect("it is kept");
-        cache.remove(&2).await.expect_err("its caller has to know");
+        cache.insert(&1, &11).await.unwrap();
+        cache.remove(&2).await.unwrap_err();
         for _ in 0..9 {
             // Each failed attempt to connect is another loss.
             invalidator.lost();
@@ -53,7 +53,7 @@ fn an_unwritten_value_is_kept_and_written_later() {
             rt.sleep(SECOND).await;
         }
         rt.sleep(SECOND).await;
-        assert!(cache.get(&1).await.is_err(), "its time is over");
+        assert!(cache.get(&1).await.is_err(), "the value should have expired");
 
         nodes[0].set_link(Link::Up);
         invalidator.lost();
@@ -72,10 +72,10 @@ fn a_failing_origin_is_backed_off() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).default_ttl(SECOND);
-        let remote = remote.build_with_runtime(&rt).expect("it makes sense");
+        let remote = remote.build_with_runtime(&rt).unwrap();
         let cache = LayeredCache::builder(&remote).stale_on_error(3_600 * SECOND);
-        let cache = cache.build().expect("it makes sense");
-        cache.insert(&1, &10).await.expect("it is there");
+        let cache = cache.build().unwrap();
+        cache.insert(&1, &10).await.unwrap();
         rt.sleep(2 * SECOND).await;
         let loads = AtomicU64::new(0);
         let fails = async || {
@@ -86,8 +86,12 @@ fn a_failing_origin_is_backed_off() {
             assert_eq!(cache.get_or_load(&1, fails).await.ok(), Some(Some(10)));
             rt.sleep(ms(20)).await;
         }
-        assert_eq!(loads.load(Ordering::Relaxed), 5, "at 0 s, again, and after 1, 3 and 7 s");
-        alone(&rt, &nodes, 0).insert(&1, &11).await.expect("it is there");
+        assert_eq!(
+            loads.load(Ordering::Relaxed),
+            5,
+            "expected two loads at 0 s, and one at 1, 3 and 7 s"
+        );
+        alone(&rt, &nodes, 0).insert(&1, &11).await.unwrap();
         assert_eq!(cache.get_or_load(&1, fails).await.ok(), Some(Some(11)));
     });
 }
@@ -98,23 +102,23 @@ fn only_values_that_the_nodes_will_get_are_kept() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let tagged = over(&nodes[..1], 1).tags_of(|_, _| ["all"]).build_with_runtime(&rt);
-        let tagged = LayeredCache::builder(&tagged.expect("it makes sense"));
-        let tagged = tagged.keep_writes_while_unreachable(60 * SECOND).build().expect("a time");
+        let tagged = LayeredCache::builder(&tagged.unwrap());
+        let tagged = tagged.keep_writes_while_unreachable(60 * SECOND).build().unwrap();
         nodes[0].set_link(Link::Down);
-        tagged.insert(&1, &10).await.expect_err("the generation of its tag can't be read");
+        tagged.insert(&1, &10).await.unwrap_err();
 
         nodes[0].set_link(Link::Up);
         let large = DistributedCache::<u32, Vec<u8>>::builder().node("ada", nodes[0].clone());
-        let large = large.max_value_size(4 << 20).build_with_runtime(&rt).expect("it makes sense");
+        let large = large.max_value_size(4 << 20).build_with_runtime(&rt).unwrap();
         let large = LayeredCache::builder(&large).keep_writes_while_unreachable(60 * SECOND);
-        let large = large.build().expect("a time");
-        large.insert(&2, &vec![0; 2 << 20]).await.expect_err("the node has 1 MiB");
+        let large = large.build().unwrap();
+        large.insert(&2, &vec![0; 2 << 20]).await.expect_err("the size limit should apply");
         assert_eq!(large.get(&2).await.ok(), Some(None));
         nodes[0].set_link(Link::Down);
         let mut kept = 0;
         while large.insert(&kept, &vec![0; 500_000]).await.is_ok() {
             kept += 1;
-            assert!(kept < 100, "more than 16 MiB are kept");
+            assert!(kept < 100, "at most 16 MiB should be kept");
         }
         assert!(kept > 30, "{kept}");
     });
@@ -124,13 +128,13 @@ fn only_values_that_the_nodes_will_get_are_kept() {
 fn an_older_value_does_not_replace_it_after_the_outage() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("it makes sense");
-        let (invalidator, told) = Invalidations::channel(9).expect("a capacity");
+        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
+        let (invalidator, told) = Invalidations::channel(9).unwrap();
         let cache = LayeredCache::builder(&remote).invalidations(told);
-        let cache = cache.keep_writes_while_unreachable(10 * SECOND).build().expect("a time");
-        cache.insert(&1, &10).await.expect("it is there");
+        let cache = cache.keep_writes_while_unreachable(10 * SECOND).build().unwrap();
+        cache.insert(&1, &10).await.unwrap();
         nodes[0].set_link(Link::Down);
-        cache.insert(&1, &11).await.expect("it is kept");
+        cache.insert(&1, &11).await.unwrap();
         nodes[0].set_link(Link::Up);
         for _ in 0..30 {
             invalidator.lost();
@@ -145,11 +149,11 @@ fn an_older_value_does_not_replace_it_after_the_outage() {
 fn an_insertion_that_succeeds_is_seen() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("it makes sense");
+        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
         let cache = LayeredCache::builder(&remote).keep_writes_while_unreachable(10 * SECOND);
-        let cache = cache.build().expect("a time");
+        let cache = cache.build().unwrap();
         nodes[0].set_link(Link::Down);
-        nodes[0].set_faults(NodeFaults::new().latency(ms(0), ms(20))).expect("a latency");
+        nodes[0].set_faults(NodeFaults::new().latency(ms(0), ms(20))).unwrap();
         let load = async || Ok::<_, ()>(Some(10));
         let (inserted, loaded) = futures::join!(cache.insert(&1, &11), cache.get_or_load(&1, load));
         assert!(loaded.is_ok());

@@ -26,12 +26,12 @@ struct Server {
 
 impl Server {
     fn new(rt: &Sim, capacity: u32) -> Self {
-        let slots = ConcurrencyLimiter::with_runtime(rt, capacity).expect("a capacity");
+        let slots = ConcurrencyLimiter::with_runtime(rt, capacity).expect("valid capacity");
         Self { rt: rt.clone(), slots, work: Arc::new(20_000.into()) }
     }
 
     async fn call(&self) {
-        let _slot = self.slots.acquire().await.expect("its turn comes");
+        let _slot = self.slots.acquire().await.expect("should be admitted");
         let work = self.work.load(Ordering::SeqCst);
         let varied = work * 8 / 10 + below(&self.rt, work as usize * 4 / 10) as u64;
         self.rt.sleep(Duration::from_micros(varied)).await;
@@ -79,7 +79,7 @@ async fn limits(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>) -> (f64, u32, u32)
 #[track_caller]
 fn is_near((mean, least, most): (f64, u32, u32), optimum: u32) {
     let near = |limit: f64| (0.8..=1.3).contains(&(limit / f64::from(optimum)));
-    assert!(near(mean), "{mean} ({least} to {most}) of {optimum}");
+    assert!(near(mean), "mean {mean} ({least} to {most}), expected about {optimum}");
 }
 
 /// Each seed takes a second or so.
@@ -96,16 +96,16 @@ fn it_finds_the_capacity_and_follows_it() {
             Explore::new().seeds(seeds).max_polls(20_000_000).run_twice(1_000),
             move |rt| async move {
                 let settings = Adaptation::new().start(start);
-                let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
+                let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
                 let server = Server::new(&rt, 32);
                 let (is_over, arrivals) = overload(&rt, &limiter, &server);
                 for capacity in [32, 16, 32] {
-                    server.slots.set_limit(capacity).expect("a capacity");
+                    server.slots.set_limit(capacity).unwrap();
                     rt.sleep(ms(5_000)).await;
                     is_near(limits(&rt, &limiter).await, capacity);
                 }
                 is_over.store(true, Ordering::SeqCst);
-                arrivals.await.expect("it ends");
+                arrivals.await.unwrap();
                 rt.sleep(ms(1_000)).await;
                 assert_eq!(limiter.stats().concurrency.in_use, 0);
             },
@@ -119,18 +119,17 @@ fn slower_work_is_not_mistaken_for_overload() {
     Sim::explore(
         Explore::new().seeds(0..seeds()).max_polls(20_000_000).run_twice(1_000),
         |rt| async move {
-            let limiter =
-                AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).expect("settings");
+            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
             let server = Server::new(&rt, 32);
             let (is_over, arrivals) = overload(&rt, &limiter, &server);
             rt.sleep(ms(5_000)).await;
             server.work.store(40_000, Ordering::SeqCst);
             rt.sleep(ms(5_000)).await;
             is_near(limits(&rt, &limiter).await, 32);
-            let latency = limiter.stats().latency.expect("it is known");
+            let latency = limiter.stats().latency.unwrap();
             assert!((ms(32)..ms(50)).contains(&latency), "{latency:?}");
             is_over.store(true, Ordering::SeqCst);
-            arrivals.await.expect("it ends");
+            arrivals.await.unwrap();
             rt.sleep(ms(1_000)).await;
         },
     );
@@ -149,13 +148,13 @@ fn constant_timeouts_never_raise_the_limit() {
     for told in [Told::Overload, Told::Ignored, Told::Dropped] {
         Sim::run(0, |rt| async move {
             let settings = Adaptation::new().range(2..=100).start(10);
-            let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
+            let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
             let tasks = [(); 40].map(|()| {
                 let (rt, limiter) = (rt.clone(), limiter.clone());
                 let spawner = rt.clone();
                 spawner.spawn(async move {
                     for _ in 0..20 {
-                        let permit = limiter.acquire().await.expect("its turn comes");
+                        let permit = limiter.acquire().await.unwrap();
                         rt.sleep(ms(100)).await;
                         match told {
                             Told::Overload => limiter.complete(permit, Outcome::Overload),
@@ -169,13 +168,13 @@ fn constant_timeouts_never_raise_the_limit() {
             for _ in 0..500 {
                 rt.sleep(ms(10)).await;
                 let limit = limiter.limit();
-                assert!(limit <= last, "{last} became {limit}");
+                assert!(limit <= last, "the limit rose from {last} to {limit}");
                 last = limit;
             }
             assert_eq!(last, if matches!(told, Told::Overload) { 2 } else { 10 });
             assert_eq!(limiter.stats().raised, 0);
             for task in tasks {
-                task.await.expect("it ends");
+                task.await.unwrap();
             }
         });
     }
@@ -185,9 +184,9 @@ fn constant_timeouts_never_raise_the_limit() {
 fn a_limit_that_is_not_used_stays() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(20);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
+        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
         for _ in 0..500 {
-            limiter.run(rt.sleep(ms(1))).await.expect("it is free");
+            limiter.run(rt.sleep(ms(1))).await.unwrap();
         }
         assert_eq!((limiter.limit(), limiter.stats().raised), (20, 0));
         assert_eq!(limiter.stats().latency, Some(ms(1)));
@@ -198,15 +197,15 @@ fn a_limit_that_is_not_used_stays() {
 fn few_failures_are_ignored_and_many_lower_the_limit_immediately() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(100);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
+        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
         for number in 1..=200 {
             let outcome = if number % 20 == 0 { Outcome::Overload } else { Outcome::Success };
-            limiter.run_judged(|()| outcome, async {}).await.expect("it is free");
+            limiter.run_judged(|()| outcome, async {}).await.unwrap();
         }
         assert_eq!((limiter.limit(), limiter.stats().lowered), (100, 0));
         for number in 1..=6 {
             assert_eq!(limiter.limit(), 100, "after {number}");
-            limiter.run_judged(|()| Outcome::Overload, async {}).await.expect("it is free");
+            limiter.run_judged(|()| Outcome::Overload, async {}).await.unwrap();
         }
         assert_eq!((limiter.limit(), limiter.stats().lowered), (80, 1));
     });
@@ -216,14 +215,17 @@ fn few_failures_are_ignored_and_many_lower_the_limit_immediately() {
 fn calls_that_started_under_another_limit_are_ignored() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(10);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
-        let mut permits: Vec<_> =
-            (0..10).map(|_| limiter.try_acquire().expect("it is free")).collect();
+        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+        let mut permits: Vec<_> = (0..10).map(|_| limiter.try_acquire().unwrap()).collect();
         rt.sleep(ms(5)).await;
         for permit in permits.drain(..) {
             limiter.complete(permit, Outcome::Overload);
         }
-        assert_eq!((limiter.limit(), limiter.stats().lowered), (8, 1), "once for all of them");
+        assert_eq!(
+            (limiter.limit(), limiter.stats().lowered),
+            (8, 1),
+            "the limit should be lowered only once"
+        );
     });
 }
 
@@ -231,12 +233,12 @@ fn calls_that_started_under_another_limit_are_ignored() {
 fn an_overweight_call_is_admitted_when_the_limiter_is_idle() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().range(1..=8).start(3);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
+        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
         assert!(limiter.try_acquire_many(9).is_err());
-        let light = limiter.try_acquire().expect("it is free");
+        let light = limiter.try_acquire().unwrap();
         assert!(limiter.try_acquire_many(5).is_err());
         drop(light);
-        let heavy = limiter.acquire_many(5).await.expect("nobody else is there");
+        let heavy = limiter.acquire_many(5).await.unwrap();
         assert_eq!(heavy.weight(), 5);
         assert!(limiter.try_acquire().is_err());
         limiter.refund(heavy, 5);
@@ -248,7 +250,7 @@ fn an_overweight_call_is_admitted_when_the_limiter_is_idle() {
 fn nothing_is_lost_wherever_callers_are_dropped() {
     survives(|rt| async move {
         let settings = Adaptation::new().range(1..=6).start(2);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).expect("settings");
+        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
         let workers: Vec<_> = (0..4_u64)
             .map(|number| {
                 let (rt, limiter) = (rt.clone(), limiter.clone());
@@ -258,7 +260,7 @@ fn nothing_is_lost_wherever_callers_are_dropped() {
                         let outcome =
                             if round == number { Outcome::Overload } else { Outcome::Success };
                         let run = limiter.run_judged(|()| outcome, rt.sleep(ms(number)));
-                        run.await.expect("its turn comes");
+                        run.await.unwrap();
                     }
                 })
             })
@@ -268,7 +270,7 @@ fn nothing_is_lost_wherever_callers_are_dropped() {
         }
         let stats = limiter.stats().concurrency;
         assert_eq!((stats.in_use, stats.waiting), (0, 0));
-        assert_eq!(stats.limit, limiter.limit(), "what it found is what holds");
+        assert_eq!(stats.limit, limiter.limit());
         assert!(Instant::ZERO <= rt.now());
     });
 }
@@ -288,7 +290,7 @@ fn invalid_settings_are_rejected_by_name() {
     Sim::run(0, |rt| async move {
         for (settings, field, value) in mistakes {
             let built = AdaptiveConcurrency::new(&rt, settings).map(drop);
-            let refused: ConfigError = built.expect_err("it is a mistake");
+            let refused: ConfigError = built.unwrap_err();
             assert_eq!((refused.field(), refused.value()), (field, value));
         }
     });
@@ -305,7 +307,7 @@ fn the_limit_stays_in_range_under_any_outcomes_and_reloads() {
                 settings.max = [settings.min, 30, u32::MAX][below(&rt, 3)];
                 let expected = limiter.limit().clamp(settings.min, settings.max);
                 limiter.apply(&settings).unwrap();
-                assert_eq!(limiter.limit(), expected, "a reload only clamps the limit");
+                assert_eq!(limiter.limit(), expected, "a reload should only clamp the limit");
 
                 let latency = ms([0, 1, 100, 60_000][below(&rt, 4)]);
                 let overload_percent = [0, 0, 10, 100][below(&rt, 4)];

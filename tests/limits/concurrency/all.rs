@@ -18,7 +18,7 @@ use crate::concurrency::a_rate;
 on_every_runtime!(seeds = 20; dining_philosophers_do_not_deadlock);
 
 fn forks<R: Runtime, const N: usize>(rt: &R) -> [ConcurrencyLimiter<R>; N] {
-    [(); N].map(|()| ConcurrencyLimiter::with_runtime(rt, 1).expect("a limit"))
+    [(); N].map(|()| ConcurrencyLimiter::with_runtime(rt, 1).expect("valid limit"))
 }
 
 async fn dining_philosophers_do_not_deadlock<R: Runtime>(rt: R) {
@@ -30,7 +30,7 @@ async fn dining_philosophers_do_not_deadlock<R: Runtime>(rt: R) {
             spawner.spawn(async move {
                 for round in 0..4 {
                     let (left, right) = (&forks[number], &forks[(number + 1) % 5]);
-                    let both = acquire_all((left, right)).await.expect("its turn comes");
+                    let both = acquire_all((left, right)).await.expect("should be admitted");
                     if round % 2 == 0 {
                         rt.yield_now().await;
                     }
@@ -40,7 +40,7 @@ async fn dining_philosophers_do_not_deadlock<R: Runtime>(rt: R) {
         })
         .collect();
     for task in tasks {
-        task.await.expect("it ends");
+        task.await.expect("the task should finish");
     }
     assert!(forks.iter().all(|fork| fork.stats().in_use == 0 && fork.stats().waiting == 0));
 }
@@ -52,12 +52,12 @@ fn all_or_nothing() {
         let rate = a_rate(&rt, 10, 3);
         let wakes = Wakes::new();
 
-        let held = other.try_acquire().expect("free");
+        let held = other.try_acquire().unwrap();
         let mut waits = Box::pin(acquire_all((&one, (&rate, 3), &other)));
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());
         // It waits for the missing limiter, and holds nothing of the others.
-        drop(one.try_acquire().expect("free"));
-        rate.try_acquire_many(3).expect("nothing is spent");
+        drop(one.try_acquire().unwrap());
+        rate.try_acquire_many(3).expect("the tokens should be unspent");
         rate.refund(3);
         drop(waits);
 
@@ -66,7 +66,7 @@ fn all_or_nothing() {
         drop(held);
         assert!(poll_with(waits.as_mut(), &wakes).is_ready());
         assert_eq!([&one, &other].map(|fork| fork.stats().in_use), [0, 0]);
-        assert!(rate.try_acquire().is_err(), "it was spent");
+        assert!(rate.try_acquire().is_err(), "the token should be spent");
 
         let refused = acquire_all((&one, (&rate, 4))).await.map(drop);
         assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
@@ -76,7 +76,7 @@ fn all_or_nothing() {
         rt.sleep(ms(300)).await;
         let refused = acquire_all(((&rate, 3), (&one, 2))).await.map(drop);
         assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
-        rate.try_acquire_many(3).expect("nothing is spent");
+        rate.try_acquire_many(3).expect("the tokens should be unspent");
     });
 }
 
@@ -93,7 +93,7 @@ fn a_caller_of_several_limiters_is_not_starved_by_callers_of_one() {
             let spawner = rt.clone();
             crowd.push(spawner.spawn(async move {
                 while !is_done.load(Ordering::SeqCst) {
-                    let permit = limiter.acquire().await.expect("its turn comes");
+                    let permit = limiter.acquire().await.unwrap();
                     rt.sleep(ms(1)).await;
                     drop(permit);
                 }
@@ -107,7 +107,7 @@ fn a_caller_of_several_limiters_is_not_starved_by_callers_of_one() {
             rt.spawn_named(WORKER, async move {
                 let all = acquire_all((&limiters[a], &limiters[b], &limiters[c])).await;
                 through.fetch_add(1, Ordering::SeqCst);
-                drop(all.expect("its turn comes"));
+                drop(all.unwrap());
             })
         });
         for worker in workers {
@@ -115,7 +115,7 @@ fn a_caller_of_several_limiters_is_not_starved_by_callers_of_one() {
         }
         is_done.store(true, Ordering::SeqCst);
         for task in crowd {
-            task.await.expect("it ends");
+            task.await.unwrap();
         }
         let stats = limiters.each_ref().map(|limiter| limiter.stats());
         assert!(stats.iter().all(|stats| (stats.in_use, stats.waiting) == (0, 0)));
@@ -166,7 +166,7 @@ fn limiters_without_a_rank_are_never_held() {
                             all.map(drop)
                         }
                     };
-                    all.expect("its turn comes");
+                    all.unwrap();
                 })
             })
             .collect();
@@ -190,7 +190,7 @@ fn threads_in_any_order_all_get_through() {
                 scope.spawn(move || {
                     for _ in 0..1_000 {
                         let set = (&limiters[a], &limiters[b], &limiters[c]);
-                        let all = block_on(acquire_all(set)).expect("its turn comes");
+                        let all = block_on(acquire_all(set)).unwrap();
                         assert_eq!(out.fetch_add(1, Ordering::SeqCst), 0);
                         out.fetch_sub(1, Ordering::SeqCst);
                         drop(all);
@@ -207,10 +207,10 @@ fn a_weight_that_one_limiter_never_admits_is_rejected_immediately() {
     Sim::run(0, |rt| async move {
         let [fork] = forks(&rt);
         let rate = a_rate(&rt, 10, 5);
-        let taken = fork.acquire().await.expect("nobody else is there");
+        let taken = fork.acquire().await.unwrap();
         let refused = timeout(&rt, ms(50), acquire_all((&fork, (&rate, 6)))).await;
         assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());
-        assert_eq!(rate.stats().available, 5, "what was tried is given back");
+        assert_eq!(rate.stats().available, 5, "the tokens should be refunded");
 
         // For an admissible weight, it waits without holding anything.
         let mut waits = Box::pin(acquire_all((&fork, (&rate, 5))));
@@ -226,7 +226,7 @@ fn a_weight_that_one_limiter_never_admits_is_rejected_immediately() {
 fn a_limiter_named_twice_is_rejected_if_it_has_too_few_permits() {
     Sim::run(0, |rt| async move {
         let [one, other] = forks(&rt);
-        let few = ConcurrencyLimiter::with_runtime(&rt, 3).expect("a limit");
+        let few = ConcurrencyLimiter::with_runtime(&rt, 3).unwrap();
         let clone = one.clone();
         let refused = acquire_all((&one, &other, &clone)).await.map(drop);
         assert_eq!(refused, Err(mtaio::limit::WeightError::new(2, 1).into()));
@@ -235,7 +235,7 @@ fn a_limiter_named_twice_is_rejected_if_it_has_too_few_permits() {
         assert_eq!([&one, &other, &few].map(|limiter| limiter.stats().in_use), [0, 0, 0]);
 
         // The sum can be admitted, but not at the moment.
-        let held = few.try_acquire().expect("free");
+        let held = few.try_acquire().unwrap();
         let mut waits = Box::pin(acquire_all(((&few, 2), &one, &few)));
         let wakes = Wakes::new();
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());

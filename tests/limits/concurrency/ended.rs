@@ -20,13 +20,13 @@ use crate::common::{
 const DAY: Duration = Duration::from_secs(86_400);
 
 fn daily() -> Rate {
-    Rate::per_day(1).expect("a rate")
+    Rate::per_day(1).expect("valid rate")
 }
 
 /// Checks that a wait returns the error immediately.
 #[track_caller]
 fn told<T>(waited: impl Future<Output = Result<T, AcquireError>>) {
-    let error = block_on(waited).map(drop).expect_err("there is no timer");
+    let error = block_on(waited).map(drop).expect_err("should fail without a runtime");
     assert_eq!(error, AcquireError::RuntimeGone);
     assert!(!error.is_retryable());
 }
@@ -40,14 +40,14 @@ fn all_waits_end_at_once<H: Host>() {
 }
 
 fn all_limiters<R: Runtime>(rt: &R) {
-    let rate = RateLimiter::new(rt, daily(), 2).expect("a burst");
-    rate.try_acquire_many(2).expect("what needs no timer goes on");
-    let keyed = KeyedRateLimiter::<u32>::new(rt, daily(), 1).expect("a burst");
-    keyed.try_acquire(&7).expect("it is full");
+    let rate = RateLimiter::new(rt, daily(), 2).expect("valid burst");
+    rate.try_acquire_many(2).expect("`try_acquire` should need no runtime");
+    let keyed = KeyedRateLimiter::<u32>::new(rt, daily(), 1).expect("valid burst");
+    keyed.try_acquire(&7).expect("`try_acquire` should succeed");
     let adaptive = AdaptiveRateLimiter::<u32>::new(rt);
-    adaptive.try_acquire(&7).expect("it is full");
-    let window = WindowLimiter::new(rt, Window::Fixed(DAY), 1).expect("a limit");
-    window.try_acquire().expect("it is empty");
+    adaptive.try_acquire(&7).expect("`try_acquire` should succeed");
+    let window = WindowLimiter::new(rt, Window::Fixed(DAY), 1).expect("valid limit");
+    window.try_acquire().expect("`try_acquire` should succeed");
     for _ in 0..2 {
         told(rate.acquire());
         told(keyed.acquire(&7));
@@ -56,11 +56,13 @@ fn all_limiters<R: Runtime>(rt: &R) {
     }
     assert_eq!((rate.stats().waiting, window.stats().waiting), (0, 0));
 
-    let permits = ConcurrencyLimiter::new(rt, 1).expect("a limit");
-    let impatient = permits.clone().max_wait(DAY).expect("a time");
-    let found = AdaptiveConcurrency::new(rt, Adaptation::new().range(1..=1)).expect("settings");
-    let found = found.max_wait(DAY).expect("a time");
-    let (held, also_held) = (permits.try_acquire().expect("free"), found.try_acquire());
+    let permits = ConcurrencyLimiter::new(rt, 1).expect("valid limit");
+    let impatient = permits.clone().max_wait(DAY).expect("valid duration");
+    let found =
+        AdaptiveConcurrency::new(rt, Adaptation::new().range(1..=1)).expect("valid settings");
+    let found = found.max_wait(DAY).expect("valid duration");
+    let (held, also_held) =
+        (permits.try_acquire().expect("should be admitted"), found.try_acquire());
     told(impatient.acquire());
     told(impatient.acquire_owned());
     told(found.acquire());
@@ -69,7 +71,7 @@ fn all_limiters<R: Runtime>(rt: &R) {
     let mut patient = Box::pin(permits.acquire());
     assert!(crate::common::poll_with(patient.as_mut(), &crate::common::Wakes::new()).is_pending());
     drop((held, also_held));
-    drop(block_on(patient).expect("it is free"));
+    drop(block_on(patient).expect("should be available"));
 
     let both = ResourceLimiter::new(permits.clone(), rate.clone());
     told(both.acquire());
@@ -101,11 +103,11 @@ fn waiters_fail_when_the_runtime_shuts_down() {
     watched("waiters_fail_when_the_runtime_shuts_down", || {
         for _ in 0..50 {
             let (rate, permits) = TokioMultiThread::run(|rt| async move {
-                let rate = RateLimiter::new(&rt, daily(), 1).expect("a burst");
-                rate.try_acquire().expect("it is full");
-                let permits = ConcurrencyLimiter::new(&rt, 1).expect("a limit");
-                let impatient = permits.max_wait(DAY).expect("a time");
-                std::mem::forget(impatient.try_acquire().expect("free"));
+                let rate = RateLimiter::new(&rt, daily(), 1).unwrap();
+                rate.try_acquire().unwrap();
+                let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
+                let impatient = permits.max_wait(DAY).unwrap();
+                std::mem::forget(impatient.try_acquire().unwrap());
                 let (waits, also_waits) = (rate.clone(), impatient.clone());
                 let threads = (
                     std::thread::spawn(move || block_on(waits.acquire())),
@@ -116,16 +118,16 @@ fn waiters_fail_when_the_runtime_shuts_down() {
                 }
                 threads
             });
-            assert_eq!(rate.join().expect("no panic"), Err(AcquireError::RuntimeGone));
-            assert_eq!(permits.join().expect("no panic"), Err(AcquireError::RuntimeGone));
+            assert_eq!(rate.join().unwrap(), Err(AcquireError::RuntimeGone));
+            assert_eq!(permits.join().unwrap(), Err(AcquireError::RuntimeGone));
         }
     });
 }
 
 /// A limiter as the guide shows it.
 static API: LazyLock<RateLimiter> = LazyLock::new(|| {
-    let rate = Rate::per_second(500).expect("a rate");
-    RateLimiter::new(&CurrentTokio, rate, 1).expect("a burst")
+    let rate = Rate::per_second(500).expect("valid rate");
+    RateLimiter::new(&CurrentTokio, rate, 1).expect("valid burst")
 });
 
 #[test]
@@ -134,7 +136,7 @@ fn a_static_limiter_serves_one_runtime_after_the_other() {
         for _ in 0..3 {
             TokioCurrentThread::run(|_| async {
                 for _ in 0..3 {
-                    API.acquire().await.expect("it finds this runtime");
+                    API.acquire().await.unwrap();
                 }
             });
         }
@@ -149,13 +151,13 @@ fn a_static_limiter_serves_one_runtime_after_the_other() {
 #[test]
 fn a_waiter_on_another_runtime_survives_the_shutdown_of_the_timers_runtime() {
     watched("who_waits_elsewhere_goes_on", || {
-        let rate = Rate::per_second(20).expect("a rate");
-        let limiter = RateLimiter::new(&CurrentTokio, rate, 1).expect("a burst");
-        let permits = ConcurrencyLimiter::new(&CurrentTokio, 1).expect("a limit");
+        let rate = Rate::per_second(20).unwrap();
+        let limiter = RateLimiter::new(&CurrentTokio, rate, 1).unwrap();
+        let permits = ConcurrencyLimiter::new(&CurrentTokio, 1).unwrap();
         // Longer than it takes to start a thread on a busy machine.
-        let impatient = permits.clone().max_wait(ms(1000)).expect("a time");
-        let _held = permits.try_acquire().expect("free");
-        limiter.try_acquire().expect("it is full");
+        let impatient = permits.clone().max_wait(ms(1000)).unwrap();
+        let _held = permits.try_acquire().unwrap();
+        limiter.try_acquire().unwrap();
         let wait = || async {
             let late = impatient.acquire().await.map(drop);
             assert!(matches!(late, Err(AcquireError::Elapsed(_))), "{late:?}");
@@ -172,7 +174,7 @@ fn a_waiter_on_another_runtime_survives_the_shutdown_of_the_timers_runtime() {
                 }
                 second
             });
-            assert_eq!(first.join().expect("no panic"), Ok(()));
+            assert_eq!(first.join().unwrap(), Ok(()));
         });
     });
 }

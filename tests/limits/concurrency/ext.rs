@@ -13,7 +13,7 @@ use crate::common::{Census, ms, on_every_runtime};
 on_every_runtime!(seeds = 20; concurrency_never_exceeds_the_limit, a_panic_releases_its_permits);
 
 async fn concurrency_never_exceeds_the_limit<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
+    let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("valid limit");
     let (census, clock) = (Census::default(), rt.clone());
     let inside = census.clone();
     let call = limiter.wrap(async move |number: u32| {
@@ -28,25 +28,25 @@ async fn concurrency_never_exceeds_the_limit<R: Runtime>(rt: R) {
         })
         .collect();
     for (number, task) in (0..8).zip(tasks) {
-        assert_eq!(task.await.expect("it ends"), Ok(number * 2));
+        assert_eq!(task.await.expect("the task should finish"), Ok(number * 2));
     }
     assert_eq!((census.most() <= 2, limiter.stats().in_use), (true, 0));
 }
 
 async fn a_panic_releases_its_permits<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
+    let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("valid limit");
     let panics = limiter.run(async { panic!("on purpose") });
     assert!(AssertUnwindSafe(panics).catch_unwind().await.is_err());
     assert_eq!(limiter.run(async { 1 }).await, Ok(1));
 
-    let held = limiter.try_acquire().expect("free");
+    let held = limiter.try_acquire().expect("should be admitted");
     let hasty = limiter.clone().max_waiting(0);
-    let refused = hasty.run(async { panic!("it is not run") }).await;
+    let refused = hasty.run(async { panic!("a rejected call should not run") }).await;
     assert_eq!(refused, Err::<(), _>(AcquireError::Full { waiting: 0 }));
     drop(held);
 
     // A limiter that adapts learns from calls that end, not from those that are cancelled.
-    let learns = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).expect("settings");
+    let learns = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).expect("valid settings");
     let judged = learns.run_judged(|_: &u8| Outcome::Overload, async { 1 });
     assert_eq!(judged.await, Ok(1));
     drop(learns.run(std::future::pending::<()>()));

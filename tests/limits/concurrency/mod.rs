@@ -26,6 +26,6 @@ pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
 }
 
 pub fn a_rate<R: Runtime>(rt: &R, per_second: u32, burst: u32) -> RateLimiter<R> {
-    let rate = Rate::per_second(per_second).expect("a rate");
-    RateLimiter::with_runtime(rt, rate, burst).expect("a burst")
+    let rate = Rate::per_second(per_second).expect("valid rate");
+    RateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
 }

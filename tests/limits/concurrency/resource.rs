@@ -18,7 +18,7 @@ use crate::concurrency::a_rate;
 on_every_runtime!(seeds = 20; both_limits_hold);
 
 fn limiter<R: Runtime>(rt: &R, at_once: u32, rate: u32, burst: u32) -> ResourceLimiter<R> {
-    let concurrency = ConcurrencyLimiter::with_runtime(rt, at_once).expect("a limit");
+    let concurrency = ConcurrencyLimiter::with_runtime(rt, at_once).expect("valid limit");
     let rate = a_rate(rt, rate, burst);
     ResourceLimiter::new(concurrency, rate)
 }
@@ -31,14 +31,14 @@ async fn both_limits_hold<R: Runtime>(rt: R) {
             let (rt, limiter, census) = (rt.clone(), limiter.clone(), census.clone());
             let spawner = rt.clone();
             spawner.spawn(async move {
-                let _permit = limiter.acquire().await.expect("its turn comes");
+                let _permit = limiter.acquire().await.expect("should be admitted");
                 let _alive = census.enter();
                 rt.sleep(ms(1)).await;
             })
         })
         .collect();
     for task in tasks {
-        task.await.expect("it ends");
+        task.await.expect("the task should finish");
     }
     assert!(census.most() <= 2);
     // A rate makes up for timers that are a little late.
@@ -53,12 +53,12 @@ fn a_cancelled_waiter_consumes_nothing() {
         let wakes = Wakes::new();
 
         // It waits for the permit, and has taken no token.
-        let held = limiter.concurrency().try_acquire().expect("free");
+        let held = limiter.concurrency().try_acquire().unwrap();
         let mut waits = Box::pin(limiter.acquire());
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());
         drop(waits);
         drop(held);
-        drop(limiter.try_acquire().expect("both are free"));
+        drop(limiter.try_acquire().unwrap());
 
         // It holds the permit, and waits for the rate.
         let mut first = Box::pin(limiter.acquire());
@@ -67,7 +67,7 @@ fn a_cancelled_waiter_consumes_nothing() {
         let mut second = Box::pin(limiter.acquire());
         assert!(poll_with(second.as_mut(), &wakes).is_pending());
         assert_eq!(limiter.waiting(), 1);
-        assert!(limiter.try_acquire().is_err(), "nobody overtakes");
+        assert!(limiter.try_acquire().is_err(), "a new caller should not overtake a waiter");
         drop(first);
         rt.sleep(ms(100)).await;
         assert!(matches!(poll_with(second.as_mut(), &wakes), Poll::Ready(Ok(_))));
@@ -75,9 +75,9 @@ fn a_cancelled_waiter_consumes_nothing() {
 
         // The next call can use what is refunded.
         rt.sleep(ms(100)).await;
-        let permit = limiter.try_acquire().expect("both are free");
+        let permit = limiter.try_acquire().unwrap();
         limiter.refund(permit, 1);
-        drop(limiter.try_acquire().expect("both are free"));
+        drop(limiter.try_acquire().unwrap());
 
         // A call that gets a permit but no token releases the permit.
         assert!(limiter.try_acquire().is_err());
@@ -88,21 +88,21 @@ fn a_cancelled_waiter_consumes_nothing() {
 #[test]
 fn one_time_limit_covers_the_whole_wait() {
     Sim::run(0, |rt| async move {
-        let concurrency = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
-        let patient = concurrency.clone().max_wait(ms(30)).expect("a time");
+        let concurrency = ConcurrencyLimiter::with_runtime(&rt, 2).unwrap();
+        let patient = concurrency.clone().max_wait(ms(30)).unwrap();
         let rate = a_rate(&rt, 1, 4);
         let limiter = ResourceLimiter::new(patient, rate);
         let start = rt.now();
-        limiter.rate().try_acquire_many(4).expect("a burst");
+        limiter.rate().try_acquire_many(4).unwrap();
         let late = limiter.acquire().await.map(drop);
         let Err(AcquireError::Elapsed(elapsed)) = late else { panic!("{late:?}") };
         assert!(!elapsed.is_inherited());
         assert_eq!(elapsed.limit(), ms(30));
-        assert!(rt.now() - start <= ms(30), "not once for each part");
+        assert!(rt.now() - start <= ms(30), "the time limit should cover the whole wait");
         assert_eq!(limiter.concurrency().stats().in_use, 0);
 
         // A weight above either limit is rejected immediately, even behind other waiters.
-        let held = concurrency.try_acquire_many(2).expect("free");
+        let held = concurrency.try_acquire_many(2).unwrap();
         let wakes = Wakes::new();
         let mut waits = Box::pin(limiter.acquire());
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());
@@ -119,10 +119,10 @@ fn one_time_limit_covers_the_whole_wait() {
 #[test]
 fn a_waiter_keeps_its_time_limit_when_settings_change() {
     Sim::run(0, |rt| async move {
-        let rate = RateSettings { rate: Rate::per_second(1_000).expect("a rate"), burst: 10 };
+        let rate = RateSettings { rate: Rate::per_second(1_000).unwrap(), burst: 10 };
         let mut settings = ResourceSettings { rate, ..ResourceSettings::default() };
-        let limiter = settings.build(&rt).expect("good settings");
-        let held = limiter.try_acquire().expect("free");
+        let limiter = settings.build(&rt).unwrap();
+        let held = limiter.try_acquire().unwrap();
         let wakes = Wakes::new();
         let mut waits = [(); 2].map(|()| Box::pin(limiter.acquire()));
         for wait in &mut waits {
@@ -130,33 +130,33 @@ fn a_waiter_keeps_its_time_limit_when_settings_change() {
         }
         settings.concurrency.max_waiting = Some(0);
         settings.concurrency.longest_wait = Some(ms(1));
-        limiter.apply(&settings).expect("good settings");
+        limiter.apply(&settings).unwrap();
         drop(held);
         let [first, mut second] = waits;
-        let held = first.await.expect("it waited before");
+        let held = first.await.unwrap();
         // It is the first now, and waits for the permit.
         assert!(poll_with(second.as_mut(), &wakes).is_pending());
         rt.sleep(ms(10)).await;
         drop(held);
-        drop(second.await.expect("it waited before, too"));
+        drop(second.await.unwrap());
     });
 }
 
 #[test]
 fn a_waiter_for_more_than_a_new_burst_is_admitted_in_time() {
     Sim::run(0, |rt| async move {
-        let rate = RateSettings { rate: Rate::per_second(10).expect("a rate"), burst: 5 };
+        let rate = RateSettings { rate: Rate::per_second(10).unwrap(), burst: 5 };
         let mut settings = ResourceSettings { rate, ..ResourceSettings::default() };
         settings.concurrency.limit = 5;
         settings.concurrency.longest_wait = Some(ms(250));
-        let limiter = settings.build(&rt).expect("good settings");
-        let held = limiter.try_acquire_many(5).expect("free");
+        let limiter = settings.build(&rt).unwrap();
+        let held = limiter.try_acquire_many(5).unwrap();
         let mut waits = Box::pin(limiter.acquire_many(4));
         assert!(poll_with(waits.as_mut(), &Wakes::new()).is_pending());
         settings.rate.burst = 1;
-        limiter.apply(&settings).expect("good settings");
+        limiter.apply(&settings).unwrap();
         drop(held);
-        drop(waits.await.expect("the bucket is full after 100 ms"));
+        drop(waits.await.unwrap());
     });
 }
 
@@ -164,7 +164,7 @@ fn a_waiter_for_more_than_a_new_burst_is_admitted_in_time() {
 fn forgotten_permits_block_no_waiter() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, 1, 10, 5);
-        let held = limiter.try_acquire().expect("free");
+        let held = limiter.try_acquire().unwrap();
         let wakes = Wakes::new();
         let mut waits = [(); 2].map(|()| Box::pin(limiter.acquire()));
         for wait in &mut waits {
@@ -187,7 +187,7 @@ fn nothing_is_lost_wherever_callers_are_dropped() {
                 let spawner = rt.clone();
                 spawner.spawn_named(WORKER, async move {
                     let weight = 1 + number % 2;
-                    let permit = limiter.acquire_many(weight).await.expect("its turn comes");
+                    let permit = limiter.acquire_many(weight).await.unwrap();
                     rt.sleep(ms(u64::from(number % 3))).await;
                     if number == 3 {
                         limiter.refund(permit, weight);
@@ -200,7 +200,7 @@ fn nothing_is_lost_wherever_callers_are_dropped() {
         }
         rt.sleep(ms(20)).await;
         assert_eq!((limiter.concurrency().stats().in_use, limiter.waiting()), (0, 0));
-        drop(limiter.try_acquire_many(2).expect("all is free"));
+        drop(limiter.try_acquire_many(2).unwrap());
     });
 }
 
@@ -209,8 +209,8 @@ fn nothing_is_lost_wherever_callers_are_dropped() {
 fn a_weight_above_the_burst_is_rejected_immediately_even_without_free_permits() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, 8, 10, 5);
-        let all = limiter.concurrency().acquire_many(8).await.expect("nobody else is there");
-        let refused = limiter.try_acquire_many(6).expect_err("its burst is 5");
+        let all = limiter.concurrency().acquire_many(8).await.unwrap();
+        let refused = limiter.try_acquire_many(6).unwrap_err();
         assert_eq!(refused.to_string(), "invalid `weight`: 6, expected 1 to 5");
         let started = rt.now();
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;

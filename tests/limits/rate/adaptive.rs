@@ -16,12 +16,12 @@ use crate::rate::{at, ms, per_second};
 type Adaptive<R> = AdaptiveRateLimiter<String, R>;
 
 fn adaptive<R: Runtime>(rt: &R) -> Adaptive<R> {
-    let limiter = Adaptive::with_runtime(rt).initial(per_second(100)).expect("within the range");
-    limiter.between(per_second(50), per_second(200)).expect("a range")
+    let limiter = Adaptive::with_runtime(rt).initial(per_second(100)).expect("valid settings");
+    limiter.between(per_second(50), per_second(200)).expect("valid range")
 }
 
 fn hertz<R: Runtime>(limiter: &Adaptive<R>, id: &str, load: f64) -> f64 {
-    (limiter.adjust_rate(id, load).expect("a load").to_hertz() * 1e3).round() / 1e3
+    (limiter.adjust_rate(id, load).expect("valid load").to_hertz() * 1e3).round() / 1e3
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn the_guides_rule() {
             let part = if load > 0.8 { 0.5 } else { 1.0 };
             assert_eq!(limiter.stats().part, part);
             let granted = limiter.resource("database").rate().to_hertz();
-            assert!((granted - rate * part).abs() < 1e-3, "{granted} at {load}");
+            assert!((granted - rate * part).abs() < 1e-3, "rate {granted} at load {load}");
         }
         // It stays within the range.
         for _ in 0..20 {
@@ -47,11 +47,11 @@ fn the_guides_rule() {
             hertz(&limiter, "database", 0.0);
         }
         assert_eq!(limiter.rate("database"), per_second(200));
-        assert_eq!(limiter.rate("mail"), per_second(100), "each has its own");
+        assert_eq!(limiter.rate("mail"), per_second(100), "each resource should have its own rate");
         assert_eq!(AdaptiveRateLimiter::<String>::new(&rt).rate("x"), per_second(1));
 
         // A bound that is not a whole number of nanoseconds is reached exactly, too.
-        let limiter = limiter.between(per_second(50), per_second(300)).expect("a range");
+        let limiter = limiter.between(per_second(50), per_second(300)).unwrap();
         for _ in 0..20 {
             hertz(&limiter, "database", 0.0);
         }
@@ -63,7 +63,7 @@ fn the_guides_rule() {
 fn a_reported_load_applies_to_current_and_future_resources() {
     Sim::run(0, |rt| async move {
         let limiter = adaptive(&rt);
-        limiter.try_acquire("mail").expect("it is full");
+        limiter.try_acquire("mail").unwrap();
         hertz(&limiter, "database", 0.85);
         for id in ["database", "mail", "new"] {
             assert_eq!(limiter.resource(id).rate(), per_second(50), "{id}");
@@ -83,7 +83,7 @@ fn a_reported_load_applies_to_current_and_future_resources() {
 #[test]
 fn aimd() {
     Sim::run(0, |rt| async move {
-        let limiter = adaptive(&rt).rule(RateRule::aimd(per_second(5))).expect("a rule");
+        let limiter = adaptive(&rt).rule(RateRule::aimd(per_second(5))).unwrap();
         let rates = [0.1, 0.8, 0.81, 0.5].map(|load| hertz(&limiter, "database", load));
         assert_eq!(rates, [105.0, 110.0, 55.0, 60.0]);
         assert_eq!(limiter.stats().part, 1.0);
@@ -94,7 +94,7 @@ fn aimd() {
 #[test]
 fn with_one_budget_the_resources_share_the_time() {
     Sim::run(0, |rt| async move {
-        let limiter = adaptive(&rt).one_budget().burst(1).expect("a burst");
+        let limiter = adaptive(&rt).one_budget().burst(1).unwrap();
         for _ in 0..20 {
             hertz(&limiter, "quick", 0.0);
         }
@@ -104,27 +104,24 @@ fn with_one_budget_the_resources_share_the_time() {
             .map(|id| {
                 let (clock, limiter, begun) = (rt.clone(), limiter.clone(), Arc::clone(&begun));
                 async move {
-                    limiter.acquire(id).await.expect("no deadline");
-                    begun
-                        .lock()
-                        .expect("nobody panics")
-                        .push((id, (clock.now() - at(0)).as_millis()));
+                    limiter.acquire(id).await.unwrap();
+                    begun.lock().unwrap().push((id, (clock.now() - at(0)).as_millis()));
                 }
             })
             .collect();
         join_all(callers).await;
         // First in, first out, whatever the resource.
         let expected = [("quick", 0), ("slow", 5), ("slow", 15), ("quick", 25), ("quick", 30)];
-        assert_eq!(*begun.lock().expect("nobody panics"), expected);
+        assert_eq!(*begun.lock().unwrap(), expected);
 
-        let refused = limiter.try_acquire("slow").expect_err("the last call takes 5 ms");
+        let refused = limiter.try_acquire("slow").unwrap_err();
         assert_eq!(refused.retry_after(), Some(ms(5)));
         let late = Deadline::after(&rt, ms(4)).run(&rt, limiter.acquire("slow")).await;
-        assert!(late.expect("it knows at once").is_err());
+        assert!(late.expect("the call should return immediately").is_err());
         assert_eq!(rt.now(), at(30));
         // A waiter that times out doesn't delay the others.
         assert!(timeout(&rt, ms(2), limiter.acquire("slow")).await.is_err());
-        limiter.acquire("slow").await.expect("no deadline");
+        limiter.acquire("slow").await.unwrap();
         assert_eq!((rt.now(), limiter.stats().waiting), (at(35), 0));
     });
 }
@@ -138,10 +135,10 @@ fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
         cases.into_iter().flat_map(|case| [(case, true), (case, false)])
     {
         Sim::run(0, |rt| async move {
-            let limiter = adaptive(&rt).burst(burst).expect("a burst");
+            let limiter = adaptive(&rt).burst(burst).unwrap();
             let limiter = if is_shared { limiter.one_budget() } else { limiter };
             let callers = (0..4).map(|_| async {
-                limiter.acquire("database").await.expect("no deadline");
+                limiter.acquire("database").await.unwrap();
                 (rt.now() - at(0)).as_micros()
             });
             let change = async {
@@ -149,7 +146,7 @@ fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
                 let (min, initial) = (per_second(rate), per_second(rate));
                 let settings = AdaptiveRateSettings { min, max: initial, ..Default::default() };
                 let settings = AdaptiveRateSettings { initial, burst, ..settings };
-                limiter.apply(&settings).expect("good settings");
+                limiter.apply(&settings).unwrap();
             };
             let (begun, ()) = join(join_all(callers), change).await;
             assert_eq!(begun, expected, "shared: {is_shared}");
@@ -194,7 +191,7 @@ fn callers_of_one_budget_can_be_dropped_at_any_await() {
         }
         assert_eq!(limiter.stats().waiting, 0);
         rt.sleep(ms(10)).await;
-        limiter.try_acquire("mail").expect("nobody holds the turn");
+        limiter.try_acquire("mail").unwrap();
     });
 }
 
@@ -202,7 +199,7 @@ fn callers_of_one_budget_can_be_dropped_at_any_await() {
 fn new_settings_clamp_the_rates_even_for_waiters() {
     Sim::run(0, |rt| async move {
         let limiter = adaptive(&rt);
-        limiter.try_acquire("database").expect("it is full");
+        limiter.try_acquire("database").unwrap();
         let waits = rt.spawn({
             let limiter = limiter.clone();
             async move { limiter.acquire("database").await }
@@ -210,7 +207,7 @@ fn new_settings_clamp_the_rates_even_for_waiters() {
         rt.sleep(ms(5)).await;
         let settings = AdaptiveRateSettings { min: per_second(500), ..Default::default() };
         let initial = AdaptiveRateSettings { initial: per_second(500), ..settings };
-        limiter.apply(&initial).expect("good settings");
+        limiter.apply(&initial).unwrap();
         // Half of the token is missing, which takes 1 ms at the new rate.
         assert!(matches!(waits.await, Ok(Ok(()))));
         assert_eq!((rt.now(), limiter.rate("database")), (at(6), per_second(500)));
@@ -243,8 +240,8 @@ fn invalid_settings_are_rejected() {
             let rule = RateRule::Aimd { threshold, increase, factor };
             assert_eq!(field(limiter().rule(rule)), name);
         }
-        let slow = Rate::new(1, std::time::Duration::from_secs(1 << 31)).expect("a rate");
-        let wide = limiter().between(slow, per_second(200)).expect("68 years each");
+        let slow = Rate::new(1, std::time::Duration::from_secs(1 << 31)).unwrap();
+        let wide = limiter().between(slow, per_second(200)).unwrap();
         // At half of that rate, two tokens take more than 100 years.
         assert_eq!(field(wide.burst(1).and_then(|wide| wide.burst(2))), "burst");
     });
@@ -253,15 +250,15 @@ fn invalid_settings_are_rejected() {
 #[test]
 fn resources_do_not_pile_up() {
     Sim::run(0, |rt| async move {
-        let limiter = adaptive(&rt).max_resources(10).expect("some");
+        let limiter = adaptive(&rt).max_resources(10).unwrap();
         for number in 0..1_000 {
             limiter.try_acquire("stays").ok();
-            limiter.try_acquire(&format!("{number}")).expect("it is full");
+            limiter.try_acquire(&format!("{number}")).unwrap();
             assert!(limiter.stats().resources <= 10);
         }
         hertz(&limiter, "stays", 0.0);
-        assert!(limiter.try_acquire("999").is_err(), "it is known");
-        assert!(limiter.try_acquire("1").is_ok(), "it is not");
+        assert!(limiter.try_acquire("999").is_err(), "a recent resource should be remembered");
+        assert!(limiter.try_acquire("1").is_ok(), "an old resource should be evicted");
         assert!(limiter.remove("stays") && !limiter.remove("stays"));
         assert_eq!(limiter.rate("stays"), per_second(100));
     });
@@ -306,7 +303,7 @@ fn a_key_that_is_not_needed_is_dropped_without_the_lock() {
         Sim::run(0, |rt| async move {
             let limiter = AdaptiveRateLimiter::<Sly, Sim>::with_runtime(&rt);
             let key = Sly { is_known: Arc::default(), limiter: limiter.clone() };
-            limiter.try_acquire(&key).expect("it is full");
+            limiter.try_acquire(&key).unwrap();
             assert_eq!(limiter.stats().resources, 1);
             assert!(limiter.remove(&key));
         });
@@ -323,8 +320,8 @@ fn no_one_is_left_waiting() {
                 rt.clone().spawn_named(WORKER, async move {
                     let id = if number % 2 == 0 { "even" } else { "odd" };
                     for load in [0.95, 0.1, 0.85] {
-                        limiter.acquire(id).await.expect("there is no deadline");
-                        limiter.adjust_rate(id, load).expect("a load");
+                        limiter.acquire(id).await.unwrap();
+                        limiter.adjust_rate(id, load).unwrap();
                         rt.sleep(ms(number)).await;
                     }
                 })
@@ -343,22 +340,23 @@ fn no_one_is_left_waiting() {
 }
 
 async fn works_everywhere<R: Runtime>(rt: R) {
-    let limiter = AdaptiveRateLimiter::<u32>::new(&rt).initial(per_second(2_000)).expect("a rate");
+    let limiter =
+        AdaptiveRateLimiter::<u32>::new(&rt).initial(per_second(2_000)).expect("valid rate");
     for load in [0.95, 0.2, 0.85, 0.5] {
         for id in 0..3 {
-            limiter.acquire(&id).await.expect("there is no deadline");
-            limiter.adjust_rate(&id, load).expect("a load");
+            limiter.acquire(&id).await.expect("should be admitted");
+            limiter.adjust_rate(&id, load).expect("valid load");
         }
     }
     assert_eq!(limiter.stats().resources, 3);
 }
 
 async fn a_higher_rate_wakes_the_waiters_of_a_shared_budget<R: Runtime>(rt: R) {
-    let hourly = Rate::new(1, ms(3_600_000)).expect("a rate");
-    let limiter = adaptive(&rt).between(hourly, per_second(200)).expect("a range");
-    let limiter = limiter.initial(hourly).expect("within the range");
-    let limiter = limiter.rule(RateRule::aimd(per_second(1_000))).expect("a rule").one_budget();
-    limiter.try_acquire("database").expect("the budget is unused");
+    let hourly = Rate::new(1, ms(3_600_000)).expect("valid rate");
+    let limiter = adaptive(&rt).between(hourly, per_second(200)).expect("valid range");
+    let limiter = limiter.initial(hourly).expect("valid settings");
+    let limiter = limiter.rule(RateRule::aimd(per_second(1_000))).expect("valid rule").one_budget();
+    limiter.try_acquire("database").expect("the tokens should be unspent");
 
     let waiters = [(); 3].map(|()| {
         let limiter = limiter.clone();
@@ -367,9 +365,10 @@ async fn a_higher_rate_wakes_the_waiters_of_a_shared_budget<R: Runtime>(rt: R) {
     while limiter.stats().waiting < waiters.len() {
         rt.sleep(ms(1)).await;
     }
-    limiter.adjust_rate("database", 0.0).expect("a load");
+    limiter.adjust_rate("database", 0.0).expect("valid load");
 
-    let results = timeout(&rt, ms(60_000), join_all(waiters)).await.expect("the new rate applies");
+    let results =
+        timeout(&rt, ms(60_000), join_all(waiters)).await.expect("the new rate should apply");
     assert!(results.iter().all(|result| matches!(result, Ok(Ok(())))), "{results:?}");
 }
 

@@ -66,7 +66,7 @@ impl Runtime for Set {
 }
 
 fn aligned<R: Runtime>(rt: &R, window: Window, offset: Duration) -> WindowLimiter<R> {
-    WindowLimiter::aligned_with_runtime(rt, window, 4, offset).expect("a limit")
+    WindowLimiter::aligned_with_runtime(rt, window, 4, offset).expect("valid limit")
 }
 
 #[test]
@@ -74,11 +74,11 @@ fn a_window_ends_with_the_minute_of_the_wall_clock() {
     Sim::run(0, |rt| async move {
         rt.sleep(ms(45_000)).await;
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         let refused = limiter.try_acquire().unwrap_err();
         assert_eq!(refused.retry_after(), Some(ms(15_000)));
         for minute in [1, 1, 1, 1, 2] {
-            limiter.acquire().await.expect("there is no deadline");
+            limiter.acquire().await.unwrap();
             assert_eq!(rt.now(), at(minute * 60_000));
         }
     });
@@ -90,9 +90,9 @@ fn a_sliding_window_ignores_the_wall_clock() {
         let rt = Set::new(&sim);
         sim.sleep(ms(30_000)).await;
         let limiter = aligned(&rt, Window::Sliding(MINUTE), Duration::ZERO);
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         rt.move_by(3_600_000);
-        limiter.acquire().await.expect("there is no deadline");
+        limiter.acquire().await.unwrap();
         assert_eq!(rt.now(), at(90_000));
     });
 }
@@ -104,7 +104,7 @@ fn a_day_begins_at_midnight_of_a_time_zone() {
         // UTC, New York and Berlin, with the hours until the next midnight there.
         for (offset, hours) in [(0, 24), (5, 5), (23, 23)] {
             let limiter = aligned(&rt, day, HOUR * offset);
-            limiter.try_acquire_many(4).expect("there is room");
+            limiter.try_acquire_many(4).unwrap();
             let refused = limiter.try_acquire().unwrap_err();
             assert_eq!(refused.retry_after(), Some(HOUR * hours));
         }
@@ -116,7 +116,7 @@ fn a_clock_that_is_set_forward_begins_the_next_window() {
     Sim::run(0, |sim| async move {
         let rt = Set::new(&sim);
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         rt.move_by(50_000);
         assert_eq!(limiter.try_acquire().unwrap_err().retry_after(), Some(ms(10_000)));
         rt.move_by(10_000);
@@ -132,11 +132,11 @@ fn a_clock_that_is_set_back_blocks_no_caller() {
         let rt = Set::new(&sim);
         sim.sleep(HOUR * 5 + ms(20_000)).await;
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         let start = rt.now();
         rt.move_by(-3_600_000);
-        assert_eq!(limiter.stats().available, 0, "what was admitted counts on");
-        limiter.acquire().await.expect("there is no deadline");
+        assert_eq!(limiter.stats().available, 0, "earlier admissions should still count");
+        limiter.acquire().await.unwrap();
         assert_eq!(rt.now() - start, ms(40_000));
     });
 }
@@ -147,12 +147,12 @@ fn a_corrected_clock_starts_no_window_twice() {
         let rt = Set::new(&sim);
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
         sim.sleep(MINUTE).await;
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         rt.move_by(-20);
         assert_eq!(limiter.try_acquire().unwrap_err().retry_after(), Some(ms(60_020)));
         sim.sleep(ms(20)).await;
-        assert!(limiter.try_acquire().is_err(), "it is the same minute again");
-        limiter.acquire().await.expect("there is no deadline");
+        assert!(limiter.try_acquire().is_err(), "the same window should not start again");
+        limiter.acquire().await.unwrap();
         assert_eq!(rt.now(), at(120_020));
     });
 }
@@ -168,7 +168,7 @@ fn all_callers_are_admitted_while_the_clock_jumps() {
                 let limiter = limiter.clone();
                 rt.spawn_named(WORKER, async move {
                     for weight in 1..=4 {
-                        limiter.acquire_many(weight).await.expect("there is no deadline");
+                        limiter.acquire_many(weight).await.unwrap();
                     }
                 })
             })
@@ -186,16 +186,24 @@ async fn works_everywhere<R: Runtime>(rt: R) {
     // One window ends in 2024 and the next in 2052, so none ends during the test.
     let length = HOUR * 24 * 10_000;
     let limiter = WindowLimiter::aligned(&rt, Window::Fixed(length), 1, Duration::ZERO);
-    let limiter = limiter.expect("a limit");
-    limiter.try_acquire().expect("there is room");
-    let next = limiter.try_acquire().expect_err("it is full").retry_after().expect("it is known");
-    let shown = rt.wall_clock().duration_since(SystemTime::UNIX_EPOCH).expect("it is later");
+    let limiter = limiter.expect("valid limit");
+    limiter.try_acquire().expect("`try_acquire` should succeed");
+    let next = limiter
+        .try_acquire()
+        .expect_err("the call should fail")
+        .retry_after()
+        .expect("expected a retry delay");
+    let shown = rt
+        .wall_clock()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .expect("the clock should be past 1970");
     let left = Duration::from_secs(length.as_secs() - shown.as_secs() % length.as_secs());
     assert!(next.abs_diff(left) < HOUR, "{next:?}, expected {left:?}");
 
-    let limiter = WindowLimiter::aligned(&rt, Window::Sliding(ms(5)), 10, ms(2)).expect("a limit");
+    let limiter =
+        WindowLimiter::aligned(&rt, Window::Sliding(ms(5)), 10, ms(2)).expect("valid limit");
     for _ in 0..30 {
-        limiter.acquire().await.expect("there is no deadline");
+        limiter.acquire().await.expect("should be admitted");
     }
 }
 

@@ -15,7 +15,7 @@ use crate::rate::{at, limiter, ms, per_second};
 fn a_wait_that_is_known_to_be_too_long_is_rejected_immediately() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         let wakes = Wakes::new();
         let mut first = pin!(limiter.acquire());
         assert!(poll_with(first.as_mut(), &wakes).is_pending());
@@ -39,7 +39,7 @@ fn a_wait_that_is_known_to_be_too_long_is_rejected_immediately() {
 fn a_wait_that_becomes_too_long_ends_at_its_deadline() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         let wakes = Wakes::new();
         let in_time = Deadline::at(at(150));
         let mut late = pin!(in_time.run(&rt, limiter.acquire()));
@@ -54,8 +54,8 @@ fn a_wait_that_becomes_too_long_ends_at_its_deadline() {
         let mut patient = pin!(limiter.acquire());
         assert!(poll_with(patient.as_mut(), &wakes).is_pending());
 
-        limiter.set_rate(per_second(1)).expect("a short burst");
-        patient.await.expect("it has no deadline");
+        limiter.set_rate(per_second(1)).unwrap();
+        patient.await.unwrap();
         // The first two left at their deadlines, so it was the first from then on.
         assert_eq!((rt.now(), limiter.stats().waiting), (at(1_000), 0));
         assert!(matches!(poll_with(next.as_mut(), &wakes), std::task::Poll::Ready(Err(_))));

@@ -16,15 +16,14 @@ use crate::common::{WORKER, Wakes, done_or_dropped, on_every_runtime, poll_with,
 use crate::rate::{at, limiter, ms, per_second};
 
 fn keyed(rt: &Sim, rate: Rate, burst: u32) -> KeyedRateLimiter<u64, Sim> {
-    KeyedRateLimiter::with_runtime(rt, rate, burst).expect("a burst")
+    KeyedRateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
 }
 
 /// Each key behaves as an independent limiter.
 #[test]
 fn each_key_behaves_like_a_separate_limiter() {
     Sim::run(0, |rt| async move {
-        for rate in [per_second(1_000_000_000), per_second(250), Rate::per_day(1).expect("a rate")]
-        {
+        for rate in [per_second(1_000_000_000), per_second(250), Rate::per_day(1).unwrap()] {
             let keyed = keyed(&rt, rate, 3);
             let mut single = HashMap::new();
             let mut now = rt.now();
@@ -60,7 +59,7 @@ fn rates_per_key_are_kept_to_a_millionth() {
             let mut now = start;
             for _ in 0..=20_000 {
                 while let Err(refused) = keyed.try_acquire_at(&7, now) {
-                    now += refused.retry_after().expect("a rate knows when");
+                    now += refused.retry_after().unwrap();
                 }
             }
             let (took, needs) = ((now - start).as_secs_f64(), 20_000.0 / f64::from(count));
@@ -76,7 +75,7 @@ fn rates_per_key_are_kept_to_a_millionth() {
 fn keys_take_forty_bytes_each_at_most() {
     const COUNT: u64 = 125_000;
     Sim::run(0, |rt| async move {
-        let keyed = keyed(&rt, Rate::per_day(1).expect("a rate"), 1);
+        let keyed = keyed(&rt, Rate::per_day(1).unwrap(), 1);
         let now = rt.now();
         let taken = measure(|| {
             for key in 0..COUNT {
@@ -92,8 +91,7 @@ fn keys_take_forty_bytes_each_at_most() {
         // All but a hundredth of the keys are idle. Look-ups of the active ones free their memory.
         let later = now + Duration::from_secs(86_400);
         let live = COUNT / 100;
-        let fresh =
-            KeyedRateLimiter::<u64, _>::with_runtime(&rt, keyed.rate(), 1).expect("a burst");
+        let fresh = KeyedRateLimiter::<u64, _>::with_runtime(&rt, keyed.rate(), 1).unwrap();
         let needs = measure(|| {
             for key in 0..live {
                 assert!(fresh.try_acquire_at(&key, later).is_ok());
@@ -107,7 +105,11 @@ fn keys_take_forty_bytes_each_at_most() {
             }
         });
         let left = taken.bytes_current + given_back.bytes_current;
-        assert!(left <= 2 * needs.bytes_current, "{left} bytes where {} do", needs.bytes_current);
+        assert!(
+            left <= 2 * needs.bytes_current,
+            "{left} bytes left, {} needed",
+            needs.bytes_current
+        );
         assert_eq!(keyed.stats().keys as u64, live);
     });
 }
@@ -134,8 +136,8 @@ fn transient_keys_leave_nothing_behind() {
 
 /// A client may make up keys: beyond `max_keys` they take no memory, and share one rate.
 async fn keys_beyond_the_limit_share_a_rate<R: Runtime>(rt: R) {
-    let rate = Rate::per_minute(1).expect("a rate");
-    let limiter = KeyedRateLimiter::new(&rt, rate, 2).expect("a burst").max_keys(3);
+    let rate = Rate::per_minute(1).expect("valid rate");
+    let limiter = KeyedRateLimiter::new(&rt, rate, 2).expect("valid burst").max_keys(3);
     for key in 0..3_u64 {
         assert!(limiter.try_acquire(&key).is_ok());
     }
@@ -144,12 +146,15 @@ async fn keys_beyond_the_limit_share_a_rate<R: Runtime>(rt: R) {
         assert!(limiter.try_acquire(&key).is_err());
     }
     assert_eq!(limiter.stats().keys, 3);
-    assert!(limiter.try_acquire(&0).is_ok(), "known keys keep their own rate");
+    assert!(limiter.try_acquire(&0).is_ok(), "existing keys should keep their own rate");
     // A waiter for a new key gets the shared tokens.
     limiter.refund(&12, 1);
     assert_eq!(limiter.acquire(&13).await, Ok(()));
     assert!(limiter.try_acquire(&14).is_err());
-    assert!(limiter.remove(&0) && limiter.try_acquire(&14).is_ok(), "there is room again");
+    assert!(
+        limiter.remove(&0) && limiter.try_acquire(&14).is_ok(),
+        "a removal should make room for a new key"
+    );
     limiter.clear();
     for key in 20..25 {
         assert!(limiter.try_acquire(&key).is_ok(), "{key}");
@@ -161,7 +166,7 @@ async fn keys_beyond_the_limit_share_a_rate<R: Runtime>(rt: R) {
 #[test]
 fn keys_are_cloned_once_and_dropped() {
     Sim::run(0, |rt| async move {
-        let keyed = KeyedRateLimiter::<String>::new(&rt, per_second(10), 1).expect("a burst");
+        let keyed = KeyedRateLimiter::<String>::new(&rt, per_second(10), 1).unwrap();
         let owned = measure(|| {
             assert!(keyed.try_acquire("ada").is_ok());
             assert!(keyed.try_acquire("ada").is_err());
@@ -200,8 +205,8 @@ fn invalid_weights_and_settings_are_rejected() {
 
 /// Tasks on several threads share keys, and get no more tokens than there are.
 async fn no_token_is_created<R: Runtime>(rt: R) {
-    let rate = Rate::per_day(1).expect("a rate");
-    let keyed = KeyedRateLimiter::<u32>::new(&rt, rate, 5).expect("a burst");
+    let rate = Rate::per_day(1).expect("valid rate");
+    let keyed = KeyedRateLimiter::<u32>::new(&rt, rate, 5).expect("valid burst");
     let tasks: Vec<_> = (0..4)
         .map(|_| {
             let (rt, keyed) = (rt.clone(), keyed.clone());
@@ -217,10 +222,10 @@ async fn no_token_is_created<R: Runtime>(rt: R) {
         .collect();
     let mut admitted = 0;
     for task in tasks {
-        admitted += task.await.expect("it does not panic");
+        admitted += task.await.expect("the task should finish");
     }
     assert_eq!(admitted, 5 * 30);
-    let refused = keyed.try_acquire(&0).expect_err("it is used up");
+    let refused = keyed.try_acquire(&0).expect_err("the limit should be reached");
     assert!(refused.retry_after().is_some_and(|after| after > ms(86_000_000)));
 }
 
@@ -233,7 +238,7 @@ on_every_runtime!(
 );
 
 async fn waiters_never_exceed_the_rate<R: Runtime>(rt: R) {
-    let keyed = KeyedRateLimiter::<String>::new(&rt, per_second(500), 2).expect("a burst");
+    let keyed = KeyedRateLimiter::<String>::new(&rt, per_second(500), 2).expect("valid burst");
     let start = rt.now();
     let tasks: Vec<_> = (0..20)
         .map(|number| {
@@ -243,7 +248,7 @@ async fn waiters_never_exceed_the_rate<R: Runtime>(rt: R) {
         })
         .collect();
     for task in tasks {
-        assert_eq!(task.await.expect("it does not panic"), Ok(()));
+        assert_eq!(task.await.expect("the task should finish"), Ok(()));
     }
     // Ten calls for each key, two of which are admitted immediately.
     assert!(rt.now() - start >= ms(2) * 8, "{:?}", rt.now() - start);
@@ -262,11 +267,11 @@ fn fifty_give_up<R: Runtime>(keyed: &KeyedRateLimiter<u64, R>) {
 }
 
 async fn cancelled_waiters_leave_the_key_free<R: Runtime>(rt: R) {
-    let rate = Rate::per_minute(1).expect("a rate");
-    let keyed = KeyedRateLimiter::new(&rt, rate, 1).expect("a burst");
-    keyed.try_acquire(&7).expect("it is full");
+    let rate = Rate::per_minute(1).expect("valid rate");
+    let keyed = KeyedRateLimiter::new(&rt, rate, 1).expect("valid burst");
+    keyed.try_acquire(&7).expect("`try_acquire` should succeed");
     fifty_give_up(&keyed);
-    let next = keyed.try_acquire(&7).expect_err("its token comes in a minute").retry_after();
+    let next = keyed.try_acquire(&7).expect_err("the limit should be reached").retry_after();
     assert!(next.is_some_and(|next| next <= ms(60_000)), "{next:?}");
 }
 
@@ -275,7 +280,7 @@ fn waiters_for_a_key_are_admitted_in_order() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(10), 2);
         let waits = (0..6).map(|_| async {
-            keyed.acquire(&7).await.expect("there is no deadline");
+            keyed.acquire(&7).await.unwrap();
             rt.now() - at(0)
         });
         let waited = futures_util::future::join_all(waits).await;
@@ -292,8 +297,8 @@ fn waiters_for_a_key_are_admitted_in_order() {
 fn waiters_move_up_when_an_earlier_one_is_cancelled() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(10), 1);
-        let next = || keyed.try_acquire(&7).expect_err("it is used up").retry_after();
-        keyed.try_acquire(&7).expect("it is full");
+        let next = || keyed.try_acquire(&7).unwrap_err().retry_after();
+        keyed.try_acquire(&7).unwrap();
         let wakes = Wakes::new();
         let mut first = Box::pin(keyed.acquire(&7));
         assert!(poll_with(first.as_mut(), &wakes).is_pending());
@@ -307,7 +312,7 @@ fn waiters_move_up_when_an_earlier_one_is_cancelled() {
         assert!(poll_with(second.as_mut(), &wakes).is_pending());
         drop(first);
         assert_eq!(next(), Some(ms(200)));
-        second.await.expect("there is no deadline");
+        second.await.unwrap();
         assert_eq!(rt.now(), at(100));
 
         // A token that was used is not refunded.
@@ -319,9 +324,9 @@ fn waiters_move_up_when_an_earlier_one_is_cancelled() {
 fn waiters_that_are_cancelled_in_order_leave_the_key_free() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(20), 1);
-        keyed.try_acquire(&7).expect("it is full");
+        keyed.try_acquire(&7).unwrap();
         fifty_give_up(&keyed);
-        keyed.acquire(&7).await.expect("there is no deadline");
+        keyed.acquire(&7).await.unwrap();
         assert_eq!(rt.now(), at(50));
         rt.sleep(ms(50)).await;
         assert!(keyed.try_acquire(&7).is_ok());
@@ -332,7 +337,7 @@ fn waiters_that_are_cancelled_in_order_leave_the_key_free() {
 fn a_key_that_is_waited_for_may_be_refunded_and_removed() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(10), 1);
-        keyed.try_acquire(&7).expect("it is full");
+        keyed.try_acquire(&7).unwrap();
         let wakes = Wakes::new();
         let mut waits = [(); 2].map(|()| Box::pin(keyed.acquire(&7)));
         for waiter in &mut waits {
@@ -340,13 +345,13 @@ fn a_key_that_is_waited_for_may_be_refunded_and_removed() {
         }
         let [mut first, second] = waits;
         keyed.refund(&7, 1);
-        assert_eq!(wakes.count(), 1, "it is admitted at once");
+        assert_eq!(wakes.count(), 1, "the waiter should be woken immediately");
         assert!(poll_with(first.as_mut(), &wakes).is_ready());
 
         assert!(keyed.remove(&7) && !keyed.remove(&7));
-        assert!(keyed.try_acquire(&7).is_ok(), "it has its whole burst again");
-        second.await.expect("there is no deadline");
-        assert_eq!(rt.now(), at(100), "it is admitted when it was to be");
+        assert!(keyed.try_acquire(&7).is_ok(), "the key should have its full burst again");
+        second.await.unwrap();
+        assert_eq!(rt.now(), at(100), "the waiter should be admitted on schedule");
         assert_eq!(keyed.stats().keys, 1);
     });
 }
@@ -358,12 +363,12 @@ fn idle_keys_are_evicted_while_a_single_one_is_used() {
         let keyed = keyed(&rt, per_second(1), 1);
         let empty = keyed.stats().bytes;
         for key in 0..200_000 {
-            keyed.try_acquire(&key).expect("it is full");
+            keyed.try_acquire(&key).unwrap();
         }
         assert!(keyed.stats().bytes > 3_000_000);
         for _ in 0..60 {
             rt.sleep(ms(1_000)).await;
-            keyed.acquire(&7).await.expect("there is no deadline");
+            keyed.acquire(&7).await.unwrap();
         }
         let stats = keyed.stats();
         assert_eq!(stats.keys, 1);
@@ -375,7 +380,7 @@ fn idle_keys_are_evicted_while_a_single_one_is_used() {
 fn a_wait_under_a_key_that_is_too_long_costs_nothing() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(10), 1);
-        keyed.try_acquire(&7).expect("it is full");
+        keyed.try_acquire(&7).unwrap();
         let inherits = |millis| Ambient::empty().with_deadline(at(millis));
         let late = inherits(99).attach(keyed.acquire(&7)).await;
         assert!(matches!(late, Err(AcquireError::Elapsed(_))), "{late:?}");
@@ -399,12 +404,12 @@ fn reservations_survive_a_move_of_the_epoch() {
             };
             rt.sleep(before).await;
             let start = rt.now();
-            keyed.try_acquire(&7).expect("it is full");
+            keyed.try_acquire(&7).unwrap();
             let waits = futures_util::future::join_all((1..=40).map(|_| keyed.acquire(&7)));
             let looks = async {
                 for _ in 0..40 {
-                    let refused = keyed.try_acquire(&7).expect_err("others wait");
-                    let due = rt.now() + refused.retry_after().expect("it is known");
+                    let refused = keyed.try_acquire(&7).unwrap_err();
+                    let due = rt.now() + refused.retry_after().unwrap();
                     assert_eq!(due, start + period * 41, "{bits} bits");
                     rt.sleep(period).await;
                 }
@@ -433,9 +438,9 @@ fn cancelled_waits_create_no_token() {
                                 continue;
                             }
                         } else {
-                            keyed.acquire_many(&7, 1).await.expect("there is no deadline");
+                            keyed.acquire_many(&7, 1).await.unwrap();
                         }
-                        admitted.lock().expect("nobody panics").push(rt.now());
+                        admitted.lock().unwrap().push(rt.now());
                     }
                 })
             })
@@ -443,7 +448,7 @@ fn cancelled_waits_create_no_token() {
         for worker in workers {
             done_or_dropped(worker.await);
         }
-        let admitted = admitted.lock().expect("nobody panics");
+        let admitted = admitted.lock().unwrap();
         for (place, begin) in admitted.iter().enumerate() {
             for (more, end) in admitted[place..].iter().enumerate() {
                 // A late timer moves an admission closer to the next one.
@@ -464,16 +469,16 @@ fn new_settings_keep_the_missing_tokens() {
         assert!(poll_with(waiter.as_mut(), &Wakes::new()).is_pending());
 
         let settings = RateSettings { rate: per_second(1_000), burst: 6 };
-        keyed.apply(&settings).expect("good settings");
-        single.apply(&settings).expect("good settings");
+        keyed.apply(&settings).unwrap();
+        single.apply(&settings).unwrap();
         assert_eq!((keyed.rate(), keyed.burst()), (settings.rate, 6));
         for _ in 0..2 {
             assert!(keyed.try_acquire(&1).is_ok() && single.try_acquire().is_ok());
         }
         assert!(keyed.try_acquire(&1).is_err() && single.try_acquire().is_err());
         let start = rt.now();
-        waiter.await.expect("its token comes");
-        assert!(rt.now() - start <= ms(1), "the waiter gets the new rate");
+        waiter.await.unwrap();
+        assert!(rt.now() - start <= ms(1), "the waiter should get the new rate");
     });
 }
 
@@ -485,13 +490,13 @@ fn settings_of_two_threads_leave_all_keys_at_one_rate() {
         for round in 1..=50 {
             std::thread::scope(|scope| {
                 for settings in &both {
-                    scope.spawn(|| keyed.apply(settings).expect("good settings"));
+                    scope.spawn(|| keyed.apply(settings).unwrap());
                 }
             });
             let now = at(1_000 * round);
             let pauses = (0..100).map(|key| {
-                keyed.try_acquire_at(&key, now).expect("it is full");
-                keyed.try_acquire_at(&key, now).expect_err("it is empty").retry_after()
+                keyed.try_acquire_at(&key, now).unwrap();
+                keyed.try_acquire_at(&key, now).unwrap_err().retry_after()
             });
             assert_eq!(HashSet::<_>::from_iter(pauses).len(), 1, "round {round}");
         }

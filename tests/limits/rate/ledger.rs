@@ -68,7 +68,7 @@ impl Ledger {
                 let may = may + fastest * GRACE.as_secs_f64() + 1e-5;
                 assert!(
                     same_instant(index, index + 1) || f64::from(admitted) <= may,
-                    "{admitted} were admitted from {start:?} to {now:?}, where {may} may be: {lines:?}"
+                    "admitted {admitted} from {start:?} to {now:?}, limit {may}: {lines:?}"
                 );
             }
         }
@@ -83,7 +83,7 @@ impl Ledger {
         let there = f64::from(available);
         assert!(
             (least - 1.0..=most + 1.0).contains(&there),
-            "{there} are there at {now:?}, between {least} and {most} must be"
+            "{there} available at {now:?}, expected {least} to {most}"
         );
     }
 

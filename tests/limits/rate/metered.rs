@@ -68,7 +68,7 @@ impl Any {
     #[track_caller]
     fn has_exactly(&self, tokens: u32) {
         assert_eq!(self.try_acquire(tokens), Ok(()));
-        assert!(self.try_acquire(1).is_err(), "more than {tokens}");
+        assert!(self.try_acquire(1).is_err(), "expected only {tokens} tokens");
     }
 
     fn retry_after(&self) -> Duration {

@@ -30,9 +30,9 @@ fn at(millis: u64) -> Instant {
 }
 
 fn per_second(count: u32) -> Rate {
-    Rate::per_second(count).expect("a rate")
+    Rate::per_second(count).expect("valid rate")
 }
 
 fn limiter<R: Runtime>(rt: &R, rate: Rate, burst: u32) -> RateLimiter<R> {
-    RateLimiter::with_runtime(rt, rate, burst).expect("a burst")
+    RateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
 }

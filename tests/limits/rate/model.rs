@@ -39,7 +39,7 @@ impl Watched {
     }
 
     async fn acquire(&self, weight: u32) {
-        self.limiter.acquire_many(weight).await.expect("there is no deadline");
+        self.limiter.acquire_many(weight).await.expect("should be admitted");
         self.note(Line::Admitted(weight));
     }
 
@@ -75,7 +75,7 @@ impl Watched {
 
     fn set_rate(&self, rate: u32) {
         self.note(Line::Rate(f64::from(rate)));
-        self.limiter.set_rate(per_second(rate)).expect("a short burst");
+        self.limiter.set_rate(per_second(rate)).expect("valid settings");
     }
 
     /// Only valid while there are no waiters.
@@ -192,7 +192,7 @@ fn lateness_beyond_the_grace_creates_no_token() {
 
 /// Uses the trait, as a policy does.
 async fn waits_for<L: Limiter>(limiter: &L, weight: u32) {
-    let permit = limiter.acquire_many(weight).await.expect("there is no deadline");
+    let permit = limiter.acquire_many(weight).await.expect("should be admitted");
     limiter.refund(permit, weight);
 }
 

@@ -13,7 +13,7 @@ use crate::rate::{at, ms};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn per_second(rt: &Sim, limit: u32) -> WindowLimiter {
-    WindowLimiter::new(rt, Window::Sliding(SECOND), limit).expect("a valid limit")
+    WindowLimiter::new(rt, Window::Sliding(SECOND), limit).expect("valid limit")
 }
 
 #[test]
@@ -21,13 +21,13 @@ fn a_burst_counts_for_a_whole_window() {
     Sim::run(0, |rt| async move {
         let limiter = per_second(&rt, 5);
         rt.sleep_until(at(990)).await;
-        limiter.try_acquire_many(5).expect("there is room");
+        limiter.try_acquire_many(5).unwrap();
         for time in [1_200, 1_400, 1_600, 1_800, 1_989] {
             rt.sleep_until(at(time)).await;
-            let rejected = limiter.try_acquire().expect_err("the window is full");
+            let rejected = limiter.try_acquire().unwrap_err();
             assert_eq!(rejected.retry_after(), Some(ms(1_990 - time)));
         }
-        limiter.acquire_many(5).await.expect("there is no deadline");
+        limiter.acquire_many(5).await.unwrap();
         assert_eq!(rt.now(), at(1_990));
     });
 }
@@ -56,7 +56,10 @@ fn no_window_exceeds_the_limit_and_little_room_is_wasted() {
                     assert!(within(SECOND) + weight <= limit, "over {limit} at {now:?}");
                     admitted.push_back((now, weight));
                 }
-                Err(_) => assert!(within(SECOND + SECOND / 64) + weight > limit, "room at {now:?}"),
+                Err(_) => assert!(
+                    within(SECOND + SECOND / 64) + weight > limit,
+                    "rejected despite free capacity at {now:?}"
+                ),
             }
         }
     });
@@ -69,7 +72,7 @@ fn a_saturating_caller_gets_nearly_the_whole_limit() {
             let limiter = per_second(&rt, limit);
             let mut admitted = 0;
             while rt.now() < at(20_000) {
-                limiter.acquire().await.expect("there is no deadline");
+                limiter.acquire().await.unwrap();
                 admitted += u32::from(rt.now() < at(20_000));
                 rt.sleep(SECOND / limit / 2).await;
             }
@@ -98,7 +101,7 @@ fn waiters_are_woken_when_their_turn_comes() {
         let limiter = per_second(&rt, 2);
         for time in [0, 300] {
             rt.sleep_until(at(time)).await;
-            limiter.try_acquire().expect("there is room");
+            limiter.try_acquire().unwrap();
         }
         let mut waiters = Vec::new();
         for turn in [1_000, 1_300, 2_000, 2_300, 3_000] {
@@ -111,7 +114,7 @@ fn waiters_are_woken_when_their_turn_comes() {
             rt.run_until_stalled().await;
         }
         for (turn, waiter) in waiters {
-            assert_eq!(waiter.await.expect("it doesn't panic"), Ok(at(turn)));
+            assert_eq!(waiter.await.unwrap(), Ok(at(turn)));
         }
     });
 }
@@ -120,12 +123,12 @@ fn waiters_are_woken_when_their_turn_comes() {
 fn calls_keep_counting_when_the_limit_is_lowered_and_an_expired_refund_frees_nothing() {
     Sim::run(0, |rt| async move {
         let limiter = per_second(&rt, 4);
-        let first = limiter.try_acquire_many(2).expect("there is room");
+        let first = limiter.try_acquire_many(2).unwrap();
         rt.sleep(ms(500)).await;
-        limiter.try_acquire_many(2).expect("there is room");
+        limiter.try_acquire_many(2).unwrap();
         let lower = WindowSettings { limit: 2, window: SECOND, sliding: true, offset: None };
-        limiter.apply(&lower).expect("valid settings");
-        limiter.acquire_many(2).await.expect("there is no deadline");
+        limiter.apply(&lower).unwrap();
+        limiter.acquire_many(2).await.unwrap();
         assert_eq!(rt.now(), at(1_500));
         limiter.refund(first);
         assert_eq!(limiter.stats().available, 0);

@@ -147,7 +147,7 @@ async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64)
             let (limiter, log) = (limiter.clone(), Arc::clone(&log));
             // Each waits before the next one begins.
             let task = sim.spawn(async move {
-                Counted(Box::pin(limiter.acquire()), &log).await.expect("there is no deadline");
+                Counted(Box::pin(limiter.acquire()), &log).await.expect("should be admitted");
                 log.order.lock().unwrap_or_else(PoisonError::into_inner).push(number);
             });
             (number, task)
@@ -162,7 +162,7 @@ async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64)
         } else {
             staying += 1;
             if number == CROWD - 1 {
-                task.await.expect("it is not dropped");
+                task.await.expect("the task should finish");
             } else {
                 task.detach();
             }
@@ -176,7 +176,7 @@ async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64)
     let needs = ms(staying as u64 - u64::from(burst));
     assert!(needs <= took + ms(3) && took <= needs + ms(lateness), "{took:?} instead of {needs:?}");
     assert!(log.polls.load(Ordering::SeqCst) <= 2 * CROWD);
-    assert_eq!(rt.most.load(Ordering::SeqCst), 1, "timers");
+    assert_eq!(rt.most.load(Ordering::SeqCst), 1, "the waiters should share one timer");
     assert_eq!(limiter.stats().waiting, 0);
 }
 
@@ -194,7 +194,7 @@ fn many_waiters_share_one_timer() {
 
 /// Many callers in real time, on every runtime: all are served.
 async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
-    let limiter = RateLimiter::new(&rt, per_second(5_000), 2).expect("a burst");
+    let limiter = RateLimiter::new(&rt, per_second(5_000), 2).expect("valid burst");
     let tasks: Vec<_> = (0..50)
         .map(|number: u32| {
             let limiter = limiter.clone();
@@ -205,7 +205,7 @@ async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
         if number % 3 == 0 {
             drop(task);
         } else {
-            task.await.expect("it is not dropped").expect("there is no deadline");
+            task.await.expect("the task should finish").expect("should be admitted");
         }
     }
     // A dropped task ends soon, but not immediately.
@@ -214,12 +214,12 @@ async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
 
 /// No call overtakes a waiter, even if there are enough tokens for a lighter call.
 async fn nobody_overtakes<R: Runtime>(rt: R) {
-    let limiter = RateLimiter::new(&rt, per_second(10), 10).expect("a burst");
-    limiter.try_acquire_many(5).expect("it is full");
+    let limiter = RateLimiter::new(&rt, per_second(10), 10).expect("valid burst");
+    limiter.try_acquire_many(5).expect("should be admitted");
     let wakes = Wakes::new();
     let mut heavy = pin!(limiter.acquire_many(10));
     assert!(poll_with(heavy.as_mut(), &wakes).is_pending());
-    assert!(limiter.try_acquire().is_err(), "5 are there, and promised");
+    assert!(limiter.try_acquire().is_err(), "a new caller should not overtake a waiter");
     let mut light = Box::pin(limiter.acquire());
     assert!(poll_with(light.as_mut(), &wakes).is_pending());
     assert_eq!(limiter.stats().waiting, 2);
@@ -248,7 +248,7 @@ crate::common::in_virtual_time!(
 fn a_cancelled_waiter_admits_the_next() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 10);
-        limiter.try_acquire_many(5).expect("it is full");
+        limiter.try_acquire_many(5).unwrap();
         let (heavy_wakes, wakes) = (Wakes::new(), Wakes::new());
         let mut heavy = Box::pin(limiter.acquire_many(10));
         assert!(poll_with(heavy.as_mut(), &heavy_wakes).is_pending());
@@ -266,13 +266,13 @@ fn a_cancelled_waiter_admits_the_next() {
 fn a_woken_waiter_that_is_never_polled_blocks_no_others() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(1_000), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         let wakes = Wakes::new();
         let mut lazy: Vec<_> = (0..5).map(|_| Box::pin(limiter.acquire())).collect();
         for waits in &mut lazy {
             assert!(poll_with(waits.as_mut(), &wakes).is_pending());
         }
-        limiter.acquire().await.expect("there is no deadline");
+        limiter.acquire().await.unwrap();
         assert_eq!((rt.now(), wakes.count()), (at(6), 5));
 
         // They refund what they were granted, up to the burst.
@@ -286,7 +286,7 @@ fn a_woken_waiter_that_is_never_polled_blocks_no_others() {
 fn a_waiter_that_is_dropped_with_its_grant_admits_the_next() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(10), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         let (first_wakes, wakes) = (Wakes::new(), Wakes::new());
         let mut first = Box::pin(limiter.acquire());
         let mut next = pin!(limiter.acquire());
@@ -306,7 +306,7 @@ fn a_waiter_that_is_dropped_with_its_grant_admits_the_next() {
 fn a_future_moves_between_tasks() {
     Sim::run(0, |rt| async move {
         let limiter = limiter(&rt, per_second(1_000), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         let (first, second) = (Wakes::new(), Wakes::new());
         let mut waits = pin!(limiter.acquire());
         assert!(poll_with(waits.as_mut(), &first).is_pending());
@@ -324,9 +324,9 @@ fn a_timer_that_wakes_while_it_is_set_strands_no_waiter() {
     Sim::run(0, |rt| async move {
         let counting = Counting::new(&rt);
         let limiter = limiter(&counting, per_second(10), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         counting.is_hasty.store(true, Ordering::SeqCst);
-        limiter.acquire().await.expect("there is no deadline");
+        limiter.acquire().await.unwrap();
         assert_eq!(rt.now(), at(100));
     });
 }
@@ -337,7 +337,7 @@ fn no_timer_remains_without_waiters() {
     Sim::explore(Explore::new().seeds(0..20).faults(FAULTS), |rt| async move {
         let counting = Counting::new(&rt);
         let limiter = limiter(&counting, per_second(1), 1);
-        limiter.try_acquire().expect("it is full");
+        limiter.try_acquire().unwrap();
         let waits = rt.spawn({
             let limiter = limiter.clone();
             async move { limiter.acquire().await }

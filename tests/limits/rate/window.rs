@@ -15,7 +15,7 @@ use crate::rate::{at, ms};
 const LIMIT: u32 = 4;
 
 fn windows(rt: &Sim, window: Window) -> WindowLimiter<Sim> {
-    WindowLimiter::with_runtime(rt, window, LIMIT).expect("a limit")
+    WindowLimiter::with_runtime(rt, window, LIMIT).expect("valid limit")
 }
 
 #[test]
@@ -23,13 +23,13 @@ fn a_fixed_window_is_full_and_then_the_next_one_is_not() {
     Sim::run(0, |rt| async move {
         let limiter = windows(&rt, Window::Fixed(ms(10)));
         rt.sleep(ms(7)).await;
-        limiter.try_acquire_many(3).expect("there is room");
+        limiter.try_acquire_many(3).unwrap();
         let refused = limiter.try_acquire_many(2).unwrap_err();
         assert_eq!(refused.retry_after(), Some(ms(3)));
         assert!(limiter.try_acquire().is_ok());
         // Five waiters need two windows.
         for when in [10, 10, 10, 10, 20] {
-            limiter.acquire().await.expect("there is no deadline");
+            limiter.acquire().await.unwrap();
             assert_eq!(rt.now(), at(when));
         }
         rt.sleep(ms(1_000_000)).await;
@@ -41,13 +41,13 @@ fn a_fixed_window_is_full_and_then_the_next_one_is_not() {
 fn a_window_that_is_over_a_lower_limit_takes_nothing_from_the_next_one() {
     Sim::run(0, |rt| async move {
         let limiter = windows(&rt, Window::Fixed(ms(10)));
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         let settings = WindowSettings { limit: 1, window: ms(10), ..WindowSettings::default() };
-        limiter.apply(&settings).expect("good settings");
+        limiter.apply(&settings).unwrap();
         let refused = limiter.try_acquire().unwrap_err();
         assert_eq!(refused.retry_after(), Some(ms(10)));
         for when in [10, 20] {
-            limiter.acquire().await.expect("there is no deadline");
+            limiter.acquire().await.unwrap();
             assert_eq!(rt.now(), at(when));
         }
     });
@@ -57,13 +57,13 @@ fn a_window_that_is_over_a_lower_limit_takes_nothing_from_the_next_one() {
 fn a_waiter_for_more_than_a_lower_limit_has_a_window_of_its_own() {
     Sim::run(0, |rt| async move {
         let limiter = windows(&rt, Window::Fixed(ms(10)));
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         let heavy = limiter.clone();
         let heavy = rt.spawn(async move { heavy.acquire_many(3).await });
         rt.run_until_stalled().await;
         let settings = WindowSettings { limit: 1, window: ms(10), ..WindowSettings::default() };
-        limiter.apply(&settings).expect("good settings");
-        limiter.acquire().await.expect("there is no deadline");
+        limiter.apply(&settings).unwrap();
+        limiter.acquire().await.unwrap();
         assert_eq!(rt.now(), at(20));
         assert!(matches!(heavy.await, Ok(Ok(_))));
     });
@@ -73,14 +73,14 @@ fn a_waiter_for_more_than_a_lower_limit_has_a_window_of_its_own() {
 fn a_refund_goes_to_its_own_window() {
     Sim::run(0, |rt| async move {
         let limiter = windows(&rt, Window::Fixed(ms(10)));
-        let permit = limiter.try_acquire_many(4).expect("there is room");
+        let permit = limiter.try_acquire_many(4).unwrap();
         limiter.refund(permit);
         assert_eq!(limiter.stats().available, 4);
-        let permit: WindowPermit = limiter.try_acquire_many(4).expect("there is room");
+        let permit: WindowPermit = limiter.try_acquire_many(4).unwrap();
         rt.sleep(ms(10)).await;
-        limiter.try_acquire_many(2).expect("there is room");
+        limiter.try_acquire_many(2).unwrap();
         limiter.refund(permit);
-        assert_eq!(limiter.stats().available, 2, "its window is over");
+        assert_eq!(limiter.stats().available, 2, "a refund to a past window should have no effect");
     });
 }
 
@@ -107,7 +107,7 @@ fn invalid_settings_and_weights_are_rejected() {
 fn a_deadline_ends_a_wait() {
     Sim::run(0, |rt| async move {
         let limiter = windows(&rt, Window::Fixed(ms(10)));
-        limiter.try_acquire_many(4).expect("there is room");
+        limiter.try_acquire_many(4).unwrap();
         let heavy: Vec<_> = (0..3)
             .map(|_| {
                 let limiter = limiter.clone();
@@ -134,7 +134,7 @@ async fn model(rt: Sim, window: Window) {
             rt.clone().spawn_named(WORKER, async move {
                 for round in 0..4 {
                     let weight = 1 + (number + round) % LIMIT;
-                    limiter.acquire_many(weight).await.expect("there is no deadline");
+                    limiter.acquire_many(weight).await.expect("should be admitted");
                     taken.lock().unwrap_or_else(PoisonError::into_inner).push((rt.now(), weight));
                     rt.sleep(ms(u64::from(3 * number))).await;
                 }
@@ -144,7 +144,7 @@ async fn model(rt: Sim, window: Window) {
     for worker in workers {
         done_or_dropped(worker.await);
     }
-    limiter.acquire().await.expect("there is no deadline");
+    limiter.acquire().await.expect("should be admitted");
     assert_eq!(limiter.stats().waiting, 0);
     let taken = taken.lock().unwrap_or_else(PoisonError::into_inner);
     for &(start, _) in taken.iter() {
@@ -165,7 +165,7 @@ fn no_window_has_more_than_its_limit() {
 }
 
 async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
-    let limiter = WindowLimiter::new(&rt, Window::Sliding(ms(5)), 10).expect("a limit");
+    let limiter = WindowLimiter::new(&rt, Window::Sliding(ms(5)), 10).expect("valid limit");
     let tasks: Vec<_> = (0..40)
         .map(|_| {
             let limiter = limiter.clone();

@@ -50,7 +50,7 @@ impl Browser {
             program.expect("Chromium is missing: install it (on Debian: apt-get install chromium)");
         let profile = Path::new(env!("CARGO_TARGET_TMPDIR")).join("browser");
         let _ = fs::remove_dir_all(&profile);
-        fs::create_dir_all(&profile).expect("a folder");
+        fs::create_dir_all(&profile).expect("the folder should be writable");
         // The protocol uses the file descriptors 3 and 4.
         let mut command = Command::new("sh");
         command.args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#, program]);
@@ -59,13 +59,13 @@ impl Browser {
             command.arg("--no-sandbox");
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut process = command.spawn().expect("a shell");
-        let commands = process.stdin.take().expect("it is piped");
-        let output = process.stdout.take().expect("it is piped");
+        let mut process = command.spawn().expect("the process should start");
+        let commands = process.stdin.take().expect("stdio should be piped");
+        let output = process.stdout.take().expect("stdio should be piped");
         let (sender, replies) = channel();
         spawn(move || {
             for message in BufReader::new(output).split(0).map_while(Result::ok) {
-                let message = serde_json::from_slice(&message).expect("it is JSON");
+                let message = serde_json::from_slice(&message).expect("valid JSON");
                 if sender.send(message).is_err() {
                     return;
                 }
@@ -90,7 +90,7 @@ impl Browser {
         if let Some(session) = &self.session {
             message["sessionId"] = session.as_str().into();
         }
-        write!(self.commands, "{message}\0").expect("the browser runs");
+        write!(self.commands, "{message}\0").expect("the browser should be running");
         loop {
             let reply = self.replies.recv_timeout(LONG);
             let mut reply = reply.unwrap_or_else(|error| panic!("no reply to {method}: {error}"));

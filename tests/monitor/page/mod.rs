@@ -40,12 +40,12 @@ struct Service {
 
 fn service(rt: &impl Runtime) -> Service {
     let registry = Registry::new();
-    let cache = Arc::new(TtlCache::new(rt, 10_000).expect("valid"));
+    let cache = Arc::new(TtlCache::new(rt, 10_000).unwrap());
     let watched = Arc::clone(&cache);
-    registry.watch("sessions", move || watched.stats()).expect("new");
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new()).expect("valid");
+    registry.watch("sessions", move || watched.stats()).unwrap();
+    let breaker = CircuitBreaker::new(rt, BreakerConfig::new()).unwrap();
     let watched = breaker.clone();
-    registry.watch(HOSTILE, move || watched.stats()).expect("new");
+    registry.watch(HOSTILE, move || watched.stats()).unwrap();
     let report = |metrics: &mut Collection| {
         for (title, metric) in TITLES.into_iter().zip(["app_mails", "app_orders"]) {
             metrics.section(&Section::new(title, metric), |metrics| {
@@ -53,11 +53,11 @@ fn service(rt: &impl Runtime) -> Service {
             });
         }
     };
-    registry.register(report).expect("new");
+    registry.register(report).unwrap();
     let monitor = Monitor::builder(rt).registry(&registry).interval(ms(50)).without_system();
-    let monitor = monitor.build().expect("valid");
+    let monitor = monitor.build().unwrap();
     let page = Page::new(rt, "shop", &registry).monitor(&monitor);
-    let page = page.refresh_every(ms(50)).expect("valid");
+    let page = page.refresh_every(ms(50)).unwrap();
     Service { registry, cache, breaker, monitor, page }
 }
 
@@ -76,12 +76,12 @@ fn the_page_works_in_a_browser() {
 fn it_shows_the_running_service(browser: &mut Browser) {
     let threads =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let threads = threads.expect("a runtime");
-    let rt = Tokio::new(threads.handle().clone()).expect("it has timers");
+    let threads = threads.unwrap();
+    let rt = Tokio::new(threads.handle().clone()).unwrap();
     let first = service(&rt);
     first.monitor.start();
     (0..4_321).for_each(|key| first.cache.insert(key, key));
-    let requests = first.registry.counter("orders_total", "Orders.").expect("new");
+    let requests = first.registry.counter("orders_total", "Orders.").unwrap();
     requests.add(5_000);
     let server = Server::start(SocketAddr::from(([127, 0, 0, 1], 0)), first.page.clone());
     browser.open(&format!("http://{}/live", server.address()));
@@ -93,7 +93,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     // Each section has its own table, in any script.
     let titles = browser
         .evaluate("[...document.querySelectorAll('section h2')].map(it => it.textContent).join()");
-    let titles = titles.as_str().expect("a text");
+    let titles = titles.as_str().unwrap();
     assert!(TITLES.iter().all(|title| titles.contains(title)), "{titles}");
     first.cache.insert(9_999, 0);
     first.breaker.force_open();
@@ -134,9 +134,9 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     let address = server.address();
     drop(server);
     browser.wait_for_text("#notice", "The server does not reply");
-    assert!(browser.text(".caches").contains("4,323"), "the last values stay");
+    assert!(browser.text(".caches").contains("4,323"), "the last values should stay visible");
     let second = service(&rt);
-    let requests = second.registry.counter("orders_total", "Orders.").expect("new");
+    let requests = second.registry.counter("orders_total", "Orders.").unwrap();
     requests.add(7);
     let server = Server::start(address, second.page.clone());
     browser.wait_for_text("#status", "restarted at");
@@ -150,7 +150,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
 
     // The same page from a file.
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("live-page.html");
-    fs::write(&file, first.page.html()).expect("it can be written");
+    fs::write(&file, first.page.html()).unwrap();
     browser.open(&format!("file://{}", file.display()));
     drop(server);
     browser.wait_for_text("#status", "As of");
@@ -169,17 +169,17 @@ fn the_data_is_json() {
         service.monitor.delivered().await;
         let html = service.page.html();
         service.monitor.shutdown().await;
-        let (_, data) = html.split_once("id=\"data\">\n").expect("there is data");
-        let (data, _) = data.split_once("</script>").expect("it ends");
-        serde_json::from_str::<Json>(data).expect("it is JSON")
+        let (_, data) = html.split_once("id=\"data\">\n").unwrap();
+        let (data, _) = data.split_once("</script>").unwrap();
+        serde_json::from_str::<Json>(data).unwrap()
     });
     assert_eq!((&data["title"], &data["refresh"]), (&"shop".into(), &0.05.into()));
     assert_eq!(data["alerts"][0]["message"], HOSTILE);
     let history = &data["history"];
-    let times = history["times"].as_array().expect("a list");
+    let times = history["times"].as_array().unwrap();
     assert_eq!((times.len(), &times[0]), (21, &(-1).into()));
-    let series = history["series"].as_array().expect("a list");
+    let series = history["series"].as_array().unwrap();
     assert!(series.iter().all(|series| series["values"].as_array().map(Vec::len) == Some(21)));
     let closed = series.iter().find(|series| series["labels"]["state"] == "closed");
-    assert_eq!(closed.expect("it is watched")["labels"]["name"], HOSTILE);
+    assert_eq!(closed.unwrap()["labels"]["name"], HOSTILE);
 }

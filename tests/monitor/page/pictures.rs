@@ -27,9 +27,9 @@ pub fn it_fits_phones_and_large_screens(browser: &mut Browser) {
     browser.call("Emulation.setScrollbarsHidden", json!({ "hidden": true }));
     for backends in [3, 30] {
         let size = Size { backends, minutes: if is_soak() { 15 } else { 4 } };
-        let html = Sim::run(0, async |rt| shop::page(rt, size).await.expect("valid settings"));
+        let html = Sim::run(0, async |rt| shop::page(rt, size).await.unwrap());
         let file = folder.join(format!("shop-{backends}.html"));
-        fs::write(&file, html).expect("it can be written");
+        fs::write(&file, html).unwrap();
         for (name, _, width, height, colours) in PICTURES.iter().filter(|it| it.1 == backends) {
             let scale = if *width < 500 { 2 } else { 1 };
             browser.call(
@@ -46,8 +46,8 @@ pub fn it_fits_phones_and_large_screens(browser: &mut Browser) {
             assert_eq!(browser.evaluate(width), true, "{name} is wider than the screen");
             if is_soak() {
                 let picture = browser.call("Page.captureScreenshot", json!({ "format": "png" }));
-                let picture = decode(picture["data"].as_str().expect("a text"));
-                fs::write(folder.join(format!("{name}.png")), picture).expect("it can be written");
+                let picture = decode(picture["data"].as_str().unwrap());
+                fs::write(folder.join(format!("{name}.png")), picture).unwrap();
             }
         }
     }
@@ -72,11 +72,11 @@ pub fn names_have_room_beside_many_columns(browser: &mut Browser) {
                 metrics.section(&JOBS, |metrics| metrics.gauge("app_jobs", "Jobs.", &[], 1e6));
             });
         };
-        registry.register(report).expect("new");
+        registry.register(report).unwrap();
         Page::new(&rt, "shop", &registry).html()
     });
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("jobs.html");
-    fs::write(&file, html).expect("it can be written");
+    fs::write(&file, html).unwrap();
     let size = json!({ "width": 1280, "height": 960, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", size);
     browser.open(&format!("file://{}", file.display()));

@@ -18,8 +18,8 @@ pub struct Server {
 
 impl Server {
     pub fn start(address: SocketAddr, page: Page) -> Self {
-        let listener = TcpListener::bind(address).expect("the port is free");
-        let address = listener.local_addr().expect("it is bound");
+        let listener = TcpListener::bind(address).unwrap();
+        let address = listener.local_addr().unwrap();
         let (is_over, requests) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let (over, count) = (Arc::clone(&is_over), Arc::clone(&requests));
         let thread = spawn(move || {

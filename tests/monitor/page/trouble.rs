@@ -214,7 +214,7 @@ pub fn it_is_listed(browser: &mut Browser) {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut open = |name: &str, html: &str| {
         let file = folder.join(name);
-        fs::write(&file, html).expect("it can be written");
+        fs::write(&file, html).unwrap();
         browser.open(&format!("file://{}", file.display()));
         browser.wait_for("document.querySelectorAll('section.breakers tbody tr').length > 0");
         browser.text("#attention")

@@ -37,7 +37,7 @@ fn it_allocates_nothing() {
             assert!(breaker.run(async { Ok::<_, ()>(1) }).now_or_never().is_some());
             assert!(call(&breaker, false));
         };
-        (0..100).map(|_| measure(once).count_total).min().expect("more than none")
+        (0..100).map(|_| measure(once).count_total).min().unwrap()
     }
     assert_eq!(TokioCurrentThread::run(allocations), 0);
     assert_eq!(SmolGlobal::run(allocations), 0);

@@ -16,13 +16,13 @@ use crate::common::on_every_runtime;
 on_every_runtime!(seeds = 10; a_dropped_probe_frees_its_slot);
 
 async fn a_dropped_probe_frees_its_slot<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("good settings");
+    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("valid settings");
     open(&breaker);
     rt.sleep(ms(20)).await;
     for _ in 0..100 {
         let probe = breaker.run(pending::<Result<(), ()>>());
         assert!(probe.now_or_never().is_none());
-        drop(breaker.try_begin().expect("the place is free"));
+        drop(breaker.try_begin().expect("should be admitted"));
         // A future that was never polled holds no slot.
         drop(breaker.run(pending::<Result<(), ()>>()));
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
@@ -39,7 +39,7 @@ fn a_dropped_call_is_not_counted() {
             for _ in 0..100 {
                 let call = breaker.run(pending::<Result<(), ()>>());
                 assert!(timeout(&rt, ms(1), call).await.is_err());
-                drop(breaker.try_begin().expect("it is closed"));
+                drop(breaker.try_begin().unwrap());
             }
             assert_eq!((breaker.stats().calls, breaker.state()), (0, BreakerState::Closed));
         }
@@ -73,7 +73,7 @@ fn a_leaked_probe_is_replaced() {
         rt.sleep(SECOND).await;
         for _ in 0..10 {
             for _ in 0..3 {
-                mem::forget(breaker.try_begin().expect("places are lent again"));
+                mem::forget(breaker.try_begin().unwrap());
             }
             assert!(!call(&breaker, true));
             rt.sleep(ms(999)).await;
@@ -92,25 +92,25 @@ fn a_hung_probe_is_replaced_and_may_still_finish() {
         let breaker = breaker(&rt, SMALL.probes(2).failure_rate(1.0));
         open(&breaker);
         rt.sleep(SECOND).await;
-        let hanging = [(); 2].map(|()| breaker.try_begin().expect("a place"));
+        let hanging = [(); 2].map(|()| breaker.try_begin().unwrap());
         assert!(breaker.try_begin().is_err());
         rt.sleep(SECOND).await;
-        let [first, second] = [(); 2].map(|()| breaker.try_begin().expect("the same places"));
+        let [first, second] = [(); 2].map(|()| breaker.try_begin().unwrap());
         // The late probes don't release slots that others have taken since.
         hanging.into_iter().for_each(drop);
         assert!(breaker.try_begin().is_err());
         drop(second);
-        let late = breaker.try_begin().expect("one came back");
+        let late = breaker.try_begin().unwrap();
         first.failure();
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
         late.failure();
         assert_eq!(breaker.state(), BreakerState::Open);
 
         rt.sleep(SECOND).await;
-        let hanging = breaker.try_begin().expect("a place");
-        mem::forget(breaker.try_begin().expect("a place"));
+        let hanging = breaker.try_begin().unwrap();
+        mem::forget(breaker.try_begin().unwrap());
         rt.sleep(SECOND).await;
-        mem::forget(breaker.try_begin().expect("the same place"));
+        mem::forget(breaker.try_begin().unwrap());
         hanging.success();
         assert_eq!(breaker.state(), BreakerState::Closed);
     });

@@ -19,7 +19,7 @@ fn listened<R: Runtime>(rt: &R, config: BreakerConfig) -> (CircuitBreaker, Heard
         let heard = Arc::clone(&heard);
         move |event: &PolicyEvent| heard.lock().unwrap_or_else(PoisonError::into_inner).push(*event)
     });
-    (CircuitBreaker::new(rt, config).expect("good settings"), heard)
+    (CircuitBreaker::new(rt, config).expect("valid settings"), heard)
 }
 
 fn take(heard: &Heard) -> Vec<PolicyEvent> {
@@ -57,7 +57,7 @@ fn a_listener_may_reenter_and_panic() {
         let config = SMALL.listener({
             let own = Arc::clone(&own);
             move |event: &PolicyEvent| {
-                let breaker = own.get().expect("it is there");
+                let breaker = own.get().unwrap();
                 let state = breaker.stats().state;
                 match event {
                     PolicyEvent::Opened { .. } => assert!(breaker.try_begin().is_err()),
@@ -68,7 +68,7 @@ fn a_listener_may_reenter_and_panic() {
                 panic!("on purpose, at {event:?}");
             }
         });
-        let breaker = own.get_or_init(|| CircuitBreaker::new(&rt, config).expect("good settings"));
+        let breaker = own.get_or_init(|| CircuitBreaker::new(&rt, config).unwrap());
         for _ in 0..3 {
             open(breaker);
             assert!(!call(breaker, true));

@@ -15,7 +15,7 @@ in_virtual_time!(seeds = 3; of_a_thousand_callers_so_many_and_no_more);
 async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
     const PROBES: u32 = 7;
     let config = SMALL.probes(PROBES).open_for(ms(500)).failure_rate(1.0);
-    let breaker = CircuitBreaker::new(&rt, config).expect("good settings");
+    let breaker = CircuitBreaker::new(&rt, config).expect("valid settings");
     open(&breaker);
     rt.sleep(ms(500)).await;
     let (census, gate, refused) = (Census::default(), Gate::default(), Arc::new(AtomicU32::new(0)));
@@ -29,7 +29,7 @@ async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
                     gate.passed().await;
                     Err::<(), _>("down")
                 });
-                if probe.await.expect_err("it is down").is_open() {
+                if probe.await.expect_err("the call should fail").is_open() {
                     refused.fetch_add(1, Ordering::SeqCst);
                 }
             })
@@ -40,7 +40,7 @@ async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
     assert_eq!((census.now(), breaker.state()), (PROBES as usize, BreakerState::HalfOpen));
     gate.open();
     for caller in callers {
-        caller.await.expect("it ends");
+        caller.await.expect("the task should finish");
     }
     assert_eq!((census.most(), breaker.state()), (PROBES as usize, BreakerState::Open));
     assert_eq!(breaker.stats().opened, 2);
@@ -107,8 +107,8 @@ fn a_rejection_during_probes_has_no_retry_after() {
         let breaker = breaker(&rt, SMALL);
         open(&breaker);
         rt.sleep(SECOND).await;
-        let probe = breaker.try_begin().expect("it is the first");
-        let refused = breaker.try_begin().map(drop).expect_err("it is the second");
+        let probe = breaker.try_begin().unwrap();
+        let refused = breaker.try_begin().map(drop).unwrap_err();
         assert_eq!(
             (refused.retry_after(), refused.to_string()),
             (None, "the breaker is open".into())

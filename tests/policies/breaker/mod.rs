@@ -29,7 +29,7 @@ const fn ms(millis: u64) -> Duration {
 }
 
 fn breaker<R: Runtime>(rt: &R, config: BreakerConfig) -> CircuitBreaker<R> {
-    CircuitBreaker::with_runtime(rt, config).expect("good settings")
+    CircuitBreaker::with_runtime(rt, config).expect("valid settings")
 }
 
 /// Makes a call that ends immediately. Returns whether the breaker admitted it.

@@ -162,7 +162,7 @@ async fn walk(rt: Sim, is_timed: bool, states: &[AtomicU64; 3]) {
             0..=6 if running.len() < 8 => match (breaker.try_begin(), model.admit(now)) {
                 (Ok(call), Some(begun)) => running.push((call, begun, now)),
                 (Err(_), None) => {}
-                (Ok(_), None) => panic!("{step}: it was let through"),
+                (Ok(_), None) => panic!("{step}: the call should be rejected"),
                 (Err(open), Some(_)) => panic!("{step}: {open}"),
             },
             7..=12 if !running.is_empty() => {
@@ -203,7 +203,7 @@ fn walks(is_timed: bool) {
     let states = <[AtomicU64; 3]>::default();
     Sim::explore(Explore::new().seeds(0..40), |rt| walk(rt, is_timed, &states));
     let states = states.map(AtomicU64::into_inner);
-    assert!(states.iter().all(|steps| *steps > 1_000), "it was hardly in one of them: {states:?}");
+    assert!(states.iter().all(|steps| *steps > 1_000), "a state was barely covered: {states:?}");
 }
 
 #[test]

@@ -12,14 +12,15 @@ use crate::common::on_every_runtime;
 on_every_runtime!(seeds = 10; it_opens_refuses_and_closes_again, a_wrapped_function_is_protected);
 
 async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("good settings");
+    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("valid settings");
     for answer in [Ok(1), Err("down"), Ok(2), Err("down")] {
         let answered = breaker.run(async move { answer }).await;
         assert_eq!(answered, answer.map_err(BreakerError::Failed));
     }
     assert_eq!(breaker.state(), BreakerState::Open);
-    let not_polled = async { panic!("it is not polled") };
-    let refused = breaker.run::<_, (), ()>(not_polled).await.expect_err("it is open");
+    let not_polled = async { panic!("a rejected call should not run") };
+    let refused =
+        breaker.run::<_, (), ()>(not_polled).await.expect_err("the breaker should be open");
     assert!(refused.is_open() && refused.into_failed().is_none());
     rt.sleep(ms(20)).await;
     assert_eq!(breaker.run(async { Ok::<_, ()>(3) }).await, Ok(3));
@@ -29,7 +30,7 @@ async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
 }
 
 async fn a_wrapped_function_is_protected<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL).expect("good settings");
+    let breaker = CircuitBreaker::new(&rt, SMALL).expect("valid settings");
     let called = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let counted = std::sync::Arc::clone(&called);
     // The function counts its calls, not the polls of its future.
@@ -37,11 +38,11 @@ async fn a_wrapped_function_is_protected<R: Runtime>(rt: R) {
         counted.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         async move { if n.is_multiple_of(2) { Ok(n / 2) } else { Err("odd") } }
     });
-    assert_eq!(rt.spawn(half(4)).await.expect("it ends"), Ok(2));
+    assert_eq!(rt.spawn(half(4)).await.expect("the task should finish"), Ok(2));
     for _ in 0..3 {
         assert_eq!(half.clone()(5).await, Err(BreakerError::Failed("odd")));
     }
-    assert!(half(4).await.expect_err("it is open").is_open());
+    assert!(half(4).await.expect_err("the breaker should be open").is_open());
     assert_eq!(called.load(std::sync::atomic::Ordering::SeqCst), 4);
 }
 
@@ -189,11 +190,11 @@ fn a_rejection_has_a_retry_after() {
         let breaker = breaker(&rt, SMALL);
         crate::breaker::open(&breaker);
         rt.sleep(ms(400)).await;
-        let refused = breaker.try_begin().map(drop).expect_err("it is open");
+        let refused = breaker.try_begin().map(drop).expect_err("the breaker should be open");
         assert_eq!(refused.retry_after(), Some(ms(600)));
         assert_eq!(refused.to_string(), "the breaker is open, try again in 600ms");
         assert!(refused.is_retryable() && !refused.is_forced());
-        rt.sleep(refused.retry_after().expect("it says when")).await;
+        rt.sleep(refused.retry_after().unwrap()).await;
         assert!(breaker.try_begin().is_ok());
     });
 }
@@ -205,10 +206,10 @@ fn a_retry_waits_for_it() {
         let breaker = breaker(&rt, SMALL);
         crate::breaker::open(&breaker);
         let retry = mtaio::policy::Retry::constant(Duration::from_secs(60)).only_retryable();
-        let retry = retry.build().expect("good settings");
+        let retry = retry.build().unwrap();
         let answer = retry.run(&rt, async |_: mtaio::policy::Attempt| {
             breaker.run(async { Ok::<_, std::convert::Infallible>(rt.now()) }).await
         });
-        assert_eq!(answer.await.expect("it is up again") - mtaio::Instant::ZERO, SECOND);
+        assert_eq!(answer.await.unwrap() - mtaio::Instant::ZERO, SECOND);
     });
 }

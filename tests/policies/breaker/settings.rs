@@ -48,7 +48,7 @@ fn invalid_settings_are_named_with_their_value() {
             (GOOD.probes(u32::MAX), "probes", "4294967295"),
         ];
         for (config, field, value) in rates.chain(times).chain(others) {
-            let refused = CircuitBreaker::new(&rt, config).expect_err("it is refused");
+            let refused = CircuitBreaker::new(&rt, config).unwrap_err();
             assert_eq!((refused.field(), refused.value()), (field, value), "{config:?}");
         }
         for good in [
@@ -60,7 +60,7 @@ fn invalid_settings_are_named_with_their_value() {
             GOOD.time_window(Duration::from_nanos(10)),
             GOOD.time_window(CENTURY).open_for(CENTURY),
         ] {
-            let breaker = CircuitBreaker::new(&rt, good).expect("it is good");
+            let breaker = CircuitBreaker::new(&rt, good).unwrap();
             assert!(call(&breaker, true));
         }
     });
@@ -70,7 +70,7 @@ fn invalid_settings_are_named_with_their_value() {
 fn new_settings_keep_the_counts() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, BreakerConfig::new().window(10));
-        let apply = |settings: BreakerSettings| breaker.apply(&settings).expect("good settings");
+        let apply = |settings: BreakerSettings| breaker.apply(&settings).unwrap();
         let counts = || (breaker.stats().calls, breaker.stats().failures);
         for succeeds in [false, true, true, false, true, true] {
             assert!(call(&breaker, succeeds));
@@ -123,7 +123,7 @@ fn a_half_open_breaker_may_get_fewer_probes_than_have_ended() {
         rt.sleep(SECOND).await;
         assert!(call(&breaker, true) && call(&breaker, true));
         let fewer = BreakerSettings { probes: 2, ..BreakerSettings::default() };
-        breaker.apply(&fewer).expect("good settings");
+        breaker.apply(&fewer).unwrap();
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
         assert!(call(&breaker, true));
         assert_eq!(breaker.state(), BreakerState::Closed);

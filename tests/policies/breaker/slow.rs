@@ -31,7 +31,7 @@ fn slow_and_failed_calls_are_counted_separately() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.window(4).slow_calls(ms(100), 0.75));
         for (takes, succeeds) in [(100, false), (100, true), (1, true), (1, true)] {
-            let call = breaker.try_begin().expect("it is closed");
+            let call = breaker.try_begin().unwrap();
             rt.sleep(ms(takes)).await;
             if succeeds { call.success() } else { call.failure() }
         }
@@ -40,7 +40,7 @@ fn slow_and_failed_calls_are_counted_separately() {
         assert_eq!((stats.failure_rate(), stats.slow_rate()), (0.25, 0.5));
         assert_eq!(stats.state, BreakerState::Closed);
         // The call that failed and was slow leaves both counts.
-        breaker.try_begin().expect("it is closed").success();
+        breaker.try_begin().unwrap().success();
         let stats = breaker.stats();
         assert_eq!((stats.calls, stats.failures, stats.slow), (4, 0, 1));
     });
@@ -52,7 +52,7 @@ fn a_slow_probe_opens_it_again() {
         let breaker = breaker(&rt, SMALL.slow_calls(ms(100), 1.0));
         crate::breaker::open(&breaker);
         rt.sleep(SECOND).await;
-        let probe = breaker.try_begin().expect("it is the first");
+        let probe = breaker.try_begin().unwrap();
         rt.sleep(ms(100)).await;
         probe.success();
         assert_eq!((breaker.state(), breaker.stats().opened), (BreakerState::Open, 2));

@@ -24,14 +24,14 @@ fn a_call_from_before_it_opened_is_ignored() {
     Sim::run(0, |rt| async move {
         for config in BOTH {
             let breaker = breaker(&rt, config);
-            let old: Vec<_> = (0..30).map(|_| breaker.try_begin().expect("it is closed")).collect();
+            let old: Vec<_> = (0..30).map(|_| breaker.try_begin().unwrap()).collect();
             let mut old = old.into_iter();
             let mut fail = || old.by_ref().take(5).for_each(|call| call.failure());
 
             open(&breaker);
             fail();
             rt.sleep(SECOND).await;
-            let probe = breaker.try_begin().expect("it is the first");
+            let probe = breaker.try_begin().unwrap();
             // Not as the result of a probe,
             fail();
             assert_eq!(breaker.state(), BreakerState::HalfOpen);
@@ -56,10 +56,10 @@ fn a_call_from_before_it_opened_is_ignored() {
 fn a_success_from_before_does_not_close_it() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
-        let old = breaker.try_begin().expect("it is closed");
+        let old = breaker.try_begin().unwrap();
         open(&breaker);
         rt.sleep(SECOND).await;
-        let probe = breaker.try_begin().expect("it is the first");
+        let probe = breaker.try_begin().unwrap();
         old.success();
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
         probe.failure();
@@ -73,12 +73,12 @@ fn a_probe_from_an_earlier_period_is_ignored() {
         let breaker = breaker(&rt, SMALL.probes(3));
         open(&breaker);
         rt.sleep(SECOND).await;
-        let [late, other] = [(); 2].map(|()| breaker.try_begin().expect("a place"));
-        let dropped = breaker.try_begin().expect("a place");
+        let [late, other] = [(); 2].map(|()| breaker.try_begin().unwrap());
+        let dropped = breaker.try_begin().unwrap();
         breaker.reset();
         open(&breaker);
         rt.sleep(SECOND).await;
-        let places = [(); 3].map(|()| breaker.try_begin().expect("a place"));
+        let places = [(); 3].map(|()| breaker.try_begin().unwrap());
         late.success();
         other.success();
         assert_eq!(breaker.state(), BreakerState::HalfOpen);
@@ -97,9 +97,9 @@ fn the_state_can_be_changed_manually() {
     Sim::run(0, |rt| async move {
         for config in BOTH {
             let breaker = breaker(&rt, config);
-            let old = breaker.try_begin().expect("it is closed");
+            let old = breaker.try_begin().unwrap();
             breaker.force_open();
-            let refused = breaker.try_begin().map(drop).expect_err("it is open");
+            let refused = breaker.try_begin().map(drop).expect_err("the breaker should be open");
             assert!(refused.is_forced() && refused.retry_after().is_none());
             assert_eq!(refused.to_string(), "the breaker is open by hand");
             rt.sleep(MINUTE).await;
@@ -112,7 +112,7 @@ fn the_state_can_be_changed_manually() {
                 assert!(call(&breaker, false));
             }
             assert_eq!((breaker.state(), breaker.stats().calls), (BreakerState::ForcedClosed, 0));
-            let forced = breaker.try_begin().expect("it is closed");
+            let forced = breaker.try_begin().unwrap();
             breaker.reset();
             forced.failure();
             assert_eq!((breaker.state(), breaker.stats().calls), (BreakerState::Closed, 0));

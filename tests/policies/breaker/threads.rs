@@ -73,7 +73,7 @@ fn it_opens_once_at_the_threshold() {
                 }
             });
             let breaker = mtaio::policy::CircuitBreaker::with_runtime(&rt, config);
-            let breaker = breaker.expect("good settings");
+            let breaker = breaker.unwrap();
             for _ in 0..100 {
                 assert!(call(&breaker, true));
             }
@@ -110,7 +110,7 @@ fn probes_are_bounded_and_it_never_gets_stuck() {
             }
             // The breaker is half-open. Within `open_for`, no probe slot is granted twice.
             let patient = BreakerSettings { open_for: HOUR, ..settings };
-            breaker.apply(&patient).expect("good settings");
+            breaker.apply(&patient).unwrap();
             let (alive, most) = (AtomicU32::new(0), AtomicU32::new(0));
             at_once(|_| {
                 for number in 0..200 {

@@ -149,7 +149,7 @@ fn endpoints_are_in_the_metrics_and_on_the_live_page_without_their_values() {
             ("ejections_total", "eu", 1),
         ] {
             let line = format!("_{metric}{{endpoint=\"{endpoint}\",name=\"llm\"}} {value}\n");
-            assert!(text.contains(&line), "{line} in {text}");
+            assert!(text.contains(&line), "expected {line} in {text}");
         }
         let problems: Vec<_> = page.problems().iter().map(ToString::to_string).collect();
         let expected =

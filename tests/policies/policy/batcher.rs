@@ -113,7 +113,7 @@ async fn a_deadline_ends_only_its_own_callers_wait<R: Runtime>(rt: R) {
     match late {
         Ok(Err(BatcherError::Elapsed(elapsed))) => assert!(elapsed.is_inherited()),
         Err(_) => {}
-        other => assert_eq!(other, Ok(Ok(4)), "a machine that is busy is late itself"),
+        other => assert_eq!(other, Ok(Ok(4)), "the other caller should get its result"),
     }
     assert_eq!(patient.await.unwrap(), Ok(8));
 }
@@ -199,7 +199,7 @@ fn a_dropped_caller_affects_no_others() {
         called.sort_unstable();
         let count = called.len();
         called.dedup();
-        assert_eq!(called.len(), count, "twice: {batches:?}");
+        assert_eq!(called.len(), count, "an item was in two batches: {batches:?}");
         assert!(answered.iter().all(|number| called.contains(number)));
     });
 }

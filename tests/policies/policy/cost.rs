@@ -40,14 +40,14 @@ async fn each_attempt_is_charged_according_to_how_it_ends<R: Runtime>(rt: R) {
         _ => Ok(used(&tokens)),
     };
     assert_eq!(policy.with_cost(&cost).run(call).await, Ok(414));
-    assert_eq!(used(&tokens), 414, "the estimate stands until the cost is settled");
+    assert_eq!(used(&tokens), 414, "the estimate should stand until the cost is settled");
     cost.settle(100);
     assert_eq!(used(&tokens), 114);
 
     policy.with_cost(&Cost::new(50)).run_once(async |_| Ok(0)).await.unwrap();
-    assert_eq!(used(&tokens), 164, "a cost that is never settled keeps its estimate");
+    assert_eq!(used(&tokens), 164, "an unsettled cost should keep its estimate");
     policy.run(async |_| Ok(0)).await.unwrap();
-    assert_eq!(used(&tokens), 165, "a call without a cost counts as 1");
+    assert_eq!(used(&tokens), 165, "a call without a cost should count as 1");
     let error = policy.with_cost(&Cost::new(1_001)).run(async |_| Ok(0)).await.unwrap_err();
     assert!(matches!(error, PolicyError::Limited(AcquireError::Weight(_))), "{error}");
 }

@@ -17,13 +17,13 @@ async fn down() -> Result<u32, &'static str> {
 
 async fn the_last_good_result_is_kept_and_shared<R: Runtime>(_rt: R) {
     let fallback = Fallback::last_good();
-    assert_eq!(fallback.run(down()).await, Err("down"), "there is none yet");
+    assert_eq!(fallback.run(down()).await, Err("down"), "there should be no last good result yet");
     let clone = fallback.clone();
     for answer in [1, 2] {
         assert_eq!(fallback.run(up(answer)).await, Ok(answer));
     }
     assert_eq!(clone.run(down()).await, Ok(2));
-    assert_eq!(clone.run(down()).await, Ok(2), "it stays");
+    assert_eq!(clone.run(down()).await, Ok(2), "the last good result should be kept");
 }
 
 async fn an_expired_result_is_not_used<R: Runtime>(rt: R) {

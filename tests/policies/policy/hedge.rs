@@ -17,7 +17,7 @@ async fn a_quick_response_is_not_hedged<R: Runtime>(rt: R) {
     assert_eq!(answer.await, Ok(1));
     let calls = count.clone();
     let failed = hedge.run(&rt, async move |_: Attempt| Err::<(), _>(calls.up())).await;
-    assert_eq!(failed, Err(2), "a failure is no reason for another call");
+    assert_eq!(failed, Err(2), "a failure should not be hedged");
     assert_eq!(count.get(), 2);
 }
 
@@ -118,7 +118,7 @@ async fn a_budget_that_is_used_up_grants_no_call<R: Runtime>(rt: R) {
         });
         assert_eq!(answer.await, Ok(()));
     }
-    assert_eq!(count.get(), 6, "four, and a half for each");
+    assert_eq!(count.get(), 6, "expected four calls and two hedges");
     assert_eq!(budget.stats().granted, 2);
 }
 

@@ -22,7 +22,7 @@ async fn each_key_has_its_own_rate<R: Runtime>(rt: R) {
     for tenant in ["ada", "bob", "cleo", "ada"] {
         assert_eq!(policy.run_for(tenant, async |_| Ok::<_, String>(tenant)).await, Ok(tenant));
     }
-    assert!(rt.now() - start >= ms(47), "the second call for a key waits for its token");
+    assert!(rt.now() - start >= ms(47), "the second call for a key should wait for its token");
 }
 
 async fn a_call_that_is_not_made_costs_no_token<R: Runtime>(rt: R) {

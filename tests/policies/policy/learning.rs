@@ -203,12 +203,12 @@ fn an_admission_is_refunded_only_if_no_attempt_was_made() {
         let error = policy.run_for("ada", async |_| Err::<(), _>("busy")).await.unwrap_err();
         assert!(error.elapsed().is_some() && !error.is_refused(), "{error}");
         assert_eq!(told.take(), [Completed(Outcome::Ignore)]);
-        assert!(tenants.try_acquire("ada").is_err(), "the token is spent");
+        assert!(tenants.try_acquire("ada").is_err(), "the token should be spent");
         // Here the first attempt waits.
         let error = policy.run_for("bob", async |_| Err::<(), _>("busy")).await.unwrap_err();
         assert!(error.elapsed().is_some() && error.is_refused(), "{error}");
         assert_eq!(told.take(), [Refunded(1)]);
-        assert!(tenants.try_acquire("bob").is_ok(), "the token came back");
+        assert!(tenants.try_acquire("bob").is_ok(), "the token should be refunded");
 
         // All attempts are rejected.
         let full = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);

@@ -164,7 +164,7 @@ async fn one_call(rt: Sim, policy: BoxPolicy<u64, u64>, shape: Shape, census: Ce
     let shape = if is_only { Shape { attempts: 1, calls: 1, ..shape } } else { shape };
     let answer = if is_only { policy.run_once(call).await } else { policy.run(call).await };
 
-    assert_eq!(own.now(), 0, "an attempt goes on after the answer");
+    assert_eq!(own.now(), 0, "an attempt outlived its call");
     let (outcomes, attempts) = (outcomes.lock().unwrap(), attempts.lock().unwrap());
     assert!(attempts.len() <= (shape.attempts * shape.calls) as usize, "{attempts:?}");
     assert!(attempts.iter().all(|attempt| (1..=shape.attempts).contains(attempt)), "{attempts:?}");
@@ -174,7 +174,7 @@ async fn one_call(rt: Sim, policy: BoxPolicy<u64, u64>, shape: Shape, census: Ce
     match answer {
         Ok(value) => assert!(
             shape.falls_back || outcomes.contains(&Ok(value)),
-            "{value} was nobody's: {outcomes:?}"
+            "no attempt returned {value}: {outcomes:?}"
         ),
         Err(error) => {
             assert!(error.attempts() <= shape.attempts);

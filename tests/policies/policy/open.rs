@@ -31,7 +31,7 @@ fn find<'a, E: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Optio
 fn exhausted<E>(error: &PolicyError<E>) -> GaveUp {
     match error {
         PolicyError::Exhausted(retries) => retries.reason,
-        _ => panic!("it was not tried again"),
+        _ => panic!("expected `PolicyError::Exhausted`"),
     }
 }
 

@@ -135,7 +135,7 @@ fn the_short_constructors_have_the_defaults_of_settings() {
         assert!(pauses[0] <= ms(100) && pauses[1] <= ms(200), "{pauses:?}");
         let longest = pauses.iter().max().unwrap();
         assert!((ms(9_000)..=ms(10_000)).contains(longest), "{longest:?}");
-        assert!(pauses.iter().min().unwrap() < &ms(1_000), "the jitter is full");
+        assert!(pauses.iter().min().unwrap() < &ms(1_000), "the default should be full jitter");
 
         let error =
             Retry::builder().build().unwrap().run(&rt, async |_: Attempt| Err::<(), _>(1)).await;

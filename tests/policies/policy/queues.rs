@@ -48,10 +48,10 @@ fn a_limiter_inside_the_timeout_opens_no_breaker() {
                 }
             }
         }
-        assert!(late > 0, "some calls were not admitted in time");
+        assert!(late > 0, "some calls should time out in the limiter");
         let stats = policy.breaker_stats().unwrap();
         assert_eq!((stats.state, stats.failures), (BreakerState::Closed, 0));
-        assert_eq!(stats.calls, u64::from(count.get()), "the service was called as often");
+        assert_eq!(stats.calls, u64::from(count.get()), "only calls to the service should count");
     });
 }
 
@@ -206,7 +206,7 @@ async fn callers_with_different_deadlines_get_what_they_have_time_for<R: Runtime
         result
     };
     let (hurried, patient) = join(hurried, call(LONG)).await;
-    assert!(!matches!(hurried, Ok(Ok(_))), "it was not admitted in time");
+    assert!(!matches!(hurried, Ok(Ok(_))), "the call should miss its deadline");
     assert_eq!((patient.unwrap(), count.get()), (Ok(1), 1));
     let stats = breaker.stats();
     assert_eq!((stats.calls, stats.failures, stats.state), (1, 0, BreakerState::Closed));

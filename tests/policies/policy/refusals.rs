@@ -17,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[track_caller]
 fn refused<S: Stageable, R, L>(builder: Builder<S, R, L>, text: &str) {
     match builder.build() {
-        Ok(_) => panic!("it was built, not refused: {text}"),
+        Ok(_) => panic!("expected the error: {text}"),
         Err(error) => assert_eq!(error.to_string(), text),
     }
 }

@@ -31,7 +31,7 @@ async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
         let (count, rt, permits) = (count.clone(), rt.clone(), permits.clone());
         let answer = policy.run(async move |attempt: Attempt| {
             assert!(attempt.is_first());
-            assert!(Deadline::current().is_some(), "it is inherited");
+            assert!(Deadline::current().is_some(), "the deadline should be inherited");
             assert_eq!(permits.stats().in_use, 1);
             rt.yield_now().await;
             Ok::<_, String>(count.up())
@@ -99,7 +99,7 @@ async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
     let calls = count.clone();
     let refused = policy.run(async move |_| Ok::<_, &str>(calls.up())).await;
     assert!(matches!(refused, Err(PolicyError::Open(_))), "{refused:?}");
-    assert_eq!(count.get(), 2, "it was not called");
+    assert_eq!(count.get(), 2, "an open breaker should prevent the call");
 }
 
 async fn some_errors_are_not_failures<R: Runtime>(rt: R) {
@@ -139,7 +139,7 @@ async fn a_call_rejected_by_an_inner_stage_is_not_made<R: Runtime>(rt: R) {
     assert_eq!(breaker.stats().calls, 0);
     drop(held);
     let left = timeout(&rt, LONG / 10, policy.run(async |_| Ok::<_, String>(1))).await;
-    assert_eq!(left, Ok(Ok(1)), "a day's one is left");
+    assert_eq!(left, Ok(Ok(1)), "the daily token should still be available");
     assert_eq!(breaker.stats().calls, 1);
 }
 

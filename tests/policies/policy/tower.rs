@@ -74,7 +74,7 @@ impl Service<Request> for Strict {
     }
 
     fn call(&mut self, request: Request) -> Answer {
-        assert!(std::mem::take(&mut self.is_ready), "it was not ready");
+        assert!(std::mem::take(&mut self.is_ready), "`call` without `poll_ready`");
         self.asked = false;
         let (rt, call) = (self.rt.clone(), self.calls.up());
         Box::pin(async move {
@@ -116,7 +116,7 @@ async fn each_attempt_waits_for_the_service_to_be_ready<R: Runtime>(rt: R) {
     let mut service = policy.layer().layer(inner);
     let flaky = Request { failures: 2, ..request(1) };
     assert_eq!(ask(&mut service, flaky).await, Ok(1));
-    assert_eq!((calls.get(), ready.get()), (3, 3), "as many were ready as were called");
+    assert_eq!((calls.get(), ready.get()), (3, 3), "each call should follow a `poll_ready`");
     assert_eq!(ask(&mut service.clone(), request(2)).await, Ok(2));
 
     let failing = Request { failures: 99, ..request(3) };
@@ -212,7 +212,7 @@ async fn each_key_of_a_request_has_its_own_rate<R: Runtime>(rt: R) {
     for value in [1, 2, 1] {
         assert_eq!(ask(&mut service, request(value)).await, Ok(value));
     }
-    assert!(rt.now() - start >= ms(47), "the second request for a key waits");
+    assert!(rt.now() - start >= ms(47), "the second request for a key should wait");
 }
 
 /// Neither a timeout, an error nor a hedge sends it again.
@@ -270,7 +270,7 @@ impl Service<Request> for Pool {
     }
 
     fn call(&mut self, request: Request) -> Answer {
-        let place = self.taken.take().expect("it was not ready");
+        let place = self.taken.take().unwrap();
         Box::pin(async move {
             drop(place);
             Ok(request.value)

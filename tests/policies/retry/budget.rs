@@ -18,7 +18,7 @@ on_every_runtime!(seeds = 3; callers_share_it);
 const NOW: Instant = Instant::ZERO;
 
 fn budget(ratio: f64) -> RetryBudget {
-    RetryBudget::builder(ratio).build().expect("good settings")
+    RetryBudget::builder(ratio).build().expect("valid settings")
 }
 
 async fn callers_share_it<R: Runtime>(rt: R) {
@@ -28,9 +28,9 @@ async fn callers_share_it<R: Runtime>(rt: R) {
             let (rt, budget) = (rt.clone(), budget.clone());
             rt.clone().spawn(async move {
                 let retry = Retry::constant(Duration::ZERO).max_attempts(9).budget(&budget);
-                let retry = retry.build().expect("good settings");
+                let retry = retry.build().expect("valid settings");
                 let failed = retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await;
-                let failed = failed.expect_err("it fails");
+                let failed = failed.expect_err("the call should fail");
                 assert_eq!(failed.reason, GaveUp::Budget);
                 failed.attempts
             })
@@ -38,7 +38,7 @@ async fn callers_share_it<R: Runtime>(rt: R) {
         .collect();
     let mut attempts = 0;
     for caller in callers {
-        attempts += caller.await.expect("it ends");
+        attempts += caller.await.expect("the task should finish");
     }
     assert_eq!(attempts, 20 + 10);
     let stats = budget.stats();
@@ -72,10 +72,10 @@ fn retries_in_an_outage_stay_within_the_ratio() {
     const CALLERS: u64 = 2_000;
     for (seed, ratio) in [(1, 0.05), (2, 0.2), (3, 0.95)] {
         Sim::explore(Explore::new().seeds(seed..seed + 1), move |rt| async move {
-            let budget = RetryBudget::builder(ratio).max_saved(10_000).build().expect("good");
+            let budget = RetryBudget::builder(ratio).max_saved(10_000).build().unwrap();
             let asked = Arc::new(AtomicU64::new(0));
             let retry = Retry::exponential(ms(100)).jitter(Jitter::Full).max_attempts(5);
-            let retry = retry.budget(&budget).build().expect("good settings");
+            let retry = retry.budget(&budget).build().unwrap();
             let callers: Vec<_> = (0..CALLERS)
                 .map(|_| {
                     let (rt, retry, asked) = (rt.clone(), retry.clone(), Arc::clone(&asked));
@@ -86,26 +86,26 @@ fn retries_in_an_outage_stay_within_the_ratio() {
                             inner.sleep(ms(10)).await;
                             Err::<(), _>("down")
                         });
-                        down.await.expect_err("it is down");
+                        down.await.unwrap_err();
                     })
                 })
                 .collect();
             for caller in callers {
-                caller.await.expect("it ends");
+                caller.await.unwrap();
             }
             let times = asked.load(Ordering::SeqCst) as f64 / CALLERS as f64;
             assert!(times <= 1.0 + ratio, "{times} times the calls");
-            assert!(times >= 1.0 + ratio * 0.99, "{times} times the calls, it may be more");
+            assert!(times >= 1.0 + ratio * 0.99, "too few retries: {times} times the calls");
         });
     }
 }
 
 #[test]
 fn the_saved_balance_is_capped() {
-    let budget = RetryBudget::builder(0.5).max_saved(7).build().expect("good settings");
+    let budget = RetryBudget::builder(0.5).max_saved(7).build().unwrap();
     (0..10_000).for_each(|_| budget.deposit());
     assert_eq!(budget.stats().saved, 7);
-    let generous = RetryBudget::builder(10.0).max_saved(7).build().expect("good settings");
+    let generous = RetryBudget::builder(10.0).max_saved(7).build().unwrap();
     generous.deposit();
     assert_eq!(generous.stats().saved, 7);
     assert_eq!((0..100).filter(|_| budget.try_withdraw(NOW)).count(), 7);
@@ -125,11 +125,11 @@ fn new_settings_keep_the_balance_and_the_counts() {
         (stats.saved, stats.granted, stats.refused)
     };
     let new = BudgetSettings { ratio: 0.1, min_per_second: 0, max_saved: 50 };
-    budget.apply(&new).expect("good settings");
+    budget.apply(&new).unwrap();
     assert_eq!(counts(), (9, 1, 0));
     (0..10).for_each(|_| budget.deposit());
     assert_eq!(counts(), (10, 1, 0));
-    budget.apply(&BudgetSettings { max_saved: 4, ..new }).expect("good settings");
+    budget.apply(&BudgetSettings { max_saved: 4, ..new }).unwrap();
     assert_eq!(counts(), (4, 1, 0));
     assert!(budget.apply(&BudgetSettings { ratio: 0.0, ..new }).is_err());
     assert_eq!((0..100).filter(|_| budget.try_withdraw(NOW)).count(), 4);
@@ -137,7 +137,7 @@ fn new_settings_keep_the_balance_and_the_counts() {
 
 #[test]
 fn the_minimum_rate_is_shared_by_all_callers() {
-    let budget = RetryBudget::builder(0.001).min_per_second(10).build().expect("good settings");
+    let budget = RetryBudget::builder(0.001).min_per_second(10).build().unwrap();
     // A burst of ten, and then one every tenth of a second.
     assert_eq!((0..100).filter(|_| budget.try_withdraw(NOW)).count(), 10);
     for tenth in 1..=100 {
@@ -156,7 +156,7 @@ fn the_minimum_rate_is_shared_by_all_callers() {
 #[test]
 fn threads_withdraw_exactly_what_was_deposited() {
     const EACH: u64 = 20_000;
-    let budget = RetryBudget::builder(0.3).max_saved(1_000_000).build().expect("good settings");
+    let budget = RetryBudget::builder(0.3).max_saved(1_000_000).build().unwrap();
     let begin = Barrier::new(4);
     let granted: u64 = thread::scope(|scope| {
         let threads: Vec<_> = (0..4)
@@ -173,7 +173,7 @@ fn threads_withdraw_exactly_what_was_deposited() {
                 })
             })
             .collect();
-        threads.into_iter().map(|thread| thread.join().expect("it counts")).sum()
+        threads.into_iter().map(|thread| thread.join().unwrap()).sum()
     });
     let stats = budget.stats();
     let paid = 4 * EACH * 3 / 10;

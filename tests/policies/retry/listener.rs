@@ -32,7 +32,7 @@ impl Listener for Journal {
             PolicyEvent::GaveUp { attempt, reason } => {
                 format!("after {} given up: {reason:?}", attempt.number())
             }
-            other => panic!("{other:?} is not a retry's"),
+            other => panic!("unexpected event from a retry: {other:?}"),
         };
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(line);
     }
@@ -40,9 +40,10 @@ impl Listener for Journal {
 
 async fn a_listener_receives_each_attempt_and_its_verdict<R: Runtime>(rt: R) {
     let journal = Journal::default();
-    let retry = Retry::exponential(ms(1)).listener(journal.clone()).build().expect("good settings");
+    let retry =
+        Retry::exponential(ms(1)).listener(journal.clone()).build().expect("valid settings");
     let down = retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await;
-    assert_eq!(down.expect_err("it is down").reason, GaveUp::Attempts);
+    assert_eq!(down.expect_err("the call should fail").reason, GaveUp::Attempts);
     let up = retry.run(&rt, async |_: Attempt| Ok::<_, ()>("up")).await;
     assert_eq!(up, Ok("up"));
     assert_eq!(
@@ -65,7 +66,7 @@ fn a_panicking_listener_is_contained() {
         let retry = Retry::constant(SECOND)
             .listener(|event: &PolicyEvent| panic!("on purpose, at {event:?}"))
             .build()
-            .expect("good settings");
+            .unwrap();
         let answer = retry.run(&rt, async |attempt: Attempt| match attempt.number() {
             1 => Err("busy"),
             _ => Ok("done"),
@@ -78,15 +79,14 @@ fn a_panicking_listener_is_contained() {
 #[test]
 fn a_listener_may_reenter() {
     Sim::run(0, |rt| async move {
-        let budget = mtaio::policy::RetryBudget::builder(1.0).build().expect("good settings");
+        let budget = mtaio::policy::RetryBudget::builder(1.0).build().unwrap();
         let heard = budget.clone();
         let retry = Retry::constant(Duration::ZERO)
             .budget(&budget)
             .listener(move |_: &PolicyEvent| heard.deposit())
             .build()
-            .expect("good settings");
-        let error =
-            retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await.expect_err("it fails");
+            .unwrap();
+        let error = retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await.unwrap_err();
         assert_eq!(error.attempts, 3);
         // One for the call and one for each of six events: three attempts, two decisions, the end.
         assert_eq!(budget.stats().saved, 1 + 6 - 2);

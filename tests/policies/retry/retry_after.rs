@@ -23,9 +23,9 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 async fn a_delay_above_the_maximum_ends_the_retry_immediately<R: Runtime>(rt: R) {
     let retry = Retry::exponential(ms(1)).max_delay(2 * SECOND);
-    let retry = retry.classify(|_: &&str| Verdict::After(DAY)).build().expect("good settings");
+    let retry = retry.classify(|_: &&str| Verdict::After(DAY)).build().expect("valid settings");
     let error = retry.run(&rt, async |_: Attempt| Err::<(), _>("busy")).await;
-    let error = error.expect_err("it is busy");
+    let error = error.expect_err("the call should fail");
     assert_eq!((error.attempts, error.reason, error.last), (1, GaveUp::RetryAfter, "busy"));
     assert!(error.to_string().contains("longer than `max_retry_after`"), "{error}");
 }
@@ -46,7 +46,7 @@ impl Retryable for Busy {
 
 async fn a_spread_delay_is_never_shorter_than_requested<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_retry_after(ms(50)).spread_retry_after();
-    let retry = retry.only_retryable().build().expect("good settings");
+    let retry = retry.only_retryable().build().expect("valid settings");
     let begun = rt.now();
     let answer = retry.run(&rt, async |attempt: Attempt| match attempt.number() {
         1 => Err(Busy(ms(20))),
@@ -55,7 +55,7 @@ async fn a_spread_delay_is_never_shorter_than_requested<R: Runtime>(rt: R) {
     assert_eq!(answer.await, Ok(()));
     assert!(rt.now() - begun >= ms(20));
     let error = retry.run(&rt, async |_: Attempt| Err::<(), _>(Busy(ms(51)))).await;
-    assert_eq!(error.expect_err("it is too long").reason, GaveUp::RetryAfter);
+    assert_eq!(error.expect_err("the call should fail").reason, GaveUp::RetryAfter);
 }
 
 /// The delays of 100 callers that a server asks to wait for `hint`.
@@ -79,7 +79,7 @@ where
             .collect();
         let mut waits = Vec::new();
         for caller in callers {
-            waits.push(caller.await.expect("it ends"));
+            waits.push(caller.await.expect("the task should finish"));
         }
         waits
     })
@@ -92,11 +92,11 @@ fn the_bound_is_a_minute_unless_it_is_set() {
         let retry = longest.map_or(Retry::constant(ms(1)), |longest| {
             Retry::constant(ms(1)).max_retry_after(longest)
         });
-        retry.only_retryable().build().expect("good settings")
+        retry.only_retryable().build().unwrap()
     };
     assert_eq!(waits(retry(None), minute), vec![Ok(minute); 100]);
     for (longest, hint) in [(None, minute + ms(1)), (Some(SECOND), ms(1_001))] {
-        let error = waits(retry(longest), hint).remove(0).expect_err("it is too long");
+        let error = waits(retry(longest), hint).remove(0).unwrap_err();
         assert_eq!((error.reason, error.last), (GaveUp::RetryAfter, Busy(hint)));
     }
     assert_eq!(waits(retry(Some(2 * DAY)), DAY), vec![Ok(DAY); 100]);
@@ -105,11 +105,11 @@ fn the_bound_is_a_minute_unless_it_is_set() {
 #[test]
 fn spread_callers_return_one_by_one_and_never_early() {
     let retry = Retry::exponential(ms(100)).spread_retry_after().only_retryable();
-    let mut waits = waits(retry.build().expect("good settings"), SECOND);
-    waits.sort_by_key(|wait| *wait.as_ref().expect("the second attempt is good"));
+    let mut waits = waits(retry.build().unwrap(), SECOND);
+    waits.sort_by_key(|wait| *wait.as_ref().unwrap());
     waits.dedup();
-    assert_eq!(waits.len(), 100, "no two return together");
-    let (first, last) = (waits[0].expect("good"), waits[99].expect("good"));
+    assert_eq!(waits.len(), 100, "all delays should differ");
+    let (first, last) = (waits[0].unwrap(), waits[99].unwrap());
     assert!(first >= SECOND && last <= ms(1_500), "{first:?} to {last:?}");
     assert!(last - first > ms(400), "{first:?} to {last:?}");
 }
@@ -120,15 +120,15 @@ fn a_hint_of_zero_counts_as_none() {
     Sim::run(0, |rt| async move {
         let retry = Retry::exponential(ms(100)).max_attempts(4);
         let begun = rt.now();
-        let hinted = retry.clone().only_retryable().build().expect("good settings");
+        let hinted = retry.clone().only_retryable().build().unwrap();
         let error = hinted.run(&rt, async |_: Attempt| Err::<(), _>(Busy(Duration::ZERO))).await;
-        assert_eq!(error.expect_err("it is busy").elapsed, ms(700));
+        assert_eq!(error.unwrap_err().elapsed, ms(700));
         assert_eq!(rt.now() - begun, ms(700));
         // If the function chooses no delay, there is none.
         let exact = retry.classify(|_: &Busy| Verdict::After(Duration::ZERO)).build();
-        let exact = exact.expect("good settings");
+        let exact = exact.unwrap();
         let error = exact.run(&rt, async |_: Attempt| Err::<(), _>(Busy(SECOND))).await;
-        assert_eq!(error.expect_err("it is busy").elapsed, Duration::ZERO);
+        assert_eq!(error.unwrap_err().elapsed, Duration::ZERO);
     });
 }
 
@@ -141,19 +141,22 @@ fn a_spread_delay_is_never_shorter_than_the_backoff() {
         let heard = std::sync::Mutex::new(heard);
         let retry = retry.only_retryable().listener(move |event: &PolicyEvent| {
             if let PolicyEvent::Retry { delay, .. } = event {
-                let heard = heard.lock().expect("nobody panics");
-                heard.send(*delay).expect("it is received below");
+                let heard = heard.lock().unwrap();
+                heard.send(*delay).unwrap();
             }
         });
         Sim::run(0, |rt| async move {
-            let retry = retry.build().expect("good settings");
+            let retry = retry.build().unwrap();
             let error = retry.run(&rt, async |_: Attempt| Err::<(), _>(Busy(Duration::ZERO))).await;
-            assert_eq!(error.expect_err("it is busy").attempts, 4);
+            assert_eq!(error.unwrap_err().attempts, 4);
         });
         pauses.iter().collect::<Vec<_>>()
     };
     for (pause, backoff) in pauses(RETRY).into_iter().zip([ms(100), ms(200), ms(400)]) {
-        assert!((backoff..=backoff * 3 / 2).contains(&pause), "{pause:?} of {backoff:?}");
+        assert!(
+            (backoff..=backoff * 3 / 2).contains(&pause),
+            "delay {pause:?} for a backoff of {backoff:?}"
+        );
     }
     let jittered = pauses(RETRY.jitter(Jitter::Full));
     assert!(jittered.iter().all(|pause| !pause.is_zero()), "{jittered:?}");

@@ -24,7 +24,7 @@ on_every_runtime!(seeds = 10;
 );
 
 async fn it_tries_until_it_succeeds<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(5).build().expect("good settings");
+    let retry = Retry::constant(ms(1)).max_attempts(5).build().expect("valid settings");
     let answer = retry.run(&rt, async |attempt: Attempt| match attempt.number() {
         1..=3 => Err("busy"),
         number => Ok(number),
@@ -33,10 +33,10 @@ async fn it_tries_until_it_succeeds<R: Runtime>(rt: R) {
 }
 
 async fn it_waits_before_each_further_attempt<R: Runtime>(rt: R) {
-    let retry = Retry::exponential(ms(2)).build().expect("good settings");
+    let retry = Retry::exponential(ms(2)).build().expect("valid settings");
     let begun = rt.now();
     let error = retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await;
-    let error = error.expect_err("it is down");
+    let error = error.expect_err("the call should fail");
     assert_eq!((error.attempts, error.reason, error.last), (3, GaveUp::Attempts, "down"));
     assert!(error.elapsed >= ms(2 + 4), "{error}");
     assert!(error.elapsed <= rt.now() - begun, "{error}");
@@ -52,7 +52,7 @@ async fn captures_are_shared_by_all_attempts<R: Runtime>(rt: R) {
     }
 
     let db = Arc::new(Database(AtomicU32::new(0)));
-    let retry = Retry::constant(Duration::ZERO).build().expect("good settings");
+    let retry = Retry::constant(Duration::ZERO).build().expect("valid settings");
     let name = String::from("ada");
     let captured = Arc::clone(&db);
     let answer = retry.run(&rt, async move |_: Attempt| captured.look_up(&name).await);
@@ -62,7 +62,7 @@ async fn captures_are_shared_by_all_attempts<R: Runtime>(rt: R) {
 
 async fn a_wrapped_function_is_tried_again<R: Runtime>(rt: R) {
     let calls = Arc::new(AtomicU32::new(0));
-    let retry = Retry::constant(ms(1)).build().expect("good settings");
+    let retry = Retry::constant(ms(1)).build().expect("valid settings");
     let counted = Arc::clone(&calls);
     let half = retry.wrap(&rt, async move |n: u32| {
         counted.fetch_add(1, Ordering::SeqCst);
@@ -70,11 +70,14 @@ async fn a_wrapped_function_is_tried_again<R: Runtime>(rt: R) {
     });
     // Its future can be spawned, and the function is a callback again.
     let (first, second) = (rt.spawn(half(4)), rt.spawn(half.clone()(5)));
-    assert_eq!(first.await.expect("it ends"), Ok(2));
-    assert_eq!(second.await.expect("it ends").map_err(RetryError::into_last), Err("odd"));
+    assert_eq!(first.await.expect("the task should finish"), Ok(2));
+    assert_eq!(
+        second.await.expect("the task should finish").map_err(RetryError::into_last),
+        Err("odd")
+    );
     assert_eq!(calls.load(Ordering::SeqCst), 1 + 3);
-    let twice = Retry::constant(ms(1)).max_attempts(2).build().expect("good settings");
-    assert_eq!(twice.wrap(&rt, half)(7).await.expect_err("odd").attempts, 2);
+    let twice = Retry::constant(ms(1)).max_attempts(2).build().expect("valid settings");
+    assert_eq!(twice.wrap(&rt, half)(7).await.expect_err("the call should fail").attempts, 2);
     assert_eq!(calls.load(Ordering::SeqCst), 1 + 3 + 6);
 }
 
@@ -83,7 +86,7 @@ async fn dropping_it_drops_the_attempt_and_ends_it<R: Runtime>(rt: R) {
     let task = rt.spawn({
         let (rt, held, calls) = (rt.clone(), held.clone(), Arc::clone(&calls));
         async move {
-            let retry = Retry::constant(ms(1)).build().expect("good settings");
+            let retry = Retry::constant(ms(1)).build().expect("valid settings");
             let never = retry.run(&rt, async move |_: Attempt| {
                 let _alive = held.enter();
                 calls.fetch_add(1, Ordering::SeqCst);
@@ -115,7 +118,7 @@ where
                 Err::<(), E>(error(attempt.number()))
             }
         });
-        let Err(error) = run.await else { panic!("all of them fail") };
+        let Err(error) = run.await else { panic!("all attempts should fail") };
         let made = made.lock().unwrap_or_else(PoisonError::into_inner).clone();
         (made, error)
     })
@@ -125,7 +128,7 @@ where
 #[test]
 fn the_guides_delays() {
     const GUIDE: RetryBuilder = Retry::exponential(SECOND).max_attempts(3);
-    let (made, error) = attempts(GUIDE.build().expect("good settings"), |_| "down");
+    let (made, error) = attempts(GUIDE.build().unwrap(), |_| "down");
     assert_eq!(made, [0, 1_000, 3_000]);
     assert_eq!((error.attempts, error.elapsed), (3, 3 * SECOND));
     assert_eq!(error.to_string(), "failed after 3 attempts in 3s (attempt limit reached): down");
@@ -140,7 +143,7 @@ fn an_error_decides_whether_and_when_to_retry() {
         4 | 5 => Verdict::Again,
         _ => Verdict::Stop,
     });
-    let (made, error) = attempts(retry.build().expect("good settings"), |number| number);
+    let (made, error) = attempts(retry.build().unwrap(), |number| number);
     // The backoff continues where it left off.
     assert_eq!(made, [0, 1_000, 1_005, 1_005, 3_005, 7_005]);
     assert_eq!((error.attempts, error.reason, error.last), (6, GaveUp::Stopped, 6));
@@ -170,7 +173,7 @@ fn only_retryable_errors_are_retried_after_their_delay() {
     }
 
     let retry = Retry::exponential(SECOND).max_attempts(10).only_retryable();
-    let (made, error) = attempts(retry.build().expect("good settings"), |number| match number {
+    let (made, error) = attempts(retry.build().unwrap(), |number| match number {
         1 => Answer::Busy(ms(300)),
         2 => Answer::Reset,
         _ => Answer::NoSuchName,
@@ -183,7 +186,7 @@ fn only_retryable_errors_are_retried_after_their_delay() {
 
 #[test]
 fn one_attempt_means_no_retry() {
-    let once = Retry::exponential(SECOND).max_attempts(1).build().expect("good settings");
+    let once = Retry::exponential(SECOND).max_attempts(1).build().unwrap();
     let (made, error) = attempts(once, |_| ());
     assert_eq!((made, error.attempts, error.elapsed), (vec![0], 1, Duration::ZERO));
 }
@@ -192,7 +195,7 @@ fn one_attempt_means_no_retry() {
 fn a_time_limit_covers_all_attempts() {
     let until = |time| {
         let retry = Retry::constant(SECOND).unlimited_attempts().max_time(time);
-        attempts(retry.build().expect("good settings"), |_| ())
+        attempts(retry.build().unwrap(), |_| ())
     };
     // The last attempt may begin just at the end of the time.
     let (made, error) = until(3 * SECOND);
@@ -203,7 +206,7 @@ fn a_time_limit_covers_all_attempts() {
     assert_eq!((error.reason, error.elapsed), (GaveUp::Time, 2 * SECOND));
     // A delay that an error asks for counts as well.
     let hint = Retry::constant(ms(1)).max_time(SECOND).classify(|()| Verdict::After(2 * SECOND));
-    let (made, error) = attempts(hint.build().expect("good settings"), |_| ());
+    let (made, error) = attempts(hint.build().unwrap(), |_| ());
     assert_eq!((made, error.reason), (vec![0], GaveUp::Time));
 }
 
@@ -211,7 +214,7 @@ fn a_time_limit_covers_all_attempts() {
 fn the_time_limit_includes_the_attempts_themselves() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(ms(100)).unlimited_attempts().max_time(SECOND);
-        let retry = retry.build().expect("good settings");
+        let retry = retry.build().unwrap();
         let slow = rt.clone();
         let error = retry
             .run(&rt, async move |_: Attempt| {
@@ -219,7 +222,7 @@ fn the_time_limit_includes_the_attempts_themselves() {
                 Err::<(), _>(())
             })
             .await
-            .expect_err("it fails");
+            .unwrap_err();
         // 0 to 400, 500 to 900, 1,000 to 1,400: the next would begin at 1,500.
         assert_eq!((error.attempts, error.elapsed), (3, ms(1_400)));
     });
@@ -231,8 +234,8 @@ fn jitter_comes_from_the_runtime_and_stays_in_bounds() {
         Sim::run(seed, |rt| async move {
             let retry =
                 Retry::constant(SECOND).max_delay(3 * SECOND).jitter(jitter).max_attempts(2);
-            let retry = retry.build().expect("good settings");
-            retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await.expect_err("it fails").elapsed
+            let retry = retry.build().unwrap();
+            retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await.unwrap_err().elapsed
         })
     };
     for (jitter, range) in [
@@ -243,14 +246,14 @@ fn jitter_comes_from_the_runtime_and_stays_in_bounds() {
         let delays: Vec<_> = (0..20).map(|seed| spread(seed, jitter)).collect();
         assert!(delays.iter().all(|delay| range.contains(delay)), "{jitter:?}: {delays:?}");
         assert!(delays.iter().any(|delay| *delay != delays[0]), "{jitter:?}: {delays:?}");
-        assert_eq!(delays[7], spread(7, jitter), "a seed repeats it");
+        assert_eq!(delays[7], spread(7, jitter), "the same seed should give the same delays");
     }
 }
 
 #[test]
 fn a_panic_affects_only_its_own_call() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(1)).build().expect("good settings");
+        let retry = Retry::constant(ms(1)).build().unwrap();
         let call = |panics: bool| {
             retry.run(&rt, async move |attempt: Attempt| {
                 assert!(!(panics && attempt.number() == 2), "on purpose");
@@ -270,7 +273,7 @@ fn its_future_is_send_and_its_size_is_that_of_the_attempt() {
     const fn is_send<T: Send>(_: &T) {}
 
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(1)).build().expect("good settings");
+        let retry = Retry::constant(ms(1)).build().unwrap();
         let attempt = async |_: Attempt| {
             let kilobyte = [0_u8; 1_024];
             std::future::pending::<()>().await;
@@ -279,7 +282,7 @@ fn its_future_is_send_and_its_size_is_that_of_the_attempt() {
         let run = retry.run(&rt, attempt);
         is_send(&run);
         let size = size_of_val(&attempt(Attempt::FIRST)) + 256;
-        assert!(size_of_val(&run) <= size, "{} of {size}", size_of_val(&run));
+        assert!(size_of_val(&run) <= size, "{} bytes, limit {size}", size_of_val(&run));
         let boxed: std::pin::Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(run);
         assert_eq!(boxed.now_or_never(), None);
     });

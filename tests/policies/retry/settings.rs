@@ -12,7 +12,7 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 #[track_caller]
 fn is_refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {
-    let refused = built.err().expect("it is refused");
+    let refused = built.err().expect("the setting should be rejected");
     assert_eq!((refused.field(), refused.value()), (field, value));
 }
 

@@ -24,13 +24,13 @@ use crate::retry::ms;
 on_every_runtime!(seeds = 10; an_enum_can_delegate_its_verdict, a_boxed_error_is_classified_by_its_sources);
 
 async fn too_slow<R: Runtime>(rt: &R) -> Elapsed {
-    timeout(rt, ms(1), std::future::pending::<()>()).await.expect_err("it takes for ever")
+    timeout(rt, ms(1), std::future::pending::<()>()).await.expect_err("should time out")
 }
 
 fn open<R: Runtime>(rt: &R) -> Open {
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new().window(1)).expect("good settings");
-    breaker.try_begin().expect("it is closed").failure();
-    breaker.try_begin().map(drop).expect_err("it is open")
+    let breaker = CircuitBreaker::new(rt, BreakerConfig::new().window(1)).expect("valid settings");
+    breaker.try_begin().expect("should be admitted").failure();
+    breaker.try_begin().map(drop).expect_err("the breaker should be open")
 }
 
 #[derive(Debug, DeriveError)]
@@ -51,13 +51,14 @@ impl Retryable for Lookup {
 }
 
 async fn an_enum_can_delegate_its_verdict<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(3).only_retryable().build().expect("good");
+    let retry =
+        Retry::constant(ms(1)).max_attempts(3).only_retryable().build().expect("valid settings");
     let inner = rt.clone();
     let error = retry.run(&rt, async move |attempt: Attempt| match attempt.number() {
         1 => Err::<(), Lookup>(too_slow(&inner).await.into()),
         _ => Err(Lookup::NotThere),
     });
-    let error = error.await.expect_err("it is not there");
+    let error = error.await.expect_err("the call should fail");
     assert_eq!((error.attempts, error.reason), (2, GaveUp::Stopped));
     assert!(matches!(error.last, Lookup::NotThere));
 }
@@ -73,7 +74,8 @@ struct While<E: StdError + 'static> {
 type Boxed = Box<dyn StdError + Send + Sync>;
 
 async fn a_boxed_error_is_classified_by_its_sources<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(9).only_retryable().build().expect("good");
+    let retry =
+        Retry::constant(ms(1)).max_attempts(9).only_retryable().build().expect("valid settings");
     let inner = rt.clone();
     let error = retry.run(&rt, async move |attempt: Attempt| -> Result<(), Boxed> {
         match attempt.number() {
@@ -86,7 +88,7 @@ async fn a_boxed_error_is_classified_by_its_sources<R: Runtime>(rt: R) {
             _ => Err("no such name".into()),
         }
     });
-    let error = error.await.expect_err("there is no such name");
+    let error = error.await.expect_err("the call should fail");
     assert_eq!((error.attempts, error.reason), (3, GaveUp::Stopped));
     assert_eq!(error.last.to_string(), "no such name");
 }
@@ -102,7 +104,7 @@ where
     let said = error.to_string();
     let shared = Arc::new(error);
     assert_eq!(shared.is_retryable(), is_retryable, "{said}");
-    let owned = Arc::into_inner(shared).expect("it is the only one");
+    let owned = Arc::into_inner(shared).expect("no clone should remain");
     let boxed: Boxed = While { name: "ada", source: owned }.into();
     assert_eq!((boxed.is_retryable(), boxed.retry_after()), (is_retryable, after), "{said}");
     let plain: Box<dyn StdError> = boxed;
@@ -117,8 +119,8 @@ fn each_error_has_the_same_verdict_bare_and_wrapped() {
         let inherited = Deadline::after(&rt, ms(1))
             .run(&rt, async { sleep(&rt, ms(9)).await })
             .await
-            .expect("what is ready at the deadline is in time")
-            .expect_err("the deadline comes first");
+            .expect("a result at the deadline should count as in time")
+            .unwrap_err();
         says(inherited, false);
         says(ConfigError::new("limit", "0", "1 or more"), false);
         says(PutError::Full(()), true);
@@ -140,9 +142,9 @@ fn each_error_has_the_same_verdict_bare_and_wrapped() {
 
         let executor = TaskExecutor::new(&rt);
         let slow = executor.run(std::future::pending::<()>()).timeout(ms(1)).await;
-        says(slow.expect_err("it takes for ever"), true);
+        says(slow.unwrap_err(), true);
         let panics = executor.run(async { panic!("on purpose") }).await;
-        says(panics.expect_err("it panics"), false);
+        says(panics.unwrap_err(), false);
         says(RunError::from(inherited), false);
         let of_an_item = |error: Elapsed| GatherError::Failed { index: 0, error };
         says(of_an_item(elapsed), true);
@@ -154,14 +156,14 @@ fn each_error_has_the_same_verdict_bare_and_wrapped() {
         says(open, true);
         says(BreakerError::<Elapsed>::Open(open), true);
         says(BreakerError::Failed(inherited), false);
-        let forced = CircuitBreaker::new(&rt, BreakerConfig::new()).expect("good settings");
+        let forced = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
         forced.force_open();
-        says(forced.try_begin().map(drop).expect_err("it is open"), false);
+        says(forced.try_begin().map(drop).expect_err("the breaker should be open"), false);
 
-        let once = Retry::constant(ms(1)).max_attempts(1).build().expect("good settings");
+        let once = Retry::constant(ms(1)).max_attempts(1).build().unwrap();
         let given_up = |error: Elapsed| once.run(&rt, async move |_: Attempt| Err::<(), _>(error));
-        says(given_up(elapsed).await.expect_err("it fails"), true);
-        says(given_up(inherited).await.expect_err("it fails"), false);
+        says(given_up(elapsed).await.unwrap_err(), true);
+        says(given_up(inherited).await.unwrap_err(), false);
     });
 }
 
@@ -192,10 +194,10 @@ fn the_umbrella_error_keeps_the_verdict_of_its_source() {
         says(Error::from(BreakerError::<Error>::Open(open(&rt))), true);
         says(Error::from(BreakerError::Failed(Error::from(Closed))), false);
 
-        let queue = Queue::<u8>::bounded(1).expect("a capacity");
-        let once = Retry::constant(ms(1)).max_attempts(2).only_retryable().build().expect("good");
+        let queue = Queue::<u8>::bounded(1).unwrap();
+        let once = Retry::constant(ms(1)).max_attempts(2).only_retryable().build().unwrap();
         let error = once.run(&rt, async |_: Attempt| queue.try_get().map_err(Error::from)).await;
-        let error = error.expect_err("it is empty");
+        let error = error.unwrap_err();
         assert_eq!(error.attempts, 2);
         says(Error::from(error), true);
         says(Error::from(RunError::from(elapsed)), true);
@@ -220,7 +222,7 @@ async fn not_closed<R: Runtime>(rt: &R) -> CloseErrors {
             Ok::<_, Elapsed>(())
         })
         .await;
-    match outcome.into_result().expect_err("it does not close") {
+    match outcome.into_result().expect_err("closing should fail") {
         ScopeError::NotClosed(errors) => errors,
         other => panic!("{other}"),
     }
@@ -229,7 +231,7 @@ async fn not_closed<R: Runtime>(rt: &R) -> CloseErrors {
 #[test]
 fn a_panicked_task_is_not_retryable() {
     Sim::run(0, |rt| async move {
-        let error = rt.spawn(async { panic!("on purpose") }).await.expect_err("panics");
+        let error = rt.spawn(async { panic!("on purpose") }).await.unwrap_err();
         says(error, false);
     });
 }
@@ -252,12 +254,12 @@ impl Retryable for Busy {
 #[test]
 fn a_wrapped_error_still_says_that_the_service_is_healthy() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(1)).max_attempts(2).build().expect("good settings");
+        let retry = Retry::constant(ms(1)).max_attempts(2).build().unwrap();
         let error = retry.run(&rt, async |_: Attempt| Err::<(), _>(Busy)).await;
-        assert!(!error.expect_err("it is busy").is_outage());
-        let policy = Policy::builder(&rt).retry(retry).build().expect("good settings");
+        assert!(!error.unwrap_err().is_outage());
+        let policy = Policy::builder(&rt).retry(retry).build().unwrap();
         let error = policy.run(async |_| Err::<(), _>(Busy)).await;
-        assert!(!error.expect_err("it is busy").is_outage());
+        assert!(!error.unwrap_err().is_outage());
         assert!(!BreakerError::Failed(Busy).is_outage());
         assert!(BreakerError::<Busy>::Open(open(&rt)).is_outage());
     });

@@ -113,9 +113,9 @@ fn an_endpoint_that_always_breaks_after_its_third_item_is_ejected() {
         };
         assert_eq!(broken().await, (5, true, 1));
         rt.sleep(ms(5_000)).await;
-        assert_eq!(broken().await, (1, true, 2), "only the probe breaks");
+        assert_eq!(broken().await, (1, true, 2), "only the probe should fail");
         rt.sleep(ms(9_000)).await;
-        assert_eq!(broken().await, (0, true, 2), "the second ejection is twice as long");
+        assert_eq!(broken().await, (0, true, 2), "the second ejection should be twice as long");
     });
 }
 

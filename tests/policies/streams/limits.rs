@@ -239,7 +239,7 @@ fn an_adaptive_limiter_learns_the_time_to_the_first_item() {
                 };
                 read(&mut reply.unwrap()).await;
             }
-            assert_eq!(adaptive.stats().lowered, 1, "idle timeouts are overloads");
+            assert_eq!(adaptive.stats().lowered, 1, "an idle timeout should count as overload");
         }
     });
 }

@@ -74,7 +74,7 @@ fn long_streams_return_to_the_primary_after_a_short_outage() {
         }
 
         let stats = endpoints.stats().endpoints;
-        assert_eq!(stats[1].attempts - on_backup_before, 50, "only the 5 % fail over");
+        assert_eq!(stats[1].attempts - on_backup_before, 50, "only 5 % should fail over");
         assert_eq!(stats[0].ejections, 1);
         rt.sleep(ms(30_000)).await; // Lets the open streams end.
     });

@@ -30,15 +30,27 @@ fn an_emit() {
     }
     let emit = || now(emitter.emit(Number(1)), &wakes);
     (0..3).for_each(|_| emit());
-    assert_eq!(measure(|| (0..100).for_each(|_| emit())).count_total, 200, "told to ten");
+    assert_eq!(
+        measure(|| (0..100).for_each(|_| emit())).count_total,
+        200,
+        "allocations with ten listeners"
+    );
     let nobody = || now(emitter.emit(Text(String::new())), &wakes);
-    assert_eq!(measure(|| (0..100).for_each(|_| nobody())).count_total, 300, "nobody listens");
+    assert_eq!(
+        measure(|| (0..100).for_each(|_| nobody())).count_total,
+        300,
+        "allocations without listeners"
+    );
     assert_eq!(sum.load(Ordering::Relaxed), 1030);
     // By name.
     emitter.named::<u32>("number").on(async |_: &u32| {});
     let named = || now(emitter.emit_named("number", 1_u32), &wakes);
     (0..3).for_each(|_| named());
-    assert_eq!(measure(|| (0..100).for_each(|_| named())).count_total, 200, "by name");
+    assert_eq!(
+        measure(|| (0..100).for_each(|_| named())).count_total,
+        200,
+        "allocations when emitting by name"
+    );
 }
 
 /// The calls of its handlers are kept for the next emit, but not the event.
@@ -56,16 +68,16 @@ fn an_event_is_dropped_after_its_emit_unless_it_is_kept() {
         was_dropped
     };
     let one = emit();
-    assert!(!one(), "it is kept");
+    assert!(!one(), "the event should be kept");
     let other = emit();
     assert!(!one() && !other());
     kept.lock().unwrap().remove(0);
-    assert!(one() && !other(), "each is its own");
+    assert!(one() && !other(), "only the first event should be dropped");
     assert!(kept.lock().unwrap()[0].get::<Arc<Held>>().is_some());
     kept.lock().unwrap().clear();
     assert!(other());
     now(keeping.off(), &wakes);
-    (0..3).for_each(|_| assert!(emit()(), "it goes at once"));
+    (0..3).for_each(|_| assert!(emit()(), "the event should be dropped immediately"));
 }
 
 /// The emitter keeps the calls of its last emit, including those of pattern listeners.

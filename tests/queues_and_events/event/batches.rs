@@ -77,7 +77,7 @@ async fn a_batch_does_not_wait_longer_than_it_may<R: Runtime>(rt: R) {
         emitter.emit(Number(2)).await;
         eventually(&rt, "a batch", || seen.lock().unwrap().len() == round).await;
         let (count, at) = seen.lock().unwrap()[round - 1];
-        assert!(count <= 2 && at - begun >= ms(20), "since its oldest came");
+        assert!(count <= 2 && at - begun >= ms(20), "the wait should count from the oldest event");
     }
     assert_eq!(batches.shutdown().await.events, 4);
 }
@@ -155,9 +155,9 @@ async fn an_emit_waits_for_capacity_or_fails<R: Runtime>(rt: R) {
     for _ in 0..5 {
         rt.yield_now().await;
     }
-    assert!(!waiting.is_finished(), "there is no room");
+    assert!(!waiting.is_finished(), "the emit should wait for capacity");
     gate.open();
-    assert_eq!(waiting.await.expect("there is room"), 1);
+    assert_eq!(waiting.await.unwrap(), 1);
     batches.shutdown().await;
     assert_eq!(seen.lock().unwrap().concat(), [0, 1, 2]);
 }
@@ -195,7 +195,7 @@ async fn a_failure_is_reported_and_the_next_batch_runs<R: Runtime>(rt: R) {
     let emitter = EventEmitter::builder()
         .on_error(move |event, failure| {
             told.note(format!("{:?} {failure}", event.get::<Number>()));
-            panic!("a hook's panic is nobody's");
+            panic!("on purpose");
         })
         .build();
     let handler = async |numbers: &[SharedEvent<Number>]| {
@@ -237,14 +237,14 @@ async fn a_handler_may_emit_and_end_it<R: Runtime>(rt: R) {
     let (emitter, own) = (EventEmitter::new(), Arc::new(Mutex::new(None::<BatchListener>)));
     let (weak, itself) = (emitter.downgrade(), Arc::clone(&own));
     let handler = async move |numbers: &[SharedEvent<Number>]| {
-        let emitter = weak.upgrade().expect("it emits");
+        let emitter = weak.upgrade().unwrap();
         match numbers[0].0 {
             0 => {
                 let report = emitter.emit(Number(1)).await;
                 assert_eq!(report.failed(), 0);
             }
             _ => {
-                let itself = itself.lock().unwrap().clone().expect("it is there");
+                let itself = itself.lock().unwrap().clone().unwrap();
                 assert!(itself.off().await);
             }
         }
@@ -293,7 +293,7 @@ async fn off_flushes_accepted_events_and_releases_waiters<R: Runtime>(rt: R) {
     eventually(&rt, "it emits", || emitter.stats().emitted == 3).await;
     rt.yield_now().await;
     assert!(batches.off().await);
-    let report = waiting.await.expect("it is let go");
+    let report = waiting.await.unwrap();
     // Or its listener was gone already.
     assert_eq!((report.failed(), report.ran), (report.ran, report.failed()));
     gate.open();

@@ -68,7 +68,7 @@ async fn a_failure_or_a_panic_does_not_stop_other_handlers<R: Runtime>(_rt: R) {
         assert_eq!((report.ran, report.failed(), report.is_ok()), (4, 3, false));
         let failures = &report.failures;
         assert_eq!(failures[0].listener, failing.id());
-        let told = failures[0].error.downcast_ref::<std::io::Error>().expect("as it was");
+        let told = failures[0].error.downcast_ref::<std::io::Error>().unwrap();
         assert_eq!(told.to_string(), "too much");
         assert_eq!(failures[1].listener, panicking.id());
         assert!(
@@ -125,7 +125,7 @@ async fn a_once_listener_runs_once_under_concurrent_emits<R: Runtime>(rt: R) {
     });
     let mut ran = 0;
     for emit in emits {
-        ran += emit.await.expect("it ends");
+        ran += emit.await.unwrap();
     }
     assert_eq!((ran, called.load(Ordering::SeqCst)), (1, 1));
 }
@@ -135,7 +135,7 @@ async fn a_handler_may_emit_listen_and_end_listening<R: Runtime>(_rt: R) {
     let (weak, noting) = (emitter.downgrade(), journal.clone());
     emitter.on(async move |text: &Text| noting.note(&text.0));
     emitter.on(async move |number: &Number| {
-        let emitter = weak.upgrade().expect("it emits");
+        let emitter = weak.upgrade().unwrap();
         let nested = emitter.emit(Text(format!("number {}", number.0))).await;
         assert_eq!(nested.ran, 1);
         if number.0 > 0 {
@@ -151,7 +151,7 @@ async fn a_handler_may_emit_listen_and_end_listening<R: Runtime>(_rt: R) {
     let (weak, noting) = (emitter.downgrade(), journal.clone());
     emitter.named::<u8>("grow").on(async move |_: &u8| {
         let noting = noting.clone();
-        let emitter = weak.upgrade().expect("it emits");
+        let emitter = weak.upgrade().unwrap();
         emitter.named::<u8>("grow").on(async move |_: &u8| noting.note("grown"));
     });
     assert_eq!(emitter.emit_named("grow", 1_u8).await.ran, 1);
@@ -165,7 +165,7 @@ async fn a_handler_may_remove_itself_and_wait_for_that<R: Runtime>(_rt: R) {
     let itself = Arc::clone(&own);
     let listener = emitter.on(async move |_: &Number| {
         let itself = itself.lock().unwrap().clone();
-        assert!(itself.expect("it is there").off().await);
+        assert!(itself.unwrap().off().await);
     });
     *own.lock().unwrap() = Some(listener);
     let report = emitter.emit(Number(1)).await;
@@ -205,7 +205,7 @@ async fn typed_and_named_events_share_listeners<R: Runtime>(_rt: R) {
         .on_pattern("*", async move |event: &AnyEvent| {
             noting.note(format!("{} {:?}", event.name(), event.metadata("trace")));
         })
-        .expect("a pattern");
+        .unwrap();
     emitter.emit(Number(1)).await;
     assert_eq!(journal.take(), ["type 1", "name 1", "number None"]);
     emitter.emit_named(String::from("number"), Number(2)).await;
@@ -231,7 +231,7 @@ async fn hooks_see_what_happens<R: Runtime>(rt: R) {
         })
         .on_error(move |_, failure| {
             failed.note(failure);
-            panic!("a hook's panic is nobody's");
+            panic!("on purpose");
         })
         .build();
     let listener =
@@ -282,7 +282,7 @@ fn the_future_of_an_emit_is_unpin() {
 
     let emitter = EventEmitter::new();
     let emit = Pin::new(&mut emitter.emit(Pinned(PhantomPinned))).now_or_never();
-    assert_eq!(emit.expect("nobody listens").ran, 0);
+    assert_eq!(emit.unwrap().ran, 0);
 }
 
 async fn a_guard_ends_the_listening_and_drops_the_handler<R: Runtime>(_rt: R) {
@@ -305,7 +305,7 @@ async fn a_guard_ends_the_listening_and_drops_the_handler<R: Runtime>(_rt: R) {
     assert_eq!((emitter.emit(Number(1)).await.ran, emitter.stats().listeners), (1, 1));
     assert!(guard.off().await);
     assert!(was_dropped());
-    assert_eq!(emitter.stats().listeners, 0, "what feeds a view goes with its listeners");
+    assert_eq!(emitter.stats().listeners, 0, "a view should unsubscribe with its last listener");
     // A listener with a pattern, beside one for the same event.
     let (held, was_dropped) = Held::new();
     let held = Arc::new(held);
@@ -318,7 +318,7 @@ async fn a_guard_ends_the_listening_and_drops_the_handler<R: Runtime>(_rt: R) {
     assert!(was_dropped());
     assert_eq!(emitter.emit(Number(1)).await.ran, 1);
     assert!(other.off().await);
-    let kept = emitter.subscribe(async |_: &Number| {}).keep().expect("it listens");
+    let kept = emitter.subscribe(async |_: &Number| {}).keep().unwrap();
     assert_eq!(emitter.emit(Number(1)).await.ran, 1);
     assert!(kept.off().await && !kept.off().await);
 }

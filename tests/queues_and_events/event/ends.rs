@@ -39,7 +39,7 @@ async fn a_kept_view_does_not_keep_readers_waiting<R: Runtime>(rt: R) {
     other.emit(Number(4)).await;
     let weak = other.downgrade();
     drop(other);
-    assert!(weak.upgrade().is_none(), "views emit nothing");
+    assert!(weak.upgrade().is_none(), "a view should not keep the emitter alive");
 
     assert_eq!(streams.0.by_ref().count().await, 4);
     let texts: Vec<_> = streams.1.by_ref().map(|text| text.0.clone()).collect().await;
@@ -61,7 +61,7 @@ async fn piped_events_end_with_their_source<R: Runtime>(_rt: R) {
     from.emit(Number(1)).await;
     assert_eq!(at_emitter.next().await.as_deref(), Some(&Number(1)));
     assert!(at_view.next().await.is_some());
-    assert!(poll_once(&mut at_emitter.next()).await.is_pending(), "more may come");
+    assert!(poll_once(&mut at_emitter.next()).await.is_pending(), "the stream should stay open");
     drop(from);
     assert!(at_emitter.next().await.is_none() && at_view.next().await.is_none());
     drop((kept, view));
@@ -86,7 +86,7 @@ async fn waits_end_once_the_views_are_dropped_too<R: Runtime>(rt: R) {
     let odd = numbers.filter(|number| number.0 % 2 == 1);
     let (waiting, mut stream) = (numbers.wait_for(|_| true), odd.stream(ROOM).unwrap());
     let batches = odd.batch(2).on(&rt, async |_: &[SharedEvent<Number>]| {}).unwrap();
-    assert!(poll_once(&mut stream.next()).await.is_pending(), "a pipe may bring events");
+    assert!(poll_once(&mut stream.next()).await.is_pending(), "a pipe should keep the stream open");
     drop((numbers, odd));
     assert!(waiting.await.is_none() && stream.next().await.is_none());
     assert!(!batches.is_listening());
@@ -110,7 +110,7 @@ async fn readers_get_everything_and_end_whichever_emitter_is_last<R: Runtime>(rt
                     drop(emitter.take());
                 }
                 emitter = next;
-                let emitter = emitter.as_ref().expect("it holds one");
+                let emitter = emitter.as_ref().unwrap();
                 assert!(emitter.emit(Number(number)).await.is_ok());
                 topic.publish(number).await.unwrap();
             }
@@ -138,7 +138,7 @@ async fn subscribers_end_with_the_last_publisher<R: Runtime>(_rt: R) {
     assert_eq!(*subscriber.recv().await.unwrap(), 0);
     assert_eq!(*subscriber.recv().await.unwrap(), 1);
     drop(topic);
-    assert_eq!(*subscriber.recv().await.unwrap(), 2, "what is there is read first");
+    assert_eq!(*subscriber.recv().await.unwrap(), 2, "buffered messages should be read first");
     assert!(subscriber.recv().await.is_none());
 }
 

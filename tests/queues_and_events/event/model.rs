@@ -64,7 +64,7 @@ fn passes(place: usize, depth: u32) -> bool {
 fn views(emitter: &EventEmitter) -> [View<Step>; PLACES] {
     let even = emitter.of::<Step>().filter(|step| passes(1, step.depth));
     let again = |event: &AnyEvent| event.get::<Step>().map(|step| Step { depth: step.depth });
-    let mapped = emitter.matching("step.#").expect("a pattern").filter_map(again);
+    let mapped = emitter.matching("step.#").unwrap().filter_map(again);
     let first = even.filter(|step| passes(3, step.depth));
     [emitter.of(), even, mapped, first]
 }
@@ -186,7 +186,7 @@ async fn handle(
     match does {
         Does::Nothing => {}
         Does::Emits if step.depth < 2 => {
-            let emitter = emitter.upgrade().expect("it emits");
+            let emitter = emitter.upgrade().unwrap();
             emitter.emit(Step { depth: step.depth + 1 }).await;
         }
         Does::Emits => {}
@@ -239,7 +239,7 @@ fn an_emitter_matches_a_list_model() {
                     };
                     let of_whole = async move |event: &AnyEvent| {
                         let (weak, all, journal) = whole;
-                        let step = event.get::<Step>().expect("nothing else is emitted");
+                        let step = event.get::<Step>().unwrap();
                         handle(id, does, weak, all, journal, step).await;
                     };
                     // All ways to listen share one order.

@@ -31,7 +31,7 @@ fn data(priority: &'static str) -> Data {
 fn noting(view: &mtaio::event::View<AnyEvent>, journal: &Journal, who: &'static str) {
     let journal = journal.clone();
     view.on(async move |event: &AnyEvent| {
-        let data = event.get::<Data>().expect("data");
+        let data = event.get::<Data>().unwrap();
         journal.note(format!("{who}: {} {}", data.priority, data.processed));
     });
 }
@@ -99,7 +99,7 @@ async fn loops_end<R: Runtime>(_rt: R) {
     }
     let pipes = [a.pipe(&b), b.pipe(&a), a.pipe(&a)];
     a.emit(Number(1)).await;
-    assert_eq!(journal.take(), ["a1", "b1"], "each is told once");
+    assert_eq!(journal.take(), ["a1", "b1"], "each listener should run once");
     assert_eq!((a.stats().looped, b.stats().looped), (2, 0));
     for pipe in pipes {
         pipe.off().await;
@@ -132,7 +132,7 @@ async fn a_map_may_lead_back_to_its_emitter<R: Runtime>(_rt: R) {
     assert_eq!((journal.take(), report.ran), (vec![String::from("3")], 1));
     let weak = emitter.downgrade();
     drop(emitter);
-    assert!(weak.upgrade().is_none(), "it does not keep itself alive");
+    assert!(weak.upgrade().is_none(), "the emitter should not keep itself alive");
 }
 
 async fn a_loop_that_ends_at_a_view_is_counted<R: Runtime>(_rt: R) {
@@ -173,7 +173,11 @@ async fn stopping_propagation_behind_a_pipe_stays_local<R: Runtime>(_rt: R) {
     to.on(async |_: &Number| fails("it was stopped"));
     let report = from.emit(Number(1)).await;
     assert_eq!((report.ran, report.failed(), report.stopped), (2, 0, false));
-    assert_eq!((from.stats().ran, to.stats().ran), (1, 1), "each counts its own");
+    assert_eq!(
+        (from.stats().ran, to.stats().ran),
+        (1, 1),
+        "each emitter should count its own handlers"
+    );
     // An event that is suppressed there is not suppressed here.
     let _suppressed = to.suppress("number").unwrap();
     let report = from.emit(Number(1)).await;

@@ -23,7 +23,7 @@ on_every_runtime!(
 fn noting(journal: &Journal) -> EventEmitter {
     let notes = journal.clone();
     let builder = EventEmitter::builder().on_error(move |_: &_, failure: &Failure| {
-        let error = failure.error.downcast_ref::<RecursionError>().expect("no other error");
+        let error = failure.error.downcast_ref::<RecursionError>().unwrap();
         // In a release build, emits need less stack.
         assert!(error.depth > 30, "{error}");
         notes.note("too deep");
@@ -56,7 +56,7 @@ async fn a_ring_of_events_ends_with_an_error<R: Runtime>(_rt: R) {
         }
     });
     let report = emitter.emit(Number(1)).await;
-    assert_eq!((report.ran, report.failed()), (1, 0), "the handler itself has not failed");
+    assert_eq!((report.ran, report.failed()), (1, 0), "the handler itself should not fail");
     assert_eq!(journal.take(), ["too deep"]);
     assert_eq!(emitter.stats().failed, 1);
     assert!(calls.load(SeqCst) > 30, "{calls:?}");
@@ -83,10 +83,10 @@ async fn a_ring_through_views_pipes_and_waits_ends_too<R: Runtime>(rt: R) {
 async fn a_ring_with_a_policy_in_each_handler_leaves_room_on_the_stack<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let emitter = noting(&journal);
-    let retry = Retry::constant(Duration::from_millis(1)).build().expect("valid settings");
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).expect("valid settings");
+    let retry = Retry::constant(Duration::from_millis(1)).build().unwrap();
+    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).timeout(LONG);
-    let policy = policy.build().expect("valid settings");
+    let policy = policy.build().unwrap();
     let deepest = Arc::new(AtomicUsize::new(usize::MAX));
     let (weak, lowest) = (emitter.downgrade(), Arc::clone(&deepest));
     emitter.on(async move |number: &Number| {

@@ -19,11 +19,11 @@ async fn a_delayed_emit<R: Runtime>(rt: R) {
     let task = emitter.emit_after(&rt, ms(20), Number(1));
     let dropped = emitter.emit_after(&rt, ms(10), Number(2));
     drop(dropped);
-    assert_eq!(task.await.expect("it emits").ran, 1);
+    assert_eq!(task.await.unwrap().ran, 1);
     assert!(rt.now() - begun >= ms(20));
     assert_eq!(emitter.stats().emitted, 1);
     // Without a delay, and with an endless one.
-    assert_eq!(emitter.emit_after(&rt, Duration::ZERO, Number(3)).await.expect("it emits").ran, 1);
+    assert_eq!(emitter.emit_after(&rt, Duration::ZERO, Number(3)).await.unwrap().ran, 1);
     let mut never = emitter.emit_after(&rt, Duration::MAX, Number(4));
     rt.sleep(ms(20)).await;
     assert!(poll_once(&mut never).await.is_pending());
@@ -44,15 +44,15 @@ async fn a_periodic_emit<R: Runtime>(rt: R) {
         next += 1;
         Number(next)
     });
-    let ticking = ticking.expect("a period");
-    assert_eq!(third.await.expect("it comes").0, 3);
-    assert!(rt.now() - begun >= ms(15), "the first in a period");
+    let ticking = ticking.unwrap();
+    assert_eq!(third.await.unwrap().0, 3);
+    assert!(rt.now() - begun >= ms(15), "the first emit should come after one period");
     drop(ticking);
     // A busy machine may be late to end the task.
     rt.sleep(ms(20)).await;
     let last = seen.load(Ordering::SeqCst);
     rt.sleep(ms(20)).await;
-    assert_eq!(seen.load(Ordering::SeqCst), last, "it ended");
+    assert_eq!(seen.load(Ordering::SeqCst), last, "the emits should have stopped");
 }
 
 async fn a_timed_emit_outlives_its_callers_deadline<R: Runtime>(rt: R) {
@@ -64,7 +64,7 @@ async fn a_timed_emit_outlives_its_callers_deadline<R: Runtime>(rt: R) {
     });
     let request = Ambient::current().with_deadline(rt.now());
     let once = request.enter(|| emitter.emit_after(&rt, ms(1), Number(1)));
-    assert_eq!(once.await.expect("it emits").ran, 1);
+    assert_eq!(once.await.unwrap().ran, 1);
 
     let mut last = 1;
     let next = move || {
@@ -72,8 +72,8 @@ async fn a_timed_emit_outlives_its_callers_deadline<R: Runtime>(rt: R) {
         Number(last)
     };
     let third = emitter.wait_for::<Number>(|number| number.0 == 3);
-    let ticking = request.enter(|| emitter.emit_every(&rt, ms(1), next)).expect("a period");
+    let ticking = request.enter(|| emitter.emit_every(&rt, ms(1), next)).unwrap();
     assert!(third.await.is_some());
     drop(ticking);
-    assert_eq!(hurried.load(Ordering::SeqCst), 0, "no handler inherits the deadline");
+    assert_eq!(hurried.load(Ordering::SeqCst), 0, "no handler should inherit the deadline");
 }

@@ -30,9 +30,13 @@ async fn each_subscriber_gets_the_topics_that_it_matches<R: Runtime>(_rt: R) {
     let mut failed = topics.topic(String::from("user.login.failed"));
     assert_eq!(failed.publish(4).await.unwrap().taken, 1);
     let late = topics.subscribe("#", Overflow::Latest).unwrap();
-    assert_eq!(failed.publish(5).await.unwrap().taken, 2, "it knows who came");
+    assert_eq!(
+        failed.publish(5).await.unwrap().taken,
+        2,
+        "a new subscriber should get the message"
+    );
     drop(late);
-    assert_eq!(failed.try_publish(6).unwrap().taken, 1, "and who went");
+    assert_eq!(failed.try_publish(6).unwrap().taken, 1, "a dropped subscriber should not count");
     topics.close();
     let values = |messages: Vec<mtaio::event::Message<i32>>| {
         messages.into_iter().map(|m| (m.topic().len(), m.into_value())).collect::<Vec<_>>()
@@ -77,7 +81,7 @@ async fn a_stalled_subscriber_blocks_no_others_and_counts_missed_messages<R: Run
         }
         topics.close();
         for reader in readers {
-            assert_eq!(reader.await.expect("it reads to the end"), MESSAGES);
+            assert_eq!(reader.await.unwrap(), MESSAGES);
         }
         assert_eq!(stalled.stats().missed, missed, "{overflow:?}");
         for number in kept {
@@ -99,9 +103,9 @@ async fn a_blocking_subscriber_makes_publishers_wait<R: Runtime>(rt: R) {
         async move { topics.publish("t", 2).await.unwrap().taken }
     });
     rt.yield_now().await;
-    assert_eq!(quick.stats().waiting, 1, "all or nobody");
+    assert_eq!(quick.stats().waiting, 1, "a message should reach all subscribers or none");
     assert_eq!(*slow.recv().await.unwrap(), 1);
-    assert_eq!(waiting.await.expect("there is room"), 2);
+    assert_eq!(waiting.await.unwrap(), 2);
     // The same with a single subscriber.
     let alone = Topics::new();
     let mut only = alone.subscribe("t", Overflow::Block(1)).unwrap();
@@ -113,7 +117,7 @@ async fn a_blocking_subscriber_makes_publishers_wait<R: Runtime>(rt: R) {
     });
     rt.yield_now().await;
     assert_eq!((*only.recv().await.unwrap(), *only.recv().await.unwrap()), (1, 3));
-    assert_eq!((waiting.await.expect("there is room"), alone.stats().published), (1, 2));
+    assert_eq!((waiting.await.unwrap(), alone.stats().published), (1, 2));
     // A publisher does not wait for a subscriber that is dropped.
     let waiting = rt.spawn({
         let topics = topics.clone();
@@ -122,7 +126,7 @@ async fn a_blocking_subscriber_makes_publishers_wait<R: Runtime>(rt: R) {
     assert_eq!(*quick.recv().await.unwrap(), 1);
     rt.yield_now().await;
     drop(slow);
-    assert_eq!(waiting.await.expect("it ends"), Ok(1));
+    assert_eq!(waiting.await.unwrap(), Ok(1));
 }
 
 async fn retained_messages_come_first<R: Runtime>(_rt: R) {
@@ -156,7 +160,7 @@ async fn batches_come_in_order<R: Runtime>(rt: R) {
     for number in 0..6 {
         assert_eq!(*small.recv().await.unwrap(), number);
     }
-    let delivery = publishing.await.expect("there is room");
+    let delivery = publishing.await.unwrap();
     assert_eq!((delivery.taken, delivery.dropped), (1, 1));
     topics.close();
     assert_eq!(dropping.stats().missed, 3);

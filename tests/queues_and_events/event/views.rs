@@ -67,7 +67,7 @@ async fn views_of_views<R: Runtime>(_rt: R) {
 async fn a_filter_that_panics_is_a_failure_of_its_view<R: Runtime>(_rt: R) {
     let emitter = EventEmitter::new();
     let view = emitter.of::<Number>().filter(|number| {
-        assert!(number.0 < 5, "too much");
+        assert!(number.0 < 5, "on purpose");
         true
     });
     view.on(async |_: &Number| {});
@@ -85,12 +85,16 @@ async fn a_stream_has_its_own_buffer<R: Runtime>(_rt: R) {
     assert!(numbers.stream(Overflow::Block(0)).is_err());
     for number in 1..=3 {
         let report = emitter.emit(Number(number)).await;
-        assert_eq!(report.failed(), usize::from(number == 3), "the second that it is for");
+        assert_eq!(
+            report.failed(),
+            usize::from(number == 3),
+            "only the second matching event should overflow"
+        );
     }
     assert_eq!(oldest.next().await.as_deref(), Some(&Number(2)));
     assert_eq!(oldest.next().await.as_deref(), Some(&Number(3)));
     assert_eq!((oldest.dropped(), oldest.len()), (1, 0));
-    let kept = refusing.next().await.expect("an event");
+    let kept = refusing.next().await.unwrap();
     assert_eq!((&*kept, kept.whole().name()), (&Number(2), "number"));
     drop((oldest, refusing));
     assert_eq!(emitter.stats().listeners, 0);
@@ -106,7 +110,7 @@ async fn dropping_a_stream_releases_a_waiting_emit<R: Runtime>(rt: R) {
     });
     rt.yield_now().await;
     drop(stream);
-    assert!(waiting.await.expect("it ends") < 2);
+    assert!(waiting.await.unwrap() < 2);
 }
 
 async fn a_stream_ends_with_its_emitter<R: Runtime>(_rt: R) {
@@ -115,7 +119,7 @@ async fn a_stream_ends_with_its_emitter<R: Runtime>(_rt: R) {
     let waiting = emitter.wait_for::<Text>(|_| true);
     emitter.emit(Number(1)).await;
     drop(emitter);
-    assert_eq!(stream.next().await.expect("it is there").get::<Number>(), Some(&Number(1)));
+    assert_eq!(stream.next().await.unwrap().get::<Number>(), Some(&Number(1)));
     assert!(stream.next().await.is_none());
     assert!(waiting.await.is_none());
 }

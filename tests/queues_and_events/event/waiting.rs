@@ -32,7 +32,7 @@ async fn no_call_begins_after_off<R: Runtime>(rt: R) {
         emitter.on(async move |_: &Number| slow.yield_now().await);
         let (off, count) = (Arc::clone(&is_off), Arc::clone(&begun));
         let listener = emitter.on(async move |_: &Number| {
-            assert!(!off.load(Ordering::SeqCst), "it began after off");
+            assert!(!off.load(Ordering::SeqCst), "a handler started after `off`");
             count.fetch_add(1, Ordering::SeqCst);
         });
         let emits = [1, 2, 3].map(|number| {
@@ -50,7 +50,7 @@ async fn no_call_begins_after_off<R: Runtime>(rt: R) {
         assert!(listener.off().await);
         is_off.store(true, Ordering::SeqCst);
         for emit in emits {
-            emit.await.expect("nothing began after off");
+            emit.await.expect("no handler should start after `off`");
         }
         assert!(begun.load(Ordering::SeqCst) <= 60);
     }
@@ -67,7 +67,7 @@ async fn off_does_not_wait_for_a_call_that_runs<R: Runtime>(rt: R) {
     rt.yield_now().await;
     listener.off().await;
     gate.open();
-    assert!(running.await.expect("it ends") <= 1);
+    assert!(running.await.unwrap() <= 1);
 }
 
 /// A handler whose call is about to start: its clone reports that, and then blocks until the test
@@ -82,8 +82,8 @@ struct Beginning {
 impl Clone for Beginning {
     fn clone(&self) -> Self {
         if self.copies.fetch_add(1, Ordering::SeqCst) == 1 {
-            self.tells.send(()).expect("it is waited for");
-            self.waits.lock().unwrap().recv().expect("the test continues");
+            self.tells.send(()).unwrap();
+            self.waits.lock().unwrap().recv().unwrap();
         }
         let (tells, waits) = (self.tells.clone(), Arc::clone(&self.waits));
         Self { tells, waits, copies: Arc::clone(&self.copies) }
@@ -118,9 +118,12 @@ fn off_waits_for_a_call_that_another_thread_is_about_to_begin() {
             // If the test fails, this ends the other threads.
             let (told, go_on) = (told, go_on);
             let emitting = scope.spawn(|| block_on(emitter.emit(Number(1))).ran);
-            told.recv().expect("it is about to begin");
+            told.recv().unwrap();
             let (mut off, wakes) = (Box::pin(listener.off()), Wakes::new());
-            assert!(poll_with(off.as_mut(), &wakes).is_pending(), "a call may begin still");
+            assert!(
+                poll_with(off.as_mut(), &wakes).is_pending(),
+                "`off` should wait for a call that is about to start"
+            );
             assert!(!listener.is_listening());
             // A later emit does not call the handler, and `off` does not wait for it.
             let after = block_on(emitter.emit(Number(2)));
@@ -129,18 +132,18 @@ fn off_waits_for_a_call_that_another_thread_is_about_to_begin() {
             let ((stays, stayed), (leaves, left)) = (channel(), channel::<()>());
             let left = Arc::new(Mutex::new(left));
             let other = emitter.named::<u8>("other").on(async move |_: &u8| {
-                stays.send(()).expect("it is waited for");
-                left.lock().unwrap().recv().expect("the test ends the call");
+                stays.send(()).unwrap();
+                left.lock().unwrap().recv().unwrap();
             });
             let staying = scope.spawn(|| block_on(emitter.emit_named("other", 1_u8)).ran);
-            stayed.recv().expect("it comes");
-            go_on.send(()).expect("it waits");
+            stayed.recv().unwrap();
+            go_on.send(()).unwrap();
             assert!(block_on(off));
-            leaves.send(()).expect("it waits");
-            assert_eq!(staying.join().expect("it ends"), 1);
+            leaves.send(()).unwrap();
+            assert_eq!(staying.join().unwrap(), 1);
             block_on(other.off());
-            assert!(begun.load(Ordering::SeqCst), "after off none begins");
-            assert_eq!(emitting.join().expect("it ends"), 1);
+            assert!(begun.load(Ordering::SeqCst), "the call should start before `off` returns");
+            assert_eq!(emitting.join().unwrap(), 1);
         });
     }
 }
@@ -159,9 +162,12 @@ fn off_waits_for_no_poll_that_begins_later() {
     }
     let (weak, last) = (emitter.downgrade(), listeners[2].clone());
     emitter.named::<u8>("outer").on(async move |_: &u8| {
-        let emitter = weak.upgrade().expect("it emits");
+        let emitter = weak.upgrade().unwrap();
         let mut off = Box::pin(last.off());
-        assert!(poll_with(off.as_mut(), &Wakes::new()).is_pending(), "this poll is inside");
+        assert!(
+            poll_with(off.as_mut(), &Wakes::new()).is_pending(),
+            "`off` should wait for the current poll"
+        );
         let both = [emitter.emit_named("one", 1_u8), emitter.emit_named("other", 1_u8)];
         let [one, other] = both.map(Box::pin);
         let (one, other) = join(one, other).await;
@@ -173,6 +179,6 @@ fn off_waits_for_no_poll_that_begins_later() {
         Poll::Ready(report) => Some(report),
         Poll::Pending => None,
     });
-    let report = done.expect("it waits for itself");
+    let report = done.expect("the handler should not deadlock");
     assert_eq!((report.ran, report.failed()), (1, 0));
 }

@@ -72,5 +72,5 @@ fn dropped_watchers_take_no_memory() {
     assert!(left.bytes_current < 16_384, "changes: {} bytes", left.bytes_current);
 
     let left = measure(|| drop((0..MANY).map(|_| value.map(|n| n + 1)).collect::<Vec<_>>()));
-    assert!(left.bytes_current < 16_384, "values that follow: {} bytes", left.bytes_current);
+    assert!(left.bytes_current < 16_384, "derived values: {} bytes", left.bytes_current);
 }

@@ -41,7 +41,7 @@ async fn a_watcher_sees_the_last_state<R: Runtime>(rt: R) {
         rt.spawn(async move {
             let mut last = 0;
             while let Some(now) = watch.changed().await {
-                assert!(*now > last, "never an older one");
+                assert!(*now > last, "a watcher should never see an older value");
                 last = *now;
             }
             last
@@ -56,14 +56,14 @@ async fn a_watcher_sees_the_last_state<R: Runtime>(rt: R) {
     assert_eq!((value.get(), value.stats().version), (50, 50));
     drop(value);
     for watch in watching {
-        assert_eq!(watch.await.expect("it ends"), 50);
+        assert_eq!(watch.await.unwrap(), 50);
     }
 }
 
 async fn changes_are_complete_or_reset<R: Runtime>(rt: R) {
     let value = Observable::new(0);
     assert!(value.changes(0).is_err());
-    let mut changes = value.changes(3).expect("room");
+    let mut changes = value.changes(3).unwrap();
     let reading = rt.spawn(async move {
         let (mut last, mut seen) = (0, 0);
         while let Some(change) = changes.next().await {
@@ -84,7 +84,11 @@ async fn changes_are_complete_or_reset<R: Runtime>(rt: R) {
         }
     }
     drop(value);
-    assert_eq!(reading.await.expect("it ends"), (60, 60), "seen or missed");
+    assert_eq!(
+        reading.await.unwrap(),
+        (60, 60),
+        "each change should be seen or reported as missed"
+    );
 }
 
 async fn updates_lose_nothing<R: Runtime>(rt: R) {
@@ -100,7 +104,7 @@ async fn updates_lose_nothing<R: Runtime>(rt: R) {
         })
     });
     for add in adding {
-        add.await.expect("it ends");
+        add.await.unwrap();
     }
     assert_eq!(value.get(), 60);
     assert!(!value.set_if_new(60) && value.set_if_new(61));
@@ -118,18 +122,20 @@ async fn derived_values_follow_their_sources<R: Runtime>(_rt: R) {
     two.set(20);
     assert_eq!((sum.get(), &*text.get(), &**watch.latest()), (22, "22", "22"));
     one.set(5);
-    assert_eq!(sum.get(), 22, "what panics leaves it as it was");
+    assert_eq!(sum.get(), 22, "a panic should leave the value unchanged");
     one.set(6);
     // A value that is computed from one source twice changes once.
     let twice = two.zip(&two, |one, other| one + other);
-    let mut changes = twice.changes(4).expect("room");
+    let mut changes = twice.changes(4).unwrap();
     two.set(20);
-    let Some(Change::Set { old, new }) = changes.next().await else { panic!("it was set") };
+    let Some(Change::Set { old, new }) = changes.next().await else {
+        panic!("expected `Change::Set`")
+    };
     assert_eq!((*old, *new), (40, 40));
     drop((one, two, sum));
     assert!(changes.next().await.is_none());
     assert_eq!(watch.changed().await.as_deref().map(String::as_str), Some("26"));
-    assert!(watch.changed().await.is_none(), "final with what it follows from");
+    assert!(watch.changed().await.is_none(), "a derived value should end with its sources");
 }
 
 async fn a_transaction_is_all_or_nothing<R: Runtime>(_rt: R) {
@@ -137,8 +143,8 @@ async fn a_transaction_is_all_or_nothing<R: Runtime>(_rt: R) {
     let (mut first, mut second) = (value.transaction(), value.transaction());
     first.push(2);
     second.push(3);
-    first.commit().expect("nobody was quicker");
-    let conflict = second.commit().expect_err("somebody was quicker");
+    first.commit().unwrap();
+    let conflict = second.commit().expect_err("the commit should conflict");
     assert_eq!((conflict.0, value.get()), (vec![1, 3], vec![1, 2]));
     value.transaction().clear();
     assert_eq!((value.get(), value.stats().version), (vec![1, 2], 1));
@@ -146,7 +152,7 @@ async fn a_transaction_is_all_or_nothing<R: Runtime>(_rt: R) {
 
 async fn a_map_can_be_rebuilt_from_its_changes<R: Runtime>(rt: R) {
     let map = ObservableMap::new();
-    let mut changes = map.changes(4).expect("room");
+    let mut changes = map.changes(4).unwrap();
     let rebuilding = rt.spawn(async move {
         let mut copy = std::collections::BTreeMap::new();
         while let Some(change) = changes.next().await {
@@ -186,27 +192,31 @@ async fn a_map_can_be_rebuilt_from_its_changes<R: Runtime>(rt: R) {
     let last = map.snapshot();
     assert_eq!((map.len(), map.is_empty()), (last.len(), last.is_empty()));
     drop(map);
-    assert_eq!(rebuilding.await.expect("it ends"), last);
+    assert_eq!(rebuilding.await.unwrap(), last);
 }
 
 async fn a_value_is_final_once_all_setters_are_dropped<R: Runtime>(_rt: R) {
     let value = Observable::new(1);
-    let (mut watch, mut changes) = (value.watch(), value.changes(4).expect("room"));
+    let (mut watch, mut changes) = (value.watch(), value.changes(4).unwrap());
     let mut derived = value.map(|number| number + 1).watch();
     let mut transaction = value.transaction();
     drop(value);
     *transaction = 2;
-    transaction.commit().expect("nobody was quicker");
-    assert_eq!(watch.changed().await.as_deref(), Some(&2), "a transaction may set it");
+    transaction.commit().unwrap();
+    assert_eq!(
+        watch.changed().await.as_deref(),
+        Some(&2),
+        "a transaction should still set the value"
+    );
     assert!(changes.next().await.is_some());
     assert!(watch.changed().await.is_none() && changes.next().await.is_none());
-    assert!(derived.changed().await.is_none(), "nobody has it any more");
+    assert!(derived.changed().await.is_none(), "the watch should end with the last setter");
 }
 
 async fn loops_that_never_wait_still_yield<R: Runtime>(rt: R) {
     let (value, map) = (Observable::new(0), ObservableMap::new());
-    let (mut watch, mut changes) = (value.watch(), value.changes(1).expect("room"));
-    let mut of_map = map.changes(1).expect("room");
+    let (mut watch, mut changes) = (value.watch(), value.changes(1).unwrap());
+    let mut of_map = map.changes(1).unwrap();
     let watching = async {
         loop {
             value.set(1);
@@ -242,7 +252,7 @@ fn a_watch_that_is_dropped_leaves_the_others() {
                         return Arc::clone(&now);
                     }
                 }
-                panic!("it was final before")
+                panic!("the watch ended too early")
             })
         };
         let (worker, other) = (watch(WORKER), watch("other"));
@@ -251,7 +261,7 @@ fn a_watch_that_is_dropped_leaves_the_others() {
             rt.yield_now().await;
         }
         drop(worker.await);
-        assert_eq!(*other.await.expect("it sees the last"), 3);
+        assert_eq!(*other.await.unwrap(), 3);
         assert_eq!(value.stats().watches, 0);
     });
 }
@@ -290,23 +300,27 @@ fn a_key_is_dropped_outside_the_maps_lock() {
     let map = ObservableMap::new();
     let key = || Key(1, map.clone());
     assert_eq!(map.insert(key(), 1), None);
-    assert_eq!(map.insert(key(), 2).as_deref(), Some(&1), "the other key goes");
+    assert_eq!(map.insert(key(), 2).as_deref(), Some(&1));
     let mut transaction = map.transaction();
     transaction.remove(key());
     transaction.commit();
-    assert!(map.is_empty(), "the key that was there goes");
+    assert!(map.is_empty());
 }
 
 #[test]
 fn a_derived_value_ends_with_its_last_handle() {
     let source = Observable::new(1);
     let derived = source.map(|number| number + 1);
-    let (mut watch, mut changes) = (derived.watch(), derived.changes(1).expect("there is room"));
+    let (mut watch, mut changes) = (derived.watch(), derived.changes(1).unwrap());
     let then = derived.then(|number| number + 1);
     drop(derived.clone());
     drop(derived);
     source.set(2);
-    assert_eq!((then.get(), watch.latest()), (4, Arc::new(3)), "what follows from it keeps it");
+    assert_eq!(
+        (then.get(), watch.latest()),
+        (4, Arc::new(3)),
+        "a derived value should keep its source alive"
+    );
     drop(then);
     let wakes = Wakes::new();
     assert!(matches!(poll_with(pin!(watch.changed()), &wakes), Poll::Ready(None)));
@@ -343,8 +357,8 @@ fn a_waker_may_subscribe_and_set_the_value_again() {
         assert!(pin!(first.changed()).poll(&mut Context::from_waker(&waker)).is_pending());
         assert!(poll_with(pin!(second.changed()), &wakes).is_pending());
         value.set(1);
-        assert_eq!(wakes.count(), 2, "the second watch, and that of the waker");
-        let third = again.1.lock().unwrap().take().expect("it was woken");
+        assert_eq!(wakes.count(), 2, "both remaining watches should be woken");
+        let third = again.1.lock().unwrap().take().unwrap();
         for mut watch in [first, second, third] {
             assert_eq!(poll_with(pin!(watch.changed()), &wakes), Poll::Ready(Some(Arc::new(2))));
         }

@@ -35,7 +35,7 @@ fn puts_and_gets_allocate_nothing() {
         assert_eq!(batch.len(), 7);
         batch.clear();
     });
-    assert_eq!(rounds, 0, "a queue");
+    assert_eq!(rounds, 0, "allocations of a FIFO queue");
 
     let (lifo, priority) = (LifoQueue::bounded(8).unwrap(), PriorityQueue::bounded(8).unwrap());
     let rounds = in_the_steady_state(|| {
@@ -47,7 +47,7 @@ fn puts_and_gets_allocate_nothing() {
             assert!(lifo.try_get().is_ok() && priority.try_get().is_ok());
         }
     });
-    assert_eq!(rounds, 0, "a lifo queue and a priority queue");
+    assert_eq!(rounds, 0, "allocations of a LIFO and a priority queue");
 }
 
 #[test]

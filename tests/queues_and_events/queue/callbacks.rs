@@ -48,7 +48,7 @@ fn touch(queue: &Queue<u32>) {
 
 /// A queue with a callback, which counts its calls.
 fn called(capacity: usize) -> (Arc<Queue<u32>>, impl Fn() + Clone + Send + Sync, Arc<AtomicUsize>) {
-    let queue = Arc::new(Queue::bounded(capacity).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(capacity).expect("valid capacity"));
     let (own, count) = (Arc::downgrade(&queue), Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&count);
     let call = move || {
@@ -65,19 +65,23 @@ fn the_waker_of_a_getter_may_call_the_queue() {
         let mut get = queue.get();
         assert!(poll_calling(&mut get, call.clone()).is_pending());
         assert_eq!(queue.try_put(1), Ok(None));
-        assert_eq!(count.load(Ordering::SeqCst), 2, "woken, and dropped");
+        assert_eq!(count.load(Ordering::SeqCst), 2, "the waker should be woken and dropped");
 
         let (queue, call, count) = called(1);
         let mut get = queue.get();
         assert!(poll_calling(&mut get, call.clone()).is_pending());
         assert!(poll_calling(&mut get, call.clone()).is_pending());
-        assert_eq!(count.load(Ordering::SeqCst), 3, "one replaced; its call woke the other");
+        assert_eq!(
+            count.load(Ordering::SeqCst),
+            3,
+            "dropping the replaced waker should wake the other"
+        );
         drop(get);
         let mut get = queue.get();
         while queue.try_get().is_ok() {}
         assert!(poll_calling(&mut get, call).is_pending());
         drop(get);
-        assert!(count.load(Ordering::SeqCst) > 3, "given up");
+        assert!(count.load(Ordering::SeqCst) > 3, "cancelling should drop the waker");
     });
 }
 
@@ -90,14 +94,14 @@ fn the_waker_of_a_putter_may_call_the_queue() {
         assert!(poll_calling(&mut put, call.clone()).is_pending());
         assert!(poll_calling(&mut other, call.clone()).is_pending());
         assert_eq!(queue.try_get(), Ok(1));
-        assert_eq!(count.load(Ordering::SeqCst), 2, "woken, and dropped");
+        assert_eq!(count.load(Ordering::SeqCst), 2, "the waker should be woken and dropped");
         drop(put);
-        assert_eq!(count.load(Ordering::SeqCst), 4, "the other's turn");
+        assert_eq!(count.load(Ordering::SeqCst), 4, "the other putter should be woken");
         let mut get = queue.get();
         while queue.try_get().is_ok() {}
         assert!(poll_calling(&mut get, call.clone()).is_pending());
         queue.close();
-        assert_eq!(count.load(Ordering::SeqCst), 6, "the end");
+        assert_eq!(count.load(Ordering::SeqCst), 6);
     });
 }
 
@@ -111,10 +115,10 @@ fn the_waker_of_a_joiner_may_call_the_queue() {
         assert!(poll_calling(&mut given_up, call.clone()).is_pending());
         assert_eq!(queue.try_get(), Ok(1));
         drop(given_up);
-        assert!(count.load(Ordering::SeqCst) >= 1, "given up");
+        assert!(count.load(Ordering::SeqCst) >= 1, "cancelling should drop the waker");
         while queue.try_get().is_ok() {}
         while queue.task_done().is_ok() {}
-        assert!(count.load(Ordering::SeqCst) >= 3, "woken, and dropped");
+        assert!(count.load(Ordering::SeqCst) >= 3, "the waker should be woken and dropped");
     });
 }
 
@@ -127,16 +131,16 @@ fn a_waker_may_call_the_latch() {
         for wait in &mut waits {
             let (latch, woken) = (Arc::downgrade(&latch), Arc::clone(&woken));
             let call = move || {
-                let latch = latch.upgrade().expect("it is still there");
+                let latch = latch.upgrade().unwrap();
                 latch.count_down_by(0);
                 let passes = poll_with(Pin::new(&mut latch.wait()), &Wakes::new()).is_ready();
-                woken.lock().expect("no panic").push(passes);
+                woken.lock().unwrap().push(passes);
             };
             assert!(poll_calling(wait, call).is_pending());
         }
         latch.count_down_by(2);
         // Each waker was woken and then dropped.
-        assert_eq!(*woken.lock().expect("no panic"), [true; 4]);
+        assert_eq!(*woken.lock().unwrap(), [true; 4]);
     });
 }
 
@@ -152,7 +156,7 @@ impl Drop for Item {
             let _ = (queue.len(), queue.stats());
             drop(queue.try_get());
         }
-        *self.dropped.lock().expect("no panic") += 1;
+        *self.dropped.lock().expect("the lock should not be poisoned") += 1;
     }
 }
 
@@ -178,6 +182,6 @@ fn an_item_may_call_the_queue_when_it_is_dropped() {
             drop(queue.try_put(item()));
             drop(queue);
         }
-        assert_eq!(*dropped.lock().expect("no panic"), 6 * overflows.len());
+        assert_eq!(*dropped.lock().unwrap(), 6 * overflows.len());
     });
 }

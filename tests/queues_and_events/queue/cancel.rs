@@ -58,13 +58,13 @@ fn all_ways(make: impl Fn() -> BoxFuture<()>) -> impl Iterator<Item = DropAt> {
 }
 
 async fn a_putter_that_is_dropped<R: Runtime>(rt: R) {
-    let queue = Arc::new(Queue::bounded(1).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(1).expect("valid capacity"));
     let put = Arc::new(AtomicUsize::new(0));
     let make = || -> BoxFuture<()> {
         let (queue, put) = (Arc::clone(&queue), Arc::clone(&put));
         Box::pin(async move {
             for _ in 0..6 {
-                queue.put(1).await.expect("it is open");
+                queue.put(1).await.expect("`put` should succeed");
                 put.fetch_add(1, Ordering::SeqCst);
             }
         })
@@ -75,7 +75,7 @@ async fn a_putter_that_is_dropped<R: Runtime>(rt: R) {
         // Another waiter in the same wait queue, which must be served.
         let other = rt.spawn({
             let queue = Arc::clone(&queue);
-            async move { queue.put(100).await.expect("it is open") }
+            async move { queue.put(100).await.expect("`put` should succeed") }
         });
         let getter = rt.spawn({
             let queue = Arc::clone(&queue);
@@ -90,24 +90,24 @@ async fn a_putter_that_is_dropped<R: Runtime>(rt: R) {
                 sum
             }
         });
-        ended += usize::from(worker.await.expect("no panic"));
-        other.await.expect("it gets through");
-        queue.put(1_000).await.expect("it is open");
+        ended += usize::from(worker.await.expect("the task should not panic"));
+        other.await.expect("the task should finish");
+        queue.put(1_000).await.expect("`put` should succeed");
         let own = put.load(Ordering::SeqCst) - before;
-        assert_eq!(getter.await.expect("no panic"), 1_100 + own);
+        assert_eq!(getter.await.expect("the task should not panic"), 1_100 + own);
     }
     assert!((1..2 * MOST).contains(&ended), "{ended} ended");
 }
 
 async fn a_getter_that_is_dropped<R: Runtime>(rt: R) {
-    let queue = Arc::new(Queue::bounded(2).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(2).expect("valid capacity"));
     let got = Arc::new(AtomicUsize::new(0));
     let make = || -> BoxFuture<()> {
         let (queue, got) = (Arc::clone(&queue), Arc::clone(&got));
         Box::pin(async move {
             for _ in 0..2 {
-                got.fetch_add(queue.get().await.expect("it is open"), Ordering::SeqCst);
-                let batch = queue.get_batch(2).await.expect("it is open");
+                got.fetch_add(queue.get().await.expect("`get` should succeed"), Ordering::SeqCst);
+                let batch = queue.get_batch(2).await.expect("`get_batch` should succeed");
                 got.fetch_add(batch.into_iter().sum(), Ordering::SeqCst);
             }
         })
@@ -120,7 +120,7 @@ async fn a_getter_that_is_dropped<R: Runtime>(rt: R) {
             let (rt, queue) = (rt.clone(), Arc::clone(&queue));
             async move {
                 for item in 1..=6 {
-                    queue.put(item).await.expect("it is open");
+                    queue.put(item).await.expect("`put` should succeed");
                     rt.yield_now().await;
                 }
             }
@@ -138,15 +138,15 @@ async fn a_getter_that_is_dropped<R: Runtime>(rt: R) {
                 }
             }
         });
-        putter.await.expect("no panic");
+        putter.await.expect("the task should not panic");
         // Serves the worker until it ends.
         while !worker.is_finished() {
             put += usize::from(queue.try_put(1).is_ok());
             rt.yield_now().await;
         }
-        ended += usize::from(worker.await.expect("no panic"));
-        queue.put(1_000).await.expect("it is open");
-        rest.await.expect("no panic");
+        ended += usize::from(worker.await.expect("the task should not panic"));
+        queue.put(1_000).await.expect("`put` should succeed");
+        rest.await.expect("the task should not panic");
         assert_eq!(got.load(Ordering::SeqCst), put);
     }
     assert!((1..2 * MOST).contains(&ended), "{ended} ended");
@@ -156,8 +156,8 @@ async fn a_dropped_join_or_latch_wait<R: Runtime>(rt: R) {
     let queue = Arc::new(Queue::unbounded());
     for (polls, at_once) in (0..3).flat_map(|polls| [(polls, true), (polls, false)]) {
         let latch = Arc::new(Latch::new(1));
-        queue.put(()).await.expect("it is open");
-        queue.get().await.expect("it is in it");
+        queue.put(()).await.expect("`put` should succeed");
+        queue.get().await.expect("`get` should succeed");
         let join = |queue: Arc<Queue<()>>| -> BoxFuture<()> {
             Box::pin(async move { queue.join().await })
         };
@@ -172,13 +172,13 @@ async fn a_dropped_join_or_latch_wait<R: Runtime>(rt: R) {
         for _ in 0..3 {
             rt.yield_now().await;
         }
-        queue.task_done().expect("it was taken");
+        queue.task_done().expect("`task_done` should succeed");
         latch.count_down();
         for other in others {
-            other.await.expect("it ends");
+            other.await.expect("the task should finish");
         }
         for dropped in dropped {
-            dropped.await.expect("no panic");
+            dropped.await.expect("the task should not panic");
         }
     }
 }

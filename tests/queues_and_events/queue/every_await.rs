@@ -23,13 +23,13 @@ fn explore<F: Future<Output = ()>>(scenario: fn(Sim) -> F) {
 #[test]
 fn a_putter() {
     explore(|rt| async move {
-        let queue = Arc::new(Queue::bounded(1).expect("a capacity"));
+        let queue = Arc::new(Queue::bounded(1).unwrap());
         let put = Arc::new(AtomicUsize::new(0));
         let worker = rt.spawn_named("worker", {
             let (queue, put) = (Arc::clone(&queue), Arc::clone(&put));
             async move {
                 for _ in 0..4 {
-                    queue.put(1).await.expect("it is open");
+                    queue.put(1).await.unwrap();
                     put.fetch_add(1, Ordering::SeqCst);
                 }
             }
@@ -38,7 +38,7 @@ fn a_putter() {
             let queue = Arc::clone(&queue);
             async move {
                 for _ in 0..3 {
-                    queue.put(100).await.expect("it is open");
+                    queue.put(100).await.unwrap();
                 }
             }
         });
@@ -54,9 +54,9 @@ fn a_putter() {
         });
         // Dropped or not.
         drop(worker.await);
-        other.await.expect("it gets through");
+        other.await.unwrap();
         queue.close();
-        let sum = getter.await.expect("it ends");
+        let sum = getter.await.unwrap();
         assert_eq!(sum, 300 + put.load(Ordering::SeqCst));
     });
 }
@@ -64,7 +64,7 @@ fn a_putter() {
 #[test]
 fn a_getter() {
     explore(|rt| async move {
-        let queue = Arc::new(Queue::bounded(2).expect("a capacity"));
+        let queue = Arc::new(Queue::bounded(2).unwrap());
         let got = Arc::new(AtomicUsize::new(0));
         let worker = rt.spawn_named("worker", {
             let (queue, got) = (Arc::clone(&queue), Arc::clone(&got));
@@ -85,12 +85,12 @@ fn a_getter() {
             }
         });
         for item in 1..=6 {
-            queue.put(item).await.expect("it is open");
+            queue.put(item).await.unwrap();
             rt.yield_now().await;
         }
         queue.close();
         drop(worker.await);
-        other.await.expect("it ends");
+        other.await.unwrap();
         assert_eq!(got.load(Ordering::SeqCst), 21);
     });
 }
@@ -98,7 +98,7 @@ fn a_getter() {
 #[test]
 fn a_joiner_and_a_latch_waiter() {
     explore(|rt| async move {
-        let queue = Arc::new(Queue::bounded(1).expect("a capacity"));
+        let queue = Arc::new(Queue::bounded(1).unwrap());
         let latch = Arc::new(Latch::new(3));
         let waits = |queue: &Arc<Queue<u8>>, latch: &Arc<Latch>| {
             let (queue, latch) = (Arc::clone(queue), Arc::clone(latch));
@@ -113,18 +113,18 @@ fn a_joiner_and_a_latch_waiter() {
             let queue = Arc::clone(&queue);
             async move {
                 while queue.get().await.is_ok() {
-                    queue.task_done().expect("it was taken");
+                    queue.task_done().unwrap();
                 }
             }
         });
         for item in 0..3 {
-            queue.put(item).await.expect("it is open");
+            queue.put(item).await.unwrap();
             latch.count_down();
         }
         drop(worker.await);
-        other.await.expect("it ends");
+        other.await.unwrap();
         assert_eq!((queue.len(), queue.stats().in_work), (0, 0));
         queue.close();
-        consumer.await.expect("it ends");
+        consumer.await.unwrap();
     });
 }

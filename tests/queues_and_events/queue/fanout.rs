@@ -13,8 +13,8 @@ fn subscribed<const N: usize>(room: [usize; N]) -> (Topics<u32>, [Subscriber<u32
     let topics = Topics::new();
     let mut patterns = std::iter::once("#").chain(std::iter::repeat("all"));
     let subscribers = room.map(|room| {
-        let pattern = patterns.next().expect("they are endless");
-        topics.subscribe(pattern, Overflow::Block(room)).expect("a pattern and a capacity")
+        let pattern = patterns.next().expect("expected an item");
+        topics.subscribe(pattern, Overflow::Block(room)).expect("valid settings")
     });
     (topics, subscribers)
 }
@@ -24,7 +24,7 @@ fn read(subscriber: &mut Subscriber<u32>) -> Vec<u32> {
     let waiting = subscriber.stats().waiting;
     let next = || match poll_with(pin!(subscriber.recv()), &Wakes::new()) {
         Poll::Ready(Some(message)) => message.into_value(),
-        _ => panic!("there are {waiting} messages"),
+        _ => panic!("expected {waiting} messages"),
     };
     std::iter::repeat_with(next).take(waiting).collect()
 }
@@ -39,15 +39,18 @@ fn publishers_wait_for_the_slowest_in_order() {
     assert!(poll_with(two.as_mut(), &wakes).is_pending());
     assert!(poll_with(three.as_mut(), &wakes).is_pending());
     assert_eq!(read(&mut readers[1]), [1]);
-    assert_eq!(wakes.count(), 0, "the other one is still full");
+    assert_eq!(wakes.count(), 0, "the other subscriber should still block the publisher");
     assert_eq!(read(&mut readers[0]), [1]);
     assert_eq!(wakes.count(), 1);
-    assert!(topics.try_publish("all", 9).is_err(), "the room is promised");
+    assert!(
+        topics.try_publish("all", 9).is_err(),
+        "the capacity should be reserved for the waiter"
+    );
     assert!(poll_with(three.as_mut(), &wakes).is_pending());
     assert!(poll_with(two.as_mut(), &wakes).is_ready());
     assert_eq!(read(&mut readers[0]), [2]);
     drop(three);
-    assert!(topics.try_publish("all", 4).is_ok(), "it gave its turn up");
+    assert!(topics.try_publish("all", 4).is_ok(), "a cancelled publisher should release its slot");
     assert_eq!((read(&mut readers[0]), read(&mut readers[1])), (vec![4], vec![2, 4]));
 }
 
@@ -70,7 +73,7 @@ fn clones_and_destructors_may_call_back() {
 
     let topics = Topics::new();
     let overflow = [Overflow::DropOldest(1), Overflow::DropNewest(1), Overflow::Block(9)];
-    let mut readers = overflow.map(|it| topics.subscribe("#", it).expect("a capacity"));
+    let mut readers = overflow.map(|it| topics.subscribe("#", it).unwrap());
     for _ in 0..4 {
         assert!(topics.try_publish("t", Nosy(topics.clone())).is_ok());
     }

@@ -10,9 +10,9 @@ use crate::common::{Wakes, block_on, poll_with};
 fn task_done_cannot_exceed_the_number_of_items() {
     let queue = Queue::unbounded();
     assert_eq!(queue.task_done(), Err(TaskDoneError));
-    queue.try_put(1).expect("it is open");
-    assert_eq!(queue.task_done(), Err(TaskDoneError), "it was not taken yet");
-    queue.try_get().expect("there is one");
+    queue.try_put(1).unwrap();
+    assert_eq!(queue.task_done(), Err(TaskDoneError), "`task_done` should fail before a `get`");
+    queue.try_get().unwrap();
     assert_eq!(queue.task_done(), Ok(()));
     assert_eq!(queue.task_done(), Err(TaskDoneError));
     assert_eq!(queue.stats().in_work, 0);
@@ -29,19 +29,19 @@ fn a_queue_that_was_never_used_is_done() {
 fn all_joiners_are_woken_once_after_the_last_item() {
     let queue = Queue::unbounded();
     for item in 0..3 {
-        queue.try_put(item).expect("it is open");
+        queue.try_put(item).unwrap();
     }
     let wakes = Wakes::new();
     let (mut first, mut second) = (queue.join(), queue.join());
     assert!(poll_with(Pin::new(&mut first), &wakes).is_pending());
     assert!(poll_with(Pin::new(&mut second), &wakes).is_pending());
     for _ in 0..2 {
-        queue.try_get().expect("there is one");
-        queue.task_done().expect("it was taken");
+        queue.try_get().unwrap();
+        queue.task_done().unwrap();
     }
-    queue.try_get().expect("there is one");
-    assert_eq!(wakes.count(), 0, "one is taken, and not done");
-    queue.task_done().expect("it was taken");
+    queue.try_get().unwrap();
+    assert_eq!(wakes.count(), 0, "an unfinished item should block `join`");
+    queue.task_done().unwrap();
     assert_eq!(wakes.count(), 2);
     assert!(poll_with(Pin::new(&mut first), &wakes).is_ready());
     assert!(poll_with(Pin::new(&mut second), &wakes).is_ready());
@@ -51,29 +51,32 @@ fn all_joiners_are_woken_once_after_the_last_item() {
 #[test]
 fn a_join_completes_if_the_queue_is_briefly_idle() {
     let queue = Queue::unbounded();
-    queue.try_put(1).expect("it is open");
-    queue.try_get().expect("there is one");
+    queue.try_put(1).unwrap();
+    queue.try_get().unwrap();
     let wakes = Wakes::new();
     let mut join = queue.join();
     assert!(poll_with(Pin::new(&mut join), &wakes).is_pending());
-    queue.task_done().expect("it was taken");
-    queue.try_put(2).expect("it is open");
+    queue.task_done().unwrap();
+    queue.try_put(2).unwrap();
     assert!(poll_with(Pin::new(&mut join), &wakes).is_ready());
-    assert!(poll_with(Pin::new(&mut queue.join()), &wakes).is_pending(), "a new one waits for it");
+    assert!(
+        poll_with(Pin::new(&mut queue.join()), &wakes).is_pending(),
+        "a new `join` should wait for the new item"
+    );
 }
 
 #[test]
 fn closing_a_queue_does_not_finish_its_work() {
     let queue = Queue::unbounded();
-    queue.try_put(1).expect("it is open");
+    queue.try_put(1).unwrap();
     let wakes = Wakes::new();
     let mut join = queue.join();
     assert!(poll_with(Pin::new(&mut join), &wakes).is_pending());
     queue.close();
     assert!(poll_with(Pin::new(&mut join), &wakes).is_pending());
-    queue.try_get().expect("it is left");
+    queue.try_get().unwrap();
     assert!(poll_with(Pin::new(&mut join), &wakes).is_pending());
-    queue.task_done().expect("it was taken");
+    queue.task_done().unwrap();
     assert_eq!(wakes.count(), 1);
     assert!(poll_with(Pin::new(&mut join), &wakes).is_ready());
 }
@@ -82,7 +85,7 @@ fn closing_a_queue_does_not_finish_its_work() {
 fn each_item_of_a_batch_needs_task_done() {
     let queue = Queue::unbounded();
     for item in 0..4 {
-        queue.try_put(item).expect("it is open");
+        queue.try_put(item).unwrap();
     }
     assert_eq!(block_on(queue.get_batch(3)).map(|batch| batch.len()), Ok(3));
     assert_eq!(queue.try_get_batch(3), [3]);

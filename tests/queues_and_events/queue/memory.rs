@@ -45,7 +45,7 @@ fn a_queue_frees_the_memory_of_its_items() {
         (0..PEAK).for_each(|rank| assert!(priority.try_put(rank % 9, ITEM).is_ok()));
         (0..PEAK).for_each(|_| assert!(priority.try_get().is_ok()));
     });
-    let bounded = Queue::bounded(PEAK).expect("a capacity");
+    let bounded = Queue::bounded(PEAK).unwrap();
     assert_remains("a bounded queue", REMAINS, || {
         (0..PEAK).for_each(|_| assert!(bounded.try_put(ITEM).is_ok()));
         assert_eq!(bounded.try_get_batch(usize::MAX).len(), PEAK);
@@ -62,7 +62,7 @@ fn a_subscriber_frees_the_memory_of_its_messages() {
     for overflow in [Overflow::Block(PEAK), Overflow::DropOldest(PEAK), Overflow::DropNewest(PEAK)]
     {
         let topics = Topics::new();
-        let mut reader = topics.subscribe("news", overflow).expect("a pattern");
+        let mut reader = topics.subscribe("news", overflow).unwrap();
         let mut topic = topics.topic("news");
         // The mailbox, and the burst that the reader has taken.
         assert_remains("a subscriber", 2 * REMAINS, || {
@@ -79,7 +79,7 @@ fn a_waiter_list_frees_its_memory() {
         all.iter_mut().for_each(|future| assert!(poll(Pin::new(future)).is_pending()));
         all
     }
-    let queue = Queue::bounded(PEAK).expect("a capacity");
+    let queue = Queue::bounded(PEAK).unwrap();
     assert_remains("getters that were served", 2 * REMAINS, || {
         let mut gets = wait(|| queue.get());
         (0..PEAK).for_each(|item| assert!(queue.try_put(item).is_ok()));

@@ -13,7 +13,7 @@ type Answer = Result<Option<u8>, PutError<u8>>;
 /// Puts 1 to 5 with and without waiting. Returns the results, the remaining items and the number of
 /// dropped ones.
 fn put_five(overflow: Overflow) -> (Vec<Answer>, Vec<u8>, u64) {
-    let queue = Queue::new(overflow).expect("a capacity");
+    let queue = Queue::new(overflow).expect("valid capacity");
     assert_eq!(queue.capacity(), Some(overflow.capacity()));
     let put = |item| match item % 2 {
         0 => queue.try_put(item),
@@ -71,10 +71,10 @@ fn a_woken_getter_gets_the_item_that_displaced_its_own() {
 fn join_does_not_wait_for_dropped_items() {
     let queue = Queue::new(Overflow::DropOldest(1)).unwrap();
     for item in 0..3 {
-        queue.try_put(item).expect("one has to go");
+        queue.try_put(item).unwrap();
     }
     assert_eq!(queue.try_get(), Ok(2));
-    queue.task_done().expect("one was taken");
+    queue.task_done().unwrap();
     block_on(queue.join());
 }
 
@@ -122,7 +122,7 @@ fn queue_errors_convert_into_an_application_error() {
         queue.try_put(1)?;
         Ok(())
     }
-    let error = fails(&Queue::unbounded()).expect_err("it is closed");
+    let error = fails(&Queue::unbounded()).unwrap_err();
     assert!(matches!(error, mtaio::Error::Put(PutError::Closed(()))), "{error:?}");
     assert_eq!(error.to_string(), "the queue is closed");
 }

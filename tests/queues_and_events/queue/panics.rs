@@ -27,8 +27,8 @@ fn poll_to_panic<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
 }
 
 fn panic_of(f: impl FnOnce()) -> String {
-    let panic = catch_unwind(AssertUnwindSafe(f)).expect_err("it panics");
-    panic.downcast_ref::<&str>().map(ToString::to_string).expect("it has a text")
+    let panic = catch_unwind(AssertUnwindSafe(f)).expect_err("expected a panic");
+    panic.downcast_ref::<&str>().map(ToString::to_string).expect("expected a panic message")
 }
 
 #[test]
@@ -40,31 +40,31 @@ fn a_panicking_waker_strands_no_other_waiter() {
     assert!(poll_with(Pin::new(&mut good), &wakes).is_pending());
     assert!(poll_to_panic(&mut worse).is_pending());
     assert_eq!(panic_of(|| queue.close()), "a waker, on purpose");
-    assert_eq!(wakes.count(), 1, "the end");
+    assert_eq!(wakes.count(), 1);
 
     let queue = Queue::unbounded();
-    queue.try_put(1).expect("it is open");
-    queue.try_get().expect("there is one");
+    queue.try_put(1).unwrap();
+    queue.try_get().unwrap();
     let (mut bad, mut good) = (queue.join(), queue.join());
     assert!(poll_to_panic(&mut bad).is_pending());
     assert!(poll_with(Pin::new(&mut good), &wakes).is_pending());
-    panic_of(|| queue.task_done().expect("one was taken"));
-    assert_eq!(wakes.count(), 2, "all is done");
+    panic_of(|| queue.task_done().unwrap());
+    assert_eq!(wakes.count(), 2, "the joiner should be woken");
 
-    let queue = Queue::bounded(2).expect("a capacity");
+    let queue = Queue::bounded(2).unwrap();
     assert_eq!((queue.try_put(1), queue.try_put(2)), (Ok(None), Ok(None)));
     let (mut bad, mut good) = (queue.put(3), queue.put(4));
     assert!(poll_to_panic(&mut bad).is_pending());
     assert!(poll_with(Pin::new(&mut good), &wakes).is_pending());
     panic_of(|| drop(queue.try_get_batch(2)));
-    assert_eq!(wakes.count(), 3, "room for both");
+    assert_eq!(wakes.count(), 3, "the putter should be woken");
 
     let latch = Latch::new(1);
     let (mut bad, mut good) = (latch.wait(), latch.wait());
     assert!(poll_to_panic(&mut bad).is_pending());
     assert!(poll_with(Pin::new(&mut good), &wakes).is_pending());
     panic_of(|| latch.count_down());
-    assert_eq!(wakes.count(), 4, "it is open");
+    assert_eq!(wakes.count(), 4, "the latch's waiter should be woken");
 }
 
 thread_local! {
@@ -107,7 +107,7 @@ fn a_panicking_comparison_loses_no_item_and_no_turn() {
     assert!(poll_with(Pin::new(&mut bad), &wakes).is_pending());
     assert!(poll_with(Pin::new(&mut good), &wakes).is_pending());
     for number in 0..5 {
-        queue.try_put(Fickle(number), number).expect("it is open");
+        queue.try_put(Fickle(number), number).unwrap();
     }
     assert_eq!(wakes.count(), 2);
 
@@ -117,8 +117,8 @@ fn a_panicking_comparison_loses_no_item_and_no_turn() {
     }
     panic_of_put(&queue);
     COMPARES.set(u32::MAX);
-    assert_eq!(queue.len(), 6, "also what was put in vain is in it");
-    assert_eq!(queue.try_get_batch(10).len(), 4, "two are still claimed");
+    assert_eq!(queue.len(), 6, "an item whose `put` panicked should be queued");
+    assert_eq!(queue.try_get_batch(10).len(), 4, "two items should still be reserved");
     let (mut third, third_woken) = (queue.get(), Wakes::new());
     assert!(poll_with(Pin::new(&mut third), &third_woken).is_pending());
     // The getter that panicked still has its turn, and releases it.
@@ -130,8 +130,8 @@ fn a_panicking_comparison_loses_no_item_and_no_turn() {
 
 #[test]
 fn a_panicking_comparison_in_a_batch_strands_no_put() {
-    let queue = PriorityQueue::bounded(8).expect("a capacity");
-    (0..8).for_each(|number| queue.try_put(Fickle(number), number).expect("there is room"));
+    let queue = PriorityQueue::bounded(8).unwrap();
+    (0..8).for_each(|number| queue.try_put(Fickle(number), number).unwrap());
     let wakes = Wakes::new();
     let mut puts = [8, 9, 10, 11].map(|number| queue.put(Fickle(number), number));
     assert!(puts.iter_mut().all(|put| poll_with(Pin::new(put), &wakes).is_pending()));
@@ -157,7 +157,7 @@ fn panic_of_put(queue: &PriorityQueue<Fickle, u8>) {
 /// Otherwise it would take room from other puts without an item to put.
 #[test]
 fn a_put_polled_after_completion_takes_no_slot() {
-    let queue = Queue::bounded(1).expect("a capacity");
+    let queue = Queue::bounded(1).unwrap();
     let mut put = queue.put(1);
     assert!(poll_with(Pin::new(&mut put), &Wakes::new()).is_ready());
     let again = panic_of(|| assert!(poll_with(Pin::new(&mut put), &Wakes::new()).is_ready()));

@@ -103,7 +103,7 @@ impl<R: Runtime, S: Subject> Story<R, S> {
 
     fn item(&mut self) -> Item {
         self.next_id += 1;
-        (u8::try_from(below(&self.rt, 3)).expect("it is small"), self.next_id as u64)
+        (u8::try_from(below(&self.rt, 3)).expect("the number should fit"), self.next_id as u64)
     }
 
     fn begin_put(&mut self) {
@@ -170,7 +170,7 @@ impl<R: Runtime, S: Subject> Story<R, S> {
                 }
                 Poll::Ready(answer) => {
                     assert_eq!(answer, Ok(()));
-                    assert!(is_let_in, "it was not its turn");
+                    assert!(is_let_in, "a waiter completed out of turn");
                     model.put(*item);
                     put.push(*item);
                 }
@@ -181,7 +181,7 @@ impl<R: Runtime, S: Subject> Story<R, S> {
             },
             What::Get(future) => match poll_with(future.as_mut(), wakes) {
                 Poll::Ready(Ok(item)) => {
-                    assert!(is_let_in, "it was not its turn");
+                    assert!(is_let_in, "a waiter completed out of turn");
                     assert_eq!(item, model.get::<S>());
                     got.push(item);
                 }
@@ -193,7 +193,7 @@ impl<R: Runtime, S: Subject> Story<R, S> {
             },
             What::Batch(max, future) => match poll_with(future.as_mut(), wakes) {
                 Poll::Ready(Ok(batch)) => {
-                    assert!(is_let_in, "it was not its turn");
+                    assert!(is_let_in, "a waiter completed out of turn");
                     let count = model.unclaimed().min(*max);
                     let expected: Vec<_> = (0..count).map(|_| model.get::<S>()).collect();
                     assert_eq!(batch, expected);
@@ -295,7 +295,7 @@ impl<R: Runtime, S: Subject> Story<R, S> {
             let is_join = matches!(what, What::Join(_));
             let is_over = closed && !is_join;
             let is_woken = self.line(what).turns.contains(id) || is_over;
-            assert_eq!(wakes.count(), usize::from(is_woken), "{id} of {:?}", self.model);
+            assert_eq!(wakes.count(), usize::from(is_woken), "wakeups of {id} in {:?}", self.model);
         }
         self.waiters = waiters;
     }

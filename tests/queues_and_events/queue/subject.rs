@@ -36,7 +36,7 @@ macro_rules! subject {
     ($subject:ty, |$queue:ident, $item:ident| $put:expr, $try_put:expr, |$items:ident| $next:expr) => {
         impl Subject for Arc<$subject> {
             fn bounded(capacity: usize) -> Self {
-                Arc::new(<$subject>::bounded(capacity).expect("a capacity"))
+                Arc::new(<$subject>::bounded(capacity).expect("valid capacity"))
             }
 
             fn put(&self, $item: Item) -> BoxFuture<Result<(), PutError<Item>>> {
@@ -107,6 +107,6 @@ subject!(
     (*queue).try_put(item.0, item.1),
     |items| {
         let greatest = items.iter().map(|item| item.0).max();
-        items.iter().position(|item| Some(item.0) == greatest).expect("there are some")
+        items.iter().position(|item| Some(item.0) == greatest).expect("expected a match")
     }
 );

@@ -101,7 +101,7 @@ async fn get_all<R: Runtime>(rt: R, queue: Arc<Queue<Item>>) -> Vec<Item> {
 async fn check(getters: Vec<Task<Vec<Item>>>, put: &[usize]) {
     let mut all = Vec::new();
     for getter in getters {
-        let got = getter.await.expect("it ends");
+        let got = getter.await.expect("the task should finish");
         for who in 0..put.len() {
             let own: Vec<_> = got.iter().filter(|item| item.0 == who).collect();
             assert!(own.is_sorted(), "out of order: {own:?}");
@@ -115,13 +115,13 @@ async fn check(getters: Vec<Task<Vec<Item>>>, put: &[usize]) {
 }
 
 async fn every_item_arrives_once_and_in_order<R: Runtime>(rt: R) {
-    let queue = Arc::new(Queue::bounded(CAPACITY).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(CAPACITY).expect("valid capacity"));
     let putters: Vec<_> =
         (0..3).map(|who| rt.spawn(put_some(rt.clone(), Arc::clone(&queue), who, 12))).collect();
     let getters = (0..3).map(|_| rt.spawn(get_all(rt.clone(), Arc::clone(&queue)))).collect();
     let mut put = Vec::new();
     for putter in putters {
-        put.push(putter.await.expect("it ends"));
+        put.push(putter.await.expect("the task should finish"));
     }
     assert_eq!(put, [12, 12, 12]);
     queue.close();
@@ -129,7 +129,7 @@ async fn every_item_arrives_once_and_in_order<R: Runtime>(rt: R) {
 }
 
 async fn items_put_before_the_close_are_received<R: Runtime>(rt: R) {
-    let queue = Arc::new(Queue::bounded(CAPACITY).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(CAPACITY).expect("valid capacity"));
     let putters: Vec<_> = (0..3)
         .map(|who| rt.spawn(put_some(rt.clone(), Arc::clone(&queue), who, usize::MAX)))
         .collect();
@@ -140,14 +140,14 @@ async fn items_put_before_the_close_are_received<R: Runtime>(rt: R) {
     queue.close();
     let mut put = Vec::new();
     for putter in putters {
-        put.push(putter.await.expect("it ends"));
+        put.push(putter.await.expect("the task should finish"));
     }
     check(getters, &put).await;
     assert!(queue.is_empty());
 }
 
 async fn a_join_ends_when_the_last_is_done<R: Runtime>(rt: R) {
-    let queue = Arc::new(Queue::bounded(CAPACITY).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(CAPACITY).expect("valid capacity"));
     let done = Arc::new(AtomicUsize::new(0));
     let workers: Vec<_> = (0..2)
         .map(|_| {
@@ -158,7 +158,7 @@ async fn a_join_ends_when_the_last_is_done<R: Runtime>(rt: R) {
                         rt.yield_now().await;
                     }
                     done.fetch_add(1, Ordering::SeqCst);
-                    queue.task_done().expect("it was taken");
+                    queue.task_done().expect("`task_done` should succeed");
                 }
             })
         })
@@ -166,15 +166,15 @@ async fn a_join_ends_when_the_last_is_done<R: Runtime>(rt: R) {
     for _ in 0..2 {
         let before = done.load(Ordering::SeqCst);
         for number in 0..7 {
-            queue.put(number).await.expect("it is open");
+            queue.put(number).await.expect("`put` should succeed");
         }
         queue.join().await;
         assert_eq!(done.load(Ordering::SeqCst), before + 7);
-        assert!(queue.task_done().is_err(), "nothing is in work");
+        assert!(queue.task_done().is_err(), "no item should be in progress");
     }
     queue.close();
     for worker in workers {
-        worker.await.expect("it ends");
+        worker.await.expect("the task should finish");
     }
 }
 
@@ -197,32 +197,32 @@ async fn a_latch_lets_all_pass<R: Runtime>(rt: R) {
         .collect();
     for remaining in (0..4).rev() {
         rt.yield_now().await;
-        assert_eq!(passed.load(Ordering::SeqCst), 0, "too early");
+        assert_eq!(passed.load(Ordering::SeqCst), 0, "no task should pass a closed latch");
         latch.count_down();
         assert_eq!(latch.remaining(), remaining);
     }
     for waiter in waiters {
-        waiter.await.expect("it ends");
+        waiter.await.expect("the task should finish");
     }
     latch.wait().await;
     assert_eq!(passed.load(Ordering::SeqCst), 4);
 }
 
 async fn streams_share_a_queue<R: Runtime>(rt: R) {
-    let queue = Arc::new(Queue::bounded(2).expect("a capacity"));
+    let queue = Arc::new(Queue::bounded(2).expect("valid capacity"));
     let owned = rt.spawn(Arc::clone(&queue).into_stream().take(5).collect::<Vec<_>>());
     let rest = {
         let queue = Arc::clone(&queue);
         rt.spawn(async move { queue.stream().collect::<Vec<_>>().await })
     };
     for number in 0..20 {
-        queue.put(number).await.expect("it is open");
+        queue.put(number).await.expect("`put` should succeed");
     }
     queue.close();
-    let mut all = owned.await.expect("it ends");
+    let mut all = owned.await.expect("the task should finish");
     // Fewer if its thread was slow, because closing the queue voids all claims.
     assert!(all.len() <= 5, "{all:?}");
-    all.extend(rest.await.expect("it ends"));
+    all.extend(rest.await.expect("the task should finish"));
     all.sort_unstable();
     assert!(all.into_iter().eq(0..20));
 }
@@ -235,17 +235,17 @@ async fn the_highest_priority_comes_first<R: Runtime>(rt: R) {
             let (rt, queue) = (rt.clone(), Arc::clone(&queue));
             rt.clone().spawn(async move {
                 for number in 0..10_usize {
-                    queue.put(below(&rt, 3), (who, number)).await.expect("it is open");
+                    queue.put(below(&rt, 3), (who, number)).await.expect("`put` should succeed");
                     rt.yield_now().await;
                 }
             })
         })
         .collect();
     for putter in putters {
-        putter.await.expect("it ends");
+        putter.await.expect("the task should finish");
     }
     queue.close();
-    let all = queue.get_batch(100).await.expect("they are all in it");
+    let all = queue.get_batch(100).await.expect("`get_batch` should succeed");
     assert_eq!(all.len(), 30);
     assert!(all.is_sorted_by(|a, b| a.0 >= b.0), "{all:?}");
     for same in all.chunk_by(|a, b| a.0 == b.0) {
@@ -262,7 +262,7 @@ fn threads_lose_nothing() {
     watched("threads_lose_nothing", || {
         let items = if is_soak() { 1_000_000 } else { 20_000 };
         for capacity in [1, 2, 128] {
-            let queue = Queue::bounded(capacity).expect("a capacity");
+            let queue = Queue::bounded(capacity).unwrap();
             let sum = AtomicUsize::new(0);
             thread::scope(|scope| {
                 for _ in 0..2 {
@@ -274,12 +274,12 @@ fn threads_lose_nothing() {
                 }
                 let put = || {
                     for item in 1..=items {
-                        block_on(queue.put(item)).expect("it is open");
+                        block_on(queue.put(item)).unwrap();
                     }
                 };
                 let putters = [scope.spawn(put), scope.spawn(put)];
                 for putter in putters {
-                    putter.join().expect("no panic");
+                    putter.join().unwrap();
                 }
                 queue.close();
             });

@@ -44,7 +44,7 @@ fn a_waiting_putter_is_never_overtaken() {
     assert!(poll_with(Pin::new(&mut queue.put('c')), &Wakes::new()).is_pending());
     assert_eq!(poll_with(Pin::new(&mut waiting), &wakes), Poll::Ready(Ok(None)));
     drop(waiting);
-    assert_eq!(queue.try_get_batch(5), ['b'], "once");
+    assert_eq!(queue.try_get_batch(5), ['b'], "the item should be queued once");
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn the_last_waker_is_the_one_that_is_woken() {
     assert_eq!(queue.try_put(4), Ok(None));
     moves(queue.put(5), || assert_eq!(queue.try_get(), Ok(4)));
     assert_eq!(queue.try_get(), Ok(5));
-    (1..5).for_each(|_| queue.task_done().expect("five were taken"));
-    moves(queue.join(), || queue.task_done().expect("five were taken"));
+    (1..5).for_each(|_| queue.task_done().unwrap());
+    moves(queue.join(), || queue.task_done().unwrap());
     let latch = Latch::new(1);
     moves(latch.wait(), || latch.count_down());
 }

@@ -37,13 +37,13 @@ fn endless<F: Future<Output = ()> + Send>(mut once: impl FnMut() -> F + Send + '
 /// Loops over each kind of queue and operation. None of them ever waits.
 fn loops() -> Vec<(&'static str, Endless)> {
     async fn put_and_get(queue: Arc<Queue<u8>>) {
-        queue.put(1).await.expect("it is open");
-        queue.get().await.expect("one is in it");
+        queue.put(1).await.expect("`put` should succeed");
+        queue.get().await.expect("`get` should succeed");
     }
     let unbounded = Arc::new(Queue::unbounded());
-    let bounded = Arc::new(Queue::bounded(1).expect("a capacity"));
-    let latest = Arc::new(Queue::new(Overflow::Latest).expect("a capacity"));
-    let strict = Arc::new(Queue::new(Overflow::Error(1)).expect("a capacity"));
+    let bounded = Arc::new(Queue::bounded(1).expect("valid capacity"));
+    let latest = Arc::new(Queue::new(Overflow::Latest).expect("valid capacity"));
+    let strict = Arc::new(Queue::new(Overflow::Error(1)).expect("valid capacity"));
     assert_eq!(strict.try_put(1), Ok(None));
     let lifo = Arc::new(LifoQueue::unbounded());
     let priority = Arc::new(PriorityQueue::unbounded());
@@ -71,8 +71,8 @@ fn loops() -> Vec<(&'static str, Endless)> {
             endless(move || {
                 let lifo = Arc::clone(&lifo);
                 async move {
-                    lifo.put(1).await.expect("it is open");
-                    lifo.get().await.expect("one is in it");
+                    lifo.put(1).await.expect("`put` should succeed");
+                    lifo.get().await.expect("`get` should succeed");
                 }
             })
         }),
@@ -80,8 +80,8 @@ fn loops() -> Vec<(&'static str, Endless)> {
             endless(move || {
                 let priority = Arc::clone(&priority);
                 async move {
-                    priority.put(1, 1).await.expect("it is open");
-                    priority.get().await.expect("one is in it");
+                    priority.put(1, 1).await.expect("`put` should succeed");
+                    priority.get().await.expect("`get` should succeed");
                 }
             })
         }),
@@ -89,7 +89,7 @@ fn loops() -> Vec<(&'static str, Endless)> {
             endless(move || {
                 let queue = Arc::clone(&batches);
                 async move {
-                    queue.put(1).await.expect("it is open");
+                    queue.put(1).await.expect("`put` should succeed");
                     assert_eq!(queue.get_batch(9).await, Ok(vec![1]));
                 }
             })
@@ -98,7 +98,7 @@ fn loops() -> Vec<(&'static str, Endless)> {
             endless(move || {
                 let queue = Arc::clone(&into);
                 async move {
-                    queue.put(1).await.expect("it is open");
+                    queue.put(1).await.expect("`put` should succeed");
                     assert_eq!(queue.get_batch_into(&mut Vec::new(), 9).await, Ok(1));
                 }
             })
@@ -107,7 +107,7 @@ fn loops() -> Vec<(&'static str, Endless)> {
             Box::pin(async move {
                 let mut items = Arc::clone(&streamed).into_stream();
                 loop {
-                    streamed.put(1).await.expect("it is open");
+                    streamed.put(1).await.expect("`put` should succeed");
                     assert_eq!(items.next().await, Some(1));
                 }
             })
@@ -146,7 +146,7 @@ async fn every_loop_yields<R: Runtime>(rt: R) {
         let looping = rt.spawn(endless);
         let seen = Arc::clone(&has_run);
         let other = rt.spawn(async move { seen.store(true, Ordering::SeqCst) });
-        other.await.expect("it ends");
+        other.await.expect("the task should finish");
         assert!(has_run.load(Ordering::SeqCst));
         looping.abort();
         assert!(looping.await.is_err());
@@ -157,7 +157,7 @@ async fn every_loop_yields<R: Runtime>(rt: R) {
 #[test]
 fn an_operation_yields_before_it_takes_effect() {
     let wakes = Wakes::new();
-    let queue = Queue::bounded(200).expect("a capacity");
+    let queue = Queue::bounded(200).unwrap();
     let used_up = || {
         Coop::begin_task();
         for _ in 0..128 {
@@ -170,8 +170,8 @@ fn an_operation_yields_before_it_takes_effect() {
     assert_eq!((queue.len(), queue.stats().waiting_puts, wakes.count()), (0, 0, 1));
     drop(put);
     assert_eq!(queue.try_put(2), Ok(None));
-    assert_eq!(queue.try_get(), Ok(2), "the other one was not put");
-    queue.task_done().expect("one was taken");
+    assert_eq!(queue.try_get(), Ok(2), "a `put` that yielded should add nothing");
+    queue.task_done().unwrap();
 
     used_up();
     assert_eq!(queue.try_put(3), Ok(None));
@@ -179,7 +179,7 @@ fn an_operation_yields_before_it_takes_effect() {
     assert!(poll_with(Pin::new(&mut get), &wakes).is_pending());
     assert_eq!((queue.len(), queue.stats().waiting_gets, wakes.count()), (1, 0, 2));
     drop(get);
-    assert_eq!(queue.try_get(), Ok(3), "the other one did not take it");
+    assert_eq!(queue.try_get(), Ok(3), "a `get` that yielded should take nothing");
 }
 
 /// This is a documented guarantee.

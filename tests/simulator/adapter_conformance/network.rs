@@ -132,7 +132,7 @@ struct Faulty {
 impl Faulty {
     fn leak_if(&self, fault: Fault, socket: impl Send + 'static) {
         if self.fault == fault {
-            self.leaked.lock().expect("no panic under the lock").push(Box::new(socket));
+            self.leaked.lock().expect("the lock should not be poisoned").push(Box::new(socket));
         }
     }
 
@@ -240,7 +240,7 @@ struct Stream {
 
 impl Stream {
     fn inner(&mut self) -> Pin<&mut DynStream> {
-        Pin::new(self.inner.as_mut().expect("taken only on drop"))
+        Pin::new(self.inner.as_mut().expect("should not be taken yet"))
     }
 
     fn poll_acknowledged(&mut self, cx: &Context<'_>) -> Poll<()> {

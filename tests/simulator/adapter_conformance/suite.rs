@@ -89,7 +89,7 @@ fn checks_that_need_a_missing_capability_are_listed_as_not_applicable() {
     let listed: Vec<_> = report.not_applicable().map(|(check, _)| check).collect();
     assert_eq!(listed, needy);
     assert!(needy.len() > 20 && report.passed().count() > 40, "{report}");
-    let waits = report.verdict("sleep_moves_out_of_the_runtime").expect("it is in the report");
+    let waits = report.verdict("sleep_moves_out_of_the_runtime").unwrap();
     let reason = "the test says so (needed: calls from threads outside of the runtime)";
     assert_eq!(*waits, Verdict::NotApplicable(reason.to_owned()));
     assert!(report.to_string().contains("gone_drops_what_is_left is not applicable"));
@@ -108,8 +108,8 @@ fn a_check_that_hangs_fails() {
 #[test]
 fn verify_panics_with_all_failed_checks() {
     let verify = || Suite::new().only("clock_").verify(Bad::Panics);
-    let panic = catch_unwind(AssertUnwindSafe(verify)).expect_err("it does not conform");
-    let message = panic.downcast_ref::<String>().expect("it is text");
+    let panic = catch_unwind(AssertUnwindSafe(verify)).unwrap_err();
+    let message = panic.downcast_ref::<String>().unwrap();
     let clocks = checks().filter(|check| check.name().starts_with("clock_"));
     for check in clocks {
         assert!(message.contains(&format!("{} FAILED", check.name())), "{message}");
@@ -159,9 +159,9 @@ on_every_runtime!(seeds = 3; the_suite_runs_inside_a_runtime);
 async fn the_suite_runs_inside_a_runtime<R: Runtime>(rt: R) {
     let inside = rt.clone();
     let running = rt.spawn(async move { Suite::new().run_on(&inside, one_thread).await });
-    let report = running.await.expect("no panic");
+    let report = running.await.expect("the task should not panic");
     assert!(report.conforms(), "{report}");
     assert!(report.passed().count() > 45, "{report}");
-    let end = report.verdict("gone_drops_what_is_left").expect("it is in the report");
+    let end = report.verdict("gone_drops_what_is_left").expect("the check should be in the report");
     assert_eq!(*end, Verdict::NotApplicable("the suite runs inside of the runtime".to_owned()));
 }

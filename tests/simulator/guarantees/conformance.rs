@@ -52,7 +52,8 @@ impl Host for Networked {
 
 /// 20 seeds, times the factor in the environment, as in an exploration.
 fn seeds() -> Range<u64> {
-    let factor = env::var("MTAIO_SIM_SEEDS").map_or(1, |factor| factor.parse().expect("a number"));
+    let factor = env::var("MTAIO_SIM_SEEDS")
+        .map_or(1, |factor| factor.parse().expect("MTAIO_SIM_SEEDS should be a number"));
     0..20 * factor
 }
 

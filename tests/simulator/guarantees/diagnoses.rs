@@ -17,7 +17,7 @@ pub(crate) fn names(names: &[TaskName]) -> Vec<String> {
 
 #[track_caller]
 pub(crate) fn failed<T>(result: Result<T, Failure>, diagnosis: Diagnosis) -> Failure {
-    let Err(failure) = result else { panic!("no failure, instead of {diagnosis:?}") };
+    let Err(failure) = result else { panic!("expected a failure with {diagnosis:?}") };
     assert_eq!(failure.diagnosis(), diagnosis, "{failure}");
     failure
 }
@@ -71,7 +71,7 @@ fn a_task_that_still_sleeps_is_a_leak_with_its_timer() {
     let failure = failed(failure, Diagnosis::Leak);
     assert_eq!(names(failure.tasks()), ["sleeper"]);
     assert_eq!(names(failure.timers()), ["sleeper"]);
-    assert_eq!(failure.at(), Instant::ZERO, "no time passes after the end");
+    assert_eq!(failure.at(), Instant::ZERO, "no time should pass after the run ends");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_panic_of_the_scenario_is_reported_and_can_be_resumed() {
     });
     let failure = failed(failure, Diagnosis::Panicked);
     assert_eq!((failure.seed(), failure.at()), (Some(3), Instant::ZERO + ms(1)));
-    let payload = failure.into_panic().expect("a panic").into_payload();
+    let payload = failure.into_panic().unwrap().into_payload();
     assert_eq!(payload.downcast_ref(), Some(&42_u8));
 }
 

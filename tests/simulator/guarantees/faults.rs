@@ -74,7 +74,7 @@ fn spurious_polls_happen_with_their_probability() {
     assert_eq!(polls.get(), 2 * runs);
     let runs = count(Explore::new().faults(Faults::new().spurious_polls(0.1)));
     // One in ten of about a hundred polls is followed by a spurious one.
-    assert!((8 * runs..18 * runs).contains(&polls.get()), "{polls:?} in {runs}");
+    assert!((8 * runs..18 * runs).contains(&polls.get()), "{polls:?} polls in {runs} runs");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn pct_finds_rare_orders_sooner_than_random() {
         (0..300).filter(|&seed| explore.run_seed(seed, unlucky).unwrap()).count()
     };
     let (random, priorities) = (failing(Schedule::Random), failing(Schedule::Pct(1)));
-    assert!(priorities > 4 * random.max(1), "{priorities} and {random} of 300");
+    assert!(priorities > 4 * random.max(1), "PCT found {priorities} of 300, random {random}");
 }
 
 trait YieldSometimes {

@@ -65,7 +65,7 @@ fn a_write_after_the_other_side_has_closed_is_a_broken_pipe() {
         client.write_all(b"a request").await.unwrap();
         rt.sleep(ms(5)).await;
         assert_eq!(client.write(b"more").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
-        assert_eq!(client.read(&mut [0]).await.unwrap(), 0, "a read gets the end of the stream");
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0, "a read should return EOF");
     });
 }
 

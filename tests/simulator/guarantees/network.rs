@@ -56,7 +56,7 @@ fn latency_and_bandwidth_take_exactly_their_time() {
     Sim::explore(Explore::new(), |rt| async move {
         let link = Link::new().latency(ms(10)).bandwidth(1_000);
         let (_net, mut connection) = connected(&rt, link).await;
-        assert_eq!(rt.now(), Instant::ZERO + ms(20), "one round trip");
+        assert_eq!(rt.now(), Instant::ZERO + ms(20), "expected one round trip");
         // 100 bytes occupy the link for 100 ms, in each direction.
         assert_eq!(ask(&mut connection, &[1; 100]).await.unwrap(), [1; 100]);
         assert_eq!(rt.now(), Instant::ZERO + ms(20) + ms(2 * 110));
@@ -82,7 +82,11 @@ fn data_arrives_in_order_and_completely() {
             let mut received = Vec::new();
             (&*connection).read_to_end(&mut received).await.unwrap();
             writer.await.unwrap();
-            assert_eq!(received, [&sent[..], b"bye"].concat(), "a closed side still reads");
+            assert_eq!(
+                received,
+                [&sent[..], b"bye"].concat(),
+                "a half-closed stream should still read"
+            );
         });
     }
 }
@@ -172,7 +176,7 @@ fn a_reset_is_found_shrunk_replayed_and_reported() {
     let report = failure.to_string();
     assert!(report.contains("connection from `client` to `server` reset after "), "{report}");
     let replay = failure.replay().unwrap();
-    assert_eq!(replay.len(), 1, "only the reset matters: {report}");
+    assert_eq!(replay.len(), 1, "only the reset should remain: {report}");
     // The second write breaks, which is the first answer. Nothing of it arrives, or the first half.
     for (replay, bytes) in [("n0=6", 13), ("n0=7", 13 + 6)] {
         let replayed = Explore::new().run_replay(&replay.parse().unwrap(), scenario);
@@ -242,8 +246,8 @@ fn a_crash_ends_tasks_and_connections_and_a_restart_starts_fresh() {
             ErrorKind::ConnectionReset
         );
         let client = net.host("client");
-        assert!(client.connect("server:7").await.is_err(), "nobody listens");
-        assert!(server.spawn(async {}).await.is_err(), "the handle is of a process that is gone");
+        assert!(client.connect("server:7").await.is_err(), "the port should be closed");
+        assert!(server.spawn(async {}).await.is_err(), "spawning on a crashed process should fail");
         assert_eq!(server.listen(7).unwrap_err().kind(), ErrorKind::NotConnected);
         assert_eq!(ticks.load(SeqCst), 5);
 
@@ -283,7 +287,7 @@ fn a_loss_of_power_leaves_connections_half_open_until_the_client_writes() {
         let reading = connection.read(&mut buf);
         let timer = rt.sleep(Duration::from_secs(3_600));
         let first = select(Box::pin(reading), timer).await;
-        assert!(matches!(first, Either::Right(_)), "nobody tells the client");
+        assert!(matches!(first, Either::Right(_)), "the client should not notice the power loss");
         drop(first);
         assert_eq!(
             ask(&mut connection, b"1").await.unwrap_err().kind(),
@@ -300,7 +304,7 @@ fn a_task_may_crash_its_own_host() {
         let task = host.spawn(async move {
             own.crash();
             own.yield_now().await;
-            unreachable!("it has ended");
+            unreachable!("the task should have ended");
         });
         assert!(task.await.is_err());
     });

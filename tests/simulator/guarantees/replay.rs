@@ -60,7 +60,7 @@ fn a_failing_seed_prints_the_command_that_replays_it() {
         text.contains("replay it: MTAIO_SIM_SEED=3 cargo test guarantees::replay::deadlocks\n"),
         "{text}"
     );
-    assert!(text.contains("replay.rs:"), "the panic's location is in the test: {text}");
+    assert!(text.contains("replay.rs:"), "the panic's location should be in the test: {text}");
 
     let (passed, text) = child("deadlocks", &[("MTAIO_SIM_SEED", "99")]);
     assert!(passed && text.contains("deadlock with seed 99,"), "{text}");
@@ -70,7 +70,7 @@ fn a_failing_seed_prints_the_command_that_replays_it() {
 fn outside_a_test_a_failure_prints_the_variable_to_set() {
     let explore = || Sim::try_explore(Explore::new(), |_rt| pending::<()>());
     for thread in [thread::Builder::new(), thread::Builder::new().name("main".into())] {
-        let failure = thread.spawn(explore).unwrap().join().unwrap().expect_err("it never ends");
+        let failure = thread.spawn(explore).unwrap().join().unwrap().unwrap_err();
         let command = format!("replay it: set MTAIO_SIM_SEED={} and ", failure.seed().unwrap());
         assert!(failure.to_string().contains(&command), "{failure}");
     }
@@ -153,7 +153,7 @@ fn a_failing_test_prints_a_replay_that_fails_in_the_same_way() {
     assert_eq!(
         text.matches("3 was before 2").count(),
         2,
-        "once by the panic hook, once in the report: {text}"
+        "expected the message from the hook and in the report: {text}"
     );
 
     let (passed, text) = child("shrinks", &[("MTAIO_SIM_REPLAY", replay)]);

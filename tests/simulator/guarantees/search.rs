@@ -57,16 +57,17 @@ fn a_failure_shrinks_to_the_deviations_that_it_needs() {
         let place = |number| order.iter().position(|&entry| entry == number).unwrap();
         assert!(place(7) > place(2), "7 before 2");
     };
-    let failure = Sim::try_explore(Explore::new(), quiet).expect_err("some seed does it");
+    let failure =
+        Sim::try_explore(Explore::new(), quiet).expect_err("the search should find the bug");
     assert_eq!(failure.diagnosis(), Diagnosis::Panicked);
-    let replay = failure.replay().expect("it was shrunk");
+    let replay = failure.replay().unwrap();
     assert_eq!(replay.len(), 1, "{failure}");
     let text = failure.to_string();
     assert!(text.contains("shortest failing schedule: 1 deviation from FIFO"), "{text}");
     assert!(text.contains("  task-7  <- before "), "{text}");
     assert!(text.contains(&format!("replay it: MTAIO_SIM_REPLAY={replay} cargo test ")), "{text}");
 
-    let again = Explore::new().run_replay(replay, quiet).expect_err("the replay fails, too");
+    let again = Explore::new().run_replay(replay, quiet).expect_err("the replay should fail too");
     assert_eq!(again.panic_message(), failure.panic_message());
     assert_eq!((again.seed(), again.replay()), (None, Some(replay)));
     let fifo = Explore::new().run_replay(&Replay::default(), quiet);
@@ -75,7 +76,8 @@ fn a_failure_shrinks_to_the_deviations_that_it_needs() {
 
 #[test]
 fn a_scenario_that_always_fails_needs_no_deviation() {
-    let failure = Sim::try_explore(Explore::new(), racy).expect_err("it is racy");
+    let failure =
+        Sim::try_explore(Explore::new(), racy).expect_err("the search should find the bug");
     assert!(failure.panic_message().unwrap().contains("an addition was lost"), "{failure}");
     assert!(failure.replay().unwrap().is_empty(), "{failure}");
     assert!(failure.to_string().contains("replay it: MTAIO_SIM_SEED="), "{failure}");
@@ -105,7 +107,7 @@ fn a_recorded_run_replays_to_the_same_hash() {
         let mut hashes = BTreeSet::new();
         for seed in 0..100 {
             let (report, seen) = explore.run_reported(seed, scenario);
-            let replay = report.replay().expect("it was recorded").clone();
+            let replay = report.replay().unwrap().clone();
             assert_eq!(replay.to_string().parse(), Ok(replay.clone()));
             assert_eq!(explore.run_replay(&replay, scenario).unwrap(), seen.unwrap());
             let (again, _) = explore.run_reported(seed, scenario);
@@ -113,7 +115,7 @@ fn a_recorded_run_replays_to_the_same_hash() {
             assert_eq!((again.tasks(), again.polls()), (report.tasks(), report.polls()));
             hashes.insert(report.trace_hash());
         }
-        assert_eq!(hashes.len(), 100, "{schedule:?}: at least the random bits differ");
+        assert_eq!(hashes.len(), 100, "{schedule:?}: each seed should have its own hash");
     }
 }
 
@@ -197,7 +199,8 @@ fn a_failure_by_cancellation_can_be_replayed() {
     };
     Sim::explore(Explore::new(), leaky);
     let explore = Explore::new().cancel(Cancel::AtEveryAwait("worker"));
-    let failure = Sim::try_explore(explore.clone(), leaky).expect_err("it leaks");
+    let failure =
+        Sim::try_explore(explore.clone(), leaky).expect_err("the search should find the bug");
     assert_eq!(
         failure.panic_message().unwrap().lines().next(),
         Some("assertion `left == right` failed: a permit leaked")
@@ -240,7 +243,8 @@ fn two_runs_that_differ_are_nondeterminism() {
             }
         }
     };
-    let failure = Sim::try_explore(Explore::new(), counted).expect_err("it counts its runs");
+    let failure =
+        Sim::try_explore(Explore::new(), counted).expect_err("the search should find the bug");
     assert_eq!(failure.diagnosis(), Diagnosis::Nondeterminism, "{failure}");
     assert!(names(failure.tasks()).contains(&"sometimes".to_owned()), "{failure}");
     assert!(failure.to_string().contains(" in one run and "), "{failure}");

@@ -48,7 +48,7 @@ fn jumps_are_relative_to_the_time_that_was_set() {
 fn a_wall_clock_out_of_range_is_rejected() {
     for time in [UNIX_EPOCH - MINUTE, unix(253_402_300_800)] {
         let failure = Sim::try_run(0, |rt| async move { rt.set_wall_clock(time) });
-        let report = failure.expect_err("it panics").to_string();
+        let report = failure.unwrap_err().to_string();
         let message =
             format!("`Sim::set_wall_clock` was given {time:?}, expected the years 1970 to 9999");
         assert!(report.contains(&message), "{report}");
@@ -68,14 +68,14 @@ fn a_listener_is_reachable_only_at_the_address_that_it_is_bound_to() {
             (server.ip(), (false, true)),
         ];
         for (ip, expected) in cases {
-            let _listener = server.bind((ip, 80).into()).expect("the port is free");
+            let _listener = server.bind((ip, 80).into()).unwrap();
             let from_loopback = server.dial("::1", 80).await.is_ok();
             let from_outside = client.dial("server", 80).await.is_ok();
             assert_eq!((from_loopback, from_outside), expected, "bound to {ip}");
         }
-        let foreign = server.bind((client.ip(), 80).into()).expect_err("another host's address");
+        let foreign = server.bind((client.ip(), 80).into()).unwrap_err();
         assert_eq!(foreign.kind(), ErrorKind::AddrNotAvailable);
-        let unknown = client.dial("nobody", 80).await.expect_err("no such host");
+        let unknown = client.dial("nobody", 80).await.unwrap_err();
         assert_eq!(unknown.kind(), ErrorKind::NotFound);
     });
 }

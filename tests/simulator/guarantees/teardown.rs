@@ -67,7 +67,7 @@ fn a_job_that_did_not_run_is_dropped() {
             rt.yield_now().await;
             Some(task)
         });
-        let task = task.expect("leaks are allowed").expect("it is there");
+        let task = task.unwrap().unwrap();
         let outcome = pin!(task).poll(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(outcome, Poll::Ready(Ok(_) | Err(JoinError::RuntimeGone))), "{outcome:?}");
         assert_eq!(Arc::strong_count(&ran), 1);
@@ -92,7 +92,7 @@ fn a_panic_in_a_destructor_fails_the_run_but_the_rest_is_dropped() {
             rt.sleep(ms(1)).await;
         }
     });
-    let failure = result.expect_err("the panics are reported");
+    let failure = result.unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Panicked);
     assert_eq!(failure.tasks(), [TaskName::new("first"), TaskName::new("second")]);
     assert_eq!(Arc::strong_count(&held), 1);
@@ -114,7 +114,7 @@ fn a_panic_in_the_destructor_of_an_ended_future_fails_the_run_but_the_scenario_c
             *went_on = true;
         }
     });
-    assert_eq!(result.expect_err("the panic is reported").tasks(), [TaskName::new("bomb")]);
+    assert_eq!(result.unwrap_err().tasks(), [TaskName::new("bomb")]);
     assert!(went_on);
 }
 
@@ -124,7 +124,7 @@ fn a_panic_in_the_scenario_s_destructor_is_a_failure() {
         let _bomb = OnDrop(|| panic!("on purpose: dropped"));
         pending::<()>().await;
     });
-    let failure = result.expect_err("it never ends");
+    let failure = result.unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Panicked);
     assert_eq!(failure.panic_message(), Some("on purpose: dropped"));
 }

@@ -71,7 +71,7 @@ async fn reset_keeps_the_waker<R: Runtime>(rt: R) {
     sleep.as_mut().reset(Instant::ZERO + ms(100));
     assert!(sleep.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     sleep.as_mut().reset(Instant::ZERO);
-    assert_eq!(counter.wakes(), 2, "a sleep that is reset to the past fires at once");
+    assert_eq!(counter.wakes(), 2, "a sleep reset to the past should fire immediately");
 }
 
 async fn the_time_of_day_follows_virtual_time<R: Runtime>(rt: R) {
@@ -89,10 +89,14 @@ fn a_million_dropped_sleeps_leave_nothing_behind() {
             for _ in 0..sleeps {
                 assert!(poll_once(pin!(rt.sleep(ms(1)))).await.is_pending());
             }
-            assert_eq!(rt.now(), Instant::ZERO + ms(7), "time stood still");
+            assert_eq!(
+                rt.now(),
+                Instant::ZERO + ms(7),
+                "dropped sleeps should not advance the clock"
+            );
             pending::<()>().await;
         })
-        .expect_err("nothing ends it")
+        .unwrap_err()
     };
     let mut failures = Vec::new();
     let used = [1, 1_000_000].map(|sleeps| {
@@ -113,7 +117,7 @@ fn a_deadline_at_the_last_instant_is_never_reached() {
         rt.sleep(ms(7)).await;
         rt.sleep(Duration::MAX).await;
     })
-    .expect_err("nothing ends it");
+    .unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Deadlock);
     assert_eq!(failure.at(), Instant::ZERO + ms(7));
     assert_eq!(failure.timers().len(), 1);

@@ -23,7 +23,7 @@ where
     rt.run_until_stalled().await;
     release();
     for task in tasks {
-        drop(task.await.expect("no panic"));
+        drop(task.await.unwrap());
     }
 }
 

@@ -43,7 +43,7 @@ impl<T> Locked<T> {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().expect("no code panics while it holds the lock")
+        self.0.lock().unwrap()
     }
 }
 

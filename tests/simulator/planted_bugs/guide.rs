@@ -43,10 +43,12 @@ const GUIDE: &str = include_str!("../../../runtime-sim/docs/testing.md");
 
 #[test]
 fn the_cache_follows_the_database() {
-    let failure = Sim::try_explore(Explore::new().seeds(0..1_000), scenario).expect_err("it races");
+    let failure = Sim::try_explore(Explore::new().seeds(0..1_000), scenario)
+        .expect_err("the search should find the bug");
     assert_eq!(failure.diagnosis(), Diagnosis::Panicked);
-    let (_, shown) = GUIDE.split_once("```text\nmtaio-sim: ").expect("the guide shows a failure");
-    let (shown, _) = shown.split_once("\n```").expect("it ends");
+    let (_, shown) =
+        GUIDE.split_once("```text\nmtaio-sim: ").expect("the guide should show a failure");
+    let (shown, _) = shown.split_once("\n```").unwrap();
     // The location of the test differs.
     let anywhere = |text: &str| -> String {
         let words = text.lines().map(|line| {
@@ -59,17 +61,16 @@ fn the_cache_follows_the_database() {
         words.collect::<Vec<_>>().join("\n")
     };
     let printed = failure.to_string();
-    let printed =
-        printed.strip_prefix("mtaio-sim: ").expect("a report starts with the name of the crate");
+    let printed = printed.strip_prefix("mtaio-sim: ").unwrap();
     assert_eq!(anywhere(printed), anywhere(shown), "the guide shows another report:\n{printed}");
 }
 
 #[test]
 fn the_guide_shows_this_program() {
     let this = include_str!("guide.rs");
-    let (_, program) = this.split_once("#[derive(Default)]").expect("it begins");
-    let (program, _) = program.split_once("\n#[test]").expect("it ends");
-    let (program, _) = program.split_once("\nconst GUIDE").expect("it ends before that");
+    let (_, program) = this.split_once("#[derive(Default)]").unwrap();
+    let (program, _) = program.split_once("\n#[test]").unwrap();
+    let (program, _) = program.split_once("\nconst GUIDE").unwrap();
     assert!(GUIDE.contains(program.trim_end()), "the guide shows another program");
 }
 

@@ -20,12 +20,17 @@ pub enum Place {
 
 /// Asserts that the bug is found with its diagnosis, and that nothing is found without the mistake.
 pub fn finds(name: &str, place: Place) {
-    let bug = CORPUS.iter().find(|bug| bug.name == name).expect("it is in the corpus");
-    let failure = explore(bug, place).expect_err("it has a mistake");
-    assert!(is_right(bug, &failure), "not {:?} of `{}`: {failure}", bug.diagnosis, bug.concerns);
+    let bug = CORPUS.iter().find(|bug| bug.name == name).unwrap();
+    let failure = explore(bug, place).expect_err("the search should find the bug");
+    assert!(
+        is_right(bug, &failure),
+        "expected {:?} for `{}`: {failure}",
+        bug.diagnosis,
+        bug.concerns
+    );
     let settings = settings(bug.needs, place).seeds(0..300);
     if let Err(failure) = explore_as(settings, bug, place, Code::Fixed) {
-        panic!("without its mistake: {failure}");
+        panic!("the fixed version failed: {failure}");
     }
 }
 
@@ -57,7 +62,7 @@ fn finds_no_mistake<'a>(
         let settings = more(settings(bug.needs, Place::BesideATicker)).seeds(0..50);
         let found = explore_as(settings.clone(), bug, Place::BesideATicker, Code::Fixed);
         if let Err(failure) = found {
-            panic!("{} without its mistake, under {settings:?}: {failure}", bug.name);
+            panic!("the fixed version of {} failed under {settings:?}: {failure}", bug.name);
         }
     }
 }
@@ -113,7 +118,7 @@ fn deadlocks_are_deadlocks(more: impl Fn(Explore) -> Explore) {
     for bug in CORPUS.iter().filter(|bug| bug.file == "deadlocks") {
         let settings = more(settings(bug.needs, Place::BesideATicker)).seeds(0..SEEDS);
         let failure = explore_as(settings, bug, Place::BesideATicker, Code::Buggy);
-        let failure = failure.expect_err("it has a mistake");
+        let failure = failure.expect_err("the search should find the bug");
         assert!(is_right(bug, &failure), "{}: {failure}", bug.name);
     }
 }

@@ -33,7 +33,7 @@ pub async fn a_cache_loads_twice<R: Runtime>(rt: R, code: Code) {
     for getter in getters {
         assert_eq!(getter.await.unwrap(), 5);
     }
-    assert_eq!(cache.loads.get(), 1, "a value is loaded once");
+    assert_eq!(cache.loads.get(), 1, "the value should be loaded once");
 }
 
 /// The reply and the timeout both find the request open, pause, and complete it.
@@ -62,7 +62,7 @@ pub async fn a_request_completes_twice<R: Runtime>(rt: R, code: Code) {
     let expiry = rt.spawn_named("expiry", complete(rt.clone(), Arc::clone(&request), code));
     reply.await.unwrap();
     expiry.await.unwrap();
-    assert_eq!(request.completions.get(), 1, "a request ends once");
+    assert_eq!(request.completions.get(), 1, "the request should complete once");
 }
 
 /// Three orders read the stock, pause, and write back the value that they read minus one.
@@ -84,7 +84,7 @@ pub async fn an_order_overwrites_another<R: Runtime>(rt: R, code: Code) {
     for order in orders {
         order.await.unwrap();
     }
-    assert_eq!(stock.get(), 7, "three were ordered");
+    assert_eq!(stock.get(), 7, "the stock should drop by three");
 }
 
 /// A reader caches a value that it read before the writer removed it from the cache.
@@ -144,7 +144,7 @@ pub async fn a_reader_sees_an_unfinished_value<R: Runtime>(rt: R, code: Code) {
         async move {
             if lazy.ready.get() > 0 {
                 let value = *lazy.value.lock();
-                assert_eq!(value, Some(9), "the ready flag is set");
+                assert_eq!(value, Some(9), "the value should be set before the ready flag");
             }
         }
     });
@@ -311,5 +311,5 @@ pub async fn a_slow_write_overwrites_newer_ones<R: Runtime>(rt: R, code: Code) {
     for worker in workers {
         worker.await.unwrap();
     }
-    assert_eq!(service.booked.get(), JOBS / 16, "each is counted once");
+    assert_eq!(service.booked.get(), JOBS / 16, "each job should be counted once");
 }

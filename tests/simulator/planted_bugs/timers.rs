@@ -26,7 +26,7 @@ pub async fn a_timeout_expects_its_exact_deadline<R: Runtime>(rt: R, code: Code)
         if is_late {
             reply
         } else {
-            Some(reply.expect("the deadline has not passed, so the reply is there"))
+            Some(reply.expect("the reply should arrive before the deadline"))
         }
     }
 
@@ -50,7 +50,7 @@ pub async fn a_reader_relies_on_the_writers_timer<R: Runtime>(rt: R, code: Code)
         writer.detach();
     }
     rt.sleep(ms(11)).await;
-    assert_eq!(*value.lock(), Some(4), "it was written a millisecond ago");
+    assert_eq!(*value.lock(), Some(4), "the value should be written by now");
 }
 
 /// A leader renews its lease a millisecond before the lease ends, and assumes that it still owns
@@ -71,7 +71,7 @@ pub async fn a_lease_is_renewed_just_in_time<R: Runtime>(rt: R, code: Code) {
             if lost && code.is_fixed() {
                 break;
             }
-            assert!(!lost, "two of them lead");
+            assert!(!lost, "there are two leaders");
             *lease.lock() = Some(("leader", rt.now() + TTL));
             rt.sleep(TTL - ms(1)).await;
         }
@@ -102,7 +102,7 @@ pub async fn an_interval_is_measured_by_the_wall_clock<R: Runtime>(rt: R, code: 
         refill += if code.is_fixed() {
             now.0 - refilled.0
         } else {
-            now.1.duration_since(refilled.1).expect("time goes on")
+            now.1.duration_since(refilled.1).expect("the clock should not go back")
         };
         refilled = now;
     }
@@ -124,7 +124,7 @@ pub async fn a_second_poll_is_mistaken_for_the_reply<R: Runtime>(rt: R, code: Co
             if let Some(value) = value {
                 return Poll::Ready(value);
             }
-            assert!(code.is_fixed() || !polled, "a second poll means that the reply is there");
+            assert!(code.is_fixed() || !polled, "polled again before the reply arrived");
             polled = true;
             reply.waiters.register(cx);
             Poll::Pending

@@ -19,7 +19,7 @@ fn in_the_steady_state<S: Stream>(stream: S, items: usize) -> u64 {
         while taken < count {
             match stream.as_mut().poll_next(&mut cx) {
                 Poll::Ready(Some(_)) => taken += 1,
-                Poll::Ready(None) => panic!("it is endless"),
+                Poll::Ready(None) => panic!("the stream should never end"),
                 Poll::Pending => {}
             }
         }
@@ -43,29 +43,33 @@ async fn after_a_yield(n: u64) -> u64 {
 #[test]
 fn calls() {
     let numbers = || stream::iter(0_u64..);
-    let ordered = numbers().map_async(64, after_a_yield).expect("a limit");
-    assert_eq!(in_the_steady_state(ordered, 10_000), 0, "in order");
-    let unordered = numbers().map_async(64, after_a_yield).expect("a limit").unordered();
-    assert_eq!(in_the_steady_state(unordered, 10_000), 0, "unordered");
-    let by_key = numbers().map_async(64, after_a_yield).expect("a limit").by_key(|n| n % 40);
-    assert_eq!(in_the_steady_state(by_key, 10_000), 0, "by key");
-    let ready = numbers().map_async(64, std::future::ready).expect("a limit");
-    assert_eq!(in_the_steady_state(ready, 10_000), 0, "ready at once");
+    let ordered = numbers().map_async(64, after_a_yield).unwrap();
+    assert_eq!(in_the_steady_state(ordered, 10_000), 0, "allocations of ordered calls");
+    let unordered = numbers().map_async(64, after_a_yield).unwrap().unordered();
+    assert_eq!(in_the_steady_state(unordered, 10_000), 0, "allocations of unordered calls");
+    let by_key = numbers().map_async(64, after_a_yield).unwrap().by_key(|n| n % 40);
+    assert_eq!(in_the_steady_state(by_key, 10_000), 0, "allocations of calls ordered by key");
+    let ready = numbers().map_async(64, std::future::ready).unwrap();
+    assert_eq!(in_the_steady_state(ready, 10_000), 0, "allocations of calls that never wait");
 }
 
 #[test]
 fn others() {
     let numbers = || stream::iter(0_u64..);
     let clock = crate::operators::clock::Clock::default();
-    let distinct = numbers().distinct_by(100, |n| n % 200).expect("a size");
-    assert_eq!(in_the_steady_state(distinct, 10_000), 0, "distinct");
-    let batches = numbers().batch(100).expect("a size");
-    assert_eq!(in_the_steady_state(batches, 1000), 1000, "one a batch");
-    let within = numbers().timed(&clock).batch_within(100, ms(1)).expect("settings");
-    assert_eq!(in_the_steady_state(within, 1000), 1000, "one a batch, and no timer");
-    let windows = numbers().window(100, 1).expect("sizes").without_tail();
-    assert_eq!(in_the_steady_state(windows, 1000), 1000, "one a window");
-    let mut copies = numbers().broadcast(1, Overflow::Block(128)).expect("settings");
+    let distinct = numbers().distinct_by(100, |n| n % 200).unwrap();
+    assert_eq!(in_the_steady_state(distinct, 10_000), 0, "allocations of `distinct`");
+    let batches = numbers().batch(100).unwrap();
+    assert_eq!(in_the_steady_state(batches, 1000), 1000, "expected one allocation per batch");
+    let within = numbers().timed(&clock).batch_within(100, ms(1)).unwrap();
+    assert_eq!(
+        in_the_steady_state(within, 1000),
+        1000,
+        "expected one allocation per batch, and none for timers"
+    );
+    let windows = numbers().window(100, 1).unwrap().without_tail();
+    assert_eq!(in_the_steady_state(windows, 1000), 1000, "expected one allocation per window");
+    let mut copies = numbers().broadcast(1, Overflow::Block(128)).unwrap();
     let burst = in_the_steady_state(copies.remove(0), 6_400);
-    assert!(burst <= 100 + 10, "one in 64: {burst}");
+    assert!(burst <= 100 + 10, "expected one allocation per 64 items: {burst}");
 }

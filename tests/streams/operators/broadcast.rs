@@ -31,7 +31,7 @@ async fn each_reader_gets_everything_in_order<R: Runtime>(rt: R) {
     });
     let readers: Vec<_> = source
         .broadcast(5, Overflow::Block(8))
-        .expect("settings")
+        .expect("valid settings")
         .into_iter()
         .enumerate()
         .map(|(number, copy)| {
@@ -48,14 +48,14 @@ async fn each_reader_gets_everything_in_order<R: Runtime>(rt: R) {
         })
         .collect();
     for reader in readers {
-        assert_eq!(reader.await.expect("it ends"), Vec::from_iter(0..200));
+        assert_eq!(reader.await.expect("the task should finish"), Vec::from_iter(0..200));
     }
 }
 
 /// A copy reads the source for all of them.
 async fn the_source_inherits_no_readers_deadline<R: Runtime>(rt: R) {
     let source = stream::iter(0..2).map(|_| Ambient::current().deadline());
-    let mut copies = source.broadcast(2, Overflow::Block(2)).expect("settings");
+    let mut copies = source.broadcast(2, Overflow::Block(2)).expect("valid settings");
     let hurried = Ambient::current().with_deadline(rt.now());
     assert_eq!(hurried.attach(copies[0].next()).await, Some(None));
     assert_eq!(copies[1].next().await, Some(None));
@@ -74,7 +74,7 @@ fn a_stalled_lossy_reader_blocks_no_others_and_counts_missed_items() {
         (Overflow::DropNewest(4), vec![0, 1, 2, 3]),
         (Overflow::Latest, vec![99]),
     ] {
-        let mut copies = stream::iter(0..100).broadcast(2, overflow).expect("settings");
+        let mut copies = stream::iter(0..100).broadcast(2, overflow).unwrap();
         let (stalled, other) = (copies.remove(1), copies.remove(0));
         // An active reader loses nothing when items are read ahead.
         assert_eq!(block_on(other.collect::<Vec<_>>()), Vec::from_iter(0..100), "{overflow:?}");
@@ -89,7 +89,7 @@ fn readers_that_come_and_go_lose_nothing_for_the_others() {
     for explore in [Explore::new().seeds(0..300), faulty(), faulty().rescue_before_time()] {
         Sim::explore(explore, |rt| async move {
             let (count, room) = (1 + below(&rt, 30) as u32, 1 + below(&rt, 5) as usize);
-            let copies = source(&rt, count).broadcast(3, Overflow::Block(room)).expect("settings");
+            let copies = source(&rt, count).broadcast(3, Overflow::Block(room)).unwrap();
             let leaves = below(&rt, 10) as usize;
             let readers: Vec<_> = copies
                 .into_iter()
@@ -100,7 +100,7 @@ fn readers_that_come_and_go_lose_nothing_for_the_others() {
                 })
                 .collect();
             for (number, reader) in readers.into_iter().enumerate() {
-                let read = reader.await.expect("it ends");
+                let read = reader.await.unwrap();
                 let expected =
                     if number == 0 { leaves.min(count as usize) } else { count as usize };
                 assert_eq!(read, Vec::from_iter(0..expected as u32));
@@ -112,7 +112,7 @@ fn readers_that_come_and_go_lose_nothing_for_the_others() {
 #[test]
 fn dropping_a_reader_at_any_await_costs_the_others_no_items() {
     survives(|rt| async move {
-        let copies = source(&rt, 12).broadcast(3, Overflow::Block(2)).expect("settings");
+        let copies = source(&rt, 12).broadcast(3, Overflow::Block(2)).unwrap();
         let names = [WORKER, "second", "third"];
         let tasks: Vec<_> = copies
             .into_iter()
@@ -122,7 +122,7 @@ fn dropping_a_reader_at_any_await_costs_the_others_no_items() {
         for (number, task) in tasks.into_iter().enumerate() {
             let read = task.await;
             if number > 0 {
-                assert_eq!(read.expect("it ends"), Vec::from_iter(0..12));
+                assert_eq!(read.unwrap(), Vec::from_iter(0..12));
             }
         }
     });
@@ -161,8 +161,8 @@ where
 
 #[test]
 fn a_source_that_panics_ends_the_others_after_what_came_before() {
-    let source = stream::iter(0..3).inspect(|n| assert!(*n < 2, "no more"));
-    let mut copies = source.broadcast(2, Overflow::Block(4)).expect("settings");
+    let source = stream::iter(0..3).inspect(|n| assert!(*n < 2, "on purpose"));
+    let mut copies = source.broadcast(2, Overflow::Block(4)).unwrap();
     let (mut other, mut first) = (copies.remove(1), copies.remove(0));
     let panicked = catch_unwind(AssertUnwindSafe(|| block_on(first.next())));
     assert!(panicked.is_err());
@@ -175,7 +175,7 @@ fn the_source_is_read_only_while_there_is_capacity() {
     let read = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&read);
     let source = stream::repeat_with(move || count.fetch_add(1, Ordering::SeqCst));
-    let mut copies = source.broadcast(2, Overflow::Block(10)).expect("settings");
+    let mut copies = source.broadcast(2, Overflow::Block(10)).unwrap();
     assert_eq!(block_on(copies[0].next()), Some(0));
     assert_eq!(read.load(Ordering::SeqCst), 10);
     assert_eq!(copies[1].stats().waiting, 10);
@@ -185,7 +185,7 @@ fn the_source_is_read_only_while_there_is_capacity() {
 #[test]
 fn readers_that_meet_at_the_source_lose_nothing() {
     const ITEMS: u32 = 30_000;
-    let copies = stream::iter(0..ITEMS).broadcast(3, Overflow::Block(1)).expect("room for one");
+    let copies = stream::iter(0..ITEMS).broadcast(3, Overflow::Block(1)).unwrap();
     let expected: Vec<_> = (0..ITEMS).collect();
     std::thread::scope(|scope| {
         let readers: Vec<_> = copies
@@ -193,7 +193,7 @@ fn readers_that_meet_at_the_source_lose_nothing() {
             .map(|copy| scope.spawn(|| block_on(copy.collect::<Vec<_>>())))
             .collect();
         for reader in readers {
-            assert!(reader.join().expect("it reads to the end") == expected, "some were lost");
+            assert!(reader.join().unwrap() == expected, "items were lost");
         }
     });
 }
@@ -204,13 +204,13 @@ fn a_source_that_fits_can_be_read_copy_after_copy() {
     for room in 1..4_u32 {
         for count in 0..=room {
             let (sender, receiver) = futures::channel::mpsc::unbounded();
-            let copies = receiver.broadcast(3, Overflow::Block(room as usize)).expect("settings");
-            (0..count).for_each(|n| sender.unbounded_send(n).expect("it is read"));
+            let copies = receiver.broadcast(3, Overflow::Block(room as usize)).unwrap();
+            (0..count).for_each(|n| sender.unbounded_send(n).unwrap());
             let closing = std::thread::spawn(move || drop(sender));
             for copy in copies {
                 assert_eq!(block_on(copy.collect::<Vec<_>>()), Vec::from_iter(0..count));
             }
-            closing.join().expect("it drops");
+            closing.join().unwrap();
         }
     }
 }
@@ -219,7 +219,7 @@ fn a_source_that_fits_can_be_read_copy_after_copy() {
 fn dropping_a_copy_costs_the_same_however_many_there_are() {
     grows_with_the_work("copies", |count| {
         let source = stream::iter(0..1);
-        drop(source.broadcast(count, Overflow::Block(1)).expect("settings"));
+        drop(source.broadcast(count, Overflow::Block(1)).unwrap());
     });
 }
 
@@ -230,9 +230,9 @@ fn an_item_costs_each_copy_the_same_however_many_there_are() {
     for room in [1, 4] {
         grows_with_the_work("copies that read", |count| {
             let (sender, receiver) = futures::channel::mpsc::unbounded();
-            let mut copies = receiver.broadcast(count, Overflow::Block(room)).expect("settings");
+            let mut copies = receiver.broadcast(count, Overflow::Block(room)).unwrap();
             for item in 0..3 {
-                sender.unbounded_send(item).expect("it is read");
+                sender.unbounded_send(item).unwrap();
                 // Each copy reads the item and then waits for the next one.
                 for copy in &mut copies {
                     while copy.poll_next_unpin(&mut cx).is_ready() {}
@@ -251,23 +251,26 @@ fn every_wake_of_the_source_wakes_a_copy_that_waits() {
         waker.set(Some(cx.waker().clone()));
         Poll::<Option<u8>>::Pending
     });
-    let mut copies = source.broadcast(1, Overflow::Block(1)).expect("settings");
+    let mut copies = source.broadcast(1, Overflow::Block(1)).unwrap();
     let wakes = Wakes::new();
     for woken in 0..3 {
         assert_eq!(wakes.count(), woken);
         assert!(poll_with(pin!(copies[0].next()), &wakes).is_pending());
-        waker.take().expect("the source was read").wake();
+        waker.take().unwrap().wake();
     }
 }
 
 /// An item that was read ahead, to find the end of the source, is not lost.
 #[test]
 fn a_blocked_item_is_delivered_once_there_is_capacity() {
-    let mut copies = stream::iter(0..3).broadcast(2, Overflow::Block(1)).expect("settings");
+    let mut copies = stream::iter(0..3).broadcast(2, Overflow::Block(1)).unwrap();
     let (mut slow, mut quick) = (copies.remove(1), copies.remove(0));
     let wakes = Wakes::new();
     assert_eq!(block_on(quick.next()), Some(0));
-    assert!(poll_with(pin!(quick.next()), &wakes).is_pending(), "there is no room for another");
+    assert!(
+        poll_with(pin!(quick.next()), &wakes).is_pending(),
+        "a full buffer should block the reader"
+    );
     assert_eq!((slow.stats().waiting, wakes.count()), (1, 0));
     assert_eq!(block_on(slow.next()), Some(0));
     assert_eq!(wakes.count(), 1);

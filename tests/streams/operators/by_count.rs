@@ -52,9 +52,9 @@ fn windows_match_the_reference() {
         for size in 1..7 {
             for slide in 1..9 {
                 let what = format!("{count} items, size {size}, slide {slide}");
-                let with = slow(count).window(size, slide).expect("sizes").with_tail();
+                let with = slow(count).window(size, slide).unwrap().with_tail();
                 assert_eq!(all(with), windows_by_the_book(count, size, slide, true), "{what}");
-                let without = slow(count).window(size, slide).expect("sizes").without_tail();
+                let without = slow(count).window(size, slide).unwrap().without_tail();
                 assert_eq!(all(without), windows_by_the_book(count, size, slide, false), "{what}");
             }
         }
@@ -67,15 +67,15 @@ fn size_hints_are_correct() {
         for (size, slide) in [(1, 1), (3, 1), (3, 3), (2, 5), (4, 2)] {
             let items = || stream::iter(0..count);
             let window = |tail| {
-                let windowed = items().window(size, slide).expect("sizes");
+                let windowed = items().window(size, slide).unwrap();
                 if tail { windowed.with_tail() } else { windowed.without_tail() }
             };
             holds(window(true));
             holds(window(false));
-            holds(items().batch(size).expect("a size"));
-            holds(items().distinct(size).expect("a size"));
-            holds(items().map_async(size, async |n| n).expect("a limit"));
-            holds(items().progress(2, |_| ()).expect("a number"));
+            holds(items().batch(size).unwrap());
+            holds(items().distinct(size).unwrap());
+            holds(items().map_async(size, async |n| n).unwrap());
+            holds(items().progress(2, |_| ()).unwrap());
         }
     }
 }
@@ -99,12 +99,12 @@ fn holds(stream: impl Stream) {
 
 #[test]
 fn batches_and_their_tail() {
-    let batches = |count, size| all(slow(count).batch(size).expect("a size"));
+    let batches = |count, size| all(slow(count).batch(size).unwrap());
     assert_eq!(batches(0, 3), [[0; 0]; 0]);
     assert_eq!(batches(7, 3), [vec![0, 1, 2], vec![3, 4, 5], vec![6]]);
     assert_eq!(batches(6, 3), [[0, 1, 2], [3, 4, 5]]);
     // A huge batch does not allocate its memory in advance.
-    let huge = all(slow(2).batch(usize::MAX).expect("a size"));
+    let huge = all(slow(2).batch(usize::MAX).unwrap());
     assert!(huge[0].capacity() <= 1024);
 }
 
@@ -116,18 +116,18 @@ fn a_stream_ends_once_and_does_not_poll_an_ended_source() {
         polls.set(0);
         stream::poll_fn(move |_| {
             polls.set(polls.get() + 1);
-            assert!(polls.get() <= 2, "it has ended");
+            assert!(polls.get() <= 2, "an ended source should not be polled");
             std::task::Poll::Ready((polls.get() == 1).then_some(7))
         })
     };
-    let mut window = source().window(3, 1).expect("sizes").with_tail();
+    let mut window = source().window(3, 1).unwrap().with_tail();
     assert_eq!(block_on(window.next()), Some(vec![7]));
     assert_eq!((block_on(window.next()), block_on(window.next())), (None, None));
-    let mut batch = source().batch(3).expect("a size");
+    let mut batch = source().batch(3).unwrap();
     assert_eq!(block_on(batch.next()), Some(vec![7]));
     assert_eq!((block_on(batch.next()), block_on(batch.next())), (None, None));
-    let mut called = source().map_async(3, async |n| n).expect("a limit");
-    assert_eq!(block_on(called.next()).expect("one").expect("no panic"), 7);
+    let mut called = source().map_async(3, async |n| n).unwrap();
+    assert_eq!(block_on(called.next()).unwrap().unwrap(), 7);
     assert!(block_on(called.next()).is_none() && block_on(called.next()).is_none());
 }
 
@@ -148,7 +148,7 @@ fn distinct_matches_the_reference() {
                 is_new
             })
             .collect();
-        let mut distinct = stream::iter(items()).distinct(memory).expect("a size");
+        let mut distinct = stream::iter(items()).distinct(memory).unwrap();
         let passed: Vec<u32> = block_on(distinct.by_ref().collect());
         assert_eq!(passed, expected, "memory {memory}");
         assert_eq!(distinct.dropped() as usize, 200 - expected.len());
@@ -159,13 +159,13 @@ fn distinct_matches_the_reference() {
 fn progress_is_reported_periodically_and_at_the_end() {
     let mut told = Vec::new();
     let reported = stream::iter(0..7).progress(3, |progress| told.push(progress));
-    assert_eq!(all(reported.expect("a number")).len(), 7);
+    assert_eq!(all(reported.unwrap()).len(), 7);
     let facts: Vec<_> = told.iter().map(|p| (p.done, p.total, p.is_finished)).collect();
     assert_eq!(facts, [(3, Some(7), false), (6, Some(7), false), (7, Some(7), true)]);
 
     let mut told: Vec<Progress> = Vec::new();
     let reported = slow(0).progress(3, |progress| told.push(progress));
-    assert_eq!(all(reported.expect("a number")).len(), 0);
+    assert_eq!(all(reported.unwrap()).len(), 0);
     assert_eq!((told.len(), told[0].fraction()), (1, Some(1.0)));
 }
 
@@ -173,10 +173,10 @@ fn progress_is_reported_periodically_and_at_the_end() {
 fn the_number_of_windows_is_known() {
     for (size, slide) in [(2, 1), (3, 3), (2, 5)] {
         for count in 0..12 {
-            let windows = stream::iter(0..count).window(size, slide).expect("sizes").without_tail();
+            let windows = stream::iter(0..count).window(size, slide).unwrap().without_tail();
             let mut totals = Vec::new();
             let told = windows.progress(1, |progress| totals.push(progress.total));
-            let windows = all(told.expect("a number")).len() as u64;
+            let windows = all(told.unwrap()).len() as u64;
             assert!(totals.iter().all(|total| *total == Some(windows)), "{windows}: {totals:?}");
         }
     }
@@ -184,19 +184,19 @@ fn the_number_of_windows_is_known() {
 
 #[test]
 fn a_nonblocking_poll_gets_everything_that_is_ready() {
-    let mut batches = stream::iter(0..5_000).batch(1).expect("a size");
+    let mut batches = stream::iter(0..5_000).batch(1).unwrap();
     let ready = std::iter::from_fn(|| batches.next().now_or_never().flatten());
     assert_eq!(ready.count(), 5_000);
 }
 
 #[test]
 fn distinct_yields_on_endless_duplicates() {
-    let mut distinct = stream::repeat(1).take(1_000_000).distinct(1).expect("a size");
+    let mut distinct = stream::repeat(1).take(1_000_000).distinct(1).unwrap();
     assert_eq!(block_on(distinct.next()), Some(1));
     let wakes = Wakes::new();
     assert!(poll_with(pin!(distinct.next()), &wakes).is_pending());
     assert!(distinct.dropped() < 10_000, "{} in one poll", distinct.dropped());
-    assert_eq!(wakes.count(), 1, "it goes on soon");
+    assert_eq!(wakes.count(), 1, "the stream should wake itself");
     assert_eq!(block_on(distinct.next()), None);
     assert_eq!(distinct.dropped(), 999_999);
 }

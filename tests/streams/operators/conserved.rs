@@ -39,7 +39,7 @@ impl Ledger {
     fn move_on(&self, number: usize, from: Fate, to: Fate) {
         let mut fates = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is = fates[number];
-        assert!(is == from, "item {number} was to go from {from:?} to {to:?}, and is {is:?}");
+        assert!(is == from, "item {number} should move from {from:?} to {to:?}, but is {is:?}");
         fates[number] = to;
     }
 
@@ -112,7 +112,7 @@ impl<T> Borrowed<T> {
     }
 
     async fn next(&mut self) -> Option<T> {
-        let stream = self.0.as_mut().expect("nobody else has it");
+        let stream = self.0.as_mut().expect("should not be taken yet");
         poll_fn(|cx| stream.as_mut().poll_next(cx)).await
     }
 }
@@ -160,7 +160,7 @@ fn ordered_calls_lose_no_items() {
     survives(|rt| async move {
         let (ledger, clock) = (Ledger::new(COUNT), rt.clone());
         let f = async move |item: Item| work(&clock, item).await;
-        let called = source(&rt, &ledger).map_async(3, f).expect("a limit");
+        let called = source(&rt, &ledger).map_async(3, f).unwrap();
         let results = handed_on(&rt, called.map(Result::ok)).await;
         assert_eq!(results.len(), COUNT);
         let out = check(&ledger, results);
@@ -173,7 +173,7 @@ fn unordered_calls_lose_no_items() {
     survives(|rt| async move {
         let (ledger, clock) = (Ledger::new(COUNT), rt.clone());
         let f = async move |item: Item| work(&clock, item).await;
-        let called = source(&rt, &ledger).map_async(3, f).expect("a limit").unordered();
+        let called = source(&rt, &ledger).map_async(3, f).unwrap().unordered();
         let results = handed_on(&rt, called.map(Result::ok)).await;
         assert_eq!(results.len(), COUNT);
         check(&ledger, results);
@@ -185,7 +185,7 @@ fn keyed_calls_lose_no_items() {
     survives(|rt| async move {
         let (ledger, clock) = (Ledger::new(COUNT), rt.clone());
         let f = async move |item: Item| work(&clock, item).await;
-        let called = source(&rt, &ledger).map_async(3, f).expect("a limit");
+        let called = source(&rt, &ledger).map_async(3, f).unwrap();
         let called = called.by_key(|item| item.number % 2);
         let results = handed_on(&rt, called.map(Result::ok)).await;
         assert_eq!(results.len(), COUNT);
@@ -204,7 +204,7 @@ fn a_dropped_for_each_drops_its_items() {
             let (rt, clock, ledger) = (rt.clone(), rt.clone(), ledger.clone());
             async move {
                 let f = async move |item: Item| work(&clock, item).await;
-                let called = source(&rt, &ledger).map_async(3, f).expect("a limit").unordered();
+                let called = source(&rt, &ledger).map_async(3, f).unwrap().unordered();
                 called
                     .for_each(async move |result| {
                         let item = result.ok();
@@ -216,7 +216,7 @@ fn a_dropped_for_each_drops_its_items() {
         });
         let is_done = done_or_dropped(worker.await).is_some();
         let fates = ledger.fates();
-        assert!(!fates.contains(&Fate::Taken), "nobody has it: {fates:?}");
+        assert!(!fates.contains(&Fate::Taken), "an item leaked: {fates:?}");
         if is_done {
             check(&ledger, Vec::new());
         }
@@ -233,18 +233,18 @@ fn batches_and_windows_lose_no_items() {
         let numbers = || source(&rt, &Ledger::new(COUNT)).map(|item| item.number);
         let all = Vec::from_iter(0..COUNT);
         let timed = || numbers().timed(&rt);
-        let batches = handed_on(&rt, numbers().batch(5).expect("a size")).await;
+        let batches = handed_on(&rt, numbers().batch(5).unwrap()).await;
         assert_eq!(batches.concat(), all);
-        let within = timed().batch_within(4, ms(3)).expect("settings");
+        let within = timed().batch_within(4, ms(3)).unwrap();
         let batches = handed_on(&rt, within).await;
         assert_eq!(batches.concat(), all);
         assert!(batches.iter().all(|batch| (1..=4).contains(&batch.len())));
-        let by_time = handed_on(&rt, timed().batch_by_time(ms(3)).expect("a time")).await;
+        let by_time = handed_on(&rt, timed().batch_by_time(ms(3)).unwrap()).await;
         assert_eq!(by_time.concat(), all);
-        let tumbling = handed_on(&rt, timed().tumbling(ms(4)).expect("a length")).await;
+        let tumbling = handed_on(&rt, timed().tumbling(ms(4)).unwrap()).await;
         assert_eq!(tumbling.into_iter().flat_map(|w| w.items).collect::<Vec<_>>(), all);
         // Windows overlap, so count each item once.
-        let sliding = timed().sliding(ms(6), ms(2)).expect("settings");
+        let sliding = timed().sliding(ms(6), ms(2)).unwrap();
         let mut seen: Vec<usize> = Vec::new();
         for window in handed_on(&rt, sliding).await {
             let new = window.items.iter().filter(|n| seen.last().is_none_or(|last| *n > last));
@@ -260,7 +260,7 @@ fn batches_and_windows_lose_no_items() {
 fn groups_lose_no_items() {
     survives(|rt| async move {
         let ledger = Ledger::new(COUNT);
-        let groups = source(&rt, &ledger).group_by(|item| item.number % 3, 2).expect("a capacity");
+        let groups = source(&rt, &ledger).group_by(|item| item.number % 3, 2).unwrap();
         let readers = Arc::new(Mutex::new(Vec::new()));
         let (clock, started) = (rt.clone(), Arc::clone(&readers));
         let groups = groups.map(move |group| {
@@ -279,7 +279,7 @@ fn groups_lose_no_items() {
         assert!(handed_on(&rt, groups).await.len() <= 3);
         let readers = std::mem::take(&mut *readers.lock().unwrap_or_else(PoisonError::into_inner));
         for reader in readers {
-            let items = reader.await.expect("it ends");
+            let items = reader.await.unwrap();
             let out: Vec<usize> = items.into_iter().map(Item::hand_out).collect();
             assert!(out.is_sorted(), "{out:?}");
         }

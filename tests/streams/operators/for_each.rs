@@ -24,12 +24,12 @@ fn calls_go_on_while_a_body_takes_its_time() {
             n
         };
         let mut during = Vec::new();
-        let called = stream::iter(0..4).map_async(4, work).expect("a limit");
+        let called = stream::iter(0..4).map_async(4, work).unwrap();
         called
             .for_each(async |n| {
                 let before = steps.load(Ordering::SeqCst);
                 rt.sleep(ms(500)).await;
-                during.push((n.expect("no panic"), steps.load(Ordering::SeqCst) - before));
+                during.push((n.unwrap(), steps.load(Ordering::SeqCst) - before));
             })
             .await;
         let (first, steps) = during[0];
@@ -44,35 +44,35 @@ fn forty_items_take_as_long_as_their_bodies() {
     Sim::run(0, |rt| async move {
         let clock = rt.clone();
         let work = async move |_: u32| clock.sleep(ms(50)).await;
-        let called = stream::iter(0..40).map_async(10, work).expect("a limit");
+        let called = stream::iter(0..40).map_async(10, work).unwrap();
         called.for_each(async |_| rt.sleep(ms(50)).await).await;
         let took = rt.now() - Instant::ZERO;
         assert!(took <= ms(2_060), "{took:?}");
-        assert_eq!(took, ms(2_050), "the first call, and forty bodies");
+        assert_eq!(took, ms(2_050), "expected the time of one call and forty bodies");
     });
 }
 
 async fn a_body_can_acquire_what_the_calls_hold<R: Runtime>(rt: R) {
     // Calls and body share two permits.
-    let permits = Arc::new(Queue::bounded(2).expect("a capacity"));
+    let permits = Arc::new(Queue::bounded(2).expect("valid capacity"));
     for permit in 0..2 {
-        permits.try_put(permit).expect("there is room");
+        permits.try_put(permit).expect("`try_put` should succeed");
     }
     let (clock, taken) = (rt.clone(), Arc::clone(&permits));
     let work = async move |n: u32| {
-        let permit = taken.get().await.expect("it is open");
+        let permit = taken.get().await.expect("`get` should succeed");
         clock.sleep(ms(1)).await;
-        taken.put(permit).await.expect("it is open");
+        taken.put(permit).await.expect("`put` should succeed");
         n
     };
     let mut done = 0;
-    let called = stream::iter(0..12).map_async(4, work).expect("a limit");
+    let called = stream::iter(0..12).map_async(4, work).expect("valid limit");
     called
         .for_each(async |n| {
-            n.expect("no panic");
-            let permit = permits.get().await.expect("it is open");
+            n.expect("the task should not panic");
+            let permit = permits.get().await.expect("`get` should succeed");
             rt.yield_now().await;
-            permits.put(permit).await.expect("it is open");
+            permits.put(permit).await.expect("`put` should succeed");
             done += 1;
         })
         .await;
@@ -86,10 +86,10 @@ async fn an_error_of_the_body_ends_it<R: Runtime>(rt: R) {
         n
     };
     let mut seen = Vec::new();
-    let called = stream::iter(0..).map_async(4, work).expect("a limit");
+    let called = stream::iter(0..).map_async(4, work).expect("valid limit");
     let ended = called
         .try_for_each(async |n| {
-            let n = n.expect("no panic");
+            let n = n.expect("the task should not panic");
             rt.yield_now().await;
             seen.push(n);
             if n == 5 { Err("enough") } else { Ok(()) }
@@ -108,16 +108,19 @@ async fn it_can_be_spawned<R: Runtime>(rt: R) {
                 clock.yield_now().await;
                 n
             };
-            let called = stream::iter(0..9).map_async(3, work).expect("a limit").unordered();
+            let called = stream::iter(0..9).map_async(3, work).expect("valid limit").unordered();
             called
                 .for_each(async move |n| {
                     rt.yield_now().await;
-                    results.put(n.expect("no panic")).await.expect("it is open");
+                    results
+                        .put(n.expect("the task should not panic"))
+                        .await
+                        .expect("`put` should succeed");
                 })
                 .await;
         }
     });
-    task.await.expect("it ends");
+    task.await.expect("the task should finish");
     assert_eq!(results.len(), 9);
 }
 
@@ -125,18 +128,19 @@ async fn a_hand_written_loop_may_borrow_and_be_spawned<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let task = rt.spawn(async move {
         let work = async |n: u32| n;
-        let mut called = std::pin::pin!(stream::iter(0..9).map_async(3, work).expect("a limit"));
+        let mut called =
+            std::pin::pin!(stream::iter(0..9).map_async(3, work).expect("valid limit"));
         let mut results = Vec::new();
         while let Some(n) = called.next().await {
             let body = async {
                 clock.yield_now().await;
-                results.push(n.expect("no panic"));
+                results.push(n.expect("the task should not panic"));
             };
             called.as_mut().beside(body).await;
         }
         results
     });
-    assert_eq!(task.await.expect("it ends"), Vec::from_iter(0..9));
+    assert_eq!(task.await.expect("the task should finish"), Vec::from_iter(0..9));
 }
 
 on_every_runtime!(

@@ -21,7 +21,8 @@ async fn results_are_in_input_order<R: Runtime>(rt: R) {
             n
         }
     });
-    let results: Vec<u64> = called.expect("a limit").map(|n| n.expect("no panic")).collect().await;
+    let results: Vec<u64> =
+        called.expect("valid limit").map(|n| n.expect("the task should not panic")).collect().await;
     assert_eq!(results, Vec::from_iter(0..20));
     assert_eq!((census.now(), census.most()), (0, 4));
 }
@@ -34,8 +35,8 @@ async fn results_are_in_completion_order<R: Runtime>(rt: R) {
             n
         }
     });
-    let called = called.expect("a limit").unordered();
-    let results: Vec<u64> = called.map(|n| n.expect("no panic")).collect().await;
+    let called = called.expect("valid limit").unordered();
+    let results: Vec<u64> = called.map(|n| n.expect("the task should not panic")).collect().await;
     assert_eq!(results, [1, 30, 60]);
 }
 
@@ -48,7 +49,7 @@ async fn a_panic_is_the_error_of_its_item<R: Runtime>(rt: R) {
             assert!(n % 3 != 1, "no {n}");
             n
         };
-        let called = stream::iter(0..7).map_async(3, f).expect("a limit").by_key(|n| n % 2);
+        let called = stream::iter(0..7).map_async(3, f).expect("valid limit").by_key(|n| n % 2);
         let mut results: Vec<Result<u64, (u64, String)>> = called
             .map(|n| n.map_err(|panicked| (panicked.index(), panicked.message().to_owned())))
             .collect()
@@ -81,7 +82,7 @@ on_every_runtime!(
 
 #[test]
 fn a_panicking_key_function_fails_its_item() {
-    let called = stream::iter(0..4).map_async(2, async |n| n).expect("a limit");
+    let called = stream::iter(0..4).map_async(2, async |n| n).unwrap();
     let called = called.by_key(|n| {
         assert!(*n != 2, "no key");
         0
@@ -101,7 +102,7 @@ fn captures_that_panic_when_they_are_cloned_cost_one_item() {
 
     impl Clone for Fragile {
         fn clone(&self) -> Self {
-            assert!(self.0.fetch_add(1, Ordering::SeqCst) != 1, "not again");
+            assert!(self.0.fetch_add(1, Ordering::SeqCst) != 1, "on purpose");
             Self(Arc::clone(&self.0))
         }
     }
@@ -111,7 +112,7 @@ fn captures_that_panic_when_they_are_cloned_cost_one_item() {
         let _whole = &fragile;
         std::future::ready(n)
     };
-    let called = stream::iter(0..3).map_async(2, f).expect("a limit");
+    let called = stream::iter(0..3).map_async(2, f).unwrap();
     let results: Vec<bool> = block_on(called.map(|n| n.is_ok()).collect());
     assert_eq!(results, [true, false, true]);
 }
@@ -149,10 +150,10 @@ fn every_order_keeps_its_promise() {
                 n
             }
         };
-        let ordered = source().map_async(limit, f.clone()).expect("a limit");
+        let ordered = source().map_async(limit, f.clone()).unwrap();
         assert_eq!(results(ordered).await, Vec::from_iter(0..count as usize));
 
-        let unordered = source().map_async(limit, f.clone()).expect("a limit").unordered();
+        let unordered = source().map_async(limit, f.clone()).unwrap().unordered();
         let mut results_of = results(unordered).await;
         results_of.sort_unstable();
         assert_eq!(results_of, Vec::from_iter(0..count as usize));
@@ -165,20 +166,23 @@ fn every_order_keeps_its_promise() {
                 f(n).await
             }
         };
-        let keyed = source().map_async(limit, by_key).expect("a limit").by_key(|n| n % 3);
+        let keyed = source().map_async(limit, by_key).unwrap().by_key(|n| n % 3);
         let mut last: HashMap<usize, usize> = HashMap::new();
         let keyed = results(keyed).await;
         assert_eq!(keyed.len() as u64, count);
         for n in keyed {
-            assert!(last.insert(n % 3, n).is_none_or(|before| before + 3 == n), "{n} of its key");
+            assert!(
+                last.insert(n % 3, n).is_none_or(|before| before + 3 == n),
+                "item {n} is out of order for its key"
+            );
         }
-        assert!(lanes.iter().all(|lane| lane.most() <= 1), "two of a key at once");
+        assert!(lanes.iter().all(|lane| lane.most() <= 1), "two calls for one key overlapped");
         assert!(census.most() <= limit && census.now() == 0);
     });
 }
 
 async fn results<T, E: std::fmt::Debug>(stream: impl Stream<Item = Result<T, E>>) -> Vec<T> {
-    stream.map(|result| result.expect("no panic")).collect().await
+    stream.map(|result| result.expect("the task should not panic")).collect().await
 }
 
 #[test]
@@ -190,11 +194,11 @@ fn a_slow_key_blocks_no_other_until_its_backlog_is_full() {
             clock.sleep(if key == 0 { ms(100) } else { ms(1) }).await;
             n
         };
-        let called = source.map_async(4, slow).expect("a limit").by_key(|(_, key)| *key);
+        let called = source.map_async(4, slow).unwrap().by_key(|(_, key)| *key);
         let mut called = std::pin::pin!(called);
         let mut at = Vec::new();
         while let Some(n) = called.next().await {
-            at.push((n.expect("no panic"), (rt.now() - Instant::ZERO).as_millis()));
+            at.push((n.unwrap(), (rt.now() - Instant::ZERO).as_millis()));
         }
         assert_eq!(at, [(4, 1), (5, 1), (6, 1), (0, 100), (1, 200), (2, 300), (3, 400)]);
     });
@@ -208,8 +212,8 @@ fn calls_that_wait_are_not_starved_by_those_that_do_not() {
         }
         n
     };
-    let called = stream::iter(0..).map_async(2, f).expect("a limit").unordered();
-    let results: Vec<u32> = block_on(called.map(|n| n.expect("no panic")).take(100).collect());
+    let called = stream::iter(0..).map_async(2, f).unwrap().unordered();
+    let results: Vec<u32> = block_on(called.map(|n| n.unwrap()).take(100).collect());
     let at = results.iter().position(|n| *n == 0);
     assert!(at.is_some_and(|at| at < 40), "{at:?}");
 }
@@ -224,7 +228,7 @@ fn dropping_it_drops_calls_and_results() {
         }
         Arc::clone(&held)
     };
-    let called = stream::iter(0..9).map_async(3, f).expect("a limit");
+    let called = stream::iter(0..9).map_async(3, f).unwrap();
     let mut called = Box::pin(called);
     block_on(std::future::poll_fn(|cx| {
         assert!(called.as_mut().poll_next(cx).is_pending());
@@ -246,8 +250,8 @@ fn an_order_that_is_chosen_late_loses_nothing() {
             }
             n
         };
-        let mut called = stream::iter(0..9).map_async(4, f).expect("a limit");
-        let first = block_on(called.next()).expect("one").expect("no panic");
+        let mut called = stream::iter(0..9).map_async(4, f).unwrap();
+        let first = block_on(called.next()).unwrap().unwrap();
         let rest: Vec<u32> = if by_key {
             block_on(results(called.by_key(|n| n % 2)))
         } else {

@@ -16,20 +16,20 @@ fn three_extension_traits_live_beside_each_other() {
         assert_eq!(numbers().chunks(2).count().await, 3);
         assert_eq!(numbers().map_while(|n| (n < 2).then_some(n)).chunks(9).count().await, 1);
 
-        let windows = numbers().window(2, 2).expect("sizes").with_tail();
+        let windows = numbers().window(2, 2).unwrap().with_tail();
         assert_eq!(windows.count().await, 3);
-        assert_eq!(numbers().batch(4).expect("a size").count().await, 2);
-        assert_eq!(numbers().distinct(3).expect("a size").count().await, 6);
-        assert_eq!(numbers().distinct_by(3, |n| n / 3).expect("a size").count().await, 2);
-        let called = numbers().map_async(2, async |n| n).expect("a limit");
+        assert_eq!(numbers().batch(4).unwrap().count().await, 2);
+        assert_eq!(numbers().distinct(3).unwrap().count().await, 6);
+        assert_eq!(numbers().distinct_by(3, |n| n / 3).unwrap().count().await, 2);
+        let called = numbers().map_async(2, async |n| n).unwrap();
         assert_eq!(called.count().await, 6);
-        let timed = numbers().timed(&rt).batch_within(6, ms(1)).expect("settings");
+        let timed = numbers().timed(&rt).batch_within(6, ms(1)).unwrap();
         assert_eq!(timed.count().await, 1);
-        let mut copies = numbers().broadcast(1, mtaio::queue::Overflow::Block(1)).expect("one");
+        let mut copies = numbers().broadcast(1, mtaio::queue::Overflow::Block(1)).unwrap();
         assert_eq!(copies.remove(0).count().await, 6);
-        let reported = numbers().progress(2, |_| ()).expect("a number");
+        let reported = numbers().progress(2, |_| ()).unwrap();
         assert_eq!(reported.count().await, 6);
-        let groups = numbers().group_by(|n| n % 2, 3).expect("a capacity");
+        let groups = numbers().group_by(|n| n % 2, 3).unwrap();
         assert_eq!(futures::StreamExt::collect::<Vec<_>>(groups).await.len(), 2);
     });
 }

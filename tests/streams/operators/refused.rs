@@ -13,7 +13,7 @@ use crate::common::ms;
 
 #[track_caller]
 fn refused<T>(answer: Result<T, ConfigError>, field: &str, value: &str) {
-    let Err(refused) = answer else { panic!("`{field}` of {value} was taken") };
+    let Err(refused) = answer else { panic!("`{field}` = {value} should be rejected") };
     assert_eq!((refused.field(), refused.value()), (field, value));
 }
 
@@ -55,7 +55,7 @@ fn zero_and_huge_durations_are_rejected() {
         let make = |_| stream::iter([Ok::<u8, ()>(1)]);
         let backoff = Backoff::exponential(ms(1)).with_factor(0);
         refused(retry_stream(&rt, backoff, make), "factor", "0");
-        let retry = retry_stream(&rt, Backoff::constant(ms(1)), make).expect("a backoff");
+        let retry = retry_stream(&rt, Backoff::constant(ms(1)), make).unwrap();
         refused(retry.max_attempts(0), "max_attempts", "0");
     });
 }

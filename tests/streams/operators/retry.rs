@@ -18,7 +18,7 @@ fn broken(start: u64, length: u64) -> impl Stream<Item = Result<u64, &'static st
 
 async fn a_retried_stream_resumes_where_it_was<R: Runtime>(rt: R) {
     let backoff = Backoff::constant(ms(2));
-    let items = retry_stream(&rt, backoff, |start| broken(start, 3)).expect("a backoff");
+    let items = retry_stream(&rt, backoff, |start| broken(start, 3)).expect("valid backoff");
     assert_eq!(items.try_collect::<Vec<_>>().await, Ok(Vec::from_iter(0..10)));
 }
 
@@ -26,18 +26,18 @@ async fn attempts_in_a_row_are_counted_and_delayed<R: Runtime>(rt: R) {
     let made = Arc::new(Mutex::new(Vec::new()));
     let (clock, log) = (rt.clone(), Arc::clone(&made));
     let make = move |start| {
-        log.lock().expect("no panic").push(clock.now());
+        log.lock().expect("the lock should not be poisoned").push(clock.now());
         // Only the second attempt returns an item.
-        broken(start, u64::from(log.lock().expect("no panic").len() == 2))
+        broken(start, u64::from(log.lock().expect("the lock should not be poisoned").len() == 2))
     };
     let backoff = Backoff::exponential(ms(10));
-    let items = retry_stream(&rt, backoff, make).expect("a backoff");
-    let mut items = Box::pin(items.max_attempts(3).expect("a number"));
+    let items = retry_stream(&rt, backoff, make).expect("valid backoff");
+    let mut items = Box::pin(items.max_attempts(3).expect("expected a number"));
     assert_eq!(items.next().await, Some(Ok(0)));
     assert_eq!(items.next().await, Some(Err("broken")));
     assert_eq!(items.next().await, None);
     assert_eq!((items.yielded(), items.failures()), (1, 3));
-    let made = made.lock().expect("no panic");
+    let made = made.lock().expect("the lock should not be poisoned");
     let delays: Vec<_> = made.windows(2).map(|two| two[1] - two[0]).collect();
     // The item reset the delays.
     for (delay, least) in delays.iter().zip([10, 10, 20]) {
@@ -49,7 +49,7 @@ async fn attempts_in_a_row_are_counted_and_delayed<R: Runtime>(rt: R) {
 async fn permanent_errors_pass_through<R: Runtime>(rt: R) {
     let mut seen = 0;
     let make = |start| broken(start, 1);
-    let items = retry_stream(&rt, Backoff::constant(ms(1)), make).expect("a backoff");
+    let items = retry_stream(&rt, Backoff::constant(ms(1)), make).expect("valid backoff");
     let items = items.retry_if(|error| {
         assert_eq!(*error, "broken");
         seen += 1;
@@ -71,8 +71,9 @@ fn an_attempt_that_would_come_after_the_deadline_is_not_waited_for() {
     Sim::run(0, |rt| async move {
         let deadline = Deadline::after(&rt, ms(25));
         let items = retry_stream(&rt, Backoff::constant(ms(10)), |start| broken(start, 0));
-        let items = items.expect("a backoff").collect::<Vec<_>>();
-        let items = deadline.run(&rt, items).await.expect("it gives up before");
+        let items = items.unwrap().collect::<Vec<_>>();
+        let items =
+            deadline.run(&rt, items).await.expect("the retry should stop before the deadline");
         assert_eq!((items, rt.now()), (vec![Err("broken")], Instant::ZERO + ms(20)));
     });
 }
@@ -85,13 +86,13 @@ fn a_wait_for_an_item_ends_with_the_deadline_of_its_task() {
             let rt = rt.clone();
             async move {
                 let silent = stream::pending::<u8>().timed(&rt).timeout_each(ms(10));
-                silent.expect("a time").map(|late| late.unwrap_err().to_string()).collect().await
+                silent.unwrap().map(|late| late.unwrap_err().to_string()).collect().await
             }
         };
         // A spawned task only inherits the deadline. A scope would end the stream by its own timer.
         let spawned =
             mtaio::Ambient::current().with_deadline(deadline.instant()).enter(|| rt.spawn(task));
-        let told: Vec<String> = spawned.await.expect("it ends");
+        let told: Vec<String> = spawned.await.unwrap();
         assert_eq!(told.len(), 3, "{told:?}");
         assert_eq!(rt.now(), Instant::ZERO + ms(25));
         assert!(told[2].contains("inherited"), "{told:?}");
@@ -109,7 +110,7 @@ fn only_a_stream_that_lasts_resets_the_backoff() {
         };
         let feed = retry_stream(&rt, Backoff::exponential(ms(1_000)), connect)
             .and_then(|feed| feed.healthy_after(ms(30_000))?.max_attempts(4))
-            .expect("valid settings");
+            .unwrap();
 
         assert_eq!(feed.try_collect::<Vec<_>>().await, Err("reset"));
         assert_eq!(connected, [0, 1, 3, 7, 38, 40, 44]);

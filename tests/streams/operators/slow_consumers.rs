@@ -68,7 +68,7 @@ async fn the_lag_stays_bounded<R: Runtime>(rt: R) {
             let source = stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed();
             let mut output = apply(operator, source.timed(&rt));
             for _ in 0..15 {
-                let sent = output.next().await.expect("the source is endless");
+                let sent = output.next().await.expect("expected an item");
                 let lag = rt.now() - sent;
                 assert!(lag <= ms(max_lag), "{operator} lags by {lag:?} with bursts of {burst}");
                 rt.sleep(ms(1_100)).await;
@@ -82,7 +82,8 @@ async fn a_queue_that_yields_is_drained<R: Runtime>(rt: R) {
     for used in [0, 125, 126, 127, 128] {
         let queue = Queue::unbounded();
         assert!((0..=1_000).all(|n| queue.try_put(n).is_ok()));
-        let mut latest = pin!(queue.stream().timed(&rt).throttle_latest(PERIOD).expect("a period"));
+        let mut latest =
+            pin!(queue.stream().timed(&rt).throttle_latest(PERIOD).expect("valid period"));
         assert_eq!(latest.next().await, Some(0));
 
         rt.sleep(2 * PERIOD).await;
@@ -108,7 +109,7 @@ async fn collect_slowly<T>(rt: &impl Runtime, items: impl Stream<Item = T>) -> V
 }
 
 async fn throttle_keeps_the_items_of_a_finite_source<R: Runtime>(rt: R) {
-    let items = stream::iter(0..100).timed(&rt).throttle(PERIOD).expect("a period");
+    let items = stream::iter(0..100).timed(&rt).throttle(PERIOD).expect("valid period");
     assert_eq!(collect_slowly(&rt, items).await, Vec::from_iter(0..100));
 }
 
@@ -117,20 +118,20 @@ async fn throttle_keeps_items_that_are_more_than_a_period_apart<R: Runtime>(rt: 
     let clock = rt.clone();
     let _producer = rt.spawn(async move {
         for alert in 0..6 {
-            sender.unbounded_send(alert).expect("the receiver is alive");
+            sender.unbounded_send(alert).expect("the receiver should be alive");
             clock.sleep(2 * PERIOD).await;
         }
     });
-    let alerts = receiver.timed(&rt).throttle(PERIOD).expect("a period");
+    let alerts = receiver.timed(&rt).throttle(PERIOD).expect("valid period");
     assert_eq!(collect_slowly(&rt, alerts).await, [0, 1, 2, 3, 4, 5]);
 }
 
 async fn debounce_returns_the_last_item_of_each_backlog<R: Runtime>(rt: R) {
-    let items = stream::iter(0..1_000).timed(&rt).debounce(PERIOD).expect("a period");
+    let items = stream::iter(0..1_000).timed(&rt).debounce(PERIOD).expect("valid period");
     assert_eq!(collect_slowly(&rt, items).await, [999]);
 
     let queue = Queue::unbounded();
-    let mut items = pin!(queue.stream().timed(&rt).debounce(PERIOD).expect("a period"));
+    let mut items = pin!(queue.stream().timed(&rt).debounce(PERIOD).expect("valid period"));
     for last in [300, 600, 900] {
         assert!((0..=last).all(|n| queue.try_put(n).is_ok()));
         rt.sleep(5 * PERIOD).await;
@@ -139,7 +140,7 @@ async fn debounce_returns_the_last_item_of_each_backlog<R: Runtime>(rt: R) {
 }
 
 async fn timeout_each_does_not_count_the_time_of_the_consumer<R: Runtime>(rt: R) {
-    let items = stream::iter(0..).timed(&rt).timeout_each(PERIOD).expect("a limit");
+    let items = stream::iter(0..).timed(&rt).timeout_each(PERIOD).expect("valid limit");
     let items = collect_slowly(&rt, items.take(300)).await;
     assert!(items.into_iter().map(Result::ok).eq((0..300).map(Some)));
 }
@@ -147,7 +148,7 @@ async fn timeout_each_does_not_count_the_time_of_the_consumer<R: Runtime>(rt: R)
 #[test]
 fn debounce_yields_to_other_tasks_if_its_source_is_always_ready() {
     let clock = Clock::default();
-    let mut items = pin!(stream::iter(0..).timed(&clock).debounce(PERIOD).expect("a period"));
+    let mut items = pin!(stream::iter(0..).timed(&clock).debounce(PERIOD).unwrap());
     block_on(async {
         for _ in 0..3 {
             assert!(futures::poll!(items.next()).is_pending());
@@ -182,7 +183,7 @@ fn a_source_that_is_always_ready_does_not_starve_the_consumer() {
 #[test]
 fn catching_up_ends_even_if_the_clock_stands_still() {
     let clock = Clock::default();
-    let mut latest = stream::iter(0..).timed(&clock).throttle_latest(PERIOD).expect("a period");
+    let mut latest = stream::iter(0..).timed(&clock).throttle_latest(PERIOD).unwrap();
     assert_eq!(block_on(latest.next()), Some(0));
     clock.move_by(PERIOD);
     assert_eq!(block_on(latest.next()), Some(1 << 20));
@@ -195,11 +196,11 @@ fn an_item_that_arrives_alone_is_neither_dropped_nor_delayed() {
     let timed = || queue.stream().timed(&clock);
     let check = |output: &mut (dyn Stream<Item = u32> + Unpin)| {
         for n in 0..4 {
-            queue.try_put(n).expect("the queue is unbounded");
+            queue.try_put(n).unwrap();
             assert_eq!(output.next().now_or_never(), Some(Some(n)));
             clock.move_by(2 * PERIOD);
         }
     };
-    check(&mut pin!(timed().throttle(PERIOD).expect("a period")));
-    check(&mut pin!(timed().throttle_latest(PERIOD).expect("a period")));
+    check(&mut pin!(timed().throttle(PERIOD).unwrap()));
+    check(&mut pin!(timed().throttle_latest(PERIOD).unwrap()));
 }

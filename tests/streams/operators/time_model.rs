@@ -35,8 +35,8 @@ fn equals_reference<T, S>(
             let expected: Vec<_> =
                 expect(&script, settings).into_iter().map(|(at, item)| (ms(at), item)).collect();
             assert_eq!(out, expected, "{script:?} with {settings:?}");
-            assert_eq!(rt.now() - begun, ms(script.end), "{script:?} ends");
-            assert!(stream.next().await.is_none(), "the end is the end");
+            assert_eq!(rt.now() - begun, ms(script.end), "wrong end time for {script:?}");
+            assert!(stream.next().await.is_none(), "the stream should stay ended");
         }
     });
 }
@@ -62,7 +62,7 @@ fn batch_within() {
     equals_reference(
         one,
         |rt, script, (within, size)| {
-            script.source(rt).timed(rt).batch_within(size as usize, ms(within)).expect("settings")
+            script.source(rt).timed(rt).batch_within(size as usize, ms(within)).unwrap()
         },
         |script, (within, size)| reference::batches(script, size as usize, within),
     );
@@ -72,9 +72,7 @@ fn batch_within() {
 fn batch_by_time() {
     equals_reference(
         one,
-        |rt, script, (time, _)| {
-            script.source(rt).timed(rt).batch_by_time(ms(time)).expect("a time")
-        },
+        |rt, script, (time, _)| script.source(rt).timed(rt).batch_by_time(ms(time)).unwrap(),
         |script, (time, _)| reference::batches(script, usize::MAX, time),
     );
 }
@@ -85,7 +83,7 @@ fn tumbling() {
         one,
         |rt, script, (length, _)| {
             let begun = rt.now();
-            let windows = script.source(rt).timed(rt).tumbling(ms(length)).expect("a length");
+            let windows = script.source(rt).timed(rt).tumbling(ms(length)).unwrap();
             windows.map(move |window| plain(window, begun))
         },
         |script, (length, _)| reference::windows(script, length, length),
@@ -101,7 +99,7 @@ fn sliding() {
         |rt, script, (length, step)| {
             let begun = rt.now();
             let timed = script.source(rt).timed(rt);
-            let windows = timed.sliding(ms(length), ms(step)).expect("settings");
+            let windows = timed.sliding(ms(length), ms(step)).unwrap();
             windows.map(move |window| plain(window, begun))
         },
         |script, (length, step)| reference::windows(script, length, step),
@@ -112,7 +110,7 @@ fn sliding() {
 fn debounce() {
     equals_reference(
         one,
-        |rt, script, (quiet, _)| script.source(rt).timed(rt).debounce(ms(quiet)).expect("a time"),
+        |rt, script, (quiet, _)| script.source(rt).timed(rt).debounce(ms(quiet)).unwrap(),
         |script, (quiet, _)| reference::debounced(script, quiet),
     );
 }
@@ -121,7 +119,7 @@ fn debounce() {
 fn throttle() {
     equals_reference(
         one,
-        |rt, script, (period, _)| script.source(rt).timed(rt).throttle(ms(period)).expect("a time"),
+        |rt, script, (period, _)| script.source(rt).timed(rt).throttle(ms(period)).unwrap(),
         |script, (period, _)| reference::throttled(script, period),
     );
 }
@@ -130,9 +128,7 @@ fn throttle() {
 fn throttle_latest() {
     equals_reference(
         one,
-        |rt, script, (period, _)| {
-            script.source(rt).timed(rt).throttle_latest(ms(period)).expect("a time")
-        },
+        |rt, script, (period, _)| script.source(rt).timed(rt).throttle_latest(ms(period)).unwrap(),
         |script, (period, _)| reference::throttled_latest(script, period),
     );
 }
@@ -141,7 +137,7 @@ fn throttle_latest() {
 fn sample() {
     equals_reference(
         one,
-        |rt, script, (period, _)| script.source(rt).timed(rt).sample(ms(period)).expect("a time"),
+        |rt, script, (period, _)| script.source(rt).timed(rt).sample(ms(period)).unwrap(),
         |script, (period, _)| reference::sampled(script, period),
     );
 }
@@ -151,7 +147,7 @@ fn timeout_each() {
     equals_reference(
         one,
         |rt, script, (limit, _)| {
-            let timed = script.source(rt).timed(rt).timeout_each(ms(limit)).expect("a time");
+            let timed = script.source(rt).timed(rt).timeout_each(ms(limit)).unwrap();
             timed.map(Result::ok)
         },
         |script, (limit, _)| reference::timeouts(script, limit),
@@ -164,7 +160,7 @@ fn timeout_each() {
 fn a_wrong_reference_is_detected() {
     equals_reference(
         one,
-        |rt, script, (quiet, _)| script.source(rt).timed(rt).debounce(ms(quiet)).expect("a time"),
+        |rt, script, (quiet, _)| script.source(rt).timed(rt).debounce(ms(quiet)).unwrap(),
         |script, (quiet, _)| reference::debounced(script, quiet + 1),
     );
 }

@@ -32,8 +32,8 @@ fn batches_match_a_model_even_if_reads_are_cancelled() {
         }
         expected.extend(open.map(|(due, items)| (due.min(script.end), items)));
 
-        let batches = script.source(&rt).timed(&rt).batch_within(3, ms(30)).expect("settings");
-        let mut batches = pin!(batches.max_weight(10, weigh).expect("a weight"));
+        let batches = script.source(&rt).timed(&rt).batch_within(3, ms(30)).unwrap();
+        let mut batches = pin!(batches.max_weight(10, weigh).unwrap());
         for (at, items) in expected {
             let batch = loop {
                 if let Ok(batch) = timeout(&rt, ms(7), batches.next()).await {
@@ -47,8 +47,8 @@ fn batches_match_a_model_even_if_reads_are_cancelled() {
 }
 
 async fn a_slow_consumer_gets_full_batches<R: Runtime>(rt: R) {
-    let batches = stream::iter(0..).timed(&rt).batch_by_time(ms(10)).expect("a time");
-    let mut batches = pin!(batches.max_weight(10, |_| 3).expect("a weight"));
+    let batches = stream::iter(0..).timed(&rt).batch_by_time(ms(10)).expect("valid duration");
+    let mut batches = pin!(batches.max_weight(10, |_| 3).expect("valid weight"));
     for first in [0, 3, 6, 9] {
         assert_eq!(batches.next().await, Some(vec![first, first + 1, first + 2]));
         rt.sleep(ms(50)).await;

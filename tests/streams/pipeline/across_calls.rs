@@ -33,7 +33,7 @@ fn updates<R: Runtime>(rt: &R, applied: &Record<u64>) -> BoxPipeline<u64, (), St
 fn calls_keep_their_order_while_keys_run_concurrently() {
     Sim::run(0, |rt| async move {
         let applied = Record::default();
-        let open = updates(&rt, &applied).open(&rt).await.expect("no setup");
+        let open = updates(&rt, &applied).open(&rt).await.unwrap();
         let began = rt.now();
 
         // More calls than a task may make before it has to yield.
@@ -49,17 +49,20 @@ fn calls_keep_their_order_while_keys_run_concurrently() {
 async fn calls_and_runs_share_the_keys<R: Runtime>(rt: R) {
     let applied = Record::default();
     let updates = updates(&rt, &applied);
-    let open = Arc::new(updates.open(&rt).await.expect("no setup"));
+    let open = Arc::new(updates.open(&rt).await.expect("`open` should succeed"));
     let calls = (0..6).map(|n| {
         let open = Arc::clone(&open);
         let name = if n % 3 == 0 { WORKER } else { "caller" };
-        rt.spawn_named(name, async move { open.process(n).await.expect("no overlap") })
+        rt.spawn_named(
+            name,
+            async move { open.process(n).await.expect("`process` should succeed") },
+        )
     });
 
     let run = updates.run(&rt, stream::iter(6..12)).into_future();
     let (calls, report) = join(join_all(calls), run).await;
     assert!(calls.into_iter().filter_map(done_or_dropped).count() >= 4);
-    assert_eq!(report.into_result().expect("no overlap").delivered, 6);
+    assert_eq!(report.into_result().expect("the run should succeed").delivered, 6);
 }
 
 #[test]
@@ -77,21 +80,21 @@ async fn reentry_with_a_held_key_fails<R: Runtime>(rt: R) {
             return Ok(false);
         }
         clock.yield_now().await;
-        let itself = weak.upgrade().expect("alive");
-        match itself.get().expect("open").process(keys[1..].to_vec()).await {
+        let itself = weak.upgrade().expect("should still be alive");
+        match itself.get().expect("the pipeline should be open").process(keys[1..].to_vec()).await {
             Err(PipelineError::Reentered { .. }) => Ok(true),
             other => other,
         }
     };
     let by_first = Parallel::by_key(4, |keys: &Vec<u8>| keys[0]).across_calls();
     let nested = pipeline::<String>().map_async(by_first, nest).build().expect("valid settings");
-    let open = nested.boxed().open(&rt).await.expect("no setup");
+    let open = nested.boxed().open(&rt).await.expect("`open` should succeed");
     let open = itself.get_or_init(|| open);
 
-    assert!(open.process(vec![1, 1]).await.expect("handled"));
-    assert!(open.process(vec![1, 2, 1]).await.expect("handled"));
+    assert!(open.process(vec![1, 1]).await.expect("`process` should succeed"));
+    assert!(open.process(vec![1, 2, 1]).await.expect("`process` should succeed"));
     assert!(matches!(open.process(vec![]).await, Err(PipelineError::Panicked { .. })));
-    assert!(!open.process(vec![1, 2, 3]).await.expect("distinct keys"));
+    assert!(!open.process(vec![1, 2, 3]).await.expect("`process` should succeed"));
 }
 
 #[test]
@@ -99,10 +102,10 @@ fn the_consumer_of_a_run_can_wait_for_a_key_that_the_run_holds() {
     Sim::run(0, |rt| async move {
         let applied = Record::default();
         let updates = updates(&rt, &applied);
-        let open = updates.open(&rt).await.expect("no setup");
+        let open = updates.open(&rt).await.unwrap();
 
         let run = updates.run(&rt, stream::iter([0; 10]));
-        let report = run.for_each(|()| async { open.process(2).await.expect("no overlap") }).await;
+        let report = run.for_each(|()| async { open.process(2).await.unwrap() }).await;
         assert_eq!((report.delivered, applied.all().len()), (10, 20));
     });
 }

@@ -17,13 +17,13 @@ impl Stage<i32> for Validation {
 }
 
 async fn process_returns_the_output_of_one_item<R: Runtime>(rt: R) {
-    let one = pipeline::<String>().then(Validation).map(|n| n * 2).build().expect("it is fine");
-    let one = one.open(&rt).await.expect("it sets up");
-    assert_eq!(one.process(4).await.expect("it is fine"), 8);
-    let error = one.process(-4).await.expect_err("it is negative");
+    let one = pipeline::<String>().then(Validation).map(|n| n * 2).build().expect("valid settings");
+    let one = one.open(&rt).await.expect("`open` should succeed");
+    assert_eq!(one.process(4).await.expect("`process` should succeed"), 8);
+    let error = one.process(-4).await.expect_err("the call should fail");
     assert_eq!(error.to_string(), "`Validation`: -4 is negative");
     assert_eq!(error.stage(), Some("Validation"));
-    assert_eq!(one.process_many([1, 2]).await.expect("they are fine"), [2, 4]);
+    assert_eq!(one.process_many([1, 2]).await.expect("`process_many` should succeed"), [2, 4]);
     assert!(one.process_many([1, -2]).await.is_err());
 
     let maybe = pipeline::<String>()
@@ -32,18 +32,21 @@ async fn process_returns_the_output_of_one_item<R: Runtime>(rt: R) {
         .filter(|n| n % 2 == 0)
         .map_async(Parallel::ordered(2), async |n: i32| Ok::<_, String>(n + 1))
         .build()
-        .expect("it is fine");
-    let maybe = maybe.open(&rt).await.expect("it sets up");
-    assert_eq!(maybe.process(4).await.expect("it is fine"), Some(5));
-    assert_eq!(maybe.process(3).await.expect("it is filtered"), None);
-    assert_eq!(maybe.process(-4).await.expect("it is skipped"), None);
-    assert_eq!(maybe.process_many([-1, 0, 1, 2]).await.expect("they are fine"), [1, 3]);
+        .expect("valid settings");
+    let maybe = maybe.open(&rt).await.expect("`open` should succeed");
+    assert_eq!(maybe.process(4).await.expect("`process` should succeed"), Some(5));
+    assert_eq!(maybe.process(3).await.expect("`process` should succeed"), None);
+    assert_eq!(maybe.process(-4).await.expect("`process` should succeed"), None);
+    assert_eq!(
+        maybe.process_many([-1, 0, 1, 2]).await.expect("`process_many` should succeed"),
+        [1, 3]
+    );
 
-    let panics = pipeline::<String>().map(|n: i32| 6 / n).build().expect("it is fine");
-    let panics = panics.open(&rt).await.expect("it sets up");
-    let error = panics.process(0).await.expect_err("it panics");
+    let panics = pipeline::<String>().map(|n: i32| 6 / n).build().expect("valid settings");
+    let panics = panics.open(&rt).await.expect("`open` should succeed");
+    let error = panics.process(0).await.expect_err("expected a panic");
     assert!(matches!(error, PipelineError::Panicked { .. }), "{error}");
-    assert_eq!(panics.process(3).await.expect("it goes on"), 2);
+    assert_eq!(panics.process(3).await.expect("`process` should succeed"), 2);
 }
 
 async fn errors_name_the_field_and_value<R: Runtime>(_rt: R) {
@@ -54,13 +57,28 @@ async fn errors_name_the_field_and_value<R: Runtime>(_rt: R) {
     let of_many = async |batch: Vec<u32>| Ok::<_, String>(batch.len());
     let begin = || pipeline::<String>().then(stage);
     let refused = [
-        begin().map_async(Parallel::ordered(0), stage).build().expect_err("zero"),
-        begin().map_async(Parallel::unordered(0), stage).build().expect_err("zero"),
-        begin().map_async(Parallel::by_key(0, |n: &u32| *n), stage).build().expect_err("zero"),
-        begin().batch(Batch::size(0), of_many).build().expect_err("zero"),
-        begin().batch(Batch::size(1).within(Duration::ZERO), of_many).build().expect_err("zero"),
-        begin().batch(Batch::size(1).within(Duration::MAX), of_many).build().expect_err("absurd"),
-        begin().buffer(0).build().expect_err("zero"),
+        begin()
+            .map_async(Parallel::ordered(0), stage)
+            .build()
+            .expect_err("the setting should be rejected"),
+        begin()
+            .map_async(Parallel::unordered(0), stage)
+            .build()
+            .expect_err("the setting should be rejected"),
+        begin()
+            .map_async(Parallel::by_key(0, |n: &u32| *n), stage)
+            .build()
+            .expect_err("the setting should be rejected"),
+        begin().batch(Batch::size(0), of_many).build().expect_err("the setting should be rejected"),
+        begin()
+            .batch(Batch::size(1).within(Duration::ZERO), of_many)
+            .build()
+            .expect_err("the setting should be rejected"),
+        begin()
+            .batch(Batch::size(1).within(Duration::MAX), of_many)
+            .build()
+            .expect_err("the setting should be rejected"),
+        begin().buffer(0).build().expect_err("the setting should be rejected"),
     ];
     let told = refused.map(|error| (error.field(), error.value().to_owned()));
     let max = format!("{:?}", Duration::MAX);

@@ -24,7 +24,7 @@ async fn double(batch: Vec<u32>) -> Vec<Result<u32, String>> {
 
 async fn each_item_has_its_own_result<R: Runtime>(rt: R) {
     let begin = || pipeline::<String>().batch_each(Batch::size(4), double);
-    let skip = begin().skip().map(|n: u32| n + 1).build().expect("it is fine");
+    let skip = begin().skip().map(|n: u32| n + 1).build().expect("valid settings");
     let (out, report) = skip.run(&rt, stream::iter(0..10)).collect().await;
     assert_eq!(out, [1, 5, 9, 13, 17]);
     assert_conserved(&report);
@@ -35,18 +35,24 @@ async fn each_item_has_its_own_result<R: Runtime>(rt: R) {
     let letters = Arc::new(Mutex::new(Vec::new()));
     let sent = Arc::clone(&letters);
     let sink = async move |letter: Letter<u32, String>| {
-        sent.lock().expect("no panic").push((letter.item, letter.error));
+        sent.lock().expect("the lock should not be poisoned").push((letter.item, letter.error));
     };
-    let lettered = begin().dead_letter(sink).build().expect("it is fine");
+    let lettered = begin().dead_letter(sink).build().expect("valid settings");
     let (out, report) = lettered.run(&rt, stream::iter(2..4)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![4], 1));
-    assert_eq!(*letters.lock().expect("no panic"), [(3, Some("3 is odd".to_owned()))]);
+    assert_eq!(
+        *letters.lock().expect("the lock should not be poisoned"),
+        [(3, Some("3 is odd".to_owned()))]
+    );
 
     // The first error ends the run. The other items of its batch are delivered.
-    let fails = begin().build().expect("it is fine");
+    let fails = begin().build().expect("valid settings");
     let (out, report): (_, RunReport<String>) = fails.run(&rt, stream::iter(0..3)).collect().await;
     assert_eq!((out, report.failed, report.end), (vec![0, 4], 1, RunEnd::Failed));
-    assert_eq!(report.into_result().expect_err("one is odd").to_string(), "`double`: 1 is odd");
+    assert_eq!(
+        report.into_result().expect_err("the call should fail").to_string(),
+        "`double`: 1 is odd"
+    );
 }
 
 async fn a_call_that_panics_fails_for_all_its_items<R: Runtime>(rt: R) {
@@ -55,18 +61,18 @@ async fn a_call_that_panics_fails_for_all_its_items<R: Runtime>(rt: R) {
         batch.into_iter().skip(1).map(Ok::<_, String>).collect::<Vec<_>>()
     };
     let skips = pipeline::<String>().batch_each(Batch::size(2).within(ms(1)), lacks_one).skip();
-    let skips = skips.build().expect("it is fine");
+    let skips = skips.build().expect("valid settings");
     let (out, report) = skips.run(&rt, stream::iter(0..4)).collect().await;
     assert_eq!((out.len(), report.skipped), (0, 4));
     let fails = pipeline::<String>().batch_each(Batch::size(2), lacks_one).build();
-    let report = fails.expect("it is fine").run(&rt, stream::iter(1..3)).await;
-    let error = report.into_result().expect_err("a result is missing").to_string();
+    let report = fails.expect("valid settings").run(&rt, stream::iter(1..3)).await;
+    let error = report.into_result().expect_err("a missing result should be an error").to_string();
     assert!(error.ends_with("panicked: it returned 1 results for 2 items"), "{error}");
 }
 
 async fn single_items_are_processed_too<R: Runtime>(rt: R) {
     let doubles = pipeline::<String>().batch_each(Batch::size(4), double).build();
-    let open = doubles.expect("it is fine").open(&rt).await.expect("it sets up");
-    assert_eq!(open.process(4).await.expect("it is even"), 8);
-    open.process(5).await.expect_err("it is odd");
+    let open = doubles.expect("valid settings").open(&rt).await.expect("`open` should succeed");
+    assert_eq!(open.process(4).await.expect("`process` should succeed"), 8);
+    open.process(5).await.expect_err("the call should fail");
 }

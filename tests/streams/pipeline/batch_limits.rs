@@ -93,12 +93,12 @@ fn a_panicking_key_fails_only_its_item_and_open_batches_are_flushed() {
             .by_key(9, |word| word.as_bytes()[0])
             .max_weight(5, |word| word.len())
             .build()
-            .expect("valid settings");
+            .unwrap();
         let own = rt.clone();
         let source = stream::iter(["a1", "b1", "a2", "a3", ""]);
         let run = rt.spawn(async move { words.run(&own, source).collect().await });
 
-        let (out, report) = run.await.expect("the panic is contained");
+        let (out, report) = run.await.expect("the panic should be contained");
         assert_eq!(out, ["a1a2", "b1", "a3"]);
         assert_eq!((report.delivered, report.failed), (4, 1));
         assert!(matches!(report.error, Some(PipelineError::Panicked { .. })));

@@ -16,17 +16,21 @@ struct Fields {
 async fn a_boxed_pipeline_behaves_the_same<R: Runtime>(rt: R) {
     let of_many = async |batch: Vec<u32>| Ok::<_, String>(batch.len());
     let fields = Fields {
-        one: pipeline::<String>().map(u64::from).build().expect("it is fine").boxed(),
-        maybe: pipeline::<String>().filter(|n| n % 2 == 0).build().expect("it is fine").boxed(),
-        many: pipeline::<String>().batch(Batch::size(2), of_many).build().expect("fine").boxed(),
+        one: pipeline::<String>().map(u64::from).build().expect("valid settings").boxed(),
+        maybe: pipeline::<String>().filter(|n| n % 2 == 0).build().expect("valid settings").boxed(),
+        many: pipeline::<String>()
+            .batch(Batch::size(2), of_many)
+            .build()
+            .expect("valid settings")
+            .boxed(),
     };
-    let one = fields.one.open(&rt).await.expect("it sets up");
-    assert_eq!(one.process(4).await.expect("it is fine"), 4);
-    assert_eq!(one.process_many([1, 2]).await.expect("they are fine"), [1, 2]);
-    one.close().await.expect("it closes");
-    let maybe = fields.maybe.open(&rt).await.expect("it sets up");
-    assert_eq!(maybe.process(3).await.expect("it is filtered"), None);
-    assert_eq!(maybe.process_many(0..5).await.expect("they are fine"), [0, 2, 4]);
+    let one = fields.one.open(&rt).await.expect("`open` should succeed");
+    assert_eq!(one.process(4).await.expect("`process` should succeed"), 4);
+    assert_eq!(one.process_many([1, 2]).await.expect("`process_many` should succeed"), [1, 2]);
+    one.close().await.expect("`close` should succeed");
+    let maybe = fields.maybe.open(&rt).await.expect("`open` should succeed");
+    assert_eq!(maybe.process(3).await.expect("`process` should succeed"), None);
+    assert_eq!(maybe.process_many(0..5).await.expect("`process_many` should succeed"), [0, 2, 4]);
     drop(maybe);
 
     // The type of the run names neither the runtime nor the source.
@@ -62,17 +66,17 @@ async fn a_list_is_a_stage<R: Runtime>(rt: R) {
         list.push(async move |n: u32| n.checked_mul(by).ok_or_else(|| format!("times {by}")));
     }
     assert_eq!(list.len(), 2);
-    let pipeline = pipeline::<String>().then(list).build().expect("it is fine");
-    let open = pipeline.open(&rt).await.expect("it sets up");
-    assert_eq!(open.process(7).await.expect("it is fine"), 42);
-    let error = open.process(u32::MAX / 4).await.expect_err("it is too much");
+    let pipeline = pipeline::<String>().then(list).build().expect("valid settings");
+    let open = pipeline.open(&rt).await.expect("`open` should succeed");
+    assert_eq!(open.process(7).await.expect("`process` should succeed"), 42);
+    let error = open.process(u32::MAX / 4).await.expect_err("the call should fail");
     assert_eq!(error.into_failed().as_deref(), Some("times 3"));
 }
 
 /// The compiler has to see that their futures are `Send`, even if the error type has a lifetime.
 async fn runs_can_be_spawned<R: Runtime>(rt: R) {
     let odd = async |n: u32| if n % 2 == 1 { Ok(n) } else { Err("even") };
-    let pipeline = pipeline::<&str>().then(odd).skip().build().expect("it is fine");
+    let pipeline = pipeline::<&str>().then(odd).skip().build().expect("valid settings");
     let (own_rt, source) = (rt.clone(), || stream::iter(0..5));
     let task = rt.spawn(async move {
         let delivered = pipeline.run(&own_rt, source()).await.delivered;
@@ -81,5 +85,5 @@ async fn runs_can_be_spawned<R: Runtime>(rt: R) {
         assert_eq!((delivered, report.delivered), (2, 2));
         pipeline.boxed().run(&own_rt, source()).collect().await.0
     });
-    assert_eq!(task.await.expect("it ends"), [1, 3]);
+    assert_eq!(task.await.expect("the task should finish"), [1, 3]);
 }

@@ -51,7 +51,7 @@ impl Stage<Item> for Moody {
     type Err = String;
 
     async fn process(&self, item: Item) -> Result<Item, String> {
-        assert_eq!(self.open.load(Ordering::SeqCst), 1, "it is set up, once");
+        assert_eq!(self.open.load(Ordering::SeqCst), 1, "the stage should be set up exactly once");
         match item.n % 4 {
             0 => {}
             1 => self.rt.yield_now().await,
@@ -146,7 +146,7 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
                             })
                             .batch(batch, count)
                             .build()
-                            .expect("its settings make sense");
+                            .expect("valid settings");
                     let outputs = Arc::new(AtomicU64::new(0));
                     let run = pipeline.run(&rt, source).until(&token).drain_within(ms(9));
                     let report = run
@@ -189,9 +189,9 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
     done_or_dropped(worker.await);
     // After a dropped run, a task closes the stages.
     rt.sleep(ms(100)).await;
-    assert_eq!(alive.load(Ordering::SeqCst), 0, "every item is gone");
+    assert_eq!(alive.load(Ordering::SeqCst), 0, "every item should be dropped");
     for open in &opens {
-        assert_eq!(open.load(Ordering::SeqCst), 0, "every stage is closed");
+        assert_eq!(open.load(Ordering::SeqCst), 0, "every stage should be closed");
     }
 }
 
@@ -241,7 +241,7 @@ fn ordered_output_is_the_sequential_one() {
                 .skip()
                 .filter(|n| n % 4 != 0)
                 .build()
-                .expect("its settings make sense");
+                .unwrap();
             let (out, report) = squares.run(&rt, stream::iter(0..40)).collect().await;
             let expected: Vec<u64> =
                 (0..40).filter(|n| n % 6 != 1).map(|n| n * n).filter(|n| n % 4 != 0).collect();
@@ -265,7 +265,7 @@ fn each_key_keeps_its_order() {
             let pipeline = pipeline::<&str>()
                 .map_async(Parallel::by_key(5, |n: &u64| n % 4), slow)
                 .build()
-                .expect("its settings make sense");
+                .unwrap();
             let (out, _) = pipeline.run(&rt, stream::iter(0..40)).collect().await;
             for key in 0..4 {
                 let of_key: Vec<u64> = out.iter().copied().filter(|n| n % 4 == key).collect();

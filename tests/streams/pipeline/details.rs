@@ -56,20 +56,20 @@ fn stages_close_in_reverse_order_of_setup() {
         let log = Log::default();
         let noted = |name| Noted(name, Arc::clone(&log));
         let whole = pipeline::<String>().then(noted("a")).then(noted("b")).then(noted("c")).build();
-        assert!(whole.expect("it is fine").run(&rt, stream::iter([1])).await.error.is_none());
+        assert!(whole.unwrap().run(&rt, stream::iter([1])).await.error.is_none());
         assert_eq!(told(&log), ["setup a", "setup b", "setup c", "close c", "close b", "close a"]);
 
         let broken =
             pipeline::<String>().then(noted("a")).then(noted("b")).then(noted("broken")).build();
-        let report = broken.expect("it is fine").run(&rt, stream::iter([1])).await;
+        let report = broken.unwrap().run(&rt, stream::iter([1])).await;
         assert_eq!(report.taken, 0);
         assert_eq!(told(&log), ["setup a", "setup b", "setup broken", "close b", "close a"]);
 
         let mut list = StageList::<u32, String>::new();
         ["a", "b", "broken", "c"].into_iter().for_each(|name| list.push(noted(name)));
-        let listed = pipeline::<String>().then(list).build().expect("it is fine");
+        let listed = pipeline::<String>().then(list).build().unwrap();
         let report = listed.run(&rt, stream::iter([1])).await;
-        assert_eq!(report.into_result().expect_err("broken").stage(), Some("StageList"));
+        assert_eq!(report.into_result().unwrap_err().stage(), Some("StageList"));
         assert_eq!(told(&log), ["setup a", "setup b", "setup broken", "close b", "close a"]);
     });
 }
@@ -83,9 +83,9 @@ fn the_first_of_several_errors_is_reported() {
             Err::<u64, _>(format!("{n} fails"))
         };
         let pipeline = pipeline::<String>().map_async(Parallel::ordered(3), fails).build();
-        let report = pipeline.expect("it is fine").run(&rt, stream::iter(0..3)).await;
+        let report = pipeline.unwrap().run(&rt, stream::iter(0..3)).await;
         assert_eq!((report.failed, report.stages[0].errors), (3, 3));
-        let error = report.into_result().expect_err("it failed").into_failed();
+        let error = report.into_result().unwrap_err().into_failed();
         assert_eq!(error.as_deref(), Some("2 fails"));
     });
 }
@@ -131,9 +131,9 @@ fn a_panic_in_a_list_keeps_no_stage_open() {
             list.push(Noted("a", Arc::clone(&log)));
             list.push(Hasty(panics, Noted("b", Arc::clone(&log))));
             list.push(Noted("c", Arc::clone(&log)));
-            let listed = pipeline::<String>().then(list).build().expect("it is fine");
+            let listed = pipeline::<String>().then(list).build().unwrap();
             let report = listed.run(&rt, stream::iter([1])).await;
-            let error = report.into_result().expect_err("it panics").to_string();
+            let error = report.into_result().unwrap_err().to_string();
             assert!(
                 error.contains("`StageList` panicked") && error.contains("b panics"),
                 "{error}"
@@ -172,12 +172,12 @@ impl Drop for Rude {
 #[test]
 fn panics_in_the_destructors_of_a_call_and_its_result_are_contained() {
     Sim::run(0, |rt| async move {
-        let one = pipeline::<String>().then(|_: u32| Twice).skip().build().expect("it is fine");
+        let one = pipeline::<String>().then(|_: u32| Twice).skip().build().unwrap();
         let report = one.run(&rt, stream::iter(0..3)).await;
         assert_conserved(&report);
         assert_eq!(report.skipped, 3);
         let many = pipeline::<String>().map_async(Parallel::ordered(2), |_: u32| Twice).skip();
-        let report = many.build().expect("it is fine").run(&rt, stream::iter(0..3)).await;
+        let report = many.build().unwrap().run(&rt, stream::iter(0..3)).await;
         assert_eq!(report.skipped, 3);
     });
 }
@@ -209,7 +209,7 @@ fn a_call_that_panicked_is_dropped() {
             assert_eq!(seen.load(Ordering::SeqCst), u64::from(letter.item) + 1);
             ready(())
         };
-        let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().expect("fine");
+        let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().unwrap();
         let report = pipeline.run(&rt, stream::iter(0..3)).await;
         assert_eq!((report.dead_lettered, gone.load(Ordering::SeqCst)), (3, 3));
     });
@@ -235,7 +235,7 @@ impl Transform<u32> for Hole {
 #[test]
 fn items_that_a_transform_keeps_count_as_filtered() {
     Sim::run(0, |rt| async move {
-        let hole = pipeline::<String>().transform(Hole).build().expect("it is fine");
+        let hole = pipeline::<String>().transform(Hole).build().unwrap();
         let report = hole.run(&rt, stream::iter(0..5)).await;
         assert_eq!((report.filtered, report.delivered, report.unprocessed), (5, 0, 0));
         assert_eq!((report.stages[0].taken, report.stages[0].given), (5, 0));
@@ -256,8 +256,7 @@ fn a_buffer_has_its_configured_capacity() {
             clock.sleep(ms(10)).await;
             Ok::<_, String>(n)
         };
-        let pipeline =
-            pipeline::<String>().then(quick).buffer(5).then(slow).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(quick).buffer(5).then(slow).build().unwrap();
         let watcher = rt.spawn({
             let rt = rt.clone();
             async move {
@@ -268,7 +267,7 @@ fn a_buffer_has_its_configured_capacity() {
         let (out, _) = pipeline.run(&rt, stream::iter(0..20)).collect().await;
         assert_eq!(out, (0..20).collect::<Vec<_>>());
         // One item in progress, five in the buffer, and one that is finished before it.
-        assert_eq!(watcher.await.expect("it ends"), 7);
+        assert_eq!(watcher.await.unwrap(), 7);
     });
 }
 
@@ -281,8 +280,7 @@ fn an_overdue_batch_is_sent_even_if_more_items_are_ready() {
         let lengths = async |batch: Vec<u32>| Ok::<_, String>(batch.len());
         let batches =
             pipeline::<String>().batch(Batch::size(1_000).within(ms(10)), lengths).build();
-        let (out, report) =
-            batches.expect("it is fine").run(&clock, stream::iter(0..60)).collect().await;
+        let (out, report) = batches.unwrap().run(&clock, stream::iter(0..60)).collect().await;
         assert_eq!(report.delivered, 60);
         assert_eq!(out, [32, 28]);
     });

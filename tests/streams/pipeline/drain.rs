@@ -34,15 +34,23 @@ fn a_cancelled_run_drains() {
             .map_async(Parallel::ordered(4), slow)
             .batch(Batch::size(100), async |batch: Vec<u64>| Ok::<_, String>(batch))
             .build()
-            .expect("it is fine");
+            .unwrap();
         let mut source = stream::iter(0..1_000);
         let (out, report) = pipeline.run(&rt, &mut source).until(&token).collect().await;
         assert_eq!(report.end, RunEnd::Cancelled);
         assert_conserved(&report);
-        assert_eq!(report.delivered, report.taken, "what was taken goes to its end");
+        assert_eq!(report.delivered, report.taken, "every item taken should be delivered");
         assert!((6..=10).contains(&report.taken), "{report:?}");
-        assert_eq!(out.concat(), (0..report.taken).collect::<Vec<_>>(), "the tail goes out too");
-        assert_eq!(source.next().await, Some(report.taken), "the rest is the source's");
+        assert_eq!(
+            out.concat(),
+            (0..report.taken).collect::<Vec<_>>(),
+            "the partial batch should be flushed"
+        );
+        assert_eq!(
+            source.next().await,
+            Some(report.taken),
+            "the remaining items should stay in the source"
+        );
     });
 }
 
@@ -59,20 +67,20 @@ fn a_cancelled_run_ends_even_if_its_source_never_does() {
         let pipeline = pipeline::<String>()
             .batch(Batch::size(10), async |batch: Vec<u64>| Ok::<_, String>(batch))
             .build()
-            .expect("it is fine");
+            .unwrap();
         let source = stream::iter(0..3).chain(stream::pending());
         let begun = rt.now();
         let (out, report) = pipeline.run(&rt, source).until(&token).collect().await;
         assert_eq!((out, report.end), (vec![vec![0, 1, 2]], RunEnd::Cancelled));
         assert_eq!(rt.now() - begun, ms(50));
-        canceller.await.expect("it ends");
+        canceller.await.unwrap();
     });
 }
 
 #[test]
 fn a_run_ends_in_its_time_and_at_the_ambient_deadline() {
     simulated(|rt| async move {
-        let pipeline = pipeline::<String>().map(|n: u64| n).build().expect("it is fine");
+        let pipeline = pipeline::<String>().map(|n: u64| n).build().unwrap();
         let source = || stream::iter(0..3).chain(stream::pending());
         let begun = rt.now();
         let report = pipeline.run(&rt, source()).within(ms(20)).await;
@@ -85,8 +93,8 @@ fn a_run_ends_in_its_time_and_at_the_ambient_deadline() {
             let run = async move { clone.run(&task_rt, stream::pending()).await };
             Some(rt.spawn(run))
         });
-        let task = task.await.expect("it only spawns").expect("that it does");
-        let report = task.await.expect("it does not panic");
+        let task = task.await.unwrap().unwrap();
+        let report = task.await.unwrap();
         assert_eq!((report.end, report.taken), (RunEnd::TimeUp, 0));
 
         // The earlier limit counts.
@@ -113,10 +121,8 @@ fn items_that_do_not_drain_in_time_are_unprocessed() {
             clock.sleep(if n < 3 { ms(10) } else { Duration::from_secs(3_600) }).await;
             Ok::<_, String>(n)
         };
-        let pipeline = pipeline::<String>()
-            .map_async(Parallel::unordered(4), stuck)
-            .build()
-            .expect("it is fine");
+        let pipeline =
+            pipeline::<String>().map_async(Parallel::unordered(4), stuck).build().unwrap();
         let run = pipeline.run(&rt, stream::iter(0..4)).until(&token).drain_within(ms(100));
         let begun = rt.now();
         let report = run.await;
@@ -135,16 +141,14 @@ fn a_failing_stage_ends_the_run_and_items_in_flight_continue() {
             clock.sleep(ms(10 + n)).await;
             if n == 2 { Err("2 fails".to_owned()) } else { Ok(n) }
         };
-        let pipeline = pipeline::<String>()
-            .map_async(Parallel::unordered(4), stage)
-            .build()
-            .expect("it is fine");
+        let pipeline =
+            pipeline::<String>().map_async(Parallel::unordered(4), stage).build().unwrap();
         let (out, report) = pipeline.run(&rt, stream::iter(0..100)).collect().await;
         assert_eq!((report.end, report.failed), (RunEnd::Failed, 1));
         assert_conserved(&report);
         assert_eq!(report.delivered, out.len() as u64);
         assert!(report.taken < 10, "{report:?}");
-        let error = report.into_result().expect_err("it failed");
+        let error = report.into_result().unwrap_err();
         assert_eq!(error.into_failed().as_deref(), Some("2 fails"));
     });
 }
@@ -155,7 +159,7 @@ fn sources_without_items() {
         let pipeline = pipeline::<String>()
             .batch(Batch::size(10), async |batch: Vec<u64>| Ok::<_, String>(batch))
             .build()
-            .expect("it is fine");
+            .unwrap();
         let (out, report) = pipeline.run(&rt, stream::empty()).collect().await;
         assert_eq!((out.len(), report.taken, report.end), (0, 0, RunEnd::Finished));
         let token = CancellationToken::new();
@@ -170,12 +174,9 @@ fn sources_without_items() {
 fn a_hung_stage_does_not_delay_the_drain_timer() {
     simulated(|rt| async move {
         let stuck = async |_: u64| std::future::pending::<Result<u64, String>>().await;
-        let one = pipeline::<String>().then(stuck).build().expect("it is fine");
-        let full = pipeline::<String>()
-            .map_async(Parallel::ordered(2), stuck)
-            .map(|n| n)
-            .build()
-            .expect("it is fine");
+        let one = pipeline::<String>().then(stuck).build().unwrap();
+        let full =
+            pipeline::<String>().map_async(Parallel::ordered(2), stuck).map(|n| n).build().unwrap();
         let begun = rt.now();
         let report = one.run(&rt, stream::iter(0..9)).within(ms(20)).drain_within(ms(30)).await;
         assert_eq!((report.end, report.unprocessed), (RunEnd::TimeUp, 1));
@@ -195,7 +196,7 @@ fn a_hung_stage_does_not_delay_the_drain_timer() {
         let report = run.await;
         assert_eq!((report.end, report.unprocessed), (RunEnd::Cancelled, 1));
         assert_eq!(rt.now() - begun, ms(135));
-        canceller.await.expect("it ends");
+        canceller.await.unwrap();
     });
 }
 
@@ -206,18 +207,18 @@ fn a_run_without_output_can_be_cancelled() {
         let token = CancellationToken::new();
         let stop = token.clone();
         let canceller = rt.spawn(async move { stop.cancel() });
-        let pipeline = pipeline::<String>().filter(|_: &u64| false).build().expect("it is fine");
+        let pipeline = pipeline::<String>().filter(|_: &u64| false).build().unwrap();
         let report = pipeline.run(&rt, stream::repeat(1)).until(&token).await;
         assert_eq!((report.end, report.delivered), (RunEnd::Cancelled, 0));
         assert_conserved(&report);
-        canceller.await.expect("it ends");
+        canceller.await.unwrap();
     });
 }
 
 #[test]
 fn huge_time_limits_do_not_overflow() {
     simulated(|rt| async move {
-        let pipeline = pipeline::<String>().map(|n: u64| n).build().expect("it is fine");
+        let pipeline = pipeline::<String>().map(|n: u64| n).build().unwrap();
         let run = pipeline.run(&rt, stream::iter(0..3));
         let report = run.within(Duration::MAX).drain_within(Duration::MAX).await;
         assert_eq!((report.end, report.delivered), (RunEnd::Finished, 3));
@@ -237,7 +238,7 @@ fn items_in_flight_are_finished_after_the_callers_deadline() {
         let calls = pipeline::<String>().map_async(Parallel::ordered(4), call).build().unwrap();
         let mut delivered = 0;
         let run = calls.run(&rt, stream::iter(0..)).for_each(async |_| {
-            timeout(&rt, ms(5), rt.sleep(ms(1))).await.expect("the body has its own time");
+            timeout(&rt, ms(5), rt.sleep(ms(1))).await.unwrap();
             delivered += 1;
         });
         let deadline = Deadline::after(&rt, ms(30)).instant();
@@ -273,7 +274,8 @@ impl<R: Runtime> Stage<u64> for Unhurried<R> {
 }
 
 async fn the_callers_deadline_ends_the_intake_alone<R: Runtime>(rt: R) {
-    let pipeline = pipeline::<String>().then(Unhurried(rt.clone())).build().expect("it is fine");
+    let pipeline =
+        pipeline::<String>().then(Unhurried(rt.clone())).build().expect("valid settings");
     let run = async { pipeline.run(&rt, stream::iter(0_u64..)).await };
     let report = Ambient::current().with_deadline(rt.now() + ms(30)).attach(run).await;
     assert_eq!((report.end, report.delivered), (RunEnd::TimeUp, report.taken), "{report:?}");

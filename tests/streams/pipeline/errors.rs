@@ -30,9 +30,9 @@ async fn a_stage_is_tried_again<R: Runtime>(rt: R) {
         _ => Err("busy".to_owned()),
     };
     let retry =
-        |attempts| Retry::constant(ms(1)).max_attempts(attempts).build().expect("it is fine");
+        |attempts| Retry::constant(ms(1)).max_attempts(attempts).build().expect("valid settings");
     let patient = pipeline::<String>().then(flaky.clone()).retry(&rt, retry(3)).build();
-    let report = patient.expect("it is fine").run(&rt, stream::iter([1, 2])).await;
+    let report = patient.expect("valid settings").run(&rt, stream::iter([1, 2])).await;
     assert_eq!((report.delivered, calls.load(Ordering::SeqCst)), (2, 6));
 
     let hasty = pipeline::<String>()
@@ -40,7 +40,7 @@ async fn a_stage_is_tried_again<R: Runtime>(rt: R) {
         .retry(&rt, retry(2))
         .skip()
         .build()
-        .expect("it is fine");
+        .expect("valid settings");
     let report = hasty.run(&rt, stream::iter([1, 2, 3])).await;
     assert_conserved(&report);
     // The first item fails twice, the second one succeeds with the third call, the last one fails twice.
@@ -55,10 +55,11 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
     };
     let stage = async |n: u32| match n {
         1 => Err("one".to_owned()),
-        2 => panic!("two"),
+        2 => panic!("on purpose"),
         n => Ok(n),
     };
-    let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().expect("it is fine");
+    let pipeline =
+        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
     let (out, report) = pipeline.run(&rt, stream::iter(0..4)).collect().await;
     assert_eq!((out, report.dead_lettered, report.end), (vec![0, 3], 2, RunEnd::Finished));
     let letters = letters.lock().unwrap_or_else(PoisonError::into_inner);
@@ -68,16 +69,17 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
 async fn an_undeliverable_dead_letter_counts_as_failed<R: Runtime>(rt: R) {
     let sink = async |_: Letter<u32, String>| panic!("the sink is full");
     let stage = async |_: u32| Err::<u32, _>("no".to_owned());
-    let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().expect("it is fine");
+    let pipeline =
+        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_conserved(&report);
     assert_eq!((report.failed, report.end), (1, RunEnd::Failed));
-    let error = report.error.expect("it ended the run").to_string();
+    let error = report.error.expect("the run should have failed").to_string();
     assert!(error.contains("the sink is full"), "{error}");
 }
 
 async fn a_body_that_panics_ends_the_run<R: Runtime>(rt: R) {
-    let pipeline = pipeline::<String>().map(|n: u32| n).build().expect("it is fine");
+    let pipeline = pipeline::<String>().map(|n: u32| n).build().expect("valid settings");
     let run = pipeline.run(&rt, stream::iter(0..4));
     let report = run.for_each(async |n| assert!(n != 1, "on purpose")).await;
     assert_conserved(&report);
@@ -101,13 +103,13 @@ impl Stage<u32> for Broken {
 }
 
 async fn a_failed_setup_is_reported<R: Runtime>(rt: R) {
-    let pipeline = pipeline::<ConfigError>().then(Broken).build().expect("it is fine");
+    let pipeline = pipeline::<ConfigError>().then(Broken).build().expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_eq!((report.taken, report.end), (0, RunEnd::Failed));
-    let error = report.into_result().expect_err("it is broken");
+    let error = report.into_result().expect_err("the call should fail");
     assert_eq!(error.to_string(), "`Broken`: invalid `url`: , expected not empty");
     assert!(!error.is_retryable());
-    let error = pipeline.open(&rt).await.expect_err("it is broken");
+    let error = pipeline.open(&rt).await.expect_err("the call should fail");
     assert!(matches!(error, PipelineError::Failed { .. }));
     assert!(!pipeline.is_open());
 }
@@ -125,7 +127,7 @@ async fn stages_are_counted<R: Runtime>(rt: R) {
     }
 
     let pipeline =
-        pipeline::<String>().then(Odd).skip().filter(|n| *n > 3).build().expect("it is fine");
+        pipeline::<String>().then(Odd).skip().filter(|n| *n > 3).build().expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..10)).await;
     let counts = report
         .stages
@@ -146,7 +148,7 @@ fn a_failure_after_the_source_has_ended_is_the_runs_outcome() {
             if n == 2 { Err("late".to_owned()) } else { Ok(n) }
         };
         let pipeline = pipeline::<String>().map_async(Parallel::ordered(4), late).build();
-        let report = pipeline.expect("it is fine").run(&rt, stream::iter(0..3)).await;
+        let report = pipeline.unwrap().run(&rt, stream::iter(0..3)).await;
         assert_eq!((report.end, report.delivered, report.failed), (RunEnd::Failed, 2, 1));
         assert!(report.into_result().is_err());
     });
@@ -158,7 +160,7 @@ fn errors_that_panic_are_contained() {
 
     impl From<Rude> for String {
         fn from(_: Rude) -> Self {
-            panic!("no words")
+            panic!("on purpose")
         }
     }
 
@@ -179,14 +181,14 @@ fn errors_that_panic_are_contained() {
 
     Sim::run(0, |rt| async move {
         let rude = async |_: u32| Err::<u32, _>(Rude);
-        let pipeline_of_rude = pipeline::<String>().then(rude).build().expect("it is fine");
+        let pipeline_of_rude = pipeline::<String>().then(rude).build().unwrap();
         let report = pipeline_of_rude.run(&rt, stream::iter(0..4)).await;
         assert_conserved(&report);
         assert_eq!((report.failed, report.end), (1, RunEnd::Failed));
         assert!(matches!(report.error, Some(PipelineError::Panicked { .. })));
 
         let clingy = async |_: u32| Err::<u32, _>(Clingy);
-        let skips = pipeline::<String>().then(clingy).skip().build().expect("it is fine");
+        let skips = pipeline::<String>().then(clingy).skip().build().unwrap();
         let report = skips.run(&rt, stream::iter(0..4)).await;
         assert_eq!((report.skipped, report.end), (4, RunEnd::Finished));
     });
@@ -197,10 +199,8 @@ fn a_key_that_panics_ends_the_run() {
     Sim::run(0, |rt| async move {
         let key = |n: &u32| assert!(*n != 2, "no key");
         let stage = async |n: u32| Ok::<_, String>(n);
-        let pipeline = pipeline::<String>()
-            .map_async(Parallel::by_key(2, key), stage)
-            .build()
-            .expect("it is fine");
+        let pipeline =
+            pipeline::<String>().map_async(Parallel::by_key(2, key), stage).build().unwrap();
         let report = pipeline.run(&rt, stream::iter(0..100)).await;
         assert_conserved(&report);
         assert_eq!((report.unprocessed, report.stages[0].errors), (1, 1));

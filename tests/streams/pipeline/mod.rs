@@ -30,11 +30,11 @@ struct Record<T>(Arc<Mutex<Vec<T>>>);
 
 impl<T: Clone> Record<T> {
     fn push(&self, value: T) {
-        self.0.lock().expect("no panic").push(value);
+        self.0.lock().expect("the lock should not be poisoned").push(value);
     }
 
     fn all(&self) -> Vec<T> {
-        self.0.lock().expect("no panic").clone()
+        self.0.lock().expect("the lock should not be poisoned").clone()
     }
 }
 

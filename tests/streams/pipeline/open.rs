@@ -29,9 +29,13 @@ impl<R: Runtime> Stage<u64> for Connection<R> {
     type Err = String;
 
     async fn process(&self, n: u64) -> Result<u64, String> {
-        assert_eq!(self.seen.open.load(Ordering::SeqCst), 1, "it is set up, once");
+        assert_eq!(
+            self.seen.open.load(Ordering::SeqCst),
+            1,
+            "the stage should be set up exactly once"
+        );
         self.rt.sleep(ms(1)).await;
-        assert_eq!(self.seen.open.load(Ordering::SeqCst), 1, "it stays so");
+        assert_eq!(self.seen.open.load(Ordering::SeqCst), 1, "the stage should stay open");
         Ok(n)
     }
 
@@ -54,17 +58,17 @@ fn overlapping_handlers_share_one_setup() {
     survives(|rt: Sim| async move {
         let seen = Seen::default();
         let connection = Connection { rt: rt.clone(), seen: seen.clone(), breaks: false };
-        let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(connection).build().unwrap();
         let handlers: Vec<_> = (0..4_u64)
             .map(|handler| {
                 let (rt, pipeline) = (rt.clone(), pipeline.clone());
                 rt.clone().spawn_named(if handler == 1 { WORKER } else { "handler" }, async move {
                     for n in 0..2 {
                         rt.sleep(ms(handler)).await;
-                        let open = pipeline.open(&rt).await.expect("it sets up");
-                        assert_eq!(open.process(n).await.expect("it is fine"), n);
+                        let open = pipeline.open(&rt).await.unwrap();
+                        assert_eq!(open.process(n).await.unwrap(), n);
                         if handler == 2 {
-                            open.close().await.expect("it closes");
+                            open.close().await.unwrap();
                         }
                     }
                 })
@@ -74,7 +78,7 @@ fn overlapping_handlers_share_one_setup() {
             done_or_dropped(handler.await);
         }
         rt.sleep(ms(50)).await;
-        assert_eq!(seen.open.load(Ordering::SeqCst), 0, "the last has closed it");
+        assert_eq!(seen.open.load(Ordering::SeqCst), 0, "the last handler should close the stage");
         assert!((1..=8).contains(&seen.setups.load(Ordering::SeqCst)));
         assert!(!pipeline.is_open());
     });
@@ -89,18 +93,18 @@ on_every_runtime!(
 async fn reopening_reports_to_waiters_that_it_did_not_close<R: Runtime>(rt: R) {
     let seen = Seen::default();
     let connection = Connection { rt: rt.clone(), seen: seen.clone(), breaks: true };
-    let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+    let pipeline = pipeline::<String>().then(connection).build().expect("valid settings");
     for setups in 1..=3 {
         let open = open(&rt, &pipeline).await;
-        let error = open.close().await.expect_err("it does not close");
+        let error = open.close().await.expect_err("closing should fail");
         assert_eq!(error.into_failed().as_deref(), Some("it does not close"));
         assert_eq!(seen.setups.load(Ordering::SeqCst), setups);
     }
     let (first, second) = (open(&rt, &pipeline).await, open(&rt, &pipeline).await);
-    first.close().await.expect("the second keeps it open");
-    assert_eq!(second.process(1).await.expect("it is open"), 1);
+    first.close().await.expect("`close` should succeed");
+    assert_eq!(second.process(1).await.expect("`process` should succeed"), 1);
     assert_eq!(seen.setups.load(Ordering::SeqCst), 4);
-    second.close().await.expect_err("it does not close");
+    second.close().await.expect_err("closing should fail");
 }
 
 async fn open<In: Send + 'static, Out: Send, C, A, R: Runtime>(
@@ -110,7 +114,7 @@ async fn open<In: Send + 'static, Out: Send, C, A, R: Runtime>(
 where
     C: mtaio::pipeline::Link<In, String, Out = Out> + 'static,
 {
-    pipeline.open(rt).await.expect("it sets up")
+    pipeline.open(rt).await.expect("`open` should succeed")
 }
 
 /// Without a runtime, `open` returns an error instead of waiting.
@@ -118,11 +122,11 @@ where
 fn without_a_runtime_there_is_no_setup() {
     let (rt, pipeline) = Sim::run(0, |rt| async move {
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: false };
-        (rt.clone(), pipeline::<String>().then(connection).build().expect("it is fine"))
+        (rt.clone(), pipeline::<String>().then(connection).build().unwrap())
     });
     for _ in 0..2 {
         let opened = futures_util::future::FutureExt::now_or_never(pipeline.open(&rt));
-        let error = opened.expect("it does not wait").expect_err("the runtime is gone");
+        let error = opened.expect("the call should return immediately").unwrap_err();
         assert!(matches!(error, mtaio::pipeline::PipelineError::RuntimeGone), "{error}");
         assert!(!pipeline.is_open());
     }
@@ -133,11 +137,11 @@ fn without_a_runtime_there_is_no_setup() {
 fn without_a_runtime_there_is_no_close() {
     let opened = Sim::run(0, |rt| async move {
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: false };
-        let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(connection).build().unwrap();
         open(&rt, &pipeline).await
     });
     let closed = futures_util::future::FutureExt::now_or_never(opened.close());
-    let error = closed.expect("it does not wait").expect_err("the runtime is gone");
+    let error = closed.expect("the call should return immediately").unwrap_err();
     assert!(matches!(error, mtaio::pipeline::PipelineError::RuntimeGone), "{error}");
 }
 
@@ -146,12 +150,12 @@ fn without_a_runtime_there_is_no_close() {
 fn close_errors_do_not_reach_later_users() {
     Sim::run(0, |rt| async move {
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: true };
-        let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(connection).build().unwrap();
         for is_begun in [false, true] {
             let first = open(&rt, &pipeline).await;
             if is_begun {
                 let left = mtaio::time::timeout(&rt, ms(1), first.close()).await;
-                assert!(left.is_err(), "it gave up waiting");
+                assert!(left.is_err(), "the wait should time out");
             } else {
                 drop(first);
             }
@@ -159,8 +163,8 @@ fn close_errors_do_not_reach_later_users() {
             assert!(!pipeline.is_open());
 
             let (one, other) = (open(&rt, &pipeline).await, open(&rt, &pipeline).await);
-            one.close().await.expect("the other keeps it open");
-            other.close().await.expect_err("it does not close");
+            one.close().await.unwrap();
+            other.close().await.unwrap_err();
         }
     });
 }
@@ -171,7 +175,7 @@ fn errors_of_an_unawaited_close_are_reported() {
     Sim::run(0, |rt| async move {
         let heard = Arc::new(AtomicU64::new(0));
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: true };
-        let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(connection).build().unwrap();
         let counts = Arc::clone(&heard);
         let pipeline = pipeline.on_close_error(move |error| {
             assert_eq!(error.to_string(), "`Connection`: it does not close");
@@ -180,17 +184,20 @@ fn errors_of_an_unawaited_close_are_reported() {
         let heard = || heard.load(Ordering::SeqCst);
         drop(open(&rt, &pipeline).await);
         rt.sleep(ms(10)).await;
-        assert_eq!(heard(), 1, "the guard was dropped");
-        open(&rt, &pipeline).await.close().await.expect_err("it does not close");
-        assert_eq!(heard(), 1, "the caller has the error");
+        assert_eq!(heard(), 1, "a dropped guard should report the error");
+        open(&rt, &pipeline).await.close().await.unwrap_err();
+        assert_eq!(heard(), 1, "a returned error should not be reported too");
         let closing = open(&rt, &pipeline).await.close();
-        assert!(mtaio::time::timeout(&rt, ms(1), closing).await.is_err(), "it gave up waiting");
+        assert!(
+            mtaio::time::timeout(&rt, ms(1), closing).await.is_err(),
+            "the wait should time out"
+        );
         rt.sleep(ms(10)).await;
-        assert_eq!(heard(), 2, "nobody has waited to the end");
+        assert_eq!(heard(), 2, "a cancelled close should report the error");
         let run = pipeline.run(&rt, futures_util::stream::pending());
         assert!(mtaio::time::timeout(&rt, ms(5), run.into_future()).await.is_err());
         rt.sleep(ms(10)).await;
-        assert_eq!(heard(), 3, "the run was dropped");
+        assert_eq!(heard(), 3, "a dropped run should report the error");
     });
 }
 
@@ -199,21 +206,21 @@ fn errors_of_an_unawaited_close_are_reported() {
 fn close_errors_do_not_reach_a_user_that_leaves_later() {
     Sim::run(0, |rt| async move {
         let connection = Connection { rt: rt.clone(), seen: Seen::default(), breaks: true };
-        let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(connection).build().unwrap();
         let mut closes = Box::pin(open(&rt, &pipeline).await.close());
         assert!(poll_with(closes.as_mut(), &Wakes::new()).is_pending());
         rt.sleep(ms(10)).await;
         let (one, other) = (open(&rt, &pipeline).await, open(&rt, &pipeline).await);
-        one.close().await.expect("the other keeps it open");
-        closes.await.expect_err("it did not close");
-        other.close().await.expect_err("it does not close");
+        one.close().await.unwrap();
+        closes.await.unwrap_err();
+        other.close().await.unwrap_err();
     });
 }
 
 async fn a_loop_over_process_yields<R: Runtime>(rt: R) {
-    let same = pipeline::<String>().map(|n: u64| n).build().expect("it is fine");
-    let opened = same.open(&rt).await.expect("it sets up");
-    let boxed = same.boxed().open(&rt).await.expect("it sets up");
+    let same = pipeline::<String>().map(|n: u64| n).build().expect("valid settings");
+    let opened = same.open(&rt).await.expect("`open` should succeed");
+    let boxed = same.boxed().open(&rt).await.expect("`open` should succeed");
     lets_others_run(&rt, async { while opened.process(1).await.is_ok() {} }).await;
     lets_others_run(&rt, async { while boxed.process(1).await.is_ok() {} }).await;
 }
@@ -224,16 +231,16 @@ fn a_waiter_for_the_setup_blocks_no_others() {
     Sim::run(0, |rt| async move {
         let seen = Seen::default();
         let connection = Connection { rt: rt.clone(), seen: seen.clone(), breaks: false };
-        let pipeline = pipeline::<String>().then(connection).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(connection).build().unwrap();
         let given_up = mtaio::time::timeout(&rt, ms(1), pipeline.open(&rt)).await;
-        assert!(given_up.is_err(), "the setup takes longer");
+        assert!(given_up.is_err(), "the wait should time out");
         let mut unpolled = Box::pin(pipeline.open(&rt));
         assert!(poll_with(unpolled.as_mut(), &Wakes::new()).is_pending());
         let opened = mtaio::time::timeout(&rt, ms(50), pipeline.open(&rt)).await;
-        let opened = opened.expect("in time").expect("it sets up");
-        assert_eq!(opened.process(1).await.expect("it is open"), 1);
-        assert_eq!(seen.setups.load(Ordering::SeqCst), 1, "the first setup went on");
+        let opened = opened.unwrap().unwrap();
+        assert_eq!(opened.process(1).await.unwrap(), 1);
+        assert_eq!(seen.setups.load(Ordering::SeqCst), 1, "the first setup should be reused");
         drop(unpolled);
-        opened.close().await.expect("it closes");
+        opened.close().await.unwrap();
     });
 }

@@ -100,7 +100,7 @@ fn nothing_starts_after_a_failure_and_the_earliest_item_is_reported() {
                 if n == 1 || n == 3 { Err(n) } else { Ok(n) }
             })
             .build()
-            .expect("valid settings");
+            .unwrap();
 
         let (out, report) = import.run(&rt, stream::iter(0..7)).stop_at_failure().collect().await;
         assert_eq!((out, started.all()), (vec![0], vec![0, 1, 2, 3]));
@@ -108,6 +108,6 @@ fn nothing_starts_after_a_failure_and_the_earliest_item_is_reported() {
         assert_eq!(report.error.and_then(|error| error.into_failed()), Some(1));
 
         let (out, _) = import.run(&rt, stream::iter(0..7)).collect().await;
-        assert_eq!(out, [0, 2, 4, 5, 6], "by default, the items in flight are finished");
+        assert_eq!(out, [0, 2, 4, 5, 6], "by default, items in flight should finish");
     });
 }

@@ -49,7 +49,7 @@ impl Future for Clingy {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        Poll::Ready(self.result.take().expect("it is polled to its end"))
+        Poll::Ready(self.result.take().expect("polled after completion"))
     }
 }
 
@@ -72,16 +72,16 @@ impl Drop for Rude {
 
 async fn a_panic_in_a_calls_destructor_counts_as_a_panic<R: Runtime>(rt: R) {
     let clings = |n: u32| Clingy::new(if n == 7 { Err("seven".to_owned()) } else { Ok(n) });
-    let fails = pipeline::<String>().then(clings).build().expect("it is fine");
+    let fails = pipeline::<String>().then(clings).build().expect("valid settings");
     let report = fails.run(&rt, stream::iter(0..4)).await;
     assert_conserved(&report);
     assert_eq!((report.taken, report.failed, report.end), (1, 1, RunEnd::Failed));
-    let error = report.into_result().expect_err("it panicked").to_string();
+    let error = report.into_result().expect_err("expected a panic").to_string();
     assert!(error.contains("panicked: it stays"), "{error}");
     let report = fails.run(&rt, stream::iter([7])).await;
     assert_eq!(report.failed, 1);
     assert_eq!(
-        report.into_result().expect_err("it failed").into_failed().as_deref(),
+        report.into_result().expect_err("the call should fail").into_failed().as_deref(),
         Some("seven")
     );
 
@@ -91,7 +91,8 @@ async fn a_panic_in_a_calls_destructor_counts_as_a_panic<R: Runtime>(rt: R) {
         sent.lock().unwrap_or_else(PoisonError::into_inner).push((letter.item, letter.error));
     };
     let clings = |n: u32| Clingy::new(if n == 7 { Err("seven".to_owned()) } else { Ok(n) });
-    let hands = pipeline::<String>().then(clings).dead_letter(sink).build().expect("it is fine");
+    let hands =
+        pipeline::<String>().then(clings).dead_letter(sink).build().expect("valid settings");
     let report = hands.run(&rt, stream::iter([1, 7])).await;
     assert_conserved(&report);
     assert_eq!((report.dead_lettered, report.end), (2, RunEnd::Finished));
@@ -107,7 +108,7 @@ async fn a_panic_in_a_calls_destructor_counts_as_a_panic<R: Runtime>(rt: R) {
         let clingy = Clingy::new(Ok(1));
         async move { clingy.await.map(|_| Rude) }.boxed()
     };
-    let skips = pipeline::<String>().then(rude).skip().build().expect("it is fine");
+    let skips = pipeline::<String>().then(rude).skip().build().expect("valid settings");
     let report = skips.run(&rt, stream::iter(0..3)).await;
     assert_conserved(&report);
     assert_eq!((report.skipped, report.end), (3, RunEnd::Finished));
@@ -115,7 +116,7 @@ async fn a_panic_in_a_calls_destructor_counts_as_a_panic<R: Runtime>(rt: R) {
 
 async fn a_panic_before_the_first_poll_is_handled_like_any_other<R: Runtime>(rt: R) {
     fn hasty(n: u32) -> impl Future<Output = Result<u32, String>> + Send {
-        assert!(n % 3 != 1, "hasty");
+        assert!(n % 3 != 1, "on purpose");
         ready(Ok(n))
     }
     let letters = Arc::new(Mutex::new(Vec::new()));
@@ -124,11 +125,11 @@ async fn a_panic_before_the_first_poll_is_handled_like_any_other<R: Runtime>(rt:
         sent.lock().unwrap_or_else(PoisonError::into_inner).push(letter.item);
     };
     let one = pipeline::<String>().then(hasty).dead_letter(sink.clone()).build();
-    let (out, report) = one.expect("it is fine").run(&rt, stream::iter(0..9)).collect().await;
+    let (out, report) = one.expect("valid settings").run(&rt, stream::iter(0..9)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![0, 2, 3, 5, 6, 8], 3));
     let many =
         pipeline::<String>().map_async(Parallel::ordered(3), hasty).dead_letter(sink).build();
-    let (out, report) = many.expect("it is fine").run(&rt, stream::iter(0..9)).collect().await;
+    let (out, report) = many.expect("valid settings").run(&rt, stream::iter(0..9)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![0, 2, 3, 5, 6, 8], 3));
     let letters = letters.lock().unwrap_or_else(PoisonError::into_inner);
     assert_eq!(*letters, [1, 4, 7, 1, 4, 7]);
@@ -162,16 +163,17 @@ async fn an_item_that_can_not_be_cloned_has_failed<R: Runtime>(rt: R) {
         1 => Err("one".to_owned()),
         _ => Ok(item.0),
     };
-    let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().expect("it is fine");
+    let pipeline =
+        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
     for (items, told) in [([0, 1, 2, 3], "fragile"), ([0, 1, 4, 3], "in pieces")] {
         let items = stream::iter(items).map(|n| Fragile(n, false));
         let (out, report) = pipeline.run(&rt, items).collect().await;
         assert_conserved(&report);
         assert_eq!((out, report.dead_lettered, report.failed), (vec![0], 1, 1));
-        let error = report.into_result().expect_err("it panicked").to_string();
+        let error = report.into_result().expect_err("expected a panic").to_string();
         assert!(error.contains(told), "{error}");
     }
-    assert_eq!(letters.load(Ordering::SeqCst), 2, "of no other item");
+    assert_eq!(letters.load(Ordering::SeqCst), 2, "no other item should become a dead letter");
 }
 
 async fn a_sink_that_can_not_be_cloned_has_failed<R: Runtime>(rt: R) {
@@ -190,11 +192,12 @@ async fn a_sink_that_can_not_be_cloned_has_failed<R: Runtime>(rt: R) {
         ready(())
     };
     let stage = async |_: u32| Err::<u32, _>("no".to_owned());
-    let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().expect("it is fine");
+    let pipeline =
+        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_conserved(&report);
     assert_eq!((report.failed, report.end), (1, RunEnd::Failed));
-    let error = report.into_result().expect_err("it panicked").to_string();
+    let error = report.into_result().expect_err("expected a panic").to_string();
     assert!(error.contains("there is one"), "{error}");
 }
 
@@ -226,10 +229,10 @@ async fn a_panic_of_the_source_reaches_the_caller<R: Runtime>(rt: R) {
         .batch(Batch::size(2), async |batch: Vec<u32>| Ok::<_, String>(batch))
         .skip()
         .build()
-        .expect("it is fine");
+        .expect("valid settings");
     let source = stream::iter(0..9).inspect(|n| assert!(*n != 5, "dry"));
     let run = AssertUnwindSafe(pipeline.run(&rt, source).collect()).catch_unwind().await;
-    let panic = run.expect_err("it panics");
+    let panic = run.expect_err("expected a panic");
     assert_eq!(panic.downcast_ref::<&str>(), Some(&"dry"));
     while pipeline.is_open() || closed.load(Ordering::SeqCst) == 0 {
         rt.sleep(ms(1)).await;
@@ -242,16 +245,16 @@ async fn a_panicking_filter_fails_every_input_behind_the_item<R: Runtime>(rt: R)
     let pipeline = pipeline::<String>()
         .batch(Batch::size(3), whole)
         .filter(|batch| {
-            assert!(!batch.contains(&4), "four");
+            assert!(!batch.contains(&4), "on purpose");
             !batch.contains(&1)
         })
         .build()
-        .expect("it is fine");
+        .expect("valid settings");
     let (out, report) = pipeline.run(&rt, stream::iter(0..20)).collect().await;
     assert_conserved(&report);
     assert_eq!((out.len(), report.filtered, report.failed), (0, 3, 3));
     assert_eq!((report.taken, report.unprocessed), (6, 0));
-    let [batches, filter] = &report.stages[..] else { panic!("there are two") };
+    let [batches, filter] = &report.stages[..] else { panic!("expected two stages") };
     assert_eq!((batches.taken, batches.given, batches.errors), (2, 2, 0));
     assert_eq!((filter.taken, filter.given, filter.errors), (2, 0, 1));
     assert_eq!(report.error.as_ref().and_then(PipelineError::stage), Some("filter"));
@@ -261,26 +264,26 @@ async fn a_panic_fails_only_one_of_the_items_in_flight<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let stage = async move |n: u64| {
         clock.sleep(ms(n % 3)).await;
-        assert!(n % 4 != 3, "three");
+        assert!(n % 4 != 3, "on purpose");
         Ok::<_, String>(n)
     };
     let pipeline = pipeline::<String>()
         .map_async(Parallel::unordered(5), stage)
         .skip()
         .then(async |n: u64| {
-            assert!(!n.is_multiple_of(5), "five");
+            assert!(!n.is_multiple_of(5), "on purpose");
             Ok::<_, String>(n)
         })
         .skip()
         .build()
-        .expect("it is fine");
+        .expect("valid settings");
     let (mut out, report) = pipeline.run(&rt, stream::iter(0..20)).collect().await;
     out.sort_unstable();
     let expected: Vec<_> = (0..20).filter(|n| n % 4 != 3 && n % 5 != 0).collect();
     assert_eq!(out, expected);
     assert_conserved(&report);
     assert_eq!((report.skipped, report.unprocessed, report.end), (8, 0, RunEnd::Finished));
-    let [first, second] = &report.stages[..] else { panic!("there are two") };
+    let [first, second] = &report.stages[..] else { panic!("expected two stages") };
     assert_eq!((first.taken, first.given, first.errors), (20, 15, 5));
     assert_eq!((second.taken, second.given, second.errors), (15, 12, 3));
 }
@@ -293,7 +296,7 @@ async fn a_panic_while_the_body_waits_is_settled_meanwhile<R: Runtime>(rt: R) {
         assert!(n == 0 || n == 3, "{n}");
         Ok::<_, String>(n)
     };
-    let pipeline = pipeline::<String>().then(stage).skip().build().expect("it is fine");
+    let pipeline = pipeline::<String>().then(stage).skip().build().expect("valid settings");
     let mut out = Vec::new();
     let body = async |n| {
         // The stages continue meanwhile.
@@ -308,7 +311,7 @@ async fn a_panic_while_the_body_waits_is_settled_meanwhile<R: Runtime>(rt: R) {
 }
 
 async fn an_immediate_or_later_panic_of_the_body_is_reported<R: Runtime>(rt: R) {
-    let pipeline = pipeline::<String>().map(|n: u32| n).build().expect("it is fine").boxed();
+    let pipeline = pipeline::<String>().map(|n: u32| n).build().expect("valid settings").boxed();
     for waits in [false, true] {
         let clock = rt.clone();
         let run = pipeline.run(&rt, stream::iter(0..9)).for_each(move |n| {
@@ -322,7 +325,7 @@ async fn an_immediate_or_later_panic_of_the_body_is_reported<R: Runtime>(rt: R) 
         let report = run.await;
         assert_conserved(&report);
         assert_eq!((report.delivered, report.failed, report.taken), (2, 1, 3));
-        let error = report.into_result().expect_err("it panicked").to_string();
+        let error = report.into_result().expect_err("expected a panic").to_string();
         assert_eq!(error, format!("`body` panicked: {}", if waits { "later" } else { "at once" }));
     }
 }
@@ -342,8 +345,7 @@ fn the_report_names_the_panicking_stage_and_not_a_waiting_one() {
             assert!(n != 1, "one");
             Ok::<_, String>(n)
         };
-        let pipeline =
-            pipeline::<String>().then(panics).map(|n| n).then(waits).build().expect("it is fine");
+        let pipeline = pipeline::<String>().then(panics).map(|n| n).then(waits).build().unwrap();
         let (out, report) = pipeline.run(&rt, stream::iter(0..9)).collect().await;
         assert_eq!(out, [0]);
         assert_conserved(&report);
@@ -361,7 +363,7 @@ fn a_call_that_panics_at_a_later_poll_is_settled() {
             let mut polls = 0;
             poll_fn(move |cx| {
                 polls += 1;
-                assert!(polls < 3 || n.is_multiple_of(2), "odd");
+                assert!(polls < 3 || n.is_multiple_of(2), "on purpose");
                 if polls < 3 || n % 2 == 1 {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
@@ -369,11 +371,11 @@ fn a_call_that_panics_at_a_later_poll_is_settled() {
                 Poll::Ready(Ok::<_, String>(n))
             })
         };
-        let one = pipeline::<String>().then(stage).skip().build().expect("it is fine");
+        let one = pipeline::<String>().then(stage).skip().build().unwrap();
         let (out, report) = one.run(&rt, stream::iter(0..6)).collect().await;
         assert_eq!((out, report.skipped), (vec![0, 2, 4], 3));
         let many = pipeline::<String>().map_async(Parallel::ordered(4), stage).skip().build();
-        let (out, report) = many.expect("it is fine").run(&rt, stream::iter(0..6)).collect().await;
+        let (out, report) = many.unwrap().run(&rt, stream::iter(0..6)).collect().await;
         assert_eq!((out, report.skipped), (vec![0, 2, 4], 3));
     });
 }

@@ -19,10 +19,7 @@ fn forty_items_of_50_ms_with_a_body_of_50_ms() {
             clock.sleep(ms(50)).await;
             Ok::<_, String>(n)
         };
-        let pipeline = pipeline::<String>()
-            .map_async(Parallel::ordered(10), slow)
-            .build()
-            .expect("it is fine");
+        let pipeline = pipeline::<String>().map_async(Parallel::ordered(10), slow).build().unwrap();
         let begun = rt.now();
         let body = async |_: u32| rt.sleep(ms(50)).await;
         let report = pipeline.run(&rt, stream::iter(0..40)).for_each(body).await;
@@ -56,7 +53,7 @@ fn a_later_stage_that_waits_does_not_hold_up_those_before_it() {
             })
             .then(waiting)
             .build()
-            .expect("it is fine");
+            .unwrap();
         let run = pipeline.run(&rt, stream::iter(0..5)).within(ms(10_000));
         let watcher = rt.spawn({
             let (rt, steps) = (rt.clone(), Arc::clone(&steps));
@@ -67,7 +64,7 @@ fn a_later_stage_that_waits_does_not_hold_up_those_before_it() {
         });
         let report = run.await;
         assert_eq!(report.delivered, 5);
-        let seen = watcher.await.expect("it ends");
+        let seen = watcher.await.unwrap();
         assert!(seen >= 4 * 490 * 95 / 100, "{seen} steps in 490 ms");
     });
 }
@@ -75,10 +72,10 @@ fn a_later_stage_that_waits_does_not_hold_up_those_before_it() {
 #[test]
 fn a_body_can_acquire_what_a_stage_holds() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
-        let one = ConcurrencyLimiter::new(&rt, 1).expect("one");
+        let one = ConcurrencyLimiter::new(&rt, 1).unwrap();
         let (clock, held) = (rt.clone(), one.clone());
         let stage = async move |n: u32| {
-            let _permit = held.acquire().await.expect("it waits");
+            let _permit = held.acquire().await.unwrap();
             clock.sleep(ms(5)).await;
             Ok::<_, String>(n)
         };
@@ -86,8 +83,8 @@ fn a_body_can_acquire_what_a_stage_holds() {
             .map_async(Parallel::unordered(4), stage.clone())
             .then(stage)
             .build()
-            .expect("it is fine");
-        let body = async |_: u32| drop(one.acquire().await.expect("it gets it"));
+            .unwrap();
+        let body = async |_: u32| drop(one.acquire().await.unwrap());
         let report = pipeline.run(&rt, stream::iter(0..20)).for_each(body).await;
         assert_eq!(report.delivered, 20);
     });
@@ -142,7 +139,7 @@ fn a_full_stage_does_not_hold_up_those_before_it() {
             .map_async(Parallel::unordered(5), ticking)
             .map_async(Parallel::ordered(1), async move |n: u32| counted.wait(&clock, n).await)
             .build()
-            .expect("it is fine");
+            .unwrap();
         let report = pipeline.run(&rt, stream::iter(0..5)).await;
         assert_eq!(report.delivered, 5);
         steps.check();
@@ -167,7 +164,7 @@ fn a_full_stage_before_one_that_waits_does_not_hold_up_those_before_it() {
             .map_async(Parallel::ordered(1), async |n: u32| Ok::<_, String>(n))
             .then(async move |n: u32| counted.wait(&clock, n).await)
             .build()
-            .expect("it is fine");
+            .unwrap();
         let report = pipeline.run(&rt, stream::iter(0..7)).await;
         assert_eq!(report.delivered, 7);
         steps.check();
@@ -187,7 +184,7 @@ fn stages_that_wait_for_the_source_poll_it_once() {
             .map_async(few, same())
             .map_async(few, same())
             .build()
-            .expect("it is fine");
+            .unwrap();
         let (polls, mut sleep) = (AtomicU64::new(0), Box::pin(rt.sleep(ms(5))));
         let source = stream::poll_fn(|cx| {
             polls.fetch_add(1, Ordering::SeqCst);

@@ -41,10 +41,10 @@ impl Transform<u64> for Repeat {
 }
 
 async fn partial_batches_are_flushed<R: Runtime>(rt: R) {
-    let repeat = pipeline::<String>().transform(Repeat::default()).build().expect("it is fine");
+    let repeat = pipeline::<String>().transform(Repeat::default()).build().expect("valid settings");
     for _ in 0..2 {
         let (out, report) = repeat.run(&rt, stream::iter([0, 2, 1])).collect().await;
-        assert_eq!(out, [2, 2, 1, 3], "each run begins anew");
+        assert_eq!(out, [2, 2, 1, 3], "each run should start with an empty batch");
         assert_eq!((report.delivered, report.outputs), (3, 4));
         assert_conserved(&report);
     }
@@ -57,34 +57,38 @@ async fn weights_follow_the_emitted_items<R: Runtime>(rt: R) {
         move |_: &u64| seen.fetch_add(1, std::sync::atomic::Ordering::SeqCst) != nth
     };
     let first = pipeline::<String>().transform(Repeat::default()).filter(kept(0)).build();
-    let report = first.expect("it is fine").run(&rt, stream::iter([0, 0, 2])).await;
+    let report = first.expect("valid settings").run(&rt, stream::iter([0, 0, 2])).await;
     assert_eq!((report.filtered, report.delivered), (3, 0));
     let second = pipeline::<String>().transform(Repeat::default()).filter(kept(1)).build();
-    let report = second.expect("it is fine").run(&rt, stream::iter([0, 0, 2])).await;
+    let report = second.expect("valid settings").run(&rt, stream::iter([0, 0, 2])).await;
     assert_eq!((report.filtered, report.delivered), (0, 3));
 
     let fails = async |batch: Vec<u64>| {
         if batch.contains(&4) { Err("a 4".to_owned()) } else { Ok(batch.len()) }
     };
     let batches =
-        pipeline::<String>().batch(Batch::size(3), fails).skip().build().expect("it is fine");
+        pipeline::<String>().batch(Batch::size(3), fails).skip().build().expect("valid settings");
     let (out, report) = batches.run(&rt, stream::iter(0..8)).collect().await;
     assert_eq!((out, report.skipped, report.delivered), (vec![3, 2], 3, 5));
 }
 
 async fn faults_of_transforms<R: Runtime>(rt: R) {
     let skips =
-        pipeline::<String>().transform(Repeat::default()).skip().build().expect("it is fine");
+        pipeline::<String>().transform(Repeat::default()).skip().build().expect("valid settings");
     let (out, report) = skips.run(&rt, stream::iter([1, 13, 14, 2])).collect().await;
     assert_eq!((out, report.skipped, report.end), (vec![1, 2, 2, 3], 2, RunEnd::Finished));
     assert_conserved(&report);
 
-    let fails = pipeline::<String>().transform(Repeat::default()).build().expect("it is fine");
+    let fails = pipeline::<String>().transform(Repeat::default()).build().expect("valid settings");
     let (out, report) = fails.run(&rt, stream::iter([1, 13, 2])).collect().await;
-    assert_eq!((out, report.failed, report.end), (vec![1, 1], 1, RunEnd::Failed), "the tail too");
+    assert_eq!(
+        (out, report.failed, report.end),
+        (vec![1, 1], 1, RunEnd::Failed),
+        "the partial batch should be flushed"
+    );
     let report = fails.run(&rt, stream::iter([99])).await;
     assert_conserved(&report);
-    assert_eq!(report.into_result().expect_err("99").to_string(), "`Repeat`: 99");
+    assert_eq!(report.into_result().expect_err("the call should fail").to_string(), "`Repeat`: 99");
 }
 
 #[test]
@@ -104,7 +108,7 @@ fn a_batch_is_sent_after_its_delay() {
         let pipeline = pipeline::<String>()
             .batch(Batch::size(100).within(ms(10)), async |batch: Vec<u64>| Ok::<_, String>(batch))
             .build()
-            .expect("it is fine");
+            .unwrap();
         let mut out = Vec::new();
         let begun = rt.now();
         let run = pipeline.run(&rt, source.chain(stream::pending())).within(ms(100));

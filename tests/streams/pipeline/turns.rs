@@ -38,7 +38,7 @@ impl Runtime for Ticking {
 
     fn now(&self) -> Instant {
         let looks = self.looks.fetch_add(1, Ordering::SeqCst);
-        Instant::ZERO + self.step * u32::try_from(looks).expect("it is short")
+        Instant::ZERO + self.step * u32::try_from(looks).expect("the number should fit")
     }
 
     fn wall_clock(&self) -> SystemTime {
@@ -72,9 +72,9 @@ fn a_run_yields_after_128_items() {
         let taken = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&taken);
         let source = stream::repeat_with(move || counted.fetch_add(1, Ordering::SeqCst));
-        let pipeline = pipeline::<String>().filter(|_: &u64| false).build().expect("it is fine");
+        let pipeline = pipeline::<String>().filter(|_: &u64| false).build().unwrap();
         // Otherwise the first poll would do the setup.
-        let _open = pipeline.open(&rt).await.expect("it sets up");
+        let _open = pipeline.open(&rt).await.unwrap();
         let mut run = Box::pin(pipeline.run(&rt, source).into_future());
         for _ in 0..3 {
             Coop::begin_task();
@@ -106,7 +106,7 @@ impl Transform<u64> for Flood {
 #[test]
 fn a_stage_with_many_outputs_yields() {
     Sim::run(0, |rt| async move {
-        let pipeline = pipeline::<String>().transform(Flood).build().expect("it is fine");
+        let pipeline = pipeline::<String>().transform(Flood).build().unwrap();
         let token = CancellationToken::new();
         let stop = token.clone();
         let seen = Arc::new(AtomicU64::new(0));
@@ -130,8 +130,8 @@ fn a_stage_with_many_outputs_yields() {
             .await;
         assert_eq!((report.outputs, report.end), (10_000, RunEnd::Cancelled));
         assert_conserved(&report);
-        let seen = other.await.expect("it ends");
-        assert!(seen <= 4 * 1_024, "it had to wait for {seen}");
+        let seen = other.await.unwrap();
+        assert!(seen <= 4 * 1_024, "the other task waited for {seen} outputs");
     });
 }
 
@@ -149,7 +149,7 @@ fn calls_are_timed_by_sampling() {
                 .then(slow.clone())
                 .map_async(Parallel::ordered(4), slow)
                 .build()
-                .expect("it is fine");
+                .unwrap();
             let report = pipeline.run(&rt, stream::iter(0..100)).await;
             for stage in &report.stages {
                 assert_eq!((stage.mean_latency, stage.longest_latency), (ms(20), ms(30)));
@@ -168,9 +168,9 @@ fn unprocessed_items_are_not_counted_as_given() {
             clock.sleep(if n == 0 { ms(1) } else { ms(10_000) }).await;
             Ok::<_, String>(n)
         };
-        let one = pipeline::<String>().then(stage.clone()).build().expect("it is fine");
+        let one = pipeline::<String>().then(stage.clone()).build().unwrap();
         let many = pipeline::<String>().map_async(Parallel::unordered(3), stage).build();
-        let many = many.expect("it is fine");
+        let many = many.unwrap();
         let report = one.run(&rt, stream::iter(0..9)).within(ms(5)).drain_within(ms(5)).await;
         assert_eq!((report.delivered, report.unprocessed), (1, 1));
         assert_eq!((report.stages[0].taken, report.stages[0].given), (2, 1));
@@ -196,7 +196,7 @@ fn a_run_without_a_time_limit_reads_no_clock() {
                 n => Poll::Ready(Some(n)),
             }
         });
-        let pipeline = pipeline::<String>().filter(|_: &u64| false).build().expect("it is fine");
+        let pipeline = pipeline::<String>().filter(|_: &u64| false).build().unwrap();
         let report = pipeline.run(&clock, source).await;
         assert_eq!((report.filtered, clock.looks()), (1_980, 0));
     });

@@ -46,7 +46,7 @@ async fn tasks_that_cancel_add_children_and_wait_concurrently<R: Runtime>(rt: R)
         }));
     }
     for task in tasks {
-        task.await.expect("it ends");
+        task.await.expect("the task should finish");
     }
     assert!(root.is_cancelled());
 }
@@ -73,7 +73,7 @@ fn a_child_created_during_a_cancellation_is_cancelled() {
                 (0..round % 50).for_each(|_| std::hint::spin_loop());
                 token.cancel();
                 assert!(token.child().is_cancelled());
-                growing.map(|thread| thread.join().expect("no panic"))
+                growing.map(|thread| thread.join().unwrap())
             });
             let all = children.iter().flatten();
             assert!(all.into_iter().all(CancellationToken::is_cancelled), "round {round}");
@@ -122,7 +122,7 @@ fn a_cancellation_reaches_the_end_of_a_changing_chain() {
                 start.wait();
                 (0..round % 100).for_each(|_| std::hint::spin_loop());
                 token.cancel();
-                growing.map(|thread| thread.join().expect("no panic"))
+                growing.map(|thread| thread.join().unwrap())
             });
             assert!(lasts.iter().all(CancellationToken::is_cancelled), "round {round}");
         }
@@ -143,7 +143,7 @@ fn a_cancellation_reaches_all_that_is_left_of_a_tree() {
                     (random >> 33) % n
                 };
                 for _ in 0..300 {
-                    let mut tokens = tree.lock().expect("no panic");
+                    let mut tokens = tree.lock().unwrap();
                     let at = below(tokens.len());
                     if tokens.len() > 20 || (tokens.len() > 1 && below(2) == 0) {
                         let token = tokens.swap_remove(at);
@@ -154,7 +154,7 @@ fn a_cancellation_reaches_all_that_is_left_of_a_tree() {
                         drop(tokens);
                         let child = parent.child();
                         drop(parent);
-                        tree.lock().expect("no panic").push(child);
+                        tree.lock().unwrap().push(child);
                     }
                 }
             };
@@ -163,7 +163,7 @@ fn a_cancellation_reaches_all_that_is_left_of_a_tree() {
                     scope.spawn(move || change(thread));
                 }
             });
-            let tree = tree.into_inner().expect("no panic");
+            let tree = tree.into_inner().unwrap();
             assert!(!tree.iter().any(CancellationToken::is_cancelled));
             root.cancel();
             assert!(tree.iter().all(CancellationToken::is_cancelled), "round {round}");
@@ -216,10 +216,10 @@ fn a_waker_may_reenter_the_token() {
         let (own, born) = (token.clone(), Arc::clone(&children));
         when_woken(&mut cancelled, move || {
             own.cancel();
-            born.lock().expect("no panic").extend([own.child(), own.child().child()]);
+            born.lock().unwrap().extend([own.child(), own.child().child()]);
         });
         token.cancel();
-        let children = children.lock().expect("no panic");
+        let children = children.lock().unwrap();
         assert_eq!(children.len(), 2);
         assert!(children.iter().all(CancellationToken::is_cancelled));
     });

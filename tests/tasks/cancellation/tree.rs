@@ -25,7 +25,7 @@ fn clones_are_one_token() {
     clone.cancel();
     assert!(token.is_cancelled() && clone.is_cancelled());
     token.cancel();
-    assert!(token.is_cancelled(), "again does nothing");
+    assert!(token.is_cancelled());
     assert!(!CancellationToken::default().is_cancelled());
 }
 
@@ -79,7 +79,7 @@ fn a_child_is_cancelled_through_a_dropped_ancestor() {
     let guard = token.clone().drop_guard();
     let grandchild = token.child().child();
     drop(token);
-    assert!(!grandchild.is_cancelled(), "to drop a token is no request");
+    assert!(!grandchild.is_cancelled(), "dropping a token should not cancel it");
     drop(guard);
     assert!(grandchild.is_cancelled());
 }
@@ -131,10 +131,10 @@ fn a_panicking_waker_strands_no_other_waiter() {
 fn a_disarmed_guard_returns_its_token() {
     let token = CancellationToken::new();
     let child = token.child();
-    let disarmed = child.clone().drop_guard().disarm().expect("it has one");
+    let disarmed = child.clone().drop_guard().disarm().unwrap();
     assert!(!child.is_cancelled());
     disarmed.cancel();
-    assert!(child.is_cancelled(), "it is the same one");
+    assert!(child.is_cancelled());
     assert!(!token.is_cancelled());
 }
 
@@ -154,7 +154,7 @@ fn many_children_leave_nothing_in_their_parent() {
         }
         brief.clear();
     });
-    assert!(used.count_total >= MANY as u64, "they were made: {used:?}");
+    assert!(used.count_total >= MANY as u64, "the children should allocate: {used:?}");
     assert!(used.bytes_max < 64 << 10, "{used:?}");
     assert!(used.bytes_current < 16 << 10, "{used:?}");
     assert!(!token.is_cancelled() && !staying.iter().any(CancellationToken::is_cancelled));
@@ -235,13 +235,13 @@ fn many_children_are_cancelled_together() {
     token.cancel();
     assert!(children.iter().all(CancellationToken::is_cancelled));
     let used = measure(|| drop((token, children)));
-    assert!(used.bytes_current < 0, "it is given back: {used:?}");
+    assert!(used.bytes_current < 0, "the memory should be freed: {used:?}");
 }
 
 /// Runs `test` on a stack that a recursion through all levels would overflow.
 fn on_a_small_stack(test: impl FnOnce() + Send + 'static) {
     let thread = thread::Builder::new().stack_size(128 << 10).spawn(test);
-    thread.expect("the system has a thread for a test").join().expect("no panic");
+    thread.expect("the thread should start").join().expect("the task should not panic");
 }
 
 /// A chain of descendants, each the child of the one before it.
@@ -271,7 +271,7 @@ fn a_chain_of_descendants_can_be_dropped_in_any_order() {
 fn the_last_descendant_keeps_the_chain_alive() {
     on_a_small_stack(|| {
         let used = measure(|| {
-            let last = line().pop().expect("it is long");
+            let last = line().pop().unwrap();
             assert!(!last.is_cancelled());
             drop(last);
         });
@@ -293,7 +293,7 @@ fn a_chain_of_descendants_is_cancelled_to_its_end() {
     on_a_small_stack(|| {
         // The tokens in between were dropped.
         let mut line = line();
-        let last = line.pop().expect("it is long");
+        let last = line.pop().unwrap();
         line.truncate(1);
         line[0].cancel();
         assert!(last.is_cancelled());

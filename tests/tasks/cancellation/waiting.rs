@@ -36,7 +36,7 @@ async fn a_cancelled_token_is_ready_immediately<R: Runtime>(_rt: R) {
         [&mut waiting, &mut unpolled, &mut token.cancelled(), &mut token.child().cancelled()]
     {
         assert!(poll_once(waiter).await.is_ready());
-        assert!(poll_once(waiter).await.is_ready(), "and stays so");
+        assert!(poll_once(waiter).await.is_ready(), "the future should stay ready");
     }
     // The future works without its token.
     let orphan = CancellationToken::new().cancelled();
@@ -61,7 +61,7 @@ async fn every_waiter_is_woken<R: Runtime>(rt: R) {
     assert_eq!(count.load(Ordering::SeqCst), 0);
     token.cancel();
     for waiter in waiters {
-        waiter.await.expect("it ends");
+        waiter.await.expect("the task should finish");
     }
     assert_eq!(count.load(Ordering::SeqCst), 1_000);
 }
@@ -80,7 +80,7 @@ async fn waiters_of_descendants_are_woken<R: Runtime>(rt: R) {
     rt.yield_now().await;
     token.cancel();
     for waiter in waiters {
-        waiter.await.expect("it ends");
+        waiter.await.expect("the task should finish");
     }
 }
 
@@ -100,7 +100,7 @@ async fn the_waker_of_the_last_poll_is_woken<R: Runtime>(rt: R) {
     let moved = rt.spawn(cancelled);
     rt.yield_now().await;
     token.cancel();
-    moved.await.expect("it ends");
+    moved.await.expect("the task should finish");
 }
 
 async fn dropped_waiters_block_no_others<R: Runtime>(rt: R) {
@@ -118,14 +118,16 @@ async fn dropped_waiters_block_no_others<R: Runtime>(rt: R) {
         n % 3 != 0
     });
     token.cancel();
-    assert!(dropped.iter().all(|wakes| wakes.count() == 0), "who left is left alone");
+    assert!(dropped.iter().all(|wakes| wakes.count() == 0), "dropped waiters should not be woken");
     // Waiters that were woken and are never polled again don't delay the others either.
     waiters.drain(..10);
     for (waiter, wakes) in &mut waiters {
         assert_eq!(wakes.count(), 1);
         assert!(poll_with(Pin::new(waiter), wakes).is_ready());
     }
-    timeout(&rt, Duration::ZERO, token.cancelled()).await.expect("it is ready at once");
+    timeout(&rt, Duration::ZERO, token.cancelled())
+        .await
+        .expect("the call should return immediately");
 }
 
 /// Counts its polls, and is never ready.
@@ -184,7 +186,7 @@ async fn a_future_that_completes_returns_its_value<R: Runtime>(rt: R) {
     let task = rt.spawn(async move { running.run_until_cancelled(passing.passed()).await });
     rt.yield_now().await;
     gate.open();
-    assert!(matches!(task.await, Ok(Some(()))), "it is woken by both");
+    assert!(matches!(task.await, Ok(Some(()))));
 }
 
 async fn an_already_cancelled_token_polls_nothing<R: Runtime>(_rt: R) {
@@ -212,7 +214,10 @@ async fn a_cancelled_future_is_dropped<R: Runtime>(rt: R) {
     rt.yield_now().await;
     assert!(!dropped());
     token.cancel();
-    assert!(matches!(task.await, Ok((None, true))), "before the next line runs");
+    assert!(
+        matches!(task.await, Ok((None, true))),
+        "the future should be dropped before the call returns"
+    );
 }
 
 async fn an_aborted_task_cancels_by_its_guard<R: Runtime>(rt: R) {
@@ -227,7 +232,7 @@ async fn an_aborted_task_cancels_by_its_guard<R: Runtime>(rt: R) {
     rt.yield_now().await;
     assert!(!token.is_cancelled());
     task.abort();
-    waiter.await.expect("it ends");
+    waiter.await.expect("the task should finish");
     assert!(task.await.is_err());
 }
 
@@ -285,6 +290,6 @@ async fn no_waiter_of_a_tree_is_missed_or_woken_too_soon<R: Runtime>(rt: R) {
     assert!(living.clone().all(|node| !node.ended.load(Ordering::SeqCst)));
     living.for_each(|node| node.token.cancel());
     for task in tasks {
-        task.await.expect("it ends");
+        task.await.expect("the task should finish");
     }
 }

@@ -16,7 +16,7 @@ on_every_runtime!(
 in_virtual_time!(seeds = 1; mapping_an_endless_iterator_ends_at_the_first_error);
 
 async fn an_accept_loop_stays_within_the_limit<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(3).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(3).expect("valid limit");
     let accepting = rt.clone().spawn(async move {
         let connections = Census::default();
         let mut spawned = 0;
@@ -34,7 +34,7 @@ async fn an_accept_loop_stays_within_the_limit<R: Runtime>(rt: R) {
                     rt.sleep(ms(rt.entropy() % 3)).await;
                     continue;
                 }
-                spawn.await.expect("the executor is open");
+                spawn.await.expect("the executor should accept work");
             }
             spawned += 1;
             assert!(connections.now() <= 3);
@@ -43,12 +43,15 @@ async fn an_accept_loop_stays_within_the_limit<R: Runtime>(rt: R) {
         executor.shutdown(Drain::complete()).await;
         assert_eq!((executor.stats().started, executor.stats().errors), (20, 20));
     });
-    accepting.await.expect("no assertion fails");
+    accepting.await.expect("the task should finish");
 }
 
 async fn a_shutdown_ends_the_wait_for_room<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
-    let _endless = executor.spawn_when_ready(pending::<()>()).await.expect("there is room");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
+    let _endless = executor
+        .spawn_when_ready(pending::<()>())
+        .await
+        .expect("`spawn_when_ready` should succeed");
     let clone = executor.clone();
     let waiting = rt.spawn(async move { clone.spawn_when_ready(async {}).await.map(drop) });
     rt.yield_now().await;
@@ -59,14 +62,15 @@ async fn a_shutdown_ends_the_wait_for_room<R: Runtime>(rt: R) {
 
 async fn mapping_an_endless_iterator_ends_at_the_first_error<R: Runtime>(rt: R) {
     let fetch = async |page: u64| if page < 100 { Ok(page) } else { Err("no such page") };
-    for executor in [TaskExecutor::new(&rt).limit(4).expect("a limit"), TaskExecutor::new(&rt)] {
-        let error = executor.map(0.., fetch).await.expect_err("the pages end");
+    for executor in [TaskExecutor::new(&rt).limit(4).expect("valid limit"), TaskExecutor::new(&rt)]
+    {
+        let error = executor.map(0.., fetch).await.expect_err("the call should fail");
         assert!(matches!(error, GatherError::Failed { index: 100.., .. }), "{error:?}");
         assert!(executor.inline().map(0..u64::MAX, fetch).await.is_err());
 
         let mut pages = 0..1_500_u32;
         let unknown_length = std::iter::from_fn(|| pages.next());
         let all = executor.map(unknown_length, async |page| page).values().await;
-        assert!(all.expect("nothing fails").into_iter().eq(0..1_500));
+        assert!(all.expect("all tasks should succeed").into_iter().eq(0..1_500));
     }
 }

@@ -55,17 +55,17 @@ fn a_job_that_outlives_its_runtime_is_reported_immediately() {
             let runs = executor.clone();
             let job = async move {
                 let job = move || {
-                    begin.send(()).expect("somebody waits");
+                    begin.send(()).unwrap();
                     blocked.recv()
                 };
                 runs.run_blocking(job).await
             };
             let mut job = Box::pin(job);
             assert!(poll_once(&mut job).await.is_pending());
-            begun.recv().expect("it begins");
+            begun.recv().unwrap();
             (executor, job)
         })
-        .expect("tokio starts");
+        .unwrap();
         // The threads of the runtime end in the background.
         while !matches!(block_on(executor.spawn(async {})), Err(JoinError::RuntimeGone)) {}
         let report = block_on(executor.shutdown(Drain::within(LONG * 1_000)));

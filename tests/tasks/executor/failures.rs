@@ -26,14 +26,14 @@ fn logging<R: Runtime>(rt: &R) -> (TaskExecutor, Log) {
     let log = Log::default();
     let written = Arc::clone(&log);
     let hook = move |task: &TaskName, reason: &EndReason| {
-        written.lock().expect("no panic under it").push(format!("{task}: {reason}"));
+        written.lock().expect("the lock should not be poisoned").push(format!("{task}: {reason}"));
         panic_any("in the hook");
     };
-    (TaskExecutor::new(rt).on_failure(hook).limit(2).expect("a limit"), log)
+    (TaskExecutor::new(rt).on_failure(hook).limit(2).expect("valid limit"), log)
 }
 
 fn sorted(log: &Log) -> Vec<String> {
-    let mut lines = std::mem::take(&mut *log.lock().expect("no panic under it"));
+    let mut lines = std::mem::take(&mut *log.lock().expect("the lock should not be poisoned"));
     lines.sort();
     lines
 }
@@ -58,7 +58,9 @@ async fn each_failure_is_counted_and_reported_by_name<R: Runtime>(rt: R) {
     let stats = executor.stats();
     assert_eq!((stats.started, stats.errors, stats.panics), (4, 1, 2));
     // The job is named after its line, in `core/src`.
-    let [_, import, worker] = &by_name(&executor.failures())[..] else { panic!("three failed") };
+    let [_, import, worker] = &by_name(&executor.failures())[..] else {
+        panic!("expected three failures")
+    };
     assert_eq!((&import[..], &worker[..]), ("import: 1, 0", "worker: 0, 1"));
 }
 
@@ -109,7 +111,7 @@ async fn panics_of_destructors_are_reported<R: Runtime>(rt: R) {
     assert!(matches!(cancelled.await, Err(JoinError::Panicked(_))));
     let lines = ["cancelled: it panicked: when cancelled", "ended: it panicked: at the end"];
     assert_eq!(sorted(&log), lines);
-    executor.run(async {}).await.expect("the permits came back");
+    executor.run(async {}).await.expect("the permit should be released");
     assert_eq!(executor.stats().panics, 2);
 }
 

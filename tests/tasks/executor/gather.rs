@@ -36,24 +36,24 @@ async fn gather_returns_results_in_order<R: Runtime>(rt: R) {
             }
         })
         .collect();
-    let answers = executor.gather(futures).await.expect("all succeed");
+    let answers = executor.gather(futures).await.expect("all tasks should succeed");
     assert_eq!(answers, (0..20).collect::<Vec<_>>());
 }
 
 async fn an_empty_gather_returns_no_results<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     let none: [Fallible; 0] = [];
-    assert!(executor.gather(none).await.expect("nothing fails").is_empty());
+    assert!(executor.gather(none).await.expect("all tasks should succeed").is_empty());
     // The same while other work holds every permit.
     let other = executor.spawn(pending::<()>());
     rt.yield_now().await;
     let none: [Fallible; 0] = [];
-    assert!(executor.gather(none).await.expect("nothing fails").is_empty());
+    assert!(executor.gather(none).await.expect("all tasks should succeed").is_empty());
     drop(other);
 }
 
 async fn map_clones_what_it_captures<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(3).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(3).expect("valid limit");
     let names = Arc::new(["a", "b", "c", "d"]);
     let inner = rt.clone();
     let found = executor
@@ -62,18 +62,18 @@ async fn map_clones_what_it_captures<R: Runtime>(rt: R) {
             names.get(n).copied().ok_or(n)
         })
         .await;
-    assert_eq!(found.expect("all are there"), ["a", "b", "c", "d"]);
+    assert_eq!(found.expect("the call should succeed"), ["a", "b", "c", "d"]);
 }
 
 async fn plain_values_need_no_result<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let doubled = executor.map(0..4_u32, async |n| n * 2).values().await;
-    assert_eq!(doubled.expect("none panics"), [0, 2, 4, 6]);
+    assert_eq!(doubled.expect("all tasks should succeed"), [0, 2, 4, 6]);
     let panicked = executor
-        .map(0..4_u32, async |n| assert_ne!(n, 2, "not two"))
+        .map(0..4_u32, async |n| assert_ne!(n, 2, "on purpose"))
         .values()
         .await
-        .expect_err("one panics");
+        .expect_err("expected a panic");
     assert_eq!(panicked.index(), 2);
 }
 
@@ -87,11 +87,11 @@ async fn unordered_returns_the_quickest_first<R: Runtime>(rt: R) {
         })
         .unordered()
         .await;
-    assert_eq!(answers.expect("both succeed"), [20, 400]);
+    assert_eq!(answers.expect("all tasks should succeed"), [20, 400]);
 }
 
 async fn the_first_error_ends_the_rest_and_waits_for_it<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(8).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(8).expect("valid limit");
     let census = Census::default();
     let (seen, sleeper) = (census.clone(), rt.clone());
     let failed = executor
@@ -107,7 +107,7 @@ async fn the_first_error_ends_the_rest_and_waits_for_it<R: Runtime>(rt: R) {
             Ok(n)
         })
         .await;
-    assert_eq!(census.now(), 0, "all have ended when the error is told");
+    assert_eq!(census.now(), 0, "all tasks should end before the error is returned");
     match failed {
         Err(GatherError::Failed { index: 9, error: "nine" }) => {}
         other => panic!("{other:?}"),
@@ -123,7 +123,7 @@ async fn a_panic_in_gather_names_its_item<R: Runtime>(rt: R) {
             Ok::<_, String>(n)
         })
         .await;
-    let error = failed.expect_err("one panics");
+    let error = failed.expect_err("expected a panic");
     assert_eq!(error.index(), 1);
     assert_eq!(error.to_string(), "item 1 did not finish");
     assert!(
@@ -133,7 +133,7 @@ async fn a_panic_in_gather_names_its_item<R: Runtime>(rt: R) {
 }
 
 async fn a_panic_before_the_future_exists_fails_its_item<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(2).expect("valid limit");
     let callback = |n: u32| {
         assert_ne!(n, 1, "not one");
         async move { n }
@@ -145,7 +145,7 @@ async fn a_panic_before_the_future_exists_fails_its_item<R: Runtime>(rt: R) {
 }
 
 async fn settle_returns_every_outcome<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(2).expect("valid limit");
     let settled = executor
         .map(0..4_u32, async |n| {
             assert_ne!(n, 1, "not one");
@@ -163,7 +163,7 @@ async fn settle_returns_every_outcome<R: Runtime>(rt: R) {
 /// Drops a gather after its first poll, after its second, and so on to its end.
 async fn dropping_gather_ends_everything<R: Runtime>(rt: R) {
     for polls in 0..12 {
-        let executor = TaskExecutor::new(&rt).limit(3).expect("a limit");
+        let executor = TaskExecutor::new(&rt).limit(3).expect("valid limit");
         let census = Census::default();
         let (seen, inner) = (census.clone(), rt.clone());
         let gather = executor.map(0..6_u32, async move |n| {
@@ -185,6 +185,6 @@ async fn dropping_gather_ends_everything<R: Runtime>(rt: R) {
         eventually(&rt, "no task is left", || executor.stats().live == 0).await;
         // Every permit was released.
         let all = executor.map(0..3_u32, async |n| Ok::<_, String>(n)).await;
-        assert_eq!(all.expect("the executor goes on"), [0, 1, 2]);
+        assert_eq!(all.expect("the executor should accept work"), [0, 1, 2]);
     }
 }

@@ -58,17 +58,17 @@ fn any_order_of_wakes_ends_every_future() {
                 }
             }
         });
-        let executor = TaskExecutor::new(&rt).limit(1 + below(&rt, 20) as usize).expect("a limit");
+        let executor = TaskExecutor::new(&rt).limit(1 + below(&rt, 20) as usize).unwrap();
         let runs = all.into_iter().map(Steps::run);
-        assert_eq!(executor.inline().gather(runs).values().await.expect("no panic").len(), 60);
-        stepping.await.expect("it ends");
+        assert_eq!(executor.inline().gather(runs).values().await.unwrap().len(), 60);
+        stepping.await.unwrap();
     });
 }
 
 #[test]
 fn a_task_is_woken_only_by_futures_in_flight() {
     let all = [1, 1, 2].map(Steps::new);
-    let calls = stream::iter(all.clone()).map_async(3, Steps::run).expect("a limit").unordered();
+    let calls = stream::iter(all.clone()).map_async(3, Steps::run).unwrap().unordered();
     let mut calls = pin!(calls);
     let wakes = Wakes::new();
     assert!(poll_with(pin!(calls.next()), &wakes).is_pending());
@@ -95,11 +95,11 @@ fn a_future_that_yields_lets_other_tasks_run() {
             Poll::<()>::Pending
         })
     };
-    let mut calls = pin!(stream::iter(0..1_000).map_async(1_000, call).expect("a limit"));
+    let mut calls = pin!(stream::iter(0..1_000).map_async(1_000, call).unwrap());
     let wakes = Wakes::new();
     assert!(poll_with(pin!(calls.next()), &wakes).is_pending());
-    assert!(polls.get() <= 4, "{} polls in one", polls.get());
-    assert!(wakes.count() > 0, "it goes on");
+    assert!(polls.get() <= 4, "{} inner polls in one poll", polls.get());
+    assert!(wakes.count() > 0, "the task should wake itself");
 }
 
 fn take<S: Stream>(mut stream: Pin<&mut S>, count: usize) {
@@ -117,7 +117,7 @@ fn memory_follows_the_number_in_flight() {
         })
         .await;
     };
-    let mut calls = pin!(stream::iter(0..).map_async(1, wakes_itself).expect("a limit"));
+    let mut calls = pin!(stream::iter(0..).map_async(1, wakes_itself).unwrap());
     take(calls.as_mut(), 100);
     let kept = measure(|| take(calls.as_mut(), 10_000)).bytes_current;
     assert!(kept < 1_000, "{kept} bytes for late wakes");
@@ -127,7 +127,7 @@ fn memory_follows_the_number_in_flight() {
         let gate = gate.clone();
         async move |_: u32| gate.passed().await
     };
-    let calls = stream::iter(0..10_000).map_async(10_000, passes).expect("a limit").unordered();
+    let calls = stream::iter(0..10_000).map_async(10_000, passes).unwrap().unordered();
     let mut calls = pin!(calls);
     let kept = measure(|| {
         assert!(poll_with(pin!(calls.next()), &Wakes::new()).is_pending());

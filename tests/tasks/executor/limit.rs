@@ -18,24 +18,24 @@ on_every_runtime!(
 );
 
 async fn inline_borrows_and_contains_panics<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(2).expect("valid limit");
     let words = vec![String::from("one"), String::from("three")];
     let lengths = executor.inline().map(&words, async |word: &String| Ok::<_, String>(word.len()));
-    assert_eq!(lengths.await.expect("all succeed"), [3, 5]);
+    assert_eq!(lengths.await.expect("all tasks should succeed"), [3, 5]);
 
     let borrowed = executor.inline().run(async { words.len() }).await;
-    assert_eq!(borrowed.expect("runs"), 2);
+    assert_eq!(borrowed.expect("the task should finish"), 2);
 
     let panicked = executor.inline().run(async { panic!("on purpose") }).await;
     assert!(matches!(panicked, Err(RunError::Panicked(_))), "{panicked:?}");
     let late = executor.inline().run(pending::<()>()).timeout(Duration::from_millis(2)).await;
     assert!(matches!(late, Err(RunError::Elapsed(_))), "{late:?}");
-    assert_eq!(executor.stats().started, 0, "no task was needed");
+    assert_eq!(executor.stats().started, 0, "no task should be spawned");
 }
 
 async fn inline_releases_its_permits<R: Runtime>(rt: R) {
     for polls in 0..8 {
-        let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
+        let executor = TaskExecutor::new(&rt).limit(2).expect("valid limit");
         let inline = executor.inline();
         let fails = async |n: u32| {
             rt.yield_now().await;
@@ -56,12 +56,12 @@ async fn inline_releases_its_permits<R: Runtime>(rt: R) {
             theirs.passed().await;
             Ok::<_, String>(())
         });
-        met.await.expect("both run at once");
+        met.await.expect("both tasks should run concurrently");
     }
 }
 
 async fn the_limit_spans_all_methods<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(2).expect("valid limit");
     let census = Census::default();
     let work = {
         let (census, rt) = (census.clone(), rt.clone());
@@ -86,17 +86,17 @@ async fn the_limit_spans_all_methods<R: Runtime>(rt: R) {
     });
     let (gathered, in_place, in_thread) =
         join3(gathered.into_future(), in_place.into_future(), in_thread).await;
-    assert_eq!(gathered.expect("all succeed").len(), 5);
-    assert_eq!(in_place.expect("all succeed").len(), 5);
-    in_thread.expect("runs");
+    assert_eq!(gathered.expect("all tasks should succeed").len(), 5);
+    assert_eq!(in_place.expect("all tasks should succeed").len(), 5);
+    in_thread.expect("the task should finish");
     for task in spawned {
-        task.await.expect("runs").expect("succeeds");
+        task.await.expect("the task should finish").expect("the task should finish");
     }
-    assert!((1..=2).contains(&census.most()), "{} at once", census.most());
+    assert!((1..=2).contains(&census.most()), "{} ran concurrently", census.most());
 }
 
 async fn a_turn_is_passed_on_when_its_taker_is_dropped<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     let gate = Gate::default();
     let mut first = Box::pin(executor.inline().run(gate.passed()));
     assert!(poll_once(&mut first).await.is_pending());
@@ -107,7 +107,7 @@ async fn a_turn_is_passed_on_when_its_taker_is_dropped<R: Runtime>(rt: R) {
     gate.open();
     assert!(poll_once(&mut first).await.is_ready());
     // The permit is promised to the second.
-    assert!(poll_once(&mut third).await.is_pending(), "nobody overtakes");
+    assert!(poll_once(&mut third).await.is_pending(), "a new caller should not overtake a waiter");
     drop(second);
     match poll_once(&mut third).await {
         Poll::Ready(Ok(3)) => {}

@@ -10,7 +10,7 @@ on_every_runtime!(seeds = 2;
 );
 
 async fn ten_thousand_items_never_exceed_the_limit<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(64).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(64).expect("valid limit");
     let census = Census::default();
     let (seen, inner) = (census.clone(), rt.clone());
     let answers = executor
@@ -20,8 +20,8 @@ async fn ten_thousand_items_never_exceed_the_limit<R: Runtime>(rt: R) {
             Ok::<_, String>(n)
         })
         .await;
-    assert_eq!(answers.expect("all succeed"), (0..10_000).collect::<Vec<_>>());
-    assert!((2..=64).contains(&census.most()), "{} at once", census.most());
+    assert_eq!(answers.expect("all tasks should succeed"), (0..10_000).collect::<Vec<_>>());
+    assert!((2..=64).contains(&census.most()), "{} ran concurrently", census.most());
     assert_eq!(census.now(), 0);
 }
 
@@ -34,5 +34,5 @@ async fn a_gather_of_more_futures_than_a_word_has_bits<R: Runtime>(rt: R) {
             Ok::<_, String>(n)
         })
         .await;
-    assert_eq!(answers.expect("all succeed"), (0..count).collect::<Vec<_>>());
+    assert_eq!(answers.expect("all tasks should succeed"), (0..count).collect::<Vec<_>>());
 }

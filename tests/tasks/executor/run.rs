@@ -22,9 +22,12 @@ on_every_runtime!(
 
 async fn run_returns_the_futures_value<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
-    assert_eq!(executor.run(async { 42 }).await.expect("runs"), 42);
+    assert_eq!(executor.run(async { 42 }).await.expect("the task should finish"), 42);
     let limit = Duration::from_secs(60);
-    assert_eq!(executor.run(async { 43 }).timeout(limit).await.expect("runs"), 43);
+    assert_eq!(
+        executor.run(async { 43 }).timeout(limit).await.expect("the task should finish"),
+        43
+    );
 }
 
 async fn run_does_nothing_before_it_is_polled<R: Runtime>(rt: R) {
@@ -36,7 +39,7 @@ async fn run_does_nothing_before_it_is_polled<R: Runtime>(rt: R) {
 }
 
 async fn a_panic_is_an_error_and_affects_no_other_task<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     for _ in 0..3 {
         let panicked = executor.run(async { panic!("on purpose") }).await;
         match panicked {
@@ -44,7 +47,7 @@ async fn a_panic_is_an_error_and_affects_no_other_task<R: Runtime>(rt: R) {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(executor.run(async { 1 }).await.expect("the permit came back"), 1);
+    assert_eq!(executor.run(async { 1 }).await.expect("the permit should be released"), 1);
 }
 
 async fn run_with_a_timeout_cancels_the_work<R: Runtime>(rt: R) {
@@ -64,7 +67,7 @@ async fn run_with_a_timeout_cancels_the_work<R: Runtime>(rt: R) {
 }
 
 async fn waiting_for_a_turn_counts_against_the_timeout<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     // The task counts as live before it has its permit, so it sets a flag when it runs.
     let is_running = Arc::new(AtomicBool::new(false));
     let runs = Arc::clone(&is_running);
@@ -76,7 +79,7 @@ async fn waiting_for_a_turn_counts_against_the_timeout<R: Runtime>(rt: R) {
     let second = executor.run(async {}).timeout(Duration::from_millis(5)).await;
     assert!(matches!(second, Err(RunError::Elapsed(_))), "{second:?}");
     drop(first);
-    executor.run(async {}).await.expect("the one that gave up left the queue");
+    executor.run(async {}).await.expect("the cancelled caller should leave the queue");
 }
 
 async fn dropping_run_cancels_the_work<R: Runtime>(rt: R) {
@@ -92,10 +95,10 @@ async fn dropping_run_cancels_the_work<R: Runtime>(rt: R) {
 }
 
 async fn run_blocking_returns_its_value_and_contains_panics<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
-    assert_eq!(executor.run_blocking(|| 6 * 7).await.expect("runs"), 42);
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
+    assert_eq!(executor.run_blocking(|| 6 * 7).await.expect("the task should finish"), 42);
     let panicked = executor.run_blocking(|| panic!("on purpose")).await;
     assert!(matches!(panicked, Err(RunError::Panicked(_))), "{panicked:?}");
-    assert_eq!(executor.run_blocking(|| 1).await.expect("the permit came back"), 1);
+    assert_eq!(executor.run_blocking(|| 1).await.expect("the permit should be released"), 1);
     eventually(&rt, "no job is left", || executor.stats().live == 0).await;
 }

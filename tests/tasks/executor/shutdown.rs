@@ -24,13 +24,13 @@ on_every_runtime!(
 crate::common::in_virtual_time!(shutdown_cancels_after_its_patience,);
 
 async fn cancel_all_ends_running_and_waiting_tasks<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     let tasks: Vec<_> = (0..3).map(|_| executor.spawn(pending::<()>())).collect();
     assert_eq!(executor.cancel_all(), 3);
     for task in tasks {
         assert!(matches!(task.await, Err(JoinError::Cancelled)));
     }
-    assert_eq!(executor.run(async { 1 }).await.expect("new work is taken"), 1);
+    assert_eq!(executor.run(async { 1 }).await.expect("the executor should accept work"), 1);
     let gather = executor.map(0..3_u32, async |_| {
         pending::<()>().await;
         Ok::<_, String>(())
@@ -38,7 +38,7 @@ async fn cancel_all_ends_running_and_waiting_tasks<R: Runtime>(rt: R) {
     let mut gather = gather.into_future();
     assert!(poll_once(&mut gather).await.is_pending());
     executor.cancel_all();
-    let error = gather.await.expect_err("its tasks were cancelled");
+    let error = gather.await.expect_err("should be cancelled");
     assert!(
         matches!(error, GatherError::Unfinished { index: 0, error: RunError::Cancelled }),
         "{error:?}"
@@ -57,7 +57,7 @@ async fn a_detached_task_is_still_shut_down<R: Runtime>(rt: R) {
     assert_eq!(executor.stats().live, 1);
     let report = executor.shutdown(Drain::now()).await;
     assert_eq!((report.finished, report.cancelled), (0, 1));
-    assert!(dropped(), "after an awaited shutdown nothing runs");
+    assert!(dropped(), "nothing should run after the shutdown");
 }
 
 async fn dropping_the_last_clone_ends_everything<R: Runtime>(rt: R) {
@@ -66,7 +66,7 @@ async fn dropping_the_last_clone_ends_everything<R: Runtime>(rt: R) {
     let task = executor.spawn(pending::<()>());
     drop(executor);
     rt.yield_now().await;
-    assert!(!task.is_finished(), "a clone is left");
+    assert!(!task.is_finished(), "a clone should keep the executor running");
     drop(clone);
     assert!(matches!(task.await, Err(JoinError::Cancelled)));
 }
@@ -103,7 +103,7 @@ async fn shutdown_cancels_after_its_patience<R: Runtime>(rt: R) {
 }
 
 async fn shutdown_takes_no_more_work<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     executor.shutdown(Drain::complete()).await;
     let ran = executor.run(async {}).await;
     assert!(matches!(ran, Err(RunError::Closed)), "{ran:?}");
@@ -111,14 +111,14 @@ async fn shutdown_takes_no_more_work<R: Runtime>(rt: R) {
     let in_thread = executor.run_blocking(|| ()).await;
     assert!(matches!(in_thread, Err(RunError::Closed)), "{in_thread:?}");
     let gathered = executor.map(0..3_u32, async |n| Ok::<_, String>(n)).await;
-    let error = gathered.expect_err("nothing is taken");
+    let error = gathered.expect_err("the executor should reject new work");
     assert!(matches!(error, GatherError::Unfinished { index: 0, error: RunError::Closed }));
     // Inline work is not affected, and every permit was released.
-    assert_eq!(executor.inline().run(async { 1 }).await.expect("runs"), 1);
+    assert_eq!(executor.inline().run(async { 1 }).await.expect("the task should finish"), 1);
 }
 
 async fn shutdown_refuses_a_run_that_waits_for_a_permit<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     let gate = Gate::default();
     let passing = gate.clone();
     let mut first = Box::pin(executor.run(async move { passing.passed().await }));
@@ -128,7 +128,7 @@ async fn shutdown_refuses_a_run_that_waits_for_a_permit<R: Runtime>(rt: R) {
     let mut shutdown = Box::pin(executor.shutdown(Drain::complete()));
     assert!(poll_once(&mut shutdown).await.is_pending());
     gate.open();
-    first.await.expect("it was let finish");
+    first.await.expect("the task should run to completion");
     let refused = second.await;
     assert!(matches!(refused, Err(RunError::Closed)), "{refused:?}");
     let report = shutdown.await;
@@ -147,12 +147,12 @@ async fn shutdown_can_be_dropped_and_called_again<R: Runtime>(rt: R) {
     gate.open();
     let report = executor.shutdown(Drain::complete()).await;
     assert_eq!(report.cancelled, 0);
-    task.await.expect("it was let finish");
+    task.await.expect("the task should run to completion");
 }
 
 async fn shutdown_of_an_idle_executor_is_quick<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
-    executor.run(async {}).await.expect("runs");
+    executor.run(async {}).await.expect("the task should finish");
     let mut shutdown = Box::pin(executor.shutdown(Drain::within(Duration::from_secs(3_600))));
     eventually(&rt, "no task is left", || executor.stats().live == 0).await;
     assert!(poll_once(&mut shutdown).await.is_ready());

@@ -125,7 +125,7 @@ async fn running_and_queued_work_ends_as_documented<R: Runtime>(rt: R) {
                 .boxed()
             });
 
-            let executor = TaskExecutor::new(&rt).limit(4).expect("a limit");
+            let executor = TaskExecutor::new(&rt).limit(4).expect("valid limit");
             let work = start.apply(executor.clone(), uploads.collect());
             join(work, rt.sleep(ms(1)).then(|()| stop.apply(executor))).await;
             rt.sleep(ms(5_000)).await;
@@ -138,7 +138,7 @@ async fn running_and_queued_work_ends_as_documented<R: Runtime>(rt: R) {
 
 async fn a_rejection_does_not_hide_a_later_failure<R: Runtime>(rt: R) {
     for failing in [None, Some(3)] {
-        let executor = TaskExecutor::new(&rt).limit(4).expect("a limit");
+        let executor = TaskExecutor::new(&rt).limit(4).expect("valid limit");
         let uploads = executor.gather((0..8).map(|n| {
             rt.sleep(ms(10 + 10 * n))
                 .map(move |()| if failing == Some(n) { Err(n) } else { Ok(()) })
@@ -157,19 +157,19 @@ async fn a_rejection_does_not_hide_a_later_failure<R: Runtime>(rt: R) {
 
 async fn a_running_blocking_function_outlasts_every_stop<R: Runtime>(rt: R) {
     for stop in STOPS {
-        let executor = TaskExecutor::new(&rt).limit(1).expect("a limit");
+        let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
         let (start, started) = futures::channel::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel();
         let (finish, finished) = futures::channel::oneshot::channel();
         let running = executor.run_blocking(move || (start.send(()), finish.send(released.recv())));
         let stopping = async {
-            started.await.expect("the function starts");
+            started.await.expect("the function should start");
             let mut queued = Box::pin(executor.run_blocking(|| ()));
             assert!(poll_once(&mut queued).await.is_pending());
             stop.apply(executor.clone()).now_or_never();
             let is_open = matches!(stop, Stop::CancelAll | Stop::Drop);
 
-            release.send(()).expect("the function is waiting");
+            release.send(()).expect("the receiver should be alive");
             assert_eq!(finished.await, Ok(Ok(())));
             assert_eq!(queued.await.is_ok(), is_open, "{stop:?}");
         };

@@ -21,5 +21,5 @@ async fn a_blocked_thread_is_reported_as_stuck<R: Runtime>(rt: R) {
     assert_eq!(report.stuck.len(), 1);
     assert!(report.stuck[0].to_string().contains("task_executor.rs"), "{:?}", report.stuck);
     drop(release);
-    job.await.expect("it ran to its end").expect_err("the sender is gone");
+    job.await.expect("the task should finish").expect_err("the call should fail");
 }

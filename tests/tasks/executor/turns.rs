@@ -10,17 +10,20 @@ use crate::common::{lets_others_run, on_every_runtime};
 on_every_runtime!(seeds = 5; work_that_is_ready, an_executor_that_is_closed, a_token_that_is_cancelled);
 
 async fn work_that_is_ready<R: Runtime>(rt: R) {
-    let executor = TaskExecutor::new(&rt).limit(2).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(2).expect("valid limit");
     let inline = executor.inline();
     let runs = async {
         loop {
-            inline.run(async {}).await.expect("it runs");
+            inline.run(async {}).await.expect("`run` should succeed");
         }
     };
     lets_others_run(&rt, runs).await;
     let gathers = async {
         loop {
-            inline.gather([async { Ok::<_, Infallible>(1) }]).await.expect("it runs");
+            inline
+                .gather([async { Ok::<_, Infallible>(1) }])
+                .await
+                .expect("`gather` should succeed");
         }
     };
     lets_others_run(&rt, gathers).await;
@@ -49,7 +52,7 @@ async fn a_token_that_is_cancelled<R: Runtime>(rt: R) {
         }
     };
     lets_others_run(&rt, waits).await;
-    let work = || async { unreachable!("it is over") };
+    let work = || async { unreachable!("cancelled work should not run") };
     let runs = async { while token.run_until_cancelled(work()).await.is_none() {} };
     lets_others_run(&rt, runs).await;
 }

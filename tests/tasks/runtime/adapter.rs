@@ -76,7 +76,7 @@ fn tasks_run_on_a_static_executor() {
                 let deadline = rt.now() + Duration::from_millis(2);
                 rt.sleep_until(deadline).await;
                 assert!(rt.now() >= deadline);
-                rt.unblock(|| 3).await.expect("it ends")
+                rt.unblock(|| 3).await.unwrap()
             }
         });
         drop(rt.spawn(async move {
@@ -86,7 +86,7 @@ fn tasks_run_on_a_static_executor() {
         // Nothing drives the executor yet.
         assert!(!task.is_finished() && !dropped());
         let value = smol::block_on(EXECUTOR.run(task));
-        assert_eq!(value.expect("it ends"), 3);
+        assert_eq!(value.unwrap(), 3);
         assert!(dropped());
     });
 }
@@ -102,7 +102,7 @@ mod block_on_helper {
             later.sleep(Duration::from_secs(3_600)).await;
         })
         .detach();
-        let value = rt.spawn(async { 4 }).await.expect("it ends");
+        let value = rt.spawn(async { 4 }).await.expect("the task should finish");
         (rt, value)
     }
 
@@ -111,7 +111,7 @@ mod block_on_helper {
         SmolGlobal::run(|clock| async move {
             eventually(&clock, "the task that `main` left behind is dropped", dropped).await;
         });
-        let error = block_on(rt.spawn(async {})).expect_err("it has been shut down");
+        let error = block_on(rt.spawn(async {})).expect_err("should fail without a runtime");
         assert!(error.is_runtime_gone(), "{error:?}");
     }
 
@@ -120,7 +120,7 @@ mod block_on_helper {
         watched("block_on_helper::of_tokio", || {
             let (held, dropped) = Held::new();
             let main = mtaio_tokio::block_on(|rt| leaves_something_behind(rt, held));
-            let (rt, value) = main.expect("the system has threads");
+            let (rt, value) = main.unwrap();
             assert_eq!(value, 4);
             is_left_behind(rt, dropped);
         });
@@ -131,7 +131,7 @@ mod block_on_helper {
         watched("block_on_helper::of_smol", || {
             let (held, dropped) = Held::new();
             let main = mtaio_smol::block_on(|rt| leaves_something_behind(rt, held));
-            let (rt, value) = main.expect("the system has threads");
+            let (rt, value) = main.unwrap();
             assert_eq!(value, 4);
             is_left_behind(rt, dropped);
         });
@@ -147,7 +147,7 @@ mod block_on_helper {
                 mtaio_smol::block_on(|_| async { panic!("main") }).map(|(): ()| ())
             });
             for thread in [tokio, smol] {
-                let panic = thread.join().expect_err("it is not swallowed");
+                let panic = thread.join().unwrap_err();
                 assert_eq!(panic.downcast_ref::<&str>(), Some(&"main"));
             }
         });

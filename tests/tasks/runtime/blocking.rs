@@ -37,7 +37,7 @@ impl<R: Runtime> Busy<R> {
     }
 
     fn take(&self) -> Vec<Job> {
-        std::mem::take(&mut self.waiting.lock().expect("nobody panics"))
+        std::mem::take(&mut self.waiting.lock().expect("the lock should not be poisoned"))
     }
 }
 
@@ -68,7 +68,7 @@ impl<R: Runtime> Runtime for Busy<R> {
     }
 
     fn spawn_blocking(&self, job: Job) {
-        self.waiting.lock().expect("nobody panics").push(job);
+        self.waiting.lock().expect("the lock should not be poisoned").push(job);
     }
 }
 
@@ -113,14 +113,18 @@ async fn a_job_that_has_started_runs_to_its_end<R: Runtime>(rt: R) {
     let job = busy.unblock({
         let slot = Arc::clone(&slot);
         move || {
-            let me = slot.lock().expect("nobody panics").take().expect("put there before");
+            let me = slot
+                .lock()
+                .expect("the lock should not be poisoned")
+                .take()
+                .expect("should not be taken yet");
             me.abort();
             3
         }
     });
-    *slot.lock().expect("nobody panics") = Some(job.abort_handle());
+    *slot.lock().expect("the lock should not be poisoned") = Some(job.abort_handle());
     busy.start();
-    assert_eq!(job.await.expect("it can't be stopped"), 3);
+    assert_eq!(job.await.expect("the task should run to completion"), 3);
 }
 
 async fn a_job_that_the_runtime_drops_returns_runtime_gone<R: Runtime>(rt: R) {
@@ -141,7 +145,7 @@ async fn a_panic_in_a_job_s_destructor_is_returned<R: Runtime>(rt: R) {
     let job = busy.unblock(move || drop(bomb));
     job.abort();
     busy.start();
-    let error = job.await.expect_err("it did not run");
+    let error = job.await.expect_err("the task should fail");
     assert_eq!(error.to_string(), "the task panicked: in the job's destructor");
-    assert_eq!(rt.unblock(|| 1).await.expect("others go on"), 1);
+    assert_eq!(rt.unblock(|| 1).await.expect("the runtime should keep working"), 1);
 }

@@ -18,7 +18,7 @@ async fn dropping_a_finished_task_drops_its_value<R: Runtime>(rt: R) {
     let (held, dropped) = Held::new();
     let task = rt.spawn(async move { held });
     eventually(&rt, "the task is finished", || task.is_finished()).await;
-    assert!(!dropped(), "the handle may still ask for the value");
+    assert!(!dropped(), "the handle should keep the value");
     drop(task);
     assert!(dropped());
 
@@ -41,7 +41,7 @@ async fn aborting_twice_is_harmless<R: Runtime>(rt: R) {
     let handle = task.abort_handle();
     task.abort();
     handle.abort();
-    let error = task.await.expect_err("it can't end");
+    let error = task.await.expect_err("the task should fail");
     assert!(matches!(error, JoinError::Cancelled), "{error:?}");
     assert!(error.is_cancelled() && !error.is_panicked() && !error.is_runtime_gone());
     handle.abort();
@@ -64,7 +64,7 @@ async fn an_abort_handle_keeps_nothing_alive<R: Runtime>(rt: R) {
     let handle = task.abort_handle();
     eventually(&rt, "the task is finished", || task.is_finished()).await;
     drop(task);
-    assert!(dropped(), "an abort handle does not keep the value");
+    assert!(dropped(), "an abort handle should not keep the value");
     assert!(handle.is_finished());
 }
 
@@ -75,13 +75,13 @@ async fn a_task_that_ends_in_the_poll_that_aborts_it_returns_its_value<R: Runtim
         let (slot, gate) = (Arc::clone(&slot), gate.clone());
         async move {
             gate.passed().await;
-            if let Some(me) = slot.lock().expect("nobody panics").as_ref() {
+            if let Some(me) = slot.lock().expect("the lock should not be poisoned").as_ref() {
                 me.abort();
             }
             4
         }
     });
-    *slot.lock().expect("nobody panics") = Some(task.abort_handle());
+    *slot.lock().expect("the lock should not be poisoned") = Some(task.abort_handle());
     gate.open();
-    assert_eq!(task.await.expect("it had ended"), 4);
+    assert_eq!(task.await.expect("the task should run to completion"), 4);
 }

@@ -38,15 +38,15 @@ async fn a_task_inherits_the_earlier_of_two_deadlines<R: Runtime>(rt: R) {
             ambient.enter(|| rt.spawn(async { deadline() }))
         })
     };
-    assert_eq!(nested(HOUR, DAY).await.expect("it ends"), Some(HOUR));
-    assert_eq!(nested(DAY, HOUR).await.expect("it ends"), Some(HOUR));
+    assert_eq!(nested(HOUR, DAY).await.expect("the task should finish"), Some(HOUR));
+    assert_eq!(nested(DAY, HOUR).await.expect("the task should finish"), Some(HOUR));
 }
 
 async fn an_attached_future_has_its_own_context<R: Runtime>(rt: R) {
     let seen = Ambient::empty().with_deadline(HOUR).attach(async {
         let before = deadline();
         rt.sleep(Duration::from_millis(1)).await;
-        (before, deadline(), rt.spawn(async { deadline() }).await.expect("it ends"))
+        (before, deadline(), rt.spawn(async { deadline() }).await.expect("the task should finish"))
     });
     assert_eq!(seen.await, (Some(HOUR), Some(HOUR), Some(HOUR)));
     assert_eq!(deadline(), None);
@@ -63,7 +63,7 @@ async fn a_deadline_does_not_cancel_a_task<R: Runtime>(rt: R) {
             }
         })
     });
-    assert_eq!(task.await.expect("only waits that honour a deadline end early"), 8);
+    assert_eq!(task.await.expect("the task should run to completion"), 8);
 }
 
 /// Sends the deadlines that it sees, in its first poll and in a later one.
@@ -75,13 +75,13 @@ async fn observe(seen: oneshot::Sender<[Option<Instant>; 2]>) {
 
 #[test]
 fn a_deadline_around_tokio_s_block_on_is_not_inherited() {
-    let runtime = Builder::new_current_thread().enable_time().build().expect("threads");
-    let rt = Tokio::new(runtime.handle().clone()).expect("timers");
+    let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+    let rt = Tokio::new(runtime.handle().clone()).unwrap();
     let (sender, seen) = oneshot::channel();
     rt.spawn_detached(TaskName::new("detached"), observe(sender));
     let (seen, outside) = under(HOUR, || runtime.block_on(async { (seen.await, deadline()) }));
     assert_eq!(seen, Ok([None, None]));
-    assert_eq!(outside, Some(HOUR), "the future of tokio's own `block_on` sees the deadline");
+    assert_eq!(outside, Some(HOUR), "the future in tokio's `block_on` should see the deadline");
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn a_deadline_around_smol_s_block_on_is_not_inherited() {
 fn the_main_of_block_on_inherits_nothing() {
     under(HOUR, || {
         let seen = |first| async move { (first, deadline()) };
-        assert_eq!(mtaio_tokio::block_on(|_| seen(deadline())).expect("threads"), (None, None));
-        assert_eq!(mtaio_smol::block_on(|_| seen(deadline())).expect("threads"), (None, None));
+        assert_eq!(mtaio_tokio::block_on(|_| seen(deadline())).unwrap(), (None, None));
+        assert_eq!(mtaio_smol::block_on(|_| seen(deadline())).unwrap(), (None, None));
         assert_eq!(mtaio_sim::Sim::run(0, |_| seen(deadline())), (None, None));
     });
 }

@@ -18,11 +18,8 @@ fn tasks_can_be_dropped_detached_and_aborted<H: Host>() {
     assert!(handle.is_finished());
     detached.detach();
     aborted.abort();
-    let error = block_on(aborted).expect_err("it never ended");
-    assert!(
-        matches!(error, JoinError::RuntimeGone),
-        "the abort came after the shutdown: {error:?}"
-    );
+    let error = block_on(aborted).expect_err("the task should fail");
+    assert!(matches!(error, JoinError::RuntimeGone), "expected `RuntimeGone`, got {error:?}");
     assert!(error.is_runtime_gone() && !error.is_cancelled() && !error.is_panicked());
 }
 

@@ -40,15 +40,15 @@ mod unobserved {
 fn panic_of<T>(result: Result<T, JoinError>) -> Panic {
     match result {
         Err(JoinError::Panicked(panic)) => panic,
-        Err(other) => panic!("not a panic: {other:?}"),
-        Ok(_) => panic!("not a panic: a value"),
+        Err(other) => panic!("expected a panic, got {other:?}"),
+        Ok(_) => panic!("expected a panic, got a value"),
     }
 }
 
 async fn a_panic_is_returned_with_its_message<R: Runtime>(rt: R) {
     let number = 7;
     let error = rt.spawn(async move { panic!("number {number}") }).await.map(|(): ()| ());
-    let error = error.expect_err("it panics");
+    let error = error.expect_err("expected a panic");
     assert_eq!(error.to_string(), "the task panicked: number 7");
     assert!(error.is_panicked() && !error.is_cancelled() && !error.is_runtime_gone());
     assert_eq!(panic_of::<()>(Err(error)).message(), "number 7");
@@ -68,7 +68,7 @@ async fn a_payload_that_is_not_text_is_kept<R: Runtime>(rt: R) {
 async fn a_panic_can_be_resumed<R: Runtime>(rt: R) {
     let panic = panic_of(rt.spawn(async { panic_any(43_u32) }).await.map(|(): ()| ()));
     let resumed = catch_unwind(AssertUnwindSafe(|| -> () { panic.resume() }));
-    let payload = resumed.expect_err("`resume` panics");
+    let payload = resumed.expect_err("expected a panic");
     assert_eq!(payload.downcast_ref::<u32>(), Some(&43));
 }
 
@@ -96,7 +96,7 @@ async fn a_panic_in_the_destructor_of_an_ended_future_is_returned<R: Runtime>(rt
     let (held, dropped) = Held::new();
     let panic = panic_of(rt.spawn(Ends::with(held)).await);
     assert_eq!(panic.message(), "in the future's destructor");
-    assert!(dropped(), "the value is dropped, because the task returns the panic");
+    assert!(dropped(), "the value should be dropped");
 }
 
 async fn a_panic_in_a_destructor_after_a_panic_is_contained<R: Runtime>(rt: R) {
@@ -115,7 +115,7 @@ async fn a_task_returns_a_panic_if_its_future_and_its_value_both_panic_when_drop
     let told = ["in the future's destructor", "in the value's destructor"];
     let panic = panic_of(task.await);
     assert!(told.contains(&panic.message()), "{panic:?}");
-    assert_eq!(rt.spawn(async { 1 }).await.expect("the runtime goes on"), 1);
+    assert_eq!(rt.spawn(async { 1 }).await.expect("the runtime should keep working"), 1);
 }
 
 async fn an_unwanted_value_may_panic_when_dropped<R: Runtime>(rt: R) {
@@ -128,7 +128,11 @@ async fn an_unwanted_value_may_panic_when_dropped<R: Runtime>(rt: R) {
             async move {
                 gate.passed().await;
                 // The task drops or detaches its own handle, and then ends.
-                let me = slot.lock().expect("nobody panics").take().expect("put there before");
+                let me = slot
+                    .lock()
+                    .expect("the lock should not be poisoned")
+                    .take()
+                    .expect("should not be taken yet");
                 if detached {
                     me.detach();
                 } else {
@@ -138,12 +142,12 @@ async fn an_unwanted_value_may_panic_when_dropped<R: Runtime>(rt: R) {
             }
         });
         let handle = task.abort_handle();
-        *slot.lock().expect("nobody panics") = Some(task);
+        *slot.lock().expect("the lock should not be poisoned") = Some(task);
         gate.open();
         eventually(&rt, "the value is dropped", dropped).await;
         eventually(&rt, "the task has ended", || handle.is_finished()).await;
     }
-    assert_eq!(rt.spawn(async { 1 }).await.expect("the runtime goes on"), 1);
+    assert_eq!(rt.spawn(async { 1 }).await.expect("the runtime should keep working"), 1);
 }
 
 async fn the_payload_of_an_unobserved_panic_may_panic_when_dropped<R: Runtime>(rt: R) {
@@ -159,5 +163,5 @@ async fn the_payload_of_an_unobserved_panic_may_panic_when_dropped<R: Runtime>(r
     task.detach();
     gate.open();
     eventually(&rt, "the task has ended", || handle.is_finished()).await;
-    assert_eq!(rt.spawn(async { 1 }).await.expect("the runtime goes on"), 1);
+    assert_eq!(rt.spawn(async { 1 }).await.expect("the runtime should keep working"), 1);
 }

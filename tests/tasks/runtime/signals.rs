@@ -12,7 +12,7 @@ const BOTH: &str = "both futures have ended";
 fn terminate() {
     let own = process::id().to_string();
     let sent = Command::new("kill").args(["-TERM", &own]).status();
-    assert!(sent.expect("every Unix has it").success());
+    assert!(sent.expect("`kill` should run").success());
 }
 
 /// One signal completes all futures, even after one was dropped. The next one ends the process, although
@@ -22,15 +22,15 @@ fn signals_end_the_futures_and_then_the_process<F: Future<Output = ()>>(
     signal: impl Fn() -> io::Result<F> + Send + 'static,
 ) {
     if env::var_os(IS_COPY).is_none() {
-        let mut copy = Command::new(env::current_exe().expect("the test has a file"));
+        let mut copy = Command::new(env::current_exe().expect("the test binary should exist"));
         let ended = copy.args(["--exact", test, "--nocapture"]).env(IS_COPY, "1").output();
-        let ended = ended.expect("it starts");
+        let ended = ended.expect("the process should start");
         let text = String::from_utf8_lossy(&ended.stdout);
         assert!(text.contains(BOTH) && ended.status.code() == Some(1), "{ended:?}");
         return;
     }
     watched(test, move || {
-        let signal = || signal().expect("the system has signals");
+        let signal = || signal().expect("the signal handler should install");
         drop(signal());
         let (one, other) = (signal(), signal());
         terminate();

@@ -27,7 +27,7 @@ async fn no_short_sleep_ends_early<R: Runtime>(rt: R) {
     });
     let mut slept = 0;
     for task in tasks.collect::<Vec<_>>() {
-        slept += task.await.expect("no sleep ended early");
+        slept += task.await.expect("no sleep should end early");
     }
     assert_eq!(slept, TASKS * SLEEPS);
 }

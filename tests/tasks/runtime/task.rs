@@ -38,7 +38,7 @@ async fn a_task_may_be_awaited_by_reference<R: Runtime>(rt: R) {
         rt.yield_now().await;
     }
     gate.open();
-    (&mut task).await.expect("a dropped await cancels nothing");
+    (&mut task).await.expect("the task should run to completion");
 }
 
 async fn a_finished_task_is_ready_immediately<R: Runtime>(rt: R) {
@@ -59,17 +59,16 @@ async fn a_finished_task_is_ready_immediately<R: Runtime>(rt: R) {
     let Poll::Ready(value) = poll_once(&mut task).await else {
         panic!("the task is finished, but pending");
     };
-    assert_eq!(value.expect("it ends"), 5);
+    assert_eq!(value.expect("the task should finish"), 5);
     assert!(task.is_finished());
 }
 
 async fn a_task_polled_after_completion_panics_with_its_name<R: Runtime>(rt: R) {
     let mut task = rt.spawn_named("short-lived", async {});
-    (&mut task).await.expect("it ends");
+    (&mut task).await.expect("the task should finish");
     let again = || Pin::new(&mut task).poll(&mut Context::from_waker(Waker::noop()));
-    let panic = catch_unwind(AssertUnwindSafe(again))
-        .expect_err("polling again is a mistake of the caller");
-    let message = panic.downcast_ref::<String>().expect("it is text");
+    let panic = catch_unwind(AssertUnwindSafe(again)).expect_err("expected a panic");
+    let message = panic.downcast_ref::<String>().expect("expected a panic message");
     assert!(message.contains("short-lived"), "{message}");
 }
 
@@ -97,7 +96,7 @@ async fn tasks_have_names<R: Runtime>(rt: R) {
     assert!(job.name().to_string().starts_with(&place), "{:?}", job.name());
 
     for task in [named, unnamed, job] {
-        task.await.expect("it ends");
+        task.await.expect("the task should finish");
     }
 }
 
@@ -107,5 +106,5 @@ async fn an_erased_runtime_is_not_erased_again<R: Runtime>(rt: R) {
     let once = DynRuntime::new(&rt);
     let twice = DynRuntime::from(&once);
     assert_eq!(format!("{once:?}"), format!("{twice:?}"));
-    assert_eq!(twice.spawn(async { 3 }).await.expect("it ends"), 3);
+    assert_eq!(twice.spawn(async { 3 }).await.expect("the task should finish"), 3);
 }

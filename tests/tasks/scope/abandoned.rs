@@ -33,7 +33,7 @@ on_every_runtime!(
 fn watched<R: Runtime>(rt: &R) -> (ResourceScope, Receiver<Abandoned>) {
     let (tell, told) = mpsc::channel();
     let scope = ResourceScope::new(rt).on_abandoned(move |abandoned| {
-        tell.send(abandoned).expect("somebody waits for it");
+        tell.send(abandoned).expect("the receiver should be alive");
     });
     (scope, told)
 }
@@ -46,7 +46,7 @@ async fn told<R: Runtime>(rt: &R, reports: &Receiver<Abandoned>) -> Abandoned {
         report.is_some()
     })
     .await;
-    report.expect("it was waited for")
+    report.expect("expected a report")
 }
 
 async fn a_body_that_is_dropped_leaves_the_closing_to_the_runtime<R: Runtime>(rt: R) {
@@ -58,7 +58,7 @@ async fn a_body_that_is_dropped_leaves_the_closing_to_the_runtime<R: Runtime>(rt
         let released = scope.add("c", journal.thing("c")).release();
         let _d = scope.add("d", journal.thing("d"));
         let early = scope.add("e", journal.thing("e"));
-        early.close().await.expect("it closes");
+        early.close().await.expect("`close` should succeed");
         pending::<()>().await;
         drop(released);
     }));
@@ -91,7 +91,7 @@ async fn a_dropped_closing_resumes_where_it_was<R: Runtime>(rt: R) {
     assert_eq!(journal.lines(), ["fail d", "close c", "begin b"]);
     drop(run);
     rt.yield_now().await;
-    assert!(reports.try_recv().is_err(), "it is not over");
+    assert!(reports.try_recv().is_err(), "closing should still be in progress");
     gate.open();
     let report = told(&rt, &reports).await;
     assert_eq!(report.closed, ["c", "b", "a"]);
@@ -109,7 +109,7 @@ async fn a_body_that_panics_when_it_is_dropped<R: Runtime>(rt: R) {
         pending::<()>().await;
     }));
     assert!(poll_once(&mut run).await.is_pending());
-    catch_unwind(AssertUnwindSafe(|| drop(run))).expect_err("it is the body's own");
+    catch_unwind(AssertUnwindSafe(|| drop(run))).expect_err("expected a panic");
     assert_eq!(told(&rt, &reports).await.closed, ["b", "a"]);
 }
 
@@ -127,7 +127,7 @@ async fn a_run_that_was_never_polled<R: Runtime>(rt: R) {
 async fn a_scope_that_was_kept_and_never_closed<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let (scope, reports) = watched(&rt);
-    let scope = scope.close_within(Duration::from_secs(5)).expect("a limit");
+    let scope = scope.close_within(Duration::from_secs(5)).expect("valid limit");
     scope.add("a", journal.thing("a"));
     scope.add("b", journal.thing("b"));
     drop(scope);
@@ -165,7 +165,7 @@ async fn a_task_that_is_cancelled<R: Runtime>(rt: R) {
     });
     started.passed().await;
     task.abort();
-    assert!(task.await.expect_err("it was aborted").is_cancelled());
+    assert!(task.await.expect_err("should be cancelled").is_cancelled());
     assert_eq!(told(&rt, &reports).await.closed, ["a"]);
     assert_eq!(journal.lines(), ["close a"]);
 }
@@ -186,7 +186,7 @@ async fn an_empty_scope_reports_nothing<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let (scope, reports) = watched(&rt);
     let mut run = Box::pin(scope.run(async |scope| {
-        scope.add("a", journal.thing("a")).close().await.expect("it closes");
+        scope.add("a", journal.thing("a")).close().await.expect("`close` should succeed");
         let released = scope.add("b", journal.thing("b")).release();
         pending::<()>().await;
         drop(released);
@@ -258,20 +258,20 @@ fn the_time_limit_continues_when_a_task_takes_over_the_closing() {
     Sim::explore(Explore::new(), |rt| async move {
         let journal = Journal::default();
         let (scope, reports) = watched(&rt);
-        let scope = scope.close_within(ms(10)).expect("a limit");
+        let scope = scope.close_within(ms(10)).unwrap();
         let run = scope.run(async |scope| {
             rt.sleep(ms(100)).await;
             scope.add("a", journal.thing("a").hangs());
             scope.add("b", journal.thing("b").hangs());
         });
         // At 105, the first 5 ms of closing have passed. At 107, a new task takes over.
-        timeout(&rt, ms(107), run).await.expect_err("it hangs");
+        timeout(&rt, ms(107), run).await.unwrap_err();
         assert_eq!(journal.lines(), ["drop b"]);
         let tick = Duration::from_nanos(1);
         rt.sleep_until(Instant::ZERO + ms(110) - tick).await;
-        assert!(reports.try_recv().is_err(), "it is not over");
+        assert!(reports.try_recv().is_err(), "closing should still be in progress");
         rt.sleep(2 * tick).await;
-        let report = reports.try_recv().expect("it is over");
+        let report = reports.try_recv().unwrap();
         assert_eq!(journal.lines(), ["drop b", "drop a"]);
         let texts: Vec<_> = report.close_errors.iter().map(ToString::to_string).collect();
         let texts: Vec<_> = texts.iter().map(String::as_str).collect();
@@ -291,7 +291,7 @@ fn the_closing_task_has_a_name_and_no_deadline() {
         });
         Ambient::empty().with_deadline(Instant::ZERO).enter(|| drop(scope));
     });
-    let failure = left.expect_err("it hangs");
+    let failure = left.unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Leak);
     let told = failure.to_string();
     assert!(told.contains("closing of the scope at tests/tasks/scope/abandoned.rs:"), "{told}");

@@ -47,12 +47,15 @@ async fn every_close_is_tried<R: Runtime>(rt: R) {
     assert!(matches!(outcome.body, Ok("done")));
     assert_eq!(told(&outcome), ["c: c refuses", "b: it panicked: b breaks"]);
     assert_eq!(journal.lines(), ["close d", "fail c", "drop b", "close a"]);
-    let [c, b] = &outcome.close_errors[..] else { panic!("there are two") };
+    let [c, b] = &outcome.close_errors[..] else { panic!("expected two close errors") };
     assert!(!c.is_panicked() && b.is_panicked() && !b.is_timed_out());
-    assert_eq!(c.source().and_then(|c| c.source()).expect("its own").to_string(), "c refuses");
+    assert_eq!(
+        c.source().and_then(|c| c.source()).expect("expected a source").to_string(),
+        "c refuses"
+    );
 
     let all = "`c` did not close: c refuses; `b` did not close: it panicked: b breaks";
-    let error = outcome.into_value().expect_err("not all is closed");
+    let error = outcome.into_value().expect_err("closing should fail");
     assert_eq!(error.to_string(), all);
     assert_eq!(error.close_errors().len(), 2);
     assert!(matches!(error, ScopeError::NotClosed(_)));
@@ -71,7 +74,7 @@ async fn a_panic_of_the_body_is_contained<R: Runtime>(rt: R) {
     let outcome = outcome.await;
     assert_eq!(journal.lines(), ["fail b", "close a"]);
     assert_eq!(told(&outcome), ["b: b refuses"]);
-    let error = outcome.into_value().expect_err("it panicked");
+    let error = outcome.into_value().expect_err("expected a panic");
     let text = "the body panicked: of the body; then `b` did not close: b refuses";
     assert_eq!(error.to_string(), text);
     assert_eq!(error.close_errors().len(), 1);
@@ -91,7 +94,7 @@ async fn a_panic_of_the_body_can_be_resumed<R: Runtime>(rt: R) {
     };
     let (value, close_errors) = run(false).await;
     assert_eq!((value, close_errors.len()), (7, 1));
-    let payload = AssertUnwindSafe(run(true)).catch_unwind().await.expect_err("it panics");
+    let payload = AssertUnwindSafe(run(true)).catch_unwind().await.expect_err("expected a panic");
     assert_eq!(payload.downcast_ref(), Some(&"of the body"));
     assert_eq!(journal.lines(), ["fail a", "fail a"]);
 }
@@ -105,7 +108,7 @@ async fn a_body_that_panics_before_it_is_pending<R: Runtime>(rt: R) {
     let journal = Journal::default();
     scope.add("a", journal.thing("a"));
     let outcome = scope.run(body).await;
-    assert_eq!(outcome.body.expect_err("it panics").message(), "at once");
+    assert_eq!(outcome.body.expect_err("expected a panic").message(), "at once");
     assert_eq!(journal.lines(), ["close a"]);
 }
 
@@ -116,7 +119,7 @@ impl<T: Unpin> Future for Explosive<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<T> {
-        Poll::Ready(self.0.take().expect("it is polled once"))
+        Poll::Ready(self.0.take().expect("polled after completion"))
     }
 }
 
@@ -127,7 +130,7 @@ async fn a_body_whose_destructor_panics<R: Runtime>(rt: R) {
     let value = journal.thing("the value");
     let body = move |_: &ResourceScope| Explosive(Some(value), Bomb("when dropped"));
     let outcome = scope.run(body).await;
-    assert_eq!(outcome.body.expect_err("it panics").message(), "when dropped");
+    assert_eq!(outcome.body.expect_err("expected a panic").message(), "when dropped");
     assert_eq!(journal.lines(), ["drop the value", "close a"]);
 }
 
@@ -144,14 +147,14 @@ async fn a_body_that_returns_early<R: Runtime>(rt: R) {
         outcome.await.into_result()
     };
     let Err(ScopeError::Failed { error, close_errors }) = run("seven").await else {
-        panic!("it is no number");
+        panic!("parsing should fail");
     };
     assert!(close_errors.is_empty(), "{error}");
     assert_eq!(journal.lines(), ["close a"]);
-    let error = run("7").await.expect_err("b refuses");
+    let error = run("7").await.expect_err("closing should fail");
     assert_eq!(error.close_errors().len(), 1);
     assert!(error.into_failed().is_none());
-    let failed = run("eight").await.expect_err("no number");
+    let failed = run("eight").await.expect_err("the call should fail");
     assert_eq!(failed.to_string(), "invalid digit found in string");
     assert!(failed.into_failed().is_some());
 }
@@ -210,10 +213,11 @@ async fn all_errors_convert_into_the_umbrella_error<R: Runtime>(rt: R) {
         });
         Ok(outcome.await.into_value()?)
     }
-    let error = ResourceScope::new(&rt).run(body).await.into_result().expect_err("both refuse");
+    let error =
+        ResourceScope::new(&rt).run(body).await.into_result().expect_err("closing should fail");
     let text = "`early` did not close: early; then `late` did not close: late";
     assert_eq!(error.to_string(), text);
     assert!(matches!(error.into_failed(), Some(Error::Close(_))));
-    let Err(Error::Scope(error)) = plain(&rt).await else { panic!("it is the scope's error") };
+    let Err(Error::Scope(error)) = plain(&rt).await else { panic!("expected `Error::Scope`") };
     assert!(matches!(*error, ScopeError::NotClosed(_)));
 }

@@ -61,7 +61,7 @@ fn a_scope_in_a_task_that_goes_with_its_runtime<H: Host>() {
         let (own, start) = (rt.clone(), started.clone());
         rt.spawn(async move {
             let scope = ResourceScope::new(&own).on_abandoned(move |report| {
-                tell.send(report).expect("somebody waits");
+                tell.send(report).expect("the receiver should be alive");
             });
             let run = scope.run(async |scope| {
                 let _a = scope.add("a", theirs.thing("a"));
@@ -75,7 +75,7 @@ fn a_scope_in_a_task_that_goes_with_its_runtime<H: Host>() {
         .detach();
         started.passed().await;
     });
-    let report = told.recv().expect("there is a report");
+    let report = told.recv().expect("expected a report");
     assert!(report.closed.is_empty(), "{:?}", report.closed);
     let expected =
         ["c: its guard was forgotten", "b: the runtime is gone", "a: the runtime is gone"];
@@ -88,12 +88,12 @@ fn a_scope_that_outlives_its_runtime<H: Host>() {
     let (tell, told) = mpsc::channel::<Abandoned>();
     let scope = H::run(|rt| async move {
         ResourceScope::new(&rt).on_abandoned(move |report| {
-            tell.send(report).expect("somebody waits");
+            tell.send(report).expect("the receiver should be alive");
         })
     });
     scope.add("a", journal.thing("a"));
     drop(scope);
-    let report = told.try_recv().expect("there is a report at once");
+    let report = told.try_recv().expect("expected a report");
     assert_eq!(texts(&report.close_errors), ["a: the runtime is gone"]);
     assert_eq!(journal.lines(), ["drop a"]);
 }
@@ -104,7 +104,7 @@ fn a_closing_that_goes_with_its_runtime<H: Host>() {
     let theirs = journal.clone();
     H::run(|rt| async move {
         let scope = ResourceScope::new(&rt).on_abandoned(move |report| {
-            tell.send(report).expect("somebody waits");
+            tell.send(report).expect("the receiver should be alive");
         });
         let begun = Gate::default();
         let begin = begun.clone();
@@ -118,7 +118,7 @@ fn a_closing_that_goes_with_its_runtime<H: Host>() {
         drop(scope);
         begun.passed().await;
     });
-    let report = told.recv().expect("there is a report");
+    let report = told.recv().expect("expected a report");
     assert_eq!(report.closed, ["c"]);
     assert_eq!(texts(&report.close_errors), ["b: the runtime is gone", "a: the runtime is gone"]);
     assert_eq!(journal.lines(), ["close c", "drop b", "drop a"]);

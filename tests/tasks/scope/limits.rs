@@ -17,7 +17,7 @@ const fn ms(millis: u64) -> Duration {
 fn timed_out(errors: &[CloseError]) -> Vec<(&str, Duration)> {
     let limit = |error: &CloseError| match error.failure() {
         CloseFailure::TimedOut(limit) => *limit,
-        other => panic!("it did not time out: {other}"),
+        other => panic!("expected a timeout, got: {other}"),
     };
     errors.iter().map(|error| (error.resource(), limit(error))).collect()
 }
@@ -30,7 +30,7 @@ fn without_a_limit_closing_takes_its_time() {
             let own = rt.clone();
             scope.defer("slow", async move || own.sleep(day).await);
         });
-        outcome.await.into_value().expect("all is closed");
+        outcome.await.into_value().unwrap();
         assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(86_400));
     });
 }
@@ -42,7 +42,7 @@ fn without_a_limit_a_hung_close_waits_forever() {
         scope.defer("hangs", pending::<()>);
         scope.close().await
     });
-    let failure = hung.expect_err("nothing will ever happen");
+    let failure = hung.unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Deadlock);
 }
 
@@ -50,7 +50,7 @@ fn without_a_limit_a_hung_close_waits_forever() {
 fn resources_share_the_time_limit_equally() {
     Sim::explore(Explore::new(), |rt| async move {
         let journal = Journal::default();
-        let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
+        let scope = ResourceScope::new(&rt).close_within(ms(10)).unwrap();
         let outcome = scope.run(async |scope| {
             rt.sleep(ms(1_000)).await;
             scope.add("a", journal.thing("a").hangs());
@@ -77,8 +77,8 @@ fn a_resource_always_gets_its_full_share() {
     Sim::explore(Explore::new().seeds(0..200), |rt| async move {
         let count = 1 + rt.entropy() % 7;
         let share = ms(4);
-        let limit = share * u32::try_from(count).expect("it is small");
-        let scope = ResourceScope::new(&rt).close_within(limit).expect("a limit");
+        let limit = share * u32::try_from(count).unwrap();
+        let scope = ResourceScope::new(&rt).close_within(limit).unwrap();
         let mut hanging = 0;
         for _ in 0..count {
             let needed = Duration::from_nanos(rt.entropy() % 4_000_001);
@@ -102,12 +102,12 @@ fn an_immediate_close_succeeds_with_no_time_left() {
     Sim::run(0, |rt| async move {
         let journal = Journal::default();
         let limit = Duration::from_nanos(2);
-        let scope = ResourceScope::new(&rt).close_within(limit).expect("a limit");
+        let scope = ResourceScope::new(&rt).close_within(limit).unwrap();
         scope.add("a", journal.thing("a"));
         scope.add("b", journal.thing("b").hangs());
         scope.add("c", journal.thing("c").hangs());
         scope.add("d", journal.thing("d").hangs());
-        let errors = scope.close().await.expect_err("three hang").into_vec();
+        let errors = scope.close().await.unwrap_err().into_vec();
         let nanos = Duration::from_nanos;
         assert_eq!(timed_out(&errors), [("d", nanos(0)), ("c", nanos(0)), ("b", nanos(1))]);
         assert_eq!(journal.lines(), ["drop d", "drop c", "drop b", "close a"]);
@@ -118,10 +118,10 @@ fn an_immediate_close_succeeds_with_no_time_left() {
 fn a_destructor_that_panics_when_the_time_is_up_is_contained() {
     Sim::run(0, |rt| async move {
         let journal = Journal::default();
-        let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
+        let scope = ResourceScope::new(&rt).close_within(ms(10)).unwrap();
         scope.add("a", journal.thing("a"));
         scope.add_with("b", Bomb("when dropped"), async |_bomb| pending::<()>().await);
-        let errors = scope.close().await.expect_err("it hangs").into_vec();
+        let errors = scope.close().await.unwrap_err().into_vec();
         assert_eq!(timed_out(&errors), [("b", ms(5))]);
         assert_eq!(journal.lines(), ["close a"]);
     });
@@ -131,7 +131,7 @@ fn a_destructor_that_panics_when_the_time_is_up_is_contained() {
 fn a_resource_may_have_a_limit_of_its_own() {
     Sim::run(0, |rt| async move {
         let journal = Journal::default();
-        let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
+        let scope = ResourceScope::new(&rt).close_within(ms(10)).unwrap();
         let outcome = scope.run(async |scope| {
             let _a = scope.add("a", journal.thing("a").hangs());
             let _b = scope.add("b", journal.thing("b").hangs()).close_within(ms(2))?;
@@ -151,12 +151,12 @@ fn a_resource_may_have_a_limit_of_its_own() {
 fn an_early_close_has_its_own_full_time_limit() {
     Sim::run(0, |rt| async move {
         let journal = Journal::default();
-        let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
+        let scope = ResourceScope::new(&rt).close_within(ms(10)).unwrap();
         let outcome = scope.run(async |scope| {
             let a = scope.add("a", journal.thing("a").hangs());
             scope.add("b", journal.thing("b").hangs());
-            let c = scope.add("c", journal.thing("c").hangs()).close_within(ms(1)).expect("one");
-            let errors = [a.close().await, c.close().await].map(|closed| closed.expect_err("late"));
+            let c = scope.add("c", journal.thing("c").hangs()).close_within(ms(1)).unwrap();
+            let errors = [a.close().await, c.close().await].map(|closed| closed.unwrap_err());
             assert_eq!(timed_out(&errors), [("a", ms(10)), ("c", ms(1))]);
             assert_eq!(journal.lines(), ["drop a", "drop c"]);
         });
@@ -169,7 +169,7 @@ fn an_early_close_has_its_own_full_time_limit() {
 #[test]
 fn an_unfinished_early_close_continues_at_the_end() {
     Sim::run(0, |rt| async move {
-        let scope = ResourceScope::new(&rt).close_within(ms(10)).expect("a limit");
+        let scope = ResourceScope::new(&rt).close_within(ms(10)).unwrap();
         let outcome = scope.run(async |scope| {
             let own = rt.clone();
             let slow = scope.defer("slow", async move || own.sleep(ms(8)).await);
@@ -177,7 +177,7 @@ fn an_unfinished_early_close_continues_at_the_end() {
             assert!(poll_once(&mut closing).await.is_pending());
             rt.sleep(ms(5)).await;
         });
-        outcome.await.into_value().expect("all is closed");
+        outcome.await.into_value().unwrap();
         assert_eq!(rt.now(), Instant::ZERO + ms(8));
     });
 }
@@ -190,7 +190,7 @@ fn a_closing_inherits_its_callers_span() {
         let look = async move || assert_eq!(Ambient::current().mark(), mark);
         let scope = ResourceScope::new(&rt);
         scope.defer("awaited", look);
-        marked.clone().attach(scope.close()).await.expect("it is seen");
+        marked.clone().attach(scope.close()).await.unwrap();
         let abandoned = ResourceScope::new(&rt);
         abandoned.defer("abandoned", look);
         marked.enter(|| drop(abandoned));
@@ -205,7 +205,7 @@ fn scopes_that_never_wait_still_yield() {
         let scope = ResourceScope::new(&rt);
         let closes = async { while scope.defer("at once", async || ()).close().await.is_ok() {} };
         lets_others_run(&rt, closes).await;
-        scope.close().await.expect("nothing is open");
+        scope.close().await.unwrap();
     });
 }
 
@@ -221,11 +221,11 @@ fn the_deadline_of_the_caller_does_not_count() {
         let run = scope.run(async |scope| {
             assert_eq!(Ambient::current().deadline(), Some(deadline));
             scope.defer("in the end", move || seen("in the end"));
-            scope.defer("early", move || seen("early")).close().await.expect("no panic");
+            scope.defer("early", move || seen("early")).close().await.unwrap();
             assert_eq!(Ambient::current().deadline(), Some(deadline));
         });
         let outcome = Ambient::empty().with_deadline(deadline).attach(run).await;
-        outcome.into_value().expect("no panic");
+        outcome.into_value().unwrap();
     });
 }
 
@@ -233,15 +233,15 @@ fn the_deadline_of_the_caller_does_not_count() {
 fn invalid_limits_are_rejected() {
     Sim::run(0, |rt| async move {
         for wrong in [Duration::ZERO, Duration::MAX] {
-            let refused = ResourceScope::new(&rt).close_within(wrong).expect_err("a mistake");
+            let refused = ResourceScope::new(&rt).close_within(wrong).unwrap_err();
             assert_eq!(refused.field(), "close_within");
             let journal = Journal::default();
             let outcome = ResourceScope::new(&rt).run(async |scope| {
                 scope.add("a", journal.thing("a")).close_within(wrong).map(drop)
             });
-            let refused = outcome.await.body.expect("no panic").expect_err("a mistake");
+            let refused = outcome.await.body.unwrap().unwrap_err();
             assert_eq!(refused.field(), "close_within");
-            assert_eq!(journal.lines(), ["close a"], "the resource is not lost");
+            assert_eq!(journal.lines(), ["close a"], "the resource should still be closed");
         }
     });
 }

@@ -46,7 +46,7 @@ async fn inner_scopes_close_first_whenever_they_are_cancelled<R: Runtime>(rt: R)
             });
             drop(timeout(&clock, outside, work).await);
         });
-        request.await.expect("the request doesn't panic");
+        request.await.expect("the task should finish");
 
         eventually(&rt, "everything is closed", || journal.lines().len() == 3).await;
         assert_eq!(journal.lines(), ["cursor", "transaction", "connection"]);
@@ -55,10 +55,10 @@ async fn inner_scopes_close_first_whenever_they_are_cancelled<R: Runtime>(rt: R)
 
 async fn an_inner_scope_that_hangs_only_uses_its_share_of_the_time<R: Runtime>(rt: R) {
     let journal = Journal::default();
-    let outer = holding(&rt, &journal, "connection", 1).close_within(ms(100)).expect("a limit");
+    let outer = holding(&rt, &journal, "connection", 1).close_within(ms(100)).expect("valid limit");
     drop(holding(&rt, &journal, "transaction", 500).run_in(&outer, async |_| ()));
 
-    let errors = outer.close().await.expect_err("the inner scope is too slow");
+    let errors = outer.close().await.expect_err("should time out");
     assert!(matches!(errors.as_slice(), [error] if error.is_timed_out()), "{errors}");
     rt.sleep(ms(500)).await;
     assert_eq!(journal.lines(), ["connection", "transaction"]);
@@ -66,12 +66,12 @@ async fn an_inner_scope_that_hangs_only_uses_its_share_of_the_time<R: Runtime>(r
 
 async fn many_inner_scopes_wait_within_one_share_of_the_time<R: Runtime>(rt: R) {
     let journal = Journal::default();
-    let service = holding(&rt, &journal, "pool", 1).close_within(ms(1_000)).expect("a limit");
+    let service = holding(&rt, &journal, "pool", 1).close_within(ms(1_000)).expect("valid limit");
     for _ in 0..100 {
         drop(holding(&rt, &journal, "transaction", 50).run_in(&service, async |_| ()));
     }
 
-    service.close().await.expect("the transactions close concurrently");
+    service.close().await.expect("the transactions should close concurrently");
     assert_eq!(journal.lines()[100..], ["pool"]);
 }
 
@@ -83,7 +83,7 @@ async fn a_later_inner_scope_holds_back_a_later_resource<R: Runtime>(rt: R) {
     outer.defer("connection", async move || notes.note("connection"));
     drop(holding(&rt, &journal, "transaction", 10).run_in(&outer, async |_| ()));
 
-    outer.close().await.expect("everything closes");
+    outer.close().await.expect("`close` should succeed");
     assert_eq!(journal.lines(), ["transaction", "connection", "unrelated"]);
 }
 
@@ -96,18 +96,19 @@ async fn an_outer_scope_forgets_inner_ones_that_have_closed<R: Runtime>(rt: R) {
         assert!(timeout(&rt, ms(5), request).await.is_err());
         assert_eq!(service.len(), 1);
     }
-    service.close_all().await.expect("everything closes");
+    service.close_all().await.expect("`close_all` should succeed");
     assert_eq!(journal.lines().len(), 10);
 }
 
 async fn closing_again_after_a_cancelled_close_gets_the_full_time<R: Runtime>(rt: R) {
     let journal = Journal::default();
-    let scope = holding(&rt, &journal, "connection", 20).close_within(ms(100)).expect("a limit");
+    let scope =
+        holding(&rt, &journal, "connection", 20).close_within(ms(100)).expect("valid limit");
     let slow = rt.sleep(ms(20));
     scope.defer("transaction", || slow);
     assert!(timeout(&rt, ms(5), scope.close_all()).await.is_err());
 
     rt.sleep(ms(1_000)).await;
-    scope.close_all().await.expect("the time limit starts again");
+    scope.close_all().await.expect("the time limit should restart");
     assert_eq!(journal.lines(), ["connection"]);
 }

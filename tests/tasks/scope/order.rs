@@ -39,7 +39,7 @@ async fn resources_close_in_reverse_order<R: Runtime>(rt: R) {
         journal.note("done");
         42
     });
-    assert_eq!(outcome.await.into_value().expect("all is closed"), 42);
+    assert_eq!(outcome.await.into_value().expect("the scope should close cleanly"), 42);
     assert_eq!(journal.lines(), ["done", "close c", "close b", "close a"]);
 }
 
@@ -54,7 +54,7 @@ async fn a_guard_dropped_early_keeps_its_place<R: Runtime>(rt: R) {
         drop((c, b));
         assert!(journal.lines().is_empty());
     });
-    outcome.await.into_value().expect("all is closed");
+    outcome.await.into_value().expect("the scope should close cleanly");
     assert_eq!(journal.lines(), ["close c", "close b", "close a"]);
 }
 
@@ -65,16 +65,19 @@ async fn an_early_close_happens_immediately_and_once<R: Runtime>(rt: R) {
         let b = scope.add("b", journal.thing("b").fails());
         let c = scope.add("c", journal.thing("c").panics());
         scope.add("d", journal.thing("d"));
-        a.close().await.expect("it closes");
+        a.close().await.expect("`close` should succeed");
         journal.note("now b");
-        let failed = b.close().await.expect_err("it refuses");
+        let failed = b.close().await.expect_err("closing should fail");
         assert_eq!(failed.to_string(), "`b` did not close: b refuses");
-        let panicked = c.close().await.expect_err("it breaks");
+        let panicked = c.close().await.expect_err("expected a panic");
         assert!(panicked.is_panicked() && panicked.resource() == "c", "{panicked}");
         assert_eq!(scope.len(), 1);
     });
     let outcome = outcome.await;
-    assert!(outcome.close_errors.is_empty(), "who closes early has the error: {outcome:?}");
+    assert!(
+        outcome.close_errors.is_empty(),
+        "only the early `close` should return the error: {outcome:?}"
+    );
     assert_eq!(journal.lines(), ["close a", "now b", "fail b", "drop c", "close d"]);
 }
 
@@ -87,7 +90,7 @@ async fn a_released_resource_is_not_closed<R: Runtime>(rt: R) {
         assert_eq!(scope.len(), 1);
         a
     });
-    let a = outcome.await.into_value().expect("all is closed");
+    let a = outcome.await.into_value().expect("the scope should close cleanly");
     assert_eq!(journal.lines(), ["close b"]);
     assert_eq!(a.name, "a");
     drop(a);
@@ -100,7 +103,7 @@ async fn a_replacement_takes_the_place<R: Runtime>(rt: R) {
         let mut a = scope.add("a", journal.thing("a1"));
         let mut b = scope.add("b", journal.thing("b1"));
         let _c = scope.add("c", journal.thing("c"));
-        a.replace(journal.thing("a2").fails()).await.expect("it closes");
+        a.replace(journal.thing("a2").fails()).await.expect("`replace` should succeed");
         assert_eq!(a.name, "a2");
         // The new resource is in place, and the old one is not closed yet.
         let mut replacing = b.replace_with(journal.thing("b2"), async |b: Thing| {
@@ -112,10 +115,10 @@ async fn a_replacement_takes_the_place<R: Runtime>(rt: R) {
         // This future is never polled, so the scope closes the resource.
         drop(b.replace(journal.thing("b3")));
         assert_eq!(scope.len(), 4);
-        let back = a.replace(journal.thing("a3")).await.expect_err("it refuses");
+        let back = a.replace(journal.thing("a3")).await.expect_err("closing should fail");
         assert_eq!(back.resource(), "a");
     });
-    outcome.await.into_value().expect("all is closed");
+    outcome.await.into_value().expect("the scope should close cleanly");
     let expected =
         ["close a1", "close b1", "fail a2", "drop b2", "close c", "close b3", "close a3"];
     assert_eq!(journal.lines(), expected);
@@ -133,7 +136,7 @@ async fn a_guard_dereferences_to_its_resource<R: Runtime>(rt: R) {
         list.push(8);
         list.len()
     });
-    assert_eq!(outcome.await.into_value().expect("it is what it should be"), 2);
+    assert_eq!(outcome.await.into_value().expect("the scope should close cleanly"), 2);
 }
 
 async fn deferred_actions_run_in_order<R: Runtime>(rt: R) {
@@ -165,10 +168,10 @@ async fn a_deferred_action_can_run_early_or_be_cancelled<R: Runtime>(rt: R) {
         };
         let (a, b, _c) = (defer("a"), defer("b"), defer("c"));
         b.release();
-        a.close().await.expect("it is done");
+        a.close().await.expect("`close` should succeed");
         journal.note("done");
     });
-    outcome.await.into_value().expect("all is closed");
+    outcome.await.into_value().expect("the scope should close cleanly");
     assert_eq!(journal.lines(), ["a", "done", "c"]);
 }
 
@@ -182,7 +185,7 @@ async fn nothing_is_closed_before_the_body_is_dropped<R: Runtime>(rt: R) {
         let _moved = captured;
         drop(local);
     });
-    outcome.await.into_value().expect("all is closed");
+    outcome.await.into_value().expect("the scope should close cleanly");
     let expected = ["drop what the body made", "drop what the body captured", "close a"];
     assert_eq!(journal.lines(), expected);
 }
@@ -194,24 +197,25 @@ async fn many_resources<R: Runtime>(rt: R) {
         let mut guards = Vec::new();
         for n in 0..MANY {
             let closed = std::sync::Arc::clone(&closed);
-            let close = async move |n| closed.lock().expect("no panic").push(n);
+            let close =
+                async move |n| closed.lock().expect("the lock should not be poisoned").push(n);
             guards.push(scope.add_with("one of many", n, close));
         }
         // Every third guard ends early, and every sixth is released.
         for (n, guard) in guards.into_iter().enumerate() {
             match n % 6 {
-                0 => guard.close().await.expect("it closes"),
+                0 => guard.close().await.expect("`close` should succeed"),
                 3 => assert_eq!(guard.release(), n),
                 _ => assert_eq!(*guard, n),
             }
         }
         assert_eq!(scope.len(), MANY / 3 * 2);
     });
-    outcome.await.into_value().expect("all is closed");
+    outcome.await.into_value().expect("the scope should close cleanly");
     let early = (0..MANY).filter(|n| n % 6 == 0);
     let late = (0..MANY).rev().filter(|n| n % 3 != 0);
     let expected: Vec<_> = early.chain(late).collect();
-    assert_eq!(*closed.lock().expect("no panic"), expected);
+    assert_eq!(*closed.lock().expect("the lock should not be poisoned"), expected);
 }
 
 /// A long-lived service that adds resources at any time and closes them at its end.
@@ -237,12 +241,12 @@ async fn a_scope_can_be_kept<R: Runtime>(rt: R) {
         rt.yield_now().await;
     }
     managed.acquire(journal.thing("d").fails());
-    let error = managed.cleanup().await.expect_err("one refuses");
+    let error = managed.cleanup().await.expect_err("closing should fail");
     assert_eq!(error.to_string(), "`d` did not close: d refuses");
     assert_eq!(journal.lines(), ["fail d", "close c", "close b", "close a"]);
 
     let empty = ManagedResources { scope: ResourceScope::new(&rt) };
-    empty.cleanup().await.expect("there is nothing");
+    empty.cleanup().await.expect("`cleanup` should succeed");
 }
 
 async fn a_scope_can_be_a_resource<R: Runtime>(rt: R) {
@@ -270,12 +274,12 @@ async fn a_shared_resource_is_closed_by_its_last_owner<R: Runtime>(rt: R) {
         let a = scope.add("a", share("a"));
         let theirs = std::sync::Arc::clone(&a);
         let task = rt.spawn(async move { theirs.name.len() });
-        assert_eq!(task.await.expect("no panic"), 1);
+        assert_eq!(task.await.expect("the task should not panic"), 1);
         scope.add("b", std::sync::Arc::clone(&other));
     });
     let outcome = outcome.await;
     assert_eq!(journal.lines(), ["close a"]);
-    let error = outcome.close_errors.first().expect("the other one is shared");
+    let error = outcome.close_errors.first().expect("expected a close error");
     assert_eq!(error.to_string(), "`b` did not close: other references exist: 1");
     drop(other);
     assert_eq!(journal.lines(), ["close a", "drop b"]);

@@ -43,17 +43,17 @@ async fn a_shared_scope_is_closed_once_however_often_it_is_asked<R: Runtime>(rt:
         })
     });
     for task in tasks {
-        task.await.expect("no panic").expect("all close");
+        task.await.expect("the task should not panic").expect("the scope should close cleanly");
     }
-    scope.close_all().await.expect("nothing is left");
+    scope.close_all().await.expect("`close_all` should succeed");
     // The scope can be used again.
     let noting = journal.clone();
     scope.defer("later", async move || noting.note("later"));
-    scope.close_all().await.expect("it closes");
+    scope.close_all().await.expect("`close_all` should succeed");
     scope.defer("wrong", async || Err("no answer"));
-    let errors = scope.close_all().await.expect_err("one fails");
+    let errors = scope.close_all().await.expect_err("closing should fail");
     assert_eq!(errors.to_string(), "`wrong` did not close: no answer");
-    assert!(scope.close_all().await.is_ok(), "an error is reported once");
+    assert!(scope.close_all().await.is_ok(), "the error should be reported once");
     assert_eq!(journal.lines(), ["last", "first", "later"]);
 }
 
@@ -62,12 +62,12 @@ async fn a_resource_in_use_stays_in_a_shared_scope<R: Runtime>(rt: R) {
     let scope = shared(&rt, &journal);
     let noting = journal.clone();
     let used = scope.add_with("used", 7, async move |_| noting.note("used"));
-    let errors = scope.close_all().await.expect_err("one is in use");
+    let errors = scope.close_all().await.expect_err("closing should fail");
     assert!(matches!(errors.as_slice()[0].failure(), CloseFailure::InUse), "{errors}");
     assert!(errors.is_retryable() && errors.as_slice().len() == 1);
     assert_eq!((*used, scope.len()), (7, 1));
     drop(used);
-    scope.close_all().await.expect("it is free");
+    scope.close_all().await.expect("should be available");
     assert_eq!(journal.lines(), ["last", "first", "used"]);
 }
 
@@ -90,12 +90,12 @@ async fn a_close_that_is_dropped_is_finished_by_the_next_one<R: Runtime>(rt: R) 
 
 async fn each_call_has_the_whole_time_limit<R: Runtime>(rt: R) {
     let limit = ms(200);
-    let scope = Arc::new(ResourceScope::new(&rt).close_within(limit).expect("a valid limit"));
+    let scope = Arc::new(ResourceScope::new(&rt).close_within(limit).expect("valid limit"));
     for _ in 0..2 {
         let begun = rt.now();
         scope.defer("hangs", std::future::pending::<()>);
         let closed = timeout(&rt, Duration::from_secs(10), scope.close_all()).await;
-        let errors = closed.expect("it ends").expect_err("it hangs");
+        let errors = closed.expect("the task should finish").expect_err("should time out");
         assert!(errors.as_slice()[0].is_timed_out() && rt.now() - begun >= limit, "{errors}");
     }
 }

@@ -65,17 +65,17 @@ async fn a_body_may_borrow_from_its_task<R: Runtime>(rt: R) {
                     kept.push(scope.add(name.clone(), theirs.clone()));
                     own.yield_now().await;
                 }
-                let guard = kept.pop().expect("there are two");
+                let guard = kept.pop().expect("expected an item");
                 let seen = look(&guard).await + look(&kept[0]).await;
-                guard.close().await.expect("it closes");
+                guard.close().await.expect("`close` should succeed");
                 own.yield_now().await;
                 (seen, names[0].len())
             })
             .await;
         (outcome.into_value(), names.len())
     });
-    let (value, names) = task.await.expect("no panic");
-    assert_eq!((value.expect("all is closed"), names), ((0, 5), 2));
+    let (value, names) = task.await.expect("the task should not panic");
+    assert_eq!((value.expect("the scope should close cleanly"), names), ((0, 5), 2));
     assert_eq!(counter.closed(), 2);
 }
 
@@ -84,19 +84,22 @@ async fn a_scope_of_known_runtime<R: Runtime>(rt: R) {
     let (own, theirs) = (rt.clone(), counter.clone());
     let task = rt.spawn(async move {
         let scope = ResourceScope::with_runtime(&own);
-        let scope = scope.close_within(Duration::from_secs(5)).expect("a limit");
+        let scope = scope.close_within(Duration::from_secs(5)).expect("valid limit");
         scope
             .run(async |scope| {
                 let mut counter = open(scope, &own, &theirs).await;
                 let other = open(scope, &own, &theirs).await;
-                counter.replace(Counter::default()).await.expect("it closes");
+                counter.replace(Counter::default()).await.expect("`replace` should succeed");
                 own.yield_now().await;
                 look(&other).await
             })
             .await
             .into_value()
     });
-    assert_eq!(task.await.expect("no panic").expect("all is closed"), 1);
+    assert_eq!(
+        task.await.expect("the task should not panic").expect("the scope should close cleanly"),
+        1
+    );
     assert_eq!(counter.closed(), 2);
 }
 
@@ -113,18 +116,21 @@ async fn a_scope_within_a_scope<R: Runtime>(rt: R) {
                     look(&inside).await + look(&outside).await
                 })
                 .await;
-            (inner.into_value().expect("all is closed"), outside.closed())
+            (inner.into_value().expect("the scope should close cleanly"), outside.closed())
         });
         outer.await.into_value()
     });
-    assert_eq!(task.await.expect("no panic").expect("all is closed"), (0, 1));
+    assert_eq!(
+        task.await.expect("the task should not panic").expect("the scope should close cleanly"),
+        (0, 1)
+    );
     assert_eq!(counter.closed(), 2);
 }
 
 async fn a_scope_in_each_call_of_a_map<R: Runtime>(rt: R) {
     let counter = Counter::default();
     let (own, theirs) = (rt.clone(), counter.clone());
-    let executor = TaskExecutor::new(&rt).limit(4).expect("a limit");
+    let executor = TaskExecutor::new(&rt).limit(4).expect("valid limit");
     let doubled = executor.map(0..20_usize, async move |n| {
         let outcome = ResourceScope::new(&own).run(async |scope| {
             let _guard = scope.add("counter", theirs.clone());
@@ -133,7 +139,7 @@ async fn a_scope_in_each_call_of_a_map<R: Runtime>(rt: R) {
         });
         outcome.await.into_result()
     });
-    let doubled = doubled.await.expect("none fails");
+    let doubled = doubled.await.expect("all tasks should succeed");
     assert_eq!(doubled, (0..20).map(|n| 2 * n).collect::<Vec<_>>());
     assert_eq!(counter.closed(), 20);
 }
@@ -148,14 +154,17 @@ async fn parts_of_a_body_run_side_by_side<R: Runtime>(rt: R) {
             let parts = (0..10).map(|_| async {
                 let guard = scope.add("own", theirs.clone());
                 own.yield_now().await;
-                guard.close().await.expect("it closes");
+                guard.close().await.expect("`close` should succeed");
                 Ok::<_, String>(look(&shared).await)
             });
-            executor.inline().gather(parts).await.expect("none fails").len()
+            executor.inline().gather(parts).await.expect("all tasks should succeed").len()
         });
         outcome.await.into_value()
     });
-    assert_eq!(task.await.expect("no panic").expect("all is closed"), 10);
+    assert_eq!(
+        task.await.expect("the task should not panic").expect("the scope should close cleanly"),
+        10
+    );
     assert_eq!(counter.closed(), 11);
 }
 
@@ -175,7 +184,10 @@ async fn a_body_that_is_passed_on<R: Runtime>(rt: R) {
         });
         outcome.await.into_value()
     });
-    assert_eq!(task.await.expect("no panic").expect("all is closed"), 0);
+    assert_eq!(
+        task.await.expect("the task should not panic").expect("the scope should close cleanly"),
+        0
+    );
     assert_eq!(counter.closed(), 1);
 }
 
@@ -192,7 +204,7 @@ async fn spawned<R: Runtime, T: Send + 'static>(
     let task = rt.spawn(async move {
         ResourceScope::new(&own).run(async move |scope| body(scope).await).await.into_value()
     });
-    task.await.expect("no panic").expect("all is closed")
+    task.await.expect("the task should not panic").expect("the scope should close cleanly")
 }
 
 async fn a_boxed_body_of_any_type<R: Runtime>(rt: R) {

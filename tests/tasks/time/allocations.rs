@@ -22,7 +22,7 @@ fn allocations<R: Runtime>(rt: &R) -> u64 {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(black_box(late.as_mut()).poll(&mut cx).is_pending());
     };
-    (0..100).map(|_| measure(once).count_total).min().expect("more than none")
+    (0..100).map(|_| measure(once).count_total).min().expect("expected an item")
 }
 
 fn static_and_erased<H: Host>() -> (u64, u64) {
@@ -41,6 +41,6 @@ fn a_static_timeout_allocates_nothing_and_an_erased_one_its_timer() {
 #[test]
 fn allocations_are_counted() {
     let (sim, erased) = static_and_erased::<Sim>();
-    assert!(erased > sim, "{erased} and {sim}");
+    assert!(erased > sim, "{erased} allocations when type-erased, {sim} otherwise");
     assert_eq!(measure(|| drop(black_box(Box::new(1)))).count_total, 1);
 }

@@ -16,9 +16,10 @@ const SECOND: Duration = Duration::from_secs(1);
 const NANO: Duration = Duration::from_nanos(1);
 
 fn delays(backoff: Backoff, count: usize) -> Vec<Duration> {
-    Sim::run(0, |rt| async move {
-        backoff.delays(&rt).expect("its settings are good").take(count).collect()
-    })
+    Sim::run(
+        0,
+        |rt| async move { backoff.delays(&rt).expect("valid settings").take(count).collect() },
+    )
 }
 
 /// The guide waits `2 ** attempt` seconds after each attempt, counted from zero.
@@ -78,7 +79,7 @@ fn a_backoff_can_be_a_const() {
 #[test]
 fn cloned_delays_continue_from_the_same_position() {
     Sim::run(0, |rt| async move {
-        let mut delays = Backoff::exponential(SECOND).delays(&rt).expect("its settings are good");
+        let mut delays = Backoff::exponential(SECOND).delays(&rt).unwrap();
         delays.next();
         let rest: Vec<Duration> = delays.clone().take(3).collect();
         assert_eq!(rest, [2, 4, 8].map(Duration::from_secs));
@@ -97,7 +98,7 @@ fn ten_thousand_delays_of_the_extremes_don_t_overflow() {
                         let rt = Probe::new(&rt);
                         rt.fix_entropy(bits);
                         let delays = backoff.with_jitter(jitter).delays(&rt);
-                        let delays = delays.expect("its settings are good").take(10_000);
+                        let delays = delays.unwrap().take(10_000);
                         delays.inspect(|delay| assert!(*delay <= CENTURY)).last()
                     });
                     assert!(last.is_some(), "{backoff:?}");
@@ -142,11 +143,11 @@ fn invalid_settings_are_named_with_their_value() {
             String::from("invalid `first`: 0ns, expected more than zero for a delay that grows"),
         ),
     ] {
-        let refused = backoff.validate().expect_err("it is refused");
+        let refused = backoff.validate().unwrap_err();
         assert_eq!(refused.to_string(), said);
         assert_eq!(refused.field(), field);
         Sim::run(0, |rt| async move {
-            assert_eq!(backoff.delays(&rt).expect_err("it is refused"), refused);
+            assert_eq!(backoff.delays(&rt).unwrap_err(), refused);
         });
     }
     for backoff in [
@@ -165,7 +166,7 @@ async fn every_runtime_has_the_same_delays<R: Runtime>(rt: R) {
     let backoff = Backoff::exponential(ms(1)).with_max(ms(5));
     let mut waited = Duration::ZERO;
     let start = rt.now();
-    for delay in backoff.delays(&rt).expect("its settings are good").take(4) {
+    for delay in backoff.delays(&rt).expect("valid settings").take(4) {
         rt.sleep(delay).await;
         waited += delay;
         assert!(rt.now() - start >= waited);
@@ -175,7 +176,7 @@ async fn every_runtime_has_the_same_delays<R: Runtime>(rt: R) {
 
 async fn without_jitter_no_entropy_is_drawn<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
-    let delays = Backoff::exponential(ms(1)).delays(&rt).expect("its settings are good");
+    let delays = Backoff::exponential(ms(1)).delays(&rt).expect("valid settings");
     assert_eq!(delays.take(100).count(), 100);
     let asked = rt.counts();
     assert_eq!((asked.now, asked.sleep, asked.entropy, asked.other), (0, 0, 0, 0));

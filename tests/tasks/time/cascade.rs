@@ -37,7 +37,7 @@ async fn each_timeout_is_tried_in_turn<R: Runtime>(rt: R) {
         }
     });
     let start = rt.now();
-    let error = ended.expect("they make sense").await.expect_err("it never ends");
+    let error = ended.expect("valid settings").await.expect_err("should time out");
     assert_eq!(tried.load(Ordering::SeqCst), 4);
     assert!(rt.now() - start >= ms(8));
     assert!(error.is_elapsed());
@@ -49,7 +49,7 @@ async fn a_timely_attempt_ends_the_cascade<R: Runtime>(rt: R) {
         sleeping.sleep(if step.index == 2 { ms(5) } else { HOUR }).await;
         Ok::<_, Infallible>(step.index)
     });
-    assert_eq!(quick_at_last.expect("they make sense").await, Ok(2));
+    assert_eq!(quick_at_last.expect("valid settings").await, Ok(2));
 }
 
 async fn an_error_ends_the_cascade_immediately<R: Runtime>(rt: R) {
@@ -57,22 +57,22 @@ async fn an_error_ends_the_cascade_immediately<R: Runtime>(rt: R) {
         0 => pending::<Result<(), _>>().await,
         index => Err(index),
     });
-    let fails = fails.expect("they make sense").fallback(async |_: Elapsed| Ok(()));
+    let fails = fails.expect("valid settings").fallback(async |_: Elapsed| Ok(()));
     assert_eq!(fails.await, Err(CascadeError::Failed(1)));
 }
 
 async fn a_fallback_runs_last_and_receives_the_cause<R: Runtime>(rt: R) {
     let never = || cascade(&rt, [ms(1), ms(4)], async |_: Step| pending::<Result<_, u8>>().await);
     let sleeping = rt.clone();
-    let guess = never().expect("they make sense").fallback(async move |last: Elapsed| {
+    let guess = never().expect("valid settings").fallback(async move |last: Elapsed| {
         sleeping.sleep(ms(3)).await;
         Ok(last.limit())
     });
     assert_eq!(guess.await, Ok(ms(4)));
-    let refuses = never().expect("they make sense").fallback(async |_: Elapsed| Err(9));
+    let refuses = never().expect("valid settings").fallback(async |_: Elapsed| Err(9));
     assert_eq!(refuses.await.map_err(CascadeError::into_failed), Err(Some(9)));
     assert_eq!(
-        never().expect("they make sense").await.map_err(CascadeError::into_failed),
+        never().expect("valid settings").await.map_err(CascadeError::into_failed),
         Err(None)
     );
 }
@@ -80,7 +80,7 @@ async fn a_fallback_runs_last_and_receives_the_cause<R: Runtime>(rt: R) {
 async fn the_last_timeout_is_reported<R: Runtime>(rt: R) {
     let never =
         cascade(&rt, [ms(1), ms(3)], async |_: Step| pending::<Result<(), Infallible>>().await);
-    match never.expect("they make sense").await {
+    match never.expect("valid settings").await {
         Err(CascadeError::Elapsed(last)) => {
             assert_eq!((last.limit(), last.by()), (ms(3), TimeLimit::Timeout));
         }
@@ -95,25 +95,33 @@ async fn an_outer_deadline_ends_the_attempt_and_starts_no_other<R: Runtime>(rt: 
         counted.fetch_add(1, Ordering::SeqCst);
         pending::<Result<(), Infallible>>().await
     });
-    let never = never.expect("they make sense").fallback(async |_: Elapsed| panic!("too late"));
+    let never = never
+        .expect("valid settings")
+        .fallback(async |_: Elapsed| panic!("the fallback should not run after the deadline"));
     let start = rt.now();
     let ended = Deadline::after(&rt, ms(30)).named("all").run(&rt, async { never.await }).await;
-    match ended.expect("it ends by itself") {
+    match ended.expect("the task should finish") {
         Err(CascadeError::Elapsed(last)) => {
             assert_eq!(last.by(), TimeLimit::Inherited(Some("all")));
         }
         other => panic!("{other:?}"),
     }
     assert!(rt.now() - start < LONG);
-    assert!(tried.load(Ordering::SeqCst) <= 2, "on a slow machine the first was cut already");
+    assert!(tried.load(Ordering::SeqCst) <= 2, "no attempt should start after the deadline");
 }
 
 async fn nothing_begins_when_the_deadline_is_over<R: Runtime>(rt: R) {
     let over = Deadline::at(rt.now());
-    let never =
-        cascade(&rt, [HOUR], async |_: Step| -> Result<(), Infallible> { panic!("it began") });
-    let ended = over.run(&rt, async { never.expect("they make sense").await }).await;
-    assert!(ended.expect("it is ready").expect_err("nothing was tried").is_elapsed());
+    let never = cascade(&rt, [HOUR], async |_: Step| -> Result<(), Infallible> {
+        panic!("no attempt should start")
+    });
+    let ended = over.run(&rt, async { never.expect("valid settings").await }).await;
+    assert!(
+        ended
+            .expect("the call should return immediately")
+            .expect_err("should time out")
+            .is_elapsed()
+    );
 }
 
 async fn an_attempt_is_dropped_before_the_next_starts<R: Runtime>(rt: R) {
@@ -126,7 +134,7 @@ async fn an_attempt_is_dropped_before_the_next_starts<R: Runtime>(rt: R) {
     });
     let counted = Arc::clone(&alive);
     drop(counted);
-    never.expect("they make sense").await.expect_err("it never ends");
+    never.expect("valid settings").await.expect_err("should time out");
 }
 
 async fn a_dropped_cascade_drops_its_attempt<R: Runtime>(rt: R) {
@@ -136,7 +144,7 @@ async fn a_dropped_cascade_drops_its_attempt<R: Runtime>(rt: R) {
         let _held = held;
         pending::<Result<(), Infallible>>().await
     });
-    let mut trying = Box::pin(IntoFuture::into_future(never.expect("they make sense")));
+    let mut trying = Box::pin(IntoFuture::into_future(never.expect("valid settings")));
     assert!(poll_once(&mut trying).await.is_pending());
     drop(trying);
     assert!(dropped());
@@ -145,7 +153,8 @@ async fn a_dropped_cascade_drops_its_attempt<R: Runtime>(rt: R) {
 async fn invalid_settings_are_rejected<R: Runtime>(rt: R) {
     let refused = |timeouts: &[Duration]| {
         let tries = async |_: Step| Ok::<_, Infallible>(());
-        let error = cascade(&rt, timeouts.iter().copied(), tries).expect_err("it makes no sense");
+        let error = cascade(&rt, timeouts.iter().copied(), tries)
+            .expect_err("the setting should be rejected");
         assert_eq!(error.field(), "timeouts");
         error.value().to_owned()
     };

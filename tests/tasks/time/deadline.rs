@@ -56,7 +56,7 @@ async fn a_timely_future_returns_its_value<R: Runtime>(rt: R) {
 async fn a_deadline_error_has_its_name<R: Runtime>(rt: R) {
     let start = rt.now();
     let plain = Deadline::after(&rt, ms(5)).run(&rt, pending::<()>()).await;
-    let plain = plain.expect_err("it never ends");
+    let plain = plain.expect_err("should time out");
     assert_eq!((plain.by(), plain.limit()), (TimeLimit::Deadline(None), ms(5)));
     assert!(plain.waited() >= ms(5) && plain.waited() <= rt.now() - start);
     assert!(!plain.is_inherited());
@@ -64,13 +64,13 @@ async fn a_deadline_error_has_its_name<R: Runtime>(rt: R) {
     assert_eq!(told, format!("not done by the deadline, after {:?}", plain.waited()));
 
     let named = Deadline::after(&rt, ms(5)).named("order");
-    let elapsed = named.run(&rt, pending::<()>()).await.expect_err("it never ends");
+    let elapsed = named.run(&rt, pending::<()>()).await.expect_err("should time out");
     assert_eq!(elapsed.by(), TimeLimit::Deadline(Some("order")));
     assert!(elapsed.to_string().starts_with("not done by the deadline `order`, after "));
 
     let named = Deadline::after(&rt, ms(5)).named("order");
     let inner = named.run(&rt, async { timeout(&rt, HOUR, pending::<()>()).await }).await;
-    let inner = inner.expect("the inner wait is looked at first").expect_err("it never ends");
+    let inner = inner.expect("the inner timeout should fire first").expect_err("should time out");
     assert_eq!(inner.by(), TimeLimit::Inherited(Some("order")));
     assert!(inner.is_inherited() && inner.limit() <= ms(5));
     let told = inner.to_string();
@@ -82,16 +82,20 @@ async fn the_time_counts_from_creation<R: Runtime>(rt: R) {
     rt.sleep(ms(30)).await;
     let (begun, left) = (rt.now(), deadline.remaining(&rt));
     assert!(left <= ms(10));
-    let elapsed = deadline.run(&rt, pending::<()>()).await.expect_err("it never ends");
+    let elapsed = deadline.run(&rt, pending::<()>()).await.expect_err("should time out");
     assert!(rt.now() >= deadline.instant());
     assert_eq!(elapsed.limit(), ms(40));
-    assert!(elapsed.waited() >= ms(40), "{:?}, queueing counts", elapsed.waited());
+    assert!(
+        elapsed.waited() >= ms(40),
+        "{:?} should include the time before the first poll",
+        elapsed.waited()
+    );
     assert!(deadline.has_passed(&rt) && deadline.remaining(&rt) == Duration::ZERO);
 
     // A wait that inherits the deadline has the time that is left.
     let at = Deadline::at(rt.now() + ms(5));
     let inner = at.run(&rt, async { until_deadline(&rt, pending::<()>()).await }).await;
-    let inner = inner.expect("it is looked at first").expect_err("it never ends");
+    let inner = inner.expect("the inner timeout should fire first").expect_err("should time out");
     assert!(inner.limit() <= ms(5) && inner.waited() <= rt.now() - begun);
 }
 
@@ -105,7 +109,7 @@ async fn a_deadline_is_visible_only_inside_its_scope<R: Runtime>(rt: R) {
             rt.yield_now().await;
             Deadline::current().map(|deadline| (deadline.instant(), deadline.name()))
         });
-        let within = within.await.expect("there is time");
+        let within = within.await.expect("should finish in time");
         assert_eq!(within, Some((inner.instant(), Some("inner"))));
         let after = Deadline::current().map(|deadline| (deadline.instant(), deadline.name()));
         (before, after)
@@ -116,7 +120,7 @@ async fn a_deadline_is_visible_only_inside_its_scope<R: Runtime>(rt: R) {
 }
 
 async fn a_spawned_task_inherits_it_and_its_waits_end_with_it<R: Runtime>(rt: R) {
-    let (inner, queue) = (rt.clone(), Queue::<u8>::bounded(1).expect("a bound"));
+    let (inner, queue) = (rt.clone(), Queue::<u8>::bounded(1).expect("valid capacity"));
     let child = async {
         let task = rt.spawn(async move {
             let grandchild = inner.spawn({
@@ -126,13 +130,18 @@ async fn a_spawned_task_inherits_it_and_its_waits_end_with_it<R: Runtime>(rt: R)
             let got = until_deadline(&inner, queue.get()).await.map(|_| ());
             let slept = sleep_until(&inner, inner.now() + HOUR).await;
             let waited = timeout(&inner, None, pending::<()>()).await;
-            [got, slept, waited, grandchild.await.expect("it ends")]
+            [got, slept, waited, grandchild.await.expect("the task should finish")]
         });
         // The scope is over when the task is awaited.
         Some(task)
     };
     let task = Deadline::after(&rt, ms(20)).named("family").run(&rt, child).await;
-    for ended in task.expect("to spawn takes no time").expect("a task").await.expect("it ends") {
+    for ended in task
+        .expect("the call should return immediately")
+        .expect("the task should finish")
+        .await
+        .expect("the task should finish")
+    {
         let by = ended.map_err(|elapsed: Elapsed| elapsed.by());
         assert_eq!(by, Err(TimeLimit::Inherited(Some("family"))));
     }
@@ -154,7 +163,7 @@ async fn a_detached_future_inherits_nothing<R: Runtime>(rt: R) {
         rt.spawn_detached(TaskName::new("bare"), bare);
         seen.passed().await;
     };
-    Deadline::after(&rt, LONG).run(&rt, scope).await.expect("there is time");
+    Deadline::after(&rt, LONG).run(&rt, scope).await.expect("should finish in time");
     go_on.open();
     ended.passed().await;
 }
@@ -162,11 +171,11 @@ async fn a_detached_future_inherits_nothing<R: Runtime>(rt: R) {
 async fn the_tighter_of_two_nested_deadlines_wins<R: Runtime>(rt: R) {
     let [tight, loose] = [ms(50), HOUR].map(|limit| move |rt: &R| Deadline::after(rt, limit));
     let outer = tight(&rt).named("tight").run(&rt, loose(&rt).run(&rt, pending::<()>())).await;
-    let by = outer.expect("the inner one is looked at first").map_err(|elapsed| elapsed.by());
+    let by = outer.expect("the inner timeout should fire first").map_err(|elapsed| elapsed.by());
     assert_eq!(by, Err(TimeLimit::Inherited(Some("tight"))));
 
     let inner = loose(&rt).run(&rt, tight(&rt).named("tight").run(&rt, pending::<()>())).await;
-    let by = inner.expect("there is time").map_err(|elapsed| elapsed.by());
+    let by = inner.expect("should finish in time").map_err(|elapsed| elapsed.by());
     assert_eq!(by, Err(TimeLimit::Deadline(Some("tight"))));
 
     let stubborn = async {
@@ -174,14 +183,14 @@ async fn the_tighter_of_two_nested_deadlines_wins<R: Runtime>(rt: R) {
         pending::<()>().await;
     };
     let by = tight(&rt).run(&rt, stubborn).await.map_err(|elapsed| elapsed.by());
-    assert_eq!(by, Err(TimeLimit::Deadline(None)), "who goes on all the same is ended");
+    assert_eq!(by, Err(TimeLimit::Deadline(None)), "the outer deadline should end the work");
 }
 
 async fn a_passed_deadline_ends_only_pending_futures<R: Runtime>(rt: R) {
     for passed in [Deadline::at(rt.now()), Deadline::at(Instant::ZERO)] {
         assert_eq!(passed.run(&rt, ready(7)).await, Ok(7));
         let start = rt.now();
-        passed.run(&rt, pending::<()>()).await.expect_err("it is over");
+        passed.run(&rt, pending::<()>()).await.expect_err("should time out");
         let slept = passed.run(&rt, async { sleep(&rt, HOUR).await }).await;
         assert!(matches!(slept, Ok(Err(_)) | Err(_)), "{slept:?}");
         assert!(rt.now() - start < LONG);
@@ -195,7 +204,7 @@ async fn the_future_is_dropped_before_the_error_is_returned<R: Runtime>(rt: R) {
         pending::<()>().await;
     };
     let mut scope = Box::pin(Deadline::after(&rt, ms(2)).run(&rt, work));
-    scope.as_mut().await.expect_err("it never ends");
+    scope.as_mut().await.expect_err("should time out");
     assert!(dropped());
 }
 
@@ -236,10 +245,10 @@ async fn each_nested_scope_makes_one_timer<R: Runtime>(rt: R) {
     let both = async {
         for _ in 0..2 {
             let inner = Deadline::after(&probe, ms(500)).run(&probe, rt.yield_now());
-            inner.await.expect("there is time");
+            inner.await.expect("should finish in time");
         }
     };
-    Deadline::after(&probe, HOUR).run(&probe, both).await.expect("there is time");
+    Deadline::after(&probe, HOUR).run(&probe, both).await.expect("should finish in time");
     assert_eq!(probe.counts().sleep, 3);
 }
 
@@ -250,16 +259,16 @@ async fn an_owned_scope_can_be_spawned<R: Runtime>(rt: R) {
     let inherits = Ambient::current()
         .with_named_deadline(rt.now() + ms(3), Some("given"))
         .enter(|| rt.spawn(until_deadline(&rt, pending::<()>()).into_owned()));
-    let by = inherits.await.expect("it ends").map_err(|elapsed| elapsed.by());
+    let by = inherits.await.expect("the task should finish").map_err(|elapsed| elapsed.by());
     assert_eq!(by, Err(TimeLimit::Inherited(Some("given"))));
 }
 
 async fn timeouts_are_counted<R: Runtime>(rt: R) {
-    let timeouts = Timeouts::with_runtime(&rt).default(ms(5)).expect("a limit");
+    let timeouts = Timeouts::with_runtime(&rt).default(ms(5)).expect("valid limit");
     let clone = timeouts.clone();
     assert_eq!(timeouts.run(ready(1)).await, Ok(1));
-    clone.run(pending::<()>()).await.expect_err("it never ends");
-    clone.run_with(ms(1), pending::<()>()).await.expect_err("it never ends");
+    clone.run(pending::<()>()).await.expect_err("should time out");
+    clone.run_with(ms(1), pending::<()>()).await.expect_err("should time out");
     assert_eq!(timeouts.run_with(None, rt.sleep(ms(10))).await, Ok(()));
     drop(timeouts.run(pending::<()>()));
     let mut begun = pin!(timeouts.run_with(HOUR, pending::<()>()));
@@ -268,7 +277,8 @@ async fn timeouts_are_counted<R: Runtime>(rt: R) {
     assert_eq!((timeouts.stats().run, timeouts.stats().elapsed), (5, 2));
 
     for refused in [Duration::ZERO, Duration::MAX] {
-        let error = Timeouts::new(&rt).default(refused).expect_err("it makes no sense");
+        let error =
+            Timeouts::new(&rt).default(refused).expect_err("the setting should be rejected");
         assert_eq!((error.field(), error.value()), ("default", &*format!("{refused:?}")));
     }
 }
@@ -289,12 +299,12 @@ async fn a_dropped_scope_drops_all<R: Runtime>(rt: R) {
 async fn a_sleep_keeps_the_deadline_of_its_call<R: Runtime>(rt: R) {
     // Called outside the scope, it inherits no deadline, so the scope itself times out.
     let scope = Deadline::after(&rt, ms(2)).named("scope");
-    let elapsed = scope.run(&rt, sleep(&rt, HOUR)).await.expect_err("the sleep is longer");
+    let elapsed = scope.run(&rt, sleep(&rt, HOUR)).await.expect_err("should time out");
     assert_eq!(elapsed.by(), TimeLimit::Deadline(Some("scope")));
 
     let passed = Ambient::current().with_deadline(rt.now());
     let slept = passed.enter(|| sleep(&rt, HOUR)).await;
-    assert!(slept.expect_err("the deadline has passed").is_inherited());
+    assert!(slept.expect_err("should time out").is_inherited());
 }
 
 /// They end immediately, so a loop that ignores their errors would monopolize the thread.
@@ -304,7 +314,7 @@ async fn waits_after_the_deadline_still_yield<R: Runtime>(rt: R) {
     lets_others_run(&rt, passed.clone().attach(sleeps)).await;
     let waits = async { while timeout(&rt, HOUR, pending::<()>()).await.is_err() {} };
     lets_others_run(&rt, passed.clone().attach(waits)).await;
-    let once = || cascade(&rt, [HOUR], async |_: Step| Ok::<_, ()>(())).expect("a limit");
+    let once = || cascade(&rt, [HOUR], async |_: Step| Ok::<_, ()>(())).expect("valid limit");
     let cascades = async { while once().await.is_err() {} };
     lets_others_run(&rt, passed.attach(cascades)).await;
 }

@@ -66,7 +66,7 @@ async fn taken<R: Runtime>(rt: &R, limit: Duration, then: Then) {
                 poll_shared_once(&inner).await;
                 pending::<()>().await;
             };
-            Deadline::at(start + ms(20)).run(rt, relies).await.expect_err("it never ends");
+            Deadline::at(start + ms(20)).run(rt, relies).await.expect_err("should time out");
             rt.now()
         })
     };
@@ -85,18 +85,18 @@ async fn taken<R: Runtime>(rt: &R, limit: Duration, then: Then) {
             }))
         }
         Then::PolledByAnother => Some(rt.spawn(async move {
-            let _ = inner.expect("it was there").await;
+            let _ = inner.expect("the key should be cached").await;
             pending::<()>().await;
         })),
         Then::DoneInAnother => {
             gate.open();
             Some(rt.spawn(async move {
-                let _ = inner.expect("it was there").await;
+                let _ = inner.expect("the key should be cached").await;
                 pending::<()>().await;
             }))
         }
     };
-    let ended = outer.await.expect("it ends");
+    let ended = outer.await.expect("the task should finish");
     assert!(ended >= start + ms(20), "{then:?}");
     assert!(ended < start + HOUR / 2, "{then:?} at {ended:?}");
     drop(elsewhere);
@@ -141,7 +141,7 @@ fn an_inner_scope_that_loses_a_race_in_the_same_poll() {
             let _ = select(inner, other).await;
             pending::<()>().await;
         };
-        Deadline::at(end).run(&rt, body).await.expect_err("it never ends");
+        Deadline::at(end).run(&rt, body).await.unwrap_err();
     });
 }
 
@@ -154,7 +154,7 @@ fn an_inner_scope_that_is_dropped_in_the_same_poll() {
             drop(inner);
             pending::<()>().await;
         };
-        Deadline::at(end).run(&rt, body).await.expect_err("it never ends");
+        Deadline::at(end).run(&rt, body).await.unwrap_err();
     });
 }
 
@@ -171,7 +171,7 @@ fn an_inner_scope_with_a_no_op_waker() {
             drop(set);
             pending::<()>().await;
         };
-        Deadline::at(end).run(rt, body).await.expect_err("it never ends");
+        Deadline::at(end).run(rt, body).await.unwrap_err();
         drop(take(&inner));
     });
 }
@@ -186,7 +186,7 @@ fn a_deeply_nested_scope_that_loses_a_race() {
             let _ = select(inner, other).await;
             pending::<()>().await;
         };
-        Deadline::at(end).run(&rt, body).await.expect_err("it never ends");
+        Deadline::at(end).run(&rt, body).await.unwrap_err();
     });
 }
 
@@ -202,7 +202,7 @@ fn an_inner_scope_that_finishes_right_afterwards_in_the_same_task() {
         };
         let outer = Deadline::at(end).run(rt, body);
         let other = poll_fn(|cx| poll_shared(&inner, cx));
-        join(outer, other).await.0.expect_err("it never ends");
+        join(outer, other).await.0.unwrap_err();
         drop(take(&inner));
     });
 }
@@ -218,7 +218,7 @@ fn inner_scopes_that_are_polled_only_when_woken() {
             while inner.next().await.is_some() {}
             pending::<()>().await;
         };
-        Deadline::at(end).run(&rt, body).await.expect_err("it never ends");
+        Deadline::at(end).run(&rt, body).await.unwrap_err();
     });
 }
 
@@ -237,12 +237,12 @@ fn a_middle_scope_that_moves_out_with_its_inner_scopes() {
                     poll_shared_once(&middle).await;
                     pending::<()>().await;
                 };
-                Deadline::at(end).run(rt, body).await.expect_err("it never ends");
+                Deadline::at(end).run(rt, body).await.unwrap_err();
             })
         };
         rt.sleep(ms(1)).await;
         let moved = rt.spawn(async move { poll_fn(|cx| poll_shared(&middle, cx)).await });
-        outer.await.expect("it ends");
+        outer.await.unwrap();
         drop(moved);
         rt.run_until_stalled().await;
     });

@@ -29,7 +29,7 @@ crate::common::in_virtual_time!(
 );
 
 fn group<R: Runtime, T: Send + 'static>(rt: &R, limit: Duration) -> TimeoutGroup<T, R> {
-    TimeoutGroup::with_runtime(rt, limit).expect("a limit")
+    TimeoutGroup::with_runtime(rt, limit).expect("valid limit")
 }
 
 async fn the_results_come_in_the_order_of_spawning<R: Runtime>(rt: R) {
@@ -57,7 +57,7 @@ async fn who_is_late_is_cancelled_and_has_ended<R: Runtime>(rt: R) {
     });
     group.spawn(async {});
     let results = group.join().await;
-    assert!(dropped(), "it has ended when the group answers");
+    assert!(dropped(), "the late task should be dropped before the group returns");
     match &results[..] {
         [Err(late @ GroupError::Elapsed(elapsed)), Ok(())] => {
             assert_eq!(elapsed.by(), TimeLimit::Deadline(Some("round")));
@@ -90,15 +90,15 @@ async fn the_tasks_inherit_the_deadline<R: Runtime>(rt: R) {
         inner.yield_now().await;
         seen
     });
-    let seen = group.join().await.pop().expect("one").expect("it ends");
+    let seen = group.join().await.pop().expect("expected an item").expect("the task should finish");
     assert_eq!(seen, Some((instant, Some("round"))));
 
     let mut group = self::group(&rt, ms(5));
     let inner = rt.clone();
     group.spawn(async move { sleep(&inner, HOUR).await });
     // Either its own wait ends first, or the group cancels it.
-    match group.join().await.pop().expect("one") {
-        Ok(slept) => assert!(slept.expect_err("an hour is too long").is_inherited()),
+    match group.join().await.pop().expect("expected an item") {
+        Ok(slept) => assert!(slept.expect_err("should time out").is_inherited()),
         Err(error) => assert!(error.is_elapsed(), "{error}"),
     }
 }
@@ -161,7 +161,8 @@ async fn dropping_the_join_cancels_all<R: Runtime>(rt: R) {
 
 async fn an_invalid_limit_is_rejected<R: Runtime>(rt: R) {
     for refused in [Duration::ZERO, Duration::MAX] {
-        let error = TimeoutGroup::<()>::new(&rt, refused).expect_err("it makes no sense");
+        let error =
+            TimeoutGroup::<()>::new(&rt, refused).expect_err("the setting should be rejected");
         assert_eq!((error.field(), error.value()), ("limit", &*format!("{refused:?}")));
     }
 }

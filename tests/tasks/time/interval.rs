@@ -30,19 +30,25 @@ on_every_type!(
 
 async fn the_first_tick_is_immediate<R: Runtime>(rt: R) {
     let before = rt.now();
-    let mut ticks = interval(&rt, HOUR).expect("a period");
+    let mut ticks = interval(&rt, HOUR).expect("valid period");
     let after = rt.now();
     // The first tick is due when the interval is made, not when it is polled.
     rt.sleep(ms(2)).await;
-    let first = timeout(&rt, LONG, ticks.tick()).await.expect("at once");
-    assert!((before..=after).contains(&first), "{first:?} between {before:?} and {after:?}");
-    assert!(poll_once(&mut Box::pin(ticks.tick())).await.is_pending(), "the next takes an hour");
+    let first = timeout(&rt, LONG, ticks.tick()).await.expect("should be admitted");
+    assert!(
+        (before..=after).contains(&first),
+        "expected {first:?} between {before:?} and {after:?}"
+    );
+    assert!(
+        poll_once(&mut Box::pin(ticks.tick())).await.is_pending(),
+        "the next tick should take an hour"
+    );
     assert_eq!(ticks.period(), HOUR);
 }
 
 async fn ticks_are_due_a_period_apart_and_never_early<R: Runtime>(rt: R) {
     let period = ms(3);
-    let mut ticks = interval(&rt, period).expect("a period");
+    let mut ticks = interval(&rt, period).expect("valid period");
     let start = ticks.tick().await;
     for n in 1..=10 {
         let due = ticks.tick().await;
@@ -54,7 +60,7 @@ async fn ticks_are_due_a_period_apart_and_never_early<R: Runtime>(rt: R) {
 /// Repeatedly cancels waits for ticks before the ticks are due.
 async fn a_dropped_tick_is_taken_by_the_next_call<R: Runtime>(rt: R) {
     let period = ms(5);
-    let mut ticks = interval(&rt, period).expect("a period");
+    let mut ticks = interval(&rt, period).expect("valid period");
     let start = ticks.tick().await;
     let (mut taken, mut given_up) = (0, 0);
     while taken < 6 || given_up < 3 {
@@ -62,7 +68,7 @@ async fn a_dropped_tick_is_taken_by_the_next_call<R: Runtime>(rt: R) {
         match timeout(&rt, ms(2), ticks.tick()).await {
             Ok(due) => {
                 taken += 1;
-                assert_eq!(due, start + taken * period, "none lost, none twice");
+                assert_eq!(due, start + taken * period, "no tick should be lost or repeated");
                 assert!(rt.now() >= due);
             }
             Err(_) => given_up += 1,
@@ -71,19 +77,19 @@ async fn a_dropped_tick_is_taken_by_the_next_call<R: Runtime>(rt: R) {
 }
 
 async fn a_consumed_tick_causes_no_further_wakeup<R: Runtime>(rt: R) {
-    let mut ticks = interval(&rt, ms(5)).expect("a period").missed(MissedTick::Delay);
+    let mut ticks = interval(&rt, ms(5)).expect("valid period").missed(MissedTick::Delay);
     ticks.tick().await;
     rt.sleep(ms(8)).await;
     let wakes = Wakes::new();
-    assert!(poll_with(pin!(ticks.tick()), &wakes).is_ready(), "it is due");
+    assert!(poll_with(pin!(ticks.tick()), &wakes).is_ready(), "the tick should be due");
     rt.sleep(ms(15)).await;
-    assert_eq!(wakes.count(), 0, "nobody waits for the next one");
-    assert!(poll_with(pin!(ticks.tick()), &wakes).is_ready(), "it is due all the same");
+    assert_eq!(wakes.count(), 0, "a consumed tick should cause no wakeup");
+    assert!(poll_with(pin!(ticks.tick()), &wakes).is_ready(), "the tick should be due");
 }
 
 async fn overdue_ticks_still_yield<R: Runtime>(rt: R) {
     rt.sleep(ms(2)).await;
-    let mut ticks = interval(&rt, Duration::from_nanos(1)).expect("a period");
+    let mut ticks = interval(&rt, Duration::from_nanos(1)).expect("valid period");
     let catching_up = async {
         loop {
             ticks.tick().await;
@@ -94,30 +100,33 @@ async fn overdue_ticks_still_yield<R: Runtime>(rt: R) {
 
 async fn reset_to_later_and_earlier<R: Runtime>(rt: R) {
     let period = ms(4);
-    let mut ticks = interval(&rt, period).expect("a period");
+    let mut ticks = interval(&rt, period).expect("valid period");
     let later = ticks.tick().await + ms(25);
     ticks.reset_to(later);
     assert_eq!(ticks.tick().await, later);
     assert!(rt.now() >= later);
-    assert_eq!(ticks.tick().await, later + period, "in step with it");
+    assert_eq!(ticks.tick().await, later + period, "the ticks should follow the new schedule");
 
-    let mut ticks = interval(&rt, HOUR).expect("a period");
+    let mut ticks = interval(&rt, HOUR).expect("valid period");
     ticks.tick().await;
     let earlier = rt.now() + ms(2);
     ticks.reset_to(earlier);
     assert_eq!(timeout(&rt, LONG, ticks.tick()).await, Ok(earlier));
-    assert!(poll_once(&mut Box::pin(ticks.tick())).await.is_pending(), "in step with it");
+    assert!(
+        poll_once(&mut Box::pin(ticks.tick())).await.is_pending(),
+        "the ticks should follow the new schedule"
+    );
 }
 
 async fn reset_while_a_tick_is_awaited<R: Runtime>(rt: R) {
-    let mut ticks = interval(&rt, HOUR).expect("a period");
+    let mut ticks = interval(&rt, HOUR).expect("valid period");
     ticks.tick().await;
     assert!(poll_once(&mut Box::pin(ticks.tick())).await.is_pending());
     let soon = rt.now() + ms(3);
     ticks.reset_to(soon);
     assert_eq!(timeout(&rt, LONG, ticks.tick()).await, Ok(soon));
 
-    let mut ticks = interval(&rt, ms(3)).expect("a period");
+    let mut ticks = interval(&rt, ms(3)).expect("valid period");
     ticks.tick().await;
     let _ = poll_once(&mut Box::pin(ticks.tick())).await;
     let later = rt.now() + ms(20);
@@ -128,13 +137,16 @@ async fn reset_while_a_tick_is_awaited<R: Runtime>(rt: R) {
 
 async fn a_reset_to_the_past_delivers_all_missed_ticks<R: Runtime>(rt: R) {
     rt.sleep(ms(2)).await;
-    let mut ticks = interval(&rt, HOUR).expect("a period");
+    let mut ticks = interval(&rt, HOUR).expect("valid period");
     let past = rt.now() - HOUR / 2;
     ticks.reset_to(past);
     assert_eq!(ticks.tick().await, past);
-    assert!(poll_once(&mut Box::pin(ticks.tick())).await.is_pending(), "in step with it");
+    assert!(
+        poll_once(&mut Box::pin(ticks.tick())).await.is_pending(),
+        "the ticks should follow the new schedule"
+    );
 
-    let mut ticks = interval(&rt, ms(1)).expect("a period");
+    let mut ticks = interval(&rt, ms(1)).expect("valid period");
     let past = rt.now() - ms(50);
     ticks.reset_to(past);
     for n in 0..55 {
@@ -143,9 +155,9 @@ async fn a_reset_to_the_past_delivers_all_missed_ticks<R: Runtime>(rt: R) {
 }
 
 async fn reset_to_never_never_ticks<R: Runtime>(rt: R) {
-    let mut ticks = interval(&rt, ms(1)).expect("a period");
+    let mut ticks = interval(&rt, ms(1)).expect("valid period");
     ticks.reset_to(Instant::MAX);
-    timeout(&rt, ms(10), ticks.tick()).await.expect_err("it never comes");
+    timeout(&rt, ms(10), ticks.tick()).await.expect_err("should time out");
     let now = rt.now();
     ticks.reset_to(now);
     assert_eq!(ticks.tick().await, now);
@@ -153,7 +165,7 @@ async fn reset_to_never_never_ticks<R: Runtime>(rt: R) {
 
 async fn an_interval_moves_from_task_to_task<R: Runtime>(rt: R) {
     let period = ms(10);
-    let mut ticks = interval(&rt, period).expect("a period");
+    let mut ticks = interval(&rt, period).expect("valid period");
     let start = ticks.tick().await;
     // Ready only if the machine was slow.
     let early = poll_once(&mut Box::pin(ticks.tick())).await.is_ready();
@@ -162,29 +174,29 @@ async fn an_interval_moves_from_task_to_task<R: Runtime>(rt: R) {
         let due = ticks.tick().await;
         (ticks, due)
     });
-    let (mut ticks, due) = moved.await.expect("it ticks there, too");
+    let (mut ticks, due) = moved.await.expect("the task should finish");
     assert_eq!(due, start + (taken + 1) * period);
-    assert_eq!(ticks.tick().await, start + (taken + 2) * period, "and back");
+    assert_eq!(ticks.tick().await, start + (taken + 2) * period);
 }
 
 async fn one_timer_serves_all_ticks<R: Runtime>(rt: R) {
     let probe = Probe::new(&rt);
-    let mut ticks = interval(&probe, Duration::from_micros(10)).expect("a period");
+    let mut ticks = interval(&probe, Duration::from_micros(10)).expect("valid period");
     for _ in 0..100 {
         ticks.tick().await;
     }
     assert_eq!(probe.counts().sleep, 1);
-    assert_eq!(probe.counts().now, 1, "to burst takes no clock");
+    assert_eq!(probe.counts().now, 1, "catching up should not read the clock");
 }
 
 async fn a_stream_of_ticks<R: Runtime>(rt: R) {
     let period = ms(2);
-    let mut ticks = interval(&rt, period).expect("a period").into_stream();
-    let start = ticks.next().await.expect("it has no end");
+    let mut ticks = interval(&rt, period).expect("valid period").into_stream();
+    let start = ticks.next().await.expect("expected an item");
     for n in 1..=5 {
         // Dropping the future of an item loses no tick.
         drop(ticks.next());
-        let due = ticks.next().await.expect("it has no end");
+        let due = ticks.next().await.expect("expected an item");
         assert_eq!(due, start + n * period);
         assert!(rt.now() >= due);
     }
@@ -195,11 +207,11 @@ async fn the_erased_interval_needs_no_parameter<R: Runtime>(rt: R) {
         ticks: Interval,
     }
 
-    let ticks = Interval::new(&rt, ms(2)).expect("a period").missed(MissedTick::Delay);
+    let ticks = Interval::new(&rt, ms(2)).expect("valid period").missed(MissedTick::Delay);
     let mut service = Service { ticks };
     let first = service.ticks.tick().await;
     assert!(service.ticks.tick().await >= first + ms(2));
-    let mut same = interval(&DynRuntime::new(&rt), ms(2)).expect("a period");
+    let mut same = interval(&DynRuntime::new(&rt), ms(2)).expect("valid period");
     assert!(same.tick().await >= first);
 }
 
@@ -213,14 +225,20 @@ async fn an_absurd_period_is_refused<R: Runtime>(rt: R) {
         ),
         (Duration::MAX, format!("invalid `period`: 18446744073709551615.999999999s, {allowed}")),
     ] {
-        let refused = interval(&rt, period).expect_err("it is absurd");
+        let refused = interval(&rt, period).expect_err("the setting should be rejected");
         assert_eq!(refused.to_string(), said);
         assert_eq!(refused.field(), "period");
-        assert_eq!(Interval::new(&rt, period).expect_err("it is absurd"), refused);
-        assert_eq!(Interval::with_runtime(&rt, period).expect_err("it is absurd"), refused);
+        assert_eq!(
+            Interval::new(&rt, period).expect_err("the setting should be rejected"),
+            refused
+        );
+        assert_eq!(
+            Interval::with_runtime(&rt, period).expect_err("the setting should be rejected"),
+            refused
+        );
     }
     for period in [Duration::from_nanos(1), CENTURY] {
-        let mut ticks = interval(&rt, period).expect("the most and the least");
+        let mut ticks = interval(&rt, period).expect("valid period");
         ticks.tick().await;
         assert_eq!(ticks.period(), period);
     }

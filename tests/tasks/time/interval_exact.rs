@@ -21,7 +21,7 @@ fn the_nth_tick_comes_n_periods_after_the_start() {
         rt.sleep(ns(123_456_789)).await;
         let start = rt.now();
         let period = ns(1_000_003);
-        let mut ticks = interval(&rt, period).expect("a period");
+        let mut ticks = interval(&rt, period).unwrap();
         for n in 0..1_000 {
             assert_eq!(ticks.tick().await, start + n * period);
             assert_eq!(rt.now(), start + n * period);
@@ -75,7 +75,7 @@ fn delay_is_as_late_as_its_model() {
 /// now and then.
 fn follows_its_model(missed: MissedTick) {
     Sim::explore(Explore::new().seeds(0..300), |rt| async move {
-        let mut ticks = interval(&rt, PERIOD).expect("a period").missed(missed);
+        let mut ticks = interval(&rt, PERIOD).expect("valid period").missed(missed);
         let mut model = Model { missed, due: rt.now() };
         for _ in 0..60 {
             match rt.entropy() % 10 {
@@ -95,17 +95,17 @@ fn follows_its_model(missed: MissedTick) {
                     let asked = rt.now();
                     let tick = timeout(&rt, patience, ticks.tick()).await;
                     if model.due > asked + patience {
-                        assert!(tick.is_err(), "early: {tick:?}");
+                        assert!(tick.is_err(), "the tick fired early: {tick:?}");
                         assert_eq!(rt.now(), asked + patience);
                         continue;
                     }
                     let (due, taken) = model.take(asked);
-                    assert_eq!((tick, rt.now()), (Ok(due), taken), "in time");
+                    assert_eq!((tick, rt.now()), (Ok(due), taken));
                     continue;
                 }
             }
             let expected = model.take(rt.now());
-            assert_eq!((ticks.tick().await, rt.now()), expected, "due, and taken at");
+            assert_eq!((ticks.tick().await, rt.now()), expected);
         }
     });
 }
@@ -113,7 +113,7 @@ fn follows_its_model(missed: MissedTick) {
 #[test]
 fn burst_has_one_tick_per_period_in_the_long_run() {
     Sim::explore(Explore::new().seeds(0..20), |rt| async move {
-        let mut ticks = interval(&rt, PERIOD).expect("a period");
+        let mut ticks = interval(&rt, PERIOD).unwrap();
         for n in 0..500 {
             assert_eq!(ticks.tick().await, Instant::ZERO + n * PERIOD);
             rt.sleep(ns(rt.entropy() % 1_900)).await;
@@ -122,7 +122,7 @@ fn burst_has_one_tick_per_period_in_the_long_run() {
         rt.sleep(PERIOD * 7).await;
         while ticks.tick().await + PERIOD <= rt.now() {}
         let last = ticks.tick().await;
-        assert_eq!(last, rt.now(), "it has caught up");
+        assert_eq!(last, rt.now(), "the interval should have caught up");
     });
 }
 
@@ -131,10 +131,10 @@ fn skip_stays_in_step_and_delay_does_not() {
     Sim::run(0, |rt| async move {
         for (missed, next) in [(MissedTick::Skip, 4_000), (MissedTick::Delay, 4_400)] {
             let start = rt.now();
-            let mut ticks = interval(&rt, PERIOD).expect("a period").missed(missed);
+            let mut ticks = interval(&rt, PERIOD).unwrap().missed(missed);
             ticks.tick().await;
             rt.sleep(ns(3_400)).await;
-            assert_eq!(ticks.tick().await, start + PERIOD, "the late one comes at once");
+            assert_eq!(ticks.tick().await, start + PERIOD, "the late tick should fire immediately");
             assert_eq!(ticks.tick().await, start + ns(next), "{missed:?}");
             assert_eq!(rt.now(), start + ns(next));
         }
@@ -145,7 +145,7 @@ fn skip_stays_in_step_and_delay_does_not() {
 fn late_by_less_than_a_period_is_not_missed() {
     for missed in [MissedTick::Burst, MissedTick::Skip, MissedTick::Delay] {
         Sim::run(0, |rt| async move {
-            let mut ticks = interval(&rt, PERIOD).expect("a period").missed(missed);
+            let mut ticks = interval(&rt, PERIOD).unwrap().missed(missed);
             for n in 0..50 {
                 assert_eq!(ticks.tick().await, Instant::ZERO + n * PERIOD, "{missed:?}");
                 rt.sleep(PERIOD + ns(19)).await;
@@ -158,13 +158,13 @@ fn late_by_less_than_a_period_is_not_missed() {
 #[test]
 fn a_tick_dropped_at_any_poll_is_neither_lost_nor_doubled() {
     Sim::explore(Explore::new(), |rt| async move {
-        let mut ticks = interval(&rt, ms(1)).expect("a period");
+        let mut ticks = interval(&rt, ms(1)).unwrap();
         for n in 0..50 {
             let due = Instant::ZERO + n * ms(1);
             while rt.now() < due {
                 let left = due - rt.now();
                 let patience = ns(rt.entropy() % 400_000).min(left - ns(1));
-                timeout(&rt, patience, ticks.tick()).await.expect_err("it is not due yet");
+                timeout(&rt, patience, ticks.tick()).await.unwrap_err();
                 if patience.is_zero() {
                     rt.sleep(left.min(ns(50_000))).await;
                 }
@@ -178,7 +178,7 @@ fn a_tick_dropped_at_any_poll_is_neither_lost_nor_doubled() {
 fn the_stream_and_the_erased_interval_are_as_exact() {
     Sim::run(0, |rt| async move {
         let rt = DynRuntime::new(&rt);
-        let ticks = interval(&rt, HOUR).expect("a period").into_stream();
+        let ticks = interval(&rt, HOUR).unwrap().into_stream();
         let due: Vec<Instant> = ticks.take(10).collect().await;
         let expected: Vec<Instant> = (0..10).map(|n| Instant::ZERO + n * HOUR).collect();
         assert_eq!(due, expected);
@@ -189,12 +189,12 @@ fn the_stream_and_the_erased_interval_are_as_exact() {
 #[test]
 fn at_the_end_of_time_it_ticks_no_more() {
     let ended = Sim::try_run(0, |rt| async move {
-        let mut ticks = interval(&rt, ns(3)).expect("a period");
+        let mut ticks = interval(&rt, ns(3)).unwrap();
         let last = Instant::MAX - ns(2);
         ticks.reset_to(last);
         assert_eq!(ticks.tick().await, last);
         ticks.tick().await
     });
-    let failure = ended.expect_err("there is no time left");
+    let failure = ended.unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Deadlock);
 }

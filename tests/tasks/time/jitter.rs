@@ -30,7 +30,7 @@ fn assert_even(places: &[f64]) {
     let expected = places.len() / 20;
     let tolerance = expected / 5;
     let even = counts.iter().all(|count| count.abs_diff(expected) <= tolerance);
-    assert!(even, "{counts:?} of {expected} each");
+    assert!(even, "{counts:?}, expected about {expected} each");
     let least = places.iter().copied().fold(1.0, f64::min);
     let most = places.iter().copied().fold(0.0, f64::max);
     assert!(least < 0.001 && most > 0.999, "from {least} to {most}");
@@ -39,7 +39,7 @@ fn assert_even(places: &[f64]) {
 /// Delays drawn in a simulation, so that every run has the same.
 fn drawn(backoff: Backoff) -> Vec<Duration> {
     Sim::run(2015, |rt| async move {
-        backoff.delays(&rt).expect("its settings are good").take(DRAWS).collect()
+        backoff.delays(&rt).expect("valid settings").take(DRAWS).collect()
     })
 }
 
@@ -64,7 +64,7 @@ fn decorrelated_jitter_is_between_the_first_delay_and_three_times_the_last() {
     let backoff = Backoff::exponential(first).with_max(first * 3_u32.pow(10));
     let backoff = backoff.with_jitter(Jitter::Decorrelated);
     let places: Vec<f64> = Sim::run(2015, |rt| async move {
-        let delays = || backoff.delays(&rt).expect("its settings are good").take(10);
+        let delays = || backoff.delays(&rt).unwrap().take(10);
         let restarts = (0..DRAWS / 10).map(|_| {
             let after = |last: &mut Duration, delay| {
                 Some(place(delay, first, std::mem::replace(last, delay) * 3))
@@ -127,7 +127,7 @@ fn the_extremes_are_reached() {
             let rt = Probe::new(&rt);
             rt.fix_entropy(bits);
             let delays = backoff.with_jitter(jitter).delays(&rt);
-            delays.expect("its settings are good").take(3).collect()
+            delays.unwrap().take(3).collect()
         });
         assert_eq!(delays, expected.map(ms), "{jitter:?}");
     }
@@ -149,7 +149,7 @@ fn the_same_seed_draws_the_same_delays() {
         let draw = |seed| {
             Sim::run(seed, |rt| async move {
                 let backoff = Backoff::exponential(ms(10)).with_jitter(jitter);
-                let delays = backoff.delays(&rt).expect("its settings are good");
+                let delays = backoff.delays(&rt).unwrap();
                 delays.take(20).collect::<Vec<_>>()
             })
         };
@@ -165,7 +165,7 @@ async fn jitter_stays_within_its_bounds<R: Runtime>(rt: R) {
         let mut distinct = std::collections::BTreeSet::new();
         for _ in 0..20 {
             let mut last = first;
-            let delays = backoff.delays(&rt).expect("its settings are good").take(5);
+            let delays = backoff.delays(&rt).expect("valid settings").take(5);
             for (delay, plain) in delays.zip([10, 20, 40, 80, 80].map(ms)) {
                 let bounds = match jitter {
                     Jitter::None | Jitter::Full => Duration::ZERO..=plain,

@@ -74,7 +74,7 @@ async fn a_timely_future_returns_its_value<R: Runtime>(rt: R) {
 
 async fn a_timeout_error_has_its_limit<R: Runtime>(rt: R) {
     let (start, limit) = (rt.now(), ms(15));
-    let elapsed = timeout(&rt, limit, pending::<()>()).await.expect_err("it never ends");
+    let elapsed = timeout(&rt, limit, pending::<()>()).await.expect_err("should time out");
     assert!(rt.now() - start >= limit);
     assert!(rt.now() - start < LONG);
     assert_eq!(elapsed.limit(), limit);
@@ -90,14 +90,14 @@ async fn the_time_counts_from_the_first_poll<R: Runtime>(rt: R) {
     // It is pending once, which would be too late if the timeout had started at its creation.
     assert_eq!(brief.await, Ok(()));
     let polled = rt.now();
-    never.await.expect_err("it never ends");
+    never.await.expect_err("should time out");
     assert!(rt.now() - polled >= ms(30), "{:?}", rt.now() - polled);
 }
 
 async fn without_a_limit_it_waits<R: Runtime>(rt: R) {
     assert_eq!(timeout(&rt, None, rt.sleep(ms(5))).await, Ok(()));
     let limit: Option<Duration> = Some(ms(5));
-    timeout(&rt, limit, pending::<()>()).await.expect_err("a limit in an option is one");
+    timeout(&rt, limit, pending::<()>()).await.expect_err("should time out");
 }
 
 async fn the_maximum_duration_is_a_valid_limit<R: Runtime>(rt: R) {
@@ -113,7 +113,7 @@ async fn a_zero_timeout_lets_a_ready_future_finish<R: Runtime>(rt: R) {
 async fn a_zero_timeout_ends_a_pending_future<R: Runtime>(rt: R) {
     let start = rt.now();
     let elapsed = timeout(&rt, Duration::ZERO, pending::<()>()).await;
-    assert_eq!(elapsed.expect_err("it never ends").limit(), Duration::ZERO);
+    assert_eq!(elapsed.expect_err("should time out").limit(), Duration::ZERO);
     assert!(rt.now() - start < LONG);
 }
 
@@ -163,7 +163,7 @@ async fn the_future_lives_as_long_as_its_timeout<R: Runtime>(rt: R) {
         pending::<()>().await;
     };
     let mut late = Box::pin(timeout(&rt, ms(2), work));
-    late.as_mut().await.expect_err("it never ends");
+    late.as_mut().await.expect_err("should time out");
     assert!(!dropped());
     drop(late);
     assert!(dropped());
@@ -187,7 +187,7 @@ async fn an_owned_timeout_keeps_its_limit_and_its_timer<R: Runtime>(rt: R) {
     let mut late = timeout(&probe, ms(20), pending::<()>());
     let begun = poll_once(&mut late).await;
     rt.sleep(ms(10)).await;
-    let elapsed = late.into_owned().into_owned().await.expect_err("it never ends");
+    let elapsed = late.into_owned().into_owned().await.expect_err("should time out");
     assert_eq!(elapsed.limit(), ms(20));
     assert!(begun.is_pending() && rt.now() - start >= ms(20));
     // The second clock read measures how long it waited.
@@ -199,7 +199,7 @@ async fn a_timeout_moves_from_task_to_task<R: Runtime>(rt: R) {
     let mut late = Box::pin(timeout(&rt, ms(20), pending::<()>()).into_owned());
     assert!(poll_once(&mut late).await.is_pending());
     let moved = rt.spawn(late);
-    assert!(matches!(moved.await, Ok(Err(_))), "the task that polled last is woken");
+    assert!(matches!(moved.await, Ok(Err(_))), "the task that polled last should be woken");
     assert!(rt.now() - start >= ms(20));
 }
 
@@ -208,7 +208,7 @@ async fn the_tighter_of_two_timeouts_holds<R: Runtime>(rt: R) {
     let outer = timeout(&rt, tight, timeout(&rt, loose, pending::<()>())).await;
     assert_eq!(outer.map_err(|elapsed: Elapsed| elapsed.limit()), Err(tight));
     let inner = timeout(&rt, loose, timeout(&rt, tight, pending::<()>())).await;
-    let inner = inner.expect("the outer one has time");
+    let inner = inner.expect("should finish in time");
     assert_eq!(inner.map_err(|elapsed| elapsed.limit()), Err(tight));
     let both = timeout(&rt, loose, timeout(&rt, loose, rt.sleep(tight))).await;
     assert_eq!(both, Ok(Ok(())));
@@ -219,7 +219,7 @@ async fn many_concurrent_timeouts<R: Runtime>(rt: R) {
     let timeouts = (0..300_u64).map(|n| {
         let (rt, limit) = (&rt, Duration::from_micros(n * 67 % 20_000));
         async move {
-            timeout(rt, limit, pending::<()>()).await.expect_err("it never ends");
+            timeout(rt, limit, pending::<()>()).await.expect_err("should time out");
             assert!(rt.now() - start >= limit);
         }
     });

@@ -21,7 +21,7 @@ fn it_elapses_at_its_deadline_and_not_a_nanosecond_later() {
             let made = timeout(&rt, limit, pending::<()>());
             rt.sleep(HOUR).await;
             let polled = rt.now();
-            made.await.expect_err("it never ends");
+            made.await.unwrap_err();
             assert_eq!(rt.now() - polled, limit);
         }
     });
@@ -35,7 +35,7 @@ fn polls_in_between_don_t_move_the_deadline() {
             assert!(poll_once(&mut late).await.is_pending());
             rt.sleep(ms(1)).await;
         }
-        late.await.expect_err("it never ends");
+        late.await.unwrap_err();
         assert_eq!(rt.now(), Instant::ZERO + ms(10));
     });
 }
@@ -55,7 +55,11 @@ fn a_future_that_is_ready_at_the_deadline_is_in_time() {
         for _ in 0..20 {
             let any = || Duration::from_nanos(rt.entropy() % 8);
             let (limit, needed) = (any(), any());
-            assert_eq!(bounded(limit, needed).await, needed <= limit, "{needed:?} of {limit:?}");
+            assert_eq!(
+                bounded(limit, needed).await,
+                needed <= limit,
+                "needed {needed:?}, limit {limit:?}"
+            );
         }
     });
 }
@@ -64,7 +68,7 @@ fn a_future_that_is_ready_at_the_deadline_is_in_time() {
 fn of_two_equal_timeouts_the_inner_one_is_reported() {
     Sim::run(0, |rt| async move {
         let both = timeout(&rt, ms(5), timeout(&rt, ms(5), pending::<()>())).await;
-        both.expect("the outer one looks inside first").expect_err("it never ends");
+        both.expect("the inner timeout should fire first").unwrap_err();
         assert_eq!(rt.now(), Instant::ZERO + ms(5));
     });
 }
@@ -84,7 +88,7 @@ fn a_race_at_the_deadline_ends_at_the_same_time_either_way() {
             let in_time = timeout(&rt, ms(5), gate.passed()).await.is_ok();
             assert_eq!(rt.now(), Instant::ZERO + ms(5));
             if !in_time {
-                assert!(!gate.is_open(), "what is ready wins");
+                assert!(!gate.is_open(), "a ready future should win over the timeout");
             }
             assert!(opener.await.is_ok());
             in_time
@@ -101,7 +105,7 @@ fn a_huge_limit_never_elapses() {
             let rt = DynRuntime::new(&rt);
             timeout(&rt, limit, pending::<()>()).await
         });
-        let failure = waited.expect_err("nothing will ever happen");
+        let failure = waited.unwrap_err();
         assert_eq!(failure.diagnosis(), Diagnosis::Deadlock);
         assert_eq!(failure.at(), Instant::ZERO);
     }
@@ -115,6 +119,6 @@ fn a_timer_left_behind_would_be_a_leak() {
         assert!(poll_once(&mut late).await.is_pending());
         std::mem::forget(late);
     });
-    let failure = left.expect_err("the timer is still there");
+    let failure = left.unwrap_err();
     assert_eq!(failure.diagnosis(), Diagnosis::Leak);
 }

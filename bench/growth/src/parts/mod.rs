@@ -27,7 +27,7 @@ fn waiting<F: Future>(futures: impl Iterator<Item = F>) -> Vec<Pin<Box<F>>> {
     let begin = |future: F| {
         let mut future = Box::pin(future);
         let is_ready = future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
-        assert!(!is_ready, "it has nothing to wait for");
+        assert!(!is_ready, "the future should be pending");
         future
     };
     futures.map(begin).collect()

@@ -13,7 +13,7 @@ use crate::common::{Wakes, poll_with};
 
 #[track_caller]
 fn refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {
-    let Err(error) = built else { panic!("`{field}` of {value} was let in") };
+    let Err(error) = built else { panic!("`{field}` = {value} should be rejected") };
     assert_eq!((error.field(), error.value()), (field, value));
 }
 
@@ -21,7 +21,7 @@ fn refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {
 fn invalid_settings_are_rejected_by_name() {
     Sim::run(0, |rt| async move {
         refused(ConcurrencyLimiter::new(&rt, 0), "limit", "0");
-        let limiter = ConcurrencyLimiter::new(&rt, u32::MAX).expect("the most there is");
+        let limiter = ConcurrencyLimiter::new(&rt, u32::MAX).unwrap();
         refused(limiter.set_limit(0), "limit", "0");
         refused(limiter.clone().max_wait(Duration::ZERO), "max_wait", "0ns");
         refused(
@@ -30,13 +30,17 @@ fn invalid_settings_are_rejected_by_name() {
             "18446744073709551615.999999999s",
         );
         for weight in [0, 6] {
-            limiter.set_limit(5).expect("a limit");
-            let tried = limiter.try_acquire_many(weight).expect_err("never admitted");
+            limiter.set_limit(5).unwrap();
+            let tried = limiter.try_acquire_many(weight).unwrap_err();
             assert!(!tried.is_retryable());
             let TryAcquireError::Weight(told) = tried else { panic!("{tried}") };
             assert_eq!((told.weight(), told.max_weight()), (weight, 5));
-            let waited = limiter.acquire_many(weight).await.expect_err("never admitted");
-            assert_eq!(waited, AcquireError::Weight(told), "at once, not a wait for ever");
+            let waited = limiter.acquire_many(weight).await.unwrap_err();
+            assert_eq!(
+                waited,
+                AcquireError::Weight(told),
+                "an excessive weight should be rejected immediately"
+            );
         }
     });
 }
@@ -44,35 +48,35 @@ fn invalid_settings_are_rejected_by_name() {
 #[test]
 fn the_largest_numbers_add_up() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::new(&rt, u32::MAX).expect("the most there is");
-        let all = limiter.acquire_many(u32::MAX).await.expect("all is free");
+        let limiter = ConcurrencyLimiter::new(&rt, u32::MAX).unwrap();
+        let all = limiter.acquire_many(u32::MAX).await.unwrap();
         let wakes = Wakes::new();
         let mut waits = std::pin::pin!(limiter.acquire_many(u32::MAX));
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());
-        limiter.set_limit(1).expect("a limit");
+        limiter.set_limit(1).unwrap();
         assert!(matches!(poll_with(waits.as_mut(), &wakes), std::task::Poll::Ready(Err(_))));
         assert_eq!(limiter.stats().in_use, u64::from(u32::MAX));
-        limiter.set_limit(u32::MAX).expect("a limit");
+        limiter.set_limit(u32::MAX).unwrap();
         drop(all);
         assert_eq!(limiter.stats().in_use, 0);
-        drop(limiter.try_acquire_many(u32::MAX).expect("all is free"));
+        drop(limiter.try_acquire_many(u32::MAX).unwrap());
     });
 }
 
 #[test]
 fn forgotten_permits_return_with_the_next_limit() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::new(&rt, 3).expect("a limit");
-        limiter.acquire_many(2).await.expect("free").forget();
+        let limiter = ConcurrencyLimiter::new(&rt, 3).unwrap();
+        limiter.acquire_many(2).await.unwrap().forget();
         assert_eq!((limiter.limit(), limiter.stats().in_use), (1, 0));
-        limiter.acquire_owned().await.expect("free").forget();
-        let none = limiter.acquire().await.expect_err("none is left");
+        limiter.acquire_owned().await.unwrap().forget();
+        let none = limiter.acquire().await.unwrap_err();
         assert_eq!(none.to_string(), "invalid `weight`: 1, expected 1 to 0");
-        limiter.set_limit(3).expect("a limit");
-        drop(limiter.try_acquire_many(3).expect("all are back"));
+        limiter.set_limit(3).unwrap();
+        drop(limiter.try_acquire_many(3).expect("the permit should be released"));
         // A permit leaked with `mem::forget` stays in use.
-        std::mem::forget(limiter.try_acquire().expect("free"));
-        limiter.set_limit(4).expect("a limit");
+        std::mem::forget(limiter.try_acquire().unwrap());
+        limiter.set_limit(4).unwrap();
         assert!(limiter.try_acquire_many(4).is_err());
         assert!(limiter.try_acquire_many(3).is_ok());
     });
@@ -81,11 +85,11 @@ fn forgotten_permits_return_with_the_next_limit() {
 #[test]
 fn acquiring_and_releasing_allocates_nothing() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::new(&rt, 2).expect("a limit");
+        let limiter = ConcurrencyLimiter::new(&rt, 2).unwrap();
         let wakes = Wakes::new();
         let round = || {
-            let one = limiter.try_acquire().expect("free");
-            let other = limiter.try_acquire_owned().expect("free");
+            let one = limiter.try_acquire().unwrap();
+            let other = limiter.try_acquire_owned().unwrap();
             let mut waits = limiter.acquire();
             assert!(poll_with(Pin::new(&mut waits), &wakes).is_pending());
             drop(one);
@@ -100,8 +104,8 @@ fn acquiring_and_releasing_allocates_nothing() {
 #[test]
 fn cancelled_waiters_take_no_memory() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::new(&rt, 1).expect("a limit");
-        let (_held, wakes) = (limiter.try_acquire().expect("free"), Wakes::new());
+        let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        let (_held, wakes) = (limiter.try_acquire().unwrap(), Wakes::new());
         let left = measure(|| {
             let mut waits: Vec<_> = (0..10_000).map(|_| limiter.acquire()).collect();
             for wait in &mut waits {
@@ -117,21 +121,21 @@ fn cancelled_waiters_take_no_memory() {
 fn a_waiter_for_more_than_new_settings_allow_is_served_alone() {
     Sim::run(0, |rt| async move {
         let mut settings = ConcurrencySettings { limit: 5, ..Default::default() };
-        let limiter = settings.build(&rt).expect("good settings");
-        let held = limiter.try_acquire_many(2).expect("free");
+        let limiter = settings.build(&rt).unwrap();
+        let held = limiter.try_acquire_many(2).unwrap();
         let wakes = Wakes::new();
         let (mut heavy, mut light) = (limiter.acquire_many(4), limiter.acquire());
         assert!(poll_with(Pin::new(&mut heavy), &wakes).is_pending());
         assert!(poll_with(Pin::new(&mut light), &wakes).is_pending());
         settings.limit = 3;
-        limiter.apply(&settings).expect("good settings");
+        limiter.apply(&settings).unwrap();
         assert!(matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_))));
         drop(held);
-        let permit = heavy.await.expect("it waited before");
+        let permit = heavy.await.unwrap();
         assert_eq!((permit.weight(), limiter.stats().in_use), (4, 4));
         assert!(poll_with(Pin::new(&mut light), &wakes).is_pending());
         drop(permit);
-        drop(light.await.expect("free"));
+        drop(light.await.unwrap());
         assert_eq!(limiter.stats().in_use, 0);
     });
 }

@@ -22,7 +22,7 @@ use crate::concurrency::below;
 fn any_order_of_events_follows_the_model() {
     Sim::explore(Explore::new().seeds(0..2_000), |rt| async move {
         let limit = 1 + weight(&rt, 5);
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, limit).expect("a limit");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, limit).unwrap();
         let mut story = Story {
             rt: rt.clone(),
             limiter: &limiter,
@@ -41,7 +41,7 @@ fn any_order_of_events_follows_the_model() {
 }
 
 fn weight<R: Runtime>(rt: &R, n: usize) -> u32 {
-    u32::try_from(below(rt, n)).expect("it is small")
+    u32::try_from(below(rt, n)).expect("the number should fit")
 }
 
 type Limiter = ConcurrencyLimiter<Sim>;
@@ -100,11 +100,11 @@ impl<'a> Story<'a> {
         let is_allowed = (1..=self.model.limit).contains(&weight);
         match tried {
             Ok(guard) => {
-                assert!(is_allowed && self.model.take(weight), "somebody overtook");
+                assert!(is_allowed && self.model.take(weight), "a caller overtook a waiter");
                 self.guards.push(guard);
             }
             Err(TryAcquireError::Limited { retry_after: None }) => {
-                assert!(is_allowed && !self.model.take(weight), "what is free was refused");
+                assert!(is_allowed && !self.model.take(weight), "a free permit should be granted");
             }
             Err(TryAcquireError::Weight(refused)) => {
                 assert!(!is_allowed);
@@ -124,7 +124,7 @@ impl<'a> Story<'a> {
         let deadline =
             (below(&self.rt, 4) == 0).then(|| now + ms(below(&self.rt, 4) as u64) + half);
         if let Some(longest) = longest {
-            handle = handle.max_wait(longest).expect("a time");
+            handle = handle.max_wait(longest).expect("valid duration");
         }
         let mut acquire = match (room, longest) {
             // The future borrows the story's handle, which lives long enough.
@@ -138,7 +138,7 @@ impl<'a> Story<'a> {
         let is_allowed = (1..=self.model.limit).contains(&weight);
         match ambient.enter(|| poll(&mut acquire, &wakes)) {
             Poll::Ready(Ok(guard)) => {
-                assert!(is_allowed && self.model.take(weight), "somebody overtook");
+                assert!(is_allowed && self.model.take(weight), "a caller overtook a waiter");
                 self.guards.push(guard);
             }
             Poll::Ready(Err(AcquireError::Weight(refused))) => {
@@ -146,14 +146,14 @@ impl<'a> Story<'a> {
                 assert_eq!((refused.weight(), refused.max_weight()), (weight, self.model.limit));
             }
             Poll::Ready(Err(AcquireError::Full { waiting })) => {
-                assert!(!self.model.take(weight), "what is free was refused");
+                assert!(!self.model.take(weight), "a free permit should be granted");
                 assert_eq!(waiting, self.model.line.len());
                 assert!(waiting >= room);
                 self.model.turned_away += 1;
             }
             Poll::Ready(Err(other)) => panic!("{other}"),
             Poll::Pending => {
-                assert!(is_allowed && !self.model.take(weight), "what is free was not given");
+                assert!(is_allowed && !self.model.take(weight), "a free permit should be granted");
                 assert!(self.model.line.len() < room);
                 let limit = match (longest.map(|longest| now + longest), deadline) {
                     (None, None) => None,
@@ -177,10 +177,10 @@ impl<'a> Story<'a> {
             waiter.wakes = Wakes::new();
         }
         match poll(&mut waiter.acquire, &waiter.wakes) {
-            Poll::Pending => assert_eq!(verdict, None, "{} was not told", waiter.id),
+            Poll::Pending => assert_eq!(verdict, None, "waiter {} should be ready", waiter.id),
             Poll::Ready(answer) => {
                 let id = waiter.id;
-                match (answer, verdict.expect("it is another's").1) {
+                match (answer, verdict.expect("the model should have a verdict").1) {
                     (Ok(guard), Verdict::Granted) => self.guards.push(guard),
                     (Err(AcquireError::Elapsed(elapsed)), Verdict::Elapsed) => {
                         assert_eq!(Some(elapsed.by()), waiter.limit);
@@ -189,7 +189,7 @@ impl<'a> Story<'a> {
                     (Err(AcquireError::Weight(refused)), Verdict::TooHeavy { most }) => {
                         assert_eq!(refused.max_weight(), most);
                     }
-                    (answer, verdict) => panic!("{:?} for {verdict:?}", answer.err()),
+                    (answer, verdict) => panic!("got {:?}, expected {verdict:?}", answer.err()),
                 }
                 self.model.verdicts.remove(&id);
                 self.waiters.swap_remove(picked);
@@ -233,7 +233,7 @@ impl<'a> Story<'a> {
 
     fn set_limit(&mut self) {
         let limit = 1 + weight(&self.rt, 6);
-        self.limiter.set_limit(limit).expect("a limit");
+        self.limiter.set_limit(limit).expect("valid limit");
         self.model.set_limit(limit);
     }
 
@@ -254,7 +254,7 @@ impl<'a> Story<'a> {
     fn check(&self) {
         let (stats, model) = (self.limiter.stats(), &self.model);
         assert_eq!(stats.limit, model.limit);
-        assert_eq!(stats.in_use, u64::from(model.out), "a permit is lost, or was made");
+        assert_eq!(stats.in_use, u64::from(model.out), "the permits in use should match the model");
         assert_eq!(stats.waiting, model.line.len());
         assert_eq!((stats.elapsed, stats.turned_away), (model.elapsed, model.turned_away));
         for waiter in &self.waiters {
@@ -306,8 +306,8 @@ fn poll<'a>(
 #[test]
 fn a_passed_deadline_never_joins_the_queue() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::new(&rt, 1).expect("a limit");
-        let held = limiter.try_acquire().expect("it is free");
+        let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        let held = limiter.try_acquire().unwrap();
         rt.sleep(ms(5)).await;
         let over = Ambient::empty().with_deadline(rt.now());
         let late = over.attach(async { limiter.acquire().await.map(drop) }).await;
@@ -317,6 +317,6 @@ fn a_passed_deadline_never_joins_the_queue() {
         // A free permit is granted even after the deadline, since no waiting is needed.
         drop(held);
         let over = Deadline::at(rt.now());
-        assert!(over.run(&rt, async { limiter.acquire().await.is_ok() }).await.expect("at once"));
+        assert!(over.run(&rt, async { limiter.acquire().await.is_ok() }).await.unwrap());
     });
 }

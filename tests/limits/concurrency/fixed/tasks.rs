@@ -20,14 +20,14 @@ on_every_runtime!(
 );
 
 async fn a_heavy_waiter_is_not_overtaken<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 4).expect("a limit");
+    let limiter = ConcurrencyLimiter::with_runtime(&rt, 4).expect("valid limit");
     let (one, two) = (limiter.acquire_many(1).await, limiter.acquire_many(2).await);
     let order = Arc::new(AtomicUsize::new(0));
     let mut tasks = Vec::new();
     for (place, weight) in [4, 1, 1].into_iter().enumerate() {
         let (waits, order) = (limiter.clone(), Arc::clone(&order));
         tasks.push(rt.spawn(async move {
-            let permit = waits.acquire_many(weight).await.expect("its turn comes");
+            let permit = waits.acquire_many(weight).await.expect("should be admitted");
             (order.fetch_add(1, Ordering::SeqCst), permit.weight())
         }));
         eventually(&rt, "it waits", || limiter.stats().waiting == place + 1).await;
@@ -40,32 +40,32 @@ async fn a_heavy_waiter_is_not_overtaken<R: Runtime>(rt: R) {
     drop(two);
     let mut told = Vec::new();
     for task in tasks {
-        told.push(task.await.expect("it ends"));
+        told.push(task.await.expect("the task should finish"));
     }
     assert_eq!(told[0], (0, 4));
     assert_eq!(limiter.stats().in_use, 0);
 }
 
 async fn no_wait_exceeds_the_maximum<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
-    let held = limiter.acquire().await.expect("free");
+    let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("valid limit");
+    let held = limiter.acquire().await.expect("should be admitted");
     let patient = limiter.clone();
     let patient = rt.spawn(async move { patient.acquire().await.map(drop) });
-    let impatient = limiter.clone().max_wait(ms(20)).expect("a time");
+    let impatient = limiter.clone().max_wait(ms(20)).expect("valid duration");
     let start = rt.now();
     let late = impatient.acquire().await.map(drop);
     let Err(AcquireError::Elapsed(elapsed)) = late else { panic!("{late:?}") };
     assert_eq!(elapsed.limit(), ms(20));
     assert!(!elapsed.is_inherited() && rt.now() >= start + ms(20));
     drop(held);
-    patient.await.expect("it ends").expect("its turn comes");
+    patient.await.expect("the task should finish").expect("should be admitted");
 }
 
 async fn a_deadline_ends_the_wait<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).expect("a limit");
-    let held = limiter.acquire_many(2).await.expect("free");
+    let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).expect("valid limit");
+    let held = limiter.acquire_many(2).await.expect("should be admitted");
     let heavy = rt.spawn({
-        let (rt, limiter) = (rt.clone(), limiter.clone().max_wait(LONG).expect("a time"));
+        let (rt, limiter) = (rt.clone(), limiter.clone().max_wait(LONG).expect("valid duration"));
         async move {
             // The task inherits the deadline.
             let waits = async move { limiter.acquire_many(3).await.map(drop) };
@@ -83,23 +83,23 @@ async fn a_deadline_ends_the_wait<R: Runtime>(rt: R) {
         let limiter = limiter.clone();
         async move { limiter.acquire().await.map(drop) }
     });
-    let told = heavy.await.expect("it ends").expect("it ends");
+    let told = heavy.await.expect("the task should finish").expect("the task should finish");
     let Err(AcquireError::Elapsed(elapsed)) = told else { panic!("{told:?}") };
     assert!(elapsed.is_inherited());
     // The light waiter is served once the heavy one is gone.
-    light.await.expect("it ends").expect("one is free");
+    light.await.expect("the task should finish").expect("should be admitted");
     drop(held);
 }
 
 async fn an_owned_permit_can_move_to_another_task<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
+    let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("valid limit");
     let gate = Gate::default();
     let tasks: Vec<_> = (0..6)
         .map(|_| {
             let (limiter, gate, rt) = (limiter.clone(), gate.clone(), rt.clone());
             let spawner = rt.clone();
             spawner.spawn(async move {
-                let permit = limiter.acquire_owned().await.expect("its turn comes");
+                let permit = limiter.acquire_owned().await.expect("should be admitted");
                 rt.spawn(async move {
                     gate.passed().await;
                     permit.weight()
@@ -111,7 +111,7 @@ async fn an_owned_permit_can_move_to_another_task<R: Runtime>(rt: R) {
     eventually(&rt, "four wait", || limiter.stats().waiting == 4).await;
     gate.open();
     for task in tasks {
-        assert_eq!(task.await.expect("it ends").expect("it ends"), 1);
+        assert_eq!(task.await.expect("the task should finish").expect("the task should finish"), 1);
     }
     assert_eq!((limiter.stats().in_use, limiter.stats().waiting), (0, 0));
 }
@@ -122,14 +122,14 @@ async fn an_owned_permit_can_move_to_another_task<R: Runtime>(rt: R) {
 fn no_permit_is_lost_or_created_wherever_callers_are_dropped() {
     const MOST: u32 = 5;
     survives(|rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).expect("a limit");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).unwrap();
         let out = Arc::new(AtomicU64::new(0));
         let workers: Vec<_> = (0..6_u32)
             .map(|number| {
                 let (rt, out) = (rt.clone(), Arc::clone(&out));
                 let mut limiter = limiter.clone();
                 if number % 3 == 1 {
-                    limiter = limiter.max_wait(ms(u64::from(number))).expect("a time");
+                    limiter = limiter.max_wait(ms(u64::from(number))).unwrap();
                 }
                 let spawner = rt.clone();
                 spawner.spawn_named(WORKER, async move {
@@ -158,19 +158,19 @@ fn no_permit_is_lost_or_created_wherever_callers_are_dropped() {
             let (rt, limiter) = (rt.clone(), limiter.clone());
             async move {
                 for _ in 0..4 {
-                    let limit = 1 + u32::try_from(below(&rt, MOST as usize)).expect("small");
-                    limiter.set_limit(limit).expect("a limit");
+                    let limit = 1 + u32::try_from(below(&rt, MOST as usize)).unwrap();
+                    limiter.set_limit(limit).unwrap();
                     rt.sleep(ms(1)).await;
                 }
-                limiter.set_limit(MOST).expect("a limit");
+                limiter.set_limit(MOST).unwrap();
             }
         });
         for worker in workers {
             done_or_dropped(worker.await);
         }
-        sizer.await.expect("it ends");
+        sizer.await.unwrap();
         assert_eq!((limiter.stats().in_use, limiter.stats().waiting), (0, 0));
-        drop(limiter.try_acquire_many(MOST).expect("all is free"));
+        drop(limiter.try_acquire_many(MOST).unwrap());
     });
 
     struct Used(Arc<AtomicU64>, u32);
@@ -178,7 +178,7 @@ fn no_permit_is_lost_or_created_wherever_callers_are_dropped() {
     impl Used {
         fn new(out: &Arc<AtomicU64>, weight: u32) -> Self {
             let now = out.fetch_add(weight.into(), Ordering::SeqCst) + u64::from(weight);
-            assert!(now <= MOST.into(), "{now} are out");
+            assert!(now <= MOST.into(), "{now} permits in use");
             Self(Arc::clone(out), weight)
         }
     }

@@ -21,12 +21,12 @@ fn threads_never_exceed_the_limit_and_all_are_served() {
 }
 
 fn race(most: u32) {
-    let limiter = ConcurrencyLimiter::with_runtime(&Smol::global(), most).expect("a limit");
-    let impatient = limiter.clone().max_wait(ms(1)).expect("a time");
+    let limiter = ConcurrencyLimiter::with_runtime(&Smol::global(), most).expect("valid limit");
+    let impatient = limiter.clone().max_wait(ms(1)).expect("valid duration");
     let out = AtomicU64::new(0);
     let used = |weight: u32, turns: usize| {
         let now = out.fetch_add(weight.into(), Ordering::SeqCst) + u64::from(weight);
-        assert!(now <= most.into(), "{now} of {most}");
+        assert!(now <= most.into(), "{now} permits in use, limit {most}");
         (0..turns).for_each(|_| thread::yield_now());
         out.fetch_sub(weight.into(), Ordering::SeqCst);
     };
@@ -34,7 +34,8 @@ fn race(most: u32) {
         for round in 0..ROUNDS {
             // Most rounds don't yield, because each yield costs a time slice on a busy machine.
             let turns = if round % 11 == 0 { (round + thread) % 3 } else { 0 };
-            let weight = 1 + u32::try_from(round + thread).expect("small") % most.min(3);
+            let weight =
+                1 + u32::try_from(round + thread).expect("the number should fit") % most.min(3);
             match (round * 7 + thread) % 8 {
                 0 => {
                     if let Ok(permit) = limiter.try_acquire_many(weight) {
@@ -57,16 +58,19 @@ fn race(most: u32) {
                     }
                 }
                 3 if most > 3 => {
-                    let limit = 3 + u32::try_from(round).expect("small") % (most - 2);
-                    limiter.set_limit(limit).expect("a limit");
+                    let limit =
+                        3 + u32::try_from(round).expect("the number should fit") % (most - 2);
+                    limiter.set_limit(limit).expect("valid limit");
                 }
                 4 => {
-                    let permit = block_on(limiter.acquire_many_owned(weight)).expect("its turn");
+                    let permit =
+                        block_on(limiter.acquire_many_owned(weight)).expect("should be admitted");
                     used(weight, turns);
                     drop(permit);
                 }
                 _ => {
-                    let permit = block_on(limiter.acquire_many(weight)).expect("its turn");
+                    let permit =
+                        block_on(limiter.acquire_many(weight)).expect("should be admitted");
                     used(weight, turns);
                     drop(permit);
                 }
@@ -80,6 +84,6 @@ fn race(most: u32) {
         }
     });
     assert_eq!((limiter.stats().in_use, limiter.stats().waiting), (0, 0));
-    limiter.set_limit(most).expect("a limit");
-    drop(limiter.try_acquire_many(most).expect("all is free"));
+    limiter.set_limit(most).expect("valid limit");
+    drop(limiter.try_acquire_many(most).expect("should be admitted"));
 }

@@ -97,10 +97,10 @@ impl Drop for Counted {
 fn a_thousand_waiters_share_one_timer() {
     Sim::run(0, |sim| async move {
         let rt = Counting::new(&sim);
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
-        let held = limiter.acquire().await.expect("free");
-        assert_eq!(rt.counts(), [0; 3], "who need not wait needs no timer");
-        let waits = limiter.clone().max_wait(ms(1_000)).expect("a time");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let held = limiter.acquire().await.unwrap();
+        assert_eq!(rt.counts(), [0; 3], "an immediate acquire should need no timer");
+        let waits = limiter.clone().max_wait(ms(1_000)).unwrap();
         let start = rt.now();
         let tasks: Vec<_> = (0..1_000_u64)
             .map(|number| {
@@ -110,12 +110,12 @@ fn a_thousand_waiters_share_one_timer() {
                     rt.sleep(ms(number)).await;
                     let late = waits.acquire().await.map(drop);
                     assert!(matches!(late, Err(AcquireError::Elapsed(_))), "{late:?}");
-                    assert_eq!(rt.now(), start + ms(1_000 + number), "neither late nor early");
+                    assert_eq!(rt.now(), start + ms(1_000 + number));
                 })
             })
             .collect();
         for task in tasks {
-            task.await.expect("it ends");
+            task.await.unwrap();
         }
         // In addition to the tasks' own sleeps.
         assert_eq!(rt.counts()[0], 1);
@@ -129,11 +129,11 @@ fn a_thousand_waiters_share_one_timer() {
 fn a_waiter_that_is_served_in_time_needs_no_timer() {
     Sim::run(0, |sim| async move {
         let rt = Counting::new(&sim);
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
-        let waits = limiter.clone().max_wait(ms(100)).expect("a time");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let waits = limiter.clone().max_wait(ms(100)).unwrap();
         let wakes = Wakes::new();
         for _ in 0..1_000 {
-            let held = limiter.try_acquire().expect("free");
+            let held = limiter.try_acquire().unwrap();
             let mut next = waits.acquire();
             assert!(poll_with(Pin::new(&mut next), &wakes).is_pending());
             sim.sleep(ms(1)).await;
@@ -141,17 +141,17 @@ fn a_waiter_that_is_served_in_time_needs_no_timer() {
             assert!(poll_with(Pin::new(&mut next), &wakes).is_ready());
         }
         let [live, most, set] = rt.counts();
-        assert!(live <= 1 && most == 1, "{live} of {most}");
-        assert!(set <= 12, "it was set {set} times in ten longest waits");
+        assert!(live <= 1 && most == 1, "{live} live timers, {most} at the peak");
+        assert!(set <= 12, "the timer was set {set} times in ten times `max_wait`");
     });
 }
 
 #[test]
 fn other_waiters_time_out_even_if_the_first_was_leaked() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("a limit");
-        let held = limiter.acquire_many(2).await.expect("free");
-        let waits = limiter.clone().max_wait(ms(10)).expect("a time");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).unwrap();
+        let held = limiter.acquire_many(2).await.unwrap();
+        let waits = limiter.clone().max_wait(ms(10)).unwrap();
         let wakes = [(); 3].map(|()| Wakes::new());
         let mut forgotten = Box::pin(waits.acquire());
         assert!(poll_with(forgotten.as_mut(), &wakes[0]).is_pending());
@@ -170,7 +170,7 @@ fn other_waiters_time_out_even_if_the_first_was_leaked() {
         assert_eq!(limiter.stats().in_use, 0);
 
         // The timer fires with no waiters. A later wait sets it again.
-        let held = limiter.acquire_many(2).await.expect("free");
+        let held = limiter.acquire_many(2).await.unwrap();
         assert!(waits.acquire().await.is_err());
         let mut gone = Box::pin(waits.acquire());
         assert!(poll_with(gone.as_mut(), &wakes[1]).is_pending());
@@ -185,9 +185,9 @@ fn other_waiters_time_out_even_if_the_first_was_leaked() {
 fn dropping_the_limiter_leaves_nothing_behind() {
     // The simulation would report a leaked timer.
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
-        let waits = limiter.max_wait(ms(60_000)).expect("a time");
-        let held = waits.acquire_owned().await.expect("free");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let waits = limiter.max_wait(ms(60_000)).unwrap();
+        let held = waits.acquire_owned().await.unwrap();
         let wakes = Wakes::new();
         let mut next = waits.acquire_owned();
         assert!(poll_with(Pin::new(&mut next), &wakes).is_pending());
@@ -222,15 +222,15 @@ fn wakers_are_woken_and_dropped_outside_the_lock() {
 
     crate::common::watched("a waker that comes back", || {
         Sim::run(0, |rt| async move {
-            let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
-            let waits = limiter.clone().max_wait(ms(10)).expect("a time");
+            let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+            let waits = limiter.clone().max_wait(ms(10)).unwrap();
             let looks = Arc::new(AtomicUsize::new(0));
             let poll = |acquire: &mut Pin<Box<_>>| -> bool {
                 let waker = Waker::from(Arc::new(Foreign(limiter.clone(), Arc::clone(&looks))));
                 let acquire: &mut Pin<Box<mtaio::limit::AcquirePermit<'_, Sim>>> = acquire;
                 acquire.as_mut().poll(&mut Context::from_waker(&waker)).is_ready()
             };
-            let held = limiter.try_acquire().expect("free");
+            let held = limiter.try_acquire().unwrap();
             let [mut woken, mut replaced, mut dropped, mut late] =
                 [(); 4].map(|()| Box::pin(waits.acquire()));
             for acquire in [&mut woken, &mut replaced, &mut dropped, &mut late] {
@@ -240,7 +240,7 @@ fn wakers_are_woken_and_dropped_outside_the_lock() {
             drop(dropped);
             drop(held);
             assert!(poll(&mut woken));
-            assert!(poll(&mut replaced), "it was given back with the other's poll");
+            assert!(poll(&mut replaced), "the other poll should have released the permit");
             rt.sleep(ms(20)).await;
             drop((replaced, late));
             assert!(looks.load(Ordering::SeqCst) >= 8);
@@ -260,9 +260,9 @@ fn a_panicking_waker_strands_no_waiter() {
     }
 
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("a limit");
-        let _held = limiter.try_acquire().expect("free");
-        let waits = |millis| limiter.clone().max_wait(ms(millis)).expect("a time");
+        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let _held = limiter.try_acquire().unwrap();
+        let waits = |millis| limiter.clone().max_wait(ms(millis)).unwrap();
         let (short, long) = (waits(10), waits(20));
         let mut rude = short.acquire();
         let waker = Waker::from(Arc::new(Rude));

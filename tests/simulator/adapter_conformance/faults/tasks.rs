@@ -138,7 +138,7 @@ impl LosesTheContext {
 
 impl Fault for LosesTheContext {
     fn begin(&self) {
-        self.0.set(thread::current().id()).expect("it begins once");
+        self.0.set(thread::current().id()).expect("should be set only once");
     }
 
     fn sleep_until(&self, rt: &DynRuntime, deadline: Instant) -> BoxSleep {

@@ -166,8 +166,8 @@ struct OnceWaker {
 impl Wake for OnceWaker {
     fn wake(self: Arc<Self>) {
         if !self.noted.swap(true, Ordering::SeqCst) {
-            let task = self.task.lock().expect("nobody panics").clone();
-            task.expect("it is polled before it is woken").wake();
+            let task = self.task.lock().expect("the lock should not be poisoned").clone();
+            task.expect("the task should have been polled").wake();
         }
     }
 }
@@ -176,7 +176,7 @@ impl Fault for WakesOnce {
     fn spawn_detached(&self, rt: &DynRuntime, name: TaskName, mut future: BoxFuture) {
         let once = Arc::new(OnceWaker { task: Mutex::new(None), noted: AtomicBool::new(false) });
         let task = poll_fn(move |cx| {
-            *once.task.lock().expect("nobody panics") = Some(cx.waker().clone());
+            *once.task.lock().expect("the lock should not be poisoned") = Some(cx.waker().clone());
             let waker = Waker::from(Arc::clone(&once));
             future.as_mut().poll(&mut Context::from_waker(&waker))
         });
@@ -200,8 +200,8 @@ struct Keeper {
 
 impl Wake for Keeper {
     fn wake(self: Arc<Self>) {
-        let task = self.task.lock().expect("nobody panics").clone();
-        task.expect("it is polled before it is woken").wake();
+        let task = self.task.lock().expect("the lock should not be poisoned").clone();
+        task.expect("the task should have been polled").wake();
     }
 }
 
@@ -210,9 +210,10 @@ impl Fault for KeptByItsWakers {
         let keeper = Keeper { future: Mutex::new(future), task: Mutex::new(None) };
         let keeper = Arc::new(keeper);
         let task = poll_fn(move |cx| {
-            *keeper.task.lock().expect("nobody panics") = Some(cx.waker().clone());
+            *keeper.task.lock().expect("the lock should not be poisoned") =
+                Some(cx.waker().clone());
             let waker = Waker::from(Arc::clone(&keeper));
-            let mut future = keeper.future.lock().expect("nobody panics");
+            let mut future = keeper.future.lock().expect("the lock should not be poisoned");
             future.as_mut().poll(&mut Context::from_waker(&waker))
         });
         rt.spawn_detached(name, task);

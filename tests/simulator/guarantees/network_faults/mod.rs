@@ -56,7 +56,7 @@ fn check<F: Future<Output = ()>>(link: Link, scenario: impl Fn(World) -> F) {
     };
     for seed in 0..200 {
         if let Err(failure) = run(seed, false) {
-            panic!("it fails without its fault: {failure}");
+            panic!("the scenario failed without its fault: {failure}");
         }
     }
     assert!((0..1_000).any(|seed| run(seed, true).is_err()), "no seed finds the fault");

@@ -99,7 +99,8 @@ async fn a_failing_sink_fails_the_run<R: Runtime>(rt: R) {
 
     let report = import.run(&rt, stream::iter(0..10)).await;
     assert_eq!((report.taken, report.dead_lettered, report.failed), (3, 2, 1));
-    let error = report.into_result().map_err(PipelineError::into_std).expect_err("the sink failed");
+    let error =
+        report.into_result().map_err(PipelineError::into_std).expect_err("the call should fail");
     assert_eq!(anyhow::Error::from(error).root_cause().to_string(), "disk full");
 }
 
@@ -132,7 +133,7 @@ fn a_held_item_is_settled_with_its_own_output() {
                 .then(async move |n: u64| if n == bad { Err("rejected") } else { Ok(()) })
                 .skip()
                 .build()
-                .expect("valid settings");
+                .unwrap();
             let queue = Queue::new(&rt, 1..=3);
             let stop = CancellationToken::new();
             let serving = writer.serve(&rt, &queue).until(&stop).into_future();
@@ -179,7 +180,7 @@ fn an_item_is_settled_after_all_of_its_held_parts() {
                 .then(async move |n: u64| if n == bad { Err("rejected") } else { Ok(()) })
                 .skip()
                 .build()
-                .expect("valid settings");
+                .unwrap();
             let queue = Queue::new(&rt, 1..=2);
             let stop = CancellationToken::new();
             let serving = writer.serve(&rt, &queue).until(&stop).into_future();

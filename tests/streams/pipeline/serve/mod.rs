@@ -75,7 +75,7 @@ impl Drop for Receipt {
     fn drop(&mut self) {
         if !self.is_settled.load(Ordering::SeqCst) && !self.lost.is_cancelled() {
             let mut state = self.queue.state();
-            state.leased.remove(&self.n).expect("it was leased");
+            state.leased.remove(&self.n).expect("the item should be leased");
             state.waiting.push_back(self.n);
         }
     }
@@ -95,7 +95,7 @@ impl Queue {
     /// Takes the lease of an item away. A little later, another consumer may have it.
     fn lose(&self, n: u64) {
         let mut state = self.state();
-        let lease = state.leased.remove(&n).expect("it is leased");
+        let lease = state.leased.remove(&n).expect("the item should be leased");
         state.delayed.push((self.rt.now() + ms(20), n));
         drop(state);
         lease.cancel();
@@ -129,7 +129,10 @@ impl Source for Queue {
                 state.delayed = later;
                 if let Some(n) = state.waiting.pop_front() {
                     let lost = CancellationToken::new();
-                    assert!(state.leased.insert(n, lost.clone()).is_none(), "leased once");
+                    assert!(
+                        state.leased.insert(n, lost.clone()).is_none(),
+                        "the item was leased twice"
+                    );
                     state.most_leased = state.most_leased.max(state.leased.len());
                     let (queue, is_settled) = (self.clone(), AtomicBool::new(false));
                     return Ok(Some((n, Receipt { n, lost, is_settled, queue })));
@@ -149,9 +152,9 @@ impl Source for Queue {
             return Err(error);
         }
         let n = receipt.n;
-        assert!(!receipt.lost.is_cancelled(), "nobody settles an item of others");
-        assert!(!receipt.is_settled.swap(true, Ordering::SeqCst), "settled once");
-        state.leased.remove(&n).expect("it was leased");
+        assert!(!receipt.lost.is_cancelled(), "an item was settled after its lease was lost");
+        assert!(!receipt.is_settled.swap(true, Ordering::SeqCst), "the item was settled twice");
+        state.leased.remove(&n).expect("the item should be leased");
         match outcome {
             Outcome::Finish => state.finished.push(n),
             Outcome::GiveUp(failure) => {
@@ -205,20 +208,20 @@ async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {
         .skip()
         .then(async |n: u64| if n == 3 { Err("three") } else { Ok(n) })
         .dead_letter(async move |letter: Letter<u64, &'static str>| {
-            sent.lock().expect("no panic").push((letter.item, letter.error));
+            sent.lock().expect("the lock should not be poisoned").push((letter.item, letter.error));
         })
         .map_async(Parallel::unordered(3), async move |n: u64| {
-            let mut failed = seen.lock().expect("no panic");
+            let mut failed = seen.lock().expect("the lock should not be poisoned");
             if n >= 7 && failed.iter().filter(|seen| **seen == n).count() < 2 {
                 failed.push(n);
                 drop(failed);
-                assert!(n != 8, "eight");
+                assert!(n != 8, "on purpose");
                 return Err(format!("{n} fails"));
             }
             Ok(())
         })
         .build()
-        .expect("its settings make sense");
+        .expect("valid settings");
     let report = work.serve(&rt, &queue).await;
     assert_conserved(&report);
     assert_eq!(report.end, RunEnd::Finished);
@@ -229,7 +232,7 @@ async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {
     assert_eq!(state.repeated, BTreeMap::from([(7, 2), (8, 2), (9, 2)]));
     assert!(state.dead[&2].ends_with("`: two"), "{}", state.dead[&2]);
     assert!(state.dead[&3].contains("dead letter"), "{}", state.dead[&3]);
-    assert_eq!(*letters.lock().expect("no panic"), [(3, Some("three"))]);
+    assert_eq!(*letters.lock().expect("the lock should not be poisoned"), [(3, Some("three"))]);
 }
 
 async fn a_stop_requeues_items_in_flight<R: Runtime>(rt: R) {
@@ -245,7 +248,7 @@ async fn a_stop_requeues_items_in_flight<R: Runtime>(rt: R) {
             Ok::<_, String>(())
         })
         .build()
-        .expect("its settings make sense");
+        .expect("valid settings");
     let report = work.serve(&rt, &queue).until(&stop).drain_within(ms(500)).await;
     assert_conserved(&report);
     assert_eq!(report.end, RunEnd::Cancelled);
@@ -261,14 +264,14 @@ async fn a_stop_ends_the_wait_for_items_immediately<R: Runtime>(rt: R) {
     let work = pipeline::<String>()
         .map_async(Parallel::unordered(2), async move |_: u64| {
             clock.sleep(ms(10)).await;
-            assert_eq!(stopped.now(), 1, "there is room for another item");
+            assert_eq!(stopped.now(), 1, "the run should be waiting for another item");
             stopping.cancel();
             clock.sleep(ms(50)).await;
-            assert_eq!(stopped.now(), 0, "nobody waits for it any more");
+            assert_eq!(stopped.now(), 0, "the run should have stopped waiting");
             Ok::<_, String>(())
         })
         .build()
-        .expect("its settings make sense");
+        .expect("valid settings");
     let report = work.serve(&rt, &queue).until(&stop).await;
     assert_eq!((report.finished, queue.taking.most()), (1, 1), "{report:?}");
 }
@@ -286,7 +289,7 @@ async fn work_without_a_lease_is_dropped<R: Runtime>(rt: R) {
             Ok::<_, String>(())
         })
         .build()
-        .expect("its settings make sense");
+        .expect("valid settings");
     let report = work.serve(&rt, &queue).await;
     assert_conserved(&report);
     assert_eq!((report.taken, report.finished, report.lost), (3, 2, 1));
@@ -305,19 +308,19 @@ async fn items_are_taken_when_there_is_room<R: Runtime>(rt: R) {
         Ok::<_, String>(())
     };
     let queue = Queue::new(&rt, 0..12);
-    let one = pipeline::<String>().then(slow.clone()).build().expect("it is fine");
+    let one = pipeline::<String>().then(slow.clone()).build().expect("valid settings");
     assert_eq!(one.serve(&rt, &queue).await.finished, 12);
     // One more has ended, and is not settled yet.
     assert!(queue.state().most_leased <= 2, "{}", queue.state().most_leased);
 
     let queue = Queue::new(&rt, 0..12);
     let four = pipeline::<String>().map_async(Parallel::unordered(4), slow);
-    assert_eq!(four.build().expect("it is fine").serve(&rt, &queue).await.finished, 12);
+    assert_eq!(four.build().expect("valid settings").serve(&rt, &queue).await.finished, 12);
     assert!(queue.state().most_leased <= 8, "{}", queue.state().most_leased);
 
     let queue = Queue::new(&rt, 0..12);
     let batch = pipeline::<String>().batch(Batch::size(3).within(ms(5)), slow_batch);
-    assert_eq!(batch.build().expect("it is fine").serve(&rt, &queue).await.finished, 12);
+    assert_eq!(batch.build().expect("valid settings").serve(&rt, &queue).await.finished, 12);
     assert!(queue.state().most_leased <= 6, "{}", queue.state().most_leased);
 }
 
@@ -327,17 +330,18 @@ async fn all_items_of_a_failed_batch_are_retried<R: Runtime>(rt: R) {
     let add = async move |batch: Vec<u64>| {
         if first.swap(false, Ordering::SeqCst) { Err("busy") } else { Ok(batch.len()) }
     };
-    let endless = pipeline::<String>().batch(Batch::size(9), add.clone()).build().expect("fine");
+    let endless =
+        pipeline::<String>().batch(Batch::size(9), add.clone()).build().expect("valid settings");
     let refused = endless.serve(&rt, &queue).await;
     assert_eq!((refused.end, refused.taken), (RunEnd::Failed, 0));
-    let error = refused.into_result().expect_err("it could wait for ever");
+    let error = refused.into_result().expect_err("the setting should be rejected");
     assert!(matches!(error, ServeError::Refused(_)), "{error}");
     // Converts as `?` would, although the stages' `String` is not an `Error`.
     let error: Box<dyn Error + Send + Sync> = error.into();
     assert!(error.to_string().contains("without a time limit"), "{error}");
 
     let batches = pipeline::<String>().batch(Batch::size(4).within(ms(3)), add);
-    let report = batches.build().expect("it is fine").serve(&rt, &queue).await;
+    let report = batches.build().expect("valid settings").serve(&rt, &queue).await;
     assert_conserved(&report);
     assert_eq!(report.retried, queue.state().repeated.len() as u64);
     assert!(report.retried > 0);
@@ -368,13 +372,16 @@ async fn an_item_is_finished_after_its_last_output<R: Runtime>(rt: R) {
     let work = pipeline::<String>()
         .transform(Repeat)
         .then(async move |(n, part): (u64, u64)| {
-            assert!(!seen.state().finished.contains(&n), "there are more outputs");
+            assert!(
+                !seen.state().finished.contains(&n),
+                "the item was finished before its last output"
+            );
             // The last output of the first item.
             let fails = (n, part) == (3, 2) && first.swap(false, Ordering::SeqCst);
             if fails { Err("no") } else { Ok(()) }
         })
         .build()
-        .expect("its settings make sense");
+        .expect("valid settings");
     let report = work.serve(&rt, &queue).await;
     assert_conserved(&report);
     assert_eq!((report.taken, report.finished, report.retried), (4, 3, 1));
@@ -383,7 +390,7 @@ async fn an_item_is_finished_after_its_last_output<R: Runtime>(rt: R) {
 
 async fn errors_of_the_source_end_the_run_only_if_they_are_permanent<R: Runtime>(rt: R) {
     let queue = Queue::new(&rt, 0..3);
-    let same = pipeline::<String>().map(|n: u64| n).build().expect("it is fine");
+    let same = pipeline::<String>().map(|n: u64| n).build().expect("valid settings");
     queue.state().errors = [false, false].map(|for_good| Broken { for_good }).into();
     assert_eq!(same.serve(&rt, &queue).await.finished, 3);
 
@@ -391,7 +398,7 @@ async fn errors_of_the_source_end_the_run_only_if_they_are_permanent<R: Runtime>
     queue.state().errors = [Broken { for_good: true }].into();
     let report = same.serve(&rt, &queue).await;
     assert_eq!((report.end, report.taken), (RunEnd::Failed, 0));
-    let error = report.into_result().expect_err("it is broken");
+    let error = report.into_result().expect_err("the call should fail");
     assert_eq!(error.to_string(), "the source failed: broken, for good: true");
 }
 
@@ -405,7 +412,7 @@ async fn a_panicking_key_function_retries_the_item<R: Runtime>(rt: R) {
     let work = pipeline::<String>()
         .map_async(Parallel::by_key(2, key), async |_: u64| Ok::<_, String>(()))
         .build()
-        .expect("its settings make sense");
+        .expect("valid settings");
     let report = work.serve(&rt, &queue).await;
     assert_eq!((report.end, report.finished, report.retried), (RunEnd::Finished, 3, 1));
 }
@@ -429,7 +436,7 @@ fn no_item_is_lost_or_processed_by_two_workers() {
                         1 => {
                             own.lose(n);
                             clock.sleep(ms(5)).await;
-                            panic!("it has no lease");
+                            panic!("the item has no lease");
                         }
                         _ => {}
                     }
@@ -439,7 +446,7 @@ fn no_item_is_lost_or_processed_by_two_workers() {
                     .map_async(Parallel::unordered(3), step)
                     .batch(Batch::size(2).within(ms(2)), async |_: Vec<u64>| Ok::<_, String>(()))
                     .build()
-                    .expect("its settings make sense");
+                    .unwrap();
                 let report = work.serve(&rt, &queue).await;
                 assert_conserved(&report);
                 assert_eq!(report.end, RunEnd::Finished);
@@ -449,8 +456,11 @@ fn no_item_is_lost_or_processed_by_two_workers() {
         for worker in workers {
             done_or_dropped(worker.await);
         }
-        assert_eq!(queue.finished(), [0, 1, 2, 3, 4, 5, 6, 7], "each once");
-        assert!(censuses.iter().all(|census| census.most() == 1), "one worker at a time");
+        assert_eq!(queue.finished(), [0, 1, 2, 3, 4, 5, 6, 7], "each item should finish once");
+        assert!(
+            censuses.iter().all(|census| census.most() == 1),
+            "two workers processed the same item concurrently"
+        );
         assert!(queue.state().leased.is_empty());
     });
 }

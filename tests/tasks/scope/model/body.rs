@@ -93,9 +93,9 @@ fn add<'s>(
 }
 
 fn one_of<'s>(held: &mut Held<'s>, chance: &mut Chance) -> Option<Scoped<'s, Resource>> {
-    let count = u64::try_from(held.len()).expect("they are few");
+    let count = u64::try_from(held.len()).expect("the number should fit");
     let index = (count > 0).then(|| chance.pick(count))?;
-    Some(held.swap_remove(usize::try_from(index).expect("they are few")))
+    Some(held.swap_remove(usize::try_from(index).expect("the number should fit")))
 }
 
 async fn act<'s>(
@@ -138,7 +138,7 @@ async fn act<'s>(
             ledger.forgotten(number);
             if chance.pick(2) == 0 { mem::forget(guard) } else { mem::forget(guard.close()) }
         }
-        _ => held.push(guard.close_within(Duration::from_millis(5)).expect("a limit")),
+        _ => held.push(guard.close_within(Duration::from_millis(5)).expect("valid limit")),
     }
 }
 

@@ -26,7 +26,7 @@ on_every_runtime!(
 async fn a_run_is_dropped_at_each_await<R: Runtime>(rt: R) {
     let seed = rt.entropy();
     for polls in 0.. {
-        assert!(polls < 10_000, "it never ends");
+        assert!(polls < 10_000, "the run never finished");
         let (case, scope) = Case::new(&rt, seed, None);
         let outcome = Cut::new(case.work(&rt, scope), polls).await;
         let done = outcome.is_some();
@@ -41,10 +41,10 @@ async fn a_run_is_dropped_at_each_await<R: Runtime>(rt: R) {
 async fn the_closing_task_is_dropped_at_each_await<R: Runtime>(rt: R) {
     let seed = rt.entropy();
     for polls in 0.. {
-        assert!(polls < 10_000, "it never ends");
+        assert!(polls < 10_000, "the run never finished");
         let cutting = Cutting::new(&rt, polls);
         let (case, scope) = Case::new(&cutting, seed, None);
-        let at = usize::try_from(rt.entropy() % 10).expect("it is small");
+        let at = usize::try_from(rt.entropy() % 10).expect("the number should fit");
         let outcome = Cut::new(case.work(&rt, scope), at).await;
         case.settle(&rt, outcome, "gone").await;
         if !cutting.has_cut() {
@@ -66,10 +66,10 @@ impl Case {
     fn new<R: Runtime>(rt: &R, seed: u64, limit: Option<Duration>) -> (Self, ResourceScope) {
         let (tell, told) = mpsc::channel::<Abandoned>();
         let mut scope = ResourceScope::new(rt).on_abandoned(move |report| {
-            tell.send(report).expect("somebody waits for it");
+            tell.send(report).expect("the receiver should be alive");
         });
         if let Some(limit) = limit {
-            scope = scope.close_within(limit).expect("a limit");
+            scope = scope.close_within(limit).expect("valid limit");
         }
         (Self { ledger: Ledger::default(), told, seed, hangs: limit.is_some() }, scope)
     }
@@ -96,7 +96,9 @@ impl Case {
         let report = self.report(rt).await;
         match (&outcome, &report) {
             (Some(outcome), None) => self.ledger.told_errors(&outcome.close_errors),
-            (Some(_), Some(report)) => panic!("it was not abandoned: {report:?}"),
+            (Some(_), Some(report)) => {
+                panic!("unexpected report of an abandoned scope: {report:?}")
+            }
             (None, Some(report)) => {
                 self.ledger.told_errors(&report.close_errors);
                 report.closed.iter().for_each(|name| self.ledger.told_closed(name));
@@ -114,9 +116,11 @@ impl Case {
         let mut report = None;
         loop {
             match self.told.try_recv() {
-                Ok(told) => assert!(report.replace(told).is_none(), "it is told twice"),
+                Ok(told) => assert!(report.replace(told).is_none(), "the scope was reported twice"),
                 Err(TryRecvError::Disconnected) => return report,
-                Err(TryRecvError::Empty) => assert!(rt.now() < end, "nothing is told"),
+                Err(TryRecvError::Empty) => {
+                    assert!(rt.now() < end, "timed out waiting for the report")
+                }
             }
             rt.sleep(Duration::from_millis(1)).await;
         }
