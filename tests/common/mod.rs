@@ -16,8 +16,8 @@ mod growth;
 mod hosts;
 mod probes;
 mod survival;
-mod turns;
 mod watch;
+mod yielding;
 
 pub use growth::grows_with_the_work;
 pub use hosts::{
@@ -26,8 +26,8 @@ pub use hosts::{
 };
 pub use probes::{Bomb, Gate, Held, Wakes, block_on, eventually, poll_once, poll_with};
 pub use survival::{Alive, Census, FAULTS, WORKER, done_or_dropped, ms, survives};
-pub use turns::lets_others_run;
 pub use watch::watched;
+pub use yielding::lets_others_run;
 
 use std::time::Duration;
 

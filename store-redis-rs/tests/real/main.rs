@@ -29,7 +29,7 @@ use crate::common::hosts::{PATIENCE, on_tokio, watched};
 use crate::common::limits::limits_are_shared;
 use crate::common::network::Network;
 use crate::common::server::Server;
-use crate::common::{ms, story};
+use crate::common::{ms, node_contract};
 
 async fn connect(server: &Server, parameters: &str) -> ConnectionManager {
     connect_to_port(server.port(), parameters).await
@@ -53,11 +53,11 @@ fn one_server() {
             let mut server = Server::start();
             for parameters in ["", "?protocol=resp3"] {
                 let node = RedisRsNode::new(connect(&server, parameters).await);
-                story::everything_works(&on.rt, &node).await;
+                node_contract::everything_works(&on.rt, &node).await;
             }
             let network = Network::to(server.port(), ms(10));
             let node = RedisRsNode::new(connect_to_port(network.port, "").await);
-            story::many_keys_are_loaded_together(&on.rt, node).await;
+            node_contract::many_keys_are_loaded_together(&on.rt, node).await;
             let nodes = [connect(&server, "").await, connect(&server, "").await];
             let [one, other] = nodes.map(RedisRsNode::new);
             limits_are_shared(&on.rt, &one, &other).await;
@@ -272,7 +272,7 @@ fn a_cluster() {
         let mut cluster = Cluster::start(3);
         on_tokio(async |on| {
             let node = RedisRsNode::new(connect_to(&cluster).await);
-            story::everything_works(&on.rt, &node).await;
+            node_contract::everything_works(&on.rt, &node).await;
 
             let cache = DistributedCache::<u32, String>::builder().node("cache", node.clone());
             let cache = cache.namespace("users").build(&on.rt).unwrap();
@@ -294,7 +294,7 @@ fn a_cluster() {
 
             let other = RedisRsNode::new(connect_to(&cluster).await);
             limits_are_shared(&on.rt, &node, &other).await;
-            story::values_leave_with_their_tag(&on.rt, [node.clone(), other]).await;
+            node_contract::values_leave_with_their_tag(&on.rt, [node.clone(), other]).await;
 
             let prefixed = node.clone().with_key_prefix("app:").unwrap();
             let prefixed = prefixed.with_max_size(8 << 20);

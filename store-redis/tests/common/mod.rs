@@ -13,8 +13,8 @@ pub mod cluster;
 pub mod hosts;
 pub mod limits;
 pub mod network;
+pub mod node_contract;
 pub mod server;
-pub mod story;
 
 use std::time::Duration;
 

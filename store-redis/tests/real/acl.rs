@@ -8,8 +8,8 @@ use mtaio::monitor::{Page, Registry};
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol, patient};
+use crate::common::node_contract;
 use crate::common::server::Server;
-use crate::common::story;
 
 on_tokio_and_smol!(a_key_prefix_applies_to_everything, a_hidden_eviction_policy_needs_attention);
 
@@ -78,7 +78,7 @@ async fn a_key_prefix_applies_to_everything(on: On) {
     assert_eq!(changes.next().await, Some(Invalidation::Key((*b"users:ada").into())));
 
     node.clear(b"").await.expect("the ACL should allow the call");
-    story::everything_works(&on.rt, &node).await;
+    node_contract::everything_works(&on.rt, &node).await;
     assert_eq!(server.say("GET other"), "1", "`clear` should stay within the prefix");
 }
 

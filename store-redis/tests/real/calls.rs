@@ -9,7 +9,7 @@ use mtaio_redis::{Endpoint, RedisNode};
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
 use crate::common::network::Network;
 use crate::common::server::Server;
-use crate::common::{ms, story};
+use crate::common::{ms, node_contract};
 
 on_tokio_and_smol!(
     everything_works,
@@ -26,7 +26,7 @@ on_tokio_and_smol!(
 async fn everything_works(on: On) {
     let server = Server::start();
     let node = on.node(&server);
-    story::everything_works(&on.rt, &node).await;
+    node_contract::everything_works(&on.rt, &node).await;
     assert_eq!(server.say("DBSIZE"), ":0");
 
     server.say("LPUSH list 1");
@@ -187,7 +187,7 @@ async fn many_keys_are_loaded_together(on: On) {
     let server = Server::start();
     let network = Network::to(server.port(), ms(10));
     let node = on.build(patient(Endpoint::new("127.0.0.1", network.port)));
-    story::many_keys_are_loaded_together(&on.rt, node).await;
+    node_contract::many_keys_are_loaded_together(&on.rt, node).await;
 }
 
 async fn a_near_cache_follows_other_clients(on: On) {
@@ -219,7 +219,7 @@ async fn near_values_leave_with_their_tag(on: On) {
         let node = on.build(patient(server.endpoint()).track(""));
         node.ping().await.expect("`ping` should succeed");
         let told = node.invalidations(100).expect("should subscribe");
-        let shared = story::with_tags(&on.rt, node.clone());
+        let shared = node_contract::with_tags(&on.rt, node.clone());
         let near =
             LayeredCache::builder(&shared).invalidations(told).build().expect("valid settings");
         (node, near)

@@ -16,7 +16,7 @@ use tokio_util::compat::TokioAsyncReadCompatExt;
 use crate::common::cluster::Cluster;
 use crate::common::hosts::{On, on_smol, on_tokio, on_tokio_and_smol, patient, watched};
 use crate::common::server::{Server, free_port};
-use crate::common::{ms, story};
+use crate::common::{ms, node_contract};
 
 on_tokio_and_smol!(
     a_server_without_resp3,
@@ -34,7 +34,7 @@ async fn a_server_without_resp3(on: On) {
         let endpoint = server.endpoint().with_login(user, password).with_database(3);
         let builder = patient(endpoint).track("").near_ttl(ms(50));
         let node = on.build(builder);
-        story::everything_works(&on.rt, &node).await;
+        node_contract::everything_works(&on.rt, &node).await;
         changes_are_doubted(&on.rt, &node).await;
     }
     let wrong = server.endpoint().with_login("default", "s3cret");
@@ -44,7 +44,7 @@ async fn a_server_without_resp3(on: On) {
 
     let endpoint = server.endpoint().with_login("app", "pw").with_resp2();
     let node = on.node_at(endpoint);
-    story::everything_works(&on.rt, &node).await;
+    node_contract::everything_works(&on.rt, &node).await;
 }
 
 async fn a_user_without_client_commands(on: On) {
@@ -53,7 +53,7 @@ async fn a_user_without_client_commands(on: On) {
     let builder = patient(server.endpoint().with_login("app", "pw"));
     let builder = builder.track("").near_ttl(ms(50));
     let node = on.build(builder);
-    story::everything_works(&on.rt, &node).await;
+    node_contract::everything_works(&on.rt, &node).await;
     changes_are_doubted(&on.rt, &node).await;
 }
 
@@ -122,7 +122,7 @@ async fn an_encrypted_connection(on: On) {
     let endpoint: Endpoint = format!("rediss://127.0.0.1:{port}").parse().expect("valid URL");
     let node = patient(endpoint.clone()).track("");
     let node = node.build(&on.rt, connect(roots)).expect("valid settings");
-    story::everything_works(&on.rt, &node).await;
+    node_contract::everything_works(&on.rt, &node).await;
     assert!(node.stats().is_tracking);
     assert_eq!(server.say("DBSIZE"), ":0");
 
@@ -185,7 +185,7 @@ fn a_cluster_behind_one_endpoint() {
         on_tokio(async |on| {
             let builder = patient(cluster.0[0].endpoint()).track("");
             let node = on.build(builder);
-            story::everything_works(&on.rt, &node).await;
+            node_contract::everything_works(&on.rt, &node).await;
             assert_eq!((node.stats().connections, node.stats().is_tracking), (1, true));
         });
     });
@@ -231,14 +231,14 @@ fn a_unix_socket() {
                 Ok(::tokio::net::UnixStream::connect(path).await?.compat())
             };
             let node = node().build(&on.rt, connect).unwrap();
-            story::everything_works(&on.rt, &node).await;
+            node_contract::everything_works(&on.rt, &node).await;
         });
         on_smol(async |on| {
             let connect = async |to: Address| {
                 ::smol::net::unix::UnixStream::connect(to.path().unwrap()).await
             };
             let node = node().build(&on.rt, connect).unwrap();
-            story::everything_works(&on.rt, &node).await;
+            node_contract::everything_works(&on.rt, &node).await;
         });
     });
 }

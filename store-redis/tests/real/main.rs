@@ -7,12 +7,11 @@
 mod common;
 
 mod acl;
-mod at_once;
 #[path = "../../../tests/caches/shared/promises.rs"]
 mod cache_promises;
 mod caches;
 mod calls;
-mod conditions;
+mod compare_and_set;
 mod connect;
 mod deployments;
 mod failover;
@@ -27,8 +26,9 @@ mod limits;
 #[cfg(feature = "jobs")]
 mod processes;
 mod rate_processes;
-mod small_redis;
+mod simulator_parity;
 #[cfg(feature = "streams")]
 mod stream_limits;
 #[cfg(feature = "streams")]
 mod streams;
+mod without_runtime;

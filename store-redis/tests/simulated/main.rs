@@ -18,6 +18,7 @@ mod frozen;
 #[path = "../../../jobs/tests/jobs/instance.rs"]
 #[allow(dead_code, reason = "the jobs have a use for the rest")]
 mod instance;
+mod invalid_settings;
 #[cfg(feature = "jobs")]
 mod jobs;
 mod lease_handover;
@@ -27,6 +28,7 @@ mod limit_concurrency;
 mod limit_metered;
 mod limit_rate;
 mod limit_utilization;
+mod live_page;
 #[cfg(feature = "tracing")]
 mod log;
 #[cfg(feature = "jobs")]
@@ -40,14 +42,13 @@ mod promises;
 #[path = "../../../jobs/tests/jobs/proxy.rs"]
 mod proxy;
 mod races;
-mod refusals;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/scenarios.rs"]
 mod scenarios;
 #[cfg(feature = "jobs")]
 mod schedules;
 mod scripts;
-mod small_redis;
+mod simulated_server;
 #[cfg(feature = "streams")]
 mod stream_batches;
 #[cfg(feature = "streams")]
@@ -62,7 +63,6 @@ mod subscriber;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/together/mod.rs"]
 mod together;
-mod watched;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/witness.rs"]
 mod witness;

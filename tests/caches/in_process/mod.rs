@@ -9,26 +9,26 @@
 
 mod against_model;
 mod allocations;
+mod batch_loads;
 mod deadlines;
-mod edges;
-mod ended;
+mod extreme_values;
+mod fast_path;
 mod hasher;
 mod hit_ratio;
 mod invalidation;
 mod listener;
 mod loading;
-mod many;
 mod memory;
 mod model;
 mod outage;
-mod patience;
+mod runtime_shutdown;
 mod settings;
-mod short_way;
-mod soft;
+mod slow_loads;
+mod soft_timeout;
 mod stage;
 mod tags;
-mod torture;
-mod turns;
+mod thread_stress;
+mod yielding;
 
 use mtaio::Runtime;
 

@@ -8,30 +8,30 @@
 )]
 
 mod allocations;
-mod bytes;
+mod basic_operations;
+mod batch_calls;
+mod cancelled_writes;
 mod cleared;
 mod coherence;
+mod corrupt_data;
 mod deadlines;
+mod deferred_writes;
 mod failures;
-mod given_up;
 mod in_memory;
+mod invalid_settings;
+mod key_placement;
 mod kills;
 mod layered;
-mod many;
 mod nodes;
-mod places;
 mod promises;
 mod refresh;
-mod refusals;
 mod scripted;
-mod silence;
+mod short_deadlines;
 mod skewed;
-mod story;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;
 mod unreachable;
-mod unwritten;
 
 use std::time::Duration;
 

@@ -9,12 +9,12 @@
 
 mod adaptive_concurrency;
 mod all;
-mod ended;
 mod ext;
 mod fixed;
 mod goodput;
 mod resource;
-mod turns;
+mod runtime_shutdown;
+mod yielding;
 
 use mtaio::Runtime;
 use mtaio::limit::{Rate, RateLimiter};

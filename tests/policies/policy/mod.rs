@@ -10,27 +10,27 @@
 
 mod allocations;
 mod batcher;
+mod composition;
 mod cost;
 mod events;
 mod fallback;
 mod hedge;
+mod hot_reload;
+mod invalid_settings;
 mod keyed;
-mod learning;
-mod live;
 mod local;
 mod model;
 mod once;
-mod open;
-mod outlived;
 mod panics;
-mod patience;
 mod queues;
-mod refusals;
+mod rejected_retries;
+mod reported_outcomes;
+mod runtime_shutdown;
 #[cfg(feature = "serde")]
 mod settings;
-mod story;
 #[cfg(feature = "tower")]
 mod tower;
+mod waits_and_defaults;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

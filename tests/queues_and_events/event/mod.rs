@@ -10,17 +10,17 @@
 
 mod allocations;
 mod batches;
-mod crowds;
+mod emitter_drop;
 mod emitting;
-mod ends;
 mod journal;
+mod many_listeners;
 mod model;
 mod patterns;
 mod pipes;
 mod recursion;
 mod timed;
 mod topics;
-mod turns;
 mod types;
 mod views;
 mod waiting;
+mod yielding;

@@ -8,7 +8,7 @@
     reason = "a test may fail, and is no library"
 )]
 
-mod crowds;
+mod many_subscribers;
 
 use std::cmp::Ordering;
 use std::pin::pin;

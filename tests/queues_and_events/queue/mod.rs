@@ -7,11 +7,13 @@
     reason = "a test may fail, and is no library"
 )]
 
+mod against_model;
 mod allocations;
 mod callbacks;
 mod cancel;
 mod close;
 mod every_await;
+mod fairness;
 mod fanout;
 mod join;
 mod latch;
@@ -20,11 +22,9 @@ mod model;
 mod order;
 mod overflow;
 mod panics;
-mod story;
 mod subject;
 mod tasks;
-mod turns;
-mod yields;
+mod yielding;
 
 use mtaio::Runtime;
 

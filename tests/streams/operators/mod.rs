@@ -9,19 +9,19 @@
 
 mod allocations;
 mod broadcast;
+mod busy_sources;
 mod by_count;
+mod cancel_safety;
 mod clock;
-mod conserved;
 mod for_each;
 mod group_by;
+mod invalid_settings;
 mod map_async;
-mod names;
-mod refused;
 mod retry;
 mod script;
 mod slow_consumers;
 mod time_model;
 mod time_reference;
-mod timely;
-mod turns;
+mod trait_imports;
 mod weight;
+mod yielding;

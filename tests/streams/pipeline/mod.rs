@@ -18,7 +18,7 @@ mod panics;
 mod progress;
 mod serve;
 mod transforms;
-mod turns;
+mod yielding;
 
 use std::sync::{Arc, Mutex};
 

@@ -8,14 +8,14 @@
 )]
 
 mod backpressure;
-mod ended;
+mod blocked_threads;
 mod failures;
 mod gather;
 mod in_flight;
 mod limit;
-mod many;
+mod many_items;
 mod run;
+mod runtime_shutdown;
 mod shutdown;
 mod stopping;
-mod stuck;
-mod turns;
+mod yielding;

@@ -11,9 +11,9 @@ mod adapter;
 mod blocking;
 mod cancel;
 mod context;
-mod gone;
 mod panics;
 mod porting;
+mod runtime_shutdown;
 #[cfg(unix)]
 mod signals;
 mod soak;

@@ -9,11 +9,11 @@
 
 mod abandoned;
 mod failures;
-mod gone;
 mod limits;
 mod model;
 mod nested;
 mod order;
 mod probe;
+mod runtime_shutdown;
 mod shared;
 mod spawned;

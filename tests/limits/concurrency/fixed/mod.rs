@@ -1,8 +1,8 @@
 //! Concurrency limits.
 
+mod against_model;
 mod model;
 mod settings;
-mod story;
 mod tasks;
 mod threads;
 mod timer;

@@ -9,7 +9,7 @@ use mtaio_sim::redis::Redis;
 use mtaio_sim::{Explore, Sim};
 
 use crate::common::limits::limits_are_shared;
-use crate::common::{ms, story};
+use crate::common::{ms, node_contract};
 
 /// A network with a server.
 fn start(rt: &Sim, link: Link) -> Net {
@@ -30,7 +30,7 @@ fn node(net: &Net, host: &str) -> RedisNode {
 fn it_passes_the_tests_of_real_servers() {
     Sim::run(0, |rt| async move {
         let net = start(&rt, Link::new());
-        story::everything_works(&net.host("a"), &node(&net, "a")).await;
+        node_contract::everything_works(&net.host("a"), &node(&net, "a")).await;
     });
 }
 
@@ -65,7 +65,7 @@ fn a_proxy_gets_only_commands_that_it_knows() {
         let endpoint = Endpoint::new("redis", 6379).with_resp2();
         let node = RedisNode::builder(endpoint).track("").build(&rt, connect).unwrap();
         node.ping().await.unwrap();
-        story::values_of_all_kinds(&node).await;
+        node_contract::values_of_all_kinds(&node).await;
     });
 }
 
