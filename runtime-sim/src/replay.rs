@@ -187,15 +187,15 @@ mod tests {
             let error = text.parse::<Replay>().expect_err(text).to_string();
             assert!(error.contains(", expected a letter of `seplwbcndf`"), "{error}");
         }
-        let error = "s0=1,q3=1".parse::<Replay>().expect_err("no such letter").to_string();
+        let error = "s0=1,q3=1".parse::<Replay>().expect_err("`q` should be rejected").to_string();
         assert!(error.starts_with("invalid replay choice \"q3=1\""), "{error}");
-        let spaced: Replay = " e0=7, s3=1 ".parse().expect("spaces are ignored");
+        let spaced: Replay = " e0=7, s3=1 ".parse().expect("spaces should be ignored");
         assert_eq!(spaced.to_string(), "s3=1,e0=7");
     }
 
     #[test]
     fn cutting_choices_moves_later_ones_up() {
-        let replay: Replay = "s0=1,s3=2,s4=3,s9=4,e7=5".parse().expect("well formed");
+        let replay: Replay = "s0=1,s3=2,s4=3,s9=4,e7=5".parse().expect("valid replay");
         assert_eq!(replay.cut(1..3).to_string(), "s0=1,s7=4,e7=5");
         assert_eq!(replay.cut(0..1).to_string(), "s2=2,s3=3,s8=4,e7=5");
     }

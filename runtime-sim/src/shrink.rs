@@ -85,7 +85,7 @@ mod tests {
     fn shrinking_stops_at_its_limit() {
         let all: Vec<String> = (0..100).map(|index| format!("s{index}=1")).collect();
         let shrunk =
-            shrink(all.join(",").parse().expect("well formed"), |_| (MOST_POLLS / 4, None));
+            shrink(all.join(",").parse().expect("valid replay"), |_| (MOST_POLLS / 4, None));
         assert_eq!((shrunk.replay.len(), shrunk.runs), (100, 4));
     }
 
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn deviations_count_as_work() {
         let all: Vec<String> = (0..30_000).map(|index| format!("e{index}=1")).collect();
-        let shrunk = shrink(all.join(",").parse().expect("well formed"), |_| (1, None));
+        let shrunk = shrink(all.join(",").parse().expect("valid replay"), |_| (1, None));
         assert!((50..=250).contains(&shrunk.runs), "{} runs", shrunk.runs);
     }
 }

@@ -214,7 +214,7 @@ mod tests {
         });
         let (ours, theirs) = (clock.now(reference), reference());
         let apart = (ours - theirs).max(theirs - ours);
-        assert!(apart < Duration::from_millis(20), "{apart:?} apart");
+        assert!(apart < Duration::from_millis(20), "the clocks are {apart:?} apart");
     }
 
     #[test]

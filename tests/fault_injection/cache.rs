@@ -69,7 +69,7 @@ fn an_overtaken_load_is_not_cached() {
                         let value = cache.get_or_load(&7, load).await.unwrap();
                         // At least as new as the value at the time of the request, except for a
                         // change whose writer hasn't reached the cache yet.
-                        assert!(value + 1 >= before, "{value} after {before}");
+                        assert!(value + 1 >= before, "read the stale value {value} after {before}");
                         rt.yield_now().await;
                     }
                 })

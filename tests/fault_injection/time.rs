@@ -58,7 +58,7 @@ impl Borrowed {
     }
 
     async fn tick(&mut self) -> Instant {
-        self.ticks.as_mut().expect("should not be taken yet").tick().await
+        self.ticks.as_mut().expect("the value should still be present").tick().await
     }
 }
 
@@ -116,7 +116,10 @@ fn a_skipping_interval_stays_in_step() {
             assert_eq!((due - Instant::ZERO).as_nanos() % ms(10).as_nanos(), 0);
             if let Some(&(last, taken)) = before.last() {
                 // Ticks that were missed when the last one was taken are skipped.
-                assert!(due > last && due + ms(10) > taken, "{due:?} after {last:?} at {taken:?}");
+                assert!(
+                    due > last && due + ms(10) > taken,
+                    "tick {due:?} should follow {last:?}, taken at {taken:?}"
+                );
             }
         })
     });

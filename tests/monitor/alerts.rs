@@ -243,7 +243,7 @@ fn check_against_reference(cases: &[Case], log: &Log, told: &[Alert]) {
             let is = by_series.remove(&(case.name, series)).unwrap_or_default();
             let differ = must.iter().zip(&is).position(|(must, is)| must != is);
             assert_eq!(differ, None, "{} of {series}: expected {must:?}, got {is:?}", case.name);
-            assert_eq!(must.len(), is.len(), "{} of {series}", case.name);
+            assert_eq!(must.len(), is.len(), "wrong alert count for {} of {series}", case.name);
         }
     }
     assert!(by_series.is_empty(), "{by_series:?}");

@@ -92,7 +92,10 @@ fn forward(registry: &Registry, last: &[(String, f64)]) -> Vec<(String, f64)> {
     }
     for (name, value) in last {
         let found = now.iter().find(|(known, _)| known == name);
-        assert!(found.is_some_and(|(_, now)| now >= value), "{name} was {value}: {found:?}");
+        assert!(
+            found.is_some_and(|(_, now)| now >= value),
+            "{name} fell from {value} to {found:?}"
+        );
     }
     for family in registry.gather().families {
         for sample in family.samples {

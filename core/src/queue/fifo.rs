@@ -58,12 +58,12 @@ use crate::sync::Shrink;
 ///     rt.spawn(async {
 ///         while let Ok(_job) = JOBS.get().await {
 ///             // Do the job, then report it:
-///             JOBS.task_done().expect("it was taken above");
+///             JOBS.task_done().expect("a job should be in progress");
 ///         }
 ///     })
 /// });
 /// for job in ["wash", "rinse", "dry"] {
-///     JOBS.put(job).await.expect("it is open");
+///     JOBS.put(job).await.expect("the queue should be open");
 /// }
 /// JOBS.join().await;
 /// assert_eq!((JOBS.len(), JOBS.stats().in_work), (0, 0));

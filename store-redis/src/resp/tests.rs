@@ -229,7 +229,7 @@ fn it_reads_what_redis_rs_reads() {
     for _ in 0..5_000 {
         let mut bytes = Vec::new();
         made(&mut bytes, &mut draw, 3);
-        let value = redis::parse_redis_value(&bytes).expect("it is well made");
+        let value = redis::parse_redis_value(&bytes).expect("valid RESP");
         let piece = 1 + draw(bytes.len() as u64) as usize;
         assert_eq!(decoded(&bytes, piece), Ok(vec![theirs(&value)]));
         items += bytes.iter().filter(|&&byte| byte == b'\n').count();

@@ -165,7 +165,7 @@ fn permits_that_cannot_be_divided_are_used_too() {
             let served: Vec<u32> =
                 load.served.iter().map(|served| served.load(Ordering::Relaxed)).collect();
             println!("{instances} instances: {mean:.3} in use, {served:?} served");
-            assert!(mean > 0.9, "{mean} with {instances} instances");
+            assert!(mean > 0.9, "utilization is only {mean} with {instances} instances");
             let [least, most] = [served.iter().min(), served.iter().max()].map(|of| of.copied());
             assert!(most < least.map(|least| 2 * least), "{served:?}");
         });

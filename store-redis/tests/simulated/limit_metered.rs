@@ -75,7 +75,11 @@ fn usage_of_all_instances_stays_within_the_quota_when_estimates_are_wrong() {
                     used.set(used.get() + cost);
                     let quota = 1_000.0 + 100.0 * (rt.now() - start).as_secs_f64();
                     let allowed = quota + (CALLERS as u64 * MAX_COST) as f64;
-                    assert!(used.get() as f64 <= allowed, "{used:?} at {:?}", rt.now());
+                    assert!(
+                        used.get() as f64 <= allowed,
+                        "usage {used:?} exceeds the quota at {:?}",
+                        rt.now()
+                    );
                     rt.sleep(ms(rt.entropy() % 200)).await;
                     reservation.settle(cost as u32);
                 }

@@ -137,7 +137,7 @@ impl World {
             ledger.started.insert(entry.id().to_owned(), ledger.starts);
             if entry.attempt() == 1 {
                 let last = ledger.last.insert((instance, customer), number);
-                assert!(last < Some(number), "{number} after {last:?}");
+                assert!(last < Some(number), "entry {number} came after {last:?}");
             }
             ledger.starts
         });

@@ -260,7 +260,7 @@ fn jitter_shortens_and_spreads() {
         assert_eq!(cache.iter().count(), 500);
         rt.sleep(ms(25)).await;
         let left = cache.iter().count();
-        assert!((150..350).contains(&left), "{left} of 500");
+        assert!((150..350).contains(&left), "{left} of 500 entries are left");
         rt.sleep(ms(25) + Duration::from_nanos(1)).await;
         assert_eq!(cache.iter().count(), 0);
     });

@@ -178,5 +178,5 @@ fn a_listener_leaves_nothing_behind() {
         cache.insert_many((0..100_000).map(|key| (key, key)));
         cache.clear();
     });
-    assert!(left < KIB, "{left} bytes");
+    assert!(left < KIB, "{left} bytes were not freed");
 }

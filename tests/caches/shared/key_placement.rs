@@ -32,7 +32,10 @@ fn keys_are_spread_evenly() {
         let even = keys / nodes;
         let (least, most) = spread(&over(&numbered(nodes), 1), keys);
         let allowed = even * percent / 100;
-        assert!(even - least <= allowed && most - even <= allowed, "{nodes}: {least} to {most}");
+        assert!(
+            even - least <= allowed && most - even <= allowed,
+            "{nodes} nodes hold {least} to {most} keys each"
+        );
     };
     within(3, 50_000, 5);
     within(10, 50_000, 10);
@@ -44,7 +47,7 @@ fn any_three_node_names_share_keys_evenly() {
     for set in 0..20 {
         let names = (0..3).map(|node| format!("set-{set}-node-{node}")).collect::<Vec<_>>();
         let (least, most) = spread(&over(&names, 1), 30_000);
-        assert!(least >= 9_500 && most <= 10_500, "{names:?}: {least} to {most}");
+        assert!(least >= 9_500 && most <= 10_500, "{names:?} hold {least} to {most} keys each");
     }
 }
 
@@ -69,7 +72,7 @@ fn removing_a_node_moves_only_its_own_keys() {
                 moved += usize::from(first(&all, &key) == gone);
             }
             let even = 5_000 / nodes;
-            assert!(moved > even / 2 && moved < even * 2, "{moved} of {nodes} nodes");
+            assert!(moved > even / 2 && moved < even * 2, "{moved} keys moved with {nodes} nodes");
         }
     }
 }

@@ -52,7 +52,7 @@ fn one_node_is_lost_at_any_point() {
                     for (away, node) in nodes.iter().enumerate() {
                         node.set_link(Link::Down);
                         let read = cache.get(&key).await.expect("two nodes should be a quorum");
-                        assert_eq!(read, Some(value), "without {away}");
+                        assert_eq!(read, Some(value), "wrong value without node {away}");
                         cache.settled().await;
                         node.set_link(Link::Up);
                         rt.sleep(ms(6_000)).await;
@@ -61,7 +61,11 @@ fn one_node_is_lost_at_any_point() {
                 for node in 0..3 {
                     let own = alone(&rt, &nodes, node);
                     for (key, value) in [0, 1].into_iter().zip(last) {
-                        assert_eq!(own.get(&key).await.ok(), Some(Some(value)), "at {node}");
+                        assert_eq!(
+                            own.get(&key).await.ok(),
+                            Some(Some(value)),
+                            "wrong value on node {node}"
+                        );
                     }
                 }
             });

@@ -204,7 +204,7 @@ fn few_failures_are_ignored_and_many_lower_the_limit_immediately() {
         }
         assert_eq!((limiter.limit(), limiter.stats().lowered), (100, 0));
         for number in 1..=6 {
-            assert_eq!(limiter.limit(), 100, "after {number}");
+            assert_eq!(limiter.limit(), 100, "the limit changed after call {number}");
             limiter.run_judged(|()| Outcome::Overload, async {}).await.unwrap();
         }
         assert_eq!((limiter.limit(), limiter.stats().lowered), (80, 1));

@@ -149,7 +149,7 @@ fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
                 limiter.apply(&settings).unwrap();
             };
             let (begun, ()) = join(join_all(callers), change).await;
-            assert_eq!(begun, expected, "shared: {is_shared}");
+            assert_eq!(begun, expected, "wrong start times (shared: {is_shared})");
         });
     }
 }

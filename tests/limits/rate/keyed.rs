@@ -410,7 +410,7 @@ fn reservations_survive_a_move_of_the_epoch() {
                 for _ in 0..40 {
                     let refused = keyed.try_acquire(&7).unwrap_err();
                     let due = rt.now() + refused.retry_after().unwrap();
-                    assert_eq!(due, start + period * 41, "{bits} bits");
+                    assert_eq!(due, start + period * 41, "wrong due time with {bits} bits");
                     rt.sleep(period).await;
                 }
             };
@@ -453,7 +453,7 @@ fn cancelled_waits_create_no_token() {
             for (more, end) in admitted[place..].iter().enumerate() {
                 // A late timer moves an admission closer to the next one.
                 let most = 2 + (*end - *begin + ms(25)).as_millis() / 10;
-                assert!(more as u128 <= most, "{more} in {:?}", *end - *begin);
+                assert!(more as u128 <= most, "admitted {more} in {:?}", *end - *begin);
             }
         }
     });

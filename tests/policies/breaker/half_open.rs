@@ -53,9 +53,13 @@ fn after(probes: u32, answers: &[bool]) -> BreakerState {
         open(&breaker);
         rt.sleep(SECOND).await;
         for (i, succeeds) in answers.iter().enumerate() {
-            assert!(call(&breaker, *succeeds), "{i} of {answers:?}");
+            assert!(call(&breaker, *succeeds), "call {i} of {answers:?} should be admitted");
             if i + 1 < answers.len() {
-                assert_eq!(breaker.state(), BreakerState::HalfOpen, "{i} of {answers:?}");
+                assert_eq!(
+                    breaker.state(),
+                    BreakerState::HalfOpen,
+                    "call {i} of {answers:?} should be admitted"
+                );
             }
         }
         breaker.state()
@@ -81,7 +85,7 @@ fn it_closes_or_opens_as_soon_as_that_is_certain() {
         (4, &[true, false, true, true], Closed),
         (4, &[true, true, false, false], Open),
     ] {
-        assert_eq!(after(probes, answers), state, "{probes} probes: {answers:?}");
+        assert_eq!(after(probes, answers), state, "wrong state after {probes} probes: {answers:?}");
     }
 }
 

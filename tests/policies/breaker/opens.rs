@@ -72,11 +72,19 @@ fn it_opens_at_exactly_the_failure_ratio() {
             for failure in 1..failures {
                 assert!(call(&breaker, false));
                 let stats = breaker.stats();
-                assert_eq!(stats.state, BreakerState::Closed, "{rate} of {window}: {stats:?}");
+                assert_eq!(
+                    stats.state,
+                    BreakerState::Closed,
+                    "ratio {rate} of {window} calls opened early: {stats:?}"
+                );
                 assert_eq!((stats.calls, stats.failures), (window.into(), failure));
             }
             assert!(call(&breaker, false));
-            assert_eq!(breaker.state(), BreakerState::Open, "{rate} of {window}");
+            assert_eq!(
+                breaker.state(),
+                BreakerState::Open,
+                "ratio {rate} of {window} calls should open the breaker"
+            );
             assert!(!call(&breaker, true));
         }
     });

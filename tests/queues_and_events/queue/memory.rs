@@ -124,7 +124,7 @@ fn a_fluctuating_load_allocates_nothing() {
     for by in [1, 100, 500] {
         swing(by);
         let swings = measure(|| (0..20).for_each(|_| swing(by)));
-        assert_eq!(swings.count_total, 0, "{by} of 1,000");
+        assert_eq!(swings.count_total, 0, "a swing of {by} in 1,000 should not allocate");
     }
     // A queue that runs empty each time allocates a few times, but not for each item.
     let swings = measure(|| (0..20).for_each(|_| swing(1_000)));

@@ -240,7 +240,7 @@ struct Stream {
 
 impl Stream {
     fn inner(&mut self) -> Pin<&mut DynStream> {
-        Pin::new(self.inner.as_mut().expect("should not be taken yet"))
+        Pin::new(self.inner.as_mut().expect("the value should still be present"))
     }
 
     fn poll_acknowledged(&mut self, cx: &Context<'_>) -> Poll<()> {

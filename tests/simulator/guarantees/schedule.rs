@@ -54,7 +54,7 @@ fn each_of_two_tasks_runs_first_about_half_of_the_time() {
         })
     };
     let ones = (0..1_000).filter(|&seed| first(seed) == 1).count();
-    assert!((430..570).contains(&ones), "{ones} of 1000");
+    assert!((430..570).contains(&ones), "one task ran first in {ones} of 1000 runs");
 }
 
 #[test]

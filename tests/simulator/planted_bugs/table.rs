@@ -166,7 +166,7 @@ fn the_corpus_has_bugs_of_every_kind() {
         ("nondeterminism", 2),
     ] {
         let count = CORPUS.iter().filter(|bug| bug.file == file).count();
-        assert!(count >= least, "{count} in {file}");
+        assert!(count >= least, "only {count} bugs in {file}");
     }
     assert_eq!(on_sim::SEEDS, 1_000);
 }

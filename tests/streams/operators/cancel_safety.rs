@@ -112,7 +112,7 @@ impl<T> Borrowed<T> {
     }
 
     async fn next(&mut self) -> Option<T> {
-        let stream = self.0.as_mut().expect("should not be taken yet");
+        let stream = self.0.as_mut().expect("the value should still be present");
         poll_fn(|cx| stream.as_mut().poll_next(cx)).await
     }
 }

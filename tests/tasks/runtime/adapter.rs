@@ -22,7 +22,7 @@ mod fast_clock {
         let end = exact.now() + Duration::from_millis(300);
         while exact.now() < end {
             let (before, now, after) = (exact.now(), fast.now(), exact.now());
-            assert!(now >= last, "{now:?} after {last:?}");
+            assert!(now >= last, "the clock read {now:?} after {last:?}");
             last = now;
             // Both clocks use the same epoch.
             let slack = Duration::from_millis(20);
@@ -44,7 +44,7 @@ mod fast_clock {
 fn real_runtimes_share_one_epoch() {
     let (smol, tokio) = TokioMultiThread::run(|rt| async move { (Smol::global().now(), rt.now()) });
     let apart = (smol - tokio).max(tokio - smol);
-    assert!(apart < Duration::from_secs(5), "{apart:?} apart");
+    assert!(apart < Duration::from_secs(5), "the clocks are {apart:?} apart");
 }
 
 #[test]

@@ -117,7 +117,7 @@ async fn a_job_that_has_started_runs_to_its_end<R: Runtime>(rt: R) {
                 .lock()
                 .expect("the lock should not be poisoned")
                 .take()
-                .expect("should not be taken yet");
+                .expect("the value should still be present");
             me.abort();
             3
         }

@@ -132,7 +132,7 @@ async fn an_unwanted_value_may_panic_when_dropped<R: Runtime>(rt: R) {
                     .lock()
                     .expect("the lock should not be poisoned")
                     .take()
-                    .expect("should not be taken yet");
+                    .expect("the value should still be present");
                 if detached {
                     me.detach();
                 } else {

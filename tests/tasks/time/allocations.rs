@@ -31,10 +31,10 @@ fn static_and_erased<H: Host>() -> (u64, u64) {
 
 #[test]
 fn a_static_timeout_allocates_nothing_and_an_erased_one_its_timer() {
-    assert_eq!(static_and_erased::<TokioCurrentThread>(), (0, 1), "tokio, one thread");
-    assert_eq!(static_and_erased::<TokioMultiThread>(), (0, 1), "tokio, many threads");
-    assert_eq!(static_and_erased::<SmolGlobal>(), (0, 1), "smol, global");
-    assert_eq!(static_and_erased::<SmolOwn>(), (0, 1), "smol, own");
+    assert_eq!(static_and_erased::<TokioCurrentThread>(), (0, 1), "on single-threaded tokio");
+    assert_eq!(static_and_erased::<TokioMultiThread>(), (0, 1), "on multi-threaded tokio");
+    assert_eq!(static_and_erased::<SmolGlobal>(), (0, 1), "on the global smol executor");
+    assert_eq!(static_and_erased::<SmolOwn>(), (0, 1), "on a dedicated smol executor");
 }
 
 /// The counter works: it sees an allocation.

@@ -33,7 +33,7 @@ fn assert_even(places: &[f64]) {
     assert!(even, "{counts:?}, expected about {expected} each");
     let least = places.iter().copied().fold(1.0, f64::min);
     let most = places.iter().copied().fold(0.0, f64::max);
-    assert!(least < 0.001 && most > 0.999, "from {least} to {most}");
+    assert!(least < 0.001 && most > 0.999, "the draws cover only {least} to {most}");
 }
 
 /// Delays drawn in a simulation, so that every run has the same.
@@ -86,7 +86,7 @@ fn decorrelated_jitter_is_cut_off_at_the_limit() {
     assert!(cut > DRAWS / 10, "only {cut} of {DRAWS} draws reach the limit");
     let mut last = first;
     for delay in delays {
-        assert!(delay <= last * 3, "{delay:?} after {last:?}");
+        assert!(delay <= last * 3, "{delay:?} is over three times {last:?}");
         last = delay;
     }
 }
@@ -106,7 +106,10 @@ fn jitter_does_not_slow_the_growth() {
         let least =
             |delay: Duration| if jitter == Jitter::Full { Duration::ZERO } else { delay / 2 };
         for (plain, jittered) in plain.into_iter().zip(jittered) {
-            assert!((least(plain)..=plain).contains(&jittered), "{jittered:?} for {plain:?}");
+            assert!(
+                (least(plain)..=plain).contains(&jittered),
+                "jittered delay {jittered:?} is out of range for {plain:?}"
+            );
         }
     }
 }

@@ -98,7 +98,7 @@ async fn taken<R: Runtime>(rt: &R, limit: Duration, then: Then) {
     };
     let ended = outer.await.expect("the task should finish");
     assert!(ended >= start + ms(20), "{then:?}");
-    assert!(ended < start + HOUR / 2, "{then:?} at {ended:?}");
+    assert!(ended < start + HOUR / 2, "{then:?} ended late, at {ended:?}");
     drop(elsewhere);
 }
 

@@ -27,7 +27,7 @@ impl<F: Future> Future for Cut<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if self.polls > 0 {
             self.polls -= 1;
-            let future = self.future.as_mut().expect("should not be taken yet");
+            let future = self.future.as_mut().expect("the value should still be present");
             if let Poll::Ready(output) = future.as_mut().poll(cx) {
                 return Poll::Ready(Some(output));
             }
