@@ -214,7 +214,7 @@ mod tests {
         });
         let (ours, theirs) = (clock.now(reference), reference());
         let apart = (ours - theirs).max(theirs - ours);
-        assert!(apart < Duration::from_millis(20), "{apart:?} apart");
+        assert!(apart < Duration::from_millis(20), "the clocks are {apart:?} apart");
     }
 
     #[test]
@@ -235,7 +235,7 @@ mod tests {
         assert!(after >= before + Duration::from_nanos(PERIOD), "{after:?}");
         time.store(10 * PERIOD, Ordering::Relaxed);
         processor.increment(2 * PERIOD);
-        assert!(clock.now(reference) >= reference(), "it follows its reference again");
+        assert!(clock.now(reference) >= reference(), "the clock should follow its reference again");
     }
 
     #[test]

@@ -32,7 +32,7 @@ fn daily() -> Rate {
 async fn has_exactly(limiter: &SharedRateLimiter, tokens: u32) {
     let limiter = limiter.clone().without_waiting();
     limiter.acquire_many(tokens).await.unwrap();
-    assert!(limiter.acquire().await.is_err(), "more than {tokens}");
+    assert!(limiter.acquire().await.is_err(), "expected only {tokens} tokens");
 }
 
 #[test]
@@ -75,7 +75,11 @@ fn usage_of_all_instances_stays_within_the_quota_when_estimates_are_wrong() {
                     used.set(used.get() + cost);
                     let quota = 1_000.0 + 100.0 * (rt.now() - start).as_secs_f64();
                     let allowed = quota + (CALLERS as u64 * MAX_COST) as f64;
-                    assert!(used.get() as f64 <= allowed, "{used:?} at {:?}", rt.now());
+                    assert!(
+                        used.get() as f64 <= allowed,
+                        "usage {used:?} exceeds the quota at {:?}",
+                        rt.now()
+                    );
                     rt.sleep(ms(rt.entropy() % 200)).await;
                     reservation.settle(cost as u32);
                 }
@@ -105,7 +109,10 @@ fn a_pause_holds_on_all_instances_and_is_never_shortened() {
             rt.now()
         }));
         for time in admitted.await {
-            assert!(time >= until && time < until + ms(400), "{time:?}, not {until:?}");
+            assert!(
+                time >= until && time < until + ms(400),
+                "admitted at {time:?}, expected {until:?}"
+            );
         }
 
         ours.pause_for(Duration::MAX);
@@ -173,9 +180,16 @@ fn a_pause_of_an_endpoint_delays_all_instances_and_keeps_their_quota() {
         let calls = [&ours, &theirs].repeat(10).into_iter();
         let calls = calls.map(|on| on.run(&policy, async |_, _| Ok::<_, RetryAfter>(rt.now())));
         for time in join_all(calls).await.into_iter().map(Result::unwrap) {
-            assert!(time >= until && time < until + ms(100), "{time:?}, not {until:?}");
+            assert!(
+                time >= until && time < until + ms(100),
+                "admitted at {time:?}, expected {until:?}"
+            );
         }
-        assert!(limiters[1].stats().calls < 15, "it polls: {:?}", limiters[1].stats());
+        assert!(
+            limiters[1].stats().calls < 15,
+            "too many calls during the pause: {:?}",
+            limiters[1].stats()
+        );
         has_exactly(&instance(&client, daily()).build(&rt).unwrap(), 979).await;
     });
 }

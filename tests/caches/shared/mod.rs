@@ -8,30 +8,30 @@
 )]
 
 mod allocations;
-mod bytes;
+mod basic_operations;
+mod batch_calls;
+mod cancelled_writes;
 mod cleared;
 mod coherence;
+mod corrupt_data;
 mod deadlines;
+mod deferred_writes;
 mod failures;
-mod given_up;
 mod in_memory;
+mod invalid_settings;
+mod key_placement;
 mod kills;
 mod layered;
-mod many;
 mod nodes;
-mod places;
 mod promises;
 mod refresh;
-mod refusals;
 mod scripted;
-mod silence;
+mod short_deadlines;
 mod skewed;
-mod story;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;
 mod unreachable;
-mod unwritten;
 
 use std::time::Duration;
 
@@ -51,9 +51,9 @@ pub const NAMES: [&str; 3] = ["ada", "bob", "eve"];
 /// Three nodes with a latency of up to `latency`.
 pub fn three<R: Runtime>(rt: &R, latency: Duration) -> [Node<R>; 3] {
     NAMES.map(|_| {
-        let memory = MemoryNode::with_runtime(rt, 1 << 20).expect("it makes sense");
+        let memory = MemoryNode::with_runtime(rt, 1 << 20).expect("valid settings");
         let faults = NodeFaults::new().latency(Duration::ZERO, latency);
-        FaultNode::with_runtime(rt, memory, faults).expect("it makes sense")
+        FaultNode::with_runtime(rt, memory, faults).expect("valid settings")
     })
 }
 
@@ -78,5 +78,5 @@ pub fn over<R: Runtime>(
 /// A cache that uses only one of the nodes.
 pub fn alone<R: Runtime>(rt: &R, nodes: &[Node<R>], node: usize) -> DistributedCache<u32, u64, R> {
     let cache = DistributedCache::<u32, u64>::builder().node(NAMES[node], nodes[node].clone());
-    cache.build_with_runtime(rt).expect("it makes sense")
+    cache.build_with_runtime(rt).expect("valid settings")
 }

@@ -9,12 +9,12 @@
 
 mod adaptive_concurrency;
 mod all;
-mod ended;
 mod ext;
 mod fixed;
 mod goodput;
 mod resource;
-mod turns;
+mod runtime_shutdown;
+mod yielding;
 
 use mtaio::Runtime;
 use mtaio::limit::{Rate, RateLimiter};
@@ -26,6 +26,6 @@ pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
 }
 
 pub fn a_rate<R: Runtime>(rt: &R, per_second: u32, burst: u32) -> RateLimiter<R> {
-    let rate = Rate::per_second(per_second).expect("a rate");
-    RateLimiter::with_runtime(rt, rate, burst).expect("a burst")
+    let rate = Rate::per_second(per_second).expect("valid rate");
+    RateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
 }

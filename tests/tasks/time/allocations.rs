@@ -22,7 +22,7 @@ fn allocations<R: Runtime>(rt: &R) -> u64 {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(black_box(late.as_mut()).poll(&mut cx).is_pending());
     };
-    (0..100).map(|_| measure(once).count_total).min().expect("more than none")
+    (0..100).map(|_| measure(once).count_total).min().expect("expected an item")
 }
 
 fn static_and_erased<H: Host>() -> (u64, u64) {
@@ -31,16 +31,16 @@ fn static_and_erased<H: Host>() -> (u64, u64) {
 
 #[test]
 fn a_static_timeout_allocates_nothing_and_an_erased_one_its_timer() {
-    assert_eq!(static_and_erased::<TokioCurrentThread>(), (0, 1), "tokio, one thread");
-    assert_eq!(static_and_erased::<TokioMultiThread>(), (0, 1), "tokio, many threads");
-    assert_eq!(static_and_erased::<SmolGlobal>(), (0, 1), "smol, global");
-    assert_eq!(static_and_erased::<SmolOwn>(), (0, 1), "smol, own");
+    assert_eq!(static_and_erased::<TokioCurrentThread>(), (0, 1), "on single-threaded tokio");
+    assert_eq!(static_and_erased::<TokioMultiThread>(), (0, 1), "on multi-threaded tokio");
+    assert_eq!(static_and_erased::<SmolGlobal>(), (0, 1), "on the global smol executor");
+    assert_eq!(static_and_erased::<SmolOwn>(), (0, 1), "on a dedicated smol executor");
 }
 
 /// The counter works: it sees an allocation.
 #[test]
 fn allocations_are_counted() {
     let (sim, erased) = static_and_erased::<Sim>();
-    assert!(erased > sim, "{erased} and {sim}");
+    assert!(erased > sim, "{erased} allocations when type-erased, {sim} otherwise");
     assert_eq!(measure(|| drop(black_box(Box::new(1)))).count_total, 1);
 }

@@ -1,0 +1,208 @@
+//! Patience: if the loading caller doesn't finish in time, a waiting caller starts another load.
+
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use mtaio::cache::{LoadError, TtlCache};
+use mtaio::{Ambient, Runtime, RuntimeExt};
+
+use super::loading::{Cache, Origin, held_load};
+use crate::common::{Gate, eventually, ms, on_every_runtime};
+
+/// Leaks the future of a caller that has started to load `key`, or to wait.
+async fn forget<R: Runtime>(cache: &Cache<R>, key: u32) {
+    let cache = Arc::clone(cache);
+    let mut caller =
+        Box::pin(async move { cache.get_or_load(&key, pending::<Result<u32, Infallible>>).await });
+    poll_fn(|cx| {
+        assert!(caller.as_mut().poll(cx).is_pending());
+        Poll::Ready(())
+    })
+    .await;
+    std::mem::forget(caller);
+}
+
+fn patient<R: Runtime>(rt: &R, patience: impl Into<Option<Duration>>) -> Cache<R> {
+    let cache = TtlCache::builder(100).load_patience(patience).build_with_runtime(rt);
+    Arc::new(cache.expect("valid settings"))
+}
+
+async fn a_leaked_leader_is_superseded<R: Runtime>(rt: R) {
+    let (cache, origin) = (patient(&rt, ms(30)), Origin::default());
+    forget(&cache, 7).await;
+    let begun = rt.now();
+    let callers: Vec<_> = (0..5)
+        .map(|_| {
+            let (rt, cache, origin) = (rt.clone(), Arc::clone(&cache), origin.clone());
+            rt.clone().spawn(async move {
+                let load = || async { Ok::<_, Infallible>(origin.next()) };
+                cache.get_or_load(&7, load).await.expect("the load should succeed")
+            })
+        })
+        .collect();
+    for caller in callers {
+        assert_eq!(caller.await.expect("the task should finish"), 1);
+    }
+    assert!(rt.now() - begun >= ms(30));
+    assert_eq!((origin.loads(), cache.get(&7)), (1, Some(1)));
+}
+
+async fn a_waiter_may_be_leaked_too<R: Runtime>(rt: R) {
+    let (cache, origin) = (patient(&rt, ms(30)), Origin::default());
+    let (gate, leads) = held_load::<_, Infallible>(&rt, &cache, || panic!("on purpose")).await;
+    // The next caller that would load, and another waiting one.
+    forget(&cache, 7).await;
+    let waits = rt.spawn({
+        let (cache, origin) = (Arc::clone(&cache), origin.clone());
+        async move { cache.get_or_load(&7, || async { Ok::<_, Infallible>(origin.next()) }).await }
+    });
+    eventually(&rt, "both ask", || cache.stats().misses == 3).await;
+    gate.open();
+    assert!(leads.await.expect_err("expected a panic").is_panicked());
+    assert_eq!(waits.await.expect("the task should finish").expect("the load should succeed"), 1);
+}
+
+async fn the_first_who_succeeds_is_for_all<R: Runtime>(rt: R) {
+    // The first load fails, or succeeds before the second one.
+    for fails in [true, false] {
+        let cache = patient(&rt, ms(20));
+        let second = Gate::default();
+        let (gate, leads) =
+            held_load(&rt, &cache, move || if fails { Err("down") } else { Ok(1) }).await;
+        let waiting = |number: u32| {
+            let (rt, cache, second) = (rt.clone(), Arc::clone(&cache), second.clone());
+            rt.clone().spawn(async move {
+                let load = || async {
+                    second.open();
+                    // Waits for the end of the first load.
+                    rt.sleep(ms(40)).await;
+                    Ok::<_, &str>(number)
+                };
+                cache.get_or_load(&7, load).await.expect("the load should succeed")
+            })
+        };
+        let waiting = [waiting(2), waiting(2), waiting(2)];
+        second.passed().await;
+        gate.open();
+        let landed = leads.await.expect("the task should finish");
+        assert_eq!(landed.is_err(), fails);
+        let mut got = Vec::new();
+        for waits in waiting {
+            got.push(waits.await.expect("the task should finish"));
+        }
+        got.sort_unstable();
+        if fails {
+            // Only its own caller gets the error of the first load.
+            assert_eq!((got, cache.get(&7)), (vec![2, 2, 2], Some(2)));
+        } else {
+            // The value of the second load is only for its own caller.
+            assert_eq!((got, cache.get(&7)), (vec![1, 1, 2], Some(1)));
+        }
+    }
+}
+
+async fn the_watch_is_handed_on<R: Runtime>(rt: R) {
+    let (cache, origin) = (patient(&rt, ms(60)), Origin::default());
+    forget(&cache, 7).await;
+    let caller = || {
+        let (cache, origin) = (Arc::clone(&cache), origin.clone());
+        rt.spawn(async move {
+            cache.get_or_load(&7, || async { Ok::<_, Infallible>(origin.next()) }).await
+        })
+    };
+    // When the waiting callers are dropped, their waiting time counts for later ones.
+    let begun = rt.now();
+    let early = [caller(), caller(), caller()];
+    eventually(&rt, "all ask", || cache.stats().misses == 4).await;
+    rt.sleep(ms(20)).await;
+    let late = caller();
+    eventually(&rt, "all ask", || cache.stats().misses == 5).await;
+    drop(early);
+    assert_eq!(late.await.expect("the task should finish").expect("the load should succeed"), 1);
+    assert!(rt.now() - begun >= ms(60));
+}
+
+async fn without_patience_a_leader_is_never_superseded<R: Runtime>(rt: R) {
+    let cache = patient(&rt, None);
+    forget(&cache, 7).await;
+    let deadline = rt.now() + ms(20);
+    let waits = cache.get_or_load(&7, || async { Ok::<_, Infallible>(1) });
+    let waited = Ambient::current().with_deadline(deadline).attach(waits).await;
+    assert!(matches!(waited, Err(LoadError::Elapsed(_))));
+    // After a change, the next caller may load.
+    cache.invalidate(&7);
+    let loaded = cache.get_or_load(&7, || async { Ok::<_, Infallible>(2) }).await;
+    assert_eq!(loaded.expect("the load should succeed"), 2);
+}
+
+async fn dropping_a_superseded_leader_starts_no_new_load<R: Runtime>(rt: R) {
+    // Long enough for the second load to end before a third one begins, on a busy machine too.
+    let (cache, begun, origin) = (patient(&rt, ms(300)), Gate::default(), Origin::default());
+    let hangs = rt.spawn({
+        let (cache, begun) = (Arc::clone(&cache), begun.clone());
+        async move {
+            let load = || async {
+                begun.open();
+                pending::<Result<u32, Infallible>>().await
+            };
+            cache.get_or_load(&7, load).await
+        }
+    });
+    begun.passed().await;
+    let (gate, second) = (Gate::default(), Gate::default());
+    let waiting = [(); 3].map(|()| {
+        let (cache, origin) = (Arc::clone(&cache), origin.clone());
+        let (gate, second) = (gate.clone(), second.clone());
+        rt.spawn(async move {
+            let load = || async {
+                let number = origin.next();
+                second.open();
+                gate.passed().await;
+                Ok::<_, Infallible>(number)
+            };
+            cache.get_or_load(&7, load).await.expect("the load should succeed")
+        })
+    });
+    second.passed().await;
+    drop(hangs);
+    eventually(&rt, "it is dropped", || cache.stats().load_failures == 1).await;
+    rt.sleep(ms(2)).await;
+    gate.open();
+    for waits in waiting {
+        assert_eq!(waits.await.expect("the task should finish"), 1);
+    }
+    assert_eq!(origin.loads(), 1, "no further load should start");
+}
+
+async fn a_superseding_leader_can_be_superseded_too<R: Runtime>(rt: R) {
+    let cache = patient(&rt, ms(20));
+    forget(&cache, 7).await;
+    let hangs = rt.spawn({
+        let cache = Arc::clone(&cache);
+        async move { cache.get_or_load(&7, pending::<Result<u32, Infallible>>).await }
+    });
+    eventually(&rt, "it asks", || cache.stats().misses == 2).await;
+    // Another waiting caller.
+    forget(&cache, 7).await;
+    let waits = cache.get_or_load(&7, || async { Ok::<_, Infallible>(1) }).await;
+    assert_eq!(waits.expect("the load should succeed"), 1);
+    drop(hangs);
+}
+
+on_every_runtime!(
+    seeds = 20;
+    a_leaked_leader_is_superseded,
+    a_waiter_may_be_leaked_too,
+    without_patience_a_leader_is_never_superseded,
+    dropping_a_superseded_leader_starts_no_new_load,
+    a_superseding_leader_can_be_superseded_too,
+);
+
+crate::common::in_virtual_time!(
+    seeds = 20;
+    the_first_who_succeeds_is_for_all,
+    the_watch_is_handed_on,
+);

@@ -1,0 +1,249 @@
+//! Policies that `build` rejects, with the messages.
+
+use std::time::Duration;
+
+use mtaio::ConfigError;
+use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Rate, RateLimiter};
+use mtaio::policy::{
+    Batcher, BreakerConfig, Builder, CircuitBreaker, Fallback, Hedge, Limit, Policy, Retry,
+    Stageable,
+};
+use mtaio_sim::Sim;
+
+use crate::common::ms;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[track_caller]
+fn refused<S: Stageable, R, L>(builder: Builder<S, R, L>, text: &str) {
+    match builder.build() {
+        Ok(_) => panic!("expected the error: {text}"),
+        Err(error) => assert_eq!(error.to_string(), text),
+    }
+}
+
+#[track_caller]
+fn built<S: Stageable, R, L>(builder: Builder<S, R, L>) {
+    if let Err(error) = builder.build() {
+        panic!("{error}");
+    }
+}
+
+fn on_a_runtime(body: fn(Sim)) {
+    Sim::run(0, async move |rt| body(rt));
+}
+
+fn retry() -> Retry {
+    Retry::constant(ms(1)).build().unwrap()
+}
+
+fn hedge(delay: Duration) -> Hedge {
+    Hedge::after(delay).unwrap()
+}
+
+#[test]
+fn invalid_stages_around_a_retry() {
+    on_a_runtime(|rt| {
+        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        refused(
+            Policy::builder(&rt).breaker(&breaker).retry(retry()),
+            "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
+        );
+        refused(
+            Policy::builder(&rt).breaker(&breaker).concurrency_limit(&permits).retry(retry()),
+            "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
+        );
+        refused(
+            Policy::builder(&rt).timeout(SECOND).retry(retry()),
+            "invalid `timeout`: outside `retry`, expected inside `retry`, for an attempt; `deadline` is \
+             for all",
+        );
+        refused(
+            Policy::builder(&rt).hedge(hedge(SECOND)).retry(retry()),
+            "invalid `hedge`: outside `retry`, expected inside `retry`, or each hedge tries again by \
+             itself",
+        );
+        refused(
+            Policy::builder(&rt).retry(retry()).rate_limit(&permits).retry(retry()),
+            "invalid `retry`: inside another `retry`, expected one, or attempts multiply",
+        );
+        let others = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        built(Policy::builder(&rt).concurrency_limit(&permits).rate_limit(&others).retry(retry()));
+        built(Policy::builder(&rt).retry(retry()).breaker(&breaker).concurrency_limit(&permits));
+        built(Policy::builder(&rt).retry(retry()).concurrency_limit(&permits).breaker(&breaker));
+    });
+}
+
+#[test]
+fn unreachable_time_limits() {
+    on_a_runtime(|rt| {
+        let around = "no more than each `deadline` and `timeout` around it";
+        refused(
+            Policy::builder(&rt).deadline(SECOND).timeout(2 * SECOND),
+            &format!("invalid `timeout`: 2s, expected {around}"),
+        );
+        refused(
+            Policy::builder(&rt).deadline(SECOND).retry(retry()).timeout(2 * SECOND),
+            &format!("invalid `timeout`: 2s, expected {around}"),
+        );
+        refused(
+            Policy::builder(&rt).timeout(SECOND).timeout(2 * SECOND),
+            &format!("invalid `timeout`: 2s, expected {around}"),
+        );
+        built(Policy::builder(&rt).deadline(SECOND).timeout(SECOND));
+        built(Policy::builder(&rt).timeout(2 * SECOND).timeout(SECOND));
+
+        let patient = Retry::constant(ms(1)).max_time(2 * SECOND).build().unwrap();
+        refused(
+            Policy::builder(&rt).deadline(SECOND).retry(patient.clone()),
+            "invalid `max_time`: 2s, expected no more than the `deadline` around it",
+        );
+        built(Policy::builder(&rt).deadline(2 * SECOND).retry(patient));
+        refused(
+            Policy::builder(&rt).retry(retry()).deadline(SECOND),
+            "invalid `deadline`: inside `retry`, expected outside `retry`; `timeout` is for an attempt",
+        );
+        refused(
+            Policy::builder(&rt).deadline(2 * SECOND).deadline(SECOND),
+            "invalid `deadline`: inside another `deadline`, expected one, and `timeout` inside of it",
+        );
+        for time in [Duration::ZERO, Duration::MAX] {
+            let allowed = "expected more than zero and at most 100 years";
+            refused(
+                Policy::builder(&rt).timeout(time),
+                &format!("invalid `timeout`: {time:?}, {allowed}"),
+            );
+            refused(
+                Policy::builder(&rt).deadline(time),
+                &format!("invalid `deadline`: {time:?}, {allowed}"),
+            );
+        }
+    });
+}
+
+#[test]
+fn hedges_that_never_call() {
+    on_a_runtime(|rt| {
+        let around =
+            "invalid `hedge`: 1s, expected less than each `deadline` and `timeout` around it";
+        refused(Policy::builder(&rt).deadline(SECOND).hedge(hedge(SECOND)), around);
+        refused(Policy::builder(&rt).timeout(SECOND).hedge(hedge(SECOND)), around);
+        refused(
+            Policy::builder(&rt).hedge(hedge(SECOND)).timeout(SECOND),
+            "invalid `hedge`: 1s, expected less than each `timeout` inside of it",
+        );
+        built(Policy::builder(&rt).deadline(3 * SECOND).hedge(hedge(SECOND)).timeout(2 * SECOND));
+        refused(
+            Policy::builder(&rt).hedge(hedge(SECOND)).hedge(hedge(SECOND)),
+            "invalid `hedge`: inside another `hedge`, expected one, or calls multiply",
+        );
+        refused(
+            Policy::builder(&rt).hedge(hedge(SECOND)).deadline(2 * SECOND),
+            "invalid `deadline`: inside `hedge`, expected outside `hedge`; `timeout` is for one of its \
+             calls",
+        );
+    });
+}
+
+#[test]
+fn a_fallback_that_hides_failures() {
+    on_a_runtime(|rt| {
+        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let fallback = || Fallback::value(0);
+        for (text, refusal) in [
+            ("retry", Policy::builder(&rt).retry(retry()).fallback(fallback()).build().err()),
+            ("hedge", Policy::builder(&rt).hedge(hedge(SECOND)).fallback(fallback()).build().err()),
+            ("breaker", Policy::builder(&rt).breaker(&breaker).fallback(fallback()).build().err()),
+        ] {
+            let allowed = "outside `retry`, `hedge` and `breaker`, which would see no failure";
+            let expected = ConfigError::new("fallback", format!("inside `{text}`"), allowed);
+            assert_eq!(refusal, Some(expected));
+        }
+        built(Policy::builder(&rt).fallback(fallback()).fallback(fallback()).retry(retry()));
+        built(Policy::builder(&rt).deadline(SECOND).fallback(fallback()).retry(retry()));
+    });
+}
+
+#[test]
+fn one_breaker_twice_and_no_weight() {
+    on_a_runtime(|rt| {
+        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let other = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        refused(
+            Policy::builder(&rt).breaker(&breaker).breaker(&breaker.clone()),
+            "invalid `breaker`: the same as one outside of it, expected each breaker once",
+        );
+        built(Policy::builder(&rt).breaker(&breaker).breaker(&other));
+
+        let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        refused(
+            Policy::builder(&rt).limit(Limit::new(&permits).weight(0)),
+            "invalid `weight`: 0, expected 1 or more",
+        );
+    });
+}
+
+/// A call that holds the last permit would wait for itself.
+#[test]
+fn one_limiter_twice() {
+    on_a_runtime(|rt| {
+        let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        let others = ConcurrencyLimiter::new(&rt, 1).unwrap();
+        let adaptive = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
+        let rate = RateLimiter::new(&rt, Rate::per_second(1).unwrap(), 1).unwrap();
+        let same = "the same as one outside of it, expected each limiter once";
+        refused(
+            Policy::builder(&rt)
+                .concurrency_limit(&permits)
+                .retry(retry())
+                .concurrency_limit(&permits.clone()),
+            &format!("invalid `concurrency_limit`: {same}"),
+        );
+        refused(
+            Policy::builder(&rt).concurrency_limit(&permits).rate_limit(&permits),
+            &format!("invalid `rate_limit`: {same}"),
+        );
+        refused(
+            Policy::builder(&rt)
+                .limit(Limit::new(&adaptive))
+                .concurrency_limit(&permits)
+                .concurrency_limit(&adaptive),
+            &format!("invalid `concurrency_limit`: {same}"),
+        );
+        built(
+            Policy::builder(&rt)
+                .concurrency_limit(&permits)
+                .concurrency_limit(&others)
+                .concurrency_limit(&adaptive),
+        );
+        // A rate limit refills over time: a call waits a little longer, but doesn't deadlock.
+        built(Policy::builder(&rt).rate_limit(&rate).retry(retry()).rate_limit(&rate));
+    });
+}
+
+#[test]
+fn invalid_settings_of_single_stages() {
+    assert_eq!(
+        Hedge::after(Duration::ZERO).unwrap_err().to_string(),
+        "invalid `after`: 0ns, expected more than zero and at most 100 years",
+    );
+    for calls in [0, 1, 101] {
+        let refused = hedge(SECOND).max_calls(calls).unwrap_err();
+        assert_eq!(refused.to_string(), format!("invalid `max_calls`: {calls}, expected 2 to 100"));
+    }
+    on_a_runtime(|rt| {
+        let old = Fallback::<mtaio::policy::LastGood<u8>>::last_good_within(&rt, Duration::ZERO);
+        assert_eq!(old.unwrap_err().field(), "last_good_within");
+        let batcher = || {
+            Batcher::builder(&rt, async |inputs: Vec<u8>| {
+                inputs.into_iter().map(Ok::<_, ()>).collect()
+            })
+        };
+        assert_eq!(
+            batcher().max_size(0).build().unwrap_err().to_string(),
+            "invalid `max_size`: 0, expected 1 to 1000000",
+        );
+        assert_eq!(batcher().max_delay(Duration::ZERO).build().unwrap_err().field(), "max_delay");
+    });
+}
