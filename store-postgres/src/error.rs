@@ -11,6 +11,9 @@ use crate::driver::DriverError;
 use crate::schema::{Schema, VERSION};
 
 /// The error from a call to PostgreSQL.
+///
+/// A job queue reports it as a [`StoreError`]: `NotMigrated` becomes `Refused`, `TimedOut` becomes `Unavailable`, and a
+/// full disk becomes `NoSpace`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PostgresError {

@@ -12,7 +12,7 @@ pub enum BindError {
     /// A setting or the address is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The port is taken, or the address is not available to this process.
+    /// The port is taken, the address is not available to this process, or your own listener has no address.
     #[error("failed to listen on {address}")]
     #[non_exhaustive]
     Io {

@@ -48,7 +48,7 @@ impl<P: Pool> PostgresNodeBuilder<P> {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid.
+    /// [`ConfigError`] if `timeout` isn't between 10 ms and a day, or `max_size` isn't between 1 byte and 256 MiB.
     pub fn build(self, rt: &impl Runtime) -> Result<PostgresNode, ConfigError> {
         let Self { pool, schema, timeout, max_size } = self;
         if !(Duration::from_millis(10)..=Duration::from_secs(24 * 60 * 60)).contains(&timeout) {

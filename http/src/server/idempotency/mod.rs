@@ -63,7 +63,8 @@ pub use self::service::IdempotencyService;
 ///
 /// Responses are stored in any [`CacheNode`] with an atomic [`insert_if`](CacheNode::insert_if): a
 /// [`MemoryNode`](mtaio_core::cache::MemoryNode) for one process, or a `RedisNode` or `PostgresNode` for all instances
-/// of a service. A full node may evict responses early. While the node is unreachable, requests with a key get 503 and
+/// of a service. A full node may evict responses early, and a
+/// retry then runs the handler again. While the node is unreachable, requests with a key get 503 and
 /// the handler doesn't run.
 ///
 /// # Failures
