@@ -13,7 +13,7 @@ use std::time::Duration;
 use mtaio::limit::{AdaptiveRateLimiter, Rate};
 use mtaio::{Error, Instant, Runtime, RuntimeExt};
 
-#[path = "common/mod.rs"]
+#[path = "common/checked.rs"]
 mod common;
 
 /// Calls `resource` from many tasks for `time`, and returns the number of admitted calls.

@@ -1,48 +1,57 @@
-//! A pipeline that processes items in batches, including an incomplete last one.
+//! A pipeline that drops bot traffic and inserts the remaining page views in batches.
 //!
 //! ```text
 //! cargo run --example batch_stage -- --runtime smol
 //! ```
-//!
-//! It prints the results, and exits with an error if they are wrong.
-
-use std::convert::Infallible;
-use std::process::ExitCode;
-
-use futures::stream;
-use mtaio::Runtime;
-use mtaio::pipeline::{Batch, RunEnd, pipeline};
 
 mod common;
 
-/// Sums the numbers in a batch.
-async fn process_batch(batch: Vec<u32>) -> Result<String, Infallible> {
-    Ok(format!("{batch:?} come to {}", batch.iter().sum::<u32>()))
+use std::io;
+use std::time::Duration;
+
+use futures::stream;
+use mtaio::Runtime;
+use mtaio::pipeline::{Batch, pipeline};
+
+struct PageView {
+    path: &'static str,
+    user_agent: &'static str,
 }
 
-fn main() -> ExitCode {
-    common::run(batches)
-}
+const ACCESS_LOG: [PageView; 8] = [
+    PageView { path: "/", user_agent: "Firefox" },
+    PageView { path: "/pricing", user_agent: "Firefox" },
+    PageView { path: "/robots.txt", user_agent: "Googlebot" },
+    PageView { path: "/docs", user_agent: "Safari" },
+    PageView { path: "/signup", user_agent: "Firefox" },
+    PageView { path: "/blog", user_agent: "Chrome" },
+    PageView { path: "/about", user_agent: "Chrome" },
+    PageView { path: "/contact", user_agent: "Safari" },
+];
 
-async fn batches<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
-    let pipeline = pipeline::<Infallible>()
-        .filter(|n: &u32| n % 10 != 4)
-        .batch(Batch::size(if sabotage { 2 } else { 3 }), process_batch)
-        .build()
-        .map_err(|error| error.to_string())?;
-
-    let (told, report) = pipeline.run(&rt, stream::iter(1..=8)).collect().await;
-    for line in &told {
-        println!("{line}");
-    }
-    println!("{} of {} items were delivered", report.delivered, report.taken);
-
-    if told != ["[1, 2, 3] come to 6", "[5, 6, 7] come to 18", "[8] come to 8"] {
-        return Err(format!("wrong batches: {told:?}"));
-    }
-    let ends = (report.taken, report.delivered, report.filtered, report.end);
-    if ends != (8, 7, 1, RunEnd::Finished) {
-        return Err(format!("wrong report: {report:?}"));
-    }
+/// Stands in for a multi-row `INSERT`.
+async fn insert(views: Vec<PageView>) -> io::Result<()> {
+    let paths: Vec<_> = views.iter().map(|view| view.path).collect();
+    println!("inserting a batch of {}: {}", views.len(), paths.join(", "));
     Ok(())
+}
+
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
+    let import = pipeline::<io::Error>()
+        .filter(|view: &PageView| !view.user_agent.ends_with("bot"))
+        // A batch is flushed when it is full, after a minute, or when the input ends.
+        .batch(Batch::size(3).within(Duration::from_secs(60)), insert)
+        .build()?;
+
+    let (_, report) = import.run(&rt, stream::iter(ACCESS_LOG)).collect().await;
+    let report = report.into_result()?;
+    println!(
+        "read {} page views, inserted {}, skipped {} from a bot",
+        report.taken, report.delivered, report.filtered
+    );
+    Ok(())
+}
+
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }

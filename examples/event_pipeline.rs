@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use mtaio::pipeline::pipeline;
 use mtaio::{DynRuntime, EventEmitter, Instant, Runtime};
 
+#[path = "common/checked.rs"]
 mod common;
 
 /// A user action, as received.

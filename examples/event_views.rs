@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use mtaio::event::{AnyEvent, Event, View};
 use mtaio::{EventEmitter, Runtime};
 
+#[path = "common/checked.rs"]
 mod common;
 
 use self::common::Journal;

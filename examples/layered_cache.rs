@@ -18,6 +18,7 @@ use mtaio::{ConfigError, Runtime};
 
 use crate::common::Journal;
 
+#[path = "common/checked.rs"]
 mod common;
 
 type Users = LayeredCache<u32, String>;

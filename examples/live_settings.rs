@@ -7,6 +7,7 @@
 //!
 //! It prints the outcome for each version, and exits with an error if one is unexpected.
 
+#[path = "common/checked.rs"]
 mod common;
 
 use std::convert::Infallible;

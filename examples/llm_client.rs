@@ -15,7 +15,7 @@ use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{BoxPolicy, Cost, Endpoints, Policy, PolicyError, PolicyStream, Retry};
 use mtaio::{ConfigError, Retryable, Runtime};
 
-#[path = "common/mod.rs"]
+#[path = "common/checked.rs"]
 mod common;
 
 // Short, so that the example ends quickly.

@@ -19,7 +19,7 @@ use mtaio::queue::Overflow;
 use mtaio::time::timeout;
 use mtaio::{Error, Runtime, RuntimeExt};
 
-#[path = "common/mod.rs"]
+#[path = "common/checked.rs"]
 mod common;
 
 /// A shortened minute, so that the example ends quickly. A real application would use 60 s.

@@ -6,6 +6,7 @@
 //! cargo test --example order_steps   # crashes the job at every await
 //! ```
 
+#[path = "common/checked.rs"]
 mod common;
 
 use std::collections::BTreeMap;

@@ -6,6 +6,7 @@
 //!
 //! It prints the results, and exits with an error if they are wrong.
 
+#[path = "common/checked.rs"]
 mod common;
 
 use std::process::ExitCode;

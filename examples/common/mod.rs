@@ -1,68 +1,39 @@
-//! Helpers for the examples: the command line selects the runtime, and the exit code shows whether the
-//! results are correct.
+//! Lets `--runtime` choose the runtime of an example.
+//!
+//! A copy of an example doesn't need this module: replace `common::block_on(run)` with
+//! `mtaio_tokio::block_on(run)?` or `mtaio_smol::block_on(run)?`.
 
-#![allow(unreachable_pub)] // In a program nothing is reachable: `pub` is what a module offers.
+#[cfg(test)]
+#[path = "../tests/output/mod.rs"]
+mod output;
 
-#[allow(dead_code)] // Not every example needs one.
-mod journal;
+#[cfg(not(test))]
+use std::env::args_os;
 
-use std::future::Future;
-use std::process::ExitCode;
-
+use anyhow::{Result, bail};
 use lexopt::{Arg, Parser, ValueExt};
 use mtaio::DynRuntime;
 use mtaio_sim::Sim;
 
-#[allow(unused_imports)]
-pub use self::journal::Journal;
+#[cfg(test)]
+use self::output::args_os;
 
-/// Runs `example` on the runtime selected by `--runtime`: `tokio` (the default), `smol` or `sim`. On
-/// error, prints it and returns a failure exit code.
-///
-/// An example is an `async fn example<R: Runtime>(rt: R, sabotage: bool)`. With `--sabotage`, it makes a
-/// mistake on purpose, and must detect it.
-pub fn run<F>(example: impl FnOnce(DynRuntime, bool) -> F) -> ExitCode
-where
-    F: Future<Output = Result<(), String>>,
-{
-    match arguments().and_then(|(name, sabotage)| run_on(&name, |rt| example(rt, sabotage))) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{}: {error}", env!("CARGO_BIN_NAME"));
-            ExitCode::FAILURE
+/// Runs an example on `tokio` (the default), `smol` or `sim`.
+pub(crate) fn block_on(run: impl AsyncFnOnce(DynRuntime) -> Result<()>) -> Result<()> {
+    let mut runtime = String::from("tokio");
+    let mut parser = Parser::from_iter(args_os());
+    while let Some(arg) = parser.next()? {
+        match arg {
+            Arg::Long("runtime") => runtime = parser.value()?.string()?,
+            other => bail!(other.unexpected()),
         }
     }
-}
 
-fn run_on<F>(name: &str, example: impl FnOnce(DynRuntime) -> F) -> Result<(), String>
-where
-    F: Future<Output = Result<(), String>>,
-{
-    match name {
-        "tokio" => mtaio_tokio::block_on(|rt| example(DynRuntime::new(&rt)))
-            .map_err(|error| error.to_string())?,
-        "smol" => mtaio_smol::block_on(|rt| example(DynRuntime::new(&rt)))
-            .map_err(|error| error.to_string())?,
-        "sim" => Sim::try_run(0, |rt| example(DynRuntime::new(&rt)))
-            .map_err(|failure| failure.to_string())?,
-        other => Err(format!("unknown runtime `{other}`, expected tokio, smol or sim")),
+    // With `DynRuntime`, the example is compiled once rather than three times.
+    match runtime.as_str() {
+        "tokio" => mtaio_tokio::block_on(|rt| run(DynRuntime::new(&rt)))?,
+        "smol" => mtaio_smol::block_on(|rt| run(DynRuntime::new(&rt)))?,
+        "sim" => Sim::try_run(0, |rt| run(DynRuntime::new(&rt)))?,
+        other => bail!("unknown runtime `{other}`, expected tokio, smol or sim"),
     }
-}
-
-/// Parses the command line: the runtime, and whether `--sabotage` is given.
-fn arguments() -> Result<(String, bool), String> {
-    let (mut name, mut sabotage) = (String::from("tokio"), false);
-    let mut parser = Parser::from_env();
-    let mut parse = || {
-        while let Some(arg) = parser.next()? {
-            match arg {
-                Arg::Long("runtime") => name = parser.value()?.string()?,
-                Arg::Long("sabotage") => sabotage = true,
-                other => return Err(other.unexpected()),
-            }
-        }
-        Ok(())
-    };
-    parse().map_err(|error| error.to_string())?;
-    Ok((name, sabotage))
 }
