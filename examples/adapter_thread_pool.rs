@@ -1,5 +1,5 @@
-//! An adapter for another runtime: the `futures` thread pool, with a small timer. The conformance suite
-//! checks that it meets the [`Runtime`] contract.
+//! An adapter for another runtime: the `futures` thread pool, with a small timer. The conformance
+//! suite checks that it meets the [`Runtime`] contract.
 //!
 //! ```text
 //! cargo run --example adapter_thread_pool
@@ -122,7 +122,7 @@ impl Host for PoolHost {
 
     fn run<F: Future>(&self, body: impl FnOnce(Pool) -> F) -> F::Output {
         let pool = ThreadPool::builder().pool_size(2).create();
-        block_on(body(Pool(pool.unwrap_or_else(|error| panic!("there are no threads: {error}")))))
+        block_on(body(Pool(pool.unwrap_or_else(|error| panic!("cannot start threads: {error}")))))
     }
     fn lacks(&self, capability: Capability) -> Option<&'static str> {
         (capability == Capability::Shutdown).then_some("its tasks keep the pool alive")
@@ -133,4 +133,9 @@ fn main() -> ExitCode {
     let report = Suite::new().strict().run(PoolHost);
     print!("{report}");
     ExitCode::from(u8::from(report.failed().count() > 0))
+}
+
+#[test]
+fn the_adapter_conforms() {
+    assert_eq!(main(), ExitCode::SUCCESS);
 }

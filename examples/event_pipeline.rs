@@ -1,95 +1,64 @@
-//! An event handler that processes each event in a pipeline and emits the result as another event. An
-//! invalid event causes a handler error without affecting other events.
+//! An event handler that validates and enriches each user action in a pipeline, and emits the
+//! result as another event. An invalid action is reported, and doesn't affect the others.
 //!
 //! ```text
 //! cargo run --example event_pipeline -- --runtime smol
 //! ```
-//!
-//! It prints the results, and exits with an error if they are wrong.
 
-use std::error::Error;
-use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use mtaio::pipeline::pipeline;
-use mtaio::{DynRuntime, EventEmitter, Instant, Runtime};
-
-#[path = "common/checked.rs"]
 mod common;
 
-/// A user action, as received.
+use std::sync::Arc;
+
+use anyhow::Context;
+use mtaio::pipeline::{PipelineError, pipeline};
+use mtaio::{EventEmitter, Runtime, with_causes};
+
 #[derive(Clone)]
-struct Action {
+struct UserAction {
     user_id: Option<u32>,
-    what: &'static str,
+    kind: &'static str,
 }
 
-/// A valid action, with its arrival time.
-struct Processed {
-    action: Action,
-    at: Instant,
+struct ProcessedAction {
+    email: String,
+    kind: &'static str,
 }
 
-async fn validate(action: Action) -> Result<Action, &'static str> {
-    if action.user_id.is_some() { Ok(action) } else { Err("there is no user_id") }
+async fn validate(action: UserAction) -> anyhow::Result<(u32, &'static str)> {
+    Ok((action.user_id.context("user_id is missing")?, action.kind))
 }
 
-/// An emitter that responds to each `user_action` with a `processed_action`.
-async fn set_up<R: Runtime>(rt: &R) -> Result<EventEmitter, Box<dyn Error>> {
-    let clock = DynRuntime::new(rt);
-    let actions = pipeline::<String>()
-        .then(validate)
-        .map(move |action| Processed { action, at: clock.now() })
-        .build()?;
-    let actions = Arc::new(actions.open(rt).await.map_err(String::from)?);
+/// Stands in for a lookup in the user database.
+async fn enrich((user_id, kind): (u32, &'static str)) -> anyhow::Result<ProcessedAction> {
+    Ok(ProcessedAction { email: format!("user{user_id}@example.com"), kind })
+}
 
-    let emitter = EventEmitter::new();
-    // An `EventEmitter` in its own handler would keep itself alive.
-    let answers = emitter.downgrade();
-    emitter.named::<Action>("user_action").on(async move |action: &Action| {
-        let processed = actions.process(action.clone()).await?;
-        answers.emit_named("processed_action", processed).await;
-        Ok::<_, String>(())
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
+    let actions = pipeline::<anyhow::Error>().then(validate).then(enrich).build()?;
+    let actions = Arc::new(actions.open(&rt).await.map_err(PipelineError::into_std)?);
+
+    let emitter = EventEmitter::builder()
+        .on_error(|event, failure| println!("  {} {}", event.name(), with_causes(&failure.error)))
+        .build();
+
+    // A handler that captured the emitter itself would create a reference cycle.
+    let results = emitter.downgrade();
+    emitter.named::<UserAction>("user_action").on(async move |action: &UserAction| {
+        let processed = actions.process(action.clone()).await.map_err(PipelineError::into_std)?;
+        results.emit_named("processed_action", processed).await;
+        anyhow::Ok(())
     });
-    Ok(emitter)
-}
-
-fn main() -> ExitCode {
-    common::run(wired)
-}
-
-async fn wired<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
-    let began = rt.now();
-    let emitter = set_up(&rt).await.map_err(|error| error.to_string())?;
-
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let notes = Arc::clone(&seen);
-    emitter.named::<Processed>("processed_action").on(async move |processed: &Processed| {
-        let Action { user_id, what } = processed.action;
-        println!("processed_action: user {user_id:?}, {what}");
-        notes.lock().unwrap_or_else(PoisonError::into_inner).push((user_id, what, processed.at));
+    emitter.named::<ProcessedAction>("processed_action").on(async |action: &ProcessedAction| {
+        println!("  audit log: {} by {}", action.kind, action.email);
     });
 
-    let mut failures = Vec::new();
-    let nobody = sabotage.then_some(3);
-    for (user_id, what) in [(Some(1), "logs in"), (nobody, "knocks"), (Some(2), "logs out")] {
-        let report = emitter.emit_named("user_action", Action { user_id, what }).await;
-        for failure in &report.failures {
-            println!("user_action: {failure}");
-            failures.push(failure.to_string());
-        }
+    for (user_id, kind) in [(Some(1), "login"), (None, "purchase"), (Some(2), "logout")] {
+        println!("received a {kind}");
+        emitter.emit_named("user_action", UserAction { user_id, kind }).await;
     }
+    Ok(())
+}
 
-    let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
-    let told: Vec<_> = seen.iter().map(|(user_id, what, _)| (*user_id, *what)).collect();
-    if told != [(Some(1), "logs in"), (Some(2), "logs out")] {
-        return Err(format!("wrong actions: {told:?}, expected a login and a logout"));
-    }
-    if seen.iter().any(|(_, _, at)| *at < began) {
-        return Err("an action was processed before it came".to_owned());
-    }
-    match failures.as_slice() {
-        [one] if one.contains("`validate`: there is no user_id") => Ok(()),
-        other => Err(format!("wrong failures: {other:?}, expected one without a user_id")),
-    }
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }

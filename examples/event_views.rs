@@ -1,94 +1,62 @@
-//! Views of an emitter that filter and transform events, chained with pipes.
+//! Filters a help desk's events for urgent tickets, transforms those into pages, and pipes them to
+//! the on-call team's emitter.
 //!
 //! ```text
 //! cargo run --example event_views -- --runtime smol
 //! ```
-//!
-//! It prints the results, and exits with an error if they are wrong.
 
-use std::process::ExitCode;
-
-use mtaio::event::{AnyEvent, Event, View};
-use mtaio::{EventEmitter, Runtime};
-
-#[path = "common/checked.rs"]
 mod common;
 
-use self::common::Journal;
+use anyhow::ensure;
+use mtaio::event::Event;
+use mtaio::{EventEmitter, Runtime};
 
-/// The event payload.
-#[derive(Clone, Debug)]
-struct Data {
-    priority: &'static str,
-    processed: bool,
+struct TicketOpened {
+    id: u32,
+    subject: &'static str,
+    is_urgent: bool,
 }
 
-/// An urgent event after transformation.
-struct Urgent {
-    about: String,
+impl Event for TicketOpened {
+    const NAME: &'static str = "ticket.opened";
 }
 
-impl Event for Urgent {
-    const NAME: &'static str = "urgent";
+struct Page {
+    text: String,
 }
 
-/// Records every event of `view`.
-fn listen(journal: &Journal, view: &View<AnyEvent>, name: &'static str) {
-    let journal = journal.clone();
-    view.on(async move |event: &AnyEvent| {
-        let data = event.get::<Data>().ok_or("it carries no data")?;
-        let Data { priority, processed } = data;
-        journal.note(format_args!("{name}: {} {priority} {processed}", event.name()));
-        Ok::<_, &str>(())
-    });
+impl Event for Page {
+    const NAME: &'static str = "page";
 }
 
-fn main() -> ExitCode {
-    common::run(views)
-}
-
-async fn views<R: Runtime>(_rt: R, sabotage: bool) -> Result<(), String> {
-    let (emitter, journal) = (EventEmitter::new(), Journal::default());
-
-    // Filter the events.
-    let filtered =
-        emitter.filter(|event| event.get::<Data>().is_some_and(|data| data.priority == "high"));
-
-    // Transform the events.
-    let transformed = emitter.map(|event| match event.get::<Data>() {
-        Some(data) => event.with_payload(Data { processed: true, ..data.clone() }),
-        None => event.clone(),
+/// Handlers run in the task that emits, so events don't need the runtime.
+async fn run(_rt: impl Runtime) -> anyhow::Result<()> {
+    let help_desk = EventEmitter::new();
+    help_desk.on(async |ticket: &TicketOpened| {
+        println!("ticket #{} opened: {}", ticket.id, ticket.subject);
     });
 
-    listen(&journal, &filtered, "filtered");
-    listen(&journal, &transformed, "transformed");
+    let on_call = EventEmitter::new();
+    on_call.on(async |page: &Page| println!("  paging the on-call engineer: {}", page.text));
 
-    // Chain them.
-    emitter.pipe(&filtered);
-    let chained = filtered.pipe(&transformed);
-    if sabotage {
-        chained.off().await;
-    }
+    help_desk
+        .of::<TicketOpened>()
+        .filter(|ticket| ticket.is_urgent)
+        .map(|ticket| Page { text: format!("ticket #{} is urgent", ticket.id) })
+        .pipe(&on_call);
 
-    for priority in ["low", "high"] {
-        emitter.emit_named("task.new", Data { priority, processed: false }).await;
-    }
-    journal.is(&["filtered: task.new high false", "transformed: task.new high true"])?;
-
-    // Pipe the results to another emitter, as typed events.
-    let desk = EventEmitter::new();
-    transformed.map(|event| Urgent { about: event.name().to_owned() }).pipe(&desk);
-    let noting = journal.clone();
-    desk.on(async move |urgent: &Urgent| noting.note(format_args!("urgent: {}", urgent.about)));
-
-    let report = emitter.emit_named("task.due", Data { priority: "high", processed: false }).await;
-    journal.is(&[
-        "filtered: task.due high false",
-        "transformed: task.due high true",
-        "urgent: task.due",
-    ])?;
-    if (report.ran, report.failed()) != (3, 0) {
-        return Err(format!("wrong report: {report:?}, expected 3 handlers"));
+    for ticket in [
+        TicketOpened { id: 1, subject: "Typo on the pricing page", is_urgent: false },
+        TicketOpened { id: 2, subject: "Checkout is down", is_urgent: true },
+        TicketOpened { id: 3, subject: "Please add a dark mode", is_urgent: false },
+    ] {
+        // The report also covers the handlers behind the pipe.
+        let report = help_desk.emit(ticket).await;
+        ensure!(report.is_ok(), "a handler failed: {:?}", report.failures);
     }
     Ok(())
+}
+
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }

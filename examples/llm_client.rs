@@ -1,26 +1,22 @@
-//! An LLM-style client for any runtime. It fails over between two providers, keeps within each one's stream, request
-//! and token limits, and times out a stream that doesn't start or that stalls.
+//! An LLM-style client. It fails over between two simulated providers, keeps within each one's
+//! stream, request and token limits, and times out a stream that doesn't start or that stalls.
 //!
 //! ```text
 //! cargo run --example llm_client -- --runtime smol
 //! ```
-//!
-//! The providers are simulated. It prints the results, and exits with an error if they are wrong.
 
-use std::process::ExitCode;
+mod common;
+
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{BoxPolicy, Cost, Endpoints, Policy, PolicyError, PolicyStream, Retry};
-use mtaio::{ConfigError, Retryable, Runtime};
-
-#[path = "common/checked.rs"]
-mod common;
+use mtaio::{Retryable, Runtime};
 
 // Short, so that the example ends quickly.
-const FIRST_CHUNK: Duration = Duration::from_millis(300);
-const IDLE: Duration = Duration::from_millis(100);
+const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_millis(300);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
 const MAX_STREAMS: u32 = 8;
 const MAX_OUTPUT_TOKENS: u32 = 500;
@@ -31,7 +27,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(rt: &impl Runtime, providers: [Provider; 2]) -> Result<Self, ConfigError> {
+    fn new(rt: &impl Runtime, providers: [Provider; 2]) -> anyhow::Result<Self> {
         let providers = Endpoints::in_order(providers)
             .configure(|provider, endpoint| {
                 let per_minute = |n| RateLimiter::new(endpoint.runtime(), Rate::per_minute(n)?, n);
@@ -41,14 +37,15 @@ impl Client {
                 let endpoint = endpoint.name(provider.name).concurrency_limit(&streams);
                 Ok(endpoint.rate_limit(&requests).cost_limit(&tokens))
             })
-            .timeout(FIRST_CHUNK)
+            .timeout(FIRST_CHUNK_TIMEOUT)
             .build(rt)?;
         let retry = Retry::builder().only_retryable().build()?;
         let policy = Policy::builder(rt).deadline(Duration::from_secs(60)).retry(retry);
-        Ok(Self { providers, policy: policy.idle_timeout(IDLE).build()?.boxed() })
+        Ok(Self { providers, policy: policy.idle_timeout(IDLE_TIMEOUT).build()?.boxed() })
     }
 
-    /// Fails over until the first chunk. After that, an error ends the call, since its text may have been shown.
+    /// Fails over until the first chunk. After that, an error ends the call, since its text may
+    /// have been shown.
     async fn complete(&self, prompt: &str) -> Result<String, PolicyError<ApiError>> {
         let cost = Cost::new(tokens_in(prompt) + MAX_OUTPUT_TOKENS).on_failure(tokens_in(prompt));
         let policy = self.policy.with_cost(&cost);
@@ -106,7 +103,7 @@ struct Provider {
 }
 
 impl Provider {
-    /// Returns once the headers have arrived. The prompt tells the primary provider how to misbehave.
+    /// Returns once the headers have arrived. The prompt selects how the primary misbehaves.
     async fn chat(&self, prompt: &str) -> Result<Chunks, ApiError> {
         let start = stream::iter([Chunk::Text("hello from "), Chunk::Text(self.name)].map(Ok));
         let end = |total_tokens| stream::iter([Ok(Chunk::Usage { total_tokens })]);
@@ -125,40 +122,32 @@ impl Provider {
     }
 }
 
-const PRIMARY: &str = "hello from primary";
-const BACKUP: &str = "hello from backup";
-
-/// Conversations, each with a new client, and the expected replies.
-const CONVERSATIONS: [&[(&str, &str)]; 4] = [
-    // Three estimates would exceed the token limit, but each is settled at its real cost.
-    &[("hi", PRIMARY), ("hi", PRIMARY), ("hi", PRIMARY), ("stall", "timed out")],
-    &[("fail", BACKUP), ("hang", BACKUP), ("hi", PRIMARY), ("break", "status 503")],
-    // A 429 pauses the provider for later calls too, and so does a reply that puts it into debt.
-    &[("throttle", BACKUP), ("hi", BACKUP)],
-    &[("ramble", PRIMARY), ("hi", BACKUP)],
+const SCENARIOS: [(&str, &[&str]); 7] = [
+    ("unused tokens are refunded, so three requests fit the limit", &["hi", "hi", "hi"]),
+    ("the primary returns a 503 once", &["fail", "hi"]),
+    ("the primary never sends its first chunk", &["hang"]),
+    ("the primary stalls mid-reply, when it is too late to fail over", &["stall"]),
+    ("the primary fails mid-reply", &["break"]),
+    ("a 429 pauses the primary for later requests too", &["throttle", "hi"]),
+    ("a long reply uses up the primary's tokens", &["ramble", "hi"]),
 ];
 
-async fn chat<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
-    let tokens_per_minute = if sabotage { 100_000 } else { 1_000 };
-    let provider = |name| Provider { name, requests_per_minute: 60, tokens_per_minute };
-    for conversation in CONVERSATIONS {
-        let client = Client::new(&rt, ["primary", "backup"].map(provider));
-        let client = client.map_err(|error| error.to_string())?;
-        for (prompt, expected) in conversation {
-            let reply = match client.complete(prompt).await {
-                Ok(text) => text,
-                Err(PolicyError::Elapsed(_)) => "timed out".to_owned(),
-                Err(error) => error.to_string(),
-            };
-            println!("{prompt}: {reply}");
-            if reply != *expected {
-                return Err(format!("`{prompt}` got `{reply}`, expected `{expected}`"));
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
+    let provider = |name| Provider { name, requests_per_minute: 60, tokens_per_minute: 1_000 };
+    for (scenario, prompts) in SCENARIOS {
+        println!("{scenario}");
+        let client = Client::new(&rt, ["primary", "backup"].map(provider))?;
+        for prompt in prompts {
+            match client.complete(prompt).await {
+                Ok(text) => println!("  reply: {text}"),
+                Err(PolicyError::Elapsed(_)) => println!("  error: timed out"),
+                Err(error) => println!("  error: {error}"),
             }
         }
     }
     Ok(())
 }
 
-fn main() -> ExitCode {
-    common::run(chat)
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }

@@ -1,124 +1,70 @@
-//! Application metrics with alerts: requests, errors and the average response time. One rule fires every minute
-//! while there are more than 100 errors; another fires while responses are slow.
+//! Records a service's errors and response times, and raises alerts when they cross a threshold.
 //!
 //! ```text
 //! cargo run --example metrics_alerts -- --runtime smol
 //! ```
-//!
-//! It prints the alerts, and exits with an error if they are wrong.
 
-use std::process::ExitCode;
-use std::time::Duration;
-
-use futures::StreamExt;
-use mtaio::event::EventStream;
-use mtaio::monitor::{
-    Alert, AlertState, Counter, Histogram, Monitor, Registry, Rule, Severity, Signal,
-};
-use mtaio::queue::Overflow;
-use mtaio::time::timeout;
-use mtaio::{Error, Runtime, RuntimeExt};
-
-#[path = "common/checked.rs"]
 mod common;
 
-/// A shortened minute, so that the example ends quickly. A real application would use 60 s.
-const MINUTE: Duration = Duration::from_millis(100);
+use std::time::Duration;
 
-/// An application whose metrics are sampled every minute.
-struct Application {
-    errors: Counter,
-    response_time: Histogram,
-    monitor: Monitor,
-}
+use anyhow::Context;
+use futures::StreamExt;
+use mtaio::monitor::{Monitor, Registry, Rule, Severity, Signal};
+use mtaio::queue::Overflow;
+use mtaio::{Runtime, RuntimeExt};
 
-impl Application {
-    fn start<R: Runtime>(rt: &R) -> Result<Self, Error> {
-        let registry = Registry::new();
-        let too_many = Rule::above("high_error_rate", Signal::value("errors_total"), 100.0)
-            .severity(Severity::Critical)
-            .message("a high rate of errors was seen")
-            .repeat_every(MINUTE);
-        let slow = Rule::above("slow_answers", Signal::mean("response_seconds", MINUTE * 30), 0.5);
-        Ok(Self {
-            errors: registry.counter("errors_total", "Requests that failed.")?,
-            response_time: registry.histogram("response_seconds", "How long answers took.")?,
-            monitor: Monitor::builder(rt)
-                .registry(&registry)
-                .interval(MINUTE)
-                .rule(too_many)
-                .rule(slow)
-                .on_alert(async |alert: &Alert| println!("{alert}"))
-                .start()?,
-        })
-    }
-}
+/// How often the rules are evaluated. It is short so that the example ends quickly.
+const INTERVAL: Duration = Duration::from_millis(50);
 
-async fn day<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
-    let Application { errors, response_time, monitor } =
-        Application::start(&rt).map_err(|error| error.to_string())?;
-    let alerts = monitor.alerts(Overflow::DropOldest(16)).map_err(|error| error.to_string())?;
-    let mut alerts = Alerts { rt: rt.clone(), alerts };
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
+    let registry = Registry::new();
+    let errors = registry.counter("errors_total", "Failed requests.")?;
+    let latency = registry.histogram("response_seconds", "Response times.")?;
 
-    // Neither 100 errors nor fast responses raise an alert.
-    errors.add(if sabotage { 101 } else { 100 });
-    response_time.record_many(0.1, 400);
-    rt.sleep(MINUTE * 3).await;
-    if !monitor.firing().is_empty() {
-        return Err(format!("{:?} fires too early", monitor.firing()));
-    }
+    // A rule fires once per incident, unless you set `repeat_every`.
+    let too_many_errors = Rule::above("too_many_errors", Signal::value("errors_total"), 100.0)
+        .severity(Severity::Critical);
+    let mean_latency = Signal::mean("response_seconds", INTERVAL * 100);
+    let monitor = Monitor::builder(&rt)
+        .registry(&registry)
+        .interval(INTERVAL)
+        .rule(too_many_errors)
+        .rule(Rule::above("slow_responses", mean_latency, 0.5))
+        .start()?;
 
-    // One more error raises an alert every minute.
-    errors.inc();
-    let first = alerts.next("high_error_rate", AlertState::Firing).await?;
-    let second = alerts.next("high_error_rate", AlertState::Firing).await?;
-    if first.episode != second.episode || second.value != 101.0 {
-        return Err(format!("wrong alert: {second:?}, expected the same with 101 errors"));
-    }
+    // To receive alerts in a callback instead, use the builder's `on_alert`.
+    let mut alerts = monitor.alerts(Overflow::DropOldest(16))?;
+    let mut print_next_alert = async || {
+        let alert = alerts.next().await.context("the monitor has stopped")?;
+        println!("  [{}] {}: {:?}", alert.severity, alert.name, alert.state);
+        anyhow::Ok(())
+    };
 
-    // Responses become slow and then fast again, with one alert for each change.
-    response_time.record_many(2.0, 800);
-    let slow = alerts.next("slow_answers", AlertState::Firing).await?;
-    response_time.record_many(0.1, 10_000);
-    let over = alerts.next("slow_answers", AlertState::Resolved).await?;
-    if over.episode != slow.episode {
-        return Err(format!("wrong alert: {over:?}, expected the end of the episode"));
-    }
+    println!("400 requests take 0.1 s each, and 3 fail");
+    latency.record_many(0.1, 400);
+    errors.add(3);
+    rt.sleep(INTERVAL * 2).await;
+    println!("  {} alerts are firing", monitor.firing().len());
+
+    println!("the database goes down, and 120 requests fail");
+    errors.add(120);
+    print_next_alert().await?;
+
+    println!("it restarts with a cold cache, and 200 requests take 2 s each");
+    latency.record_many(2.0, 200);
+    print_next_alert().await?;
+
+    println!("its cache is warm again, and 2000 requests take 0.1 s each");
+    latency.record_many(0.1, 2_000);
+    print_next_alert().await?;
 
     monitor.shutdown().await;
-    let average = response_time.total().mean().unwrap_or_default();
-    println!("{} errors, {average:.3} s for a reply on average", errors.get());
-    let expected = (10_400.0 * 0.1 + 800.0 * 2.0) / 11_200.0;
-    if (average - expected).abs() > 1e-6 {
-        return Err(format!("wrong average: {average} s, expected {expected} s"));
-    }
+    let mean = latency.total().mean().context("no response time was recorded")?;
+    println!("in total: {} errors, and a mean response time of {mean:.2} s", errors.get());
     Ok(())
 }
 
-struct Alerts<R> {
-    rt: R,
-    alerts: EventStream<Alert>,
-}
-
-impl<R: Runtime> Alerts<R> {
-    /// Waits for the next alert of a rule, and checks its state.
-    async fn next(&mut self, name: &str, state: AlertState) -> Result<Alert, String> {
-        loop {
-            let next = timeout(&self.rt, Duration::from_secs(10), self.alerts.next()).await;
-            let alert = next.map_err(|_| format!("no alert of {name}"))?;
-            let alert = alert.ok_or("the monitor is gone")?;
-            if *alert.name == *name {
-                let is_right = alert.state == state;
-                return if is_right {
-                    Ok((*alert).clone())
-                } else {
-                    Err(format!("wrong: {}", *alert))
-                };
-            }
-        }
-    }
-}
-
-fn main() -> ExitCode {
-    common::run(day)
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }

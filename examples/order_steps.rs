@@ -6,12 +6,10 @@
 //! cargo test --example order_steps   # crashes the job at every await
 //! ```
 
-#[path = "common/checked.rs"]
 mod common;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,7 +98,7 @@ impl<R: Runtime> Services for Demo<R> {
     }
 }
 
-async fn example<R: Runtime>(rt: R, sabotage: bool) -> anyhow::Result<()> {
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     // A real service uses a `FileStore`, Redis or PostgreSQL.
     let builder = JobQueue::builder("orders").backoff(Backoff::constant(Duration::from_millis(50)));
     let orders = builder.build(&rt, MemoryStore::new())?;
@@ -112,7 +110,7 @@ async fn example<R: Runtime>(rt: R, sabotage: bool) -> anyhow::Result<()> {
     }
     let _workers = rt.spawn({
         let (orders, demo) = (orders.clone(), demo.clone());
-        async move { orders.run(8, |job| fulfil(job, &demo, sabotage)).await }
+        async move { orders.run(8, |job| fulfil(job, &demo, false)).await }
     });
 
     while orders.status("bob").await?.progress.is_none() && orders.counts().await?.jobs() == 2 {
@@ -131,10 +129,8 @@ async fn example<R: Runtime>(rt: R, sabotage: bool) -> anyhow::Result<()> {
     }
 }
 
-fn main() -> ExitCode {
-    common::run(async |rt, sabotage| {
-        example(rt, sabotage).await.map_err(|error| format!("{error:#}"))
-    })
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }
 
 #[cfg(test)]

@@ -1,102 +1,51 @@
-//! Count-based and time-based windows and batches, over a stream of delays reported by airports.
+//! Smooths a temperature sensor's readings with a sliding window, and uploads them in time-based
+//! batches.
 //!
 //! ```text
 //! cargo run --example stream_windows -- --runtime smol
 //! ```
-//!
-//! It prints the results, and exits with an error if they are wrong.
 
-#[path = "common/checked.rs"]
 mod common;
 
-use std::process::ExitCode;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
-use mtaio::time::sleep;
-use mtaio::{ConfigError, Runtime, StreamExt};
+use mtaio::{Runtime, RuntimeExt, StreamExt as _};
 
-/// Delays in minutes, in three bursts.
-const BURSTS: [&[i64]; 3] = [&[4, 8, 12], &[60, 0], &[90]];
+/// Each reading in °C, with the milliseconds since the previous one. They arrive in three bursts.
+const READINGS: [(f64, u64); 6] =
+    [(20.0, 0), (21.0, 10), (22.0, 10), (29.0, 150), (24.0, 10), (22.0, 150)];
 
-/// The time between two bursts, which is much longer than a batch's time limit.
-const PAUSE: Duration = Duration::from_millis(300);
-
-fn delays<R: Runtime>(rt: &R) -> impl Stream<Item = i64> + use<R> {
-    let rt = rt.clone();
-    let bursts = stream::iter(BURSTS.into_iter().enumerate());
-    let bursts = bursts.then(move |(number, burst)| {
-        let rt = rt.clone();
-        async move {
-            if number > 0 {
-                // It can't fail without an inherited deadline.
-                let _ = sleep(&rt, PAUSE).await;
-            }
-            stream::iter(burst.iter().copied())
-        }
-    });
-    bursts.flatten()
+/// Stands in for a sensor.
+fn readings(rt: &impl Runtime) -> impl Stream<Item = f64> {
+    stream::iter(READINGS).then(move |(celsius, delay)| async move {
+        rt.sleep(Duration::from_millis(delay)).await;
+        celsius
+    })
 }
 
-/// The mean of the last three delays, for each new one.
-async fn means<R: Runtime>(rt: &R) -> Result<Vec<i64>, ConfigError> {
-    let windows = delays(rt).window(3, 1)?.without_tail();
-    let means = windows.map(|window| window.iter().sum::<i64>() / 3);
-    Ok(means.inspect(|mean| println!("mean of three: {mean} min")).collect().await)
-}
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
+    println!("moving average of the last 3 readings");
+    let mut windows = pin!(readings(&rt).window(3, 1)?.without_tail());
+    while let Some(window) = windows.next().await {
+        let average = window.iter().sum::<f64>() / window.len() as f64;
+        println!("  {window:?} averages {average:.1} °C");
+    }
 
-/// Non-overlapping windows of four. The last one may be smaller.
-async fn fours<R: Runtime>(rt: &R, sabotage: bool) -> Result<Vec<Vec<i64>>, ConfigError> {
-    let slide = if sabotage { 3 } else { 4 };
-    let fours = delays(rt).window(4, slide)?.with_tail();
-    Ok(fours.inspect(|four| println!("up to four: {four:?}")).collect().await)
-}
-
-/// Batches of all delays within 50 ms, each delivered at the end of that time.
-async fn batches<R: Runtime>(rt: &R) -> Result<Vec<Vec<i64>>, ConfigError> {
-    let batches = delays(rt).timed(rt).batch_by_time(Duration::from_millis(50))?;
-    let mut batches = std::pin::pin!(batches);
-    let mut all = Vec::new();
-    let begun = rt.now();
+    // A batch is delivered on time even if the sensor has gone quiet.
+    println!("uploads, each within 50ms of its first reading");
+    let start = rt.now();
+    let mut uploaded = 0;
+    let mut batches = pin!(readings(&rt).timed(&rt).batch_by_time(Duration::from_millis(50))?);
     while let Some(batch) = batches.next().await {
-        println!("batch: {batch:?} after {:?}", rt.now() - begun);
-        // The batch was delivered before the next burst.
-        let number = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        if rt.now() - begun < PAUSE * (number + 1) {
-            all.push(batch);
-        }
+        println!("  at {:.0?}: uploading {batch:?}", rt.now() - start);
+        uploaded += batch.len();
     }
-    Ok(all)
+    println!("uploaded {uploaded} readings");
+    Ok(())
 }
 
-/// The maximum delay of each half second.
-async fn worst<R: Runtime>(rt: &R) -> Result<Vec<i64>, ConfigError> {
-    let windows = delays(rt).timed(rt).tumbling(Duration::from_millis(500))?;
-    let worst = windows.filter_map(async |window| window.items.into_iter().max());
-    Ok(worst.inspect(|worst| println!("worst of a while: {worst} min")).collect().await)
-}
-
-async fn report<R: Runtime>(rt: R, sabotage: bool) -> Result<(), String> {
-    let refused = |error: ConfigError| error.to_string();
-    must_be("means", &means(&rt).await.map_err(refused)?, &[8, 26, 24, 50])?;
-    let expected = [vec![4, 8, 12, 60], vec![0, 90]];
-    must_be("fours", &fours(&rt, sabotage).await.map_err(refused)?, &expected)?;
-    let bursts: Vec<Vec<i64>> = BURSTS.map(<[i64]>::to_vec).to_vec();
-    must_be("batches", &batches(&rt).await.map_err(refused)?, &bursts)?;
-    must_be("maxima", &worst(&rt).await.map_err(refused)?, &[60, 90])
-}
-
-fn must_be<T: PartialEq + std::fmt::Debug>(
-    what: &str,
-    is: &[T],
-    expected: &[T],
-) -> Result<(), String> {
-    if is == expected {
-        return Ok(());
-    }
-    Err(format!("wrong {what}: {is:?}, expected {expected:?}"))
-}
-
-fn main() -> ExitCode {
-    common::run(report)
+fn main() -> anyhow::Result<()> {
+    common::block_on(run)
 }

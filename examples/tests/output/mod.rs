@@ -1,7 +1,7 @@
 //! Compares what an example prints on each runtime with `tests/output/NAME.txt` in its package.
 //!
-//! A line of that file that starts with `~ ` depends on timing. The simulator must print it exactly.
-//! In real time, consecutive `~ ` lines match any one or more lines.
+//! A line of that file that starts with `~ ` depends on timing. The simulator must print it
+//! exactly. In real time, consecutive `~ ` lines match any one or more lines.
 //!
 //! These tests are compiled into each example, so they never run a stale binary, and `cargo test`
 //! still builds the example only once.
