@@ -25,7 +25,7 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     // A rule fires once per incident, unless you set `repeat_every`.
     let too_many_errors = Rule::above("too_many_errors", Signal::value("errors_total"), 100.0)
         .severity(Severity::Critical);
-    let mean_latency = Signal::mean("response_seconds", INTERVAL * 100);
+    let mean_latency = Signal::mean("response_seconds", INTERVAL * 300);
     let monitor = Monitor::builder(&rt)
         .registry(&registry)
         .interval(INTERVAL)

@@ -1,7 +1,7 @@
 //! Fetches web pages without overloading their hosts.
 //!
-//! The library depends on neither a runtime nor an HTTP client. Its users provide both: the `exchange_rates`
-//! example uses it on tokio with reqwest, and `crawler` on smol with hyper.
+//! The library depends on neither a runtime nor an HTTP client. Its users provide both: the
+//! `exchange_rates` example uses it on tokio with reqwest, and `crawler` on smol with hyper.
 
 use std::error::Error;
 use std::future::Future;
@@ -28,8 +28,8 @@ const LARGEST: usize = 1 << 20;
 /// The total timeout for a page, including retries. It also covers a server that stalls mid-body.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Fetches pages with retries, timeouts, and a circuit breaker and rate limit per host. Retries don't count
-/// against the rate limit.
+/// Fetches pages with retries, timeouts, and a circuit breaker and rate limit per host. Retries
+/// don't count against the rate limit.
 #[derive(Clone)]
 pub struct Fetcher {
     rate: KeyedRateLimiter<String>,
@@ -40,8 +40,8 @@ pub struct Fetcher {
 type Reading = Pin<Box<dyn Future<Output = Result<Option<String>, AnyError>> + Send>>;
 
 impl Fetcher {
-    /// `http` sends a request, `per_host` limits the page rate for each host, and `settings` configure the
-    /// attempt timeout and retries.
+    /// `http` sends a request, `per_host` limits the page rate for each host, and `settings`
+    /// configure the attempt timeout and retries.
     ///
     /// # Errors
     ///

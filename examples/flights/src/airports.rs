@@ -22,7 +22,8 @@ struct Window {
     is_late: bool,
 }
 
-/// An airport's mean delay rose above the limit. It must fall below the limit before it alerts again.
+/// An airport's mean delay rose above the limit. It must fall below the limit before it alerts
+/// again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
     pub airport: String,

@@ -6,13 +6,16 @@ use std::path::Path;
 
 use super::csv::Malformed;
 
-/// A message.
+/// A message for standard error.
 #[derive(Debug)]
-pub enum Told<'a> {
+pub enum Message<'a> {
     Malformed(&'a Malformed),
+    /// What mtaio did during the run.
+    Activity(&'a str),
     /// Metrics are served at this address.
     Serving(SocketAddr),
-    /// None of the flights has an aircraft in the table, so one of the two files may be the wrong one.
+    /// None of the flights has an aircraft in the table, so one of the two files may be the wrong
+    /// one.
     NoAircraft {
         flights: u64,
         planes: &'a Path,
@@ -44,30 +47,33 @@ impl<W: Write> Console<W> {
 
     // If writing to standard error fails, there is nowhere left to report it.
 
-    pub fn tell(&mut self, told: Told) {
-        match told {
-            Told::Malformed(row) => {
+    pub fn notify(&mut self, message: Message) {
+        match message {
+            Message::Malformed(row) => {
                 self.erase();
                 self.malformed += 1;
                 let _ = writeln!(self.stderr, "{row}");
             }
-            Told::Serving(address) => {
+            Message::Activity(line) => {
+                let _ = writeln!(self.stderr, "{line}");
+            }
+            Message::Serving(address) => {
                 let _ = writeln!(self.stderr, "metrics: http://{address}/metrics");
             }
-            Told::NoAircraft { flights, planes } => {
+            Message::NoAircraft { flights, planes } => {
                 let planes = planes.display();
                 let _ = writeln!(
                     self.stderr,
                     "{planes}: has no aircraft of the {flights} flights: compare the tail numbers"
                 );
             }
-            Told::Read { rows, part } if self.has_bar => {
+            Message::Read { rows, part } if self.has_bar => {
                 let done = (part.clamp(0.0, 1.0) * WIDTH as f64) as usize;
                 let (done, left) = ("#".repeat(done), "-".repeat(WIDTH - done));
                 let _ = write!(self.stderr, "{ERASE}[{done}{left}] {rows} rows");
                 let _ = self.stderr.flush();
             }
-            Told::Read { .. } => {}
+            Message::Read { .. } => {}
         }
     }
 

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use super::args::ArgsError;
 use super::csv::{InputError, Malformed};
-use super::lookups::Unanswered;
+use super::lookups::LookupError;
 
 #[derive(Debug, Error)]
 pub enum Failure {
@@ -43,7 +43,7 @@ pub enum Failure {
     #[error(transparent)]
     Malformed(#[from] Arc<Malformed>),
     #[error("a lookup failed: {0}")]
-    Lookup(#[from] Unanswered),
+    Lookup(#[from] LookupError),
     #[error("a lookup panicked")]
     LookupPanicked,
     #[error("a stage failed: {0}")]

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 /// A temporary failure of the service.
 #[derive(Clone, Copy, Debug, Error)]
-#[error("the service is at fault")]
+#[error("the lookup service failed")]
 pub struct Fault;
 
 impl Retryable for Fault {
@@ -18,8 +18,8 @@ impl Retryable for Fault {
     }
 }
 
-/// Decides from a seed whether and how the next call fails. The same number of calls always has the same
-/// number of faults of each kind.
+/// Decides from a seed whether and how the next call fails. The same number of calls always has the
+/// same number of faults of each kind.
 pub struct Faults {
     probability: f64,
     seed: u64,
@@ -32,8 +32,8 @@ impl Faults {
         Self { probability, seed, calls: AtomicU64::new(0) }
     }
 
-    /// Simulates the latency of a call, and may fail. Out of every eight faults, one hangs forever, three fail
-    /// immediately, and four fail after a delay.
+    /// Simulates the latency of a call, and may fail. Out of every eight faults, one hangs forever,
+    /// three fail immediately, and four fail after a delay.
     pub async fn call<R: Runtime>(&self, rt: &R) -> Result<(), Fault> {
         let number = self.calls.fetch_add(1, Ordering::Relaxed);
         let drawn = mixed(self.seed ^ mixed(number));

@@ -9,7 +9,7 @@ use mtaio::observable::Observable;
 use mtaio::stream::Progress;
 
 use super::args::Args;
-use super::console::Told;
+use super::console::Message;
 use super::csv::InputError;
 use super::dead_letters::DeadLetters;
 use super::failure::Failure;
@@ -43,11 +43,11 @@ pub struct Outcome {
 }
 
 impl Job {
-    pub fn prepare(args: &Args, mut tell: impl FnMut(Told)) -> Result<Self, Failure> {
+    pub fn prepare(args: &Args, mut notify: impl FnMut(Message)) -> Result<Self, Failure> {
         let flights = flight::open(&args.flights)?;
         let mut malformed = Vec::new();
         let tables = Tables::load(&args.planes, &args.airlines, |row| {
-            tell(Told::Malformed(&row));
+            notify(Message::Malformed(&row));
             malformed.push(row);
         })?;
         let listener = args.metrics.as_deref().map(listen).transpose()?;
@@ -69,7 +69,7 @@ impl Job {
     pub async fn run<R: Runtime>(
         self,
         rt: &R,
-        mut tell: impl FnMut(Told) + Send,
+        mut notify: impl FnMut(Message) + Send,
     ) -> Result<Outcome, Failure> {
         let mut desk = Desk::new(Lookups::new(rt, self.tables, self.faults)?);
         let paper = Newspaper::about(&desk.emitter);
@@ -83,20 +83,20 @@ impl Job {
         }
         let server = self.listener.map(|listener| serve(listener, &registry)).transpose()?;
         if let Some(server) = &server {
-            tell(Told::Serving(server.address()));
+            notify(Message::Serving(server.address()));
         }
         let mut first_malformed = None;
-        let mut tell = |told: Told| {
-            if let Told::Malformed(row) = told {
+        let mut notify = |message: Message| {
+            if let Message::Malformed(row) = message {
                 first_malformed.get_or_insert_with(|| row.to_string());
             }
-            if let Told::Read { rows, part } = told {
+            if let Message::Read { rows, part } = message {
                 let all = (rows as f64 / part).round() as u64;
                 progress.set(Some(Progress::new(rows, Some(all))));
             }
-            tell(told);
+            notify(message);
         };
-        pipeline::work(rt, self.flights, &desk, self.outputs, &mut tell).await?;
+        pipeline::work(rt, self.flights, &desk, self.outputs, &mut notify).await?;
         if let Some((recorder, file)) = recorder.zip(self.page) {
             file.write(&recorder.finish().await)?;
         }

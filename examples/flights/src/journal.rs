@@ -20,8 +20,8 @@ pub struct Journal {
     written: Written,
 }
 
-/// The output of an earlier run: its summary, and the fingerprint of each flight. The lines are not kept in
-/// memory.
+/// The output of an earlier run: its summary, and the fingerprint of each flight. The lines are not
+/// kept in memory.
 #[derive(Default)]
 pub struct Written {
     /// Keyed by row number.

@@ -1,12 +1,12 @@
-//! Lookups in a slow and unreliable service, with a cache, timeouts, retries, a circuit breaker, and limits
-//! for concurrency and rate.
+//! Lookups in a slow and unreliable service, with a cache, timeouts, retries, a circuit breaker,
+//! and limits for concurrency and rate.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio::cache::LoadError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::monitor::Registry;
+use mtaio::monitor::{PolicyCounts, Registry};
 use mtaio::policy::{BoxPolicy, CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt, TtlCache};
 
@@ -14,32 +14,33 @@ use super::faults::{Fault, Faults};
 use super::tables::{Aircraft, Tables};
 
 /// The capacity of each cache.
-const ANSWERS: usize = 512;
+const CACHE_CAPACITY: usize = 512;
 
 /// The maximum number of concurrent calls.
-const CALLS: u32 = 48;
+const MAX_CALLS: u32 = 48;
 
 /// The maximum number of calls per second, and the burst size.
 const RATE: u32 = 200_000;
 const BURST: u32 = 1_000;
 
 /// The attempt timeout, longer than any successful call.
-const AN_ATTEMPT: Duration = Duration::from_millis(20);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(20);
 
 const ATTEMPTS: u32 = 4;
 
 /// How long the breaker stays open, and rejected callers wait.
-const A_WHILE: Duration = Duration::from_millis(20);
+const BREAKER_OPEN_FOR: Duration = Duration::from_millis(20);
 
-/// The error of a lookup: all attempts failed, or the breaker is open. Concurrent lookups of the same key
-/// share one load and its error.
-pub type Unanswered = LoadError<PolicyError<Fault>>;
+/// The error of a lookup: all attempts failed, or the breaker is open. Concurrent lookups of the
+/// same key share one load and its error.
+pub type LookupError = LoadError<PolicyError<Fault>>;
 
 /// A client of the service. It also caches "not found" results.
 pub struct Lookups<R> {
     service: Arc<Service<R>>,
     aircraft: BoxPolicy<Option<Aircraft>, Fault>,
     airlines: BoxPolicy<Option<String>, Fault>,
+    counts: PolicyCounts,
     breaker: CircuitBreaker,
     rate: RateLimiter,
     permits: ConcurrencyLimiter,
@@ -60,33 +61,39 @@ impl<R: Runtime> Lookups<R> {
             .max_attempts(ATTEMPTS)
             .build()?;
         // The service is still useful if half of the calls fail.
-        let breaker =
-            CircuitBreaker::builder(rt).window(200).failure_rate(0.8).open_for(A_WHILE).build()?;
+        let breaker = CircuitBreaker::builder(rt)
+            .window(200)
+            .failure_rate(0.8)
+            .open_for(BREAKER_OPEN_FOR)
+            .build()?;
         let rate = RateLimiter::new(rt, Rate::per_second(RATE)?, BURST)?;
-        let permits = ConcurrencyLimiter::new(rt, CALLS)?;
+        let permits = ConcurrencyLimiter::new(rt, MAX_CALLS)?;
+        let counts = PolicyCounts::new();
         let policy = Policy::with_runtime(rt)
+            .listener(counts.clone())
             .retry(retry)
             .breaker(&breaker)
             .rate_limit(&rate)
             .concurrency_limit(&permits)
-            .timeout(AN_ATTEMPT)
+            .timeout(ATTEMPT_TIMEOUT)
             .build()?;
         let service = Arc::new(Service { rt: rt.clone(), tables, faults });
         Ok(Self {
             service,
             aircraft: policy.clone().boxed(),
             airlines: policy.boxed(),
+            counts,
             breaker,
             rate,
             permits,
             // The service's tables don't change, so cached results never expire.
-            known_aircraft: TtlCache::builder(ANSWERS).default_ttl(None).build(rt)?,
-            known_airlines: TtlCache::builder(ANSWERS).default_ttl(None).build(rt)?,
+            known_aircraft: TtlCache::builder(CACHE_CAPACITY).default_ttl(None).build(rt)?,
+            known_airlines: TtlCache::builder(CACHE_CAPACITY).default_ttl(None).build(rt)?,
         })
     }
 
     /// Adds the metrics of the caches, the limits and the policy to a registry.
-    pub fn watched_by(self: &Arc<Self>, registry: &Registry) -> Result<(), ConfigError> {
+    pub fn register_metrics(self: &Arc<Self>, registry: &Registry) -> Result<(), ConfigError> {
         let seen = || Arc::downgrade(self);
         let lookups = seen();
         registry.watch("aircraft", move || Some(lookups.upgrade()?.known_aircraft.stats()))?;
@@ -98,18 +105,20 @@ impl<R: Runtime> Lookups<R> {
         registry.watch("service", move || Some(lookups.upgrade()?.rate.stats()))?;
         let lookups = seen();
         registry.watch("service", move || Some(lookups.upgrade()?.permits.stats()))?;
+        let counts = self.counts.clone();
+        registry.watch("service", move || counts.clone())?;
         Ok(())
     }
 
     /// The aircraft with this tail number, if it is known.
-    pub async fn aircraft(&self, tailnum: &str) -> Result<Option<Aircraft>, Unanswered> {
+    pub async fn aircraft(&self, tailnum: &str) -> Result<Option<Aircraft>, LookupError> {
         let service = &self.service;
         let ask = || self.aircraft.run(async move |_| service.aircraft(tailnum).await);
         self.known_aircraft.get_or_load(tailnum, ask).await
     }
 
     /// The name of the airline with this code, if it is known.
-    pub async fn airline(&self, carrier: &str) -> Result<Option<String>, Unanswered> {
+    pub async fn airline(&self, carrier: &str) -> Result<Option<String>, LookupError> {
         let service = &self.service;
         let ask = || self.airlines.run(async move |_| service.airline(carrier).await);
         self.known_airlines.get_or_load(carrier, ask).await
@@ -117,16 +126,16 @@ impl<R: Runtime> Lookups<R> {
 
     /// The number of aircraft that were loaded from the service.
     #[cfg(test)]
-    pub fn aircraft_asked_for(&self) -> u64 {
+    pub fn aircraft_loads(&self) -> u64 {
         self.known_aircraft.stats().loads
     }
 
     /// Waits for a while if the breaker rejected the lookup. Returns whether it did.
-    pub async fn spare(&self, unanswered: &Unanswered) -> bool {
-        let is_refused = unanswered.failure().is_some_and(PolicyError::is_refused);
+    pub async fn wait_if_rejected(&self, error: &LookupError) -> bool {
+        let is_refused = error.failure().is_some_and(PolicyError::is_refused);
         if is_refused {
-            let after = unanswered.retry_after().unwrap_or_default();
-            self.service.rt.sleep(after.max(A_WHILE)).await;
+            let after = error.retry_after().unwrap_or_default();
+            self.service.rt.sleep(after.max(BREAKER_OPEN_FOR)).await;
         }
         is_refused
     }

@@ -1,5 +1,6 @@
 //! Summarises flights from New York by airline: it validates the rows of a file, enriches them with
-//! concurrent lookups, and adds them up. The same code runs on tokio, on smol, and in the simulator.
+//! concurrent lookups, and adds them up. The same code runs on tokio, on smol, and in the
+//! simulator.
 //!
 //! ```text
 //! cargo run --release -p flights --example flights -- --runtime smol --json summary.json
@@ -9,8 +10,8 @@
 //! The second command writes a page for the browser that shows the finished run.
 //!
 //! `pipeline.rs` has the pipeline, written once against `Runtime`. `lookups.rs` shows the policies,
-//! `news.rs` the events, and `metrics.rs` the registry. Only `on_runtime` below names the runtimes. The
-//! other files handle arguments, input and output.
+//! `news.rs` the events, and `metrics.rs` the registry. Only `on_runtime` below names the runtimes.
+//! The other files handle arguments, input and output.
 
 #![allow(unreachable_pub)] // In a program nothing is reachable: `pub` is what a module offers.
 
@@ -49,11 +50,11 @@ use mtaio::DynRuntime;
 use mtaio_sim::Sim;
 
 use self::args::{Command, RuntimeName};
-use self::console::{Console, Told};
+use self::console::{Console, Message};
 use self::failure::Failure;
 use self::job::{Job, Outcome};
 use self::json::JsonOutput;
-use self::table::{alerts, table};
+use self::table::{activity, alerts, table};
 
 fn main() -> ExitCode {
     let arguments = env::args_os().skip(1);
@@ -90,13 +91,13 @@ fn run_at(
     };
     let json = args.json.as_deref().map(JsonOutput::open).transpose()?;
     let mut console = Console::new(stderr, is_terminal && !args.quiet);
-    let job = Job::prepare(&args, |told| console.tell(told))?;
+    let job = Job::prepare(&args, |message| console.notify(message))?;
 
-    let worked = on_runtime(args.runtime, args.seed, job, |told| console.tell(told));
+    let worked = on_runtime(args.runtime, args.seed, job, |message| console.notify(message));
     console.erase();
     let Outcome { summary, news, metrics } = worked?;
     if let Some(flights) = summary.without_aircraft() {
-        console.tell(Told::NoAircraft { flights, planes: &args.planes });
+        console.notify(Message::NoAircraft { flights, planes: &args.planes });
     }
 
     let json_on_stdout = matches!(json, Some(JsonOutput::Stdout));
@@ -106,6 +107,11 @@ fn run_at(
     if !args.quiet && !json_on_stdout {
         print(&alerts(&news.alerts), stdout)?;
         print(&table(&metrics), stdout)?;
+        // These figures vary from run to run, so they go to standard error, unless `--metrics`
+        // exports them.
+        if args.metrics.is_none() {
+            console.notify(Message::Activity(&activity(&metrics)));
+        }
     }
     console.report_count();
     Ok(())
@@ -122,19 +128,19 @@ fn on_runtime(
     runtime: RuntimeName,
     seed: u64,
     job: Job,
-    tell: impl FnMut(Told) + Send,
+    notify: impl FnMut(Message) + Send,
 ) -> Result<Outcome, Failure> {
     match runtime {
         RuntimeName::Tokio => {
-            mtaio_tokio::block_on(async move |rt| job.run(&DynRuntime::new(&rt), tell).await)
+            mtaio_tokio::block_on(async move |rt| job.run(&DynRuntime::new(&rt), notify).await)
                 .map_err(Failure::Runtime)?
         }
         RuntimeName::Smol => {
-            mtaio_smol::block_on(async move |rt| job.run(&DynRuntime::new(&rt), tell).await)
+            mtaio_smol::block_on(async move |rt| job.run(&DynRuntime::new(&rt), notify).await)
                 .map_err(Failure::Runtime)?
         }
         RuntimeName::Sim => {
-            Sim::try_run(seed, async move |rt| job.run(&DynRuntime::new(&rt), tell).await)?
+            Sim::try_run(seed, async move |rt| job.run(&DynRuntime::new(&rt), notify).await)?
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The pipeline: read, watch, enrich, write, summarise. It is generic over `Runtime`.
 //!
-//! Malformed rows become dead letters. A flight whose lookup failed is retried later, so no flight is lost. The events
-//! are in `news.rs`.
+//! Malformed rows become dead letters. A flight whose lookup failed is retried later, so no flight
+//! is lost. The events are in `news.rs`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,15 +12,15 @@ use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, Stage, pipeline};
 use mtaio::{EventEmitter, Runtime};
 
 use super::airports::Airports;
-use super::console::Told;
+use super::console::Message;
 use super::csv::Malformed;
 use super::dead_letters::DeadLetters;
 use super::failure::Failure;
 use super::flight::{Flight, Flights, Status};
 use super::journal::Journal;
-use super::lookups::{Lookups, Unanswered};
+use super::lookups::{LookupError, Lookups};
 use super::news::FlightCancelled;
-use super::reader::{Again, Parsed, Row, rows};
+use super::reader::{Parsed, RetryQueue, Row, rows};
 use super::summary::Summary;
 use super::tables::Aircraft;
 use super::writers::{BatchWriter, LetterWriter};
@@ -38,7 +38,8 @@ pub struct Enriched {
     pub airline: Option<String>,
     /// Also `None` for a cancelled flight, which needs no lookup.
     pub aircraft: Option<Aircraft>,
-    /// Whether an earlier run looked up and wrote this flight, so that the summary already includes it.
+    /// Whether an earlier run looked up and wrote this flight, so that the summary already includes
+    /// it.
     pub is_written: bool,
 }
 
@@ -74,14 +75,14 @@ pub async fn work<R: Runtime>(
     flights: Flights,
     desk: &Desk<R>,
     Outputs { mut journal, dead_letters }: Outputs,
-    tell: &mut (dyn FnMut(Told) + Send),
+    notify: &mut (dyn FnMut(Message) + Send),
 ) -> Result<(), Failure> {
     let Desk { lookups, emitter, summary, runs, profiler } = desk;
     let written = journal.as_mut().map(Journal::take_written).unwrap_or_default();
     *locked(summary) = written.summary;
     let lookups = Arc::clone(lookups);
-    let again = Again::default();
-    let goes_back = Arc::clone(&again);
+    let again = RetryQueue::default();
+    let requeue = Arc::clone(&again);
     let letters = LetterWriter::new(rt, dead_letters, emitter);
     let batches = BatchWriter::new(rt, journal, emitter, profiler);
 
@@ -97,12 +98,12 @@ pub async fn work<R: Runtime>(
         })
         .then(Watch { airports: Mutex::default(), emitter: emitter.clone() })
         .map_async(Parallel::unordered(FLIGHTS), async move |row: Row| enrich(&lookups, row).await)
-        .try_dead_letter(async move |letter: Letter<Row, Unanswered>| {
+        .try_dead_letter(async move |letter: Letter<Row, LookupError>| {
             // A lookup that panicked would panic again.
             if letter.error.is_none() {
                 return Err(Failure::LookupPanicked);
             }
-            locked(&goes_back).push_back(Row { is_back: true, ..letter.item });
+            locked(&requeue).push_back(Row { is_retry: true, ..letter.item });
             Ok(())
         })
         .batch(BATCH, batches)
@@ -114,7 +115,7 @@ pub async fn work<R: Runtime>(
         let new = batch.into_iter().filter(|enriched| !enriched.is_written);
         new.for_each(|enriched| summary.add(enriched));
     };
-    let mut rows = rows(rt, flights, Arc::clone(&again), written.fingerprints, tell).boxed();
+    let mut rows = rows(rt, flights, Arc::clone(&again), written.fingerprints, notify).boxed();
     loop {
         let report = pipeline.run(rt, rows).for_each(add.clone()).await;
         runs.add(&report);
@@ -146,7 +147,7 @@ impl Stage<Row> for Watch {
     type Err = Failure;
 
     async fn process(&self, row: Row) -> Result<Row, Failure> {
-        if row.is_back {
+        if row.is_retry {
             return Ok(row);
         }
         match &row.flight.status {
@@ -165,7 +166,7 @@ impl Stage<Row> for Watch {
 }
 
 /// Looks up a flight's airline and aircraft, unless the flight was already written.
-async fn enrich<R: Runtime>(lookups: &Lookups<R>, row: Row) -> Result<Enriched, Unanswered> {
+async fn enrich<R: Runtime>(lookups: &Lookups<R>, row: Row) -> Result<Enriched, LookupError> {
     let Row { number: row, flight, is_written, .. } = row;
     let (airline, aircraft) =
         if is_written { (None, None) } else { look_up(lookups, &flight).await? };
@@ -173,15 +174,19 @@ async fn enrich<R: Runtime>(lookups: &Lookups<R>, row: Row) -> Result<Enriched, 
 }
 
 /// The airline and the aircraft.
-type Answers = (Option<String>, Option<Aircraft>);
+type Details = (Option<String>, Option<Aircraft>);
 
-/// While the breaker is open, the flight waits here. It has not failed, so it doesn't need to be requeued.
-async fn look_up<R: Runtime>(lookups: &Lookups<R>, flight: &Flight) -> Result<Answers, Unanswered> {
+/// While the breaker is open, the flight waits here. It has not failed, so it doesn't need to be
+/// requeued.
+async fn look_up<R: Runtime>(
+    lookups: &Lookups<R>,
+    flight: &Flight,
+) -> Result<Details, LookupError> {
     loop {
-        let answers = try_look_up(lookups, flight).await;
-        let Err(unanswered) = &answers else { return answers };
-        if !lookups.spare(unanswered).await {
-            return answers;
+        let details = try_look_up(lookups, flight).await;
+        let Err(error) = &details else { return details };
+        if !lookups.wait_if_rejected(error).await {
+            return details;
         }
     }
 }
@@ -189,7 +194,7 @@ async fn look_up<R: Runtime>(lookups: &Lookups<R>, flight: &Flight) -> Result<An
 async fn try_look_up<R: Runtime>(
     lookups: &Lookups<R>,
     flight: &Flight,
-) -> Result<Answers, Unanswered> {
+) -> Result<Details, LookupError> {
     let airline = lookups.airline(&flight.carrier).await?;
     let aircraft = match flight.tailnum() {
         Some(tailnum) => lookups.aircraft(tailnum).await?,

@@ -7,7 +7,7 @@ use std::vec;
 use futures_util::{Stream, stream};
 use mtaio::{Runtime, RuntimeExt, Task};
 
-use super::console::Told;
+use super::console::Message;
 use super::csv::{Chunk, InputError, Malformed};
 use super::failure::Failure;
 use super::flight::{Flight, Flights};
@@ -26,22 +26,22 @@ pub struct Row {
     /// An earlier run wrote it.
     pub is_written: bool,
     /// This is a retry after a failed lookup.
-    pub is_back: bool,
+    pub is_retry: bool,
 }
 
 /// A parsed row, or the malformed one.
 pub type Parsed = Result<Row, Arc<Malformed>>;
 
 /// Rows to retry.
-pub type Again = Arc<Mutex<VecDeque<Row>>>;
+pub type RetryQueue = Arc<Mutex<VecDeque<Row>>>;
 
 /// The rows of a file, including retried ones. Reports progress and malformed rows.
 pub fn rows<R: Runtime>(
     rt: &R,
     flights: Flights,
-    again: Again,
+    again: RetryQueue,
     written: BTreeMap<u64, u64>,
-    tell: impl FnMut(Told) + Send,
+    notify: impl FnMut(Message) + Send,
 ) -> impl Stream<Item = Result<Parsed, Failure>> + Send {
     // Boxed, since the stream moves it with each row.
     let reader = Box::new(Reader {
@@ -51,7 +51,7 @@ pub fn rows<R: Runtime>(
         again,
         written,
         rows: 0,
-        tell,
+        notify,
     });
     stream::unfold(reader, async |mut reader| Some((reader.next().await?, reader)))
 }
@@ -61,15 +61,15 @@ struct Reader<R: Runtime, T> {
     /// `None` at the end of the file.
     reading: Option<Task<Read>>,
     chunk: vec::IntoIter<(u64, Result<Flight, Malformed>)>,
-    again: Again,
+    again: RetryQueue,
     /// The fingerprints of the flights that an earlier run wrote, by row.
     written: BTreeMap<u64, u64>,
     /// The number of rows that were read.
     rows: u64,
-    tell: T,
+    notify: T,
 }
 
-impl<R: Runtime, T: FnMut(Told)> Reader<R, T> {
+impl<R: Runtime, T: FnMut(Message)> Reader<R, T> {
     async fn next(&mut self) -> Option<Result<Parsed, Failure>> {
         loop {
             if let Some(row) = locked(&self.again).pop_front() {
@@ -78,13 +78,13 @@ impl<R: Runtime, T: FnMut(Told)> Reader<R, T> {
             match self.chunk.next() {
                 Some((number, Ok(flight))) => return Some(self.row(number, flight).map(Ok)),
                 Some((_, Err(malformed))) => {
-                    (self.tell)(Told::Malformed(&malformed));
+                    (self.notify)(Message::Malformed(&malformed));
                     return Some(Ok(Err(Arc::new(malformed))));
                 }
                 None => match self.reading.take()?.await {
                     Ok(Ok(Some((chunk, rest)))) => {
                         self.rows += chunk.len() as u64;
-                        (self.tell)(Told::Read { rows: self.rows, part: rest.part_read() });
+                        (self.notify)(Message::Read { rows: self.rows, part: rest.part_read() });
                         self.chunk = chunk.into_iter();
                         self.reading = Some(read(&self.rt, rest));
                     }
@@ -108,7 +108,7 @@ impl<R: Runtime, T: FnMut(Told)> Reader<R, T> {
             return Err(Failure::OtherFlights { row: number });
         }
         let (flight, is_written) = (Arc::new(flight), written.is_some());
-        Ok(Row { number, flight, is_written, is_back: false })
+        Ok(Row { number, flight, is_written, is_retry: false })
     }
 }
 

@@ -7,8 +7,8 @@ use serde::{Serialize, Serializer};
 use super::flight::Status;
 use super::pipeline::Enriched;
 
-/// Counts and sums are integers, so they don't depend on the order of the flights, which differs between
-/// runtimes.
+/// Counts and sums are integers, so they don't depend on the order of the flights, which differs
+/// between runtimes.
 #[derive(Default, Serialize)]
 pub struct Summary {
     /// The rows that were well-formed: departed and cancelled flights.

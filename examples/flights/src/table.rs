@@ -50,6 +50,18 @@ pub fn table(metrics: &Snapshot) -> String {
     )
 }
 
+/// What the caches and the policy did.
+pub fn activity(metrics: &Snapshot) -> String {
+    let total = |name| {
+        let samples = metrics.family(name).into_iter().flat_map(|family| &family.samples);
+        samples.map(|sample| sample.value.as_f64() as u64).sum::<u64>()
+    };
+    let hits = total("mtaio_cache_hits_total");
+    let lookups = hits + total("mtaio_cache_misses_total");
+    let retries = total("mtaio_policy_retries_total");
+    format!("mtaio: {lookups} lookups, {hits} cache hits, {retries} retries")
+}
+
 /// Another metric for the same carrier.
 fn of(metrics: &Snapshot, name: &str, carrier: &Sample) -> f64 {
     let same = |sample: &&Sample| sample.labels == carrier.labels;

@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 use futures_util::future::join_all;
 use mtaio_sim::Sim;
 
-use super::console::{Console, Told};
+use super::console::{Console, Message};
 use super::csv::{Cell, Malformed, Rows};
 use super::failure::Failure;
 use super::faults::Faults;
@@ -29,11 +29,11 @@ fn hits_and_known_misses_are_not_looked_up_again() {
     Sim::run(0, |rt| async move {
         let lookups = Lookups::new(&rt, tables(), Faults::new(0.0, 0)).unwrap();
         for _ in 0..2 {
-            let twice = ["N14228", "none such", "N14228", "none such"];
+            let twice = ["N14228", "unknown", "N14228", "unknown"];
             let found = join_all(twice.map(|tailnum| lookups.aircraft(tailnum))).await;
             let seats = found.into_iter().map(|found| found.unwrap().map(|it| it.seats));
             assert_eq!(seats.collect::<Vec<_>>(), [Some(149), None, Some(149), None]);
-            assert_eq!(lookups.aircraft_asked_for(), 2);
+            assert_eq!(lookups.aircraft_loads(), 2);
         }
     });
 }
@@ -44,25 +44,25 @@ fn a_terminal_shows_a_progress_bar() {
     let row = Malformed {
         path: "flights.csv".into(),
         line: 2,
-        reason: "it is none".to_owned(),
+        reason: "invalid row".to_owned(),
         text: String::new(),
     };
-    let told = |has_bar| {
+    let message = |has_bar| {
         let mut stderr = Vec::new();
         let mut console = Console::new(&mut stderr, has_bar);
-        console.tell(Told::Read { rows: 1_000, part: 0.25 });
-        console.tell(Told::Malformed(&row));
-        console.tell(Told::Read { rows: 4_000, part: 1.0 });
+        console.notify(Message::Read { rows: 1_000, part: 0.25 });
+        console.notify(Message::Malformed(&row));
+        console.notify(Message::Read { rows: 4_000, part: 1.0 });
         console.erase();
         String::from_utf8(stderr).unwrap()
     };
     let erase = "\r\x1b[2K";
     let (quarter, whole) = (["#".repeat(10), "-".repeat(30)].concat(), "#".repeat(40));
-    let malformed = "flights.csv: line 2: it is none\n";
+    let malformed = "flights.csv: line 2: invalid row\n";
     let bars =
         format!("{erase}[{quarter}] 1000 rows{erase}{malformed}{erase}[{whole}] 4000 rows{erase}");
-    assert_eq!(told(true), bars);
-    assert_eq!(told(false), malformed);
+    assert_eq!(message(true), bars);
+    assert_eq!(message(false), malformed);
 }
 
 fn tables() -> Tables {

@@ -20,8 +20,8 @@ impl Connect for Tcp {
     }
 }
 
-/// A custom transport for [`Directory::new`](crate::Directory::new), such as a Unix socket or a tunnel. Closures
-/// implement it. A library that only needs TCP can do without such a trait.
+/// A custom transport for [`Directory::new`](crate::Directory::new), such as a Unix socket or a
+/// tunnel. Closures implement it. A library that only needs TCP can do without such a trait.
 pub trait Connect: Send + Sync + 'static {
     /// The connection, such as a TCP stream.
     type Io: AsyncRead + AsyncWrite + Unpin + Send + 'static;

@@ -44,7 +44,8 @@ pub(crate) struct Inner<C: Connect> {
 }
 
 impl Directory {
-    /// Creates a client for the service at `host` and `port`. Connections are opened when they are needed.
+    /// Creates a client for the service at `host` and `port`. Connections are opened when they are
+    /// needed.
     ///
     /// # Errors
     ///
@@ -60,8 +61,8 @@ impl Directory {
 }
 
 impl<C: Connect> Directory<C> {
-    /// Creates a client that runs on `rt` and connects to the service with `connector`. Connections are
-    /// opened when they are needed.
+    /// Creates a client that runs on `rt` and connects to the service with `connector`. Connections
+    /// are opened when they are needed.
     ///
     /// # Errors
     ///
@@ -74,8 +75,8 @@ impl<C: Connect> Directory<C> {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is out of range: zero concurrent calls, or a duration of zero or of
-    /// centuries.
+    /// [`ConfigError`] if a setting is out of range: zero concurrent calls, or a duration of zero
+    /// or of centuries.
     pub fn with_config<R: Runtime>(
         rt: &R,
         connector: C,
@@ -123,8 +124,8 @@ impl<C: Connect> Directory<C> {
         })))
     }
 
-    /// Returns the number of seats of an aircraft, or `None` if the aircraft does not exist. Results are
-    /// cached. Concurrent calls for the same aircraft share one request.
+    /// Returns the number of seats of an aircraft, or `None` if the aircraft does not exist.
+    /// Results are cached. Concurrent calls for the same aircraft share one request.
     ///
     /// # Errors
     ///
@@ -132,8 +133,8 @@ impl<C: Connect> Directory<C> {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe. Dropping the future closes the connection that it used. If other callers wait for the
-    /// same result, one of them sends the request again.
+    /// Cancel safe. Dropping the future closes the connection that it used. If other callers wait
+    /// for the same result, one of them sends the request again.
     pub async fn seats(&self, tailnum: &str) -> Result<Option<u32>, DirectoryError> {
         let path = self.path(tailnum)?;
         let answer =
@@ -151,8 +152,8 @@ impl<C: Connect> Directory<C> {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the seats may or may not have changed, and the cached result stays until
-    /// it expires. It is safe to set the same number again.
+    /// If the future is dropped, the seats may or may not have changed, and the cached result stays
+    /// until it expires. It is safe to set the same number again.
     pub async fn set_seats(&self, tailnum: &str, seats: u32) -> Result<bool, DirectoryError> {
         let path = self.path(tailnum)?;
         // Taken before the request: if another task sees a change in the meantime, the lease is

@@ -1,8 +1,9 @@
 //! A client library that works on every runtime: its users choose one.
 //!
 //! The library is the client of a small service that knows how many seats an aircraft has. It takes
-//! one thing from its user: a runtime that implements `Network`. It has a cache, a connection pool, a
-//! concurrency limit, timeouts, retries and a circuit breaker, and they work the same on every runtime.
+//! one thing from its user: a runtime that implements `Network`. It has a cache, a connection pool,
+//! a concurrency limit, timeouts, retries and a circuit breaker, and they work the same on every
+//! runtime.
 //!
 //! ```no_run
 //! use mtaio::Network;

@@ -17,7 +17,8 @@ pub(crate) struct Pool<C: Connect>(Arc<Inner<C>>);
 
 struct Inner<C: Connect> {
     connector: C,
-    /// Last in, first out: the most recently used connection is the least likely to have been closed.
+    /// Last in, first out: the most recently used connection is the least likely to have been
+    /// closed.
     idle: LifoQueue<Connection<C::Io>>,
 }
 
@@ -40,8 +41,9 @@ impl<C: Connect> Pool<C> {
 
 impl<C: Connect> Inner<C> {
     async fn call(&self, request: &Request<String>) -> Result<Response<Vec<u8>>, ConnectionError> {
-        // If an idle connection turns out to be closed, try the next one. The service may still have received
-        // the request, so this is only safe because all of this library's requests are idempotent.
+        // If an idle connection turns out to be closed, try the next one. The service may still
+        // have received the request, so this is only safe because all of this library's requests
+        // are idempotent.
         while let Ok(mut connection) = self.idle.try_get() {
             match connection.call(request).await {
                 Err(ConnectionError::Closed) => {}

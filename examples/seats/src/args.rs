@@ -19,9 +19,6 @@ pub struct Args {
     /// The delay between a signal and closing the listener. Meanwhile, the service reports that it
     /// is not ready.
     pub pause: Duration,
-    /// Breaks the service on purpose, to check that the self-test notices. This option is
-    /// undocumented.
-    pub sabotage: bool,
     /// Stops the server on purpose, to check that the process exits with an error. This option is
     /// undocumented.
     pub end_server: bool,
@@ -34,14 +31,12 @@ impl Args {
     ///
     /// If an option is unknown or its value is invalid.
     pub fn read() -> Result<Self, Box<dyn Error>> {
-        let mut args =
-            Self { serve: None, pause: Duration::ZERO, sabotage: false, end_server: false };
+        let mut args = Self { serve: None, pause: Duration::ZERO, end_server: false };
         let mut parser = Parser::from_env();
         while let Some(arg) = parser.next()? {
             match arg {
                 Arg::Long("serve") => args.serve = Some(parser.value()?.parse()?),
                 Arg::Long("pause") => args.pause = Duration::from_secs(parser.value()?.parse()?),
-                Arg::Long("sabotage") => args.sabotage = true,
                 Arg::Long("end-server") => args.end_server = true,
                 other => return Err(format!("{}\n{USAGE}", other.unexpected()).into()),
             }

@@ -70,7 +70,8 @@ pub fn instance(
         }
     });
 
-    // The service has its own cache, retries, circuit breaker and timeouts. Its request limit is shared.
+    // The service has its own cache, retries, circuit breaker and timeouts. Its request limit is
+    // shared.
     let service = Service::new(rt, store)?;
     let rate = SharedRateLimiter::builder(&redis, "requests", Rate::per_second(100)?, 20)
         .timeout(REDIS)

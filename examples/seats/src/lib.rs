@@ -1,7 +1,8 @@
 //! An axum service that runs unchanged on tokio, on smol and in the simulator.
 //!
-//! A [`Service`] returns the number of seats of an aircraft. It has a cache in front of a slow and unreliable
-//! [`Store`], emits an event when an aircraft changes, exports metrics, and raises an alert when the store is down.
+//! A [`Service`] returns the number of seats of an aircraft. It has a cache in front of a slow and
+//! unreliable [`Store`], emits an event when an aircraft changes, exports metrics, and raises an
+//! alert when the store is down.
 //!
 //! - [`run`] is the whole program: server, supervision, [`self_test`] and graceful shutdown. `tokio-service` and
 //!   `smol-service` only choose the runtime.

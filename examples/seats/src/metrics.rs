@@ -41,7 +41,7 @@ impl Metrics {
             // The breaker keeps reopening while the store is down. Treat that as a single alert.
             .keep_for(INTERVAL * 10)
             .severity(Severity::Critical)
-            .message("the store is down, expired answers are returned");
+            .message("the store is down, serving stale results");
         emitter.on(async |alert: &Alert| println!("alert: {alert}"));
         let monitor = Monitor::builder(rt)
             .registry(&self.registry)

@@ -20,8 +20,8 @@ const CLOSE: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 ///
-/// If an option is invalid, the port is taken, the self-test fails, the server ends early, or the shutdown has to
-/// cancel requests.
+/// If an option is invalid, the port is taken, the self-test fails, the server ends early, or the
+/// shutdown has to cancel requests.
 pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn Error>> {
     let (args, stop) = (Args::read()?, CancellationToken::new());
 
@@ -29,9 +29,6 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
     let scope = ResourceScope::new(rt).close_within(CLOSE)?;
     let outcome = scope.run(async |scope| {
         let service = Service::open(rt, scope)?;
-        if args.sabotage {
-            service.sabotage(scope)?;
-        }
         let server = Server::builder().max_streams(200).bind(rt, args.address())?;
         let address = server.local_addr();
         println!("serving on {address}");

@@ -40,7 +40,7 @@ pub enum SelfTestError {
     #[error(transparent)]
     CutOff(#[from] CutOff),
     /// A response was wrong.
-    #[error("wrong seats of {tailnum}: {answered:?}, expected {expected:?}")]
+    #[error("wrong seat count for {tailnum}: {answered:?}, expected {expected:?}")]
     Wrong {
         /// The aircraft.
         tailnum: &'static str,
@@ -62,8 +62,8 @@ pub enum SelfTestError {
 
 /// Tests the running service through `connector`, then cancels `stop`.
 ///
-/// Clients call the service, its store fails and recovers, and all responses, alerts and metrics are checked. If
-/// `stop` is cancelled before the end, the test stops early and succeeds.
+/// Clients call the service, its store fails and recovers, and all responses, alerts and metrics
+/// are checked. If `stop` is cancelled before the end, the test stops early and succeeds.
 ///
 /// # Errors
 ///
@@ -122,12 +122,12 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
         for client in clients {
             client.shutdown(LONG).await?;
         }
-        println!("{} calls answered", answers.len());
+        println!("{} concurrent calls returned the correct seats", answers.len());
         Ok(())
     }
 
-    /// A change is visible to all clients immediately. This makes two changes, so that no cached copy is old enough to
-    /// have expired on its own.
+    /// A change is visible to all clients immediately. This makes two changes, so that no cached
+    /// copy is old enough to have expired on its own.
     async fn changes(&self) -> Result<(), SelfTestError> {
         for seats in [60, 61] {
             let changed = self.client()?.set_seats("N10156", seats).await?;
@@ -142,7 +142,7 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
     async fn store_fails(&mut self) -> Result<(), SelfTestError> {
         self.rt.sleep(Backend::TTL).await;
         self.service.store.set_condition(Condition::Down);
-        self.service.store.set_behind_our_back("N102UW", 183);
+        self.service.store.set_without_event("N102UW", 183);
         for (tailnum, seats) in Store::tailnums().filter(|(tailnum, _)| *tailnum != "N10156") {
             self.check_seats(tailnum, seats).await?;
         }
@@ -200,7 +200,7 @@ impl<R: Runtime, C: Connect + Clone> SelfTest<'_, R, C> {
         }
         stop.cancel();
         check("N11106", call.await??, Some(55))?;
-        println!("stopping; the call in flight was answered");
+        println!("shutting down; the call in flight completed");
         Ok(())
     }
 

@@ -1,10 +1,9 @@
 use http::StatusCode;
-use mtaio::event::Event;
 use mtaio::monitor::Page;
 use mtaio::{CancellationToken, ConfigError, EventEmitter, ResourceScope, Runtime};
 use mtaio_http::server::Rejection;
 
-use crate::backend::{AircraftChanged, Backend};
+use crate::backend::Backend;
 use crate::front::Front;
 use crate::metrics::Metrics;
 use crate::reply::{self, Reply};
@@ -88,16 +87,5 @@ impl Service {
             }
             Err(_) => reply::status(StatusCode::BAD_REQUEST),
         }
-    }
-
-    /// Suppresses change events until `scope` is closed. The self-test must detect this.
-    ///
-    /// # Errors
-    ///
-    /// Never, since the event name is valid.
-    pub fn sabotage(&self, scope: &ResourceScope) -> Result<(), ConfigError> {
-        let suppressed = self.emitter.suppress(AircraftChanged::NAME)?;
-        scope.add_with("sabotage", suppressed, async |suppressed| drop(suppressed));
-        Ok(())
     }
 }

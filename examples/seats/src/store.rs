@@ -64,8 +64,8 @@ impl Store {
         Self::create(rt, None)
     }
 
-    /// Creates a store backed by a remote service. `call` gets an aircraft, and its new seats if they change.
-    /// It returns the seats, or `None` if the aircraft doesn't exist.
+    /// Creates a store backed by a remote service. `call` gets an aircraft, and its new seats if
+    /// they change. It returns the seats, or `None` if the aircraft doesn't exist.
     pub fn remote<R, F>(
         rt: &R,
         call: impl Fn(String, Option<u32>) -> F + Send + Sync + 'static,
@@ -99,8 +99,9 @@ impl Store {
         *lock(&self.0.condition) = condition;
     }
 
-    /// Changes the seats without emitting an event, as another program that uses the same database might.
-    pub fn set_behind_our_back(&self, tailnum: &str, seats: u32) {
+    /// Changes the seats without emitting an event, as another program that uses the same database
+    /// might.
+    pub fn set_without_event(&self, tailnum: &str, seats: u32) {
         lock(&self.0.seats).insert(tailnum.to_owned(), seats);
     }
 

@@ -12,7 +12,7 @@ fn simulated<F: Future<Output = ()>>(scenario: impl Fn(Sim, Store, Backend) -> F
     Sim::explore(Explore::new().seeds(0..50), |rt| {
         let store = Store::new(&rt);
         let backend = Backend::new(&rt, &store, &EventEmitter::new());
-        scenario(rt, store, backend.expect("its settings are valid"))
+        scenario(rt, store, backend.unwrap())
     });
 }
 
@@ -26,8 +26,12 @@ fn every_call_is_answered_although_the_store_fails() {
             assert_eq!(asked.seats(tailnum).await.unwrap(), seats);
         };
         let begun = rt.now();
-        let executor = TaskExecutor::new(&rt).limit(4).expect("more than zero");
-        executor.map(questions, ask).values().await.expect("no answer is wrong");
+        let executor = TaskExecutor::new(&rt).limit(4).unwrap();
+        executor
+            .map(questions, ask)
+            .values()
+            .await
+            .expect("every lookup should return the correct seats");
         // Every ninth call to the store hangs.
         assert!((rt.now() - begun).as_millis() >= 50, "the store never failed");
         let stats = backend.stats();
@@ -50,12 +54,15 @@ fn an_expired_answer_is_returned_while_the_store_is_down() {
     simulated(async |rt, store, backend| {
         assert_eq!(backend.seats("N10156").await.unwrap(), Some(55));
         store.set_condition(Condition::Down);
-        store.set_behind_our_back("N10156", 60);
+        store.set_without_event("N10156", 60);
         for _ in 0..5 {
             rt.sleep(Backend::TTL).await;
             assert_eq!(backend.seats("N10156").await.unwrap(), Some(55));
         }
-        assert!(backend.seats("N102UW").await.is_err(), "no answer is cached for it");
+        assert!(
+            backend.seats("N102UW").await.is_err(),
+            "an uncached key should fail during the outage"
+        );
         store.set_condition(Condition::Usual);
         rt.sleep(Backend::TTL * 10).await;
         assert_eq!(backend.seats("N10156").await.unwrap(), Some(60));
@@ -80,6 +87,6 @@ fn a_cached_answer_needs_no_permit() {
         for load in loads {
             refused += u32::from(!load.await.unwrap());
         }
-        assert!(refused > 0, "all permits were taken");
+        assert!(refused > 0, "some loads should be rejected for lack of permits");
     });
 }

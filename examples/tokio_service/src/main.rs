@@ -5,8 +5,8 @@
 //! cargo run -p tokio-service -- --serve 127.0.0.1:8080
 //! ```
 //!
-//! The first command runs the service's self-test, and exits with an error if it fails. The second one serves until
-//! SIGTERM or Ctrl-C:
+//! The first command runs the service's self-test, and exits with an error if it fails. The second
+//! one serves until SIGTERM or Ctrl-C:
 //!
 //! ```text
 //! curl http://127.0.0.1:8080/seats/N10156

@@ -1,6 +1,7 @@
 //! Exchange rates from a flaky service, for `index.html`.
 //!
-//! Build it with [wasm-pack](https://github.com/wasm-bindgen/wasm-pack), and open the page from any file server:
+//! Build it with [wasm-pack](https://github.com/wasm-bindgen/wasm-pack), and open the page from any
+//! file server:
 //!
 //! ```sh
 //! wasm-pack build --target web examples/web_page

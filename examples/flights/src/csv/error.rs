@@ -15,7 +15,8 @@ pub enum InputError {
 }
 
 impl InputError {
-    /// Rejects a file with more malformed than well-formed rows; `first` is the first malformed one.
+    /// Rejects a file with more malformed than well-formed rows; `first` is the first malformed
+    /// one.
     pub fn check(well_formed: u64, malformed: u64, first: Option<String>) -> Result<(), Self> {
         let rows = well_formed + malformed;
         match first {

@@ -17,8 +17,8 @@ pub(super) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The first record in `text`. A record that can't be split is one line long, so that an unclosed
-    /// quote only affects its own line.
+    /// The first record in `text`. A record that can't be split is one line long, so that an
+    /// unclosed quote only affects its own line.
     pub(super) fn first(text: &'a [u8], delimiter: u8) -> Self {
         let reason = match split(&text[..text.len().min(MAX_LINE + 2)], delimiter) {
             Ok((cells, length)) if length <= MAX_LINE + 1 => {

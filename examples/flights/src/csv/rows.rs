@@ -23,8 +23,8 @@ pub struct Rows<T, const N: usize> {
 pub type Chunk<T> = Vec<(u64, Result<T, Malformed>)>;
 
 impl<T, const N: usize> Rows<T, N> {
-    /// Opens the file at `path` and looks for `columns` in its header; `optional` ones may be missing.
-    /// `parse` builds a `T` from their cells, or returns what is wrong with them.
+    /// Opens the file at `path` and looks for `columns` in its header; `optional` ones may be
+    /// missing. `parse` builds a `T` from their cells, or returns what is wrong with them.
     pub fn open(
         path: &Path,
         columns: [&'static str; N],

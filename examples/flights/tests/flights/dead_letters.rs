@@ -10,7 +10,7 @@ use crate::rows::{MIXED, MIXED_REPORT, mixed_summary};
 /// The file has each message of standard error, with the beginning of the row.
 pub fn keeps_malformed_rows(runtime: &str) {
     let files = Files::new(&format!("dead-letters-{runtime}")).with_flights(MIXED);
-    let letters = files.add("letters.jsonl", b"what was there");
+    let letters = files.add("letters.jsonl", b"old contents");
     let options = ["--runtime", runtime, "--faults", "0.3", "--dead-letters", &letters];
     let ran = files.run(options.into_iter().chain(["--json", "-"]));
     ran.succeeded();

@@ -41,8 +41,8 @@ impl Ran {
     /// Checks that the message contains `part`, and that the exit code indicates a user error.
     #[track_caller]
     pub fn refused(&self, part: &str) {
-        let (message, code) = self.result.as_ref().expect_err("it must be refused");
-        assert!(message.contains(part), "`{message}` does not say `{part}`");
+        let (message, code) = self.result.as_ref().expect_err("the run should fail");
+        assert!(message.contains(part), "`{message}` should contain `{part}`");
         assert_eq!(*code, 2, "{message}");
     }
 
@@ -103,8 +103,8 @@ pub fn binary<const N: usize>(arguments: [&str; N], stdout: Stdio) -> Output {
         .unwrap()
 }
 
-/// The path of the example's binary. Cargo builds it when all tests are built, but not for this test
-/// alone, so it is built here if necessary.
+/// The path of the example's binary. Cargo builds it when all tests are built, but not for this
+/// test alone, so it is built here if necessary.
 pub fn binary_path() -> &'static Path {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         let test = env::current_exe().unwrap();
@@ -123,8 +123,8 @@ pub fn binary_path() -> &'static Path {
     &BINARY
 }
 
-/// Whether the binary is built from this checkout and newer than all files in the list of dependencies that
-/// Cargo writes. `.ci/compat` builds another one into the same folder.
+/// Whether the binary is built from this checkout and newer than all files in the list of
+/// dependencies that Cargo writes. `.ci/compat` builds another one into the same folder.
 fn is_up_to_date(binary: &Path) -> bool {
     let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
     let Ok(built) = modified(binary) else {

@@ -1,4 +1,5 @@
-//! The real data: its summary is the same on every runtime, whatever fails. `refusals.rs` reads all of it.
+//! The real data: its summary is the same on every runtime, whatever fails. `errors.rs` reads all
+//! of it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,12 +10,12 @@ use crate::flights;
 use crate::harness::run;
 use crate::sample::{January, data, summary};
 
-/// One run with all outputs, in which nearly half of the lookups fail. Flights whose lookup is retried are
-/// written and reported once.
+/// One run with all outputs, in which nearly half of the lookups fail. Flights whose lookup is
+/// retried are written and reported once.
 pub fn sums_up_a_week_although_lookups_fail(runtime: &str) {
     let january = January::part(0..6_000, &format!("week-{runtime}"));
     let [json, lines] =
-        ["summary.json", "lines.jsonl"].map(|name| january.files.add(name, b"what was there"));
+        ["summary.json", "lines.jsonl"].map(|name| january.files.add(name, b"old contents"));
     let rest = ["--runtime", runtime, "--seed", "18446744073709551615", "--faults", "0.45"];
     let rest = rest.into_iter().chain(["--json", &json]).map(str::to_owned);
     let ran = run(january.options().into_iter().chain(rest));
@@ -71,7 +72,10 @@ fn lookups_fail_as_often_as_configured() {
             f64::from(failed) / 10_000.0
         };
         let failed = Explore::new().run_seed(0, failed).unwrap();
-        assert!((failed - probability).abs() < 0.02, "{failed} instead of {probability}");
+        assert!(
+            (failed - probability).abs() < 0.02,
+            "failure rate {failed}, expected {probability}"
+        );
     }
 }
 

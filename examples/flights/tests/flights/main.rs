@@ -1,27 +1,22 @@
 //! `examples/flights`: the summary is the same on every runtime, and every error of the input is
 //! reported.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    unreachable_pub,
-    reason = "a test may fail, and is no library"
-)]
+#![allow(clippy::expect_used, clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
+mod csv_formats;
 mod dead_letters;
-mod forms;
+mod errors;
 mod harness;
 mod january;
 mod metrics;
 mod outputs;
-mod refusals;
 mod resume;
 mod rows;
 mod sample;
 mod simulated;
 
+use self::csv_formats::{reads_ordinary_forms_alike, refuses_a_table_of_mostly_malformed_rows};
 use self::dead_letters::keeps_malformed_rows;
-use self::forms::{reads_ordinary_forms_alike, refuses_a_table_of_mostly_malformed_rows};
 use self::january::sums_up_a_week_although_lookups_fail;
 use self::metrics::serves_metrics_while_it_runs;
 use self::resume::{goes_on_where_it_was_killed, goes_on_with_a_journal_of_the_first_release};

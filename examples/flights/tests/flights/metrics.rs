@@ -16,7 +16,7 @@ pub fn serves_metrics_while_it_runs(runtime: &str) {
     BufReader::new(program.stderr.take().unwrap()).read_line(&mut line).unwrap();
     let address =
         line.strip_prefix("metrics: http://").and_then(|it| it.strip_suffix("/metrics\n"));
-    let address = address.unwrap_or_else(|| panic!("`{line}` tells no address"));
+    let address = address.unwrap_or_else(|| panic!("expected an address in `{line}`"));
 
     let (head, text) = get(address);
     assert!(head.starts_with("HTTP/1.1 200 OK\r\nContent-Type: text/plain; version="), "{head}");
@@ -65,5 +65,5 @@ fn the_address_is_free_again_after_the_run() {
     ran.succeeded();
     let address = ran.stderr.strip_prefix("metrics: http://").unwrap();
     let address = address.strip_suffix("/metrics\n").unwrap();
-    assert!(TcpStream::connect(address).is_err(), "somebody answers still");
+    assert!(TcpStream::connect(address).is_err(), "the port should be closed after the run");
 }

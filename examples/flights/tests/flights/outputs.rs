@@ -79,3 +79,29 @@ fn a_json_file_that_cannot_be_written_is_refused_before_the_work() {
     ran.refused("nonesuch/summary.json: cannot be written: ");
     assert_eq!((ran.stdout.as_str(), ran.stderr.as_str()), ("", ""));
 }
+
+#[test]
+fn the_run_ends_with_its_lookups_cache_hits_and_retries() {
+    let rows: String = (0..1_000).map(|row| format!("AA,1,1,N{}\n", row % 50)).collect();
+    let flights = format!("carrier,dep_time,dep_delay,tailnum\n{rows}");
+    let files = Files::new("activity").with_flights(flights.as_bytes());
+    let activity = |faults| {
+        let line = files.run(["--runtime", "sim", "--faults", faults]).stderr;
+        let numbers: Vec<u64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
+        let [lookups, hits, retries] = numbers[..] else { panic!("expected 3 numbers: {line}") };
+        assert_eq!(
+            line,
+            format!("mtaio: {lookups} lookups, {hits} cache hits, {retries} retries\n")
+        );
+        (lookups, hits, retries)
+    };
+
+    // Each flight looks up its airline and its aircraft, and each of the 51 keys misses at first.
+    let (lookups, hits, retries) = activity("0");
+    assert_eq!((lookups, retries), (2_000, 0));
+    assert!((1_000..=1_949).contains(&hits), "expected mostly cache hits, got {hits}");
+
+    let (_, _, retries) = activity("0.45");
+    assert!((20..100).contains(&retries), "expected about 40 retries, got {retries}");
+    assert_eq!(files.run(["--quiet"]).stderr, "");
+}

@@ -12,8 +12,8 @@ use crate::flights::journal::Journal;
 use crate::harness::{Files, binary_path, run};
 use crate::sample::{January, rows};
 
-/// Kills two runs at random points. What they wrote stays, and after the resumed run there is one line
-/// for each row, well-formed or not.
+/// Kills two runs at random points. What they wrote stays, and after the resumed run there is one
+/// line for each row, well-formed or not.
 pub fn goes_on_where_it_was_killed(runtime: &str) {
     let january = January::first(ROWS, &format!("killed-{runtime}"));
     let file = january.files.path("lines.jsonl");
@@ -29,7 +29,7 @@ pub fn goes_on_where_it_was_killed(runtime: &str) {
         let size = within.start + random() % (within.end - within.start);
         kill_at(size, &mut run.spawn().unwrap(), &file);
         let now = fs::read(&file).unwrap();
-        assert!(now.starts_with(&written), "what was written is not left as it was");
+        assert!(now.starts_with(&written), "resuming should keep the existing lines unchanged");
         written = whole_lines(now);
         january.tear();
     }
@@ -40,7 +40,7 @@ pub fn goes_on_where_it_was_killed(runtime: &str) {
     assert_eq!(ran.json(), january.summary);
     january.is_written();
     let text = january.read("lines.jsonl");
-    assert!(text.starts_with(&written), "what was written is not left as it was");
+    assert!(text.starts_with(&written), "resuming should keep the existing lines unchanged");
 
     // Nothing is left to do, so a service that nearly always fails does no harm.
     let ran = run(options("0.999").into_iter().chain(json));
@@ -57,15 +57,15 @@ const ROWS: usize = 3_000;
 const SIZE: u64 = 363_000;
 
 /// Kills a process as soon as the file has `size` bytes.
-#[allow(clippy::disallowed_methods, reason = "another process is waited for")]
+#[allow(clippy::disallowed_methods, reason = "waits for another process")]
 fn kill_at(size: u64, child: &mut Child, file: &str) {
     let is_there = || fs::metadata(file).is_ok_and(|metadata| metadata.len() >= size);
     let begun = Instant::now();
     while !is_there() {
         let has_ended = child.try_wait().unwrap().is_some();
         // It may have written them since they were looked for.
-        assert!(!has_ended || is_there(), "it ended before it wrote {size} bytes");
-        assert!(begun.elapsed() < Duration::from_secs(60), "{size} bytes are not there");
+        assert!(!has_ended || is_there(), "the program exited before writing {size} bytes");
+        assert!(begun.elapsed() < Duration::from_secs(60), "timed out waiting for {size} bytes");
         thread::sleep(Duration::from_millis(1));
     }
     child.kill().unwrap();
@@ -79,7 +79,7 @@ fn whole_lines(mut text: Vec<u8>) -> Vec<u8> {
 }
 
 /// A random number, different in each run of the test.
-#[allow(clippy::disallowed_methods, reason = "no runtime is there to be asked")]
+#[allow(clippy::disallowed_methods, reason = "there is no runtime here")]
 fn random() -> u64 {
     RandomState::new().hash_one(())
 }

@@ -111,7 +111,8 @@ pub fn sums_up_more_than_a_chunk(runtime: &str) {
     assert_eq!(lines.collect::<Vec<_>>(), expected);
 }
 
-/// One alert for each episode, above the table, once the window is full. The other airport is on time.
+/// One alert for each episode, above the table, once the window is full. The other airport is on
+/// time.
 pub fn reports_airports_with_delays(runtime: &str) {
     let mut rows = String::from("carrier,dep_time,dep_delay,tailnum,origin\n");
     let delays = [(49, 100), (2, 100), (50, 0), (31, 100), (100, 61), (1, 61)];

@@ -73,12 +73,12 @@ impl January {
     pub fn is_in_order(&self) {
         for name in ["lines.jsonl", "letters.jsonl"] {
             let text = self.read(name);
-            assert!(text.is_empty() || text.ends_with(b"\n"), "{name}: a line is not whole");
+            assert!(text.is_empty() || text.ends_with(b"\n"), "{name} ends with a partial line");
             self.is_closed(name);
         }
         let lines = self.read("lines.jsonl");
         assert!(rows(&lines).is_subset(&self.flights));
-        assert_eq!(rows(&lines).len(), count(&lines), "a row is there twice");
+        assert_eq!(rows(&lines).len(), count(&lines), "the journal has a duplicate row");
     }
 
     /// Appends an incomplete line, as if a run had been killed mid-write.
@@ -94,7 +94,7 @@ impl January {
         let file = fs::canonicalize(self.files.path(name)).unwrap();
         let open = fs::read_dir("/proc/self/fd").unwrap();
         let open = open.filter_map(|open| fs::read_link(open.unwrap().path()).ok());
-        assert!(!open.into_iter().any(|open| open == file), "{name} is left open");
+        assert!(!open.into_iter().any(|open| open == file), "{name} should be closed");
     }
 
     #[cfg(not(target_os = "linux"))]

@@ -32,7 +32,7 @@ fn job(january: &January, service: Service, is_resumed: bool) -> Job {
     let resume = is_resumed.then(|| "--resume".to_owned());
     let arguments = january.options().into_iter().chain(service).chain(resume);
     let Ok(Command::Run(args)) = args::parse(arguments.map(OsString::from)) else {
-        panic!("it is to run")
+        panic!("expected `Command::Run`")
     };
     Job::prepare(&args, |_| {}).unwrap()
 }
@@ -106,7 +106,7 @@ fn a_seed_always_gives_the_same_run() {
     let service = Service { faults: 0.3, seed: 1 };
     let first = see(&january, &explore, 1, service);
     assert_eq!((first.alerts, first.malformed), (4, 3));
-    assert!(first == see(&january, &explore, 1, service), "it is another run");
+    assert!(first == see(&january, &explore, 1, service), "the same seed should give the same run");
 }
 
 #[test]
@@ -135,8 +135,8 @@ async fn dropped_at<F: Future>(poll: u64, future: F) -> Option<F::Output> {
     .await
 }
 
-/// Drops up to three runs at random polls, with random failures of lookups, and completes the last one.
-/// `midway` counts the runs that left an incomplete file.
+/// Drops up to three runs at random polls, with random failures of lookups, and completes the last
+/// one. `midway` counts the runs that left an incomplete file.
 async fn dropped_and_resumed(rt: Sim, january: &January, midway: &AtomicU64) {
     let mut runs = 0;
     loop {
@@ -174,7 +174,7 @@ fn explore_drops(name: &str, explore: Explore) {
     });
     let midway = midway.into_inner();
     eprintln!("{} runs, {midway} of them dropped with something written", explored.runs());
-    assert!(midway > 0 || explored.runs() < 4, "none was dropped midway");
+    assert!(midway > 0 || explored.runs() < 4, "at least one run should be dropped midway");
 }
 
 #[test]
@@ -193,8 +193,8 @@ fn can_be_resumed_with_any_order_of_tasks() {
     explore_drops("dropped-pct", explore);
 }
 
-/// Cancels the task with this name at each of its awaits in turn. The run fails or ends, and the next one
-/// resumes from its files.
+/// Cancels the task with this name at each of its awaits in turn. The run fails or ends, and the
+/// next one resumes from its files.
 fn explore_cancels(name: &str, task: &'static str) {
     let january = &January::first(12, name);
     let explore = Explore::new().seeds(0..1).faults(HARSH).cancel(Cancel::AtEveryAwait(task));
@@ -211,11 +211,11 @@ fn explore_cancels(name: &str, task: &'static str) {
                 Ok(Ok(outcome)) => return is_complete(january, &outcome),
                 Ok(Err(Failure::Reading(_) | Failure::Writing(_)))
                 | Err(JoinError::RuntimeGone) => january.is_in_order(),
-                Ok(Err(other)) => panic!("it failed otherwise: {other}"),
-                Err(other) => panic!("it ended otherwise: {other}"),
+                Ok(Err(other)) => panic!("unexpected failure: {other}"),
+                Err(other) => panic!("expected a cancellation, got: {other}"),
             }
             runs += 1;
-            assert!(runs < 2, "one was cancelled, and no more");
+            assert!(runs < 2, "at most one run should be cancelled");
         }
     });
 }

@@ -55,7 +55,7 @@ fn an_expired_answer_is_returned_if_the_service_fails() {
             assert_eq!(directory.seats("N55").await.unwrap(), Some(55));
             rt.sleep(MINUTE * 2).await;
             assert_eq!(directory.seats("N55").await.unwrap(), Some(55));
-            assert!(service.requests() > 1, "the service is called first");
+            assert!(service.requests() > 1, "the service should be tried before the stale value");
             rt.sleep(MINUTE * 10).await;
             let error = directory.seats("N55").await.unwrap_err();
             assert!(matches!(error, DirectoryError::Unanswered { .. }), "{error}");
@@ -76,7 +76,7 @@ fn a_change_is_cached_immediately() {
             assert_eq!(directory.seats("N55").await.unwrap(), Some(55));
             assert!(directory.set_seats("N55", 60).await.unwrap());
             assert_eq!(directory.seats("N55").await.unwrap(), Some(60));
-            assert_eq!(service.requests(), 2, "the own change is cached");
+            assert_eq!(service.requests(), 2, "the client should cache its own write");
 
             assert!(!directory.set_seats("N404", 1).await.unwrap());
             assert_eq!(directory.seats("N404").await.unwrap(), None);
@@ -87,7 +87,7 @@ fn a_change_is_cached_immediately() {
             assert_eq!(
                 directory.seats("N55").await.unwrap(),
                 Some(55),
-                "the answer was removed from the cache"
+                "the entry should have been invalidated"
             );
             assert_eq!(service.requests(), 5);
         },

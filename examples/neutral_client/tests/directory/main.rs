@@ -45,7 +45,7 @@ fn it_returns_the_answers_of_the_service() {
             assert_eq!(directory.seats("N55").await.unwrap(), Some(55));
             assert_eq!(directory.seats("N56").await.unwrap(), None);
             assert_eq!(directory.seats("N57").await.unwrap(), Some(57));
-            assert_eq!(service.connections(), 1, "the connection is reused");
+            assert_eq!(service.connections(), 1, "the connection should be reused");
         },
     );
 }

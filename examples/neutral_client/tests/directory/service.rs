@@ -43,7 +43,7 @@ impl Service {
     pub fn new(rt: &Sim, reaction: fn(usize) -> Reaction) -> Self {
         let (requests, connections, open) = Default::default();
         let net = Net::new(rt);
-        let listener = Arc::new(net.host("service").listen(80).expect("the port is free"));
+        let listener = Arc::new(net.host("service").listen(80).unwrap());
         Self { rt: rt.clone(), net, listener, reaction, requests, connections, open }
     }
 
@@ -124,14 +124,15 @@ impl Connect for Service {
 
 /// The request's path and its new seat count, once the whole request has arrived.
 fn whole(request: &[u8]) -> Option<(String, Option<String>)> {
-    let (head, body) = std::str::from_utf8(request).expect("ASCII").split_once("\r\n\r\n")?;
+    let (head, body) = std::str::from_utf8(request).unwrap().split_once("\r\n\r\n")?;
     let mut words = head.split(' ');
-    let (method, path) = (words.next().expect("a method"), words.next().expect("a path"));
+    let (method, path) = (words.next().unwrap(), words.next().unwrap());
     if method == "GET" {
-        assert_eq!(body, "", "a GET request has no body");
+        assert_eq!(body, "", "a GET request should have no body");
         return Some((path.to_owned(), None));
     }
-    let (_, length) = head.split_once("content-length: ").expect("its length");
-    let length: usize = length.lines().next().unwrap().parse().expect("a number");
+    let (_, length) =
+        head.split_once("content-length: ").expect("the request should have a content-length");
+    let length: usize = length.lines().next().unwrap().parse().unwrap();
     (body.len() == length).then(|| (path.to_owned(), Some(body.to_owned())))
 }

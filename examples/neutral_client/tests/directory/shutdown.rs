@@ -26,7 +26,7 @@ fn a_shutdown_waits_for_calls_in_flight() {
             rt.sleep(Duration::from_millis(1)).await;
             let late = directory.seats("N56").await;
             assert!(matches!(late, Err(DirectoryError::Closed)), "{late:?}");
-            assert!(!question.is_finished(), "the call is still in flight");
+            assert!(!question.is_finished(), "the call should still be in flight");
 
             closing.await.unwrap().unwrap();
             // A call in flight is still retried, although new calls are rejected.
@@ -36,11 +36,11 @@ fn a_shutdown_waits_for_calls_in_flight() {
             assert!(matches!(directory.seats("N55").await, Err(DirectoryError::Closed)));
             assert!(matches!(directory.set_seats("N55", 1).await, Err(DirectoryError::Closed)));
             rt.sleep(SECOND).await;
-            assert_eq!(service.open(), 0, "no connection stays open");
+            assert_eq!(service.open(), 0, "all connections should be closed");
             assert_eq!(
                 directory.shutdown(SECOND).await,
                 Ok(()),
-                "a second shutdown returns at once"
+                "a second shutdown should return immediately"
             );
         },
     );

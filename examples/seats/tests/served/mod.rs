@@ -82,6 +82,26 @@ fn read_response(stream: &mut TcpStream) -> String {
     head + &String::from_utf8(body).unwrap()
 }
 
+#[test]
+fn the_self_test_completes_every_step() {
+    let output = Command::new(PROGRAM).output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "the self-test failed:\n{stdout}{stderr}");
+
+    let mut lines = stdout.lines();
+    for step in [
+        "200 concurrent calls returned the correct seats",
+        "changed seats are visible to all clients",
+        "metrics are complete",
+        "shutting down; the call in flight completed",
+        "no requests in flight",
+        "closed",
+    ] {
+        assert!(lines.any(|line| line == step), "`{step}` is missing or out of order:\n{stdout}");
+    }
+}
+
 /// Tests the forms of requests that clients and proxies send.
 #[test]
 fn ordinary_requests_are_answered() {

@@ -1,5 +1,5 @@
-//! The whole service in the simulator: three instances, Redis, the upstream service and their clients,
-//! with slow and broken connections, a partition and a crash.
+//! The whole service in the simulator: three instances, Redis, the upstream service and their
+//! clients, with slow and broken connections, a partition and a crash.
 
 use std::time::Duration;
 
@@ -89,13 +89,14 @@ async fn all_learn_of_a_change(rt: Sim, link: Link, removal: FailedRemoval) {
         task.await.unwrap();
     }
 
-    // New connections work from now on, so that a timeout in the check isn't mistaken for stale data.
+    // New connections work from now on, so that a timeout in the check isn't mistaken for stale
+    // data.
     net.set_all_links(DELAYS);
     // Stale seats may stay in an instance's cache for a while, but not in the shared one.
     let (host, end) = (net.host("customer"), rt.now() + Duration::from_secs(5));
     for name in INSTANCES {
         while call(&host, "GET", name, "").await.is_none_or(|seats| seats != "60") {
-            assert!(rt.now() < end, "an instance returns old seats:\n{name}");
+            assert!(rt.now() < end, "an instance returned stale seats:\n{name}");
             rt.sleep(Duration::from_millis(500)).await;
         }
     }
@@ -117,7 +118,7 @@ fn the_mistake_is_found_and_shrunk() {
     let failure = failure.unwrap_err();
     println!("{failure}");
     assert!(
-        failure.panic_message().unwrap().starts_with("an instance returns old seats"),
+        failure.panic_message().unwrap().starts_with("an instance returned stale seats"),
         "{failure}"
     );
     assert!(failure.replay().unwrap().len() <= 3, "{failure}");

@@ -1,12 +1,12 @@
-//! A crawler on smol: it fetches every page of a site, and prints those that fail. Use it only on your own sites,
-//! since it ignores `robots.txt`.
+//! A crawler on smol: it fetches every page of a site, and prints those that fail. Use it only on
+//! your own sites, since it ignores `robots.txt`.
 //!
 //! ```text
 //! cargo run -p web-clients --bin crawler -- http://127.0.0.1:8000/
 //! ```
 //!
-//! It fetches at most 8 pages concurrently and 20 per second. Ctrl-C stops it; the results so far have already
-//! been printed.
+//! It fetches at most 8 pages concurrently and 20 per second. Ctrl-C stops it; the results so far
+//! have already been printed.
 
 use std::collections::HashSet;
 use std::pin::pin;

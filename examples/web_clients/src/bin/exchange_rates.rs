@@ -6,8 +6,8 @@
 //! curl http://127.0.0.1:8080/rates/EUR
 //! ```
 //!
-//! Changes to the settings file apply within a second. Ctrl-C and SIGTERM stop the proxy once all requests
-//! have completed. For an `https://` upstream, enable a TLS feature of reqwest.
+//! Changes to the settings file apply within a second. Ctrl-C and SIGTERM stop the proxy once all
+//! requests have completed. For an `https://` upstream, enable a TLS feature of reqwest.
 
 use std::env;
 use std::net::SocketAddr;
@@ -78,8 +78,8 @@ async fn main() -> Result<(), AnyError> {
     let cache = rates.cache.clone();
     registry.watch("rates", move || cache.stats())?;
 
-    // Behind a load balancer, all clients appear to have its address. Use `TrustedProxies` to get their
-    // real ones.
+    // Behind a load balancer, all clients appear to have its address. Use `TrustedProxies` to get
+    // their real ones.
     let clients = settings.rate_limit("clients")?.build_keyed(&rt)?;
     let layers = ServiceBuilder::new()
         .layer(MetricsLayer::new(&rt, &registry, |_| "/rates/{currency}")?)

@@ -1,5 +1,5 @@
-//! A `POST` over a real connection whose first response comes too late: the client retries it, and it runs only
-//! once.
+//! A `POST` over a real connection whose first response comes too late: the client retries it, and
+//! it runs only once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The same scenarios with reqwest, hyper on tokio, hyper on smol and tonic, against servers that fail,
-//! hang and close connections midway.
+//! The same scenarios with reqwest, hyper on tokio, hyper on smol and tonic, against servers that
+//! fail, hang and close connections midway.
 
 #![allow(
     clippy::disallowed_methods,

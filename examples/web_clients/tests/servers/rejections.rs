@@ -1,4 +1,5 @@
-//! Servers behind all layers, and the responses that their clients get when a layer rejects a request.
+//! Servers behind all layers, and the responses that their clients get when a layer rejects a
+//! request.
 
 use std::convert::Infallible;
 use std::future::pending;

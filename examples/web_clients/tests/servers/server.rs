@@ -83,7 +83,8 @@ fn converse(mut stream: TcpStream, replies: &[Reply], requests: &Mutex<usize>) -
             // GOAWAY with last stream id 0 and `NO_ERROR`.
             Reply::Leaves => {
                 stream.write_all(&frame(GOAWAY, 0, [0; 4], &[0; 8]))?;
-                // Closing with unread input would reset the connection, and the client could miss the frame.
+                // Closing with unread input would reset the connection, and the client could miss
+                // the frame.
                 return io::copy(&mut stream, &mut io::sink()).map(drop);
             }
         };

@@ -1,5 +1,5 @@
-//! Table formats that spreadsheets and other programs write: ordinary ones give the same result, and
-//! ambiguous ones an error.
+//! Table formats that spreadsheets and other programs write: ordinary ones give the same result,
+//! and ambiguous ones an error.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -56,11 +56,11 @@ const FORMS: [(&str, Form); 31] = [
     ("no last line end", |table| table.trim_end().into()),
     ("Windows line ends", |table| table.replace('\n', "\r\n").into()),
     ("old Mac line ends", |table| table.replace('\n', "\r").into()),
-    ("line ends made Windows' twice", |table| table.replace('\n', "\r\r\n").into()),
+    ("CRLF conversion applied twice", |table| table.replace('\n', "\r\r\n").into()),
     ("two kinds of line ends", |table| table.replacen('\n', "\r\n", 2).into()),
     ("UTF-8 with a byte-order mark", |table| format!("\u{feff}{table}").into()),
     ("UTF-16", |table| utf16(&format!("\u{feff}{table}"), u16::to_le_bytes)),
-    ("UTF-16, the other way round", |table| utf16(&format!("\u{feff}{table}"), u16::to_be_bytes)),
+    ("UTF-16, big-endian", |table| utf16(&format!("\u{feff}{table}"), u16::to_be_bytes)),
     ("UTF-16 without a mark", |table| utf16(table, u16::to_le_bytes)),
     ("UTF-16 in Chinese", |table| {
         utf16(&format!("\u{feff}{}", with_column(table, "上海，\u{2c22}")), u16::to_le_bytes)
@@ -76,15 +76,13 @@ const FORMS: [(&str, Form); 31] = [
     ("spaces around cells", |table| table.replace(',', " ,  ").into()),
     ("no-break spaces around cells", |table| table.replace(',', "\u{a0},\u{a0}").into()),
     ("cells of fixed width", |table| table.replace(',', " \0\0,").into()),
-    ("small letters", |table| table.replace("AA,", "aa,").replace(",N", ",n").into()),
+    ("lowercase codes", |table| table.replace("AA,", "aa,").replace(",N", ",n").into()),
     ("names in capitals", |table| with_header(table, &str::to_uppercase).into()),
     ("names in words", |table| with_header(table, &|names| names.replace('_', " ")).into()),
     ("a title above", |table| format!("Flights, 2013\r\n\r\n,,,,\r\n{table}").into()),
     ("a hint for Excel", |table| format!("sep=;\n{}", table.replace(',', ";")).into()),
     ("empty rows", |table| table.replace('\n', "\n\n  \n,,,,,\n").into()),
-    ("separators behind the rows", |table| {
-        table.replace('\n', ",,\n").replacen(",,\n", "\n", 1).into()
-    }),
+    ("trailing separators", |table| table.replace('\n', ",,\n").replacen(",,\n", "\n", 1).into()),
     ("a terminal's colours", |table| with_column(table, "\u{1b}[1mred\u{1b}[0m").into()),
     ("a code page", |table| code_page(&with_column(table, "Orl\u{e9}ans"))),
 ];
