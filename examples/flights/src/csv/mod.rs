@@ -3,8 +3,9 @@
 //! `text.rs` decodes the file, `record.rs` splits it, `header.rs` finds the columns, and `cell.rs`
 //! parses cells into clean values. The rest of the program doesn't know how a table was saved.
 //!
-//! The `csv` crate is not used because it treats everything after an unclosed quote as one cell.
-//! Here, such a quote only affects one line.
+//! The `csv` crate is not used because it never rejects a row: an unclosed quote swallows the rows
+//! after it, which silently changes the summary. It also keeps quotes that follow a space. Here, a
+//! misplaced quote is reported, and affects only its own line.
 
 mod cell;
 mod error;
