@@ -13,34 +13,18 @@
 
 #[cfg(feature = "admin")]
 pub mod admin;
-mod attributes;
-mod builder;
+mod attempt;
 #[cfg(feature = "conformance")]
 pub mod conformance;
-mod control;
-mod dead_hook;
 mod error;
-mod features;
-mod group;
-mod history;
-mod idempotency_key;
-mod job;
-mod json;
+mod format;
 mod kinds;
-mod list;
 mod log;
-mod observed;
-mod push;
-mod push_all;
 mod queue;
 mod run;
 #[cfg(feature = "schedule")]
 mod schedule;
 mod select;
-mod settings;
-mod stats;
-mod status;
-mod step_value;
 pub mod store;
 mod sync;
 #[cfg(feature = "testing")]
@@ -48,28 +32,27 @@ pub mod testing;
 #[doc(hidden)]
 pub mod transactional;
 mod validate;
-mod waiters;
 
 #[doc(inline)]
 pub use mtaio_core::{GiveUp, RetryAfter};
 
-pub use builder::JobQueueBuilder;
-pub use dead_hook::FailedJob;
+pub use attempt::{Job, JobExt, Step};
 pub use error::{JobError, Snooze, WaitError};
-pub use group::Group;
-pub use history::{AttemptOutcome, PastAttempt};
-pub use job::{Job, JobExt};
+pub use format::history::{AttemptOutcome, PastAttempt};
 pub use kinds::{HandlerResult, JobKind, Jobs, JobsBuilder, Workers};
-pub use list::{JobPage, List};
-pub use push::{Push, PushError, PushReceipt};
-pub use push_all::{PushAllError, PushSummary};
 pub use queue::JobQueue;
-pub use run::{Receipt, Run, RunReport, RunSummary, Step, WorkerError};
+pub use queue::builder::JobQueueBuilder;
+pub use queue::dead_hook::FailedJob;
+pub use queue::group::Group;
+pub use queue::list::{JobPage, List};
+pub use queue::push::{Push, PushError, PushReceipt};
+pub use queue::push_all::{PushAllError, PushSummary};
+pub use queue::stats::JobStats;
+pub use queue::status::{JobStatus, StepStatus, SucceededJob};
+pub use run::{Receipt, Run, RunReport, RunSummary, WorkerError};
 #[cfg(feature = "schedule")]
 pub use schedule::{Overlap, Schedule, ScheduleBuilder};
 pub use select::{ErrorCount, ErrorSummary, Selection};
-pub use stats::JobStats;
-pub use status::{JobStatus, StepStatus, SucceededJob};
 pub use store::{DelayReason, GroupStatus, JobState, MemoryStore, Priority};
 #[cfg(feature = "file")]
 pub use store::{FileStore, MemoryDisk};

@@ -2,7 +2,7 @@
 
 use mtaio_core::ConfigError;
 
-use crate::push_all::Chunks;
+use crate::queue::push_all::Chunks;
 use crate::store::{JobStore, QueueInfo, StoreError};
 use crate::{JobQueue, Push, PushAllError, PushError, PushSummary};
 

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use super::reply::Failure;
-use crate::features::Features;
 use crate::queue::Shared;
+use crate::queue::features::Features;
 use crate::select::Action;
 use crate::store::{Counts, QueueInfo, StoreError};
 use crate::sync::lock;

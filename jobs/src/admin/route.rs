@@ -7,7 +7,7 @@ use super::filters::{Filters, parse_criteria};
 use super::json::{bulk_action_name, state_name};
 use super::reply::Failure;
 use crate::JobState;
-use crate::list::MAX_LIMIT;
+use crate::queue::list::MAX_LIMIT;
 use crate::select::{self, Criteria};
 
 /// The longest queue name, job id or group name, in bytes.

@@ -16,10 +16,9 @@ mod enabled {
     use crate::admin::reply::{Failure, quote};
     use crate::queue::Shared;
     use crate::schedule::Control;
-    use crate::sync::lock;
 
     pub(in crate::admin) async fn list(queue: &Shared) -> Result<Vec<Value>, Failure> {
-        let schedules: Vec<_> = lock(&queue.schedules).values().cloned().collect();
+        let schedules = Control::all(queue);
         try_join_all(schedules.iter().map(|schedule| describe(queue, schedule))).await
     }
 
@@ -42,7 +41,7 @@ mod enabled {
         queue: &Shared,
         name: &str,
     ) -> Result<Option<String>, Failure> {
-        let schedule = lock(&queue.schedules).get(name).cloned();
+        let schedule = Control::all(queue).into_iter().find(|schedule| schedule.name() == name);
         let schedule = schedule.ok_or_else(|| Failure::not_found("schedule", name))?;
         schedule.trigger(queue.info.rt.wall_clock()).await.map_err(|error| {
             let message = format!("can't trigger the schedule {}: {error}", quote(name));

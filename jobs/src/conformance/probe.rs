@@ -1,7 +1,7 @@
 //! Finds out which rules a store follows.
 
 use super::HOUR;
-use crate::features::{Claims, declares};
+use crate::queue::features::{Claims, declares};
 use crate::store::{
     Detail, End, Ended, Feature, JobStore, NewJob, QueueInfo, Replace, Start, StoreError,
 };

@@ -6,7 +6,7 @@ mod metrics;
 mod orphans;
 mod workers;
 
-use std::any::{Any, type_name};
+use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,9 +17,10 @@ pub use self::builder::JobsBuilder;
 pub use self::kind::{HandlerResult, JobKind};
 use self::metrics::KindMetrics;
 pub use self::workers::Workers;
-use crate::job::BoxFuture;
 use crate::queue::Shared;
+use crate::queue::push::unregistered;
 use crate::run::PooledRun;
+use crate::sync::BoxFuture;
 use crate::{JobQueue, Priority, Push, PushAllError, PushSummary};
 
 /// All [kinds of job](JobKind) of an application. Clones refer to the same queues.
@@ -164,10 +165,6 @@ impl<C> Jobs<C> {
         crate::admin::Admin::builder()
             .queues(self.kinds.iter().map(|kind| Arc::clone(&kind.shared)))
     }
-}
-
-pub(crate) fn unregistered<K>() -> ConfigError {
-    ConfigError::new("kind", type_name::<K>(), "one that was passed to `register` or `declare`")
 }
 
 impl<C> Clone for Jobs<C> {

@@ -9,8 +9,8 @@ use mtaio_core::{CancellationToken, ConfigError};
 
 use super::{JobKind, Jobs, Kind};
 use crate::RunReport;
-use crate::job::BoxFuture;
 use crate::run::{Observer, Pool, Until};
+use crate::sync::BoxFuture;
 
 /// Starts a schedule, which runs until the result is dropped.
 type StartSchedule = Box<dyn FnOnce() -> Result<Box<dyn Send>, ConfigError> + Send>;

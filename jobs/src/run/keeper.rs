@@ -1,24 +1,21 @@
+//! Decides when a run calls the store.
+
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_channel::oneshot;
 use futures_util::future::{Either, join3, select};
 use mtaio_core::time::timeout;
 use mtaio_runtime::{Instant, Runtime};
 
-use super::link::{Link, Message, Outcome};
-use super::outbox::Outbox;
+use super::link::Link;
 use super::pool::Member;
-use super::priorities::Shares;
-use super::renewal::Leases;
 use super::report::RunReport;
-use super::running::{Context, Running};
+use super::roster::Roster;
 use super::step_writer::keep_writing;
-use crate::log;
 use crate::queue::Shared;
-use crate::store::{End, Started, StoreError, Taken};
+use crate::store::{StoreError, Taken};
 use crate::sync::lock;
 
 /// The task that talks to the store on behalf of one run. It takes jobs, renews their leases, and stores their steps
@@ -36,28 +33,15 @@ use crate::sync::lock;
 ///
 /// # Invariants
 ///
-/// - A job that was taken is in `leases` until its attempt ends. Its outcome is then in `outcomes` until the store has
-///   confirmed it. So each attempt is counted once, and an outcome survives failed calls.
-/// - The keeper takes no more jobs than the run has requested. At most one of `demand` and `surplus` is positive.
-///   In a [pool](super::pool), it takes no more than it was granted.
+/// - The keeper takes no more jobs than the run has requested, or than its [pool](super::pool) has granted.
 /// - At most one take, one renewal, one check and one write of steps are in flight. They run concurrently, so none can
 ///   starve another.
-/// - A lease expires for its worker before it expires in the store: see [`Running::expiry`].
+/// - A lease expires for its worker before it expires in the store: see [`Running::expiry`](crate::attempt::Running::expiry).
 pub(super) struct Keeper {
     queue: Arc<Shared>,
     link: Arc<Link>,
-    context: Arc<Context>,
     until: Until,
-    /// Jobs that were requested and not handed over yet.
-    demand: usize,
-    /// Jobs that were handed over for requests that have since been withdrawn.
-    surplus: usize,
-    leases: Arc<Leases>,
-    shares: Shares,
-    /// Outcomes that the store has not confirmed.
-    outcomes: Outbox,
-    /// The callers waiting for the store to confirm those outcomes.
-    waiters: Vec<oneshot::Sender<()>>,
+    roster: Roster,
     /// When to poll the store next, because a job may become ready without a notification.
     poll_at: Instant,
     /// The queue version to pass to [`JobStore::wait`](crate::store::JobStore::wait).
@@ -65,8 +49,6 @@ pub(super) struct Keeper {
     /// When the backoff after a failed take ends.
     retry_at: Instant,
     consecutive_failures: u32,
-    flush_limit: Duration,
-    report: RunReport,
 }
 
 /// When the keeper stops taking jobs by itself.
@@ -101,41 +83,30 @@ impl Drop for Keeper {
         drop(jobs.try_get_batch(usize::MAX));
         // This wakes the callers that wait for a confirmation.
         drop(messages.try_get_batch(usize::MAX));
-        self.context.writes.close();
-        drop(self.context.writes.try_get_batch(usize::MAX));
+        self.roster.context.writes.close();
+        drop(self.roster.context.writes.try_get_batch(usize::MAX));
     }
 }
 
 impl Keeper {
     pub(super) fn new(queue: &Arc<Shared>, link: &Arc<Link>, until: Until) -> Self {
         let now = queue.info.rt.now();
-        let leases = Arc::default();
-        queue.observe(&leases);
         Self {
             queue: Arc::clone(queue),
             link: Arc::clone(link),
-            context: Arc::new(Context::new(queue)),
             until,
-            demand: 0,
-            surplus: 0,
-            leases,
-            shares: Shares::new(),
-            outcomes: Outbox::default(),
-            waiters: Vec::new(),
+            roster: Roster::new(queue, link),
             poll_at: now,
             version: 0,
             retry_at: now,
             consecutive_failures: 0,
-            // Once the leases have expired, the jobs run again anyway.
-            flush_limit: queue.info.lease,
-            report: RunReport::default(),
         }
     }
 
     /// Works until the run has ended.
     pub(super) async fn run(mut self) -> RunReport {
         let (queue, link) = (Arc::clone(&self.queue), Arc::clone(&self.link));
-        let (leases, context) = (Arc::clone(&self.leases), Arc::clone(&self.context));
+        let (leases, context) = (Arc::clone(&self.roster.leases), Arc::clone(&self.roster.context));
         let dispatching = async {
             while !link.messages.is_closed() {
                 match &link.member {
@@ -151,15 +122,15 @@ impl Keeper {
         );
         select(pin!(dispatching), pin!(upkeep)).await;
         self.flush().await;
-        std::mem::take(&mut self.report)
+        self.roster.finish()
     }
 
     /// Makes one call to the store, or waits until one is needed.
     async fn step(&mut self) {
-        self.receive_messages();
+        self.roster.receive_messages();
         let now = self.queue.info.rt.now();
-        let wants_jobs = self.demand > 0 && !self.link.jobs.is_closed();
-        let call_at = match (self.outcomes.is_empty(), wants_jobs) {
+        let wants_jobs = self.roster.demand > 0 && !self.link.jobs.is_closed();
+        let call_at = match (self.roster.outcomes.is_empty(), wants_jobs) {
             (false, _) => self.retry_at,
             (true, true) => self.poll_at.max(self.retry_at),
             (true, false) => Instant::MAX,
@@ -167,7 +138,7 @@ impl Keeper {
         if now < call_at {
             return self.wait(call_at, wants_jobs && now >= self.retry_at).await;
         }
-        let limit = if wants_jobs { self.demand.min(MAX_BATCH) } else { 0 };
+        let limit = if wants_jobs { self.roster.demand.min(MAX_BATCH) } else { 0 };
         if let Err(error) = self.take(limit).await {
             self.back_off(error);
         }
@@ -175,7 +146,7 @@ impl Keeper {
 
     /// Like [`step`](Self::step), but it watches the queue even without a free worker, and takes what the pool grants.
     async fn step_in_pool(&mut self, member: &Member) {
-        self.receive_messages();
+        self.roster.receive_messages();
         let (now, is_open) = (self.queue.info.rt.now(), !self.link.jobs.is_closed());
         let is_backing_off = now < self.retry_at;
         if is_backing_off || !is_open {
@@ -184,7 +155,7 @@ impl Keeper {
             member.ask();
         }
         let limit = if is_open { member.granted().min(MAX_BATCH) } else { 0 };
-        if is_backing_off || (limit == 0 && self.outcomes.is_empty()) {
+        if is_backing_off || (limit == 0 && self.roster.outcomes.is_empty()) {
             let is_watching = is_open && !is_backing_off && now < self.poll_at;
             let poll_at = if is_watching { self.poll_at } else { Instant::MAX };
             let wake_at = if is_backing_off { self.retry_at } else { poll_at };
@@ -208,69 +179,9 @@ impl Keeper {
             queue.store.wait(&queue.info, version).await;
         };
         match select(link.messages.get(), select(timer, pin!(notified))).await {
-            Either::Left((Ok(message), _)) => self.handle(message),
+            Either::Left((Ok(message), _)) => self.roster.handle(message),
             Either::Right((Either::Right(_), _)) => self.poll_at = queue.info.rt.now(),
             _ => {}
-        }
-    }
-
-    fn receive_messages(&mut self) {
-        for message in self.link.messages.try_get_batch(usize::MAX) {
-            self.handle(message);
-        }
-        // Release surplus jobs only after handling all messages, since a new request often follows a withdrawal.
-        while self.surplus > 0 {
-            let Ok((Started { fence, .. }, _)) = self.link.jobs.try_get() else { break };
-            self.surplus -= 1;
-            self.record(Outcome::released(fence));
-        }
-        if self.outcomes.is_empty() {
-            self.notify_waiters();
-        }
-    }
-
-    fn handle(&mut self, message: Message) {
-        match message {
-            Message::Request(jobs) => self.demand = self.demand.saturating_add(jobs),
-            Message::Withdraw(jobs) => self.surplus = self.surplus.saturating_add(jobs),
-            Message::Ended(outcome, waiter) => {
-                self.record(outcome);
-                self.waiters.extend(waiter);
-            }
-            Message::FlushWithin(limit) => self.flush_limit = limit,
-        }
-        let cancelled = self.demand.min(self.surplus);
-        self.demand -= cancelled;
-        self.surplus -= cancelled;
-    }
-
-    /// Ends an attempt, and queues its outcome for the store.
-    fn record(&mut self, outcome: Outcome) {
-        let Some(running) = self.leases.remove(outcome.fence) else { return };
-        if let Some(member) = &self.link.member {
-            member.ended(&running, outcome.end.as_ref());
-        }
-        let (now, busy) = (running.now(), self.busy() + 1);
-        self.shares.ended(&self.queue.info, running.priority, now - running.taken_at, busy, now);
-        // A revoked lease may mean that the job was removed. If so, reporting any outcome frees the job's key. If not,
-        // the store ignores the outcome.
-        let end = outcome.end.or_else(|| running.state().is_revoked.then_some(End::GivenBack));
-        match (end, outcome.tally) {
-            (Some(end), tally) => self.outcomes.add(running, end, tally),
-            (None, Some(tally)) => tally.count(&self.queue, &mut self.report),
-            (None, None) => {}
-        }
-    }
-
-    /// How many jobs are running, as far as the store knows.
-    fn busy(&self) -> usize {
-        self.leases.len() + self.outcomes.len()
-    }
-
-    fn notify_waiters(&mut self) {
-        for waiter in self.waiters.drain(..) {
-            // The caller may have stopped waiting.
-            let _ = waiter.send(());
         }
     }
 
@@ -279,10 +190,8 @@ impl Keeper {
         let queue = Arc::clone(&self.queue);
         let sent_at = queue.info.rt.now();
         let round = self.link.member.as_ref().map(Member::round);
-        let info = self.shares.with_quotas(&queue.info, self.busy(), sent_at);
-        let taken = self.outcomes.exchange(&queue, &info, limit, &mut self.report).await?;
+        let taken = self.roster.exchange(limit, sent_at).await?;
         self.consecutive_failures = 0;
-        self.notify_waiters();
         self.version = taken.version;
         queue.record_counts(taken.counts);
         let next_due = taken.next_due.unwrap_or(MAX_POLL_INTERVAL).min(MAX_POLL_INTERVAL);
@@ -293,7 +202,7 @@ impl Keeper {
             None if is_done => self.link.jobs.close(),
             None => {}
         }
-        self.hand_over(taken.jobs, sent_at);
+        self.roster.hand_over(taken.jobs, sent_at);
         Ok(())
     }
 
@@ -310,29 +219,9 @@ impl Keeper {
             Until::Idle => {
                 taken.jobs.is_empty()
                     && taken.next_due != Some(Duration::ZERO)
-                    && self.leases.is_empty()
+                    && self.roster.leases.is_empty()
             }
         }
-    }
-
-    fn hand_over(&mut self, jobs: Vec<Started>, sent_at: Instant) {
-        if jobs.is_empty() {
-            return;
-        }
-        let (link, now) = (Arc::clone(&self.link), self.queue.info.rt.now());
-        let _handover = lock(&link.handover);
-        for mut job in jobs {
-            let fence = job.fence;
-            let running = Arc::new(Running::new(&self.context, &mut job, sent_at, now));
-            self.leases.insert(Arc::clone(&running));
-            self.shares.started(running.priority);
-            self.demand = self.demand.saturating_sub(1);
-            if link.jobs.try_put((job, running)).is_err() {
-                // The run began to shut down during the call.
-                self.record(Outcome::released(fence));
-            }
-        }
-        self.leases.notify();
     }
 
     fn back_off(&mut self, error: StoreError) {
@@ -345,14 +234,11 @@ impl Keeper {
     /// Releases the jobs that the run still had, and stores the last outcomes.
     async fn flush(&mut self) {
         self.link.jobs.close();
-        self.receive_messages();
-        for fence in self.leases.fences() {
-            self.record(Outcome::released(fence));
-        }
+        self.roster.release_all();
         let rt = self.queue.info.rt.clone();
         // Try once even after a permanent error, which may have affected only the taking of jobs.
-        let flushed = timeout(&rt, self.flush_limit, async {
-            while !self.outcomes.is_empty() {
+        let flushed = timeout(&rt, self.roster.flush_limit, async {
+            while !self.roster.outcomes.is_empty() {
                 rt.sleep_until(self.retry_at).await;
                 let Err(error) = self.take(0).await else { break };
                 let is_permanent = error.is_permanent();
@@ -363,10 +249,5 @@ impl Keeper {
             }
         });
         let _ = flushed.await;
-        self.report.unconfirmed = self.outcomes.len() as u64;
-        if !self.outcomes.is_empty() {
-            log::unconfirmed(&self.queue.info.name, self.outcomes.len());
-        }
-        self.outcomes.count(&self.queue, &mut self.report);
     }
 }

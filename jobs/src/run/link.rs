@@ -1,21 +1,17 @@
 //! The channels between a run and its [`Keeper`](super::keeper::Keeper).
 
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_channel::oneshot;
 use mtaio_core::queue::Queue;
 
 use super::pool::Member;
-use super::report::Tally;
-use super::running::Running;
+use crate::attempt::{Handed, Outcome};
 use crate::log;
 use crate::queue::Shared;
-use crate::store::{End, Started, StoreError};
+use crate::store::StoreError;
 use crate::sync::lock;
-
-/// A job that the keeper hands to a worker.
-pub(super) type Handed = (Started, Arc<Running>);
 
 /// The length of both queues is bounded by the number of jobs that the run has asked for.
 pub(super) struct Link {
@@ -40,21 +36,6 @@ pub(super) enum Message {
     Ended(Outcome, Option<oneshot::Sender<()>>),
     /// How long the keeper may try to store the last outcomes after the run has ended.
     FlushWithin(Duration),
-}
-
-/// How an attempt ended.
-pub(super) struct Outcome {
-    pub(super) fence: u64,
-    /// `None` if the lease was lost, which the store notices by itself.
-    pub(super) end: Option<End>,
-    pub(super) tally: Option<Tally>,
-}
-
-impl Outcome {
-    /// The job goes back to the queue, and the attempt doesn't count.
-    pub(super) const fn released(fence: u64) -> Self {
-        Self { fence, end: Some(End::GivenBack), tally: Some(Tally::Released) }
-    }
 }
 
 impl Link {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use mtaio_core::Retryable;
 
 use super::renewal::send_updates;
-use super::report::{RunReport, Tally};
-use super::running::Running;
+use super::report::RunReport;
+use crate::attempt::{Running, Tally};
 use crate::queue::Shared;
 use crate::store::{End, Ended, Hold, QueueInfo, StoreError, Taken, Update};
 

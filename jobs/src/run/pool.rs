@@ -17,7 +17,7 @@ use mtaio_core::CancellationToken;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use super::keeper::Until;
-use super::running::Running;
+use crate::attempt::Running;
 use crate::store::{End, Priority, Taken};
 use crate::sync::lock;
 

@@ -9,9 +9,9 @@ use event_listener::Event;
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
 use super::link::Link;
-use super::running::Running;
-use crate::queue::Shared;
-use crate::store::{Hold, StoreError, Update};
+use crate::attempt::Running;
+use crate::queue::{Attempts, Shared};
+use crate::store::{StoreError, Update};
 use crate::sync::lock;
 
 /// The maximum time between renewals, even for long leases. On a store without [`Control`](crate::store::Feature::Control),
@@ -30,7 +30,7 @@ const MAX_BATCH: usize = 1_000;
 
 /// The attempts in progress, by fencing token.
 #[derive(Default)]
-pub(crate) struct Leases {
+pub(super) struct Leases {
     attempts: Mutex<BTreeMap<u64, Arc<Running>>>,
     inserted: Event,
 }
@@ -59,10 +59,6 @@ impl Leases {
 
     pub(super) fn is_empty(&self) -> bool {
         lock(&self.attempts).is_empty()
-    }
-
-    pub(crate) fn oldest_start(&self) -> Option<Instant> {
-        lock(&self.attempts).values().next().map(|running| running.taken_at)
     }
 
     /// The attempts that have not lost their jobs, each with the time of its take or last renewal.
@@ -133,6 +129,12 @@ impl Leases {
     }
 }
 
+impl Attempts for Leases {
+    fn oldest_start(&self) -> Option<Instant> {
+        lock(&self.attempts).values().next().map(|running| running.taken_at)
+    }
+}
+
 /// Sends updates to the store, and records its replies in the attempts.
 pub(super) async fn send_updates(
     queue: &Shared,
@@ -140,7 +142,7 @@ pub(super) async fn send_updates(
 ) -> Result<(), StoreError> {
     for batch in updates.chunks(MAX_BATCH) {
         let sent_at = queue.info.rt.now();
-        let holds = call_store(queue, batch).await?;
+        let holds = queue.update(batch.iter().map(|(_, update)| update.clone()).collect()).await?;
         if holds.len() != batch.len() {
             return Err(StoreError::unavailable("the store returned the wrong number of results"));
         }
@@ -149,17 +151,4 @@ pub(super) async fn send_updates(
         }
     }
     Ok(())
-}
-
-async fn call_store(
-    queue: &Shared,
-    batch: &[(Arc<Running>, Update)],
-) -> Result<Vec<Hold>, StoreError> {
-    let Shared { store, info, features, .. } = queue;
-    if features.control {
-        return store.update(info, batch.iter().map(|(_, update)| update.clone()).collect()).await;
-    }
-    let starts = batch.iter().map(|(_, update)| update.start.clone()).collect();
-    let renewed = store.renew(info, starts).await?;
-    Ok(renewed.into_iter().map(|is_held| if is_held { Hold::Held } else { Hold::Lost }).collect())
 }

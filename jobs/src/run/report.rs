@@ -4,6 +4,7 @@ use std::ops::Deref;
 use thiserror::Error;
 
 use crate::JobStats;
+use crate::attempt::Tally;
 use crate::queue::Shared;
 
 /// The result of a [run](crate::JobQueue::run). It counts attempts, so one job may appear in several fields.
@@ -82,18 +83,6 @@ impl Deref for RunSummary {
 #[error("the job workers stopped")]
 pub struct WorkerError {
     source: Box<dyn Error + Send + Sync>,
-}
-
-/// The counter for the outcome of an attempt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tally {
-    Succeeded,
-    Failed,
-    Dead,
-    Snoozed,
-    Cancelled,
-    Released,
-    Lost,
 }
 
 impl Tally {

@@ -8,11 +8,10 @@ use futures_channel::oneshot;
 use mtaio_core::pipeline::{Outcome, Source};
 use mtaio_runtime::RuntimeExt;
 
-use super::attempt::{Attempt, Conclusion};
 use super::keeper::Until;
-use super::link::{self, Handed, Message};
+use super::link::Message;
 use super::session::{Detached, Session};
-use super::watch::{Stop, stopped};
+use crate::attempt::{self, Attempt, Conclusion, Handed, Stop, stopped};
 use crate::queue::Shared;
 use crate::store::StoreError;
 use crate::sync::lock;
@@ -45,7 +44,7 @@ impl<T: Send + 'static> Source for JobQueue<T> {
     }
 
     async fn take_batch(&self, max: usize) -> Result<Vec<(Job<T>, Receipt)>, StoreError> {
-        let session = self.shared.session();
+        let session = shared_session(&self.shared);
         loop {
             let (mut jobs, mut hooks) = (Vec::new(), Vec::new());
             for job in session.receive(max.max(1)).await? {
@@ -140,7 +139,7 @@ impl Session {
     fn conclude(
         self: &Arc<Self>,
         attempt: &Attempt,
-        outcome: link::Outcome,
+        outcome: attempt::Outcome,
         waiter: Option<oneshot::Sender<()>>,
     ) -> Option<HookTask> {
         let outcome = match attempt.conclude(outcome) {
@@ -189,15 +188,15 @@ impl Drop for Request<'_> {
     }
 }
 
-impl Shared {
-    /// The session that all pipelines share. It ends when the last receipt is dropped.
-    fn session(self: &Arc<Self>) -> Arc<Session> {
-        let mut current = lock(&self.session);
-        if let Some(session) = current.upgrade().filter(|session| !session.0.jobs.is_closed()) {
-            return session;
-        }
-        let (session, _keeper) = Session::start(self, Until::Stopped, None);
-        *current = Arc::downgrade(&session);
-        session
+/// The session that all pipelines share. It ends when the last receipt is dropped.
+fn shared_session(queue: &Arc<Shared>) -> Arc<Session> {
+    let mut current = lock(&queue.session);
+    let session =
+        current.as_ref().and_then(|session| session.upgrade()?.downcast::<Session>().ok());
+    if let Some(session) = session.filter(|session| !session.0.jobs.is_closed()) {
+        return session;
     }
+    let (session, _keeper) = Session::start(queue, Until::Stopped, None);
+    *current = Some(Arc::<Session>::downgrade(&session));
+    session
 }

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_channel::oneshot;
 use mtaio_core::queue::Queue;
 use mtaio_runtime::{Runtime, RuntimeExt};
 
 use super::link::Link;
 use super::renewal::send_updates;
-use super::running::Running;
+use crate::attempt::{Running, Write};
 use crate::queue::Shared;
-use crate::store::{StoreError, StoredStep, Update};
+use crate::store::{StoreError, Update};
 
 /// A batch ends when it reaches either of these.
 const BATCH_STEPS: usize = 256;
@@ -21,13 +20,6 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The backoff after a failed write starts at the minimum, and doubles up to the maximum.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-
-pub(super) struct Write {
-    pub(super) running: Arc<Running>,
-    pub(super) step: StoredStep,
-    /// Dropped without a reply if the attempt is over.
-    pub(super) reply: oneshot::Sender<Result<(), Arc<StoreError>>>,
-}
 
 /// Stores steps until `writes` is closed.
 pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &Link) {

@@ -1,25 +1,18 @@
-//! Calls the handler for each job that the keeper hands over, and reports the outcomes.
+//! Starts an attempt for each job that the keeper hands over, and reports the outcomes.
 
-use std::error::Error;
 use std::future::{Future, poll_fn};
-use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use mtaio_core::callback::Callback;
-use mtaio_core::{CancellationToken, Deferral, Retryable, with_causes};
+use mtaio_core::CancellationToken;
 use mtaio_runtime::{Instant, Runtime};
 
-use super::attempt::{Attempt, Conclusion};
-use super::link::{Handed, Link, Message, Outcome};
-use super::watch;
-use crate::job::BoxFuture;
+use super::link::{Link, Message};
+use crate::attempt::{Handed, Outcome};
 use crate::queue::Shared;
 use crate::store::Started;
-use crate::{GiveUp, Job, JobQueue, log};
 
 /// Runs jobs until the job queue is closed and all jobs have ended, or until the drain times out. Returns the drain's
 /// deadline.
@@ -70,69 +63,4 @@ where
         timer.map(|()| drained_at)
     })
     .await
-}
-
-/// A call to the user's handler, which is made on the first poll.
-type Handler<'a> = BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>>;
-
-/// Decodes a job and binds it to its handler. No other part of an attempt is compiled per handler.
-type Begin<'a> = Box<dyn FnOnce(&mut Attempt, Started) -> Result<Handler<'a>, Outcome> + Send + 'a>;
-
-/// Runs one attempt, from decoding the job to its outcome.
-pub(super) fn run_attempt<'a, T, F, O, E>(
-    queue: &JobQueue<T>,
-    job: Handed,
-    work: F,
-) -> BoxFuture<'a, Outcome>
-where
-    T: Send + 'static,
-    F: Callback<Job<T>, Output = Result<O, E>> + Send + 'a,
-    F::Future: Send + 'a,
-    E: Into<Box<dyn Error + Send + Sync>>,
-{
-    let typed = queue.clone();
-    let begin: Begin<'a> = Box::new(move |attempt, started| match attempt.begin(&typed, started) {
-        Ok(job) => Ok(Box::pin(async move { work.call(job).await.map(drop).map_err(Into::into) })),
-        Err(outcome) => Err(outcome),
-    });
-    boxed_attempt(Arc::clone(&queue.shared), job, begin)
-}
-
-/// Even a non-generic `async fn` is compiled in the crate that polls it. The box keeps it in ours.
-fn boxed_attempt(queue: Arc<Shared>, job: Handed, begin: Begin<'_>) -> BoxFuture<'_, Outcome> {
-    Box::pin(attempt(queue, job, begin))
-}
-
-async fn attempt(queue: Arc<Shared>, job: Handed, begin: Begin<'_>) -> Outcome {
-    let (started, running) = job;
-    let mut attempt = Attempt::new(&queue, &started, Arc::clone(&running));
-    let number = attempt.number;
-    let run = async move {
-        // User code runs not only in the handler, but also in the decoder and in an error's `Display` and destructor.
-        let calling = call_handler(&mut attempt, started, begin);
-        let ended = AssertUnwindSafe(calling).catch_unwind().await;
-        let outcome = ended.unwrap_or_else(|panic| attempt.panicked(panic));
-        match attempt.conclude(outcome) {
-            Conclusion::Ready(outcome) => outcome,
-            Conclusion::Pending(outcome) => outcome.await,
-        }
-    };
-    log::in_span(queue.info.name(), &running.start.id, number, run).await
-}
-
-async fn call_handler(attempt: &mut Attempt, started: Started, begin: Begin<'_>) -> Outcome {
-    let handler = match begin(attempt, started) {
-        Ok(handler) => handler,
-        Err(outcome) => return outcome,
-    };
-    let error = match watch::supervise(&attempt.running, handler).await {
-        Err(stop) => return attempt.stopped(stop),
-        Ok(Ok(())) => return attempt.succeeded(),
-        Ok(Err(error)) => error,
-    };
-    let (text, deferral) = (with_causes(&*error), Deferral::find(&*error));
-    if GiveUp::is_in(&*error) {
-        return attempt.gave_up(text, deferral);
-    }
-    attempt.returned_error(text, error.retry_after(), deferral)
 }

@@ -9,7 +9,7 @@ use super::calendar::Calendar;
 use super::options::PushOptions;
 use super::task::{Make, ScheduleTask};
 use super::{Control, Name, Overlap, Schedule};
-use crate::push::Prepare;
+use crate::queue::push::Prepare;
 use crate::{JobQueue, Priority};
 
 /// The minimum `skip_after`. With a lower value, a single failed store call could cause a run to be skipped.

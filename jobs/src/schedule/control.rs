@@ -42,6 +42,11 @@ impl Control {
         (control, receiver)
     }
 
+    /// Returns the schedules of a queue that run in this process, ordered by name.
+    pub(crate) fn all(queue: &Shared) -> Vec<Arc<Self>> {
+        lock(&queue.schedules).values().filter_map(|any| Arc::clone(any).downcast().ok()).collect()
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.name
     }

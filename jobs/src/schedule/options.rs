@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mtaio_core::ConfigError;
 
-use crate::features::Features;
-use crate::push::Prepare;
+use crate::queue::features::Features;
+use crate::queue::push::Prepare;
 use crate::validate::{check_name, check_not_zero};
 use crate::{Priority, Push};
 

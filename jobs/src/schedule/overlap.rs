@@ -151,18 +151,8 @@ impl<'a> Runs<'a> {
     async fn must_remove(&self, overlap: Overlap, run: &JobRecord) -> Result<bool, StoreError> {
         let is_replaced = overlap == Overlap::Replace
             && (!run.state.is_final() || run.state == JobState::Unknown);
-        Ok(is_replaced || (self.has_failed(run) && self.queue.lacks(Feature::Lifecycle).await?))
-    }
-
-    /// Returns whether a run is awaiting a retry, as far as its record shows.
-    fn has_failed(&self, run: &JobRecord) -> bool {
-        let features = self.queue.features;
-        match run.delay_reason {
-            Some(reason) if features.lifecycle => reason == DelayReason::AwaitingRetry,
-            // Older stores don't say why a job is delayed. But a snooze or a sleep uses no attempt,
-            // and needs `Control`.
-            _ => run.state == JobState::Delayed && (run.attempts > 0 || !features.control),
-        }
+        Ok(is_replaced
+            || (self.queue.is_awaiting_retry(run) && self.queue.lacks(Feature::Lifecycle).await?))
     }
 
     /// Removes the displaced runs that are dead, except for the latest one.

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::scan::Scan;
+use crate::queue::error_pattern::pattern_of;
 use crate::store::{JobRecord, StoreError};
 
 /// How many jobs a summary reads: twice the default `max_dead`.
@@ -14,13 +15,6 @@ const MAX_PAGES: usize = 100;
 
 /// How many patterns a summary has.
 const MAX_PATTERNS: usize = 100;
-
-/// The maximum length of a pattern in bytes. It has to fit in a URL.
-const MAX_PATTERN_LEN: usize = 500;
-
-/// After one of these words, a number from 400 to 599 is a status code.
-const BEFORE_STATUS_CODE: [&str; 8] =
-    ["status", "code", "http", "smtp", "error", "returned", "responded", "replied"];
 
 /// The errors of some jobs. See [`Selection::errors`](super::Selection::errors).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,50 +66,4 @@ fn count(job: JobRecord, counts: &mut BTreeMap<String, ErrorCount>) {
     let pattern = pattern_of(&example);
     let entry = counts.entry(pattern.clone());
     entry.or_insert(ErrorCount { pattern, count: 0, example_id: job.id, example }).count += 1;
-}
-
-/// Folds the parts of a message that differ from job to job.
-pub(super) fn pattern_of(message: &str) -> String {
-    let folded = fold_rejected_string(message);
-    let (mut pattern, mut previous) = (String::new(), "");
-    let mut rest = folded.as_deref().unwrap_or(message);
-    while let Some(start) = rest.find(char::is_alphanumeric) {
-        let (gap, tail) = rest.split_at(start);
-        let word = first_word(tail);
-        rest = &tail[word.len()..];
-        pattern.push_str(gap);
-        let may_vary = word.contains(|char: char| char.is_ascii_digit() || char == '@');
-        if may_vary && !is_status_code(previous, word, rest) {
-            // `previous` stays, so that `HTTP/1.1 503` keeps its code.
-            pattern.push('*');
-        } else {
-            pattern.push_str(word);
-            previous = word;
-        }
-    }
-    pattern.push_str(rest);
-    while pattern.len() > MAX_PATTERN_LEN {
-        pattern.pop();
-    }
-    pattern
-}
-
-/// Folds the part of a payload that serde quotes, as in `invalid type: string "Ada", expected u64`.
-fn fold_rejected_string(message: &str) -> Option<String> {
-    let (before, rest) = message.split_once(": string \"")?;
-    let (_, expected) = rest.rsplit_once("\", expected ")?;
-    Some(format!("{before}: string \"*\", expected {expected}"))
-}
-
-/// A word may have punctuation inside, as UUIDs, host names and mail addresses do.
-fn first_word(text: &str) -> &str {
-    let end = text.find(|char: char| !char.is_alphanumeric() && !"-_.@+".contains(char));
-    text[..end.unwrap_or(text.len())].trim_end_matches(|char: char| !char.is_alphanumeric())
-}
-
-fn is_status_code(previous: &str, word: &str, rest: &str) -> bool {
-    // As in `403 Forbidden`.
-    let has_phrase = matches!(rest.as_bytes(), [b' ', b'A'..=b'Z', b'a'..=b'z', ..]);
-    word.parse().is_ok_and(|code: u16| (400..600).contains(&code))
-        && (has_phrase || BEFORE_STATUS_CODE.iter().any(|word| previous.eq_ignore_ascii_case(word)))
 }

@@ -1,7 +1,6 @@
 //! Bulk actions on the jobs that match a filter.
 
 mod action;
-mod criteria;
 mod errors;
 mod scan;
 
@@ -12,11 +11,11 @@ use std::time::Duration;
 pub(crate) use self::action::Action;
 #[cfg(feature = "admin")]
 pub(crate) use self::action::Progress;
-pub(crate) use self::criteria::Criteria;
 pub use self::errors::{ErrorCount, ErrorSummary};
 pub(crate) use self::scan::Scan;
 use crate::JobQueue;
 use crate::queue::Shared;
+pub(crate) use crate::queue::criteria::Criteria;
 #[cfg(doc)]
 use crate::store::Feature;
 use crate::store::{DelayReason, JobState, StoreError};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
 use super::{Selection, invalid};
-use crate::list::MAX_LIMIT;
+use crate::queue::list::MAX_LIMIT;
 use crate::store::{Detail, Feature, Filter, JobRecord, JobState, StoreError};
 
 /// Stores round their times to milliseconds.

@@ -17,7 +17,7 @@ use mtaio_sim::{Explore, Sim};
 use super::effects::{Effects, Journal};
 use super::process::Process;
 use super::report::{CRASH, CrashFailure, Finding, Problem};
-use crate::push::Prepare;
+use crate::queue::push::Prepare;
 use crate::sync::lock;
 use crate::{Job, JobKind, JobQueue, JobQueueBuilder, JobState, MemoryStore};
 

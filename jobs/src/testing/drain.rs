@@ -6,11 +6,12 @@ use std::time::{Duration, SystemTime};
 
 use thiserror::Error;
 
-use crate::job::BoxFuture;
+use crate::attempt::Running;
 use crate::kinds::Kind;
-use crate::list::MAX_LIMIT;
-use crate::run::{Observer, Running};
+use crate::queue::list::MAX_LIMIT;
+use crate::run::Observer;
 use crate::store::{End, Feature, Filter, JobState, StoreError};
+use crate::sync::BoxFuture;
 use crate::sync::lock;
 use crate::{Jobs, RunReport, RunSummary, WorkerError};
 

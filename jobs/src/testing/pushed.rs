@@ -1,7 +1,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::list::MAX_LIMIT;
+use crate::queue::list::MAX_LIMIT;
 use crate::store::{Detail, JobState};
 use crate::{JobError, JobQueue, JobStatus};
 

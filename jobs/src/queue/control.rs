@@ -1,13 +1,14 @@
 //! Looking up, awaiting, cancelling and pausing jobs.
 //!
-//! The operations are implemented on [`Shared`], so that they work for queues of any payload type.
+//! The operations are implemented on [`Shared`](super::Shared), so that they work for queues of any payload type.
 
 use mtaio_core::time::until_deadline;
 use serde::de::DeserializeOwned;
 
-use crate::queue::Shared;
-use crate::store::{Command, DelayReason, Detail, Feature, JobRecord, JobState, StoreError};
-use crate::validate::check_name;
+use super::waiters;
+use crate::store::{Command, StoreError};
+#[cfg(doc)]
+use crate::store::{Feature, JobState};
 use crate::{JobError, JobQueue, JobStatus, WaitError};
 
 impl<T> JobQueue<T> {
@@ -71,7 +72,7 @@ impl<T> JobQueue<T> {
     ///
     /// Dropping the future loses nothing.
     pub async fn wait(&self, id: &str) -> Result<JobStatus, WaitError> {
-        Ok(until_deadline(&self.shared.info.rt, self.shared.wait(id)).await??)
+        Ok(until_deadline(&self.shared.info.rt, waiters::wait(&self.shared, id)).await??)
     }
 
     /// Cancels a job. Returns `false` if it has already ended or been cancelled, or is unknown. A
@@ -154,57 +155,5 @@ impl<T> JobQueue<T> {
     /// If the future is dropped, the queue may or may not have been resumed.
     pub async fn resume(&self) -> Result<bool, StoreError> {
         Ok(self.shared.control(Command::Resume).await? > 0)
-    }
-}
-
-impl Shared {
-    pub(crate) async fn status(&self, id: &str) -> Result<JobStatus, StoreError> {
-        self.find(id, Detail::Full).await.map(JobStatus::new)
-    }
-
-    async fn find(&self, id: &str, detail: Detail) -> Result<JobRecord, StoreError> {
-        self.features.require(Feature::Control)?;
-        let found = match check_name("id", id) {
-            Ok(()) => self.store.find(&self.info, vec![id.to_owned()], detail).await?.pop(),
-            // No job can have this id.
-            Err(_) => None,
-        };
-        Ok(found.flatten().unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)))
-    }
-
-    /// Cancels up to 1,000 jobs, and returns how many that affected.
-    pub(crate) async fn cancel(&self, mut ids: Vec<String>) -> Result<usize, StoreError> {
-        if self.settings.compensate_on_cancel {
-            // A store without the feature would delete the steps that have to be undone.
-            self.verify(Feature::Lifecycle).await?;
-        }
-
-        ids.retain(|id| check_name("id", id).is_ok());
-        let cancelled = self.control(Command::Cancel(ids.clone())).await?;
-        self.wake_waiters(ids.iter().map(String::as_str));
-        self.add(cancelled as u64, |stats| &mut stats.cancelled);
-        Ok(cancelled)
-    }
-
-    pub(crate) async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
-        self.features.require(Feature::Repair)?;
-        let is_possible = check_name("id", id).is_ok();
-        Ok(is_possible && self.make_due(vec![id.to_owned()], None).await? > 0)
-    }
-
-    /// Sends [`Command::RunNow`].
-    pub(crate) async fn make_due(
-        &self,
-        ids: Vec<String>,
-        reason: Option<DelayReason>,
-    ) -> Result<usize, StoreError> {
-        let feature = Feature::Repair;
-        let changed = self.try_control(feature, Command::RunNow(ids, reason)).await?;
-        changed.ok_or(StoreError::Unsupported { feature })
-    }
-
-    pub(crate) async fn control(&self, command: Command) -> Result<usize, StoreError> {
-        self.features.require(Feature::Control)?;
-        self.store.control(&self.info, command).await
     }
 }

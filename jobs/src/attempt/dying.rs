@@ -11,12 +11,11 @@ use futures_util::FutureExt;
 use mtaio_core::time::Deadline;
 use mtaio_runtime::{Panic, RuntimeExt};
 
-use super::link::Outcome;
-use super::report::Tally;
+use super::outcome::{Outcome, Tally};
 use super::running::Running;
-use crate::dead_hook::BoundHook;
 use crate::log;
 use crate::queue::Shared;
+use crate::queue::dead_hook::BoundHook;
 use crate::store::{End, Hold, Update};
 
 const HOOK_TIMEOUT: Duration = Duration::from_secs(30);

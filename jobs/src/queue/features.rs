@@ -7,7 +7,6 @@ use std::sync::OnceLock;
 
 use mtaio_core::Retryable;
 
-use crate::queue::Shared;
 use crate::store::{Command, Feature, JobStore, QueueInfo, StoreError};
 
 /// The features that a store which claims everything is presumed to have. Never add one: the
@@ -110,34 +109,5 @@ async fn rejects(
     match store.control(queue, command).await {
         Err(error) if error.is_retryable() => Err(error),
         reply => Ok(reply.is_err()),
-    }
-}
-
-impl Shared {
-    /// Returns whether the store lacks a feature, whatever it claims. This may call the store, so
-    /// use it where a reply is in doubt or where none would show the lack.
-    pub(crate) async fn lacks(&self, feature: Feature) -> Result<bool, StoreError> {
-        Ok(self.features.require(feature).is_err()
-            || self.claims.is_false(&*self.store, &self.info, feature).await?)
-    }
-
-    /// Fails if the store [lacks](Self::lacks) a feature.
-    pub(crate) async fn verify(&self, feature: Feature) -> Result<(), StoreError> {
-        if self.lacks(feature).await? { Err(StoreError::Unsupported { feature }) } else { Ok(()) }
-    }
-
-    /// Sends a command that belongs to `feature`. Returns `None` if the store lacks that feature.
-    pub(crate) async fn try_control(
-        &self,
-        feature: Feature,
-        command: Command,
-    ) -> Result<Option<usize>, StoreError> {
-        if self.features.require(feature).is_err() {
-            return Ok(None);
-        }
-        match self.store.control(&self.info, command).await {
-            Err(error) if !error.is_retryable() && self.lacks(feature).await? => Ok(None),
-            reply => reply.map(Some),
-        }
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use mtaio_core::{ConfigError, Retryable};
 use thiserror::Error;
 
-use crate::job::BoxFuture;
-use crate::queue::Shared;
+use super::Shared;
 use crate::store::{NewJob, StoreError};
+use crate::sync::BoxFuture;
 use crate::{JobQueue, Push, PushError};
 
 /// A chunk ends when it reaches either of these.
@@ -84,7 +84,7 @@ impl<T: 'static> JobQueue<T> {
         I::IntoIter: Send + 'a,
     {
         let chunks = self.encode_chunks(pushes.into_iter(), "the queue of `push_all`");
-        Box::pin(self.shared.push_all(chunks))
+        Box::pin(push_all(&self.shared, chunks))
     }
 
     /// Encodes pushes lazily. A push for another queue is an error, which names the `expected` one.
@@ -126,49 +126,46 @@ impl<T: 'static> JobQueue<T> {
 /// argument is a reference.
 pub(crate) type Chunks<'a> = Box<dyn Iterator<Item = Result<Vec<NewJob>, PushError>> + Send + 'a>;
 
-impl Shared {
-    async fn push_all(&self, chunks: Chunks<'_>) -> Result<PushSummary, PushAllError> {
-        let mut confirmed = PushSummary::default();
-        for chunk in chunks {
-            let chunk =
-                chunk.map_err(|source| PushAllError { confirmed, in_doubt: Vec::new(), source })?;
-            confirmed = self.push_chunk(chunk, confirmed).await?;
-        }
-        Ok(confirmed)
+async fn push_all(queue: &Shared, chunks: Chunks<'_>) -> Result<PushSummary, PushAllError> {
+    let mut confirmed = PushSummary::default();
+    for chunk in chunks {
+        let chunk =
+            chunk.map_err(|source| PushAllError { confirmed, in_doubt: Vec::new(), source })?;
+        confirmed = push_chunk(queue, chunk, confirmed).await?;
     }
+    Ok(confirmed)
+}
 
-    /// Stores a chunk, and adds its jobs to `confirmed`.
-    async fn push_chunk(
-        &self,
-        chunk: Vec<NewJob>,
-        mut confirmed: PushSummary,
-    ) -> Result<PushSummary, PushAllError> {
-        let ids: Vec<_> = chunk.iter().map(|job| job.id.clone()).collect();
-        let failed = |confirmed, id: &String, in_doubt: &[String], error| PushAllError {
-            confirmed,
-            in_doubt: in_doubt.to_vec(),
-            source: self.push_failed(id.clone(), error),
-        };
-        let results = self.store.push_all(&self.info, chunk).await;
-        let mut results =
-            results.map_err(|error| failed(confirmed, &ids[0], &ids, error))?.into_iter();
-        for (index, id) in ids.iter().enumerate() {
-            match results.next() {
-                Some(Ok(pushed)) => {
-                    self.record_counts(pushed.counts);
-                    confirmed.new += usize::from(pushed.is_new);
-                    confirmed.duplicates += usize::from(!pushed.is_new);
-                }
-                Some(Err(error @ StoreError::Unavailable { .. })) => {
-                    return Err(failed(confirmed, id, &ids[index..=index], error));
-                }
-                Some(Err(error)) => return Err(failed(confirmed, id, &[], error)),
-                None => {
-                    let error = StoreError::unavailable("the store returned too few results");
-                    return Err(failed(confirmed, id, &ids[index..], error));
-                }
+/// Stores a chunk, and adds its jobs to `confirmed`.
+async fn push_chunk(
+    queue: &Shared,
+    chunk: Vec<NewJob>,
+    mut confirmed: PushSummary,
+) -> Result<PushSummary, PushAllError> {
+    let ids: Vec<_> = chunk.iter().map(|job| job.id.clone()).collect();
+    let failed = |confirmed, id: &String, in_doubt: &[String], error| PushAllError {
+        confirmed,
+        in_doubt: in_doubt.to_vec(),
+        source: queue.push_failed(id.clone(), error),
+    };
+    let results = queue.store.push_all(&queue.info, chunk).await;
+    let mut results = results.map_err(|error| failed(confirmed, &ids[0], &ids, error))?.into_iter();
+    for (index, id) in ids.iter().enumerate() {
+        match results.next() {
+            Some(Ok(pushed)) => {
+                queue.record_counts(pushed.counts);
+                confirmed.new += usize::from(pushed.is_new);
+                confirmed.duplicates += usize::from(!pushed.is_new);
+            }
+            Some(Err(error @ StoreError::Unavailable { .. })) => {
+                return Err(failed(confirmed, id, &ids[index..=index], error));
+            }
+            Some(Err(error)) => return Err(failed(confirmed, id, &[], error)),
+            None => {
+                let error = StoreError::unavailable("the store returned too few results");
+                return Err(failed(confirmed, id, &ids[index..], error));
             }
         }
-        Ok(confirmed)
     }
+    Ok(confirmed)
 }

@@ -15,8 +15,8 @@ use futures_util::future::{Either, join, select};
 use mtaio_core::Retryable;
 use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime, RuntimeExt, Task};
 
+use super::Shared;
 use crate::JobStatus;
-use crate::queue::Shared;
 use crate::store::{Detail, Feature, JobRecord, JobState, StoreError};
 use crate::sync::lock;
 use crate::validate::check_name;
@@ -70,85 +70,83 @@ struct Waiter {
     reached_at: Instant,
 }
 
-impl Shared {
-    pub(crate) async fn wait(self: &Arc<Self>, id: &str) -> Result<JobStatus, StoreError> {
-        self.features.require(Feature::Control)?;
-        if check_name("id", id).is_err() {
-            return self.status(id).await;
-        }
-        let (reply, replied) = oneshot::channel();
-        let poller = self.poller();
-        let _registration = Registration { ticket: poller.waiters.add(id, reply), poller };
-        replied.await.unwrap_or(Err(StoreError::RuntimeGone))
+pub(super) async fn wait(queue: &Arc<Shared>, id: &str) -> Result<JobStatus, StoreError> {
+    queue.features.require(Feature::Control)?;
+    if check_name("id", id).is_err() {
+        return queue.status(id).await;
     }
+    let (reply, replied) = oneshot::channel();
+    let poller = poller(queue);
+    let _registration = Registration { ticket: poller.waiters.add(id, reply), poller };
+    replied.await.unwrap_or(Err(StoreError::RuntimeGone))
+}
 
-    /// Has the waiters of these jobs look at them now, because they may have ended.
-    pub(crate) fn wake_waiters<'a>(&self, ids: impl IntoIterator<Item = &'a str>) {
-        let Some(poller) = lock(&self.poller).upgrade() else { return };
-        let mut state = lock(&poller.waiters.state);
-        let State { waiting, urgent, .. } = &mut *state;
-        for id in ids {
-            let of_job = waiting.range((id.to_owned(), 0)..).take_while(|((job, _), _)| job == id);
-            urgent.extend(of_job.map(|(ticket, _)| ticket.clone()));
-        }
-        drop(state);
-        poller.waiters.has_urgent.notify(1);
+/// Has the waiters of these jobs look at them now, because they may have ended.
+pub(super) fn wake<'a>(queue: &Shared, ids: impl IntoIterator<Item = &'a str>) {
+    let Some(poller) = lock(&queue.poller).upgrade() else { return };
+    let mut state = lock(&poller.waiters.state);
+    let State { waiting, urgent, .. } = &mut *state;
+    for id in ids {
+        let of_job = waiting.range((id.to_owned(), 0)..).take_while(|((job, _), _)| job == id);
+        urgent.extend(of_job.map(|(ticket, _)| ticket.clone()));
     }
+    drop(state);
+    poller.waiters.has_urgent.notify(1);
+}
 
-    fn poller(self: &Arc<Self>) -> Arc<Poller> {
-        let mut current = lock(&self.poller);
-        if let Some(poller) = current.upgrade() {
-            return poller;
-        }
-        let waiters = Arc::new(Waiters {
-            queue: Arc::downgrade(self),
-            rt: self.info.rt.clone(),
-            state: Mutex::default(),
-            has_urgent: Event::new(),
-            has_checked: Event::new(),
-        });
-        let closing = Closing(Arc::clone(&waiters));
-        let poller = Arc::new(Poller { waiters, task: Mutex::new(None) });
-        *current = Arc::downgrade(&poller);
-        drop(current);
-        let serve = async move {
-            let Closing(waiters) = &closing;
-            join(waiters.serve_urgent(), waiters.keep_polling()).await;
-        };
-        let spawn = || self.info.rt.spawn_named(format!("job waiters {}", self.info.name), serve);
-        let task = Ambient::current().without_deadline().enter(spawn);
-        *lock(&poller.task) = Some(task);
-        poller
+fn poller(queue: &Arc<Shared>) -> Arc<Poller> {
+    let mut current = lock(&queue.poller);
+    if let Some(poller) = current.upgrade() {
+        return poller;
     }
+    let waiters = Arc::new(Waiters {
+        queue: Arc::downgrade(queue),
+        rt: queue.info.rt.clone(),
+        state: Mutex::default(),
+        has_urgent: Event::new(),
+        has_checked: Event::new(),
+    });
+    let closing = Closing(Arc::clone(&waiters));
+    let poller = Arc::new(Poller { waiters, task: Mutex::new(None) });
+    *current = Arc::downgrade(&poller);
+    drop(current);
+    let serve = async move {
+        let Closing(waiters) = &closing;
+        join(waiters.serve_urgent(), waiters.keep_polling()).await;
+    };
+    let spawn = || queue.info.rt.spawn_named(format!("job waiters {}", queue.info.name), serve);
+    let task = Ambient::current().without_deadline().enter(spawn);
+    *lock(&poller.task) = Some(task);
+    poller
+}
 
-    /// Returns the statuses of those jobs that have ended, without reading the payloads and steps of the others.
-    async fn final_statuses(
-        &self,
-        ids: Vec<String>,
-    ) -> Result<BTreeMap<String, JobStatus>, StoreError> {
-        let ended = self.final_records(ids, Detail::Summary).await?;
-        // A job may have been retried or replaced in between.
-        let ended = self.final_records(ended.into_iter().map(|job| job.id).collect(), Detail::Full);
-        Ok(ended.await?.into_iter().map(|job| (job.id.clone(), JobStatus::new(job))).collect())
-    }
+/// Returns the statuses of those jobs that have ended, without reading the payloads and steps of the others.
+async fn final_statuses(
+    queue: &Shared,
+    ids: Vec<String>,
+) -> Result<BTreeMap<String, JobStatus>, StoreError> {
+    let ended = final_records(queue, ids, Detail::Summary).await?;
+    // A job may have been retried or replaced in between.
+    let ended = final_records(queue, ended.into_iter().map(|job| job.id).collect(), Detail::Full);
+    Ok(ended.await?.into_iter().map(|job| (job.id.clone(), JobStatus::new(job))).collect())
+}
 
-    async fn final_records(
-        &self,
-        ids: Vec<String>,
-        detail: Detail,
-    ) -> Result<Vec<JobRecord>, StoreError> {
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let found = self.store.find(&self.info, ids.clone(), detail).await?;
-        if found.len() != ids.len() {
-            return Err(StoreError::unavailable("the store returned the wrong number of results"));
-        }
-        let records = found.into_iter().zip(ids);
-        let records =
-            records.map(|(job, id)| job.unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)));
-        Ok(records.filter(|job| job.state.is_final()).collect())
+async fn final_records(
+    queue: &Shared,
+    ids: Vec<String>,
+    detail: Detail,
+) -> Result<Vec<JobRecord>, StoreError> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
     }
+    let found = queue.store.find(&queue.info, ids.clone(), detail).await?;
+    if found.len() != ids.len() {
+        return Err(StoreError::unavailable("the store returned the wrong number of results"));
+    }
+    let records = found.into_iter().zip(ids);
+    let records =
+        records.map(|(job, id)| job.unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)));
+    Ok(records.filter(|job| job.state.is_final()).collect())
 }
 
 impl Waiters {
@@ -217,7 +215,7 @@ impl Waiters {
             let ids = batch.iter().map(|tickets| tickets[0].0.clone()).collect();
             // Only a call keeps the store open, so a caller can close it as soon as its wait is over.
             let result = match self.queue.upgrade() {
-                Some(queue) => queue.final_statuses(ids).await,
+                Some(queue) => final_statuses(&queue, ids).await,
                 None => break,
             };
             for ticket in batch.iter().copied().flatten() {

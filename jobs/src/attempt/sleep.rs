@@ -9,8 +9,9 @@ use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
 use super::running::Running;
 use super::steps::{InProgress, micros};
+use crate::JobError;
+use crate::format::step_value;
 use crate::store::StoredStep;
-use crate::{JobError, step_value};
 
 impl Running {
     pub(crate) async fn sleep(

@@ -3,7 +3,8 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{JobError, json};
+use super::json;
+use crate::JobError;
 
 /// The name under which the cursor is stored.
 pub(crate) const CURSOR: &str = "";

@@ -1,19 +1,17 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::ops::Deref;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::run::Running;
+use super::Running;
+use crate::format::{idempotency_key, step_value};
 use crate::store::{Ended, Priority, Started};
-use crate::{JobError, Snooze, Step, idempotency_key, step_value};
-
-/// Defined here so that public signatures name no type of another crate.
-pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+use crate::sync::BoxFuture;
+use crate::{JobError, Snooze, Step};
 
 /// A running job: its value and its metadata. It dereferences to the value.
 ///

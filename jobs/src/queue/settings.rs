@@ -6,7 +6,7 @@ use mtaio_core::ConfigError;
 use mtaio_core::limit::Rate;
 use mtaio_core::time::{Backoff, Jitter};
 
-use crate::features::Features;
+use super::features::Features;
 use crate::store::{GroupLimits, GroupRate};
 use crate::validate::check_not_zero;
 

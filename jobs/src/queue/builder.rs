@@ -1,7 +1,7 @@
 use std::error::Error;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio_core::ConfigError;
@@ -11,13 +11,10 @@ use mtaio_core::limit::Rate;
 use mtaio_core::time::Backoff;
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use crate::dead_hook::DeadHook;
-use crate::features::{Claims, Features};
-use crate::observed::Observed;
-use crate::queue::Shared;
-use crate::settings::Settings;
-use crate::store::{JobStore, QueueInfo};
-use crate::validate::check_name;
+use super::Shared;
+use super::dead_hook::DeadHook;
+use super::settings::Settings;
+use crate::store::JobStore;
 use crate::{FailedJob, JobQueue};
 
 /// Settings of a [`JobQueue`]. See [`JobQueue::builder`].
@@ -340,44 +337,5 @@ impl<T, C> JobQueueBuilder<T, C> {
         let Self { name, codec, settings, on_dead, .. } = self;
         let shared = Shared::new(name, settings, rt, store, has_suspect)?;
         Ok(JobQueue { shared, codec: Arc::new(codec), on_dead })
-    }
-}
-
-impl Shared {
-    /// Validates the settings, and builds the part of a queue that doesn't depend on its job type.
-    fn new(
-        name: String,
-        settings: Settings,
-        rt: &DynRuntime,
-        store: Arc<dyn JobStore>,
-        has_suspect: Arc<AtomicBool>,
-    ) -> Result<Arc<Self>, ConfigError> {
-        let features = Features::of(&*store);
-        check_name("name", &name)?;
-        settings.validate()?;
-        settings.check_support(features)?;
-        let info = QueueInfo {
-            lease: settings.lease,
-            max_jobs: settings.max_jobs,
-            max_dead: settings.dead_limit(),
-            max_remembered: settings.max_remembered,
-            max_result_bytes: settings.max_result_bytes,
-            group_limits: settings.group_limits(),
-            compensates: settings.compensate_on_cancel,
-            ..QueueInfo::new(name, rt.clone())
-        };
-        let shared = Self {
-            info,
-            store,
-            settings,
-            features,
-            claims: Claims::default(),
-            observed: Observed::new(rt.now()),
-            has_suspect,
-            session: Mutex::default(),
-            poller: Mutex::default(),
-            schedules: Mutex::default(),
-        };
-        Ok(Arc::new(shared))
     }
 }

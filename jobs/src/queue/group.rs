@@ -4,10 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::list::{MAX_LIMIT, check_limit};
-use crate::queue::Shared;
-use crate::store::{Command, Feature, Filter, GroupQuery, GroupStatus, StoreError};
-use crate::validate::check_name;
+use super::Shared;
+use super::list::MAX_LIMIT;
+#[cfg(doc)]
+use crate::store::Feature;
+use crate::store::{Command, Filter, GroupQuery, GroupStatus, StoreError};
 use crate::{JobQueue, List};
 
 /// One group of a queue's jobs, such as those of a tenant. See [`JobQueue::group`].
@@ -122,23 +123,6 @@ impl Group {
     async fn control(&self, command: Command) -> Result<bool, StoreError> {
         self.queue.check_group(&self.name)?;
         Ok(self.queue.control(command).await? > 0)
-    }
-}
-
-impl Shared {
-    pub(crate) async fn groups(&self, query: GroupQuery) -> Result<Vec<GroupStatus>, StoreError> {
-        self.features.require(Feature::Groups)?;
-        match &query {
-            GroupQuery::Named(name) => self.check_group(name)?,
-            GroupQuery::Busiest(limit) | GroupQuery::Blocked(limit) => check_limit(*limit)?,
-        }
-        self.store.groups(&self.info, query).await
-    }
-
-    /// Checks that the store supports groups, and that one can have this name.
-    pub(crate) fn check_group(&self, name: &str) -> Result<(), StoreError> {
-        self.features.require(Feature::Groups)?;
-        check_name("group", name).map_err(|error| StoreError::refused(error.to_string()))
     }
 }
 

@@ -13,12 +13,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::running::Running;
-use super::step_writer::Write;
-use crate::dead_hook::StepValues;
-use crate::step_value::{self, CURSOR};
+use crate::JobError;
+use crate::format::idempotency_key;
+use crate::format::step_value::{self, CURSOR};
+use crate::queue::dead_hook::StepValues;
 use crate::store::{Feature, StoreError, StoredStep};
 use crate::validate::check_name;
-use crate::{JobError, idempotency_key};
 
 /// How long a sleep that is over keeps its job awake without being polled. After that, it must have lost a race.
 const MAX_YIELD: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ impl Step {
 
 /// The steps of one attempt.
 #[derive(Default)]
-pub(super) struct Steps {
+pub(crate) struct Steps {
     /// The steps that the store has, without the cursor.
     stored: StepValues,
     /// The names that this attempt has used.
@@ -111,7 +111,7 @@ impl Steps {
     }
 
     /// Records that the store has confirmed a write.
-    pub(super) fn confirm(&mut self, step: StoredStep) {
+    pub(crate) fn confirm(&mut self, step: StoredStep) {
         if step.name == CURSOR {
             self.cursor = Some(step.value);
             self.unconfirmed_cursors -= 1;
@@ -151,6 +151,14 @@ impl Steps {
         }
         Ok(())
     }
+}
+
+/// A step for the keeper to store.
+pub(crate) struct Write {
+    pub(crate) running: Arc<Running>,
+    pub(crate) step: StoredStep,
+    /// Dropped without a reply if the attempt is over.
+    pub(crate) reply: oneshot::Sender<Result<(), Arc<StoreError>>>,
 }
 
 impl Running {

@@ -1,23 +1,33 @@
-use std::collections::BTreeMap;
+//! The typed queue: its settings, and pushing, inspecting and controlling its jobs.
+
+pub(crate) mod builder;
+mod control;
+pub(crate) mod criteria;
+pub(crate) mod dead_hook;
+pub(crate) mod error_pattern;
+pub(crate) mod fallback;
+pub(crate) mod features;
+pub(crate) mod group;
+pub(crate) mod list;
+mod observed;
+pub(crate) mod push;
+pub(crate) mod push_all;
+pub(crate) mod settings;
+mod shared;
+pub(crate) mod stats;
+pub(crate) mod status;
+mod waiters;
+
 use std::fmt;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
 use mtaio_core::cache::{Codec, CodecError};
 
-use crate::dead_hook::DeadHook;
-use crate::features::{Claims, Features};
-use crate::observed::Observed;
-use crate::run::Session;
-#[cfg(feature = "schedule")]
-use crate::schedule::Control as ScheduleControl;
-use crate::settings::Settings;
-use crate::store::{
-    Command, Counts, DeadJob, Feature, JobStore, QueueInfo, StoreError, StoreFuture,
-};
-use crate::waiters::Poller;
-use crate::{JobQueueBuilder, JobStats, Push, Run};
+use self::dead_hook::DeadHook;
+pub(crate) use self::observed::Attempts;
+pub(crate) use self::shared::Shared;
+use crate::store::{Counts, DeadJob, StoreError};
+use crate::{JobQueueBuilder, JobStats, Push};
 
 /// A durable queue of jobs of type `T`. Clones refer to the same queue.
 ///
@@ -29,28 +39,6 @@ pub struct JobQueue<T> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) codec: Arc<dyn Codec<T>>,
     pub(crate) on_dead: Option<DeadHook<T>>,
-}
-
-#[cfg(not(feature = "schedule"))]
-type ScheduleControl = std::convert::Infallible;
-
-/// The part of a queue that doesn't depend on the type of its jobs.
-pub(crate) struct Shared {
-    pub(crate) info: QueueInfo,
-    pub(crate) store: Arc<dyn JobStore>,
-    pub(crate) settings: Settings,
-    pub(crate) features: Features,
-    pub(crate) claims: Claims,
-    pub(crate) observed: Observed,
-    /// Whether this process is running the last attempt of a job that is suspected of causing a crash.
-    pub(crate) has_suspect: Arc<AtomicBool>,
-    /// Shared by all pipelines that serve the queue.
-    pub(crate) session: Mutex<Weak<Session>>,
-    /// Shared by all calls to [`JobQueue::wait`].
-    pub(crate) poller: Mutex<Weak<Poller>>,
-    /// The schedules that run in this process, by name.
-    #[cfg_attr(not(feature = "schedule"), allow(dead_code, reason = "there are none"))]
-    pub(crate) schedules: Mutex<BTreeMap<String, Arc<ScheduleControl>>>,
 }
 
 impl<T: 'static> JobQueue<T> {
@@ -69,17 +57,6 @@ impl<T: 'static> JobQueue<T> {
     /// [`PushError`](crate::PushError) if the queue is full, the job is too large, or the store can't be reached.
     pub const fn push<'a>(&'a self, job: &'a T) -> Push<'a, T> {
         Push::new(Some(self), job)
-    }
-
-    /// Runs up to `workers` jobs concurrently by calling `work` for each.
-    ///
-    /// `Ok` finishes the job. After an error or a panic it is retried, possibly by another process, unless it has used up
-    /// its [attempts](JobQueueBuilder::max_attempts) or the error is a [`GiveUp`](crate::GiveUp).
-    ///
-    /// `work` may borrow. All jobs run in the task that awaits the [`Run`], unless it is
-    /// [`spawned`](Run::spawned).
-    pub fn run<F>(&self, workers: usize, work: F) -> Run<'_, T, F> {
-        Run::new(self, workers, work)
     }
 }
 
@@ -215,58 +192,6 @@ impl<T> JobQueue<T> {
     /// If the future is dropped, some jobs may have been removed.
     pub async fn remove_all_dead(&self) -> Result<usize, StoreError> {
         self.shared.each_dead_page(|ids| self.shared.remove_dead(ids)).await
-    }
-}
-
-impl Shared {
-    pub(crate) async fn counts(&self) -> Result<Counts, StoreError> {
-        let counts = self.store.counts(&self.info).await?;
-        self.record_counts(counts);
-        Ok(counts)
-    }
-
-    pub(crate) async fn retry(&self, id: &str) -> Result<bool, StoreError> {
-        Ok(self.store.repeat(&self.info, vec![id.to_owned()]).await? > 0)
-    }
-
-    /// Removes jobs that were just seen to be dead. If the store can, it spares those that were retried since.
-    pub(crate) fn remove_dead(&self, ids: Vec<String>) -> StoreFuture<'_, usize> {
-        Box::pin(async move {
-            match self.try_control(Feature::Lifecycle, Command::RemoveDead(ids.clone())).await? {
-                Some(removed) => Ok(removed),
-                None => self.store.remove(&self.info, ids).await,
-            }
-        })
-    }
-
-    /// Calls `change` with the ids of all jobs that are currently dead, one page at a time.
-    async fn each_dead_page<'a>(
-        &'a self,
-        change: impl Fn(Vec<String>) -> StoreFuture<'a, usize>,
-    ) -> Result<usize, StoreError> {
-        const PAGE: u64 = 100;
-        let mut changed = 0;
-        let mut after = 0;
-        // Jobs that die again in the meantime are not included.
-        let mut left = self.store.counts(&self.info).await?.dead;
-        while left > 0 {
-            let page = self.store.dead(&self.info, after, left.min(PAGE) as usize).await?;
-            let Some(last) = page.last() else { break };
-            after = last.number;
-            left = left.saturating_sub(page.len() as u64);
-            changed += change(page.into_iter().map(|job| job.id).collect()).await?;
-        }
-        self.record_counts(self.store.counts(&self.info).await?);
-        Ok(changed)
-    }
-
-    /// The backoff after the failed attempt with this number.
-    pub(crate) fn delay_after(&self, attempt: u32, requested: Option<Duration>) -> Duration {
-        // The backoff reaches its maximum within 100 attempts.
-        let index = attempt.clamp(1, 100) as usize - 1;
-        let delays = self.settings.backoff.delays(&self.info.rt);
-        let delay = delays.ok().and_then(|mut delays| delays.nth(index)).unwrap_or_default();
-        delay.max(requested.unwrap_or_default().min(self.settings.max_retry_after))
     }
 }
 

@@ -11,7 +11,7 @@ use super::running::Running;
 
 /// Why a handler is dropped.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     /// The lease has expired or was revoked.
     Lost,
     /// The job was cancelled, and its grace period is over.
@@ -42,7 +42,7 @@ pub(super) async fn supervise<F: Future>(running: &Running, handler: F) -> Resul
 }
 
 /// Waits until the attempt has to stop.
-pub(super) async fn stopped(running: &Running) -> Stop {
+pub(crate) async fn stopped(running: &Running) -> Stop {
     let mut watch = Watch { running, changed: None, timer: None };
     poll_fn(|cx| watch.poll(cx)).await
 }

@@ -1,3 +1,4 @@
+use std::any::type_name;
 use std::error::Error;
 use std::fmt;
 use std::future::IntoFuture;
@@ -8,9 +9,9 @@ use mtaio_core::cache::CodecError;
 use mtaio_core::{ConfigError, Retryable, provide_verdict};
 use mtaio_runtime::Runtime;
 
+use super::Shared;
 use crate::JobQueue;
-use crate::attributes::Attributes;
-use crate::queue::Shared;
+use crate::format::attributes::Attributes;
 use crate::store::{Feature, JobState, NewJob, Priority, QueueInfo, Replace, StoreError};
 use crate::validate::{check_name, check_not_zero};
 
@@ -65,8 +66,12 @@ pub struct PushReceipt {
 
 impl<'a, T> Push<'a, T> {
     pub(crate) fn queue(&self) -> Result<&'a JobQueue<T>, ConfigError> {
-        self.queue.ok_or_else(crate::kinds::unregistered::<T>)
+        self.queue.ok_or_else(unregistered::<T>)
     }
+}
+
+pub(crate) fn unregistered<K>() -> ConfigError {
+    ConfigError::new("kind", type_name::<K>(), "one that was passed to `register` or `declare`")
 }
 
 impl<'a, T: 'static> Push<'a, T> {
@@ -221,7 +226,7 @@ impl Options {
         let attributes = Attributes { delay: expires.then_some(delay), ..self.attributes }.encode();
         let job =
             NewJob { id, key, payload, delay, at, remember, attributes, replace, group, priority };
-        match shared.check_support(&job) {
+        match check_support(shared, &job) {
             Ok(()) => Ok((&shared.info, job)),
             Err(source) => Err(PushError::Store { id: job.id, source }),
         }
@@ -241,35 +246,25 @@ impl Options {
     }
 }
 
-impl Shared {
-    async fn push(&self, job: NewJob) -> Result<PushReceipt, PushError> {
-        let id = job.id.clone();
-        match self.store.push(&self.info, job).await {
-            Ok(pushed) => {
-                self.record_counts(pushed.counts);
-                Ok(PushReceipt { id, is_new: pushed.is_new, state: pushed.state })
-            }
-            Err(source) => Err(self.push_failed(id, source)),
+async fn push(queue: &Shared, job: NewJob) -> Result<PushReceipt, PushError> {
+    let id = job.id.clone();
+    match queue.store.push(&queue.info, job).await {
+        Ok(pushed) => {
+            queue.record_counts(pushed.counts);
+            Ok(PushReceipt { id, is_new: pushed.is_new, state: pushed.state })
         }
+        Err(source) => Err(queue.push_failed(id, source)),
     }
+}
 
-    fn check_support(&self, job: &NewJob) -> Result<(), StoreError> {
-        if job.group.is_some() || job.priority != Priority::Normal {
-            self.features.require(Feature::Groups)?;
-        }
-        if job.replace.is_some() || !job.attributes.is_empty() {
-            self.features.require(Feature::Control)?;
-        }
-        Ok(())
+fn check_support(queue: &Shared, job: &NewJob) -> Result<(), StoreError> {
+    if job.group.is_some() || job.priority != Priority::Normal {
+        queue.features.require(Feature::Groups)?;
     }
-
-    /// Records a rejected push, and returns its error.
-    pub(crate) fn push_failed(&self, id: String, source: StoreError) -> PushError {
-        if source.is_full() {
-            self.record_rejection(&source);
-        }
-        PushError::Store { id, source }
+    if job.replace.is_some() || !job.attributes.is_empty() {
+        queue.features.require(Feature::Control)?;
     }
+    Ok(())
 }
 
 impl<'a, T: Sync + 'static> IntoFuture for Push<'a, T> {
@@ -280,7 +275,7 @@ impl<'a, T: Sync + 'static> IntoFuture for Push<'a, T> {
         Box::pin(async move {
             let queue = self.queue()?;
             let (_, job) = self.into_new_job()?;
-            queue.shared.push(job).await
+            push(&queue.shared, job).await
         })
     }
 }

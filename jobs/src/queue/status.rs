@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
 
-use crate::attributes::Attributes;
+use crate::format::attributes::Attributes;
+use crate::format::{history, json, step_value};
 use crate::store::{DelayReason, JobRecord, JobState, Priority, StoredStep};
-use crate::{JobError, PastAttempt, history, json, step_value};
+use crate::{JobError, PastAttempt};
 
 /// A store keeps progress in millionths.
 pub(crate) const FULL_PROGRESS: f64 = 1e6;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use mtaio_core::ConfigError;
 
-use crate::queue::Shared;
-use crate::select::Criteria;
+use super::Shared;
+use super::criteria::Criteria;
 use crate::store::{Feature, Filter, JobState, RecordPage, StoreError};
 use crate::{JobQueue, JobStatus};
 

@@ -13,8 +13,9 @@ use mtaio_core::callback::Callback;
 use mtaio_core::with_causes;
 use serde::de::DeserializeOwned;
 
+use crate::JobError;
+use crate::format::step_value;
 use crate::store::Started;
-use crate::{JobError, step_value};
 
 /// A job that is about to become a dead job. See [`JobQueueBuilder::on_dead`](crate::JobQueueBuilder::on_dead).
 #[derive(Clone, Debug)]

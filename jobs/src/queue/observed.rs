@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task};
 
-use crate::queue::Shared;
-use crate::run::Leases;
+use super::Shared;
 use crate::store::{Counts, JobStore, QueueInfo, StoreError};
 use crate::sync::lock;
 use crate::{JobStats, log};
@@ -28,6 +27,11 @@ const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// A full queue rejects every push, so its warnings are at least this far apart.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The attempts that a run has in progress.
+pub(crate) trait Attempts: Send + Sync {
+    fn oldest_start(&self) -> Option<Instant>;
+}
+
 pub(crate) struct Observed(Mutex<State>);
 
 struct State {
@@ -39,7 +43,7 @@ struct State {
     /// The time and the error of the latest push that was rejected.
     last_rejection: Option<(Instant, String)>,
     /// The attempts of each run in this process.
-    runs: Vec<Weak<Leases>>,
+    runs: Vec<Weak<dyn Attempts>>,
     /// `None` while no refresher runs.
     watched_until: Option<Instant>,
     /// The refresh task, which is cancelled when the queue is dropped.
@@ -132,10 +136,10 @@ impl Shared {
     }
 
     /// Includes a run's attempts in the statistics for as long as it lasts.
-    pub(crate) fn observe(&self, run: &Arc<Leases>) {
+    pub(crate) fn observe(&self, run: Weak<dyn Attempts>) {
         let runs = &mut lock(&self.observed.0).runs;
         runs.retain(|run| run.strong_count() > 0);
-        runs.push(Arc::downgrade(run));
+        runs.push(run);
     }
 
     #[cfg(feature = "schedule")]

@@ -1,5 +1,5 @@
-use super::errors::pattern_of;
-use crate::queue::Shared;
+use super::Shared;
+use super::error_pattern::pattern_of;
 use crate::store::{DelayReason, Feature, JobRecord, JobState, StoreError};
 
 /// The filters that a store can't apply. They look only at a job's summary, and never at its payload, headers or steps,

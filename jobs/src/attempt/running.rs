@@ -14,28 +14,28 @@ use mtaio_core::queue::Queue;
 use mtaio_runtime::{Instant, Runtime};
 use serde::Serialize;
 
-use super::step_writer::Write;
-use super::steps::Steps;
-use crate::features::Features;
+use super::steps::{Steps, Write};
+use crate::format::json;
 use crate::queue::Shared;
-use crate::settings::Settings;
-use crate::status::FULL_PROGRESS;
+use crate::queue::features::Features;
+use crate::queue::settings::Settings;
+use crate::queue::status::FULL_PROGRESS;
 use crate::store::{End, Feature, Hold, Priority, QueueInfo, Start, Started, Update};
 use crate::sync::lock;
-use crate::{JobError, json, log};
+use crate::{JobError, log};
 
 /// The state that all attempts of one run share. It excludes the store, which a leftover `Job` must not keep open.
-pub(super) struct Context {
-    pub(super) info: QueueInfo,
-    pub(super) settings: Settings,
-    pub(super) features: Features,
+pub(crate) struct Context {
+    pub(crate) info: QueueInfo,
+    pub(crate) settings: Settings,
+    pub(crate) features: Features,
     /// Steps for the keeper to store. Each one has a handler that waits for it.
-    pub(super) writes: Queue<Write>,
+    pub(crate) writes: Queue<Write>,
     has_warned_of_progress: AtomicBool,
 }
 
 impl Context {
-    pub(super) fn new(queue: &Shared) -> Self {
+    pub(crate) fn new(queue: &Shared) -> Self {
         Self {
             info: queue.info.clone(),
             settings: queue.settings.clone(),
@@ -47,15 +47,15 @@ impl Context {
 }
 
 pub(crate) struct Running {
-    pub(super) context: Arc<Context>,
+    pub(crate) context: Arc<Context>,
     pub(crate) start: Start,
     /// The error of a handler that has panicked. The outcome of a cancelled attempt doesn't have it.
     pub(crate) panic: OnceLock<String>,
     pub(crate) pushed_at: Option<SystemTime>,
     /// When the store's reply arrived.
-    pub(super) taken_at: Instant,
+    pub(crate) taken_at: Instant,
     age_when_taken: Duration,
-    pub(super) priority: Priority,
+    pub(crate) priority: Priority,
     /// Whether the job was cancelled before this attempt, which is its chance to compensate.
     pub(super) is_compensating: bool,
     state: Mutex<State>,
@@ -63,24 +63,24 @@ pub(crate) struct Running {
     pub(super) changed: Event,
 }
 
-pub(super) struct State {
+pub(crate) struct State {
     /// When the latest successful take or renewal was sent.
-    pub(super) leased_at: Instant,
+    pub(crate) leased_at: Instant,
     /// Whether the store has reported that the attempt no longer holds its job.
-    pub(super) is_revoked: bool,
+    pub(crate) is_revoked: bool,
     /// Whether the handler has ended or was dropped.
-    pub(super) is_over: bool,
+    pub(crate) is_over: bool,
     pub(super) cancelled_at: Option<Instant>,
     pub(super) has_seen_cancellation: bool,
     /// Whether the handler may have finished the job in a transaction of its own.
     pub(super) may_have_finished: bool,
     pub(super) deadline: Option<Instant>,
     /// The store's attempt count, which a step resets.
-    pub(super) attempt: u32,
+    pub(crate) attempt: u32,
     progress: Option<u32>,
     stored_progress: Option<u32>,
     result: Option<Vec<u8>>,
-    pub(super) steps: Steps,
+    pub(crate) steps: Steps,
 }
 
 // The state is valid after every statement, and no user code runs under its lock.
@@ -89,7 +89,7 @@ impl RefUnwindSafe for Running {}
 
 impl Running {
     /// Moves the steps out of `job`, which was requested at `sent_at` and received at `taken_at`.
-    pub(super) fn new(
+    pub(crate) fn new(
         context: &Arc<Context>,
         job: &mut Started,
         sent_at: Instant,
@@ -123,12 +123,12 @@ impl Running {
         }
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
 
     /// Changes the state, and wakes whoever watches it.
-    pub(super) fn change(&self, change: impl FnOnce(&mut State)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state());
         // Listeners register before they read the state. Most attempts have none, and notifying would allocate.
         if self.changed.total_listeners() > 0 {
@@ -146,7 +146,7 @@ impl Running {
         }
     }
 
-    pub(super) fn now(&self) -> Instant {
+    pub(crate) fn now(&self) -> Instant {
         self.context.info.rt.now()
     }
 
@@ -154,16 +154,16 @@ impl Running {
     ///
     /// Counting from before the call makes the lease expire here before it does in the store. The last tenth is a margin for
     /// late timers.
-    pub(super) fn expiry(&self, state: &State) -> Instant {
+    pub(crate) fn expiry(&self, state: &State) -> Instant {
         state.leased_at.saturating_add(self.context.info.lease / 10 * 9)
     }
 
-    pub(super) fn has_lost_its_lease(&self) -> bool {
+    pub(crate) fn has_lost_its_lease(&self) -> bool {
         let (now, state) = (self.now(), self.state());
         state.is_revoked || now >= self.expiry(&state)
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         let state = self.state();
         state.is_over || state.is_revoked
     }
@@ -221,14 +221,14 @@ impl Running {
     }
 
     /// An update that renews the lease, with any progress that the store doesn't have yet.
-    pub(super) fn update(&self) -> Update {
+    pub(crate) fn update(&self) -> Update {
         let state = self.state();
         let progress = state.progress.filter(|_| state.progress != state.stored_progress);
         Update { progress, ..Update::new(self.start.clone()) }
     }
 
     /// Records the store's reply to an update that was sent at `sent_at`.
-    pub(super) fn record_reply(&self, update: &Update, sent_at: Instant, hold: Hold) {
+    pub(crate) fn record_reply(&self, update: &Update, sent_at: Instant, hold: Hold) {
         let now = self.now();
         if hold != Hold::Lost {
             let mut state = self.state();

@@ -1,0 +1,164 @@
+//! Decides whether an attempt may run, and decodes its job.
+//!
+//! # Jobs that crash the process
+//!
+//! A crash interrupts all running jobs, and nothing says which of them caused it. If they all ran again together, they would
+//! crash together until all were dead. Two rules prevent that:
+//!
+//! 1. From its third attempt on, and before its last, an interrupted job is postponed by a random, growing delay. That
+//!    separates the healthy jobs from the culprit. A second attempt starts immediately, so a single crash delays nothing.
+//! 2. A queue runs only one interrupted job on its last attempt at a time. A healthy job that was interrupted by every
+//!    crash reaches its last attempt together with the culprit, and this rule keeps the two apart. The kinds of a
+//!    [`Jobs`](crate::Jobs) count as one queue here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use mtaio_core::cache::CodecError;
+use mtaio_runtime::Runtime;
+
+use super::outcome::{MAX_ERROR_LENGTH, truncate};
+use super::{Attempt, Outcome};
+use crate::format::attributes::Attributes;
+use crate::queue::fallback::{INTERRUPTED, was_postponed};
+use crate::store::{End, Started};
+use crate::{Job, JobQueue, log};
+
+/// A crash during the hook makes the job come back with one attempt too many. The hook is skipped after this many of those.
+const MAX_HOOK_CRASHES: u32 = 3;
+
+/// The minimum range of the random delay before a suspect's last attempt. Suspects should be taken rarely while they
+/// wait for their turn, because a crash between taking a job and postponing it uses up the attempt.
+const LAST_ATTEMPT_WINDOW: Duration = Duration::from_secs(10);
+
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(60 * 60);
+
+impl Attempt {
+    /// Decodes the job, or returns the outcome of an attempt that must not run. The decoder may panic.
+    pub(crate) fn begin<T: 'static>(
+        &mut self,
+        queue: &JobQueue<T>,
+        started: Started,
+    ) -> Result<Job<T>, Outcome> {
+        if let Some(hook) = &queue.on_dead {
+            if !self.hook_keeps_crashing(&started) {
+                self.on_dead = Some(hook.bind(&queue.codec, &started));
+            }
+        }
+
+        let attributes = self.admit(&started)?;
+        match queue.codec.decode(&started.payload) {
+            Ok(value) => {
+                let headers = self.start_timeout(attributes);
+                Ok(Job::new(value, started, headers, Arc::clone(&self.running)))
+            }
+            Err(error) => Err(self.undecodable(&error)),
+        }
+    }
+
+    /// Checks that the attempt may run. Unlike `begin`, this is compiled once for all job types.
+    fn admit(&mut self, started: &Started) -> Result<Attributes, Outcome> {
+        let last_error = started.last_error.as_deref();
+        if started.is_displaced {
+            let text = "the next run of its schedule was due";
+            return Err(self.dead(with_earlier_error(text, last_error)));
+        }
+        if self.number > self.shared.settings.max_attempts {
+            // The process may have died, or the limit was lowered.
+            let text = "no attempt is left, and the last one has no result";
+            return Err(self.dead(with_earlier_error(text, last_error)));
+        }
+        if self.must_wait(started) {
+            return Err(self.postponed(started));
+        }
+        if started.was_interrupted {
+            log::taken_over(&self.shared.info.name, self.id(), self.number);
+        }
+        let attributes = Attributes::decode(&started.attributes);
+        if let Some(limit) = self.missed_expiry(started, attributes.as_ref()) {
+            let text = format!("the job has expired: it did not start within {limit:?}");
+            // A job that is retried after it has expired keeps its error, which would otherwise grow each time.
+            let same = last_error.filter(|error| error.starts_with(&text)).map(str::to_owned);
+            return Err(self.dead(same.unwrap_or_else(|| with_earlier_error(&text, last_error))));
+        }
+        self.has_begun = true;
+        // After either error, another instance may have a newer release that can decode the job.
+        attributes.ok_or_else(|| {
+            self.failed("can't decode the job's headers and timeout".to_owned(), None)
+        })
+    }
+
+    fn undecodable(&self, error: &CodecError) -> Outcome {
+        self.failed(format!("can't decode the job: {error}"), None)
+    }
+
+    /// Sets the attempt's deadline. Returns the remaining attributes, which are the job's headers.
+    fn start_timeout(&mut self, attributes: Attributes) -> BTreeMap<String, String> {
+        let Attributes { timeout, headers, .. } = attributes;
+        self.timeout = timeout.or(self.shared.settings.timeout);
+        if let Some(timeout) = self.timeout {
+            let deadline = self.running.now().saturating_add(timeout);
+            self.running.state().deadline = Some(deadline);
+        }
+        headers
+    }
+
+    /// Returns the queue's `expire_after` if the job is too late to start.
+    fn missed_expiry(
+        &self,
+        started: &Started,
+        attributes: Option<&Attributes>,
+    ) -> Option<Duration> {
+        let limit = self.shared.settings.expire_after?;
+        let late = started.age.saturating_sub(attributes?.delay.unwrap_or_default());
+        (late > limit && self.running.state().steps.is_empty()).then_some(limit)
+    }
+
+    fn hook_keeps_crashing(&self, started: &Started) -> bool {
+        // Without an interruption, the limit was lowered.
+        let may_have_crashed = self.shared.may_have_crashed(started);
+        let limit = self.shared.settings.max_attempts.saturating_add(MAX_HOOK_CRASHES);
+        let is_skipped = may_have_crashed && self.number > limit;
+        if is_skipped {
+            let error = "skipped because the process crashed during earlier calls to the hook";
+            log::hook_failed(&self.shared.info.name, self.id(), error);
+        }
+        is_skipped
+    }
+
+    /// Applies the two rules for jobs that may have crashed the process.
+    fn must_wait(&mut self, started: &Started) -> bool {
+        if started.was_interrupted {
+            return self.number > 2 || self.is_last();
+        }
+        if self.is_last() && was_postponed(started) {
+            self.is_suspect = !self.shared.has_suspect.swap(true, Ordering::AcqRel);
+            return !self.is_suspect;
+        }
+        false
+    }
+
+    fn postponed(&self, started: &Started) -> Outcome {
+        let info = &self.shared.info;
+        // Scale the delay with the lease, which determines how long crash recovery takes. With the default lease, the
+        // third attempt waits for up to 2 s.
+        let mut window = (info.lease / 128).saturating_mul(2_u32.saturating_pow(self.number));
+        if self.is_last() {
+            window = window.max(LAST_ATTEMPT_WINDOW);
+        }
+        let chance = info.rt.entropy() as f64 / u64::MAX as f64;
+        let delay = window.min(MAX_POSTPONEMENT).mul_f64(chance);
+        let reason = match started.last_error.as_deref() {
+            Some(error) if was_postponed(started) => error.to_owned(),
+            error => truncate(with_earlier_error(INTERRUPTED, error), MAX_ERROR_LENGTH),
+        };
+        log::postponed(&info.name, self.id(), self.number, delay);
+        self.ended(Some(End::postponed(reason, delay)), None)
+    }
+}
+
+fn with_earlier_error(text: &str, earlier: Option<&str>) -> String {
+    earlier.map_or_else(|| text.to_owned(), |error| format!("{text}; an earlier error: {error}"))
+}

@@ -1,0 +1,79 @@
+//! One attempt at a job: whether it may run, what its handler can do, and what its result means.
+
+mod admission;
+mod cancellation;
+mod dying;
+mod handler;
+mod job;
+mod outcome;
+mod running;
+mod sleep;
+mod steps;
+mod watch;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+pub(crate) use self::handler::run_attempt;
+pub use self::job::{Job, JobExt};
+pub(crate) use self::outcome::{Conclusion, Outcome, Tally};
+pub(crate) use self::running::{Context, Running};
+pub use self::steps::Step;
+pub(crate) use self::steps::Write;
+pub(crate) use self::watch::{Stop, stopped};
+use crate::queue::Shared;
+use crate::queue::dead_hook::BoundHook;
+use crate::store::Started;
+
+/// A job that the keeper hands to a worker.
+pub(crate) type Handed = (Started, Arc<Running>);
+
+pub(crate) struct Attempt {
+    shared: Arc<Shared>,
+    pub(crate) running: Arc<Running>,
+    /// The number that the attempt started with.
+    pub(crate) number: u32,
+    timeout: Option<Duration>,
+    on_dead: Option<BoundHook>,
+    /// Whether this attempt has set [`Shared::has_suspect`].
+    is_suspect: bool,
+    /// The encoded history of the earlier attempts.
+    history: Vec<u8>,
+    was_interrupted: bool,
+    /// Whether the job was allowed to run.
+    has_begun: bool,
+}
+
+impl Attempt {
+    pub(crate) fn new(shared: &Arc<Shared>, started: &Started, running: Arc<Running>) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            running,
+            number: started.attempt,
+            timeout: None,
+            on_dead: None,
+            is_suspect: false,
+            history: started.history.clone(),
+            was_interrupted: started.was_interrupted,
+            has_begun: false,
+        }
+    }
+
+    fn id(&self) -> &str {
+        &self.running.start.id
+    }
+
+    fn is_last(&self) -> bool {
+        self.running.has_no_attempts_left()
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.running.change(|state| state.is_over = true);
+        if self.is_suspect {
+            self.shared.has_suspect.store(false, Ordering::Release);
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! What the result of an attempt means for its job.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use mtaio_core::Deferral;
+use mtaio_runtime::{Ambient, Panic};
+
+use super::Attempt;
+use super::dying::Dying;
+use super::watch::Stop;
+use crate::format::history;
+use crate::store::{End, Feature};
+use crate::{AttemptOutcome, PastAttempt, log};
+
+/// How an attempt ended.
+pub(crate) struct Outcome {
+    pub(crate) fence: u64,
+    /// `None` if the lease was lost, which the store notices by itself.
+    pub(crate) end: Option<End>,
+    pub(crate) tally: Option<Tally>,
+}
+
+impl Outcome {
+    /// The job goes back to the queue, and the attempt doesn't count.
+    pub(crate) const fn released(fence: u64) -> Self {
+        Self { fence, end: Some(End::GivenBack), tally: Some(Tally::Released) }
+    }
+}
+
+/// The counter for the outcome of an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tally {
+    Succeeded,
+    Failed,
+    Dead,
+    Snoozed,
+    Cancelled,
+    Released,
+    Lost,
+}
+
+/// The final outcome of an attempt.
+pub(crate) enum Conclusion {
+    Ready(Outcome),
+    /// The job is about to die. The future never fails or hangs.
+    Pending(BoxFuture<'static, Outcome>),
+}
+
+/// How many bytes of an error message are stored.
+pub(super) const MAX_ERROR_LENGTH: usize = 1_000;
+
+impl Attempt {
+    pub(crate) fn succeeded(&self) -> Outcome {
+        if self.running.is_compensating || self.running.may_have_compensated() {
+            return self.cancelled();
+        }
+        log::succeeded(&self.shared.info.name, self.id(), self.number);
+        self.ended(Some(self.running.success()), Some(Tally::Succeeded))
+    }
+
+    /// The handler returned an error that is not permanent. `min_delay` is the delay that the error requests.
+    pub(crate) fn returned_error(
+        &self,
+        error: String,
+        min_delay: Option<Duration>,
+        deferral: Option<Deferral>,
+    ) -> Outcome {
+        let delay = match deferral {
+            Some(Deferral::Snooze(delay)) => delay,
+            Some(Deferral::Rejection) if self.shared.settings.snooze_when_rejected => {
+                self.backoff(min_delay)
+            }
+            Some(Deferral::Cancellation) if self.running.is_compensating => {
+                return self.cancelled();
+            }
+            _ => return self.failed(error, min_delay),
+        };
+        if let Err(unsupported) = self.shared.features.require(Feature::Control) {
+            return self.failed(format!("can't snooze: {unsupported}"), min_delay);
+        }
+        if self.running.has_reached_max_age() {
+            // A compensation keeps its retries, but must not snooze forever either.
+            if self.running.is_compensating {
+                return self.failed(error, Some(delay));
+            }
+            return self.too_old(&error);
+        }
+        self.snoozed(End::snoozed, delay, &error)
+    }
+
+    /// The handler returned an error that is permanent.
+    pub(crate) fn gave_up(&self, error: String, deferral: Option<Deferral>) -> Outcome {
+        match deferral {
+            Some(Deferral::Cancellation) if self.running.is_compensating => self.cancelled(),
+            _ => self.dead(error),
+        }
+    }
+
+    /// The handler was dropped.
+    pub(crate) fn stopped(&self, stop: Stop) -> Outcome {
+        match stop {
+            Stop::Lost => {
+                log::lost(&self.shared.info.name, self.id(), self.number);
+                self.ended(None, Some(Tally::Lost))
+            }
+            Stop::Cancelled => self.cancelled(),
+            Stop::Asleep(wake_at) => {
+                self.snoozed(End::sleeping, wake_at - self.running.now(), "it sleeps")
+            }
+            Stop::TimedOut => {
+                let timeout = self.timeout.unwrap_or_default();
+                self.failed(format!("the attempt timed out after {timeout:?}"), None)
+            }
+        }
+    }
+
+    pub(super) fn failed(&self, error: String, min_delay: Option<Duration>) -> Outcome {
+        if self.running.is_cancelled() {
+            return self.cancelled();
+        }
+        if self.is_last() {
+            return self.dead(error);
+        }
+        if self.running.is_too_old() {
+            return self.too_old(&error);
+        }
+        let (error, retry_after) = (truncate(error, MAX_ERROR_LENGTH), self.backoff(min_delay));
+        log::failed(&self.shared.info.name, self.id(), self.number, retry_after, &error);
+        self.ended(Some(End::failed(error, retry_after)), Some(Tally::Failed))
+    }
+
+    fn backoff(&self, min_delay: Option<Duration>) -> Duration {
+        let attempt = self.running.state().attempt;
+        self.shared.delay_after(attempt, min_delay)
+    }
+
+    fn snoozed(&self, end: fn(Duration) -> End, delay: Duration, reason: &str) -> Outcome {
+        if self.running.is_cancelled() {
+            return self.cancelled();
+        }
+        log::snoozed(&self.shared.info.name, self.id(), self.number, delay, reason);
+        self.ended(Some(end(delay)), Some(Tally::Snoozed))
+    }
+
+    /// After any outcome but success, the store cancels a marked job or lets it compensate. Success ends a compensation.
+    fn cancelled(&self) -> Outcome {
+        log::cancelled(&self.shared.info.name, self.id(), self.number);
+        let end = if self.running.is_compensating { End::Finished } else { End::GivenBack };
+        self.ended(Some(end), Some(Tally::Cancelled))
+    }
+
+    pub(crate) fn panicked(&self, panic: Box<dyn Any + Send>) -> Outcome {
+        let error = self.running.panic.get_or_init(|| format!("panicked: {}", Panic::new(panic)));
+        self.failed(error.clone(), None)
+    }
+
+    fn too_old(&self, error: &str) -> Outcome {
+        let max_age = self.shared.settings.max_age.unwrap_or_default();
+        self.dead(format!("the job has reached its `max_age` of {max_age:?}: {error}"))
+    }
+
+    pub(super) fn dead(&self, error: String) -> Outcome {
+        if self.running.is_cancelled() {
+            return self.cancelled();
+        }
+        let error = truncate(error, MAX_ERROR_LENGTH);
+        self.ended(Some(End::given_up(error)), Some(Tally::Dead))
+    }
+
+    pub(crate) fn released(&self) -> Outcome {
+        Outcome::released(self.running.start.fence)
+    }
+
+    pub(super) fn ended(&self, end: Option<End>, tally: Option<Tally>) -> Outcome {
+        Outcome { fence: self.running.start.fence, end, tally }
+    }
+
+    /// Completes an outcome before it is reported: adds the job's history, and calls the hook if the job dies.
+    pub(crate) fn conclude(&self, mut outcome: Outcome) -> Conclusion {
+        outcome.end = outcome.end.map(|end| self.with_history(end));
+        let Some(End::GivenUp { error, .. }) = &outcome.end else {
+            return Conclusion::Ready(outcome);
+        };
+        if self.on_dead.is_none() && !self.running.state().may_have_finished {
+            log::dead(&self.shared.info.name, self.id(), self.number, error);
+            return Conclusion::Ready(outcome);
+        }
+        let dying = Dying {
+            queue: Arc::clone(&self.shared),
+            running: Arc::clone(&self.running),
+            hook: self.on_dead.clone(),
+            attempt: self.number,
+            error: error.clone(),
+        };
+        Conclusion::Pending(Box::pin(
+            Ambient::current().without_deadline().attach(dying.conclude(outcome)),
+        ))
+    }
+
+    fn with_history(&self, end: End) -> End {
+        let (outcome, error) = match &end {
+            End::Failed { error, .. }
+            | End::GivenUp { error, .. }
+            | End::Postponed { reason: error, .. } => {
+                (AttemptOutcome::Failed, Some(truncate(error.clone(), history::MAX_ERROR_LENGTH)))
+            }
+            End::Snoozed { is_sleep: true, .. } => (AttemptOutcome::Slept, None),
+            End::Snoozed { .. } => (AttemptOutcome::Snoozed, None),
+            End::Finished | End::Succeeded { .. } | End::GivenBack => return end,
+        };
+        if !self.shared.features.repair {
+            return end;
+        }
+        let duration = Some(self.running.now() - self.running.taken_at);
+        let this = PastAttempt { started_at: self.running.started_at(), duration, outcome, error };
+        let attempts = [
+            self.was_interrupted.then_some(PastAttempt::INTERRUPTED),
+            self.has_begun.then_some(this),
+        ];
+        end.with_history(history::append(&self.history, attempts.into_iter().flatten()))
+    }
+}
+
+pub(super) fn truncate(mut text: String, max_bytes: usize) -> String {
+    if text.len() > max_bytes {
+        let end = (0..=max_bytes).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
+        text.truncate(end);
+        text.push('…');
+    }
+    text
+}

@@ -1,0 +1,198 @@
+//! The untyped core of a queue, and its calls to the store.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use mtaio_core::ConfigError;
+use mtaio_runtime::{DynRuntime, Runtime};
+
+use super::features::{Claims, Features};
+use super::list::check_limit;
+use super::observed::Observed;
+use super::settings::Settings;
+use super::waiters::{self, Poller};
+use crate::store::{
+    Command, Counts, DelayReason, Detail, Feature, GroupQuery, GroupStatus, JobRecord, JobState,
+    JobStore, QueueInfo, StoreError, StoreFuture,
+};
+use crate::validate::check_name;
+use crate::{JobStatus, PushError};
+
+/// The part of a queue that doesn't depend on the type of its jobs.
+pub(crate) struct Shared {
+    pub(crate) info: QueueInfo,
+    pub(crate) store: Arc<dyn JobStore>,
+    pub(crate) settings: Settings,
+    pub(crate) features: Features,
+    pub(crate) claims: Claims,
+    pub(crate) observed: Observed,
+    /// Whether this process is running the last attempt of a job that is suspected of causing a crash.
+    pub(crate) has_suspect: Arc<AtomicBool>,
+    /// The session of all pipelines that serve the queue. Its type belongs to a higher layer.
+    pub(crate) session: Mutex<Option<Weak<dyn Any + Send + Sync>>>,
+    /// Shared by all calls to [`JobQueue::wait`](super::JobQueue::wait).
+    pub(crate) poller: Mutex<Weak<Poller>>,
+    /// The schedules that run in this process, by name. Their type belongs to a higher layer.
+    #[cfg_attr(not(feature = "schedule"), allow(dead_code, reason = "there are none"))]
+    pub(crate) schedules: Mutex<BTreeMap<String, Arc<dyn Any + Send + Sync>>>,
+}
+
+impl Shared {
+    /// Validates the settings, and builds the part of a queue that doesn't depend on its job type.
+    pub(super) fn new(
+        name: String,
+        settings: Settings,
+        rt: &DynRuntime,
+        store: Arc<dyn JobStore>,
+        has_suspect: Arc<AtomicBool>,
+    ) -> Result<Arc<Self>, ConfigError> {
+        let features = Features::of(&*store);
+        check_name("name", &name)?;
+        settings.validate()?;
+        settings.check_support(features)?;
+        let info = QueueInfo {
+            lease: settings.lease,
+            max_jobs: settings.max_jobs,
+            max_dead: settings.dead_limit(),
+            max_remembered: settings.max_remembered,
+            max_result_bytes: settings.max_result_bytes,
+            group_limits: settings.group_limits(),
+            compensates: settings.compensate_on_cancel,
+            ..QueueInfo::new(name, rt.clone())
+        };
+        let shared = Self {
+            info,
+            store,
+            settings,
+            features,
+            claims: Claims::default(),
+            observed: Observed::new(rt.now()),
+            has_suspect,
+            session: Mutex::default(),
+            poller: Mutex::default(),
+            schedules: Mutex::default(),
+        };
+        Ok(Arc::new(shared))
+    }
+
+    pub(crate) async fn counts(&self) -> Result<Counts, StoreError> {
+        let counts = self.store.counts(&self.info).await?;
+        self.record_counts(counts);
+        Ok(counts)
+    }
+
+    pub(crate) async fn retry(&self, id: &str) -> Result<bool, StoreError> {
+        Ok(self.store.repeat(&self.info, vec![id.to_owned()]).await? > 0)
+    }
+
+    /// Calls `change` with the ids of all jobs that are currently dead, one page at a time.
+    pub(super) async fn each_dead_page<'a>(
+        &'a self,
+        change: impl Fn(Vec<String>) -> StoreFuture<'a, usize>,
+    ) -> Result<usize, StoreError> {
+        const PAGE: u64 = 100;
+        let mut changed = 0;
+        let mut after = 0;
+        // Jobs that die again in the meantime are not included.
+        let mut left = self.store.counts(&self.info).await?.dead;
+        while left > 0 {
+            let page = self.store.dead(&self.info, after, left.min(PAGE) as usize).await?;
+            let Some(last) = page.last() else { break };
+            after = last.number;
+            left = left.saturating_sub(page.len() as u64);
+            changed += change(page.into_iter().map(|job| job.id).collect()).await?;
+        }
+        self.record_counts(self.store.counts(&self.info).await?);
+        Ok(changed)
+    }
+
+    /// The backoff after the failed attempt with this number.
+    pub(crate) fn delay_after(&self, attempt: u32, requested: Option<Duration>) -> Duration {
+        // The backoff reaches its maximum within 100 attempts.
+        let index = attempt.clamp(1, 100) as usize - 1;
+        let delays = self.settings.backoff.delays(&self.info.rt);
+        let delay = delays.ok().and_then(|mut delays| delays.nth(index)).unwrap_or_default();
+        delay.max(requested.unwrap_or_default().min(self.settings.max_retry_after))
+    }
+
+    pub(crate) async fn status(&self, id: &str) -> Result<JobStatus, StoreError> {
+        self.find(id, Detail::Full).await.map(JobStatus::new)
+    }
+
+    async fn find(&self, id: &str, detail: Detail) -> Result<JobRecord, StoreError> {
+        self.features.require(Feature::Control)?;
+        let found = match check_name("id", id) {
+            Ok(()) => self.store.find(&self.info, vec![id.to_owned()], detail).await?.pop(),
+            // No job can have this id.
+            Err(_) => None,
+        };
+        Ok(found.flatten().unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)))
+    }
+
+    /// Cancels up to 1,000 jobs, and returns how many that affected.
+    pub(crate) async fn cancel(&self, mut ids: Vec<String>) -> Result<usize, StoreError> {
+        if self.settings.compensate_on_cancel {
+            // A store without the feature would delete the steps that have to be undone.
+            self.verify(Feature::Lifecycle).await?;
+        }
+
+        ids.retain(|id| check_name("id", id).is_ok());
+        let cancelled = self.control(Command::Cancel(ids.clone())).await?;
+        self.wake_waiters(ids.iter().map(String::as_str));
+        self.add(cancelled as u64, |stats| &mut stats.cancelled);
+        Ok(cancelled)
+    }
+
+    pub(crate) async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
+        self.features.require(Feature::Repair)?;
+        let is_possible = check_name("id", id).is_ok();
+        Ok(is_possible && self.make_due(vec![id.to_owned()], None).await? > 0)
+    }
+
+    /// Sends [`Command::RunNow`].
+    pub(crate) async fn make_due(
+        &self,
+        ids: Vec<String>,
+        reason: Option<DelayReason>,
+    ) -> Result<usize, StoreError> {
+        let feature = Feature::Repair;
+        let changed = self.try_control(feature, Command::RunNow(ids, reason)).await?;
+        changed.ok_or(StoreError::Unsupported { feature })
+    }
+
+    pub(crate) async fn control(&self, command: Command) -> Result<usize, StoreError> {
+        self.features.require(Feature::Control)?;
+        self.store.control(&self.info, command).await
+    }
+
+    pub(crate) async fn groups(&self, query: GroupQuery) -> Result<Vec<GroupStatus>, StoreError> {
+        self.features.require(Feature::Groups)?;
+        match &query {
+            GroupQuery::Named(name) => self.check_group(name)?,
+            GroupQuery::Busiest(limit) | GroupQuery::Blocked(limit) => check_limit(*limit)?,
+        }
+        self.store.groups(&self.info, query).await
+    }
+
+    /// Checks that the store supports groups, and that one can have this name.
+    pub(crate) fn check_group(&self, name: &str) -> Result<(), StoreError> {
+        self.features.require(Feature::Groups)?;
+        check_name("group", name).map_err(|error| StoreError::refused(error.to_string()))
+    }
+
+    /// Records a rejected push, and returns its error.
+    pub(crate) fn push_failed(&self, id: String, source: StoreError) -> PushError {
+        if source.is_full() {
+            self.record_rejection(&source);
+        }
+        PushError::Store { id, source }
+    }
+
+    /// Has the waiters of these jobs look at them now, because they may have ended.
+    pub(crate) fn wake_waiters<'a>(&self, ids: impl IntoIterator<Item = &'a str>) {
+        waiters::wake(self, ids);
+    }
+}
