@@ -12,8 +12,10 @@ mod source;
 
 use source::{Token, exports, globs, paths, tokens};
 
-/// The modules of the core. Each may import only from lines above its own.
-const ORDER: &[&[&str]] = &[
+/// The modules of a crate. Each may import only from lines above its own.
+type Order = &'static [&'static [&'static str]];
+
+const CORE: Order = &[
     &["retryable"],
     &["callback", "causes", "config", "contain", "liveness"],
     &["log", "sync", "format"],
@@ -28,17 +30,40 @@ const ORDER: &[&[&str]] = &[
     &["error"],
 ];
 
+const JOBS: Order = &[
+    &["sync", "validate"],
+    &["store"],
+    &["error", "log"],
+    &["format"],
+    &["queue"],
+    &["attempt", "conformance", "transactional"],
+    &["run"],
+    &["schedule", "select"],
+    &["admin"],
+    &["kinds"],
+    &["testing"],
+];
+
 const MAX_LINES: usize = 500;
 
 #[test]
 fn imports_go_one_way() {
-    let root = workspace();
-    let names = exports(&tokens(&read(&root.join("core/src/lib.rs"))));
-    let wrong: Vec<String> = rust_files(&root.join("core/src"))
+    check_imports("core/src", CORE);
+}
+
+#[test]
+fn imports_go_one_way_in_jobs() {
+    check_imports("jobs/src", JOBS);
+}
+
+fn check_imports(folder: &str, order: Order) {
+    let root = workspace().join(folder);
+    let names = exports(&tokens(&read(&root.join("lib.rs"))));
+    let wrong: Vec<String> = rust_files(&root)
         .iter()
         .flat_map(|file| {
-            let within = file.strip_prefix(root.join("core/src")).expect("it was found there");
-            violations(within, &read(file), &names)
+            let within = file.strip_prefix(&root).expect("it was found there");
+            violations(order, within, &read(file), &names)
         })
         .collect();
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
@@ -139,22 +164,27 @@ fn exports_are_by_name() {
     assert!(globbed.is_empty(), "\n{}", globbed.join("\n"));
 }
 
-/// The forbidden imports in `source`, the file at `within` the core's source tree. `names` are the exports
+/// The forbidden imports in `source`, the file at `within` a crate's source tree. `names` are the exports
 /// of the crate's root, with their modules.
-fn violations(within: &Path, source: &str, names: &BTreeMap<String, String>) -> Vec<String> {
+fn violations(
+    order: Order,
+    within: &Path,
+    source: &str,
+    names: &BTreeMap<String, String>,
+) -> Vec<String> {
     let module = module_of(within);
     let found = tokens(source);
     let Some(own) = module.first() else {
-        return unranked(&found);
+        return unranked(order, &found);
     };
-    let Some(own_rank) = rank(own) else {
+    let Some(own_rank) = rank(order, own) else {
         return vec![format!("{}: `{own}` has no place in the order", within.display())];
     };
     let mut wrong = Vec::new();
     for path in paths(&found) {
         let Some(first) = path.below_root(module.len()) else { continue };
         let target = names.get(first).map_or(first, String::as_str);
-        let complaint = match rank(target) {
+        let complaint = match rank(order, target) {
             // A re-export from another crate belongs to no module.
             None if names.get(first).is_some() => continue,
             None => format!("`crate::{first}` has no place in the order"),
@@ -169,18 +199,18 @@ fn violations(within: &Path, source: &str, names: &BTreeMap<String, String>) -> 
 }
 
 /// The modules that the crate's root declares and that have no place in the order.
-fn unranked(root: &[Token]) -> Vec<String> {
+fn unranked(order: Order, root: &[Token]) -> Vec<String> {
     let modules = root.windows(3).filter(|three| three[0].text == "mod" && three[2].text == ";");
     modules
-        .filter(|three| rank(&three[1].text).is_none())
+        .filter(|three| rank(order, &three[1].text).is_none())
         .map(|three| {
             format!("lib.rs:{}: `{}` has no place in the order", three[1].line, three[1].text)
         })
         .collect()
 }
 
-fn rank(module: &str) -> Option<usize> {
-    ORDER.iter().position(|line| line.contains(&module))
+fn rank(order: Order, module: &str) -> Option<usize> {
+    order.iter().position(|line| line.contains(&module))
 }
 
 /// The path of a file's module; empty for the crate's root.
@@ -253,7 +283,7 @@ mod checker {
             pub use crate::cache::{TtlCache, layered::{Layered as LayeredCache}};
             pub use self::config::ConfigError;
         ";
-        violations(Path::new(within), source, &exports(&tokens(root)))
+        violations(CORE, Path::new(within), source, &exports(&tokens(root)))
     }
 
     fn refused(within: &str, source: &str, complaint: &str) {
