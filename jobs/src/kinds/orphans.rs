@@ -8,6 +8,7 @@ use mtaio_runtime::RuntimeExt;
 use super::Jobs;
 use crate::log;
 use crate::queue::Shared;
+use crate::queue::internal::InternalQueue;
 use crate::store::{QueueInfo, StoreError};
 
 /// How long a job must have been ready. During a deploy, another release may run the kinds that this one doesn't know.
@@ -34,7 +35,7 @@ impl<C> Jobs<C> {
 
     async fn report_orphans(&self, Shared { store, info, .. }: &Shared) -> Result<(), StoreError> {
         for name in store.queue_names(info, MAX_QUEUES).await? {
-            if is_internal(&name) || self.kinds.iter().any(|kind| kind.name == name) {
+            if InternalQueue::matches(&name) || self.kinds.iter().any(|kind| kind.name == name) {
                 continue;
             }
             let counts = store.counts(&QueueInfo::new(&*name, self.rt.clone())).await?;
@@ -44,9 +45,4 @@ impl<C> Jobs<C> {
         }
         Ok(())
     }
-}
-
-/// Schedules keep their state in queues such as `reports (schedule nightly)`.
-fn is_internal(queue: &str) -> bool {
-    queue.ends_with(')') && queue.contains(" (")
 }

@@ -8,6 +8,7 @@ pub(crate) mod error_pattern;
 pub(crate) mod fallback;
 pub(crate) mod features;
 pub(crate) mod group;
+pub(crate) mod internal;
 pub(crate) mod list;
 mod observed;
 pub(crate) mod push;

@@ -14,6 +14,7 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use super::{INTERNAL_LEASE, POLL_INTERVAL};
 use crate::log;
 use crate::queue::Shared;
+use crate::queue::internal::InternalQueue;
 use crate::store::{
     Command, DelayReason, Detail, End, Ended, Feature, JobRecord, JobState, NewJob, QueueInfo,
     Start, StoreError,
@@ -62,7 +63,7 @@ pub(super) struct Runs<'a> {
 impl<'a> Runs<'a> {
     pub(super) fn new(queue: &'a Shared, schedule: &'a str) -> Self {
         let markers = QueueInfo {
-            name: format!("{} (runs of {schedule})", queue.info.name).into(),
+            name: InternalQueue::Runs.name(&queue.info.name, schedule).into(),
             lease: INTERNAL_LEASE,
             max_jobs: MAX_MARKERS as u64,
             max_remembered: MAX_REMEMBERED_MARKERS,

@@ -14,6 +14,7 @@ use super::control::{Trigger, run_id};
 use super::options::PushOptions;
 use super::overlap::Runs;
 use super::{INTERNAL_LEASE, Overlap, POLL_INTERVAL};
+use crate::queue::internal::InternalQueue;
 use crate::store::{End, Ended, NewJob, QueueInfo, Start, StoreError};
 use crate::{JobQueue, log};
 
@@ -135,7 +136,7 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
             max_jobs: REGISTRATION_LIMIT,
             max_dead: REGISTRATION_LIMIT,
             max_remembered: REGISTRATION_LIMIT,
-            ..QueueInfo::new(format!("{} (schedule {name})", info.name), info.rt.clone())
+            ..QueueInfo::new(InternalQueue::Registration.name(&info.name, name), info.rt.clone())
         };
         loop {
             let registration = NewJob {
