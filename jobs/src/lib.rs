@@ -36,7 +36,7 @@ mod validate;
 #[doc(inline)]
 pub use mtaio_core::{GiveUp, RetryAfter};
 
-pub use attempt::{Job, JobExt, Step};
+pub use attempt::{FinishedAttempt, Job, JobExt, PendingAttempt, Step};
 pub use error::{JobError, Snooze, WaitError};
 pub use format::history::{AttemptOutcome, PastAttempt};
 pub use kinds::{HandlerResult, JobKind, Jobs, JobsBuilder, Workers};
@@ -47,6 +47,7 @@ pub use queue::group::Group;
 pub use queue::list::{JobPage, List};
 pub use queue::push::{Push, PushError, PushReceipt};
 pub use queue::push_all::{PushAllError, PushSummary};
+pub use queue::push_hook::PendingPush;
 pub use queue::stats::JobStats;
 pub use queue::status::{JobStatus, StepStatus, SucceededJob};
 pub use run::{Receipt, Run, RunReport, RunSummary, WorkerError};

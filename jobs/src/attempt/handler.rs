@@ -15,17 +15,13 @@ use crate::sync::BoxFuture;
 use crate::{GiveUp, Job, JobQueue, log};
 
 /// A call to the user's handler, which is made on the first poll.
-type Handler<'a> = BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>>;
+pub(crate) type Handler<'a> = BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>>;
 
 /// Decodes a job and binds it to its handler. No other part of an attempt is compiled per handler.
-type Begin<'a> = Box<dyn FnOnce(&mut Attempt, Started) -> Result<Handler<'a>, Outcome> + Send + 'a>;
+pub(crate) type Begin<'a> =
+    Box<dyn FnOnce(&mut Attempt, Started) -> Result<Handler<'a>, Outcome> + Send + 'a>;
 
-/// Runs one attempt, from decoding the job to its outcome.
-pub(crate) fn run_attempt<'a, T, F, O, E>(
-    queue: &JobQueue<T>,
-    job: Handed,
-    work: F,
-) -> BoxFuture<'a, Outcome>
+pub(crate) fn bind<'a, T, F, O, E>(queue: &JobQueue<T>, work: F) -> Begin<'a>
 where
     T: Send + 'static,
     F: Callback<Job<T>, Output = Result<O, E>> + Send + 'a,
@@ -33,16 +29,21 @@ where
     E: Into<Box<dyn Error + Send + Sync>>,
 {
     let typed = queue.clone();
-    let begin: Begin<'a> = Box::new(move |attempt, started| match attempt.begin(&typed, started) {
+    Box::new(move |attempt, started| match attempt.begin(&typed, started) {
         Ok(job) => Ok(Box::pin(async move { work.call(job).await.map(drop).map_err(Into::into) })),
         Err(outcome) => Err(outcome),
-    });
-    boxed_attempt(Arc::clone(&queue.shared), job, begin)
+    })
 }
 
+/// Runs one attempt, from decoding the job to its outcome.
+///
 /// Even a non-generic `async fn` is compiled in the crate that polls it. The box keeps it in ours.
-fn boxed_attempt(queue: Arc<Shared>, job: Handed, begin: Begin<'_>) -> BoxFuture<'_, Outcome> {
-    Box::pin(attempt(queue, job, begin))
+pub(crate) fn run_attempt<'a>(
+    queue: &Arc<Shared>,
+    job: Handed,
+    begin: Begin<'a>,
+) -> BoxFuture<'a, Outcome> {
+    Box::pin(attempt(Arc::clone(queue), job, begin))
 }
 
 async fn attempt(queue: Arc<Shared>, job: Handed, begin: Begin<'_>) -> Outcome {

@@ -4,6 +4,7 @@ mod admission;
 mod cancellation;
 mod dying;
 mod handler;
+mod hook;
 mod job;
 mod outcome;
 mod running;
@@ -15,7 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-pub(crate) use self::handler::run_attempt;
+pub(crate) use self::handler::{Begin, bind, run_attempt};
+pub(crate) use self::hook::{AttemptHook, with_hooks};
+pub use self::hook::{FinishedAttempt, PendingAttempt};
 pub use self::job::{Job, JobExt};
 pub(crate) use self::outcome::{Conclusion, Outcome, Tally};
 pub(crate) use self::running::{Context, Running};

@@ -1,6 +1,7 @@
 //! An application's jobs: each kind has its own queue, and all share a pool of workers.
 
 mod builder;
+mod hooks;
 mod kind;
 mod metrics;
 mod orphans;
@@ -17,6 +18,7 @@ pub use self::builder::JobsBuilder;
 pub use self::kind::{HandlerResult, JobKind};
 use self::metrics::KindMetrics;
 pub use self::workers::Workers;
+use crate::attempt::AttemptHook;
 use crate::queue::Shared;
 use crate::queue::push::unregistered;
 use crate::run::PooledRun;
@@ -64,6 +66,7 @@ pub struct Jobs<C = ()> {
     rt: DynRuntime,
     /// In the order of registration.
     pub(crate) kinds: Arc<[Kind<C>]>,
+    around_attempt: Arc<[AttemptHook]>,
 }
 
 /// A kind of job, without its type.
@@ -90,7 +93,7 @@ impl<C> Jobs<C> {
     /// As for [`JobQueue::push`], and [`PushError::Invalid`](crate::PushError::Invalid) if the kind is not registered.
     #[doc(alias = "enqueue")]
     pub fn push<'a, K: JobKind>(&'a self, job: &'a K) -> Push<'a, K> {
-        job.prepare(Push::new(self.find(), job))
+        prepare(job, Push::new(self.find(), job))
     }
 
     /// Stores many [pushes](Self::push) of one kind in order. See [`JobQueue::push_all`].
@@ -124,7 +127,8 @@ impl<C> Jobs<C> {
     /// Returns the queue of a kind, to look up, cancel, retry or pause its jobs.
     ///
     /// Push with [`push`](Self::push) instead. A push to the queue skips [`prepare`](JobKind::prepare), so it would lack the
-    /// kind's key, id and group.
+    /// kind's key, id and group. With the `tracing` feature, `prepare` is called for comparison, and the
+    /// first push that lacks one of its options logs a warning.
     ///
     /// # Errors
     ///
@@ -154,7 +158,7 @@ impl<C> Jobs<C> {
         expression: &str,
         make: impl FnMut(std::time::SystemTime) -> K + Send + 'static,
     ) -> Result<crate::ScheduleBuilder<K>, ConfigError> {
-        let schedule = self.queue()?.schedule(expression, K::NAME, make).prepare(K::prepare);
+        let schedule = self.queue()?.schedule(expression, K::NAME, make).prepare(prepare);
         schedule.check_expression()?;
         Ok(schedule)
     }
@@ -167,9 +171,18 @@ impl<C> Jobs<C> {
     }
 }
 
+fn prepare<'a, K: JobKind>(job: &K, mut push: Push<'a, K>) -> Push<'a, K> {
+    push.is_prepared = true;
+    job.prepare(push)
+}
+
 impl<C> Clone for Jobs<C> {
     fn clone(&self) -> Self {
-        Self { rt: self.rt.clone(), kinds: Arc::clone(&self.kinds) }
+        Self {
+            rt: self.rt.clone(),
+            kinds: Arc::clone(&self.kinds),
+            around_attempt: Arc::clone(&self.around_attempt),
+        }
     }
 }
 

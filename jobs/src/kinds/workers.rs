@@ -173,7 +173,11 @@ impl<C: Clone + Send + Sync + 'static> Workers<C> {
             let run = kind.run.as_ref()?;
             let member = pool.join(kind.name, kind.priority);
             kind.metrics.joined(&pool);
-            Some(run(self.context.clone()).run(member, self.drain))
+            Some(run(self.context.clone()).run(
+                member,
+                Arc::clone(&self.jobs.around_attempt),
+                self.drain,
+            ))
         });
         runs.collect()
     }

@@ -1,7 +1,6 @@
 use std::error::Error;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use mtaio_core::ConfigError;
@@ -11,9 +10,9 @@ use mtaio_core::limit::Rate;
 use mtaio_core::time::Backoff;
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use super::Shared;
 use super::dead_hook::DeadHook;
 use super::settings::Settings;
+use super::{Common, Shared};
 use crate::store::JobStore;
 use crate::{FailedJob, JobQueue};
 
@@ -321,21 +320,21 @@ impl<T, C> JobQueueBuilder<T, C> {
     where
         C: Codec<T>,
     {
-        self.build_shared(&DynRuntime::new(rt), Arc::new(store), Arc::default())
+        self.build_shared(&DynRuntime::new(rt), Arc::new(store), &Common::default())
     }
 
-    /// Builds a queue that may share its store and its [suspect](Shared::has_suspect) with others.
+    /// Builds a queue that may share its store with others.
     pub(crate) fn build_shared(
         self,
         rt: &DynRuntime,
         store: Arc<dyn JobStore>,
-        has_suspect: Arc<AtomicBool>,
+        common: &Common,
     ) -> Result<JobQueue<T>, ConfigError>
     where
         C: Codec<T>,
     {
         let Self { name, codec, settings, on_dead, .. } = self;
-        let shared = Shared::new(name, settings, rt, store, has_suspect)?;
-        Ok(JobQueue { shared, codec: Arc::new(codec), on_dead })
+        let shared = Shared::new(name, settings, rt, store, common)?;
+        Ok(JobQueue { shared, prepare: None, codec: Arc::new(codec), on_dead })
     }
 }

@@ -6,9 +6,10 @@ use mtaio_core::time::until_deadline;
 use serde::de::DeserializeOwned;
 
 use super::waiters;
-use crate::store::{Command, StoreError};
+use crate::store::{Command, DelayReason, StoreError};
 #[cfg(doc)]
 use crate::store::{Feature, JobState};
+use crate::sync::BoxFuture;
 use crate::{JobError, JobQueue, JobStatus, WaitError};
 
 impl<T> JobQueue<T> {
@@ -26,6 +27,26 @@ impl<T> JobQueue<T> {
     /// Dropping the future loses nothing.
     pub async fn status(&self, id: &str) -> Result<JobStatus, StoreError> {
         self.shared.status(id).await
+    }
+
+    /// Returns the [status](Self::status) of each of these jobs, in the same order.
+    ///
+    /// It calls the store once per 1,000 ids. The statuses include payloads, steps and results, so
+    /// ask for fewer at a time if those are large.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Control`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses nothing.
+    #[must_use = "nothing is read until it is awaited"]
+    pub fn statuses(
+        &self,
+        ids: impl IntoIterator<Item: ToString>,
+    ) -> BoxFuture<'_, Result<Vec<JobStatus>, StoreError>> {
+        Box::pin(self.shared.statuses(ids.into_iter().map(|id| id.to_string()).collect()))
     }
 
     /// Returns the [result](crate::JobExt::set_result) of a job. It is `None` if the job has not finished yet, or has
@@ -128,6 +149,25 @@ impl<T> JobQueue<T> {
     #[doc(alias("promote", "wake"))]
     pub async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
         self.shared.run_now(id).await
+    }
+
+    /// Makes a [snoozed](crate::JobExt::snooze) job due now. Returns `false` if there is no snoozed
+    /// job with this id.
+    ///
+    /// Unlike [`run_now`](Self::run_now), it never ends a sleep, a backoff or the delay of a push. It
+    /// doesn't affect a running job that is about to snooze: `mtaio::guide::jobs_recipes` shows how to
+    /// wake a job without that race.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Repair`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the job may or may not have been made due.
+    #[doc(alias("signal", "wake"))]
+    pub async fn end_snooze(&self, id: &str) -> Result<bool, StoreError> {
+        self.shared.end_delay(id, Some(DelayReason::Snoozed)).await
     }
 
     /// Stops all instances from starting jobs until the queue is [resumed](Self::resume), even across restarts. Running jobs

@@ -13,6 +13,7 @@ pub(crate) mod list;
 mod observed;
 pub(crate) mod push;
 pub(crate) mod push_all;
+pub(crate) mod push_hook;
 pub(crate) mod settings;
 mod shared;
 pub(crate) mod stats;
@@ -26,7 +27,8 @@ use mtaio_core::cache::{Codec, CodecError};
 
 use self::dead_hook::DeadHook;
 pub(crate) use self::observed::Attempts;
-pub(crate) use self::shared::Shared;
+use self::push::Prepare;
+pub(crate) use self::shared::{Common, Shared};
 use crate::store::{Counts, DeadJob, StoreError};
 use crate::{JobQueueBuilder, JobStats, Push};
 
@@ -38,6 +40,8 @@ use crate::{JobQueueBuilder, JobStats, Push};
 #[doc(alias = "outbox")]
 pub struct JobQueue<T> {
     pub(crate) shared: Arc<Shared>,
+    /// Set for the queue of a kind, to notice pushes that skip it.
+    pub(crate) prepare: Option<Prepare<T>>,
     pub(crate) codec: Arc<dyn Codec<T>>,
     pub(crate) on_dead: Option<DeadHook<T>>,
 }
@@ -198,8 +202,13 @@ impl<T> JobQueue<T> {
 
 impl<T> Clone for JobQueue<T> {
     fn clone(&self) -> Self {
-        let Self { shared, codec, on_dead } = self;
-        Self { shared: Arc::clone(shared), codec: Arc::clone(codec), on_dead: on_dead.clone() }
+        let Self { shared, prepare, codec, on_dead } = self;
+        Self {
+            shared: Arc::clone(shared),
+            prepare: *prepare,
+            codec: Arc::clone(codec),
+            on_dead: on_dead.clone(),
+        }
     }
 }
 

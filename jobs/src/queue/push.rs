@@ -2,6 +2,8 @@ use std::any::type_name;
 use std::error::Error;
 use std::fmt;
 use std::future::IntoFuture;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
@@ -10,10 +12,10 @@ use mtaio_core::{ConfigError, Retryable, provide_verdict};
 use mtaio_runtime::Runtime;
 
 use super::Shared;
-use crate::JobQueue;
 use crate::format::attributes::Attributes;
 use crate::store::{Feature, JobState, NewJob, Priority, QueueInfo, Replace, StoreError};
 use crate::validate::{check_name, check_not_zero};
+use crate::{JobQueue, PendingPush, log};
 
 /// A push that can be configured before it is awaited. See [`JobQueue::push`].
 ///
@@ -25,6 +27,8 @@ pub struct Push<'a, T> {
     /// `None` for a kind that is not registered.
     queue: Option<&'a JobQueue<T>>,
     value: &'a T,
+    /// Whether the job's kind has prepared this push.
+    pub(crate) is_prepared: bool,
     options: Options,
 }
 
@@ -42,7 +46,6 @@ struct Options {
 }
 
 /// Sets the options that follow from a job's value, like [`JobKind::prepare`](crate::JobKind::prepare).
-#[cfg(any(feature = "schedule", feature = "testing"))]
 pub(crate) type Prepare<T> = for<'a> fn(&T, Push<'a, T>) -> Push<'a, T>;
 
 enum Due {
@@ -86,7 +89,7 @@ impl<'a, T: 'static> Push<'a, T> {
             due: Due::After(Duration::ZERO),
             remember_more: Duration::ZERO,
         };
-        Self { queue, value, options }
+        Self { queue, value, is_prepared: false, options }
     }
 
     /// Sets the key, such as the customer: jobs with the same key run one at a time, in the order they were
@@ -187,7 +190,11 @@ impl<'a, T: 'static> Push<'a, T> {
     ///
     /// [`PushError`] if the job is invalid or too large, or needs a feature that the queue's store lacks.
     pub fn into_new_job(self) -> Result<(&'a QueueInfo, NewJob), PushError> {
-        let JobQueue { shared, codec, .. } = self.queue()?;
+        let JobQueue { shared, codec, prepare, .. } = self.queue()?;
+        if let (Some(prepare), false) = (prepare, self.is_prepared) {
+            let prepared = || prepare(self.value, Push::new(None, self.value)).options;
+            self.options.warn_if_unprepared(shared, &prepared);
+        }
         self.options.into_job(shared, &|bytes, max| codec.encode_up_to(self.value, bytes, max))
     }
 }
@@ -197,10 +204,16 @@ type Encode<'a> = dyn Fn(&mut Vec<u8>, usize) -> Result<usize, CodecError> + 'a;
 
 impl Options {
     fn into_job<'a>(
-        self,
+        mut self,
         shared: &'a Shared,
         encode: &Encode<'_>,
     ) -> Result<(&'a QueueInfo, NewJob), PushError> {
+        for hook in &shared.before_push {
+            hook(&mut PendingPush {
+                kind: shared.info.name(),
+                headers: &mut self.attributes.headers,
+            });
+        }
         self.validate()?;
 
         let mut payload = Vec::new();
@@ -230,6 +243,46 @@ impl Options {
             Ok(()) => Ok((&shared.info, job)),
             Err(source) => Err(PushError::Store { id: job.id, source }),
         }
+    }
+
+    /// Warns, once per queue, of a push that lacks an option that its kind would have set.
+    fn warn_if_unprepared(&self, queue: &Shared, prepared: &dyn Fn() -> Self) {
+        if !queue.checks_prepare.load(Ordering::Relaxed) {
+            return;
+        }
+        // The caller didn't ask for `prepare` to run, so it must not fail the push.
+        let Ok(prepared) = catch_unwind(AssertUnwindSafe(prepared)) else {
+            return queue.checks_prepare.store(false, Ordering::Relaxed);
+        };
+
+        let own = self.names();
+        let mut missing = prepared.names();
+        missing.retain(|name| !own.contains(name));
+        if prepared
+            .attributes
+            .headers
+            .keys()
+            .any(|name| !self.attributes.headers.contains_key(name))
+        {
+            missing.push("header");
+        }
+        if !missing.is_empty() && queue.checks_prepare.swap(false, Ordering::Relaxed) {
+            log::unprepared(queue.info.name(), &missing.join(", "));
+        }
+    }
+
+    /// The options that are set, except for headers.
+    fn names(&self) -> Vec<&'static str> {
+        let options = [
+            ("id", self.id.is_some()),
+            ("key", self.key.is_some()),
+            ("group", self.group.is_some()),
+            ("priority", self.priority != Priority::Normal),
+            ("timeout", self.attributes.timeout.is_some()),
+            ("replace", self.replace.is_some()),
+            ("delay", !matches!(self.due, Due::After(Duration::ZERO))),
+        ];
+        options.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect()
     }
 
     fn validate(&self) -> Result<(), ConfigError> {

@@ -10,8 +10,9 @@ use mtaio_core::ConfigError;
 use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::features::{Claims, Features};
-use super::list::check_limit;
+use super::list::{MAX_LIMIT, check_limit};
 use super::observed::Observed;
+use super::push_hook::PushHook;
 use super::settings::Settings;
 use super::waiters::{self, Poller};
 use crate::store::{
@@ -31,6 +32,9 @@ pub(crate) struct Shared {
     pub(crate) observed: Observed,
     /// Whether this process is running the last attempt of a job that is suspected of causing a crash.
     pub(crate) has_suspect: Arc<AtomicBool>,
+    pub(super) before_push: Vec<PushHook>,
+    /// Whether pushes are still checked for having skipped their kind's `prepare`.
+    pub(super) checks_prepare: AtomicBool,
     /// The session of all pipelines that serve the queue. Its type belongs to a higher layer.
     pub(crate) session: Mutex<Option<Weak<dyn Any + Send + Sync>>>,
     /// Shared by all calls to [`JobQueue::wait`](super::JobQueue::wait).
@@ -40,6 +44,14 @@ pub(crate) struct Shared {
     pub(crate) schedules: Mutex<BTreeMap<String, Arc<dyn Any + Send + Sync>>>,
 }
 
+/// What the queues of an application's kinds have in common.
+#[derive(Default)]
+pub(crate) struct Common {
+    /// A crash interrupts the jobs of all kinds, so suspects of different kinds must be kept apart too.
+    has_suspect: Arc<AtomicBool>,
+    pub(crate) before_push: Vec<PushHook>,
+}
+
 impl Shared {
     /// Validates the settings, and builds the part of a queue that doesn't depend on its job type.
     pub(super) fn new(
@@ -47,7 +59,7 @@ impl Shared {
         settings: Settings,
         rt: &DynRuntime,
         store: Arc<dyn JobStore>,
-        has_suspect: Arc<AtomicBool>,
+        common: &Common,
     ) -> Result<Arc<Self>, ConfigError> {
         let features = Features::of(&*store);
         check_name("name", &name)?;
@@ -70,7 +82,9 @@ impl Shared {
             features,
             claims: Claims::default(),
             observed: Observed::new(rt.now()),
-            has_suspect,
+            has_suspect: Arc::clone(&common.has_suspect),
+            before_push: common.before_push.clone(),
+            checks_prepare: AtomicBool::new(cfg!(feature = "tracing")),
             session: Mutex::default(),
             poller: Mutex::default(),
             schedules: Mutex::default(),
@@ -122,6 +136,42 @@ impl Shared {
         self.find(id, Detail::Full).await.map(JobStatus::new)
     }
 
+    pub(super) async fn statuses(&self, ids: Vec<String>) -> Result<Vec<JobStatus>, StoreError> {
+        self.features.require(Feature::Control)?;
+        let is_possible = |id: &&String| check_name("id", id).is_ok();
+
+        let mut statuses = Vec::with_capacity(ids.len());
+        for chunk in ids.chunks(MAX_LIMIT) {
+            let possible = chunk.iter().filter(is_possible).cloned().collect();
+            let mut found = self.records(possible, Detail::Full).await?.into_iter();
+            for id in chunk {
+                let record = if is_possible(&id) { found.next() } else { None };
+                let unknown = || JobRecord::new(id, JobState::Unknown);
+                statuses.push(JobStatus::new(record.unwrap_or_else(unknown)));
+            }
+        }
+        Ok(statuses)
+    }
+
+    /// Returns one record for each of up to 1,000 valid ids.
+    pub(super) async fn records(
+        &self,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> Result<Vec<JobRecord>, StoreError> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let found = self.store.find(&self.info, ids.clone(), detail).await?;
+        if found.len() != ids.len() {
+            return Err(StoreError::unavailable("the store returned the wrong number of results"));
+        }
+        let records = found.into_iter().zip(ids);
+        Ok(records
+            .map(|(job, id)| job.unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)))
+            .collect())
+    }
+
     async fn find(&self, id: &str, detail: Detail) -> Result<JobRecord, StoreError> {
         self.features.require(Feature::Control)?;
         let found = match check_name("id", id) {
@@ -147,9 +197,18 @@ impl Shared {
     }
 
     pub(crate) async fn run_now(&self, id: &str) -> Result<bool, StoreError> {
+        self.end_delay(id, None).await
+    }
+
+    /// Makes a job due if it is delayed for this reason, or for any if it is `None`.
+    pub(super) async fn end_delay(
+        &self,
+        id: &str,
+        reason: Option<DelayReason>,
+    ) -> Result<bool, StoreError> {
         self.features.require(Feature::Repair)?;
         let is_possible = check_name("id", id).is_ok();
-        Ok(is_possible && self.make_due(vec![id.to_owned()], None).await? > 0)
+        Ok(is_possible && self.make_due(vec![id.to_owned()], reason).await? > 0)
     }
 
     /// Sends [`Command::RunNow`].

@@ -17,7 +17,7 @@ use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime, RuntimeExt, Task};
 
 use super::Shared;
 use crate::JobStatus;
-use crate::store::{Detail, Feature, JobRecord, JobState, StoreError};
+use crate::store::{Detail, Feature, JobRecord, StoreError};
 use crate::sync::lock;
 use crate::validate::check_name;
 
@@ -136,16 +136,7 @@ async fn final_records(
     ids: Vec<String>,
     detail: Detail,
 ) -> Result<Vec<JobRecord>, StoreError> {
-    if ids.is_empty() {
-        return Ok(Vec::new());
-    }
-    let found = queue.store.find(&queue.info, ids.clone(), detail).await?;
-    if found.len() != ids.len() {
-        return Err(StoreError::unavailable("the store returned the wrong number of results"));
-    }
-    let records = found.into_iter().zip(ids);
-    let records =
-        records.map(|(job, id)| job.unwrap_or_else(|| JobRecord::new(id, JobState::Unknown)));
+    let records = queue.records(ids, detail).await?.into_iter();
     Ok(records.filter(|job| job.state.is_final()).collect())
 }
 
