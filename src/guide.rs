@@ -54,6 +54,7 @@ pages! {
     #[cfg(not(doctest))] jobs/jobs_features "Job features"
     #[cfg(not(doctest))] jobs/jobs_schedules "Job schedules"
     #[cfg(not(doctest))] jobs/durable_steps "Durable steps"
+    #[cfg(not(doctest))] jobs/jobs_recipes "Job recipes"
     #[cfg(not(doctest))] jobs/postgres "PostgreSQL"
     #[cfg(not(doctest))] jobs/jobs_admin "Job admin"
     #[cfg(not(doctest))] jobs/jobs_operations "Job operations"

@@ -36,3 +36,7 @@ struct Readme;
 #[cfg(all(doctest, feature = "_tests"))]
 #[doc = include_str!("../../docs/jobs/postgres.md")]
 struct Guide;
+
+#[cfg(all(doctest, feature = "_tests"))]
+#[doc = include_str!("../../docs/jobs/jobs_recipes.md")]
+struct RecipesGuide;

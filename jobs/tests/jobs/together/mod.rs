@@ -6,6 +6,7 @@ pub(crate) mod races;
 pub(crate) mod replacing;
 pub(crate) mod schedules;
 pub(crate) mod sharing;
+pub(crate) mod waking;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -61,6 +62,8 @@ macro_rules! run_together {
             sharing::a_local_outcome_wakes_its_waiter
             sharing::a_bulk_removal_wakes_its_waiters
             sharing::every_waiter_gets_the_store_error
+            waking::ending_a_snooze_ends_no_other_delay
+            waking::statuses_keep_the_order_of_their_ids
         }
     };
     ($open:expr; $($module:ident::$scenario:ident)+) => {$(

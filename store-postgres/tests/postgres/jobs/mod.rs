@@ -13,6 +13,7 @@ mod older_versions;
 mod operations;
 mod push_all_in;
 mod push_in;
+mod recipes;
 mod replacements;
 mod replication;
 mod shortcuts;

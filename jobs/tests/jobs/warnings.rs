@@ -1,0 +1,140 @@
+//! The warnings about mistakes that compile.
+
+use std::fmt::Debug;
+use std::io;
+use std::panic::resume_unwind;
+
+use anyhow::Result;
+use mtaio_jobs::{Job, JobKind, JobQueue, Jobs, MemoryStore, Push};
+use mtaio_runtime::RuntimeExt;
+use mtaio_sim::Sim;
+use serde::{Deserialize, Serialize};
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use crate::simulated::secs;
+use crate::stores::Notes;
+use crate::subscriber::set_subscriber;
+
+struct Warnings(Notes);
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target() == "mtaio::jobs" && *metadata.level() == Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut text = String::new();
+        event
+            .record(&mut |field: &Field, value: &dyn Debug| text += &format!(" {field}={value:?}"));
+        self.0.add(text);
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+}
+
+/// Checks that `test` logs one warning for each of these endings, and no other.
+fn assert_warns(endings: &[&str], test: impl AsyncFnOnce(Sim) -> Result<()>) {
+    let notes = Notes::default();
+    let _guard = set_subscriber(Warnings(notes.clone()));
+    Sim::run(0, async |sim| test(sim).await).unwrap();
+    let found = notes.all();
+    assert_eq!(found.len(), endings.len(), "{found:?}");
+    assert!(found.iter().zip(endings).all(|(text, ending)| text.ends_with(ending)), "{found:?}");
+}
+
+#[derive(Serialize, Deserialize)]
+enum Mail {
+    Plain,
+    Ordered,
+    Panics,
+}
+
+impl JobKind for Mail {
+    const NAME: &str = "mail";
+
+    fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+        match self {
+            Self::Plain => push,
+            Self::Ordered => push.id("id").key("key").group("acme"),
+            Self::Panics => resume_unwind(Box::new("planted")),
+        }
+    }
+}
+
+fn mails(sim: &Sim) -> Jobs {
+    Jobs::builder(sim, MemoryStore::new()).declare::<Mail>().build().unwrap()
+}
+
+#[test]
+fn a_push_that_skips_prepare_warns_once_and_is_stored_as_it_is() {
+    assert_warns(&[r#"queue="mail" missing="id, key""#], async |sim| {
+        let jobs = mails(&sim);
+        for _ in 0..3 {
+            assert!(jobs.queue()?.clone().push(&Mail::Ordered).group("own").await?.is_new);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_schedule_that_skips_prepare_warns() {
+    assert_warns(&[r#"missing="group""#], async |sim| {
+        let _schedule =
+            mails(&sim).queue()?.schedule("* * * * *", "s", |_| Mail::Ordered).start()?;
+        sim.sleep(secs(61)).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_push_that_loses_no_option_does_not_warn() {
+    assert_warns(&[], async |sim| {
+        let jobs = mails(&sim);
+        jobs.push(&Mail::Ordered).await?;
+        jobs.queue()?.push(&Mail::Plain).await?;
+        jobs.queue()?.push(&Mail::Ordered).id(1).key(2).group(3).await?;
+        jobs.queue()?.push(&Mail::Panics).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_handler_that_ends_in_unblock_is_warned_of_the_missing_question_mark() {
+    assert_warns(&[r#"add the missing `?` queue="mail""#; 2], async |sim| {
+        let render = || Err::<(), _>(io::Error::other("no template"));
+        let builder = || Jobs::builder(&sim, MemoryStore::new());
+        builder()
+            .register(async move |_: Job<Mail>, rt: Sim| anyhow::Ok(rt.unblock(render).await??))
+            .build()?;
+
+        let jobs = builder()
+            .register(async move |_: Job<Mail>, rt: Sim| rt.unblock(render).await)
+            .build()?;
+        let run = jobs.queue::<Mail>()?.run(1, async |_: Job<Mail>| sim.unblock(render).await);
+        run.until_idle().await.into_result()?;
+        Ok(())
+    });
+}
+
+#[test]
+fn an_orphaned_queue_with_parentheses_is_not_taken_for_an_internal_one() {
+    assert_warns(&[r#"queue="mail (eu)" jobs=1"#], async |sim| {
+        let store = MemoryStore::new();
+        JobQueue::builder("mail (eu)").build(&sim, store.clone())?.push(&0).await?;
+        let jobs =
+            Jobs::builder(&sim, store).register(async |_: Job<Mail>, ()| anyhow::Ok(())).build()?;
+        let schedule = jobs.schedule("* * * * *", |_| Mail::Plain)?;
+        let _workers = sim.spawn(jobs.workers(1, ()).schedule(schedule).into_future());
+        sim.sleep(secs(130)).await;
+        Ok(())
+    });
+}
