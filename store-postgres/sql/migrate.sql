@@ -23,7 +23,7 @@ begin
       end if;
     end if;
     if installed >= {latest} then
-      perform mtaio.require_version({latest});
+      perform mtaio.require_version({required});
       return;
     end if;
     perform pg_advisory_xact_lock(hashtext('mtaio migration'), hashtext('{name}'));
@@ -59,10 +59,10 @@ $sql$;
       perform set_config('lock_timeout', wait_ms::text, true);
 {preparations}
 {alterations}
-      execute $sql$
+      if installed < {view_version} then execute $sql$
 
 {view}
-$sql$;
+$sql$; end if;
       exit;
     exception when lock_not_available or deadlock_detected then
       perform pg_sleep_for(greatest(2 * (clock_timestamp() - began), '100ms'));
@@ -89,5 +89,5 @@ $sql$;
     end if;
   end loop;
   perform set_config('lock_timeout', caller_lock_timeout, true), set_config('role', caller_role, true);
-end
+{handler}end
 $migrate$;

@@ -12,7 +12,7 @@ use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 use crate::abandoned::{COUNT_RUNNING, Calls};
 use crate::driver::{Connection, DriverError, Param, Pool};
 use crate::error::{PostgresError, needs_new_connection};
-use crate::schema::Schema;
+use crate::schema::{SELECT_VERSION, Schema, decode_version};
 
 /// How long a call may take by default, including the wait for a connection.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +56,12 @@ impl Database {
     }
 
     pub(crate) async fn migrate(&self) -> Result<(), PostgresError> {
-        self.execute(&self.schema.migrate_statement(), &[], MIGRATION_TIMEOUT).await.map(drop)
+        self.execute(&self.schema.migrate_statement(), &[], MIGRATION_TIMEOUT).await?;
+
+        let reply =
+            self.execute(&self.schema.qualify(SELECT_VERSION), &[], MIGRATION_TIMEOUT).await?;
+        self.schema.warn_if_outdated(decode_version(reply));
+        Ok(())
     }
 
     /// Acquires a connection and runs `sql` on it. The timeout covers both.

@@ -8,7 +8,7 @@ use mtaio_core::{Retryable, provide_verdict};
 use mtaio_jobs::store::StoreError;
 
 use crate::driver::DriverError;
-use crate::schema::{Schema, VERSION};
+use crate::schema::{MIN_VERSION, Schema};
 
 /// The error from a call to PostgreSQL.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl PostgresError {
                 Self::NotMigrated { schema: schema.name().into() }
             }
             Some(NEWER_SCHEMA) => match version_in(&source.to_string()) {
-                Some(found) => Self::Newer { found, supported: VERSION },
+                Some(found) => Self::Newer { found, supported: MIN_VERSION },
                 None => Self::Refused { source },
             },
             None | Some(READ_ONLY | LOCK_TIMEOUT) => Self::Unavailable { source },
@@ -113,7 +113,7 @@ impl fmt::Display for PostgresError {
         match self {
             Self::NotMigrated { schema } => write!(
                 f,
-                "the PostgreSQL schema `{schema}` is missing or older than version {VERSION}: call `migrate`, or run the script from `Schema::migration_sql`"
+                "the PostgreSQL schema `{schema}` is missing or older than version {MIN_VERSION}: call `migrate`, or run the script from `Schema::migration_sql`"
             ),
             Self::Newer { found, supported } => write!(
                 f,

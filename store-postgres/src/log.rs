@@ -34,3 +34,14 @@ pub(crate) fn transactions_do_not_notify(schema: &str) {
         "pushes in transactions wake no workers, because `max_prepared_transactions` is not 0"
     );
 }
+
+pub(crate) fn schema_is_outdated(schema: &str, version: u32, latest: u32) {
+    #[cfg(feature = "tracing")]
+    warn!(
+        target: "mtaio::postgres",
+        schema,
+        version,
+        latest,
+        "the schema works but is outdated, and this role can't migrate it"
+    );
+}

@@ -18,7 +18,7 @@ use self::cache::WriteOrder;
 use crate::database::{Database, Reply};
 use crate::driver::{Param, Pool};
 use crate::error::{DISK_FULL, PostgresError};
-use crate::schema::VERSION;
+use crate::schema::MIN_VERSION;
 
 /// PostgreSQL as the store for leases, at-most-once work and `Idempotency-Key` records.
 ///
@@ -93,7 +93,7 @@ impl PostgresNode {
     async fn call(&self, procedure: &str, arguments: &[Param<'_>]) -> Result<Reply, NodeError> {
         let database = &self.0.database;
         let timeout_ms = micros(database.timeout) / 1_000;
-        let params = [&[int(VERSION.into()), int(timeout_ms)], arguments].concat();
+        let params = [&[int(MIN_VERSION.into()), int(timeout_ms)], arguments].concat();
         let placeholders: Vec<String> = (1..=params.len()).map(|n| format!("${n}")).collect();
         let sql = format!("call mtaio.{procedure}({})", placeholders.join(", "));
         database.query(&sql, &params).await.map_err(node_error)

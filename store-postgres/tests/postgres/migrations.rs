@@ -19,15 +19,23 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(crate) fn later_release(schema: &Schema, version: u32, oldest_client: u32) -> String {
     let mut script = schema.migration_sql();
     for (text, today, later) in [
-        ("installed >= ", 4, version),
+        ("installed >= ", 5, version),
         ("require_version(", 4, version),
-        ("stable as 'select ", 4, version),
+        ("stable as 'select ", 5, version),
         ("oldest_client constant int := ", 1, oldest_client),
     ] {
         assert_eq!(script.matches(&format!("{text}{today}")).count(), 1, "{text}");
         script = script.replace(&format!("{text}{today}"), &format!("{text}{later}"));
     }
     script
+}
+
+/// The migration of the release that installed version 4.
+pub(crate) fn version_4_sql(schema: &Schema) -> String {
+    let name = schema.name();
+    include_str!("../data/schema_4.sql")
+        .replace(r#""mtaio""#, &format!(r#""{name}""#))
+        .replace("mtaio'", &format!("{name}'"))
 }
 
 /// Starts a server with a schema of version 1 and some jobs.
@@ -50,12 +58,19 @@ async fn until(server: &Server, condition: &str) -> anyhow::Result<()> {
 /// A database that has a version never gets other SQL under the same number.
 #[test]
 fn a_change_to_the_sql_raises_the_version() {
-    let script = Schema::default().migration_sql();
+    let hash = hash_code(&Schema::default().migration_sql());
+    assert_eq!(
+        hash, 0xbd2d_c8d6_59b8_5bab,
+        "raise `VERSION` in schema.rs, and update this hash to {hash:#x}"
+    );
+    assert_eq!(hash_code(&version_4_sql(&Schema::default())), 0xf47c_2241_27d4_ccb5);
+}
+
+fn hash_code(script: &str) -> u64 {
     let code =
         script.lines().flat_map(|line| line.split("--").next()).flat_map(str::split_whitespace);
     let fnv = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let hash = code.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fnv);
-    assert_eq!(hash, 0xf47c_2241_27d4_ccb5, "raise `VERSION` in schema.rs, and update this hash");
+    code.flat_map(str::bytes).fold(0xcbf2_9ce4_8422_2325, fnv)
 }
 
 #[test]
@@ -84,7 +99,7 @@ async fn instances_migrate_concurrently_at_every_isolation_level() -> anyhow::Re
             client.batch_execute(&format!("set default_transaction_isolation = '{level}'")).await?;
         }
         try_join_all(clients.iter_mut().map(|client| schema.migrate(client))).await?;
-        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "4");
+        assert_eq!(server.sql(&format!("select {}.schema_version()", schema.name())), "5");
     }
     Ok(())
 }
@@ -118,7 +133,7 @@ async fn a_later_release_replaces_the_routines_and_we_keep_working() -> anyhow::
     let store = store.build(&rt)?;
     store.migrate().await?;
     let mut client = pool.get().await?;
-    let later = later_release(&schema, 5, 4).replace("'the queue is full:", "'fixed:");
+    let later = later_release(&schema, 6, 4).replace("'the queue is full:", "'fixed:");
     // An open transaction that has pushed doesn't hold up a change to the routines.
     let queue = JobQueue::<u32>::builder("jobs").max_jobs(3).build(&rt, store.clone())?;
     let mut tx = client.transaction().await?;
@@ -166,6 +181,10 @@ async fn a_migrated_schema_equals_a_new_one_and_keeps_its_owner() -> anyhow::Res
     };
     let migrated = definitions();
     server.sql(&format!("drop schema mtaio cascade; set role app;\n{script}"));
+    assert_eq!(migrated, definitions());
+
+    let version_4 = version_4_sql(&Schema::default());
+    server.restore(&format!("drop schema mtaio cascade; set role app;\n{version_4}{script}"));
     assert_eq!(migrated, definitions());
     Ok(())
 }

@@ -132,6 +132,9 @@ declare
   max_size constant int := 16 * 1024 * 1024;
   century constant interval := '100 years';
   bytes constant bytea := convert_to(payload::text, 'UTF8');
+  -- The encoding's version, and the delay's tag and length: see docs/internals/formats.md.
+  delay_prefix constant bytea := decode('01' || '03' || '0008', 'hex');
+  attributes bytea := '';
   queue_name bytea;
   n mtaio.new_job;
 begin
@@ -157,13 +160,17 @@ begin
   n.replaces := false;
   n.pushed_at := mtaio.now_micros();
   n.due_at := date_part('epoch', least(greatest(run_at, 'epoch'), now() + century)) * 1e6;
+  -- `expire_after` counts from the end of the delay, and only workers know whether the queue has it.
+  if n.due_at > n.pushed_at then
+    attributes := delay_prefix || int8send((n.due_at - n.pushed_at) * 1000);
+  end if;
   queue_name := mtaio._checked_name('queue', queue);
   -- This is not an error, since a push may precede the first start of the workers.
   if not exists(select from mtaio.queue known where known.name = queue_name) then
     raise warning 'no program has used the queue % yet, so its jobs may never run', to_json(queue)
       using hint = 'Check the name of the queue.';
   end if;
-  reached := mtaio._append(queue_name, '{}', n, bytes, '');
+  reached := mtaio._append(queue_name, '{}', n, bytes, attributes);
 end $$;
 
 create or replace function mtaio.push(

@@ -20,6 +20,7 @@ mod shortcuts;
 mod simulated;
 mod sql;
 mod stress;
+mod version_4;
 mod wakeups;
 
 use std::time::Duration;
@@ -33,6 +34,7 @@ use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 use sqlx::PgPool;
 
+use crate::migrations::version_4_sql;
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A time that even an overloaded machine does not need.
@@ -65,6 +67,13 @@ impl<'a> Setup<'a> {
         let schema = unique_schema();
         server.sql(&schema.migration_sql());
         Self::of(server, schema)
+    }
+
+    /// Uses the oldest schema that this release runs on.
+    fn version_4() -> Self {
+        let schema = unique_schema();
+        Server::shared().sql(&version_4_sql(&schema));
+        Self::of(Server::shared(), schema)
     }
 
     /// Uses a schema that exists already.
