@@ -26,7 +26,7 @@ pub enum JobError {
         /// The function's error.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The name of a step has an invalid length.
+    /// The name of a step has an invalid length, or `on_cancel` reuses one of the main handler.
     Invalid(ConfigError),
     /// This attempt has already used the name for a step or a sleep.
     #[non_exhaustive]
@@ -78,8 +78,11 @@ pub enum JobError {
         /// The error of the last attempt that failed.
         last_error: Option<String>,
     },
-    /// The job was [cancelled](crate::JobQueue::cancel), so the step, sleep or checkpoint did not take place. Steps that begin
-    /// after this error run as usual, so that the handler can compensate. Returning it ends the job as cancelled.
+    /// The job was [cancelled](crate::JobQueue::cancel), so the step, sleep or checkpoint did not take place.
+    /// Returning it ends the job as cancelled.
+    ///
+    /// With [`on_cancel`](crate::JobQueueBuilder::on_cancel), all later steps fail too, and a
+    /// handler can return this error to cancel its own job. Otherwise later steps run as usual.
     Cancelled,
     /// The attempt has ended or lost its lease, so it can't store anything.
     AttemptOver,

@@ -75,6 +75,10 @@ events! {
         tracing::debug!(target: "mtaio::jobs", queue, job, attempt, ?delay, reason, "a job was snoozed");
     fn cancelled(queue: &str, job: &str, attempt: u32) =>
         tracing::info!(target: "mtaio::jobs", queue, job, attempt, "a running job was cancelled");
+    fn steps_discarded(queue: &str, job: &str, steps: &[String]) =>
+        tracing::warn!(target: "mtaio::jobs", queue, job, ?steps, "the steps of a cancelled job are discarded because its queue has no on_cancel handler");
+    fn undo_step_skipped(queue: &str, job: &str, step: &str) =>
+        tracing::warn!(target: "mtaio::jobs", queue, job, step, "the on_cancel handler skips a step that the main handler has stored");
     fn hook_failed(queue: &str, job: &str, error: &str) =>
         tracing::error!(target: "mtaio::jobs", queue, job, error, "the on_dead hook failed");
     fn progress_unsupported(queue: &str) =>

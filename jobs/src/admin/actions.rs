@@ -26,10 +26,7 @@ pub(super) async fn run(
         Action::PauseGroup(name) => Group::new(queue, name).pause().await?,
         Action::ResumeGroup(name) => Group::new(queue, name).resume().await?,
         Action::Job(id, JobAction::Retry) => requeued(queue, &id, queue.retry(&id).await?).await?,
-        Action::Job(id, JobAction::Restart) => {
-            let restarted = queue.control(Command::Restart(vec![id.clone()])).await?;
-            requeued(queue, &id, restarted > 0).await?
-        }
+        Action::Job(id, JobAction::Restart) => restart(queue, &id).await?,
         Action::Job(id, JobAction::RunNow) => run_now(queue, &id).await?,
         Action::Trigger(name) => {
             let id = schedules::trigger(queue, &name).await?;
@@ -53,6 +50,18 @@ async fn requeued(queue: &Shared, id: &str, was_dead: bool) -> Result<bool, Fail
         return Err(Failure::not_found("dead job", id));
     }
     Err(wrong_state(id, known_job(queue, id).await?.state, "dead"))
+}
+
+async fn restart(queue: &Shared, id: &str) -> Result<bool, Failure> {
+    if queue.restart(id).await? {
+        return Ok(true);
+    }
+    let job = known_job(queue, id).await?;
+    if job.state == JobState::Dead && job.is_cancelling {
+        let reason = "was cancelled, and its steps are needed to undo it: retry it instead";
+        return Err(Failure::new(StatusCode::CONFLICT, format!("job {} {reason}", quote(id))));
+    }
+    Err(wrong_state(id, job.state, "dead"))
 }
 
 /// Returns `false` if the job was already due.

@@ -22,6 +22,7 @@ use mtaio_runtime::Runtime;
 use super::outcome::{MAX_ERROR_LENGTH, truncate};
 use super::{Attempt, Outcome};
 use crate::format::attributes::Attributes;
+use crate::format::history;
 use crate::queue::fallback::{INTERRUPTED, was_postponed};
 use crate::store::{End, Started};
 use crate::{Job, JobQueue, log};
@@ -61,13 +62,21 @@ impl Attempt {
     /// Checks that the attempt may run. Unlike `begin`, this is compiled once for all job types.
     fn admit(&mut self, started: &Started) -> Result<Attributes, Outcome> {
         let last_error = started.last_error.as_deref();
+        let is_dying = history::is_dying(&self.history, started.is_cancelled);
+        if let Some(error) = last_error.filter(|_| is_dying) {
+            return Err(self.dead(error.to_owned()));
+        }
         if started.is_displaced {
             let text = "the next run of its schedule was due";
             return Err(self.dead(with_earlier_error(text, last_error)));
         }
         if self.number > self.shared.settings.max_attempts {
-            // The process may have died, or the limit was lowered.
-            let text = "no attempt is left, and the last one has no result";
+            // Without an interruption, the limit may have been lowered.
+            let text = if started.was_interrupted {
+                "no attempt is left: the last one crashed or lost its lease"
+            } else {
+                "no attempt is left"
+            };
             return Err(self.dead(with_earlier_error(text, last_error)));
         }
         if self.must_wait(started) {

@@ -45,7 +45,7 @@ impl Dying {
                 (Some(self.running.success()), Tally::Succeeded)
             }
             Hold::Cancelled if !self.running.is_compensating => {
-                log::cancelled(name, id, attempt);
+                self.running.log_cancellation(attempt);
                 (Some(End::GivenBack), Tally::Cancelled)
             }
             Hold::Lost => {

@@ -30,7 +30,10 @@ where
 {
     let typed = queue.clone();
     Box::new(move |attempt, started| match attempt.begin(&typed, started) {
-        Ok(job) => Ok(Box::pin(async move { work.call(job).await.map(drop).map_err(Into::into) })),
+        Ok(job) => match &typed.on_cancel {
+            Some(undo) if attempt.running.is_undoing() => Ok(undo.call(Box::new(job))),
+            _ => Ok(Box::pin(async move { work.call(job).await.map(drop).map_err(Into::into) })),
+        },
         Err(outcome) => Err(outcome),
     })
 }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::Running;
 use crate::format::{idempotency_key, step_value};
-use crate::store::{Ended, Priority, Started};
+use crate::store::{End, Ended, Priority, Started};
 use crate::sync::BoxFuture;
 use crate::{JobError, Snooze, Step};
 
@@ -132,6 +132,7 @@ pub trait JobExt: sealed::Sealed {
     fn set_progress(&self, fraction: f64);
 
     /// Sets the job's [result](crate::JobQueue::result). It is stored as JSON if this attempt succeeds, in the same write.
+    /// So call it outside [steps](Self::step), which later attempts skip.
     ///
     /// # Errors
     ///
@@ -142,10 +143,11 @@ pub trait JobExt: sealed::Sealed {
     /// Waits until the job is [cancelled](crate::JobQueue::cancel), or this attempt is over for another reason.
     ///
     /// After a cancellation, the handler has a [grace period](crate::JobQueueBuilder::cancel_grace) to clean up and return
-    /// any error. If it returns `Ok`, the job has succeeded, unless the queue
-    /// [compensates](crate::JobQueueBuilder::compensate_on_cancel) and the job has steps.
+    /// any error. If it returns `Ok`, the job has succeeded, and once it has seen the cancellation here, steps no longer
+    /// fail with [`JobError::Cancelled`].
     ///
-    /// Once the handler has seen the cancellation here, steps no longer fail with [`JobError::Cancelled`].
+    /// In a queue with [`on_cancel`](crate::JobQueueBuilder::on_cancel), steps keep failing and the
+    /// job is undone instead. The `on_cancel` handler itself sees no cancellation.
     #[must_use = "futures do nothing unless awaited"]
     fn cancelled(&self) -> BoxFuture<'static, ()>;
 
@@ -200,8 +202,8 @@ pub trait JobExt: sealed::Sealed {
     /// [`JobError::Step`] if `work` fails; nothing is stored then. [`JobError::Decode`] if the stored value is not a `V`; the
     /// step does not run again. Another [`JobError`] if the name is reused, a limit is exceeded or the write fails.
     ///
-    /// [`JobError::Cancelled`] instead of running `work`, if the job was cancelled and the handler has not
-    /// [seen](Self::is_cancelled) that yet. Steps that begin concurrently fail too, once those in progress have finished.
+    /// [`JobError::Cancelled`] instead of running `work`, if the job was [cancelled](Self::cancelled).
+    /// Steps that begin concurrently fail too, once those in progress have finished.
     ///
     /// # Cancel safety
     ///
@@ -214,6 +216,14 @@ pub trait JobExt: sealed::Sealed {
         Fut: Future<Output = Result<V, E>> + Send + 'a,
         V: Serialize + DeserializeOwned + Send + 'a,
         E: Into<Box<dyn Error + Send + Sync>> + 'a;
+
+    /// Returns the value of a [step](Self::step) without running it, or `None` if the job has not
+    /// stored it. A step that failed or was interrupted is not stored, but may have had its effect.
+    ///
+    /// # Errors
+    ///
+    /// [`JobError`] if the value is not a `V`, or if the store doesn't support steps.
+    fn stored<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError>;
 
     /// Sleeps for `time` without holding a worker. The job keeps its key.
     ///
@@ -261,6 +271,8 @@ pub trait JobExt: sealed::Sealed {
 
     /// Returns the outcome that this attempt has if it succeeds now. This is for stores that have their own way to finish a
     /// job, such as inside a database transaction.
+    ///
+    /// It is [`End::GivenBack`] if the job has to be [undone](crate::JobQueueBuilder::on_cancel).
     fn outcome_on_success(&self) -> Ended;
 }
 
@@ -316,6 +328,10 @@ impl<T> JobExt for Job<T> {
         Box::pin(Arc::clone(&self.running).step(name.to_owned(), work))
     }
 
+    fn stored<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError> {
+        self.running.stored(name)?.map(|value| step_value::decode(name, &value)).transpose()
+    }
+
     fn sleep(&self, name: &str, time: Duration) -> BoxFuture<'static, Result<(), JobError>> {
         Box::pin(Arc::clone(&self.running).sleep(name.to_owned(), time))
     }
@@ -336,7 +352,9 @@ impl<T> JobExt for Job<T> {
 
     fn outcome_on_success(&self) -> Ended {
         self.running.expect_own_finish();
-        Ended { start: self.running.start.clone(), end: self.running.success() }
+        let end =
+            if self.running.must_be_undone() { End::GivenBack } else { self.running.success() };
+        Ended { start: self.running.start.clone(), end }
     }
 }
 

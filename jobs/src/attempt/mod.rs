@@ -10,6 +10,7 @@ mod outcome;
 mod running;
 mod sleep;
 mod steps;
+mod undo;
 mod watch;
 
 use std::sync::Arc;

@@ -8,9 +8,9 @@ use futures_util::future::BoxFuture;
 use mtaio_core::Deferral;
 use mtaio_runtime::{Ambient, Panic};
 
-use super::Attempt;
 use super::dying::Dying;
 use super::watch::Stop;
+use super::{Attempt, Running};
 use crate::format::history;
 use crate::store::{End, Feature};
 use crate::{AttemptOutcome, PastAttempt, log};
@@ -27,6 +27,13 @@ impl Outcome {
     /// The job goes back to the queue, and the attempt doesn't count.
     pub(crate) const fn released(fence: u64) -> Self {
         Self { fence, end: Some(End::GivenBack), tally: Some(Tally::Released) }
+    }
+
+    /// Keeps a release from running the handler of a dying job again.
+    pub(crate) fn keep_dying(&mut self, running: &Running) {
+        if self.tally == Some(Tally::Released) {
+            self.end = running.state().end_if_released.take().map(|end| *end).or(self.end.take());
+        }
     }
 }
 
@@ -45,7 +52,7 @@ pub(crate) enum Tally {
 /// The final outcome of an attempt.
 pub(crate) enum Conclusion {
     Ready(Outcome),
-    /// The job is about to die. The future never fails or hangs.
+    /// The job is about to die, or to cancel itself. The future never fails or hangs.
     Pending(BoxFuture<'static, Outcome>),
 }
 
@@ -54,7 +61,8 @@ pub(super) const MAX_ERROR_LENGTH: usize = 1_000;
 
 impl Attempt {
     pub(crate) fn succeeded(&self) -> Outcome {
-        if self.running.is_compensating || self.running.may_have_compensated() {
+        let running = &self.running;
+        if running.is_compensating || running.must_be_undone() || running.may_have_compensated() {
             return self.cancelled();
         }
         log::succeeded(&self.shared.info.name, self.id(), self.number);
@@ -73,7 +81,7 @@ impl Attempt {
             Some(Deferral::Rejection) if self.shared.settings.snooze_when_rejected => {
                 self.backoff(min_delay)
             }
-            Some(Deferral::Cancellation) if self.running.is_compensating => {
+            Some(Deferral::Cancellation) if self.can_end_as_cancelled() => {
                 return self.cancelled();
             }
             _ => return self.failed(error, min_delay),
@@ -94,9 +102,15 @@ impl Attempt {
     /// The handler returned an error that is permanent.
     pub(crate) fn gave_up(&self, error: String, deferral: Option<Deferral>) -> Outcome {
         match deferral {
-            Some(Deferral::Cancellation) if self.running.is_compensating => self.cancelled(),
+            Some(Deferral::Cancellation) if self.can_end_as_cancelled() => self.cancelled(),
             _ => self.dead(error),
         }
+    }
+
+    /// Whether the handler can end its job with `JobError::Cancelled`. An undo has to return `Ok`.
+    fn can_end_as_cancelled(&self) -> bool {
+        let running = &self.running;
+        running.can_be_undone() || (running.is_compensating && !running.is_undoing())
     }
 
     /// The handler was dropped.
@@ -132,7 +146,7 @@ impl Attempt {
         self.ended(Some(End::failed(error, retry_after)), Some(Tally::Failed))
     }
 
-    fn backoff(&self, min_delay: Option<Duration>) -> Duration {
+    pub(super) fn backoff(&self, min_delay: Option<Duration>) -> Duration {
         let attempt = self.running.state().attempt;
         self.shared.delay_after(attempt, min_delay)
     }
@@ -147,7 +161,7 @@ impl Attempt {
 
     /// After any outcome but success, the store cancels a marked job or lets it compensate. Success ends a compensation.
     fn cancelled(&self) -> Outcome {
-        log::cancelled(&self.shared.info.name, self.id(), self.number);
+        self.running.log_cancellation(self.number);
         let end = if self.running.is_compensating { End::Finished } else { End::GivenBack };
         self.ended(Some(end), Some(Tally::Cancelled))
     }
@@ -167,7 +181,9 @@ impl Attempt {
             return self.cancelled();
         }
         let error = truncate(error, MAX_ERROR_LENGTH);
-        self.ended(Some(End::given_up(error)), Some(Tally::Dead))
+        let is_over_limit = self.number > self.shared.settings.max_attempts;
+        let end = End::GivenUp { error, history: Vec::new(), is_over_limit };
+        self.ended(Some(end), Some(Tally::Dead))
     }
 
     pub(crate) fn released(&self) -> Outcome {
@@ -180,14 +196,21 @@ impl Attempt {
 
     /// Completes an outcome before it is reported: adds the job's history, and calls the hook if the job dies.
     pub(crate) fn conclude(&self, mut outcome: Outcome) -> Conclusion {
+        let is_cancelled = outcome.tally == Some(Tally::Cancelled);
+        if is_cancelled && self.running.can_be_undone() && !self.running.is_cancelled() {
+            return Conclusion::Pending(self.cancel_own_job(outcome));
+        }
+
         outcome.end = outcome.end.map(|end| self.with_history(end));
-        let Some(End::GivenUp { error, .. }) = &outcome.end else {
+        let Some(End::GivenUp { error, history, .. }) = &outcome.end else {
             return Conclusion::Ready(outcome);
         };
         if self.on_dead.is_none() && !self.running.state().may_have_finished {
             log::dead(&self.shared.info.name, self.id(), self.number, error);
             return Conclusion::Ready(outcome);
         }
+
+        self.running.state().end_if_released = Some(Box::new(self.still_dying(error, history)));
         let dying = Dying {
             queue: Arc::clone(&self.shared),
             running: Arc::clone(&self.running),
@@ -198,6 +221,16 @@ impl Attempt {
         Conclusion::Pending(Box::pin(
             Ambient::current().without_deadline().attach(dying.conclude(outcome)),
         ))
+    }
+
+    /// The outcome if a shutdown interrupts the hook. It has the next worker call only the hook.
+    fn still_dying(&self, error: &str, history: &[u8]) -> End {
+        if !self.shared.features.repair {
+            // The store keeps no history, so the next worker only sees whether attempts are left.
+            return End::failed(error, Duration::ZERO);
+        }
+        let history = history::mark_as_dying(history, self.running.is_compensating);
+        End::postponed(error, Duration::ZERO).with_history(history)
     }
 
     fn with_history(&self, end: End) -> End {

@@ -72,6 +72,10 @@ pub(crate) struct State {
     pub(crate) is_over: bool,
     pub(super) cancelled_at: Option<Instant>,
     pub(super) has_seen_cancellation: bool,
+    /// The latest [heartbeat](Running::heartbeat) of a step.
+    pub(super) step_polled_at: Option<Instant>,
+    /// What to report instead of a release, once the handler has failed for good.
+    pub(super) end_if_released: Option<Box<End>>,
     /// Whether the handler may have finished the job in a transaction of its own.
     pub(super) may_have_finished: bool,
     pub(super) deadline: Option<Instant>,
@@ -101,6 +105,8 @@ impl Running {
             is_over: false,
             cancelled_at: None,
             has_seen_cancellation: false,
+            step_polled_at: None,
+            end_if_released: None,
             may_have_finished: false,
             deadline: None,
             attempt: job.attempt,

@@ -61,8 +61,8 @@ impl Running {
         let wake_at = self.now().saturating_add(time);
         loop {
             let asleep = Asleep::new(self, wake_at);
-            let interrupted = self
-                .wait_until(|running| running.has_unseen_cancellation() || running.state().is_over);
+            let interrupted =
+                self.wait_until(|running| running.refuses_steps() || running.state().is_over);
             let timer = pin!(self.context.info.rt.sleep_until(wake_at));
             if let Either::Right(_) = select(pin!(interrupted), timer).await {
                 return Ok(());
@@ -81,7 +81,7 @@ impl Running {
             return false;
         }
         self.let_earlier_events_win(wake_time).await;
-        !self.has_unseen_cancellation() && std::mem::take(&mut self.state().steps.is_woken)
+        !self.refuses_steps() && std::mem::take(&mut self.state().steps.is_woken)
     }
 
     /// Delays a sleep that is over. When the handler starts again from the top, every branch of a `select!` may be ready, and

@@ -99,6 +99,10 @@ impl Steps {
         self.stored.clone()
     }
 
+    pub(super) fn names(&self) -> Vec<String> {
+        self.stored.keys().cloned().collect()
+    }
+
     /// Returns when the job wakes up, if it is ready to go to sleep.
     pub(super) fn wake_time(&self) -> Option<Instant> {
         self.wake_times.iter().min().copied().filter(|_| self.is_idle())
@@ -180,7 +184,11 @@ impl Running {
         let idempotency_key =
             idempotency_key::of_step(self.context.info.name(), &self.start.id, pushed_at, &name);
         let mut work = pin!(work(Step { idempotency_key }));
+        let mut heartbeat = self.heartbeat();
         let polled = poll_fn(|cx| {
+            if let Some(heartbeat) = &mut heartbeat {
+                let _ = heartbeat.as_mut().poll(cx);
+            }
             let _polling = Polling::new(&self);
             work.as_mut().poll(cx)
         });
@@ -213,6 +221,11 @@ impl Running {
         Ok(self.state().steps.cursor.clone())
     }
 
+    pub(super) fn stored(&self, name: &str) -> Result<Option<Vec<u8>>, JobError> {
+        self.require_steps()?;
+        Ok(self.state().steps.stored.get(name).cloned())
+    }
+
     pub(crate) fn encode_step<V: Serialize + ?Sized>(
         &self,
         name: &str,
@@ -239,11 +252,19 @@ impl Running {
         if self.is_over() {
             return Err(JobError::AttemptOver);
         }
-        self.state().steps.claim(name, self.context.settings.max_steps)
+
+        let stored = self.state().steps.claim(name, self.context.settings.max_steps)?;
+        if let Some(stored) = &stored {
+            self.check_owner(name, stored)?;
+        }
+        Ok(stored)
     }
 
     /// Has the keeper store a step, and waits for the confirmation.
-    pub(super) async fn write(self: &Arc<Self>, step: StoredStep) -> Result<(), JobError> {
+    pub(super) async fn write(self: &Arc<Self>, mut step: StoredStep) -> Result<(), JobError> {
+        if self.is_undoing() && step.name != CURSOR {
+            step_value::add_undo_tag(&mut step.value);
+        }
         self.state().steps.reserve(&step, self.context.settings.max_step_bytes)?;
         let (reply, replied) = oneshot::channel();
         // If the run has ended, this drops `reply`.

@@ -80,12 +80,11 @@ impl Watch<'_> {
 /// Returns the next reason to stop, and its time. Among reasons that already apply, the first one in [`Stop`] wins.
 fn next_stop(running: &Running, now: Instant) -> (Instant, Stop) {
     let state = running.state();
-    let grace = running.context.settings.cancel_grace;
     let lost = (if state.is_revoked { now } else { running.expiry(&state) }, Stop::Lost);
     let sleep_at = state.steps.awake_until().unwrap_or(now);
     let stops = [
         Some(lost),
-        state.cancelled_at.map(|at| (at.saturating_add(grace), Stop::Cancelled)),
+        running.end_of_grace(&state).map(|at| (at, Stop::Cancelled)),
         state.steps.wake_time().map(|wake_at| (sleep_at, Stop::Asleep(wake_at))),
         state.deadline.map(|at| (at, Stop::TimedOut)),
     ];

@@ -42,6 +42,10 @@ const OUTCOMES: [(AttemptOutcome, &str); 4] = [
     (AttemptOutcome::Interrupted, "interrupted"),
 ];
 
+/// The names of rows that are not attempts: see [`mark_as_dying`].
+const DYING: &str = "dying";
+const UNDO_DYING: &str = "undo_dying";
+
 /// The outcome, the start and the duration in milliseconds, and the error.
 type Row = (String, Option<u64>, Option<u64>, Option<String>);
 
@@ -70,7 +74,7 @@ impl PastAttempt {
     }
 }
 
-/// A history only informs people, so one that can't be read counts as empty.
+/// A job can run without its history, so one that can't be read counts as empty.
 fn rows(history: &[u8]) -> Vec<Row> {
     serde_json::from_slice(history).unwrap_or_default()
 }
@@ -82,8 +86,32 @@ pub(crate) fn decode(history: &[u8]) -> Vec<PastAttempt> {
 /// Returns the history with more attempts, and without the oldest ones that no longer fit.
 pub(crate) fn append(history: &[u8], attempts: impl IntoIterator<Item = PastAttempt>) -> Vec<u8> {
     let mut rows = rows(history);
+    rows.retain(|(name, ..)| name != DYING && name != UNDO_DYING);
     rows.extend(attempts.into_iter().map(PastAttempt::into_row));
-    (rows.len().saturating_sub(MAX_ATTEMPTS)..rows.len())
+    encode(&rows, MAX_ATTEMPTS)
+}
+
+/// Returns the history with a mark that only the `on_dead` hook is left to run. The next
+/// [`append`] removes it.
+pub(crate) fn mark_as_dying(history: &[u8], is_compensating: bool) -> Vec<u8> {
+    let mut rows = rows(history);
+    rows.push((dying_mark(is_compensating).to_owned(), None, None, None));
+    encode(&rows, MAX_ATTEMPTS + 1)
+}
+
+pub(crate) fn is_dying(history: &[u8], is_compensating: bool) -> bool {
+    !history.is_empty()
+        && rows(history).last().is_some_and(|(name, ..)| name == dying_mark(is_compensating))
+}
+
+/// There are two marks, because a job that is cancelled while it is dying has to be undone.
+const fn dying_mark(is_compensating: bool) -> &'static str {
+    if is_compensating { UNDO_DYING } else { DYING }
+}
+
+/// Even no rows have an encoding, because a store keeps the old history if the new one is empty.
+fn encode(rows: &[Row], max_rows: usize) -> Vec<u8> {
+    (rows.len().saturating_sub(max_rows)..=rows.len())
         .filter_map(|first| serde_json::to_vec(&rows[first..]).ok())
         .find(|bytes| bytes.len() <= MAX_BYTES)
         .unwrap_or_default()

@@ -15,6 +15,9 @@ const VALUE: u8 = b'j';
 /// The tag of a sleep's wake time, in microseconds since 1970.
 const SLEEP: u8 = b's';
 
+/// Precedes the tag of a step or sleep that the `on_cancel` handler has stored.
+const UNDO: u8 = b'u';
+
 /// Names a step in an error message.
 pub(crate) fn describe(name: &str) -> String {
     if name == CURSOR { "the cursor".to_owned() } else { format!("the step {name:?}") }
@@ -34,7 +37,7 @@ pub(crate) fn decode<V: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<V,
 }
 
 pub(crate) fn as_json(bytes: &[u8]) -> Option<&[u8]> {
-    bytes.strip_prefix(&[VALUE])
+    without_undo_tag(bytes).strip_prefix(&[VALUE])
 }
 
 pub(crate) fn encode_sleep(wake_micros: u64) -> Vec<u8> {
@@ -46,7 +49,19 @@ pub(crate) fn decode_sleep(name: &str, bytes: &[u8]) -> Result<u64, JobError> {
 }
 
 pub(crate) fn as_wake_time(bytes: &[u8]) -> Option<u64> {
-    std::str::from_utf8(bytes.strip_prefix(&[SLEEP])?).ok()?.parse().ok()
+    std::str::from_utf8(without_undo_tag(bytes).strip_prefix(&[SLEEP])?).ok()?.parse().ok()
+}
+
+pub(crate) fn add_undo_tag(bytes: &mut Vec<u8>) {
+    bytes.insert(0, UNDO);
+}
+
+pub(crate) fn has_undo_tag(bytes: &[u8]) -> bool {
+    bytes.starts_with(&[UNDO])
+}
+
+fn without_undo_tag(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(&[UNDO]).unwrap_or(bytes)
 }
 
 fn mismatch(name: &str, reason: &str) -> JobError {

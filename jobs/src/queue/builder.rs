@@ -10,6 +10,7 @@ use mtaio_core::limit::Rate;
 use mtaio_core::time::Backoff;
 use mtaio_runtime::{DynRuntime, Runtime};
 
+use super::cancel_handler::CancelHandler;
 use super::dead_hook::DeadHook;
 use super::settings::Settings;
 use super::{Common, Shared};
@@ -22,8 +23,9 @@ use crate::{FailedJob, JobQueue};
 pub struct JobQueueBuilder<T, C = Json> {
     name: String,
     codec: C,
-    settings: Settings,
+    pub(crate) settings: Settings,
     on_dead: Option<DeadHook<T>>,
+    pub(crate) on_cancel: Option<CancelHandler>,
     value: PhantomData<fn() -> T>,
 }
 
@@ -34,6 +36,7 @@ impl<T, C: Clone> Clone for JobQueueBuilder<T, C> {
             codec: self.codec.clone(),
             settings: self.settings.clone(),
             on_dead: self.on_dead.clone(),
+            on_cancel: self.on_cancel.clone(),
             value: PhantomData,
         }
     }
@@ -41,7 +44,14 @@ impl<T, C: Clone> Clone for JobQueueBuilder<T, C> {
 
 impl<T> JobQueueBuilder<T> {
     pub(crate) fn new(name: String) -> Self {
-        Self { name, codec: Json, settings: Settings::default(), on_dead: None, value: PhantomData }
+        Self {
+            name,
+            codec: Json,
+            settings: Settings::default(),
+            on_dead: None,
+            on_cancel: None,
+            value: PhantomData,
+        }
     }
 
     pub(crate) fn with_settings(name: &str, settings: Settings) -> Self {
@@ -50,6 +60,13 @@ impl<T> JobQueueBuilder<T> {
 
     /// Returns the settings, for queues of any type.
     pub(crate) fn into_defaults(self) -> Result<Settings, ConfigError> {
+        if self.on_cancel.is_some() {
+            return Err(ConfigError::new(
+                "on_cancel",
+                "a default handler",
+                "a handler for one kind",
+            ));
+        }
         match self.on_dead {
             Some(_) => Err(ConfigError::new("on_dead", "a default hook", "a hook for one kind")),
             None => Ok(self.settings),
@@ -63,8 +80,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// The codec only applies to the job's value. Results, steps and cursors are always plain JSON, and headers, progress
     /// and error messages bypass it too. **A codec that encrypts protects none of them.**
     pub fn codec<D: Codec<T>>(self, codec: D) -> JobQueueBuilder<T, D> {
-        let Self { name, settings, on_dead, value, .. } = self;
-        JobQueueBuilder { name, codec, settings, on_dead, value }
+        let Self { name, settings, on_dead, on_cancel, value, .. } = self;
+        JobQueueBuilder { name, codec, settings, on_dead, on_cancel, value }
     }
 
     /// Sets how many attempts a job gets before it becomes a [dead job](JobQueue::dead). Default: 20, which takes about
@@ -148,9 +165,10 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// keeps failing. The setting is stored with a job's steps, so it applies whichever instance cancels the job.
     /// [`remove`](JobQueue::remove) never runs anything.
     ///
-    /// Upgrade all workers before you set this. Older workers run a cancelled job as if it were not.
-    #[doc(alias = "saga")]
-    #[doc(alias = "rollback")]
+    /// If the queue also has [`on_cancel`](Self::on_cancel), that handler runs instead, and skips
+    /// the undo steps that the main handler has already stored.
+    #[deprecated(since = "0.1.0", note = "use `on_cancel`, as UPGRADING.md describes")]
+    #[doc(hidden)]
     pub const fn compensate_on_cancel(mut self) -> Self {
         self.settings.compensate_on_cancel = true;
         self
@@ -203,6 +221,8 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Sets how long a handler may keep running after its job was [cancelled](crate::JobExt::cancelled). Then it is dropped.
     /// Default: 5 s.
+    ///
+    /// With [`on_cancel`](Self::on_cancel), a step that has begun may finish however long it takes.
     pub const fn cancel_grace(mut self, time: Duration) -> Self {
         self.settings.cancel_grace = time;
         self
@@ -287,7 +307,10 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// The hook runs in the worker's process, before the outcome is stored, so it is called at least once. It is not
     /// called for a job that was cancelled, or that the handler has already finished in a transaction. It gets 30 s. If
     /// it fails, panics or times out, that is logged and the job dies anyway. If the process keeps crashing during the hook,
-    /// the hook is eventually skipped.
+    /// the hook is eventually skipped. If a shutdown interrupts it, only the hook runs again.
+    ///
+    /// Use it for alerts. A dead job can still be retried, so undo its work in
+    /// [`on_cancel`](Self::on_cancel) instead.
     ///
     /// # Examples
     ///
@@ -333,8 +356,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     where
         C: Codec<T>,
     {
-        let Self { name, codec, settings, on_dead, .. } = self;
+        let Self { name, codec, settings, on_dead, on_cancel, .. } = self;
         let shared = Shared::new(name, settings, rt, store, common)?;
-        Ok(JobQueue { shared, prepare: None, codec: Arc::new(codec), on_dead })
+        Ok(JobQueue { shared, prepare: None, codec: Arc::new(codec), on_dead, on_cancel })
     }
 }

@@ -103,7 +103,7 @@ impl<T> JobQueue<T> {
     /// second, whichever process runs it, and dropped after a [grace period](crate::JobQueueBuilder::cancel_grace). If it
     /// succeeds before that, it has succeeded. Its next new [step](crate::JobExt::step) fails instead of running.
     ///
-    /// With [`compensate_on_cancel`](crate::JobQueueBuilder::compensate_on_cancel), a job that has steps first runs again.
+    /// With [`on_cancel`](crate::JobQueueBuilder::on_cancel), a job that has steps is undone first.
     ///
     /// # Errors
     ///
@@ -121,6 +121,9 @@ impl<T> JobQueue<T> {
     ///
     /// Its steps keep their [idempotency keys](crate::Step::idempotency_key).
     ///
+    /// It returns `false`, and changes nothing, for a job that died while it was being
+    /// [undone](crate::JobQueueBuilder::on_cancel). Retry or remove such a job.
+    ///
     /// # Errors
     ///
     /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Control`].
@@ -130,7 +133,7 @@ impl<T> JobQueue<T> {
     /// If the future is dropped, the job may or may not have been requeued.
     #[doc(alias = "start over")]
     pub async fn restart(&self, id: &str) -> Result<bool, StoreError> {
-        Ok(self.shared.control(Command::Restart(vec![id.to_owned()])).await? > 0)
+        self.shared.restart(id).await
     }
 
     /// Makes a delayed job due now. Returns `false` if there is no delayed job with this id.

@@ -1,6 +1,7 @@
 //! The typed queue: its settings, and pushing, inspecting and controlling its jobs.
 
 pub(crate) mod builder;
+pub(crate) mod cancel_handler;
 mod control;
 pub(crate) mod criteria;
 pub(crate) mod dead_hook;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 
 use mtaio_core::cache::{Codec, CodecError};
 
+use self::cancel_handler::CancelHandler;
 use self::dead_hook::DeadHook;
 pub(crate) use self::observed::Attempts;
 use self::push::Prepare;
@@ -44,6 +46,7 @@ pub struct JobQueue<T> {
     pub(crate) prepare: Option<Prepare<T>>,
     pub(crate) codec: Arc<dyn Codec<T>>,
     pub(crate) on_dead: Option<DeadHook<T>>,
+    pub(crate) on_cancel: Option<CancelHandler>,
 }
 
 impl<T: 'static> JobQueue<T> {
@@ -170,7 +173,7 @@ impl<T> JobQueue<T> {
     /// had succeeded.
     ///
     /// A running job is dropped within a few seconds, whichever process runs it. Unlike [`cancel`](Self::cancel), this gives
-    /// it no grace period, and it never compensates. The next job with the same key can start as soon as the removed job has stopped.
+    /// it no grace period, and it is never [undone](JobQueueBuilder::on_cancel). The next job with the same key can start as soon as the removed job has stopped.
     ///
     /// # Errors
     ///
@@ -202,12 +205,13 @@ impl<T> JobQueue<T> {
 
 impl<T> Clone for JobQueue<T> {
     fn clone(&self) -> Self {
-        let Self { shared, prepare, codec, on_dead } = self;
+        let Self { shared, prepare, codec, on_dead, on_cancel } = self;
         Self {
             shared: Arc::clone(shared),
             prepare: *prepare,
             codec: Arc::clone(codec),
             on_dead: on_dead.clone(),
+            on_cancel: on_cancel.clone(),
         }
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     pub(crate) snooze_when_rejected: bool,
     pub(crate) cancel_grace: Duration,
     pub(crate) compensate_on_cancel: bool,
+    /// Whether there is an `on_cancel` handler. A kind only gets it when its workers start.
+    pub(crate) has_on_cancel: bool,
     pub(crate) max_jobs: u64,
     /// `None` unless it was set: see [`Self::dead_limit`].
     pub(crate) max_dead: Option<u64>,
@@ -62,6 +64,7 @@ impl Default for Settings {
             snooze_when_rejected: false,
             cancel_grace: Duration::from_secs(5),
             compensate_on_cancel: false,
+            has_on_cancel: false,
             max_jobs: 1_000_000,
             max_dead: None,
             remove_dead_after: None,
@@ -171,7 +174,10 @@ impl Settings {
             (&caps, features.groups, no_groups),
             (&steps, features.steps, "a store that supports durable steps"),
             (
-                &[("compensate_on_cancel", self.compensate_on_cancel)],
+                &[
+                    ("compensate_on_cancel", self.compensate_on_cancel),
+                    ("on_cancel", self.has_on_cancel),
+                ],
                 features.steps && features.lifecycle,
                 "a store that supports durable steps and compensation",
             ),
@@ -191,6 +197,11 @@ impl Settings {
             ("max_jobs_per_group", self.groups.max_jobs_per_group),
             ("max_dead_per_group", self.groups.max_dead_per_group),
         ]
+    }
+
+    /// Whether a cancelled job that has steps runs again.
+    pub(crate) const fn compensates(&self) -> bool {
+        self.has_on_cancel || self.compensate_on_cancel
     }
 
     pub(crate) const fn removes_dead(&self) -> bool {

@@ -72,7 +72,7 @@ impl Shared {
             max_remembered: settings.max_remembered,
             max_result_bytes: settings.max_result_bytes,
             group_limits: settings.group_limits(),
-            compensates: settings.compensate_on_cancel,
+            compensates: settings.compensates(),
             ..QueueInfo::new(name, rt.clone())
         };
         let shared = Self {
@@ -184,7 +184,7 @@ impl Shared {
 
     /// Cancels up to 1,000 jobs, and returns how many that affected.
     pub(crate) async fn cancel(&self, mut ids: Vec<String>) -> Result<usize, StoreError> {
-        if self.settings.compensate_on_cancel {
+        if self.settings.compensates() {
             // A store without the feature would delete the steps that have to be undone.
             self.verify(Feature::Lifecycle).await?;
         }
@@ -194,6 +194,14 @@ impl Shared {
         self.wake_waiters(ids.iter().map(String::as_str));
         self.add(cancelled as u64, |stats| &mut stats.cancelled);
         Ok(cancelled)
+    }
+
+    /// Restarts a dead job, unless it was cancelled: its steps say what is left to undo.
+    pub(crate) async fn restart(&self, id: &str) -> Result<bool, StoreError> {
+        if self.find(id, Detail::Summary).await?.is_cancelling {
+            return Ok(false);
+        }
+        Ok(self.control(Command::Restart(vec![id.to_owned()])).await? > 0)
     }
 
     pub(crate) async fn run_now(&self, id: &str) -> Result<bool, StoreError> {

@@ -69,7 +69,7 @@ pub struct JobStatus {
     /// The error of the last attempt that failed.
     pub last_error: Option<String>,
     /// Whether the job was cancelled, and is still running or has yet to
-    /// [compensate](crate::JobQueueBuilder::compensate_on_cancel).
+    /// be [undone](crate::JobQueueBuilder::on_cancel).
     pub is_cancelling: bool,
     /// Whether the job is a failed run of a schedule that the next run has displaced.
     pub is_displaced: bool,

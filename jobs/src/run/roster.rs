@@ -93,8 +93,9 @@ impl Roster {
     }
 
     /// Ends an attempt, and queues its outcome for the store.
-    fn record(&mut self, outcome: Outcome) {
+    fn record(&mut self, mut outcome: Outcome) {
         let Some(running) = self.leases.remove(outcome.fence) else { return };
+        outcome.keep_dying(&running);
         if let Some(member) = &self.link.member {
             member.ended(&running, outcome.end.as_ref());
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_channel::oneshot;
 use mtaio_core::pipeline::{Outcome, Source};
-use mtaio_runtime::RuntimeExt;
+use mtaio_runtime::{Ambient, RuntimeExt};
 
 use super::keeper::Until;
 use super::link::Message;
@@ -34,6 +34,9 @@ pub struct Receipt {
 ///
 /// When a job times out, goes to [sleep](crate::JobExt::sleep) or exceeds the grace period of a cancellation, the pipeline
 /// drops its work and reports it as lost. The queue stores the proper outcome.
+///
+/// An [`on_cancel`](crate::JobQueueBuilder::on_cancel) handler runs in a task outside the pipeline.
+/// The pipeline may wait for it before it takes more jobs.
 impl<T: Send + 'static> Source for JobQueue<T> {
     type Item = Job<T>;
     type Receipt = Receipt;
@@ -91,16 +94,25 @@ impl<T: Send + 'static> Source for JobQueue<T> {
     }
 }
 
-/// The task that calls the hook for a dead job, and then reports the outcome.
+/// The task that calls `on_dead` or `on_cancel`, and then reports the outcome.
 type HookTask = Detached<()>;
 
-impl<T: 'static> JobQueue<T> {
-    /// If the job must not run, this reports the outcome and returns an error.
+impl<T: Send + 'static> JobQueue<T> {
+    /// If the job is not for the pipeline, this reports the outcome and returns an error.
     fn begin(
         &self,
         session: &Arc<Session>,
         job: Handed,
     ) -> Result<(Job<T>, Receipt), Option<HookTask>> {
+        if let Some(undo) = self.on_cancel.clone().filter(|_| job.1.is_undoing()) {
+            let begin = attempt::bind(self, move |job| undo.call(Box::new(job)));
+            let undoing = attempt::run_attempt(&self.shared, job, begin);
+            let session = Arc::clone(session);
+            let report = async move { session.0.report(undoing.await) };
+            let spawn = || self.shared.info.rt.spawn_named("job", report);
+            return Err(Some(Detached(Some(Ambient::current().without_deadline().enter(spawn)))));
+        }
+
         let (started, running) = job;
         let mut attempt = Attempt::new(&self.shared, &started, running);
         let begun = catch_unwind(AssertUnwindSafe(|| attempt.begin(self, started)));

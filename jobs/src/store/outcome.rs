@@ -46,6 +46,9 @@ pub enum End {
         error: String,
         /// See [`End::history`].
         history: Vec<u8>,
+        /// Whether the job had no attempt left when it was taken, so that its handler didn't run.
+        /// The store should not count this attempt then. Only the dead job's status depends on it.
+        is_over_limit: bool,
     },
     /// The job is released: it is due again immediately, and the attempt doesn't count.
     GivenBack,
@@ -86,7 +89,7 @@ impl End {
 
     /// Creates an [`End::GivenUp`].
     pub fn given_up(error: impl Into<String>) -> Self {
-        Self::GivenUp { error: error.into(), history: Vec::new() }
+        Self::GivenUp { error: error.into(), history: Vec::new(), is_over_limit: false }
     }
 
     /// Creates an [`End::Postponed`].

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::ops::Range;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, mem};
 
 use mtaio_core::cache::{Codec, Json};
-use mtaio_core::with_causes;
-use mtaio_runtime::{DynRuntime, RuntimeExt};
+use mtaio_core::{CancellationToken, with_causes};
+use mtaio_runtime::{DynRuntime, RuntimeExt, Task};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Sim};
 
@@ -18,7 +19,8 @@ use super::effects::{Effects, Journal};
 use super::process::Process;
 use super::report::{CRASH, CrashFailure, Finding, Problem};
 use crate::queue::push::Prepare;
-use crate::sync::lock;
+use crate::store::StoreError;
+use crate::sync::{BoxFuture, lock};
 use crate::{Job, JobKind, JobQueue, JobQueueBuilder, JobState, MemoryStore};
 
 /// How long a write can stay unconfirmed.
@@ -29,6 +31,8 @@ const MAX_POLLS: u64 = 200_000;
 const MAX_WAKEUPS: usize = 1_000;
 
 type BoxError = Box<dyn Error + Send + Sync>;
+
+type Undo<T> = dyn Fn(Job<T>, Effects) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync;
 
 /// Runs one job in the simulator, and crashes its host at every await.
 ///
@@ -61,6 +65,9 @@ pub struct CrashTest<T, C = Json> {
     seeds: Range<u64>,
     /// The only crash point to try.
     replay: Option<u64>,
+    undo: Option<AssertUnwindSafe<Arc<Undo<T>>>>,
+    /// The effect after which the job is cancelled.
+    cancel_after: Option<String>,
 }
 
 /// The result of one run.
@@ -94,6 +101,8 @@ where
             expected: BTreeSet::new(),
             seeds: 0..3,
             replay: None,
+            undo: None,
+            cancel_after: None,
         }
     }
 
@@ -101,6 +110,32 @@ where
     pub fn expect(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.expected.extend(effects.into_iter().map(Into::into));
         self
+    }
+
+    /// Sets the [`on_cancel`](JobQueueBuilder::on_cancel) handler, which is crashed at every await
+    /// too. It runs if the job cancels itself, or with [`cancel_after`](Self::cancel_after).
+    ///
+    /// The job may then end as cancelled, but a crash must not change which effects it has. For a
+    /// handler that takes a context, pass `|job, effects| undo(job, context(effects))`.
+    pub fn on_cancel<F, Fut, E>(mut self, undo: F) -> Self
+    where
+        F: FnOnce(Job<T>, Effects) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        self.undo = Some(AssertUnwindSafe(Arc::new(move |job, effects| {
+            lock(&effects.journal).timeline.push("the on_cancel handler starts".to_owned());
+            let undoing = undo.clone()(job, effects);
+            Box::pin(async move { undoing.await.map_err(Into::into) })
+        })));
+        self
+    }
+
+    /// Requires this effect, and cancels the job as soon as it happens, before its step is stored.
+    pub fn cancel_after(mut self, effect: impl Into<String>) -> Self {
+        let effect = effect.into();
+        self.cancel_after = Some(effect.clone());
+        self.expect([effect])
     }
 
     /// Sets the seeds of the simulation. Each has its own schedule of concurrent steps and tasks. Default: `0..3`.
@@ -248,12 +283,13 @@ where
         let store = MemoryStore::with_sync_time(SYNC_TIME);
         let client = self.builder.clone().build(&sim, store.clone())?;
         let id = (self.prepare)(&self.value, client.push(&self.value)).await?.id;
+        let mut canceller = self.start_canceller(&sim, &client, &id, journal);
         let mut process = Process::new(Net::new(&sim).host("worker"), crash_at);
         let points = Arc::clone(&process.polls);
         // Workers only run while the job is due, so that a long sleep adds no crash points.
         for _ in 0..MAX_WAKEUPS {
-            let queue = self.builder.clone().build(&process, store.clone())?;
             let effects = Effects { rt: DynRuntime::new(&process), journal: Arc::clone(journal) };
+            let queue = self.worker_queue(effects.clone()).build(&process, store.clone())?;
             let handler = handler.clone();
             let work = move |job: Job<T>| {
                 lock(&effects.journal).timeline.push("the handler starts".to_owned());
@@ -268,10 +304,18 @@ where
                     lock(journal).timeline.push(CRASH.to_owned());
                 }
             }
+            if let Some(canceller) = canceller.take_if(|_| lock(journal).trigger.is_none()) {
+                // A crash may have lost the cancellation before it was confirmed.
+                if canceller.await?.is_err() {
+                    client.cancel(&id).await?;
+                }
+            }
+
             let status = client.status(&id).await?;
+            lock(journal).is_cancelled |= status.state == JobState::Cancelled;
             match status.state {
                 // With a short deduplication window, a job that has succeeded is unknown.
-                JobState::Succeeded | JobState::Unknown => {
+                JobState::Succeeded | JobState::Cancelled | JobState::Unknown => {
                     return Ok(points.load(Ordering::Relaxed));
                 }
                 JobState::Running => sim.sleep(client.shared.info.lease).await,
@@ -284,6 +328,33 @@ where
             }
         }
         Err(format!("it was still delayed after {MAX_WAKEUPS} attempts").into())
+    }
+
+    fn worker_queue(&self, effects: Effects) -> JobQueueBuilder<T, C> {
+        let Some(undo) = &self.undo else { return self.builder.clone() };
+        let undo = Arc::clone(undo);
+        self.builder.clone().on_cancel(move |job| undo(job, effects))
+    }
+
+    /// Starts the task that cancels the job after its effect.
+    fn start_canceller(
+        &self,
+        sim: &Sim,
+        client: &JobQueue<T>,
+        id: &str,
+        journal: &Arc<Mutex<Journal>>,
+    ) -> Option<Task<Result<bool, StoreError>>> {
+        let happened = CancellationToken::new();
+        lock(journal).trigger = Some((self.cancel_after.clone()?, happened.clone()));
+
+        let client = client.clone();
+        let id = id.to_owned();
+        let journal = Arc::clone(journal);
+        Some(sim.spawn(async move {
+            happened.cancelled().await;
+            lock(&journal).timeline.push("the job is cancelled".to_owned());
+            client.cancel(&id).await
+        }))
     }
 }
 
@@ -301,6 +372,9 @@ impl Ran {
         let missing = expected.iter().filter(|name| !counts.contains_key(*name)).cloned();
         let unfinished = self.ended.clone().err().map(Problem::Unfinished);
         let problems = repeated.map(Problem::Repeated).chain(missing.map(Problem::Missing));
+        let unexpected =
+            counts.keys().filter(|name| self.journal.is_cancelled && !expected.contains(*name));
+        let problems = problems.chain(unexpected.cloned().map(Problem::Unexpected));
         for problem in unfinished.into_iter().chain(problems) {
             if findings.iter().all(|finding| finding.problem != problem) {
                 let timeline = self.journal.timeline.clone();

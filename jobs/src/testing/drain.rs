@@ -1,9 +1,11 @@
 //! Runs an application's jobs until none is left to run, and reports those that failed.
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use mtaio_core::CancellationToken;
 use thiserror::Error;
 
 use crate::attempt::Running;
@@ -17,6 +19,9 @@ use crate::{Jobs, RunReport, RunSummary, WorkerError};
 
 /// Ends a test whose jobs snooze, or push delayed jobs, forever.
 const MAX_PASSES: usize = 1_000;
+
+/// Ends a test whose jobs push due jobs forever.
+const MAX_EXTRA_ATTEMPTS: u64 = 100_000;
 
 /// Delayed jobs whose due times are this close are made due together.
 const SAME_TIME: Duration = Duration::from_secs(1);
@@ -53,6 +58,18 @@ pub enum DrainError {
     #[non_exhaustive]
     Endless {
         /// The name of the kind of one such job.
+        kind: &'static str,
+        /// Its id.
+        id: String,
+    },
+    /// Jobs were still due after 100,000 attempts, not counting one for each job that was there at
+    /// the start.
+    #[error(
+        "jobs are still due after {MAX_EXTRA_ATTEMPTS} extra attempts: check whether the {kind} job {id:?} keeps pushing itself"
+    )]
+    #[non_exhaustive]
+    Runaway {
+        /// The name of the kind of the last job that ran.
         kind: &'static str,
         /// Its id.
         id: String,
@@ -98,7 +115,7 @@ impl<C: Clone + Send + Sync + 'static> Jobs<C> {
     /// # Errors
     ///
     /// [`DrainError::Failed`] for the first job that panicked, became a dead job, or failed without succeeding later. The
-    /// other due jobs have run by then.
+    /// other due jobs have run by then. [`DrainError::Runaway`] if jobs keep pushing more jobs.
     pub fn drain(&self, context: C) -> DrainJobs<C> {
         DrainJobs { jobs: self.clone(), context, skips_delays: false }
     }
@@ -117,7 +134,8 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
 
     async fn run(self) -> Result<RunSummary, DrainError> {
         let failures = Arc::<Failures>::default();
-        let mut total = self.run_due(RunReport::default(), &failures).await?;
+        let limit = self.count_jobs().await + MAX_EXTRA_ATTEMPTS;
+        let mut total = self.run_due(RunReport::default(), &failures, limit).await?;
         let mut passes = 0;
         loop {
             let delayed = if self.skips_delays { self.delayed().await? } else { Vec::new() };
@@ -129,21 +147,37 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
             let mut rest = &delayed[..];
             while !rest.is_empty() {
                 rest = make_next_due(rest).await?;
-                total = self.run_due(total, &failures).await?;
+                total = self.run_due(total, &failures, limit).await?;
             }
         }
         failures.check(|_| true)?;
         Ok(total.into_result()?)
     }
 
-    /// Runs the jobs that are due, and adds their counts to `total`.
+    async fn count_jobs(&self) -> u64 {
+        let mut jobs = 0;
+        for kind in self.jobs.kinds.iter().filter(|kind| kind.run.is_some()) {
+            // If the store fails, the workers retry or report that.
+            jobs += kind.shared.counts().await.map_or(0, |counts| counts.jobs());
+        }
+        jobs
+    }
+
+    /// Runs the jobs that are due, in up to `limit` attempts, and adds their counts to `total`.
     async fn run_due(
         &self,
         total: RunReport,
         failures: &Arc<Failures>,
+        limit: u64,
     ) -> Result<RunReport, DrainError> {
-        let workers = self.jobs.workers(1, self.context.clone()).observe(failures.observer());
-        let summary = workers.until_idle().await.into_result()?;
+        let budget = Arc::new(Budget { limit, ..Budget::default() });
+        let observer = observer(Arc::clone(failures), Arc::clone(&budget));
+        let workers = self.jobs.workers(1, self.context.clone()).observe(observer);
+        let summary = workers.until(&budget.stop).until_idle().await.into_result()?;
+
+        if let Some((kind, id)) = budget.exceeded_by.get().cloned() {
+            return Err(DrainError::Runaway { kind, id });
+        }
         if self.skips_delays {
             failures.check(|failure| failure.is_final)?;
         }
@@ -193,6 +227,32 @@ async fn make_next_due<'a, C>(
     Ok(rest)
 }
 
+fn observer(failures: Arc<Failures>, budget: Arc<Budget>) -> Observer {
+    Arc::new(move |kind, attempt, end| {
+        failures.record(kind, attempt, end);
+        budget.spend(kind, &attempt.start.id);
+    })
+}
+
+/// Stops the workers after a number of attempts.
+#[derive(Default)]
+struct Budget {
+    limit: u64,
+    spent: AtomicU64,
+    /// The kind and the id of a job.
+    exceeded_by: OnceLock<(&'static str, String)>,
+    stop: CancellationToken,
+}
+
+impl Budget {
+    fn spend(&self, kind: &'static str, id: &str) {
+        if self.spent.fetch_add(1, Ordering::Relaxed) >= self.limit {
+            self.exceeded_by.get_or_init(|| (kind, id.to_owned()));
+            self.stop.cancel();
+        }
+    }
+}
+
 /// The jobs that have failed, oldest failure first.
 #[derive(Default)]
 struct Failures(Mutex<Vec<Failure>>);
@@ -208,11 +268,6 @@ struct Failure {
 }
 
 impl Failures {
-    fn observer(self: &Arc<Self>) -> Observer {
-        let failures = Arc::clone(self);
-        Arc::new(move |kind, attempt, end| failures.record(kind, attempt, end))
-    }
-
     fn record(&self, kind: &'static str, attempt: &Running, end: &End) {
         let (id, pushed_at) = (&attempt.start.id, attempt.pushed_at);
         let failure = match (end, attempt.panic.get()) {

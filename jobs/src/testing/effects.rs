@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mtaio_core::CancellationToken;
 use mtaio_runtime::{DynRuntime, RuntimeExt};
 
 use crate::sync::lock;
@@ -25,6 +26,10 @@ pub(super) struct Journal {
     /// The effects that had an idempotency key, each with that key.
     keys: BTreeSet<(String, String)>,
     pub(super) timeline: Vec<String>,
+    /// Whether the job has ended as cancelled.
+    pub(super) is_cancelled: bool,
+    /// An effect, and a token that is cancelled when it happens.
+    pub(super) trigger: Option<(String, CancellationToken)>,
 }
 
 impl Effects {
@@ -46,6 +51,11 @@ impl Effects {
         self.call(name.into(), Some(key.into())).await;
     }
 
+    /// Returns whether an effect has happened, for a mock whose reply depends on earlier calls.
+    pub fn has_happened(&self, name: &str) -> bool {
+        lock(&self.journal).counts.contains_key(name)
+    }
+
     /// Returns the runtime of the simulated host, for the job's timers and tasks.
     pub const fn rt(&self) -> &DynRuntime {
         &self.rt
@@ -53,7 +63,11 @@ impl Effects {
 
     async fn call(&self, name: String, key: Option<String>) {
         self.rt.sleep(LATENCY).await;
+        let trigger = lock(&self.journal).trigger.take_if(|(effect, _)| *effect == name);
         lock(&self.journal).apply(name, key);
+        if let Some((_, token)) = trigger {
+            token.cancel();
+        }
         self.rt.sleep(LATENCY).await;
     }
 }

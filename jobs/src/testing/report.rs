@@ -39,6 +39,8 @@ pub enum Problem {
     Missing(String),
     /// The job did not succeed, for this reason.
     Unfinished(String),
+    /// A cancelled job had the effect with this name, which it doesn't have without a crash.
+    Unexpected(String),
 }
 
 impl fmt::Display for Problem {
@@ -49,6 +51,7 @@ impl fmt::Display for Problem {
                 "{name:?} happened more than once: do it in a step, and pass the step's idempotency key"
             ),
             Self::Missing(name) => write!(f, "{name:?} never happened"),
+            Self::Unexpected(name) => write!(f, "{name:?} happened only because of the crash"),
             Self::Unfinished(reason) => write!(f, "the job did not succeed: {reason}"),
         }
     }

@@ -211,6 +211,7 @@ fn dead_jobs_are_removed_without_the_command_for_it() {
 }
 
 #[test]
+#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 fn a_call_without_a_fallback_names_the_missing_feature() {
     Sim::run(0, |rt| async move {
         let queue = builder().compensate_on_cancel().build(&rt, Claimant::old()).unwrap();
@@ -237,6 +238,7 @@ fn dead_jobs_that_cannot_expire_are_reported() {
 }
 
 #[test]
+#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 fn a_store_that_implements_its_claims_keeps_every_feature() {
     Sim::run(0, |rt| async move {
         for overlap in [Overlap::Skip, Overlap::Replace] {

@@ -60,6 +60,7 @@ mod stores;
 #[path = "../../../tests/common/subscriber.rs"]
 mod subscriber;
 mod together;
+mod undo;
 mod upgrades;
 mod warnings;
 #[allow(dead_code, reason = "the Redis tests use the rest")]

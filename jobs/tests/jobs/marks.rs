@@ -205,6 +205,7 @@ fn a_successor_that_an_older_release_has_postponed_does_not_run_early() {
 }
 
 #[test]
+#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 fn recovery_keeps_jobs_that_compensate() {
     let folder = Folder::new();
     mtaio_tokio::block_on(async |rt| {

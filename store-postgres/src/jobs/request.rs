@@ -242,7 +242,8 @@ fn outcome(Ended { start, end }: &Ended) -> Result<Value, StoreError> {
         _ => return Err(unknown("outcome")),
     };
     let history = Some(end.history()).filter(|history| !history.is_empty());
-    let fields: [(_, Value); 7] = [
+    let is_over_limit = matches!(end, End::GivenUp { is_over_limit: true, .. });
+    let fields: [(_, Value); 8] = [
         ("id", hex(&start.id).into()),
         ("fence", number(start.fence).into()),
         ("kind", kind.into()),
@@ -250,6 +251,8 @@ fn outcome(Ended { start, end }: &Ended) -> Result<Value, StoreError> {
         ("error", error.map(hex).into()),
         ("result", result.map(hex).into()),
         ("history", history.map(hex).into()),
+        // A key rather than a kind, so that schema 4 ignores it.
+        ("is_over_limit", is_over_limit.then_some(true).into()),
     ];
     // Even a null takes the server time to parse.
     Ok(fields.into_iter().filter(|(_, value)| !value.is_null()).collect())

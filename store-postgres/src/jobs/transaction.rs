@@ -173,7 +173,8 @@ impl PostgresJobs {
     ///
     /// # Errors
     ///
-    /// [`FinishError::Lost`] if this attempt no longer holds the job, and [`FinishError::Invalid`] if the queue belongs to
+    /// [`FinishError::Lost`] if this attempt no longer holds the job, or the job has to be
+    /// [undone](mtaio_jobs::JobQueueBuilder::on_cancel). [`FinishError::Invalid`] if the queue belongs to
     /// another store or schema. After any error, the transaction can't commit.
     ///
     /// # Cancel safety
@@ -189,6 +190,8 @@ impl PostgresJobs {
         // With another store's queue, the statement gets no fencing token, so that it fails and aborts the transaction.
         let wrong_store = transactional::settings_in(queue, self).err();
         let fence = i64::try_from(start.fence).ok().filter(|_| wrong_store.is_none());
+        // So does a cancelled job that has to be undone.
+        let fence = fence.filter(|_| end != End::GivenBack);
         let result = if let End::Succeeded { result, .. } = end { Some(result) } else { None };
         let schema = &self.client.database.schema;
         let sql = schema.qualify("select mtaio.finish_in($1, $2, $3, $4, $5)");

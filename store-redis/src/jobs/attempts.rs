@@ -106,6 +106,9 @@ fn outcome(end: &End) -> Result<(&'static str, Duration, &[u8]), StoreError> {
         End::Finished => ("finished", Duration::ZERO, &[]),
         End::Succeeded { result, .. } => ("succeeded", Duration::ZERO, result),
         End::Failed { retry_after, error, .. } => ("failed", *retry_after, error.as_bytes()),
+        End::GivenUp { error, is_over_limit: true, .. } => {
+            ("over limit", Duration::ZERO, error.as_bytes())
+        }
         End::GivenUp { error, .. } => ("given up", Duration::ZERO, error.as_bytes()),
         End::GivenBack => ("given back", Duration::ZERO, &[]),
         End::Postponed { delay, reason, .. } => ("postponed", *delay, reason.as_bytes()),

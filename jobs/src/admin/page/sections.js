@@ -220,7 +220,7 @@ function jobSection(reply, features) {
   if (!job) return [top, placeholder(reply)];
   const part = (title, body) => body && create('div', {}, create('h3', {}, title), body);
   const headers = Object.entries(job.headers ?? {}).map(([name, value]) => [label(name), create('code', {}, label(value))]);
-  const canRestart = job.state === 'dead' && (job.steps.length > 0 || job.has_cursor);
+  const canRestart = job.state === 'dead' && !job.cancelling && (job.steps.length > 0 || job.has_cursor);
   return [
     top,
     jobFacts(job),

@@ -151,7 +151,9 @@ fn record_outcome(entry: &mut Entry, end: &End) {
     if !end.history().is_empty() {
         entry.marks.history = end.history().to_vec();
     }
-    if matches!(end, End::Postponed { .. } | End::Snoozed { .. } | End::GivenBack) {
+    if matches!(end, End::Postponed { .. } | End::Snoozed { .. } | End::GivenBack)
+        || matches!(end, End::GivenUp { is_over_limit: true, .. })
+    {
         entry.attempts = entry.attempts.saturating_sub(1);
     }
     let marks = &mut entry.marks.current;

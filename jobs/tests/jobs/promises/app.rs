@@ -58,6 +58,7 @@ impl App {
     }
 
     /// Applies the settings of the workers.
+    #[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
     pub(super) fn configure<T>(&self, queue: JobQueueBuilder<T>) -> JobQueueBuilder<T> {
         let settings = self.settings();
         let mut queue = queue

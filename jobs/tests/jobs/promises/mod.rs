@@ -10,6 +10,7 @@
 //! | something that a handler does | `generator::Action`, and `handler::Run::perform` |
 //! | something that a caller does | `requests::Request`, and `Caller::choose` |
 //! | a promise | a function in `checks`, and a row in `checks::PROMISES` |
+//! | something that affects `on_cancel` | `undo`, which has its own scenario |
 //!
 //! A failure prints the broken promise, the history of the jobs concerned, and the seed.
 
@@ -22,6 +23,7 @@ mod handler;
 mod history;
 mod kinds;
 mod requests;
+mod undo;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +65,16 @@ pub(crate) fn check(seeds: u64, open: &dyn Fn(&Sim, &Net) -> Connect) {
             scenario(Dice::new(seed), &net, &open(&sim, &net)).await
         });
         let history = history.map_err(|failure| failure.to_string());
-        if let Err(report) = history.and_then(|history| checks::run(&history, &mut coverage)) {
+        let checked = history.and_then(|history| checks::run(&history, &mut coverage));
+
+        // Each of these runs has dozens of jobs, so half of the seeds are enough.
+        let undone = explore.run_seed(seed, async |sim| {
+            if seed % 2 == 0 {
+                let net = Net::new(&sim);
+                undo::scenario(Dice::new(seed), &net, &open(&sim, &net)).await;
+            }
+        });
+        if let Err(report) = checked.and(undone.map_err(|failure| failure.to_string())) {
             panic!("seed {seed} fails: {report}\nto replay it, set MTAIO_SIM_SEED={seed}");
         }
     }

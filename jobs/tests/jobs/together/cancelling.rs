@@ -124,6 +124,7 @@ async fn fulfill(w: &World, job: Job<String>) -> anyhow::Result<()> {
     Ok(())
 }
 
+#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 const fn compensating(queue: JobQueueBuilder<String>) -> JobQueueBuilder<String> {
     queue.compensate_on_cancel().max_attempts(3).max_age(SECOND)
 }

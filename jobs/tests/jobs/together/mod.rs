@@ -1,11 +1,13 @@
 //! Features that are used together. Every store passes these scenarios in the simulator, including that of `mtaio-redis`.
 
 pub(crate) mod cancelling;
+pub(crate) mod dying;
 pub(crate) mod outcomes;
 pub(crate) mod races;
 pub(crate) mod replacing;
 pub(crate) mod schedules;
 pub(crate) mod sharing;
+pub(crate) mod undoing;
 pub(crate) mod waking;
 
 use std::sync::{Arc, Mutex};
@@ -34,6 +36,10 @@ macro_rules! run_together {
             cancelling::a_removed_job_does_not_compensate
             cancelling::a_compensation_past_max_age_snoozes_until_its_attempts_run_out
             cancelling::a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled
+            dying::a_shutdown_during_on_dead_repeats_only_the_hook
+            dying::a_job_that_never_ran_can_be_retried_after_an_interrupted_hook
+            dying::a_job_that_is_cancelled_after_an_interrupted_hook_is_undone
+            dying::a_job_that_crashes_twice_has_two_attempts
             outcomes::a_stored_step_beats_an_elapsed_sleep
             outcomes::the_earlier_of_two_elapsed_sleeps_wins
             outcomes::a_cancelled_job_that_gives_up_is_not_dead
@@ -62,6 +68,13 @@ macro_rules! run_together {
             sharing::a_local_outcome_wakes_its_waiter
             sharing::a_bulk_removal_wakes_its_waiters
             sharing::every_waiter_gets_the_store_error
+            undoing::a_slow_first_step_finishes_and_is_undone
+            undoing::the_timeout_or_a_removal_ends_a_hung_step
+            undoing::a_step_that_is_no_longer_polled_does_not_prevent_the_undo
+            undoing::an_undo_step_with_the_name_of_a_main_step_fails
+            undoing::a_dead_undo_can_be_retried_but_not_restarted
+            undoing::on_cancel_takes_over_from_compensate_on_cancel
+            undoing::a_job_in_a_pipeline_is_undone
             waking::ending_a_snooze_ends_no_other_delay
             waking::statuses_keep_the_order_of_their_ids
         }
@@ -84,6 +97,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 type Handled<'a> = BoxFuture<'a, anyhow::Result<()>>;
 
+#[derive(Clone)]
 pub(crate) struct World {
     sim: Sim,
     store: Arc<dyn JobStore>,
@@ -98,7 +112,7 @@ impl World {
     /// An instance of the queue. Failed jobs wait for 10 s, and the hook notes the dead ones with their charge.
     fn queue(
         &self,
-        configure: fn(JobQueueBuilder<String>) -> JobQueueBuilder<String>,
+        configure: impl FnOnce(JobQueueBuilder<String>) -> JobQueueBuilder<String>,
     ) -> JobQueue<String> {
         let notes = Arc::clone(&self.notes);
         let on_dead = async move |job: FailedJob<String>| {

@@ -82,12 +82,14 @@ end $$;
 -- Returns a job after an attempt that didn't succeed.
 --
 -- Besides the kinds that `job_outcome` lists, there are `snoozing` and `sleeping`. Older clients send `snoozed` for both.
+-- `over_limit` is `dead` without counting the attempt.
 create or replace function mtaio._without_success(inout j mtaio.job, o mtaio.job_outcome, now_micros bigint)
 language plpgsql as $$
 declare
   is_snoozed constant boolean := o.kind in ('snoozed', 'snoozing', 'sleeping');
 begin
-  j.state := case when o.kind in ('expired', 'released') then 'waiting' when o.kind = 'dead' then 'dead' else 'delayed' end;
+  j.state := case when o.kind in ('expired', 'released') then 'waiting'
+    when o.kind in ('dead', 'over_limit') then 'dead' else 'delayed' end;
   j.at := now_micros + o.delay;
   j.delay_reason := case
     when o.kind in ('failed', 'postponed') then 'awaiting_retry'
@@ -101,7 +103,7 @@ begin
     j.error := o.error;
     j.was_postponed := o.kind = 'postponed';
   end if;
-  if is_snoozed or o.kind in ('released', 'postponed') then
+  if is_snoozed or o.kind in ('released', 'postponed', 'over_limit') then
     j.attempts := greatest(j.attempts - 1, 0);
   end if;
   j.is_displaced := j.is_displaced and not is_snoozed and o.kind <> 'failed';

@@ -43,7 +43,9 @@ declare
   done record;
 begin
   if request->'outcomes' <> '[]' then
-    select array_agg(jsonb_populate_record(null::mtaio.job_outcome, value)), array_agg((value->>'history')::bytea)
+    select array_agg(jsonb_populate_record(null::mtaio.job_outcome,
+        case when value->'is_over_limit' = 'true' then value || '{"kind": "over_limit"}' else value end)),
+      array_agg((value->>'history')::bytea)
       into outcomes, histories from jsonb_array_elements(request->'outcomes');
     done := mtaio._end_attempts(q, outcomes, histories);
     q := done.q;

@@ -216,6 +216,7 @@ async fn a_job_cannot_be_finished_once_its_hook_runs() -> anyhow::Result<()> {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 async fn finishing_a_job_that_compensates_ends_it_as_cancelled() -> anyhow::Result<()> {
     let setup = Setup::new();
     let queue = setup.build(builder().compensate_on_cancel());
@@ -265,5 +266,24 @@ async fn regaining_an_expired_lease_does_not_let_a_dying_attempt_finish() -> any
     let finished = sqlx::query(sqlx::AssertSqlSafe(finish)).execute(&setup.pool).await;
     let error = finished.expect_err("the attempt was revoked").to_string();
     assert!(error.contains("the attempt no longer holds its job"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_job_that_had_a_step_refused_cannot_be_finished() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let queue = setup.build(builder().on_cancel(async |_| anyhow::Ok(())));
+    queue.push(&1).id("a").await?;
+    let handler = async |job: Job<u32>| {
+        job.step("charge", |_| queue.cancel("a")).await?;
+        let _ignored = job.step("ship", async |_| anyhow::Ok(())).await;
+        let mut tx = setup.pool.begin().await?;
+        setup.store.finish_in(&mut tx, &queue, &job).await?;
+        anyhow::Ok(tx.commit().await?)
+    };
+
+    let report = queue.run(1, handler).until_empty().await.into_result()?;
+    assert_eq!((report.cancelled, report.succeeded), (2, 0));
     Ok(())
 }

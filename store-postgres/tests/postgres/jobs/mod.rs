@@ -4,6 +4,7 @@ mod attempts;
 mod backups;
 mod calls;
 mod conformance;
+mod crashes;
 mod drivers;
 mod finish_in;
 mod inbox;

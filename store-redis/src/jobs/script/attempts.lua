@@ -57,7 +57,7 @@ function methods.take(reply)
     if job.is_cancelled and not marks.is_compensating then
       end_or_compensate(job)
       return 'cancelled'
-    elseif how ~= 'given up' then
+    elseif how ~= 'given up' and how ~= 'over limit' then
       requeue(job, how ~= 'given back' and now + delay, is_snooze and how or 'retry')
     elseif job.has_successor then
       hand_over(job)

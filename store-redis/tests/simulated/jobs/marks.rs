@@ -30,6 +30,7 @@ struct Process {
 }
 
 /// Returns a new process, and one each of the second and the first release. Calls take no time.
+#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 fn releases(sim: &Sim) -> (World, [Process; 3]) {
     let world = World::new(sim);
     world.net.set_all_links(Link::new());

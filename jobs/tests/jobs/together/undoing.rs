@@ -1,0 +1,154 @@
+//! `on_cancel`. The test of the promises covers the shapes of handlers, and crashes.
+
+use anyhow::{bail, ensure};
+use futures_util::future::join;
+use futures_util::{FutureExt, StreamExt, stream};
+use mtaio::CancellationToken;
+use mtaio::pipeline::pipeline;
+use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobQueueBuilder, JobState};
+
+use super::{Handled, MINUTE, SECOND, World, final_state, push};
+
+/// Refunds the charge. After that, it fails for the job `broken`, and reuses a name for `reuses`.
+pub(super) fn with_undo(w: &World, queue: JobQueueBuilder<String>) -> JobQueueBuilder<String> {
+    let w = w.clone();
+    queue.max_attempts(2).on_cancel(async move |job: Job<String>| {
+        if let Some(charge) = job.stored::<String>("charge")? {
+            let refund = format!("refund {charge}");
+            job.step("refund", |_| w.effect(&refund, 1)).await?;
+        }
+        job.sleep("settle", SECOND).await?;
+        ensure!(*job != "broken", "no mail");
+        let name = if *job == "reuses" { "charge" } else { "mail" };
+        job.step(name, |_| w.effect("mail", 1)).await?;
+        Ok(())
+    })
+}
+
+fn order(w: &World, job: Job<String>, charge_seconds: u32) -> Handled<'_> {
+    Box::pin(async move {
+        job.step("charge", |_| w.effect("charge", charge_seconds)).await?;
+        job.sleep("cooling-off", 10 * MINUTE).await?;
+        job.step("ship", |_| w.effect("ship", 1)).await?;
+        Ok(())
+    })
+}
+
+/// Pushes a job, cancels it after 5 s, and checks how it ends.
+async fn cancel(w: &World, queue: &JobQueue<String>, id: &str, expected: JobState) {
+    push(queue, id).await;
+    w.sleep(5 * SECOND).await;
+    assert!(queue.cancel(id).await.unwrap());
+    assert_eq!(final_state(queue, id).await, expected);
+}
+
+pub(crate) async fn a_slow_first_step_finishes_and_is_undone(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue).lease(3 * SECOND));
+    let test = cancel(w, &queue, "order", JobState::Cancelled);
+    w.beside(&queue, 1, &|job| order(w, job, 30), test).await;
+    assert_eq!(w.notes(), ["charge", "refund charge 1", "mail"]);
+}
+
+pub(crate) async fn the_timeout_or_a_removal_ends_a_hung_step(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue).timeout(MINUTE));
+    let test = async {
+        cancel(w, &queue, "times out", JobState::Cancelled).await;
+        push(&queue, "removed").await;
+        w.sleep(5 * SECOND).await;
+        queue.cancel("removed").await.unwrap();
+        queue.remove("removed").await.unwrap();
+        w.sleep(5 * SECOND).await;
+    };
+    let report = w.beside(&queue, 1, &|job| order(w, job, 1_000), test).await;
+    assert_eq!((report.cancelled, report.lost), (1, 1));
+    assert_eq!(w.notes(), ["charge", "charge"]);
+}
+
+pub(crate) async fn a_step_that_is_no_longer_polled_does_not_prevent_the_undo(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue).lease(3 * SECOND));
+    let handler = |job: Job<String>| {
+        let charge = job.step("charge", |_| w.effect("charge", 6));
+        let reserve = job.step("reserve", |_| w.effect("reserve", 7));
+        let mut steps = stream::FuturesOrdered::from_iter([charge, reserve]);
+        async move {
+            while let Some(value) = steps.next().await {
+                job.checkpoint(&value?).await?;
+            }
+            Ok(())
+        }
+        .boxed()
+    };
+    w.beside(&queue, 1, &handler, cancel(w, &queue, "order", JobState::Cancelled)).await;
+    assert_eq!(w.notes(), ["charge", "reserve", "refund charge 1", "mail"]);
+}
+
+pub(crate) async fn an_undo_step_with_the_name_of_a_main_step_fails(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue));
+    w.beside(&queue, 1, &|job| order(w, job, 1), cancel(w, &queue, "reuses", JobState::Dead)).await;
+    let error = queue.status("reuses").await.unwrap().last_error.unwrap();
+    assert!(error.contains("\"charge\" in `on_cancel`, expected a name that"), "{error}");
+}
+
+pub(crate) async fn a_dead_undo_can_be_retried_but_not_restarted(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue));
+    let test = async {
+        cancel(w, &queue, "broken", JobState::Dead).await;
+        assert!(!queue.restart("broken").await.unwrap());
+        let steps = queue.status("broken").await.unwrap().steps;
+        assert_eq!(steps[2].value_json.as_deref(), Some("\"refund charge 1 1\""));
+
+        assert_eq!(queue.retry_all().await.unwrap(), 1);
+        assert_eq!(final_state(&queue, "broken").await, JobState::Dead);
+    };
+    w.beside(&queue, 1, &|job| order(w, job, 1), test).await;
+    let dead = "dead with charge 1";
+    assert_eq!(w.notes(), ["charge", "refund charge 1", dead, dead]);
+}
+
+#[expect(deprecated, reason = "it tests the upgrade")]
+pub(crate) async fn on_cancel_takes_over_from_compensate_on_cancel(w: &World) {
+    let old = w.queue(JobQueueBuilder::compensate_on_cancel);
+    let old_handler = |job: Job<String>| {
+        async move {
+            job.step("charge", |_| w.effect("charge", 1)).await?;
+            if job.sleep("cooling-off", 10 * MINUTE).await.is_err() {
+                job.step("refund", |_| w.effect("old refund", 1)).await?;
+            }
+            bail!("no mail")
+        }
+        .boxed()
+    };
+    let prepare = async {
+        push(&old, "asleep").await;
+        push(&old, "half undone").await;
+        w.sleep(10 * SECOND).await;
+        old.cancel("half undone").await.unwrap();
+        w.sleep(8 * SECOND).await;
+    };
+    w.beside(&old, 1, &old_handler, prepare).await;
+
+    let both = w.queue(|queue| with_undo(w, queue).compensate_on_cancel());
+    let test = async { assert_eq!(final_state(&both, "half undone").await, JobState::Cancelled) };
+    w.beside(&both, 1, &old_handler, test).await;
+    assert_eq!(w.notes(), ["charge", "charge", "old refund", "mail"]);
+
+    old.cancel("asleep").await.unwrap();
+    let new = w.queue(|queue| with_undo(w, queue));
+    let test = async { assert_eq!(final_state(&new, "asleep").await, JobState::Cancelled) };
+    w.beside(&new, 1, &old_handler, test).await;
+    assert_eq!(w.notes()[4..], ["refund charge 1", "mail"]);
+}
+
+pub(crate) async fn a_job_in_a_pipeline_is_undone(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue));
+    let nap = |job: Job<String>| job.sleep("nap", 10 * MINUTE);
+    let stages = pipeline::<JobError>().then(nap).skip().build().unwrap();
+    let stop = CancellationToken::new();
+    let test = async {
+        cancel(w, &queue, "order", JobState::Cancelled).await;
+        stop.cancel();
+    };
+    let (report, ()) = join(stages.serve(&w.sim, &queue).until(&stop).into_future(), test).await;
+    assert!(report.error.is_none(), "{report:?}");
+    assert_eq!(w.notes(), ["mail"]);
+}
