@@ -28,8 +28,8 @@ impl<C> JobsBuilder<C> {
     /// its panic fails the attempt. Code after [`run`](PendingAttempt::run) is skipped if the handler
     /// panics or is dropped, as for a timeout or a durable sleep, so clean up with a guard.
     ///
-    /// It doesn't wrap [`on_dead`](Self::on_dead), or a job that can't be decoded. What it captures
-    /// is cloned for each attempt.
+    /// It wraps [`on_cancel`](Self::on_cancel) too, but not [`on_dead`](Self::on_dead) or a job that
+    /// can't be decoded. What it captures is cloned for each attempt.
     ///
     /// # Examples
     ///

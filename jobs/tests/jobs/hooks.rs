@@ -171,3 +171,20 @@ fn a_hook_that_panics_or_hangs_fails_its_attempt() {
         }
     });
 }
+
+#[test]
+fn a_cancelled_job_is_undone_in_its_context() {
+    Sim::run(0, async |sim| {
+        let undo = async |_: Job<Task>, app: Arc<App>| {
+            app.notes.add(format!("undo {}", REQUEST.get()));
+            anyhow::Ok(())
+        };
+        let app = open(&sim, &Notes::default(), |jobs| traced(jobs).on_cancel(undo));
+        app.jobs.push(&Task::Sleeps).id("a").header("request", "r1").await.unwrap();
+        app.jobs.workers(1, app.clone()).until_idle().await.into_result().unwrap();
+
+        assert!(app.jobs.queue::<Task>().unwrap().cancel("a").await.unwrap());
+        app.jobs.drain(app.clone()).await.unwrap();
+        assert_eq!(app.notes.all(), ["r1", "undo r1"]);
+    });
+}
