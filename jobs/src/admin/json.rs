@@ -77,7 +77,7 @@ pub(super) fn seconds_between(start: SystemTime, end: SystemTime) -> f64 {
 }
 
 pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
-    let Features { control, groups, steps, lifecycle, repair } = queue.features;
+    let Features { control, groups, steps, lifecycle, repair, .. } = queue.features;
     let error = counts.as_ref().err().map(|failure| &failure.message);
     let counts = counts.as_ref().ok();
     let by_state = counts.map(|Counts { waiting, running, delayed, dead, .. }| {

@@ -9,6 +9,7 @@
 //! A store that doesn't declare [`Lifecycle`](crate::store::Feature::Lifecycle) passes whether or not its
 //! [successors](crate::store::Replace) follow the rules of that feature, as long as it is consistent. One that
 //! claims every feature is not tested for `Lifecycle` or `Repair` if it rejects their commands.
+//! The same goes for any store and `Conditions`.
 //!
 //! ```
 //! use mtaio_jobs::MemoryStore;

@@ -1,9 +1,11 @@
 //! Finds out which rules a store follows.
 
 use super::HOUR;
-use crate::queue::features::{Claims, declares};
+use crate::queue::fallback::try_conditional;
+use crate::queue::features::{Claims, PROBE_ID, declares};
 use crate::store::{
-    Detail, End, Ended, Feature, JobStore, NewJob, QueueInfo, Replace, Start, StoreError,
+    Command, Condition, Detail, End, Ended, Feature, JobState, JobStore, NewJob, QueueInfo,
+    Replace, Start, StoreError,
 };
 
 /// Returns whether the store has a feature. One that claims everything has to know its commands.
@@ -12,6 +14,10 @@ pub(super) async fn has_feature(
     queue: &QueueInfo,
     feature: Feature,
 ) -> Result<bool, StoreError> {
+    if feature == Feature::Conditions && declares(store, feature) {
+        let probe = Command::CancelIf(vec![PROBE_ID.to_owned()], Condition::new(JobState::Dead));
+        return Ok(try_conditional(store, queue, probe).await?.is_some());
+    }
     Ok(declares(store, feature) && !Claims::default().is_false(store, queue, feature).await?)
 }
 

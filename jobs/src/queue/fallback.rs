@@ -5,7 +5,10 @@
 use mtaio_core::Retryable;
 
 use super::Shared;
-use crate::store::{Command, Feature, Hold, Started, StoreError, StoreFuture, Update};
+use crate::store::{
+    Command, Condition, Feature, Hold, JobStore, QueueInfo, Started, StoreError, StoreFuture,
+    Update,
+};
 #[cfg(feature = "schedule")]
 use crate::store::{DelayReason, JobRecord, JobState};
 
@@ -52,6 +55,36 @@ impl Shared {
         })
     }
 
+    /// Cancels jobs. If the store can, it spares those that no longer meet the condition.
+    pub(super) async fn send_cancel(
+        &self,
+        ids: Vec<String>,
+        condition: Option<Condition>,
+    ) -> Result<usize, StoreError> {
+        if let Some(condition) = condition.filter(|_| self.features.conditions) {
+            let command = Command::CancelIf(ids.clone(), condition);
+            if let Some(cancelled) = try_conditional(&*self.store, &self.info, command).await? {
+                return Ok(cancelled);
+            }
+        }
+        self.control(Command::Cancel(ids)).await
+    }
+
+    /// Removes jobs. If the store can, it spares those that no longer meet the condition.
+    pub(crate) async fn remove_if(
+        &self,
+        ids: Vec<String>,
+        condition: Condition,
+    ) -> Result<usize, StoreError> {
+        if self.features.conditions {
+            let command = Command::RemoveIf(ids.clone(), condition);
+            if let Some(removed) = try_conditional(&*self.store, &self.info, command).await? {
+                return Ok(removed);
+            }
+        }
+        self.store.remove(&self.info, ids).await
+    }
+
     /// Updates running jobs. An older store only renews their leases.
     pub(crate) async fn update(&self, updates: Vec<Update>) -> Result<Vec<Hold>, StoreError> {
         if self.features.control {
@@ -88,4 +121,17 @@ pub(crate) fn was_postponed(job: &Started) -> bool {
     // Older stores and releases record that only in the error.
     let by_error = || job.last_error.as_ref().is_some_and(|error| error.starts_with(INTERRUPTED));
     job.was_postponed.unwrap_or_else(by_error)
+}
+
+/// Sends a command of [`Feature::Conditions`], and returns `None` if the store rejects it. Its
+/// schema may be older, or it may be a wrapper that forwards `supports` but not new commands.
+pub(crate) async fn try_conditional(
+    store: &dyn JobStore,
+    queue: &QueueInfo,
+    command: Command,
+) -> Result<Option<usize>, StoreError> {
+    match store.control(queue, command).await {
+        Err(StoreError::Unsupported { .. } | StoreError::Refused { .. }) => Ok(None),
+        reply => reply.map(Some),
+    }
 }

@@ -15,7 +15,7 @@ const PRESUMED: [Feature; 5] =
     [Feature::Control, Feature::Groups, Feature::Steps, Feature::Lifecycle, Feature::Repair];
 
 /// The job that a probe names. There is no such job, so a probe changes nothing.
-const PROBE_ID: &str = "(mtaio feature probe)";
+pub(crate) const PROBE_ID: &str = "(mtaio feature probe)";
 
 /// The optional features of a queue's store.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +25,7 @@ pub(crate) struct Features {
     pub(crate) steps: bool,
     pub(crate) lifecycle: bool,
     pub(crate) repair: bool,
+    pub(crate) conditions: bool,
 }
 
 impl Features {
@@ -34,7 +35,8 @@ impl Features {
         let steps = control && declares(store, Feature::Steps);
         let lifecycle = control && declares(store, Feature::Lifecycle);
         let repair = lifecycle && declares(store, Feature::Repair);
-        Self { control, groups, steps, lifecycle, repair }
+        let conditions = lifecycle && declares(store, Feature::Conditions);
+        Self { control, groups, steps, lifecycle, repair, conditions }
     }
 
     pub(crate) const fn require(self, feature: Feature) -> Result<(), StoreError> {
@@ -44,6 +46,7 @@ impl Features {
             Feature::Steps => self.steps,
             Feature::Lifecycle => self.lifecycle,
             Feature::Repair => self.repair,
+            Feature::Conditions => self.conditions,
             Feature::Unassigned => false,
         };
         if is_supported { Ok(()) } else { Err(StoreError::Unsupported { feature }) }

@@ -8,8 +8,11 @@ use super::Shared;
 use super::list::MAX_LIMIT;
 #[cfg(doc)]
 use crate::store::Feature;
-use crate::store::{Command, Filter, GroupQuery, GroupStatus, StoreError};
+use crate::store::{Command, DelayReason, Filter, GroupQuery, GroupStatus, JobState, StoreError};
 use crate::{JobQueue, List};
+
+/// How many jobs one call cancels. The queue's workers wait for each call.
+const MAX_BATCH: usize = 250;
 
 /// One group of a queue's jobs, such as those of a tenant. See [`JobQueue::group`].
 ///
@@ -100,24 +103,43 @@ impl Group {
 
     /// [Cancels](JobQueue::cancel) all of the group's jobs, including dead ones, and returns how many there were.
     ///
-    /// It works in batches, so [pause](Self::pause) the group first if none of them may start in the meantime. Jobs that are
-    /// pushed during the call may or may not be cancelled.
+    /// Jobs that wait behind another are cancelled before it, so clearing a stuck key starts none of
+    /// them. Jobs that are ready may start during the call, unless you [pause](Self::pause) the group
+    /// first. Jobs that are pushed during the call may or may not be cancelled.
     pub async fn cancel_all(&self) -> Result<usize, StoreError> {
+        let mut cancelled = 0;
+        for ids in self.cancellation_order().await?.chunks(MAX_BATCH) {
+            cancelled += self.queue.cancel(ids.to_vec()).await?;
+        }
+        Ok(cancelled)
+    }
+
+    /// Returns the ids of all jobs, newest first. Those that may hold a key or a slot come last,
+    /// because a delayed or requeued job can be older than the head of its key.
+    async fn cancellation_order(&self) -> Result<Vec<String>, StoreError> {
         let GroupStatus { waiting, running, delayed, dead, .. } = self.counts().await?;
         // The oldest jobs are listed first, so this ends even while new ones keep coming.
         let mut left = waiting + running + delayed + dead;
-        let (mut cancelled, mut after) = (0, None);
+        let mut holders = Vec::new();
+        let mut others = Vec::new();
+        let mut after = None;
         while left > 0 {
             let page = self.list().after(after).limit(MAX_LIMIT).await?;
             left = left.saturating_sub(page.jobs.len() as u64);
-            cancelled +=
-                self.queue.cancel(page.jobs.into_iter().map(|job| job.id).collect()).await?;
+            for job in page.jobs {
+                let is_scheduled = job.delay_reason == Some(DelayReason::Scheduled);
+                match job.state {
+                    JobState::Running | JobState::Delayed if !is_scheduled => holders.push(job.id),
+                    _ => others.push(job.id),
+                }
+            }
+
             after = page.next;
             if after.is_none() {
                 break;
             }
         }
-        Ok(cancelled)
+        Ok(holders.into_iter().chain(others).rev().collect())
     }
 
     async fn control(&self, command: Command) -> Result<bool, StoreError> {

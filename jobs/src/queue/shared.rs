@@ -16,8 +16,8 @@ use super::push_hook::PushHook;
 use super::settings::Settings;
 use super::waiters::{self, Poller};
 use crate::store::{
-    Command, Counts, DelayReason, Detail, Feature, GroupQuery, GroupStatus, JobRecord, JobState,
-    JobStore, QueueInfo, StoreError, StoreFuture,
+    Command, Condition, Counts, DelayReason, Detail, Feature, GroupQuery, GroupStatus, JobRecord,
+    JobState, JobStore, QueueInfo, StoreError, StoreFuture,
 };
 use crate::validate::check_name;
 use crate::{JobStatus, PushError};
@@ -183,14 +183,23 @@ impl Shared {
     }
 
     /// Cancels up to 1,000 jobs, and returns how many that affected.
-    pub(crate) async fn cancel(&self, mut ids: Vec<String>) -> Result<usize, StoreError> {
+    pub(crate) async fn cancel(&self, ids: Vec<String>) -> Result<usize, StoreError> {
+        self.cancel_if(ids, None).await
+    }
+
+    /// Like [`cancel`](Self::cancel), for jobs that were just seen to meet a condition.
+    pub(crate) async fn cancel_if(
+        &self,
+        mut ids: Vec<String>,
+        condition: Option<Condition>,
+    ) -> Result<usize, StoreError> {
         if self.settings.compensates() {
             // A store without the feature would delete the steps that have to be undone.
             self.verify(Feature::Lifecycle).await?;
         }
 
         ids.retain(|id| check_name("id", id).is_ok());
-        let cancelled = self.control(Command::Cancel(ids.clone())).await?;
+        let cancelled = self.send_cancel(ids.clone(), condition).await?;
         self.wake_waiters(ids.iter().map(String::as_str));
         self.add(cancelled as u64, |stats| &mut stats.cancelled);
         Ok(cancelled)

@@ -7,7 +7,7 @@ use mtaio_runtime::Runtime;
 
 use super::scan::Scan;
 use super::{Selection, invalid};
-use crate::store::{Feature, JobState, StoreError};
+use crate::store::{Condition, Feature, JobState, StoreError};
 
 /// How many jobs one call changes. The queue's workers wait for each call.
 const MAX_BATCH: usize = 250;
@@ -79,13 +79,14 @@ impl Selection {
 
     async fn change(&self, action: Action, ids: Vec<String>) -> Result<usize, StoreError> {
         let queue = &*self.queue;
+        let condition = Condition { state: self.state, delay_reason: self.criteria.delay_reason };
         match action {
             _ if ids.is_empty() => Ok(0),
             Action::Retry => queue.store.repeat(&queue.info, ids).await,
-            Action::Cancel => queue.cancel(ids).await,
+            Action::Cancel => queue.cancel_if(ids, Some(condition)).await,
             Action::Remove if self.state == JobState::Dead => queue.remove_dead(ids).await,
             Action::Remove => {
-                let removed = queue.store.remove(&queue.info, ids.clone()).await?;
+                let removed = queue.remove_if(ids.clone(), condition).await?;
                 queue.wake_waiters(ids.iter().map(String::as_str));
                 Ok(removed)
             }

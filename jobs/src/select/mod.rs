@@ -141,7 +141,8 @@ impl Selection {
 
     /// [Cancels](JobQueue::cancel) the jobs.
     ///
-    /// A job that starts just after it was last checked is cancelled as a running job. To rule that out,
+    /// A job that has left the selected state, for example because it has started, is spared. That
+    /// needs [`Feature::Conditions`], and on PostgreSQL schema version 5. Otherwise,
     /// [pause](JobQueue::pause) the queue first.
     pub async fn cancel(&self) -> Result<usize, StoreError> {
         self.apply(Action::Cancel, |_| {}).await
@@ -149,8 +150,8 @@ impl Selection {
 
     /// [Removes](JobQueue::remove) the jobs.
     ///
-    /// With [`Feature::Lifecycle`], a dead job that someone else retries in the meantime is never removed. In other states,
-    /// the same race exists as for [`cancel`](Self::cancel).
+    /// Like [`cancel`](Self::cancel), it spares a job that has left the selected state. For dead
+    /// jobs, [`Feature::Lifecycle`] is enough.
     pub async fn remove(&self) -> Result<usize, StoreError> {
         self.apply(Action::Remove, |_| {}).await
     }

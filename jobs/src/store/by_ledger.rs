@@ -105,6 +105,7 @@ macro_rules! job_store_by_ledger {
                             | Feature::Steps
                             | Feature::Lifecycle
                             | Feature::Repair
+                            | Feature::Conditions
                     )
                 }
 

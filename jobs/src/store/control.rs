@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::DelayReason;
+use super::{DelayReason, JobState};
 
 /// A set of operations that a store may lack. See [`JobStore::supports`](super::JobStore::supports).
 ///
@@ -36,6 +36,13 @@ pub enum Feature {
     /// Stands for the features of later releases. A store that claims it claims everything.
     #[doc(hidden)]
     Unassigned,
+    /// [`Command::CancelIf`] and [`Command::RemoveIf`]. It has no effect without
+    /// [`Lifecycle`](Self::Lifecycle).
+    ///
+    /// A store whose server turns out to be too old may reject them as
+    /// [`Unsupported`](super::StoreError::Unsupported) or [`Refused`](super::StoreError::Refused).
+    /// The queue then makes that call without the condition.
+    Conditions,
 }
 
 impl fmt::Display for Feature {
@@ -46,6 +53,7 @@ impl fmt::Display for Feature {
             Self::Steps => "durable steps",
             Self::Lifecycle => "reasons for delays, displaced runs and compensation",
             Self::Repair => "running delayed jobs now, the history of attempts and times of death",
+            Self::Conditions => "cancelling and removing jobs only in a given state",
             Self::Unassigned => "the features of later releases",
         })
     }
@@ -105,6 +113,31 @@ pub enum Command {
     /// A job that sleeps, or has steps and an unknown reason, is marked as [woken](super::Started::is_woken) until it
     /// stores a step or is snoozed.
     RunNow(Vec<String>, Option<DelayReason>),
+    /// Like [`Cancel`](Self::Cancel), but only for jobs that meet the condition. It belongs to
+    /// [`Feature::Conditions`].
+    CancelIf(Vec<String>, Condition),
+    /// Like [`remove`](super::JobStore::remove), but only for jobs that meet the condition. It
+    /// belongs to [`Feature::Conditions`].
+    RemoveIf(Vec<String>, Condition),
+}
+
+/// What a job's [record](super::JobRecord) must show for a [`Command`] to apply to it.
+///
+/// The store checks and changes each job atomically. It leaves other jobs and their successors alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Condition {
+    /// The job's state.
+    pub state: JobState,
+    /// If set, the job must be delayed for this reason.
+    pub delay_reason: Option<DelayReason>,
+}
+
+impl Condition {
+    /// Creates a condition that all jobs in this state meet.
+    pub const fn new(state: JobState) -> Self {
+        Self { state, delay_reason: None }
+    }
 }
 
 /// Makes a [new job](super::NewJob::replace) replace the job that holds its id. [`Pushed::is_new`](super::Pushed::is_new)

@@ -38,7 +38,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-pub use self::control::{Command, Feature, Replace};
+pub use self::control::{Command, Condition, Feature, Replace};
 pub use self::error::StoreError;
 #[cfg(feature = "file")]
 pub use self::file::{FileStore, MemoryDisk, Recovered};

@@ -76,6 +76,9 @@ pub(crate) enum Bug {
     RunsNowForAnyReason,
     NeverEndsSleeps,
     DropsHistory,
+    // Conditions.
+    RemovesInAnyState,
+    CancelsForAnyReason,
 }
 
 pub(crate) struct Planted {
@@ -374,6 +377,11 @@ impl JobStore for Planted {
             (Bug::RestartKeepsSteps, Command::Restart(ids)) => store.repeat(queue, ids),
             (Bug::NeverPausesGroups, Command::PauseGroup(_)) => Box::pin(async { Ok(1) }),
             (Bug::RemovesLiveJobsAsDead, Command::RemoveDead(ids)) => store.remove(queue, ids),
+            (Bug::RemovesInAnyState, Command::RemoveIf(ids, _)) => store.remove(queue, ids),
+            (Bug::CancelsForAnyReason, Command::CancelIf(ids, mut condition)) => {
+                condition.delay_reason = None;
+                store.control(queue, Command::CancelIf(ids, condition))
+            }
             (Bug::RunsNowForAnyReason, Command::RunNow(ids, _)) => {
                 store.control(queue, Command::RunNow(ids, None))
             }

@@ -8,6 +8,7 @@ mod common;
 mod admin;
 mod attempts;
 mod bulk;
+mod bulk_races;
 mod call_sites;
 mod chaos;
 mod claims;

@@ -23,12 +23,12 @@ enum Part {
 
 impl Part {
     const fn features(self) -> &'static [Feature] {
-        use Feature::{Control, Groups, Lifecycle, Repair, Steps};
+        use Feature::{Conditions, Control, Groups, Lifecycle, Repair, Steps};
         match self {
             Self::Basic | Self::BasicRules => &[],
             Self::Undeclared => &[Control, Groups, Steps],
             Self::OnlyLifecycle => &[Control, Lifecycle],
-            Self::Rules | Self::Random => &[Control, Groups, Steps, Lifecycle, Repair],
+            Self::Rules | Self::Random => &[Control, Groups, Steps, Lifecycle, Repair, Conditions],
         }
     }
 }
@@ -184,6 +184,8 @@ fn the_rules_find_bugs_in_lifecycle_and_repair() {
         (Bug::RunsNowForAnyReason, "jobs_run_now_for_one_reason"),
         (Bug::NeverEndsSleeps, "is_woken"),
         (Bug::DropsHistory, "history"),
+        (Bug::RemovesInAnyState, "RemoveIf"),
+        (Bug::CancelsForAnyReason, "a_condition_selects_one_reason"),
     ];
     assert_found(Part::Rules, 1, &bugs);
 }

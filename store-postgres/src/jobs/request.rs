@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use mtaio_jobs::store::{
-    Command, DelayReason, End, Ended, Filter, GroupQuery, JobState, NewJob, Priority, QueueInfo,
-    StoreError, Update,
+    Command, Condition, DelayReason, End, Ended, Filter, GroupQuery, JobState, NewJob, Priority,
+    QueueInfo, StoreError, Update,
 };
 use serde_json::{Value, json};
 
@@ -64,6 +64,11 @@ impl Request {
     /// Names the jobs that the request is about. The server first admits them from the inbox.
     fn with_ids(self, ids: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         self.with("ids", Value::from_iter(ids.into_iter().map(hex)))
+    }
+
+    fn with_condition(self, condition: Condition) -> Result<Self, StoreError> {
+        let reason = condition.delay_reason.map(reason_name).transpose()?;
+        Ok(self.with("state", state_name(condition.state)).with("reason", reason))
     }
 
     pub(super) fn encode(self, info: &QueueInfo) -> Vec<u8> {
@@ -141,6 +146,13 @@ impl Request {
             Command::Resume => Self::write("resume"),
             Command::Cancel(ids) => {
                 Self::write("cancel").with_ids(ids).with("compensates", queue.compensates())
+            }
+            Command::CancelIf(ids, condition) => Self::write("cancel_if")
+                .with_ids(ids)
+                .with_condition(*condition)?
+                .with("compensates", queue.compensates()),
+            Command::RemoveIf(ids, condition) => {
+                Self::write("remove_if").with_ids(ids).with_condition(*condition)?
             }
             Command::Restart(ids) => Self::write("restart").with_ids(ids),
             Command::PauseGroup(name) => on_group("pause_group", name),

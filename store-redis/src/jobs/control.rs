@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mtaio_jobs::store::{Command, DelayReason, QueueInfo, StoreError};
+use mtaio_jobs::store::{Command, Condition, DelayReason, QueueInfo, StoreError};
 
-use super::reply::REASONS;
+use super::reply::{REASONS, STATES};
 use super::script::{Call, MAX_BATCH};
 use super::store::RedisJobs;
 
@@ -14,19 +14,30 @@ impl RedisJobs {
         info: &QueueInfo,
         command: Command,
     ) -> Result<usize, StoreError> {
+        let compensates = if info.compensates() { "1" } else { "0" };
         let (method, group, delay) = match &command {
             Command::Cancel(ids) => {
-                let compensates = if info.compensates() { "1" } else { "0" };
-                return self.change_jobs(info, "cancel", Some(compensates), ids).await;
+                return self.change_jobs(info, "cancel", &[compensates], ids).await;
+            }
+            Command::CancelIf(ids, condition) => {
+                let [state, reason] = encode_condition(*condition)?;
+                return self
+                    .change_jobs(info, "cancel_if", &[state, reason, compensates], ids)
+                    .await;
+            }
+            Command::RemoveIf(ids, condition) => {
+                return self
+                    .change_jobs(info, "remove_if", &encode_condition(*condition)?, ids)
+                    .await;
             }
             Command::RunNow(ids, reason) => {
                 let reason = reason.map_or(Ok(""), reason_name)?;
-                return self.change_jobs(info, "run_now", Some(reason), ids).await;
+                return self.change_jobs(info, "run_now", &[reason], ids).await;
             }
-            Command::Restart(ids) => return self.change_jobs(info, "restart", None, ids).await,
-            Command::Displace(ids) => return self.change_jobs(info, "displace", None, ids).await,
+            Command::Restart(ids) => return self.change_jobs(info, "restart", &[], ids).await,
+            Command::Displace(ids) => return self.change_jobs(info, "displace", &[], ids).await,
             Command::RemoveDead(ids) => {
-                return self.change_jobs(info, "remove_dead", None, ids).await;
+                return self.change_jobs(info, "remove_dead", &[], ids).await;
             }
             Command::Pause => ("pause", "", Duration::ZERO),
             Command::Resume => ("resume", "", Duration::ZERO),
@@ -40,18 +51,18 @@ impl RedisJobs {
         self.call(info, &call).await?.count()
     }
 
-    /// Calls a method that takes ids after any `argument`, and returns how many jobs it has changed.
+    /// Calls a method that takes ids after its `arguments`, and returns how many jobs it has changed.
     pub(super) async fn change_jobs(
         &self,
         info: &QueueInfo,
         method: &str,
-        argument: Option<&str>,
+        arguments: &[&str],
         ids: &[String],
     ) -> Result<usize, StoreError> {
         let mut changed = 0;
         for ids in ids.chunks(MAX_BATCH) {
             let mut call = Call::new(method, info);
-            if let Some(argument) = argument {
+            for argument in arguments {
                 call.bytes(argument);
             }
             call.all(ids);
@@ -59,6 +70,13 @@ impl RedisJobs {
         }
         Ok(changed)
     }
+}
+
+fn encode_condition(condition: Condition) -> Result<[&'static str; 2], StoreError> {
+    // No job is in a state that the script has no name for.
+    let state = STATES.iter().find(|(_, known)| *known == condition.state);
+    let reason = condition.delay_reason.map_or(Ok(""), reason_name)?;
+    Ok([state.map_or("", |(name, _)| name), reason])
 }
 
 fn reason_name(reason: DelayReason) -> Result<&'static str, StoreError> {

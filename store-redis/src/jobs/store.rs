@@ -168,11 +168,11 @@ impl JobStore for RedisJobs {
     }
 
     fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        Box::pin(async move { self.change_jobs(queue, "retry", None, &ids).await })
+        Box::pin(async move { self.change_jobs(queue, "retry", &[], &ids).await })
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        Box::pin(async move { self.change_jobs(queue, "remove", None, &ids).await })
+        Box::pin(async move { self.change_jobs(queue, "remove", &[], &ids).await })
     }
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
@@ -187,6 +187,7 @@ impl JobStore for RedisJobs {
                 | Feature::Steps
                 | Feature::Lifecycle
                 | Feature::Repair
+                | Feature::Conditions
         )
     }
 

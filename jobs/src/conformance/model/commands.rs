@@ -29,6 +29,11 @@ impl Model {
             }
             Command::Displace(ids) => return self.displaced(only(ids), changed, span),
             Command::RunNow(ids, reason) => return self.ran_now(only(ids), *reason, changed, span),
+            Command::CancelIf(..) | Command::RemoveIf(..) => {
+                unreachable!(
+                    "the model's states can be uncertain, so only the rules use conditions"
+                )
+            }
             Command::DelayGroup(..) => {
                 unreachable!("the wall clock jumps, so only the rules delay groups")
             }

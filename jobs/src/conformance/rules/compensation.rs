@@ -45,7 +45,7 @@ impl Queue {
     }
 
     /// Runs a job's first attempt to compensate, which ends it.
-    async fn compensate(&self, id: &str) {
+    pub(super) async fn compensate(&self, id: &str) {
         let attempt = self.take_compensation(id, 1).await;
         self.expect_overruled(&attempt, End::succeeded("result"), Some(Hold::Cancelled)).await;
         let record = self.record(id).await;

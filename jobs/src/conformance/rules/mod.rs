@@ -14,6 +14,7 @@ macro_rules! rules {
 mod basic;
 mod compensation;
 mod concurrent;
+mod conditions;
 mod control;
 mod groups;
 mod lifecycle;
@@ -45,7 +46,7 @@ struct Rule {
 type Section = (&'static [Feature], &'static [Rule]);
 
 pub(super) async fn check(suite: &Suite, store: &Arc<dyn JobStore>) {
-    use Feature::{Control, Groups, Lifecycle, Repair, Steps};
+    use Feature::{Conditions, Control, Groups, Lifecycle, Repair, Steps};
     for (feature, required) in
         [(Groups, Control), (Steps, Control), (Lifecycle, Control), (Repair, Lifecycle)]
     {
@@ -69,18 +70,19 @@ pub(super) async fn check(suite: &Suite, store: &Arc<dyn JobStore>) {
         (&[Lifecycle], successors::RULES),
         (&[Lifecycle], lifecycle::RULES),
         (&[Repair], repair::RULES),
+        (&[Lifecycle, Conditions], conditions::RULES),
     ];
     check_sections(suite, store, &features, combinations).await;
 }
 
 async fn features_of(suite: &Suite, store: &Arc<dyn JobStore>) -> Vec<Feature> {
-    use Feature::{Control, Groups, Lifecycle, Repair, Steps};
+    use Feature::{Conditions, Control, Groups, Lifecycle, Repair, Steps};
     // A new name would draw a random number, and so change what a seed tests. Probes store nothing.
     let info = QueueInfo::new("features", suite.rt.clone());
     let queue = Queue::new(Arc::clone(store), info, suite.lease, suite.delay);
 
     let mut features = Vec::new();
-    for feature in [Control, Groups, Steps, Lifecycle, Repair] {
+    for feature in [Control, Groups, Steps, Lifecycle, Repair, Conditions] {
         if queue.ok(probe::has_feature(&**store, &queue.info, feature).await) {
             features.push(feature);
         }

@@ -8,7 +8,7 @@ use crate::store::counters::GroupState;
 use crate::store::entry::{Entry, Place};
 use crate::store::now::micros;
 use crate::store::rows::Rows;
-use crate::store::{Command, DelayReason, JobState, StoreError};
+use crate::store::{Command, Condition, DelayReason, JobState, StoreError};
 
 /// A longer delay of a group is shortened to this, so that it can't be mistaken for a pause.
 const MAX_GROUP_DELAY: Duration = Duration::from_secs(36_525 * 24 * 60 * 60);
@@ -32,6 +32,8 @@ impl<R: Rows> Ledger<'_, R> {
             Command::RunNow(ids, reason) => {
                 return self.for_each(ids, |ledger, id, entry| ledger.run_now(id, entry, *reason));
             }
+            Command::CancelIf(ids, only) => return self.for_each_if(ids, *only, Self::cancel_job),
+            Command::RemoveIf(ids, only) => return self.for_each_if(ids, *only, Self::remove_job),
             Command::Pause => !replace(&mut self.counters.is_paused, true),
             Command::Resume => {
                 let was_paused = replace(&mut self.counters.is_paused, false);
@@ -73,6 +75,21 @@ impl<R: Rows> Ledger<'_, R> {
             }
         }
         Ok(changed)
+    }
+
+    fn for_each_if(
+        &mut self,
+        ids: &[String],
+        condition: Condition,
+        apply: fn(&mut Self, &str, Entry) -> Result<bool, StoreError>,
+    ) -> Result<usize, StoreError> {
+        self.for_each(ids, |ledger, id, entry| {
+            let state = ledger.state(&entry);
+            let reason = entry.delay_reason().filter(|_| state == JobState::Delayed);
+            let is_met = state == condition.state
+                && condition.delay_reason.is_none_or(|wanted| reason == Some(wanted));
+            Ok(is_met && apply(ledger, id, entry)?)
+        })
     }
 
     fn retry_job(&mut self, id: &str, mut entry: Entry) -> Result<bool, StoreError> {

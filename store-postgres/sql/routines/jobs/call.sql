@@ -44,6 +44,10 @@ begin
       done := mtaio._retry(q, ids, op = 'restart');
     when 'cancel', 'remove', 'remove_dead' then
       done := mtaio._cancel(q, ids, op, compensates);
+    when 'cancel_if' then
+      done := mtaio._cancel(q, mtaio._matching(q, ids, request), 'cancel', compensates);
+    when 'remove_if' then
+      done := mtaio._cancel(q, mtaio._matching(q, ids, request), 'remove', false);
     when 'run_now' then
       done := mtaio._run_now(q, ids, request->>'reason', false);
     when 'displace' then

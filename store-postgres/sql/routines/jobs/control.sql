@@ -10,6 +10,18 @@ begin
     order by wanted.i);
 end $$;
 
+-- Returns the ids of the jobs that are in a request's `state`, and delayed for its `reason` if it has one.
+create or replace function mtaio._matching(q mtaio.queue_state, ids bytea[], request jsonb) returns bytea[]
+language plpgsql as $$
+declare
+  in_state constant mtaio.job_state := request->>'state';
+  reason constant text := request->>'reason';
+begin
+  return array(
+    select j.id from unnest(mtaio._live_jobs(q, ids)) j
+    where mtaio._shown_state(j) = in_state and (reason is null or j.state = 'delayed' and mtaio._delay_reason(j) = reason));
+end $$;
+
 create or replace function mtaio._retry(inout q mtaio.queue_state, ids bytea[], starts_over boolean, out reply json)
 language plpgsql as $$
 declare

@@ -2,6 +2,7 @@
 
 mod attempts;
 mod backups;
+mod bulk;
 mod calls;
 mod conformance;
 mod crashes;

@@ -1,12 +1,16 @@
 -- The commands of an operator. Each returns how many things it has changed.
 
--- Calls `change` with each job whose id is among the arguments.
-local function for_jobs(reply, change)
+-- Returns why a delayed job is delayed, unless an older script has delayed it.
+local function delay_reason(job) return job.place == Place.SCHEDULED and 'scheduled' or job.marks.reason end
+
+-- Calls `change` with each job whose id is among the arguments, and that meets the `condition`, if there is one.
+local function for_jobs(reply, change, condition)
   advance()
   local ids, count = every(1), 0
   prepare(ids)
   for _, id in ipairs(ids) do
-    if jobs[id] and change(jobs[id]) then count = count + 1 end
+    local job = jobs[id]
+    if job and (not condition or condition(job)) and change(job) then count = count + 1 end
   end
   add(reply, text(count))
 end
@@ -27,7 +31,7 @@ function methods.restart(reply)
   end)
 end
 
-function methods.remove(reply)
+function methods.remove(reply, condition)
   for_jobs(reply, function(job)
     if is_removed(job) then return drop_successor(job) end
     drop_successor(job)
@@ -39,7 +43,7 @@ function methods.remove(reply)
       retire(job, CANCELLED)
     end
     return true
-  end)
+  end, condition)
 end
 
 function methods.remove_dead(reply)
@@ -51,7 +55,7 @@ function methods.remove_dead(reply)
 end
 
 -- The first argument is 1 if the caller compensates.
-function methods.cancel(reply)
+function methods.cancel(reply, condition)
   local compensates = arguments(1) == '1'
   for_jobs(reply, function(job)
     if is_removed(job) then return drop_successor(job) end
@@ -66,11 +70,20 @@ function methods.cancel(reply)
       end_or_compensate(job)
     end
     return true
-  end)
+  end, condition)
 end
 
--- Returns why a delayed job is delayed, unless an older script has delayed it.
-local function delay_reason(job) return job.place == Place.SCHEDULED and 'scheduled' or job.marks.reason end
+-- Reads two arguments: a state, and the reason that a job must be delayed for, or empty for any.
+local function read_condition()
+  local wanted, reason = arguments(2)
+  return function(job)
+    return state(job) == wanted and (reason == '' or wanted == 'delayed' and delay_reason(job) == reason)
+  end
+end
+
+function methods.cancel_if(reply) methods.cancel(reply, read_condition()) end
+
+function methods.remove_if(reply) methods.remove(reply, read_condition()) end
 
 function methods.displace(reply)
   for_jobs(reply, function(job)

@@ -37,7 +37,7 @@ pub(super) const JOBS: Script = Script::new(
         include_str!("main.lua"),
         "end)()\n",
     ),
-    "6d04dde03b09d652b0856bb27d09b15a4fef3a0a",
+    "c19b79d9e7ac50453f1e04fd0414ca7f414c6845",
 );
 
 /// Checks any number of queues for changes.
