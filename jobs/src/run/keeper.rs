@@ -188,6 +188,12 @@ impl Keeper {
     /// Stores the pending outcomes and takes up to `limit` jobs.
     async fn take(&mut self, limit: usize) -> Result<(), StoreError> {
         let queue = Arc::clone(&self.queue);
+        // Only the last chunk takes jobs, or outcomes could pile up faster than they are stored.
+        while self.roster.outcomes.has_backlog() {
+            self.roster.exchange(0, queue.info.rt.now()).await?;
+            self.consecutive_failures = 0;
+        }
+
         let sent_at = queue.info.rt.now();
         let round = self.link.member.as_ref().map(Member::round);
         let taken = self.roster.exchange(limit, sent_at).await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use event_listener::Event;
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
+use super::chunk_size::ChunkSize;
 use super::link::Link;
 use crate::attempt::Running;
 use crate::queue::{Attempts, Shared};
@@ -88,6 +89,7 @@ impl Leases {
         let interval = (queue.info.lease / 3).min(MAX_INTERVAL);
         // This spaces out the retries of a renewal that fails.
         let mut not_before = Instant::ZERO;
+        let mut updater = Updater::default();
         loop {
             let renew_at = self.oldest_lease().await.saturating_add(interval).max(not_before);
             let now = rt.now();
@@ -100,7 +102,7 @@ impl Leases {
                 let update = running.update();
                 (running, update)
             });
-            if let Err(error) = send_updates(queue, updates.collect()).await {
+            if let Err(error) = updater.send(queue, updates.collect()).await {
                 link.store_failed(queue, error);
             }
         }
@@ -112,6 +114,7 @@ impl Leases {
             return pending().await;
         }
         let rt = &queue.info.rt;
+        let mut updater = Updater::default();
         loop {
             self.oldest_lease().await;
             let (now, interval) = (rt.now(), rt.sleep(CHECK_INTERVAL));
@@ -121,7 +124,7 @@ impl Leases {
                 let update = running.update();
                 (running, Update { renews: update.progress.is_some(), ..update })
             });
-            if let Err(error) = send_updates(queue, updates.collect()).await {
+            if let Err(error) = updater.send(queue, updates.collect()).await {
                 link.store_failed(queue, error);
             }
             interval.await;
@@ -135,20 +138,54 @@ impl Attempts for Leases {
     }
 }
 
-/// Sends updates to the store, and records its replies in the attempts.
-pub(super) async fn send_updates(
-    queue: &Shared,
-    updates: Vec<(Arc<Running>, Update)>,
-) -> Result<(), StoreError> {
-    for batch in updates.chunks(MAX_BATCH) {
-        let sent_at = queue.info.rt.now();
-        let holds = queue.update(batch.iter().map(|(_, update)| update.clone()).collect()).await?;
-        if holds.len() != batch.len() {
-            return Err(StoreError::unavailable("the store returned the wrong number of results"));
+/// Sends updates in chunks that the store can handle.
+pub(super) struct Updater(ChunkSize);
+
+impl Default for Updater {
+    fn default() -> Self {
+        Self(ChunkSize::up_to(MAX_BATCH))
+    }
+}
+
+impl Updater {
+    /// Sends updates to the store, and records its replies in the attempts.
+    pub(super) async fn send(
+        &mut self,
+        queue: &Shared,
+        updates: Vec<(Arc<Running>, Update)>,
+    ) -> Result<(), StoreError> {
+        let mut rest = &updates[..];
+        let mut accepted = None;
+        while !rest.is_empty() {
+            let len = rest.len().min(self.0.get());
+            let result = send_chunk(queue, &rest[..len]).await;
+            self.0.record(len, result.is_ok());
+
+            let has_grown = accepted.take().is_some_and(|accepted| len > accepted);
+            match result {
+                Ok(()) => {
+                    accepted = Some(len);
+                    rest = &rest[len..];
+                }
+                // The caller would start over, and might never get to the last updates.
+                Err(error) if has_grown && !error.is_permanent() => {
+                    queue.increment(|stats| &mut stats.store_errors);
+                }
+                Err(error) => return Err(error),
+            }
         }
-        for ((running, update), hold) in batch.iter().zip(holds) {
-            running.record_reply(update, sent_at, hold);
-        }
+        Ok(())
+    }
+}
+
+async fn send_chunk(queue: &Shared, chunk: &[(Arc<Running>, Update)]) -> Result<(), StoreError> {
+    let sent_at = queue.info.rt.now();
+    let holds = queue.update(chunk.iter().map(|(_, update)| update.clone()).collect()).await?;
+    if holds.len() != chunk.len() {
+        return Err(StoreError::unavailable("the store returned the wrong number of results"));
+    }
+    for ((running, update), hold) in chunk.iter().zip(holds) {
+        running.record_reply(update, sent_at, hold);
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
+use super::chunk_size::ChunkSize;
 use crate::log;
 use crate::queue::Shared;
 use crate::store::{Feature, Filter, JobRecord, JobState, StoreError};
@@ -23,11 +24,12 @@ pub(super) struct Retention<'a> {
     queue: &'a Shared,
     /// No dead job reaches its maximum age before this time.
     next_expiry: Instant,
+    chunk_size: ChunkSize,
 }
 
 impl<'a> Retention<'a> {
     pub(super) fn new(queue: &'a Shared) -> Self {
-        Self { queue, next_expiry: queue.info.rt.now() }
+        Self { queue, next_expiry: queue.info.rt.now(), chunk_size: ChunkSize::up_to(BATCH) }
     }
 
     /// Never returns.
@@ -44,7 +46,9 @@ impl<'a> Retention<'a> {
     /// Removes the dead jobs that are too old or too many. After a failure, the next call does the rest.
     pub(super) async fn remove_due(&mut self) {
         while self.is_due() {
-            match self.remove_batch().await {
+            let removed = self.remove_batch().await;
+            self.chunk_size.record(self.chunk_size.get(), removed.is_ok());
+            match removed {
                 Ok(0) => break,
                 Ok(jobs) => {
                     self.queue.add(jobs as u64, |stats| &mut stats.dead_removed);
@@ -75,7 +79,12 @@ impl<'a> Retention<'a> {
 
     async fn remove_batch(&mut self) -> Result<usize, StoreError> {
         let queue = self.queue;
-        let page = queue.store.list(&queue.info, Filter::State(JobState::Dead), None, BATCH);
+        let page = queue.store.list(
+            &queue.info,
+            Filter::State(JobState::Dead),
+            None,
+            self.chunk_size.get(),
+        );
         let mut oldest = page.await?.jobs;
         // Count after listing. If another instance removes jobs in between, this one then picks too few, not too many.
         let excess = self.excess(queue.counts().await?.dead);

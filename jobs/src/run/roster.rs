@@ -151,7 +151,9 @@ impl Roster {
     ) -> Result<Taken, StoreError> {
         let info = self.shares.with_quotas(&self.queue.info, self.busy(), now);
         let taken = self.outcomes.exchange(&self.queue, &info, limit, &mut self.report).await?;
-        self.notify_waiters();
+        if self.outcomes.is_empty() {
+            self.notify_waiters();
+        }
         Ok(taken)
     }
 

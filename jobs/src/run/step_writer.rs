@@ -8,7 +8,7 @@ use mtaio_core::queue::Queue;
 use mtaio_runtime::{Runtime, RuntimeExt};
 
 use super::link::Link;
-use super::renewal::send_updates;
+use super::renewal::Updater;
 use crate::attempt::{Running, Write};
 use crate::queue::Shared;
 use crate::store::{StoreError, Update};
@@ -23,6 +23,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Stores steps until `writes` is closed.
 pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &Link) {
+    let mut updater = Updater::default();
     while let Ok(first) = writes.get().await {
         let mut bytes = first.step.value.len();
         let mut batch = vec![first];
@@ -31,7 +32,7 @@ pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &L
             bytes += write.step.value.len();
             batch.push(write);
         }
-        let result = store(&mut batch, queue, link).await;
+        let result = store(&mut batch, &mut updater, queue, link).await;
         for Write { running, step, reply } in batch {
             if running.is_over() {
                 continue;
@@ -46,13 +47,18 @@ pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &L
 }
 
 /// Retries for as long as a lease lasts, because a step that isn't stored has to run again.
-async fn store(batch: &mut Vec<Write>, queue: &Shared, link: &Link) -> Result<(), Arc<StoreError>> {
+async fn store(
+    batch: &mut Vec<Write>,
+    updater: &mut Updater,
+    queue: &Shared,
+    link: &Link,
+) -> Result<(), Arc<StoreError>> {
     let rt = &queue.info.rt;
     let retry_until = rt.now().saturating_add(queue.info.lease);
     let mut backoff = MIN_BACKOFF;
     loop {
         batch.retain(|write| !write.running.is_over());
-        match send_updates(queue, updates(batch)).await {
+        match updater.send(queue, updates(batch)).await {
             Ok(()) => return Ok(()),
             Err(error) if error.is_permanent() || rt.now() >= retry_until => {
                 queue.increment(|stats| &mut stats.store_errors);

@@ -11,6 +11,7 @@ mod bulk;
 mod bulk_races;
 mod call_sites;
 mod chaos;
+mod chunks;
 mod claims;
 mod clock;
 mod conformance;

@@ -24,6 +24,11 @@ pub(crate) trait Hook: Send + Sync + 'static {
         true
     }
 
+    /// Returns an error to fail a take that reports these outcomes.
+    fn check_outcomes(&self, _: &[Ended]) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Wraps every call except `wait`. The call reaches the store only if `next` is polled.
     fn around<'a, T: Send + 'a>(
         &'a self,
@@ -145,6 +150,9 @@ impl<H: Hook> JobStore for Proxy<H> {
         ended: Vec<Ended>,
         limit: usize,
     ) -> StoreFuture<'a, Taken> {
+        if let Err(error) = self.hook.check_outcomes(&ended) {
+            return Box::pin(ready(Err(error)));
+        }
         self.call(Call::Take, queue, move || self.store.take(queue, ended, limit))
     }
 
