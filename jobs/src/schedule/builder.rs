@@ -7,6 +7,7 @@ use mtaio_runtime::{Ambient, Runtime, RuntimeExt};
 
 use super::calendar::Calendar;
 use super::options::PushOptions;
+use super::retried::RetriedRuns;
 use super::task::{Make, ScheduleTask};
 use super::{Control, Name, Overlap, Schedule};
 use crate::queue::push::Prepare;
@@ -142,6 +143,7 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
             overlap,
             skip_after,
             started: rt.wall_clock(),
+            retried: RetriedRuns::default(),
         };
         let run =
             async move { stop.run_until_cancelled(task.run(triggers)).await.unwrap_or_default() };

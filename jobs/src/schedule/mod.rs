@@ -5,6 +5,7 @@ mod calendar;
 mod control;
 mod options;
 mod overlap;
+mod retried;
 mod task;
 
 use std::collections::btree_map::Entry;

@@ -3,12 +3,14 @@
 //! An internal queue holds one marker for each run that may still be in the real queue, under the run's id. That
 //! includes a displaced run, until the next one is displaced. When a run
 //! is due, every instance pushes its marker and takes all markers, whose leases serve as a lock. The instance looks up
-//! the runs that the markers refer to, and applies the policy. Then it finishes the markers of runs that are over or
+//! the runs that the markers refer to, and applies the policy: it pushes the run, and only after that
+//! removes or displaces earlier ones. Then it finishes the markers of runs that are over or
 //! were skipped, and releases the rest. A finished marker's id is remembered, so a skipped run stays skipped after a
 //! restart.
 
 use std::time::Duration;
 
+use mtaio_core::with_causes;
 use mtaio_runtime::{Runtime, RuntimeExt};
 
 use super::{INTERNAL_LEASE, POLL_INTERVAL};
@@ -23,7 +25,9 @@ use crate::store::{
 /// Decides what a [`Schedule`](super::Schedule) does when a run is due while an earlier one is still in the queue.
 ///
 /// Whatever the policy, runs of one schedule execute one at a time, unless their kind [prepares](crate::JobKind::prepare)
-/// different keys for them. Runs that died by themselves are left alone.
+/// different keys for them. Runs that died by themselves are left alone. If one is retried and
+/// fails again, it is displaced once it holds up a later run. If the new run can't be pushed, earlier
+/// ones are left alone too.
 ///
 /// | the earlier run is | `Queue` | `Skip` | `Replace` |
 /// | --- | --- | --- | --- |
@@ -53,10 +57,32 @@ const MAX_MARKERS: usize = 100;
 /// Enough to remember a week of runs at one run per minute.
 const MAX_REMEMBERED_MARKERS: u64 = 7 * 24 * 60;
 
+/// Creates and encodes the run that is due.
+pub(super) type MakeRun<'a> = dyn FnMut() -> Result<NewJob, String> + Send + 'a;
+
+/// What became of a run that was due.
+pub(super) enum Admission {
+    Pushed,
+    /// The run with this id is in the way.
+    Skipped(String),
+    /// It was already pushed or skipped.
+    Duplicate,
+}
+
+/// The other runs that a new run finds, with their markers.
+#[derive(Default)]
+struct Survey<'m> {
+    /// The id of a run that makes it skip.
+    obstacle: Option<String>,
+    /// The runs that it removes or displaces.
+    superseded: Vec<(JobRecord, &'m mut Ended)>,
+    displaced: Vec<(JobState, &'m mut Ended)>,
+}
+
 /// The runs of one schedule.
 pub(super) struct Runs<'a> {
-    queue: &'a Shared,
-    schedule: &'a str,
+    pub(super) queue: &'a Shared,
+    pub(super) schedule: &'a str,
     markers: QueueInfo,
 }
 
@@ -73,75 +99,128 @@ impl<'a> Runs<'a> {
         Self { queue, schedule, markers }
     }
 
-    /// Returns whether the run with this id should be pushed, after removing the runs that it supersedes.
+    /// Pushes the run with this id, unless the policy skips it.
     pub(super) async fn admit(
         &self,
         overlap: Overlap,
         id: &str,
         remember: Duration,
-    ) -> Result<bool, StoreError> {
+        make: &mut MakeRun<'_>,
+    ) -> Result<Admission, String> {
         if overlap == Overlap::Queue {
-            return Ok(true);
+            return self.push(make()?, &[]).await;
         }
         let marker = NewJob { remember, ..NewJob::new(id, []) };
-        self.queue.store.push(&self.markers, marker).await?;
-        let mut markers = self.lock().await?;
-        // Another instance may have skipped or pushed this run already.
-        let is_undecided =
-            markers.iter().any(|marker| marker.start.id == id) && self.find(id).await?.is_none();
-        let is_admitted = is_undecided && self.make_way(overlap, id, &mut markers).await?;
-        if is_undecided && !is_admitted {
-            log::schedule_overlapped(self.queue.info.name(), self.schedule, id);
-            for marker in markers.iter_mut().filter(|marker| marker.start.id == id) {
-                marker.end = End::Finished;
-            }
-        }
-        self.queue.store.take(&self.markers, markers, 0).await?;
-        Ok(is_admitted)
+        self.queue.store.push(&self.markers, marker).await.map_err(describe)?;
+
+        let mut markers = self.lock().await.map_err(describe)?;
+        let admission = self.decide(overlap, id, &mut markers, make).await;
+        self.queue.store.take(&self.markers, markers, 0).await.map_err(describe)?;
+        admission
     }
 
-    /// Removes or displaces the runs that the run `id` supersedes, and sets the markers that are no longer needed to
-    /// `Finished`. Returns whether no other run is in the way.
-    async fn make_way(
+    /// Applies the policy, and sets the markers that are no longer needed to `Finished`.
+    async fn decide(
         &self,
         overlap: Overlap,
         id: &str,
         markers: &mut [Ended],
-    ) -> Result<bool, StoreError> {
-        let mut is_clear = true;
-        let mut displaced = Vec::new();
-        for marker in markers.iter_mut().filter(|marker| marker.start.id != id) {
-            let other = &marker.start.id;
-            // Ids sort by time. A later run comes from an instance whose clock is ahead, and is never superseded.
-            let is_earlier = other.as_str() < id;
-            let run = self.find(other).await?;
-            match &run {
-                // That run is about to be pushed.
-                None if !is_earlier => continue,
-                Some(run) if run.is_displaced || (is_earlier && self.displace(run).await?) => {
-                    displaced.push((run.state, marker));
-                    continue;
-                }
-                // Removing it would leave its steps half undone, so the new run waits behind it.
-                Some(run) if overlap == Overlap::Replace && run.is_cancelling => continue,
-                Some(run) if is_earlier && self.must_remove(overlap, run).await? => {
-                    self.remove(other).await?;
-                }
-                Some(run) if !run.state.is_final() => {
-                    is_clear = false;
-                    continue;
-                }
-                _ => {}
-            }
-            marker.end = End::Finished;
+        make: &mut MakeRun<'_>,
+    ) -> Result<Admission, String> {
+        let Some(own) = markers.iter().position(|marker| marker.start.id == id) else {
+            return Ok(Admission::Duplicate);
+        };
+        let is_pushed = match self.find(id).await.map_err(describe)?.map(|run| run.state) {
+            None => false,
+            // Whoever pushed it may have failed before making way for it.
+            Some(JobState::Waiting | JobState::Delayed | JobState::Unknown) => true,
+            Some(_) => return Ok(Admission::Duplicate),
+        };
+
+        let mut survey = self.survey(overlap, id, markers).await.map_err(describe)?;
+        let admission = match survey.obstacle.take() {
+            _ if is_pushed => Admission::Duplicate,
+            Some(obstacle) => Admission::Skipped(obstacle),
+            None => self.push(make()?, &survey.superseded).await?,
+        };
+        self.make_way(overlap, survey).await.map_err(describe)?;
+
+        if matches!(admission, Admission::Skipped(_)) {
+            log::schedule_overlapped(self.queue.info.name(), self.schedule, id);
+            markers[own].end = End::Finished;
         }
-        self.keep_only_latest(displaced).await?;
-        Ok(is_clear)
+        Ok(admission)
+    }
+
+    /// Looks up the runs other than `id`, and changes none of them.
+    async fn survey<'m>(
+        &self,
+        overlap: Overlap,
+        id: &str,
+        markers: &'m mut [Ended],
+    ) -> Result<Survey<'m>, StoreError> {
+        let mut survey = Survey::default();
+        for marker in markers.iter_mut().filter(|marker| marker.start.id != id) {
+            // Ids sort by time. A later run comes from an instance whose clock is ahead, and is never superseded.
+            let is_earlier = marker.start.id.as_str() < id;
+            match self.find(&marker.start.id).await? {
+                // That run is about to be pushed.
+                None if !is_earlier => {}
+                Some(run) if run.is_displaced => survey.displaced.push((run.state, marker)),
+                // Removing it would leave its steps half undone, so the new run waits behind it.
+                Some(run) if overlap == Overlap::Replace && run.is_cancelling => {}
+                Some(run)
+                    if is_earlier
+                        && (can_displace(&run) || self.must_remove(overlap, &run).await?) =>
+                {
+                    survey.superseded.push((run, marker));
+                }
+                Some(run) if !run.state.is_final() => survey.obstacle = Some(run.id),
+                _ => marker.end = End::Finished,
+            }
+        }
+        Ok(survey)
+    }
+
+    /// Pushes a run. In a full queue, it may use the room of the runs that it supersedes.
+    async fn push(
+        &self,
+        run: NewJob,
+        superseded: &[(JobRecord, &mut Ended)],
+    ) -> Result<Admission, String> {
+        let Shared { store, info, .. } = self.queue;
+        let mut pushed = store.push(info, run.clone()).await;
+        if matches!(pushed, Err(StoreError::Full { .. })) && !superseded.is_empty() {
+            let in_group = superseded.iter().filter(|(other, _)| other.group == run.group).count();
+            let mut roomier = info.clone();
+            roomier.max_jobs = info.max_jobs.saturating_add(superseded.len() as u64);
+            if let Some(limit) = &mut roomier.group_limits.max_jobs_per_group {
+                *limit = limit.saturating_add(in_group as u64);
+            }
+            pushed = store.push(&roomier, run.clone()).await;
+        }
+
+        let pushed = pushed.map_err(|error| describe(self.queue.push_failed(run.id, error)))?;
+        self.queue.record_counts(pushed.counts);
+        Ok(if pushed.is_new { Admission::Pushed } else { Admission::Duplicate })
+    }
+
+    /// Removes or displaces the superseded runs.
+    async fn make_way(&self, overlap: Overlap, mut survey: Survey<'_>) -> Result<(), StoreError> {
+        for (run, marker) in survey.superseded {
+            if self.displace(&run).await? {
+                survey.displaced.push((run.state, marker));
+            } else if self.must_remove(overlap, &run).await? {
+                self.remove(&run.id).await?;
+                marker.end = End::Finished;
+            }
+        }
+        self.keep_only_latest(survey.displaced).await
     }
 
     /// Has a worker make a run a dead job, if it is awaiting a retry. Returns whether it was.
-    async fn displace(&self, run: &JobRecord) -> Result<bool, StoreError> {
-        if run.delay_reason != Some(DelayReason::AwaitingRetry) {
+    pub(super) async fn displace(&self, run: &JobRecord) -> Result<bool, StoreError> {
+        if !can_displace(run) {
             return Ok(false);
         }
         let command = Command::Displace(vec![run.id.clone()]);
@@ -189,7 +268,7 @@ impl<'a> Runs<'a> {
         }
     }
 
-    async fn find(&self, id: &str) -> Result<Option<JobRecord>, StoreError> {
+    pub(super) async fn find(&self, id: &str) -> Result<Option<JobRecord>, StoreError> {
         let Shared { store, info, features, .. } = self.queue;
         if features.require(Feature::Control).is_ok() {
             return Ok(store
@@ -213,4 +292,12 @@ impl<'a> Runs<'a> {
         }
         Ok(())
     }
+}
+
+fn can_displace(run: &JobRecord) -> bool {
+    run.delay_reason == Some(DelayReason::AwaitingRetry) && !run.is_cancelling
+}
+
+pub(super) fn describe(error: impl std::error::Error + 'static) -> String {
+    with_causes(&error)
 }

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_channel::mpsc;
+use futures_util::StreamExt;
 use futures_util::future::{Either, select};
-use futures_util::{FutureExt, StreamExt};
 use mtaio_core::with_causes;
 use mtaio_runtime::{Panic, Runtime, RuntimeExt};
 
 use super::calendar::{Calendar, utc};
 use super::control::{Trigger, run_id};
 use super::options::PushOptions;
-use super::overlap::Runs;
+use super::overlap::{Admission, Runs, describe};
+use super::retried::RetriedRuns;
 use super::{INTERNAL_LEASE, Overlap, POLL_INTERVAL};
 use crate::queue::internal::InternalQueue;
 use crate::store::{End, Ended, NewJob, QueueInfo, Start, StoreError};
@@ -32,6 +33,7 @@ pub(super) struct ScheduleTask<T> {
     pub(super) overlap: Overlap,
     pub(super) skip_after: Option<Duration>,
     pub(super) started: SystemTime,
+    pub(super) retried: RetriedRuns,
 }
 
 /// The task checks the wall clock at least this often, because it may have jumped.
@@ -98,6 +100,9 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
             }
             *done_until = Some(due);
         }
+        let runs = Runs::new(&self.queue.shared, &self.name);
+        self.retried.check(&runs).await.map_err(describe)?;
+
         // The next run may have become due during the push.
         let Some(next) = self.calendar.next(now) else { return Ok(MAX_SLEEP) };
         Ok(next.duration_since(rt.wall_clock()).unwrap_or_default().min(MAX_SLEEP))
@@ -110,18 +115,29 @@ impl<T: Send + Sync + 'static> ScheduleTask<T> {
         let remember_more = next.unwrap_or_default().saturating_add(MAX_CLOCK_SKEW);
         let id = run_id(&self.name, due);
         let runs = Runs::new(&self.queue.shared, &self.name);
-        let admitted = runs.admit(self.overlap, &id, remember_more).await;
-        if !admitted.map_err(|error| with_causes(&error))? {
-            return Ok(false);
-        }
-        let job = catch_unwind(AssertUnwindSafe(|| (self.make)(due)))
-            .map_err(|panic| format!("panicked: {}", Panic::new(panic)))?;
-        let (push, options) = (self.queue.push(&job).key(&self.name), &self.options);
-        let push = async { options.apply(&job, push).scheduled(id, remember_more).await };
+
         // Preparing and encoding the job run user code too.
-        let pushed = AssertUnwindSafe(push).catch_unwind().await;
-        let pushed = pushed.map_err(|panic| format!("panicked: {}", Panic::new(panic)))?;
-        pushed.map(|receipt| receipt.is_new).map_err(|error| with_causes(&error))
+        let mut make = || {
+            let made = catch_unwind(AssertUnwindSafe(|| {
+                let job = (self.make)(due);
+                let push = self.options.apply(&job, self.queue.push(&job).key(&self.name));
+                let (_, run) =
+                    push.scheduled(id.clone(), remember_more).into_new_job().map_err(describe)?;
+                Ok(run)
+            }));
+            made.map_err(|panic| format!("panicked: {}", Panic::new(panic)))?
+        };
+        let (latest, is_new) = match runs.admit(self.overlap, &id, remember_more, &mut make).await?
+        {
+            Admission::Pushed => (id, true),
+            Admission::Skipped(obstacle) => (obstacle, false),
+            Admission::Duplicate => (id, false),
+        };
+
+        if self.overlap != Overlap::Queue && runs.queue.features.lifecycle {
+            self.retried.watch(latest, runs.queue.info.rt.now());
+        }
+        Ok(is_new)
     }
 
     /// Returns when this version of the schedule was first registered in the store. Earlier times don't count as missed.

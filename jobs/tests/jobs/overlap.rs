@@ -7,7 +7,7 @@ use futures_util::future::join;
 use mtaio::CancellationToken;
 use mtaio::time::Backoff;
 use mtaio_jobs::store::JobStore;
-use mtaio_jobs::{Job, JobQueue, MemoryStore, Overlap, Schedule};
+use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Overlap, Schedule};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
@@ -105,6 +105,71 @@ fn a_restart_does_not_bring_back_a_skipped_run() {
         assert_eq!(work(&rt, &queue, 1, async |_| Ok(())).await, ["00:05"]);
         let _after = every_five_minutes(&queue, Overlap::Skip);
         assert_eq!(work(&rt, &queue, 4, async |_| Ok(())).await, ["00:15"]);
+    });
+}
+
+#[test]
+fn dead_runs_that_are_retried_and_keep_failing_are_displaced() {
+    for overlap in [Overlap::Skip, Overlap::Replace] {
+        Sim::run(0, |rt| async move {
+            let queue = instance(&rt, &(Arc::new(MemoryStore::new()) as _), 60);
+            let _schedule = every_five_minutes(&queue, overlap);
+            for _ in 0..5 {
+                rt.sleep(5 * MINUTE).await;
+                let give_up = async |_: Job<String>| Err::<(), _>(GiveUp::new("down"));
+                assert_eq!(queue.run(1, give_up).until_idle().await.given_up, 1);
+            }
+            assert_eq!(queue.retry_all().await.unwrap(), 5);
+
+            let handler = async |time: String| if &*time < "00:30" { Err("down") } else { Ok(()) };
+            assert_eq!(work(&rt, &queue, 180, handler).await.len(), 36, "{overlap:?}");
+            let dead = queue.list(JobState::Dead).await.unwrap().jobs;
+            assert_eq!(dead.iter().filter(|run| run.is_displaced).count(), 5);
+        });
+    }
+}
+
+#[test]
+fn a_job_that_only_shares_the_key_of_a_schedule_is_not_displaced() {
+    check([&[], &[], &[]], async |rt, queue| {
+        queue.push(&String::new()).id("r 2025-01-01T00:00:00Z").key("s").await.unwrap();
+        work(rt, queue, 11, async |time| if time == "00:00" { Err("down") } else { Ok(()) }).await
+    });
+}
+
+#[test]
+fn a_rejected_push_replaces_nothing() {
+    for is_full in [false, true] {
+        Sim::run(0, |rt| async move {
+            let clock = Clock::new(&rt, day(0, 60));
+            let queue = builder("reports").max_dead(1).build(&clock, MemoryStore::new()).unwrap();
+            let make = move |time| {
+                assert!(is_full || time == day(0, 300), "planted");
+                String::new()
+            };
+            let schedule = queue.schedule("*/5 * * * *", "s", make).overlap(Overlap::Replace);
+            let _schedule = schedule.start().unwrap();
+            rt.sleep(5 * MINUTE).await;
+
+            queue.push(&"dies".to_owned()).await.unwrap();
+            let run = queue.run(2, async |job: Job<String>| {
+                rt.sleep(if job.is_empty() { 7 * MINUTE } else { SECOND }).await;
+                if job.is_empty() { Ok(()) } else { Err(GiveUp::new("down")) }
+            });
+            assert_eq!(run.until_idle().await.succeeded, 1);
+            assert!(queue.stats().schedule_errors > 0);
+        });
+    }
+}
+
+#[test]
+fn a_run_replaces_one_that_fills_the_queue() {
+    Sim::run(0, |rt| async move {
+        let queue = builder("reports").max_jobs(1).max_jobs_per_group(1);
+        let queue = queue.build(&Clock::new(&rt, day(0, 60)), MemoryStore::new()).unwrap();
+        let _schedule = every_five_minutes(&queue, Overlap::Replace);
+        rt.sleep(15 * MINUTE).await;
+        assert_eq!(work(&rt, &queue, 1, async |_| Ok(())).await, ["00:15"]);
     });
 }
 
