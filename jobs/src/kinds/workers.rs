@@ -25,7 +25,8 @@ type StartSchedule = Box<dyn FnOnce() -> Result<Box<dyn Send>, ConfigError> + Se
 /// A job is only taken when a worker is free for it, so its timeout never runs while it waits. A free worker goes to the kind
 /// that has jobs ready and the fewest running. A running job counts 1, 4 or 16 if its kind's
 /// [priority](JobKind::PRIORITY) is high, normal or low. Ties go to the kind that has waited longest, less 0, 30 or 60 s, so
-/// no kind starves, even with one worker.
+/// no kind starves, even with one worker. But with fewer workers than busy kinds, a lower priority may
+/// start only one job in that time.
 ///
 /// Running jobs are never interrupted, so slow jobs can fill the pool. [Cap](crate::JobQueueBuilder::max_running) their
 /// kind, or give it [a pool of its own](Self::only).

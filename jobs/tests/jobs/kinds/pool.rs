@@ -163,6 +163,23 @@ fn priorities_weight_the_shares_and_starve_no_kind() {
 }
 
 #[test]
+fn a_low_kind_needs_a_worker_for_each_busy_kind_to_get_its_share() {
+    explore(2, async |sim| {
+        // In 100 s, it starts a job about every 30 s, or keeps one worker busy.
+        for (size, expected) in [(4, 2..=4), (5, 48..=50)] {
+            let (jobs, app) = (eight_kinds(&sim, slow_store()).build().unwrap(), App::new(&sim));
+            for kind in [0, 1, 2, 3, LOW] {
+                push(&jobs, kind, work(2), 60).await;
+            }
+            let _workers = sim.spawn(jobs.workers(size, app.clone()).into_future());
+            sim.sleep(secs(100)).await;
+            let started = app.started_kinds().iter().filter(|kind| **kind == LOW).count();
+            assert!(expected.contains(&started), "{started} jobs with {size} workers");
+        }
+    });
+}
+
+#[test]
 fn an_old_release_leaves_a_new_kind_alone() {
     explore(crate::common::scaled(200), async |sim| {
         let (store, app) = (slow_store(), App::new(&sim));
