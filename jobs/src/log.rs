@@ -93,6 +93,12 @@ events! {
         tracing::warn!(target: "mtaio::jobs", queue, error = %mtaio_core::with_causes(error), "a call to the job store failed and will be retried");
     fn workers_stopped(queue: &str, error: &StoreError) =>
         tracing::error!(target: "mtaio::jobs", queue, error = %mtaio_core::with_causes(error), "workers are stopping after a permanent error of the job store");
+    #[cfg(feature = "admin")]
+    fn admin_action_started(queue: &str, action: &str, filter: &str) =>
+        tracing::info!(target: "mtaio::jobs", queue, action, filter = %filter, "an admin action started in the background");
+    #[cfg(feature = "admin")]
+    fn admin_action_ended(queue: &str, action: &str, filter: &str, changed: usize, outcome: &str, error: Option<&str>) =>
+        tracing::info!(target: "mtaio::jobs", queue, action, filter = %filter, changed, outcome, error, "an admin action ended");
     #[cfg(feature = "schedule")]
     fn schedule_failed(queue: &str, schedule: &str, error: &str) =>
         tracing::warn!(target: "mtaio::jobs", queue, schedule, error, "a schedule failed to push its job and will retry");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::StatusCode;
 use serde_json::{Value, json};
 
+use super::audit::Audit;
 use super::bulk::BulkActions;
 use super::json::state_name;
 use super::queries::known_job;
@@ -15,11 +16,38 @@ use crate::queue::Shared;
 use crate::store::Command;
 use crate::{Group, JobState};
 
+/// Carries out an action, and logs it.
 pub(super) async fn run(
     queue: &Arc<Shared>,
     action: Action,
     bulk: &BulkActions,
 ) -> Result<Value, Failure> {
+    let (name, filter) = describe(&action);
+    let mut audit = Audit::new(queue, name, filter);
+    let reply =
+        apply(queue, action, bulk).await.inspect_err(|failure| audit.fail(&failure.message))?;
+    audit.outcome = "finished";
+    audit.changed = usize::from(reply["changed"] == true);
+    Ok(reply)
+}
+
+/// Returns the action's name, and what it applies to within its queue.
+fn describe(action: &Action) -> (&'static str, String) {
+    match action {
+        Action::Pause => ("pause", String::new()),
+        Action::Resume => ("resume", String::new()),
+        Action::PauseGroup(name) => ("pause", format!("group={name:?}")),
+        Action::ResumeGroup(name) => ("resume", format!("group={name:?}")),
+        Action::Job(id, JobAction::Retry) => ("retry", format!("id={id:?}")),
+        Action::Job(id, JobAction::Restart) => ("restart", format!("id={id:?}")),
+        Action::Job(id, JobAction::Cancel) => ("cancel", format!("id={id:?}")),
+        Action::Job(id, JobAction::RunNow) => ("run_now", format!("id={id:?}")),
+        Action::StopBulk => ("stop", String::new()),
+        Action::Trigger(name) => ("trigger", format!("schedule={name:?}")),
+    }
+}
+
+async fn apply(queue: &Arc<Shared>, action: Action, bulk: &BulkActions) -> Result<Value, Failure> {
     let changed = match action {
         Action::Pause => queue.control(Command::Pause).await? > 0,
         Action::Resume => queue.control(Command::Resume).await? > 0,
@@ -30,14 +58,11 @@ pub(super) async fn run(
         Action::Job(id, JobAction::RunNow) => run_now(queue, &id).await?,
         Action::Trigger(name) => {
             let id = schedules::trigger(queue, &name).await?;
-            queue.invalidate_counts();
             return Ok(json!({ "changed": id.is_some(), "id": id }));
         }
-        Action::Bulk(action, filters) => return bulk.start(queue, filters.on(queue), action).await,
         Action::StopBulk => bulk.stop(queue),
         Action::Job(id, JobAction::Cancel) => cancel(queue, &id).await?,
     };
-    queue.invalidate_counts();
     Ok(json!({ "changed": changed }))
 }
 

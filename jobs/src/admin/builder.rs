@@ -54,6 +54,8 @@ impl AdminBuilder {
 
     /// Lets anyone who can reach the service pause and resume queues and groups, trigger schedules, and retry, cancel,
     /// remove and run jobs, singly or in bulk. Default: read-only.
+    ///
+    /// With the `tracing` feature, each action is logged with its filter and its count.
     pub const fn allow_actions(mut self) -> Self {
         self.allows_actions = true;
         self
@@ -85,7 +87,8 @@ impl AdminBuilder {
         let page = page::html(&self.title, &names, self.allows_actions);
         let Self { queues, allows_actions, shows_payloads, .. } = self;
         let bulk = BulkActions::default();
-        let settings = Settings { page, queues, allows_actions, shows_payloads, bulk };
+        let settings =
+            Settings { page, queues, allows_actions, shows_payloads, bulk, cache: Arc::default() };
         Ok(Admin { settings: Arc::new(settings) })
     }
 

@@ -11,11 +11,12 @@ use mtaio_core::with_causes;
 use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task};
 use serde_json::{Value, json};
 
-use super::json::bulk_action_name;
+use super::audit::Audit;
+use super::overview::Cache;
+use super::plan::Plan;
 use super::reply::Failure;
-use crate::Selection;
 use crate::queue::Shared;
-use crate::select::{Action, Progress};
+use crate::select::Progress;
 use crate::sync::lock;
 
 /// How long the request waits for its action, so that a small one has ended when the response arrives.
@@ -32,7 +33,7 @@ struct Bulk {
 }
 
 struct Status {
-    action: Action,
+    action: &'static str,
     started_at: Instant,
     /// `None` while the jobs are being selected.
     progress: Option<Progress>,
@@ -49,6 +50,8 @@ enum End {
 struct Running {
     status: Arc<Mutex<Status>>,
     queue: Arc<Shared>,
+    cache: Arc<Cache>,
+    audit: Audit,
     _ended: oneshot::Sender<()>,
 }
 
@@ -62,6 +65,13 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.end(End::Failed("the store panicked, or the runtime shut down".to_owned()));
+        self.cache.after_bulk_action(&self.queue);
+
+        let status = lock(&self.status);
+        let (state, error) = status.state();
+        self.audit.outcome = state;
+        self.audit.error = error.map(str::to_owned);
+        self.audit.changed = status.progress.map_or(0, |progress| progress.changed);
     }
 }
 
@@ -69,11 +79,10 @@ impl BulkActions {
     pub(super) async fn start(
         &self,
         queue: &Arc<Shared>,
-        selection: Selection,
-        action: Action,
+        plan: Plan,
+        cache: &Arc<Cache>,
     ) -> Result<Value, Failure> {
-        selection.check(action)?;
-        let ended = self.spawn(queue, selection, action)?;
+        let ended = self.spawn(queue, plan, cache)?;
         // Either way, the status says how far it has come.
         let _ = timeout(&queue.info.rt, RESPONSE_DELAY, ended).await;
         Ok(self.status(queue))
@@ -83,22 +92,31 @@ impl BulkActions {
     fn spawn(
         &self,
         queue: &Arc<Shared>,
-        selection: Selection,
-        action: Action,
+        plan: Plan,
+        cache: &Arc<Cache>,
     ) -> Result<oneshot::Receiver<()>, Failure> {
         let (name, rt) = (queue.info.name(), &queue.info.rt);
-        let status = self.reserve(queue, action)?;
+        let mut audit = Audit::new(queue, plan.name, plan.filter.clone());
+        let status =
+            self.reserve(queue, &plan).inspect_err(|failure| audit.fail(&failure.message))?;
+        audit.log_start();
+
         let (sender, ended) = oneshot::channel();
-        let running =
-            Running { status: Arc::clone(&status), queue: Arc::clone(queue), _ended: sender };
+        let running = Running {
+            status: Arc::clone(&status),
+            queue: Arc::clone(queue),
+            cache: Arc::clone(cache),
+            audit,
+            _ended: sender,
+        };
         let run = async move {
             let report = |progress| {
                 lock(&running.status).progress = Some(progress);
                 running.queue.invalidate_counts();
             };
-            let result = selection.apply(action, report).await;
+            let result = plan.run(&running.queue, report).await;
             running.end(
-                result.map_or_else(|error| End::Failed(with_causes(&error)), |_| End::Finished),
+                result.map_or_else(|error| End::Failed(with_causes(&error)), |()| End::Finished),
             );
         };
         let spawn = || rt.spawn_named(format!("bulk action {name}"), run);
@@ -110,9 +128,15 @@ impl BulkActions {
         Ok(ended)
     }
 
-    /// Records the start of an action, unless another one is running.
-    fn reserve(&self, queue: &Shared, action: Action) -> Result<Arc<Mutex<Status>>, Failure> {
-        let status = Status { action, started_at: queue.info.rt.now(), progress: None, end: None };
+    /// Records the start of an action, unless the store lacks it or another one is running.
+    fn reserve(&self, queue: &Arc<Shared>, plan: &Plan) -> Result<Arc<Mutex<Status>>, Failure> {
+        plan.check(queue)?;
+        let status = Status {
+            action: plan.name,
+            started_at: queue.info.rt.now(),
+            progress: None,
+            end: None,
+        };
         let (name, status) = (queue.info.name(), Arc::new(Mutex::new(status)));
         let mut actions = lock(&self.0);
         if actions.get(name).is_some_and(|bulk| lock(&bulk.status).end.is_none()) {
@@ -151,16 +175,21 @@ impl Status {
         was_running
     }
 
-    fn to_json(&self, now: Instant) -> Value {
-        let (state, error) = match &self.end {
+    /// Returns the name of the state, and the error.
+    fn state(&self) -> (&'static str, Option<&str>) {
+        match &self.end {
             None => ("running", None),
             Some((_, End::Finished)) => ("finished", None),
             Some((_, End::Stopped)) => ("stopped", None),
             Some((_, End::Failed(error))) => ("failed", Some(error)),
-        };
+        }
+    }
+
+    fn to_json(&self, now: Instant) -> Value {
+        let (state, error) = self.state();
         let since = |time| now.saturating_duration_since(time).as_secs_f64();
         json!({
-            "action": bulk_action_name(self.action),
+            "action": self.action,
             "state": state,
             "total": self.progress.map(|progress| progress.total),
             "done": self.progress.map_or(0, |progress| progress.done),

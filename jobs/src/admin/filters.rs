@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use percent_encoding::percent_decode_str;
+
 use super::json::{delay_reason_name, state_name};
 use super::reply::Failure;
 use super::route::{UNFINISHED, check_name, parameters, parse_choice};
@@ -14,7 +16,28 @@ use crate::{DelayReason, JobState, Selection};
 const MAX_TEXT: usize = 1_000;
 const MAX_SPREAD_SECONDS: u64 = 24 * 60 * 60;
 
-const DELAY_REASONS: [DelayReason; 4] = [
+/// How many errors one repair may name.
+const MAX_PATTERNS: usize = 20;
+
+/// The parameters that narrow or pace another route, and those that look as if they did.
+const NARROWING: [&str; 14] = [
+    "state",
+    "group",
+    "key",
+    "error",
+    "error_pattern",
+    "delay_reason",
+    "spread_over",
+    "after",
+    "limit",
+    "id",
+    "ids",
+    "job",
+    "queue",
+    "kind",
+];
+
+pub(super) const DELAY_REASONS: [DelayReason; 4] = [
     DelayReason::Scheduled,
     DelayReason::AwaitingRetry,
     DelayReason::Snoozed,
@@ -22,6 +45,7 @@ const DELAY_REASONS: [DelayReason; 4] = [
 ];
 
 /// A [`Selection`] without its queue.
+#[derive(Clone)]
 pub(super) struct Filters {
     state: JobState,
     group: Option<String>,
@@ -53,6 +77,30 @@ impl Filters {
         Ok(Self { spread: spread.as_deref().map_or(Ok(Duration::ZERO), parse_spread)?, ..filters })
     }
 
+    /// Parses the query of a repair. Returns its dead jobs, and those that await a retry.
+    pub(super) fn parse_repair(query: &str) -> Result<[Self; 2], Failure> {
+        let (patterns, rest): (Vec<_>, Vec<_>) =
+            query.split('&').partition(|pair| pair.starts_with("error_pattern="));
+        let [_, spread] = parameters(&rest.join("&"), ["error_pattern", "spread_over"])?;
+        let spread = spread.as_deref().map_or(Ok(Duration::ZERO), parse_spread)?;
+        reject_empty_values(query)?;
+        if !(1..=MAX_PATTERNS).contains(&patterns.len()) {
+            let expected = format!("it 1 to {MAX_PATTERNS} times, not {}", patterns.len());
+            return Err(Failure::invalid("parameter", "error_pattern", expected));
+        }
+
+        let mut criteria = Criteria::default();
+        for pair in patterns {
+            let [text] = parameters(pair, ["error_pattern"])?;
+            criteria.error_patterns.push(check_text("error_pattern", text.unwrap_or_default())?);
+        }
+        let parts = [(JobState::Dead, None), (JobState::Delayed, Some(DelayReason::AwaitingRetry))];
+        Ok(parts.map(|(state, delay_reason)| {
+            let criteria = Criteria { delay_reason, ..criteria.clone() };
+            Self { state, group: None, criteria, spread }
+        }))
+    }
+
     fn new(
         query: &str,
         [state, group, criteria @ ..]: [Option<String>; 6],
@@ -70,10 +118,32 @@ impl Filters {
     }
 }
 
+fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
+/// Formats a valid query for the log. The values are quoted, so that none can forge a line.
+pub(super) fn describe(query: &str) -> String {
+    let pairs = pairs(query).map(|(name, value)| {
+        format!("{name}={:?}", percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy())
+    });
+    pairs.collect::<Vec<_>>().join(" ")
+}
+
+/// Fails if the caller of a route without filters expects it to apply to less than it does. Other
+/// parameters pass, since they may be meant for a proxy or for the application's middleware.
+pub(super) fn reject_filters(query: &str, remedy: &str) -> Result<(), Failure> {
+    let mut names = pairs(query).map(|(name, _)| percent_decode_str(name).decode_utf8_lossy());
+    match names.find(|name| NARROWING.contains(&&*name.trim_end_matches("[]").to_lowercase())) {
+        Some(name) => Err(Failure::invalid("parameter", &name, format_args!("none: {remedy}"))),
+        None => Ok(()),
+    }
+}
+
 /// Ignoring `group=`, as lists do, would let a script with an unset variable act on every group.
 fn reject_empty_values(query: &str) -> Result<(), Failure> {
-    let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    match pairs.find(|(name, value)| !name.is_empty() && value.is_empty()) {
+    match pairs(query).find(|(name, value)| !name.is_empty() && value.is_empty()) {
         Some((name, _)) => Err(Failure::invalid(name, "", "a value")),
         None => Ok(()),
     }
@@ -92,7 +162,9 @@ pub(super) fn parse_criteria(
     Ok(Criteria {
         key: key.map(|key| check_name("key", key)).transpose()?,
         error_contains: error.map(|text| check_text("error", text)).transpose()?,
-        error_pattern: pattern.map(|text| check_text("error_pattern", text)).transpose()?,
+        error_patterns: Vec::from_iter(
+            pattern.map(|text| check_text("error_pattern", text)).transpose()?,
+        ),
         delay_reason: reason.map(parse_reason).transpose()?,
     })
 }

@@ -1,4 +1,4 @@
-//! The JSON of queues, groups and jobs. The keys are public API: see docs/jobs/jobs_admin.md.
+//! The JSON of queues, groups and jobs. The keys are public API: see `json.md`.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
@@ -67,7 +67,7 @@ const fn priority_name(priority: Priority) -> &'static str {
     }
 }
 
-fn seconds(time: Option<Duration>) -> Option<f64> {
+pub(super) fn seconds(time: Option<Duration>) -> Option<f64> {
     time.map(|time| time.as_secs_f64())
 }
 

@@ -1,13 +1,18 @@
 //! A web page and a JSON API for the operators of job queues.
 //!
 //! **[`Admin`] does no authentication.** Put it behind your own, or serve it on a private port.
+//!
+#![doc = include_str!("json.md")]
 
 mod actions;
+mod audit;
 mod builder;
 mod bulk;
 mod filters;
 mod json;
+mod overview;
 mod page;
+mod plan;
 mod queries;
 mod reply;
 mod route;

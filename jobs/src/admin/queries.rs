@@ -14,22 +14,46 @@ use super::schedules;
 use crate::queue::Shared;
 use crate::queue::list::MAX_LIMIT;
 use crate::select::{Criteria, Scan};
-use crate::store::{Feature, Filter, GroupQuery, StoreError};
+use crate::store::{Counts, Feature, Filter, GroupQuery, StoreError};
 use crate::{Group, JobPage, JobState, JobStatus, List, Selection};
 
-/// How long the list of queues waits for a store before it reports the others without it.
-const COUNTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a route for all queues waits for a store before it reports the others without it.
+const EACH_QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a count reads jobs before it settles for a lower bound.
 const MAX_COUNT_TIME: Duration = Duration::from_secs(5);
 
 pub(super) async fn all_queues(queues: &[Arc<Shared>]) -> Value {
-    let summaries = queues.iter().map(|queue| async move {
-        let counts =
-            within(queue, COUNTS_TIMEOUT, async { Ok(queue.recent_counts().await?) }).await;
-        json::queue(queue, counts)
-    });
+    let summaries =
+        queues.iter().map(|queue| async move { json::queue(queue, recent_counts(queue).await) });
     join_all(summaries).await.into()
+}
+
+pub(super) async fn recent_counts(queue: &Shared) -> Result<Counts, Failure> {
+    within(queue, EACH_QUEUE_TIMEOUT, async { Ok(queue.recent_counts().await?) }).await
+}
+
+/// Looks for a job in all queues. An id is only unique within one.
+pub(super) async fn find(queues: &[Arc<Shared>], id: &str) -> Value {
+    let lookups = queues
+        .iter()
+        .map(|queue| within(queue, EACH_QUEUE_TIMEOUT, async { Ok(queue.status(id).await?) }));
+
+    let mut jobs = Vec::new();
+    let mut unsearched = Vec::new();
+    for (queue, found) in queues.iter().zip(join_all(lookups).await) {
+        let name = queue.info.name();
+        match found {
+            Ok(job) if job.state == JobState::Unknown => {}
+            Ok(job) => {
+                let mut summary = json::job_summary(&job);
+                summary["queue"] = name.into();
+                jobs.push(summary);
+            }
+            Err(failure) => unsearched.push(json!({ "queue": name, "error": failure.message })),
+        }
+    }
+    json!({ "jobs": jobs, "unsearched": unsearched })
 }
 
 pub(super) async fn run(

@@ -20,6 +20,7 @@ use crate::store::StoreError;
 const MAX_QUOTED: usize = 200;
 
 /// Why a request failed.
+#[derive(Clone)]
 pub(super) struct Failure {
     status: StatusCode,
     pub(super) message: String,

@@ -3,8 +3,9 @@
 use http::Uri;
 use percent_encoding::percent_decode_str;
 
-use super::filters::{Filters, parse_criteria};
+use super::filters::{Filters, parse_criteria, reject_filters};
 use super::json::{bulk_action_name, state_name};
+use super::plan::Plan;
 use super::reply::Failure;
 use crate::JobState;
 use crate::queue::list::MAX_LIMIT;
@@ -28,12 +29,17 @@ const BULK_ACTIONS: [select::Action; 4] =
 pub(super) enum Route {
     Page,
     Queues,
+    Overview,
+    /// The jobs with this id, in any queue.
+    Find(String),
     /// A query on the queue with this name.
     Query(String, Query),
     /// The latest bulk action on the queue with this name.
     BulkStatus(String),
     /// An action on the queue with this name.
     Action(String, Action),
+    /// A bulk action on the queue with this name.
+    Bulk(String, Box<Plan>),
 }
 
 pub(super) enum Query {
@@ -61,7 +67,6 @@ pub(super) enum Action {
     PauseGroup(String),
     ResumeGroup(String),
     Job(String, JobAction),
-    Bulk(select::Action, Filters),
     StopBulk,
     Trigger(String),
 }
@@ -75,11 +80,27 @@ pub(super) enum JobAction {
 
 impl Route {
     pub(super) fn parse(uri: &Uri) -> Result<Self, Failure> {
+        let route = Self::recognize(uri)?;
+        let remedy = match route {
+            Self::Action(_, Action::Pause | Action::Resume) => {
+                "this applies to the whole queue. For one group, use `groups/{group}/pause` or `resume`"
+            }
+            Self::Action(..) => "this applies to everything that its path names",
+            Self::Overview | Self::Find(_) => "this covers all queues",
+            _ => return Ok(route),
+        };
+        reject_filters(uri.query().unwrap_or_default(), remedy)?;
+        Ok(route)
+    }
+
+    fn recognize(uri: &Uri) -> Result<Self, Failure> {
         let path = uri.path().strip_suffix('/').unwrap_or(uri.path());
         // The longest route has five segments, so a sixth one matches nothing.
         let segments: Vec<&str> = path.split('/').skip(1).take(6).collect();
         let (queue, rest) = match segments[..] {
             [] => return Ok(Self::Page),
+            ["overview"] => return Ok(Self::Overview),
+            ["jobs", id] => return Ok(Self::Find(name_in_path("id", id)?)),
             ["queues"] => return Ok(Self::Queues),
             ["queues", queue, ref rest @ ..] => (name_in_path("queue", queue)?, rest),
             _ => return Err(Failure::not_found("route", uri.path())),
@@ -101,7 +122,8 @@ impl Route {
             ["errors"] => Self::Query(queue, Query::Errors(Filters::parse(query)?)),
             ["bulk"] => Self::BulkStatus(queue),
             ["bulk", "stop"] => Self::Action(queue, Action::StopBulk),
-            ["bulk", name] => Self::Action(queue, bulk_action(name, uri)?),
+            ["bulk", "repair"] => Self::Bulk(queue, Box::new(Plan::parse_repair(query)?)),
+            ["bulk", name] => Self::Bulk(queue, Box::new(bulk_action(name, uri)?)),
             ["schedules"] => Self::Query(queue, Query::Schedules),
             ["schedules", name, "trigger"] => {
                 Self::Action(queue, Action::Trigger(name_in_path("schedule", name)?))
@@ -118,10 +140,10 @@ impl Route {
     }
 }
 
-fn bulk_action(name: &str, uri: &Uri) -> Result<Action, Failure> {
+fn bulk_action(name: &str, uri: &Uri) -> Result<Plan, Failure> {
     let action = BULK_ACTIONS.into_iter().find(|action| bulk_action_name(*action) == name);
     let action = action.ok_or_else(|| Failure::not_found("route", uri.path()))?;
-    Ok(Action::Bulk(action, Filters::parse_for(action, uri.query().unwrap_or_default())?))
+    Plan::parse(action, uri.query().unwrap_or_default())
 }
 
 fn job_list(query: &str) -> Result<JobList, Failure> {

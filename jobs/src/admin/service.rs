@@ -13,7 +13,7 @@ use tower_service::Service;
 use super::bulk::BulkActions;
 use super::reply::{Failure, json_response, quote, response, within};
 use super::route::Route;
-use super::{actions, queries};
+use super::{actions, overview, queries};
 use crate::queue::Shared;
 
 /// How long a request for one queue waits for its store.
@@ -26,7 +26,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// [`allow_actions`](super::AdminBuilder::allow_actions) or [`show_payloads`](super::AdminBuilder::show_payloads).
 ///
 /// It serves the page at `/`. To mount it elsewhere, use a router that strips the prefix, as axum's `nest_service` does.
-/// `mtaio::guide::jobs_admin` describes the routes and their JSON.
+/// `mtaio::guide::jobs_admin` describes the routes, and the [module](super) their JSON.
 ///
 /// # Examples
 ///
@@ -55,6 +55,7 @@ pub(super) struct Settings {
     pub(super) allows_actions: bool,
     pub(super) shows_payloads: bool,
     pub(super) bulk: BulkActions,
+    pub(super) cache: Arc<overview::Cache>,
 }
 
 /// The body of a request is never read.
@@ -83,6 +84,11 @@ impl Settings {
         let body = match route {
             Route::Page => return Ok(response("text/html; charset=utf-8", self.page.clone())),
             Route::Queues => queries::all_queues(&self.queues).await,
+            Route::Overview => overview::report(&self.queues, &self.cache, &self.bulk).await,
+            Route::Find(id) => queries::find(&self.queues, &id).await,
+            Route::Bulk(name, plan) => {
+                self.bulk.start(self.queue(&name)?, *plan, &self.cache).await?
+            }
             Route::BulkStatus(name) => self.bulk.status(self.queue(&name)?),
             Route::Query(name, query) => {
                 let queue = self.queue(&name)?;
@@ -91,7 +97,10 @@ impl Settings {
             }
             Route::Action(name, action) => {
                 let queue = self.queue(&name)?;
-                within(queue, STORE_TIMEOUT, actions::run(queue, action, &self.bulk)).await?
+                let reply =
+                    within(queue, STORE_TIMEOUT, actions::run(queue, action, &self.bulk)).await;
+                self.cache.after_action(queue);
+                reply?
             }
         };
         Ok(json_response(&body))
@@ -101,14 +110,14 @@ impl Settings {
     fn admit(&self, route: &Route, request: &Parts) -> Result<(), Failure> {
         let method = &request.method;
         match route {
-            Route::Action(..) if method != Method::POST => {
+            Route::Action(..) | Route::Bulk(..) if method != Method::POST => {
                 Err(Failure::wrong_method(method.as_str(), "POST"))
             }
-            Route::Action(..) if !self.allows_actions => {
+            Route::Action(..) | Route::Bulk(..) if !self.allows_actions => {
                 let message = "the admin service is read-only: build it with `allow_actions()`";
                 Err(Failure::new(StatusCode::FORBIDDEN, message))
             }
-            Route::Action(..) => require_json(request),
+            Route::Action(..) | Route::Bulk(..) => require_json(request),
             _ if method == Method::GET || method == Method::HEAD => Ok(()),
             _ => Err(Failure::wrong_method(method.as_str(), "GET, HEAD")),
         }

@@ -8,7 +8,8 @@ use crate::store::{DelayReason, Feature, JobRecord, JobState, StoreError};
 pub(crate) struct Criteria {
     pub(crate) key: Option<String>,
     pub(crate) error_contains: Option<String>,
-    pub(crate) error_pattern: Option<String>,
+    /// A job has to have one of these, unless there are none.
+    pub(crate) error_patterns: Vec<String>,
     pub(crate) delay_reason: Option<DelayReason>,
 }
 
@@ -28,13 +29,12 @@ impl Criteria {
     }
 
     pub(crate) fn matches(&self, job: &JobRecord) -> bool {
-        let Self { key, error_contains, error_pattern, delay_reason } = self;
+        let Self { key, error_contains, error_patterns, delay_reason } = self;
         let error = job.last_error.as_deref();
         (key.is_none() || *key == job.key)
             && (delay_reason.is_none() || *delay_reason == job.delay_reason)
             && error_contains.as_ref().is_none_or(|text| error.is_some_and(|e| e.contains(text)))
-            && error_pattern
-                .as_ref()
-                .is_none_or(|text| error.is_some_and(|e| pattern_of(e) == *text))
+            && (error_patterns.is_empty()
+                || error.is_some_and(|e| error_patterns.contains(&pattern_of(e))))
     }
 }

@@ -95,7 +95,7 @@ impl Selection {
 
     /// Selects only the jobs whose last error has this [pattern](ErrorCount::pattern) in the [summary](Self::errors).
     pub fn error_pattern(mut self, pattern: impl Into<String>) -> Self {
-        self.criteria.error_pattern = Some(pattern.into());
+        self.criteria.error_patterns = vec![pattern.into()];
         self
     }
 

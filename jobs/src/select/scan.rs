@@ -21,7 +21,7 @@ pub(crate) struct Scan<'a> {
     cursor: Option<String>,
     is_over: bool,
     /// How many jobs were read, whether or not they match.
-    pub(super) scanned: usize,
+    pub(crate) scanned: usize,
 }
 
 impl<'a> Scan<'a> {

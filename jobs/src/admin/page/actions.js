@@ -6,9 +6,10 @@ const POST = { method: 'POST', headers: { 'Content-Type': 'application/json' }, 
 function ask({ question, details, consequence, answer, canSpread }) {
   const dialog = byId('confirmation');
   update(byId('question'), question);
-  update(byId('details'), details);
+  byId('details').replaceChildren(details ?? '');
   update(byId('consequence'), consequence);
   update(byId('accept'), answer);
+  byId('accept').disabled = false;
   byId('spread').value = '0';
   byId('spread').parentElement.hidden = !canSpread;
   dialog.returnValue = '';

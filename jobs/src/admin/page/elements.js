@@ -100,14 +100,14 @@ function progressBar(fraction) {
 
 /**
  * Creates a table. A column has a `title`, a function that returns its `cell` for an item, and `wide` if phones omit
- * it. Columns that are `false` are left out.
+ * it, or else a `style` class. Columns that are `false` are left out.
  */
 function table(allColumns, items, isSelected) {
   const columns = allColumns.filter(isPresent);
-  const titles = columns.map(({ title, wide }) => create('th', { class: wide && 'wide', scope: 'col' }, title));
+  const titles = columns.map(({ title, wide, style }) => create('th', { class: wide ? 'wide' : style, scope: 'col' }, title));
   const rows = items.map(item => {
-    const cells = columns.map(({ cell, wide }, index) =>
-      index ? create('td', { class: wide && 'wide' }, cell(item)) : create('th', { scope: 'row' }, cell(item)));
+    const cells = columns.map(({ cell, wide, style }, index) =>
+      index ? create('td', { class: wide ? 'wide' : style }, cell(item)) : create('th', { scope: 'row' }, cell(item)));
     return create('tr', { 'aria-current': isSelected(item) }, cells);
   });
   const parts = [create('thead', {}, create('tr', {}, titles)), create('tbody', {}, rows)];

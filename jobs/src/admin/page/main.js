@@ -3,8 +3,11 @@
 const REFRESH_MS = 2000;
 /** Longer than the service waits for a store, so that its error message arrives. */
 const TIMEOUT_MS = 15_000;
-/** The parts that read many jobs are refreshed less often. */
-const SLOW_REFRESH_MS = 15_000;
+/** Open pages share the overview. Each pays for its own lists, so those are refreshed less often. */
+const LIST_REFRESH_MS = 10_000;
+/** A filter or a summary may read a whole list, so its refresh waits this much longer for each job. */
+const REFRESH_MS_PER_JOB = 10;
+const MAX_SCANNED = 20_000;
 const PAGE_SIZE = 25;
 const GROUPS_SHOWN = 10;
 
@@ -22,8 +25,11 @@ async function request(path, options) {
 }
 
 /** The latest reply for each part of the page. The parts load independently, so that a slow store delays no other. */
-const replies = { queues: {}, queue: {}, groups: {}, group: {}, jobs: {}, job: {}, errors: {}, bulk: {}, schedules: {} };
+const replies = { overview: {}, found: {}, queue: {}, groups: {}, group: {}, jobs: {}, job: {}, errors: {}, schedules: {} };
 let updatedAt = null;
+
+/** Whether the view needs its own summary of errors, instead of the overview's. */
+const isNarrowed = () => view.queue != null && Object.values(currentFilters()).some(isPresent);
 
 /** The filters of the summary of errors, or `null` if the view has none. */
 function summaryFilters() {
@@ -35,19 +41,19 @@ function summaryFilters() {
 /** The path from which each part is loaded, or `false` if the view doesn't need it. */
 function paths() {
   const { queue, group, after, job } = view;
-  const root = pathOf({ queue, kind: 'queue' });
+  const root = queue != null && pathOf({ queue, kind: 'queue' });
   const details = replies.queue.path === root ? replies.queue.data : null;
   const hasGroups = details?.features.groups === true;
-  const summary = summaryFilters();
+  const summary = isNarrowed() ? summaryFilters() : null;
   return {
-    queues: '/queues',
+    overview: '/overview',
+    found: view.find != null && `/jobs/${segment(view.find)}`,
     queue: root,
     groups: hasGroups && `${root}/groups?limit=${GROUPS_SHOWN}`,
     group: group != null && pathOf({ queue, kind: 'group', name: group }),
-    jobs: `${root}/jobs?${toQuery({ ...currentFilters(), after, limit: PAGE_SIZE })}`,
+    jobs: root && `${root}/jobs?${toQuery({ ...currentFilters(), after, limit: PAGE_SIZE })}`,
     job: job != null && pathOf({ queue, kind: 'job', name: job }),
     errors: summary != null && `${root}/errors?${toQuery(summary)}`,
-    bulk: `${root}/bulk`,
     schedules: details?.schedules > 0 && `${root}/schedules`,
   };
 }
@@ -63,39 +69,38 @@ function load(isStale = () => false) {
     request(path).then(reply => {
       if (replies[part] !== pending) return;
       replies[part] = { ...reply, path, loadedAt: performance.now() };
-      if (part === 'queues' && reply.data) onQueues(reply.data);
-      const hasBulkEnded = part === 'bulk' && reply.data && onBulk(reply.data.bulk);
-      load((_, other) => hasBulkEnded && other !== 'bulk');
+      if (part === 'found' && reply.data) onFound(reply.data);
+      const hasBulkEnded = part === 'overview' && reply.data && onOverview(reply.data);
+      load((_, other) => hasBulkEnded && other !== 'overview');
     });
   }
   render();
 }
 
-/** A page that was opened without a view starts at the queue that needs attention most. */
-function onQueues(queues) {
-  const [first] = byUrgency(queues.filter(queue => queue.error == null));
-  if (!updatedAt && !location.hash && first && first.name !== view.queue) {
-    history.replaceState(null, '', fragmentWith({ queue: first.name }));
-    view = readView();
-  }
-  updatedAt = new Date();
+/** Opens the job, if it is certain to be the only one with its id. */
+function onFound({ jobs, unsearched }) {
+  if (jobs.length === 1 && unsearched.length === 0) location.replace(fragmentWith({ ...openQueue(jobs[0].queue), job: jobs[0].id }));
 }
 
-/** Returns whether the action has just ended. */
-function onBulk(bulk) {
+/** Returns whether a bulk action on the open queue has just ended. */
+function onOverview({ queues }) {
   const isRunning = () => bulkActions.get(view.queue)?.state === 'running';
   const wasRunning = isRunning();
-  rememberBulk(view.queue, bulk);
+  for (const { name, bulk } of queues) rememberBulk(name, bulk);
+  updatedAt = new Date();
   return wasRunning && !isRunning();
 }
 
 function render() {
-  const { queues, queue, groups, job } = replies;
+  const { overview, queue, groups, job } = replies;
+  const queues = { ...overview, data: overview.data?.queues };
   const sections = {
+    back: view.queue != null && settings.queues.length > 1 && link(openQueue(null), '‹ All queues'),
+    found: foundSection(replies.found),
     rejections: rejectionsSection(queues),
     queues: queuesSection(queues),
-    bulk: bulkSection(bulkActions.get(view.queue)),
-    errors: errorsSection(replies.errors, summaryFilters()),
+    bulk: bulkSection(),
+    errors: isNarrowed() ? errorsSection(replies.errors, summaryFilters()) : failuresSection(overview),
     schedules: schedulesSection(replies.schedules),
     jobs: jobsSection(replies),
     job: jobSection(job, queue.data?.features),
@@ -109,36 +114,50 @@ function render() {
     update(byId(id), children);
   }
   byId('find-group').parentElement.hidden = !queue.data?.groups;
+  byId('find-error').parentElement.hidden = view.queue == null;
   if (queues.error) update(byId('status'), icon('bad'), 'No data');
   else if (updatedAt) update(byId('status'), icon('fine'), `Live, as of ${clock.format(updatedAt)}`);
 }
 
 function onSearch(id, changesFor) {
   byId(id).addEventListener('keydown', ({ key, target }) => {
-    if (key === 'Enter') location.hash = fragmentWith(changesFor(target.value || null));
+    if (key !== 'Enter') return;
+    const previous = location.hash;
+    location.hash = fragmentWith(changesFor(target.value || null));
+    if (location.hash === previous) load(() => true);
   });
 }
 
-function refresh() {
+/** How long a reply stays on the page before it is loaded again, in milliseconds. */
+function lifetime(part) {
+  if (part === 'overview' || part === 'job') return 0;
+  if (part === 'found') return Infinity;
   const isFiltered = [view.key, view.error, view.error_pattern, view.delay_reason].some(isPresent);
-  const isSlow = part => part === 'errors' || (part === 'jobs' && isFiltered);
-  const isRecent = reply => performance.now() - reply.loadedAt < SLOW_REFRESH_MS;
-  if (!document.hidden) load((reply, part) => !reply.isLoading && !(isSlow(part) && isRecent(reply)));
+  if (replies[part].error || !(part === 'errors' || (part === 'jobs' && isFiltered))) return LIST_REFRESH_MS;
+  const counts = replies.queue.data?.counts ?? {};
+  const jobs = view.state == null ? sum(Object.values(counts), Number) : counts[view.state] ?? MAX_SCANNED;
+  return LIST_REFRESH_MS + REFRESH_MS_PER_JOB * Math.min(jobs, MAX_SCANNED);
 }
 
-onSearch('find-job', job => ({ job }));
+function refresh() {
+  if (!document.hidden) load((reply, part) => !reply.isLoading && performance.now() - reply.loadedAt >= lifetime(part));
+}
+
+onSearch('find-job', find => ({ find }));
 onSearch('find-group', group => listOf(null, group));
 onSearch('find-error', error => ({ error, error_pattern: null, after: null }));
 for (const id of ['accept', 'decline']) byId(id).addEventListener('click', () => byId('confirmation').close(id));
 document.addEventListener('click', ({ target }) => {
   const data = target.closest('[data-target]')?.dataset;
   if (data?.action) perform(data.action, JSON.parse(data.target));
+  if (data?.repair) repair(JSON.parse(data.target));
   if (data?.bulk) performInBulk(data.bulk, JSON.parse(data.target));
 });
 window.addEventListener('hashchange', () => {
   const previous = view;
   view = readView();
   load();
+  if (view.queue !== previous.queue || view.find != null) scrollTo(0, 0);
   if (view.job != null && view.job !== previous.job) byId('job').scrollIntoView({ block: 'nearest' });
 });
 document.addEventListener('visibilitychange', refresh);

@@ -5,8 +5,8 @@ use serde_json::json;
 /// Allows the page's own script and styles by their hashes, requests to the same origin, and nothing else. Trusted Types
 /// make it an error to assign markup to an element. After an edit, a test prints the new hashes.
 pub(super) const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-KPxHYuDUcxIPyHJp3k5ql9Rtj4dWj1mZkpnNrMu+dL0='; \
-    style-src 'sha256-s6hCv7J0AftB5MW5NwsDuH32ZC95w5vZZKjMjaE44NQ='; \
+    script-src 'sha256-Qqlq8JUNd8Oxyg8fJHVsd6yU0rhE6Q+3RJyYEpLt1nI='; \
+    style-src 'sha256-/BEWMix08hEEzYoCe5PAmqDS1UZHzDBjY7uhmO2m37g='; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -18,6 +18,7 @@ const AFTER_SETTINGS: &str = concat!(
     include_str!("view.js"),
     include_str!("sections.js"),
     include_str!("repair.js"),
+    include_str!("failures.js"),
     include_str!("actions.js"),
     include_str!("main.js"),
     "</script>\n</body>\n</html>\n"

@@ -13,7 +13,7 @@ function rejectionsSection(queues) {
       ? [' rejects new jobs: ', rejects_pushes]
       : [' recently rejected a job: ', last_rejection.error];
     const hasTooManyDead = why.includes('dead jobs');
-    const list = { ...listOf(hasTooManyDead ? 'dead' : null), queue: name, job: null };
+    const list = openQueue(name, hasTooManyDead ? 'dead' : null);
     const advice = hasTooManyDead && ' Retry or remove dead jobs to make room.';
     return create('p', {}, icon('bad'), link(list, label(name)), what, printable(why), '.', advice);
   };
@@ -67,7 +67,7 @@ function listButtons() {
   return [
     view.state === 'dead' && [bulkButton('retry', filters, 'Retry all'), bulkButton('remove', filters, 'Remove all')],
     view.state === 'delayed' && view.delay_reason != null && bulkButton('run_now', filters, 'Run all now'),
-    ['waiting', 'delayed'].includes(view.state) && bulkButton('cancel', filters, 'Cancel all'),
+    ['waiting', 'delayed', 'dead'].includes(view.state) && bulkButton('cancel', filters, 'Cancel all'),
   ];
 }
 
@@ -78,7 +78,12 @@ function describeFilters({ group, key, error, error_pattern, delay_reason }) {
   return pairs.filter(([, value]) => value != null).map(([title, value]) => [title, label(value)]);
 }
 
-function bulkSection(bulk) {
+function bulkSection() {
+  const lines = settings.queues.map(queue => bulkLine(queue, bulkActions.get(queue))).filter(isPresent);
+  return lines.length > 0 ? lines : null;
+}
+
+function bulkLine(queue, bulk) {
   const isOld = bulk?.state !== 'failed' && bulk?.ended_ago > NEWS_SECONDS;
   if (!bulk || isOld) return null;
   const { action, state, total, done, changed, error } = bulk;
@@ -86,11 +91,11 @@ function bulkSection(bulk) {
   if (state === 'running') {
     const text = total == null ? 'Selecting jobs' : `${doing} ${plural(total, 'job')}`;
     return create('p', { class: 'buttons' },
-      create('span', {}, text, ' in ', label(view.queue), total > 0 && `: ${formatCount(done)} done`),
+      create('span', {}, text, ' in ', label(queue), total > 0 && `: ${formatCount(done)} done`),
       total > 0 && create('span', {}, progressBar(done / total)),
-      actionButton('stop', 'bulk action', view.queue));
+      actionButton('stop', 'bulk action', queue));
   }
-  const result = [`${verb} ${plural(changed, 'job')} in `, label(view.queue), '.'];
+  const result = [`${verb} ${plural(changed, 'job')} in `, label(queue), '.'];
   if (state === 'finished') {
     return create('p', {}, icon('fine'), result, done > changed && ` ${formatCount(done - changed)} no longer matched.`);
   }

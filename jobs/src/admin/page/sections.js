@@ -20,11 +20,11 @@ function countColumns(listFor) {
 
 /** A queue whose next job has waited this long needs attention. */
 const BEHIND_SECONDS = 60;
-const QUEUES_SHOWN = 6;
+const QUEUES_SHOWN = 15;
 
 /** Greater for a queue that needs attention sooner, and 0 for one that needs none. */
 function urgency(queue) {
-  const problems = [queue.paused, queue.delay >= BEHIND_SECONDS, queue.counts?.dead > 0, queue.error != null,
+  const problems = [queue.paused, queue.delay >= BEHIND_SECONDS, queue.counts?.dead > 0, queue.failing, queue.error != null,
     queue.rejects_pushes != null || wasRejected(queue)];
   return problems.lastIndexOf(true) + 1;
 }
@@ -36,30 +36,48 @@ function byUrgency(queues) {
   return [...queues].sort((a, b) => urgency(b) - urgency(a) || compare(a, b, 'dead') || compare(a, b, 'delayed'));
 }
 
+/** Tells the delayed jobs that have failed from those that are meant to wait. */
+function delayColumns() {
+  const cell = (queue, count, delay_reason, style) => {
+    const isPartial = queue.scan.truncated && sum(Object.values(queue.delay_reasons), Number) < queue.counts.delayed;
+    const text = formatCount(count) + (isPartial ? '+' : '');
+    return text === '0' ? create('span', { class: 'muted' }, text) : link({ ...openQueue(queue.name, 'delayed'), delay_reason }, text, { class: count > 0 && style });
+  };
+  const column = (title, name, style) => ({
+    title,
+    wide: !style,
+    cell: queue => queue.delay_reasons ? cell(queue, queue.delay_reasons[name], name, style) : create('span', { class: 'muted' }, NONE),
+  });
+  return [column('Scheduled', 'scheduled'), column('Sleeping', 'sleeping'), column('Snoozed', 'snoozed'), column('Failing', 'awaiting_retry', 'notable')];
+}
+
 function queuesSection(queues) {
   if (!queues.data) return [heading('Queues'), placeholder(queues)];
-  const listFor = (queue, state) => ({ ...listOf(state), queue: queue.name, job: null });
+  const listFor = (queue, state) => openQueue(queue.name, state);
+  const unexplained = queue => queue.delay_reasons?.unknown ?? queue.counts?.delayed;
   const name = queue => [
     link(listFor(queue, null), label(queue.name)),
     queue.rejects_pushes != null && tag(flag('bad', 'full')),
     queue.paused && tag(flag('notable', 'paused')),
+    unexplained(queue) > 0 && tag(link(listFor(queue, 'delayed'), `${formatCount(unexplained(queue))} delayed`)),
     queue.blocked_groups > 0 && tag(plural(queue.blocked_groups, 'blocked group')),
     queue.schedules > 0 && tag(plural(queue.schedules, 'schedule')),
     queue.error && reason(flag('bad', printable(queue.error))),
   ];
   const button = queue =>
     !queue.error && queue.features.control && actionButton(queue.paused ? 'resume' : 'pause', 'queue', queue.name);
+  const [waiting, running, , dead] = countColumns(listFor);
   const columns = [
     { title: 'Name', cell: name },
-    ...countColumns(listFor),
+    waiting, running, ...delayColumns(), dead,
     { title: 'Behind by', wide: true, cell: queue => create('span', { class: queue.delay == null && 'muted' }, formatTime(queue.delay)) },
     settings.allow_actions && { title: '', cell: button },
   ];
-  const isSelected = queue => queue.name === view.queue;
+  if (view.queue != null) return table(columns, queues.data.filter(isInView), () => false);
   const all = byUrgency(queues.data);
-  const few = all.filter((queue, index) => index < QUEUES_SHOWN || urgency(queue) > 0 || isSelected(queue));
+  const few = all.filter((queue, index) => index < QUEUES_SHOWN || urgency(queue) > 0);
   const toggle = view.all ? link({ all: null }, 'Show fewer') : link({ all: 1 }, `Show all ${all.length}`);
-  return [heading('Queues', few.length < all.length && toggle), table(columns, view.all ? all : few, isSelected)];
+  return [heading('Queues', few.length < all.length && toggle), table(columns, view.all ? all : few, () => false)];
 }
 
 function groupState(group) {
@@ -116,7 +134,13 @@ function activeFilters() {
   return pairs.length > 0 && create('div', { class: 'filters' }, facts(pairs), clear);
 }
 
+const isDeadUndo = job => job.cancelling && job.state === 'dead';
+
+/** A job that sleeps or is snoozed has got past its last error. */
+const errorStyle = job => (['sleeping', 'snoozed'].includes(job.delay_reason) ? 'muted' : 'bad');
+
 function jobState(job) {
+  if (isDeadUndo(job)) return flag('bad', 'dead: undo failed');
   if (job.cancelling) return flag('notable', 'cancelling');
   switch (job.state) {
     case 'dead': return flag('bad', job.dead_for == null ? 'dead' : `dead for ${formatTime(job.dead_for)}`);
@@ -134,7 +158,7 @@ function jobsTable(jobs) {
     link({ job: job.id }, label(job.id)),
     job.group != null && !view.group && tag(label(job.group)),
     job.priority !== 'normal' && tag(`${job.priority} priority`),
-    job.last_error != null && reason(create('span', { class: 'bad' }, printable(job.last_error))),
+    job.last_error != null && reason(create('span', { class: errorStyle(job) }, printable(job.last_error))),
   ];
   const remark = content => content && create('p', {}, create('small', {}, content));
   const state = job => [jobState(job), remark(DELAY_REASONS[job.delay_reason]), remark(job.progress != null && progressBar(job.progress))];
@@ -161,10 +185,12 @@ function pageLinks({ next }) {
 }
 
 function jobsSection({ queue, group, jobs }) {
+  if (view.queue == null) return null;
+  const age = (performance.now() - jobs.loadedAt) / 1000;
   const longest = !view.group && queue.data?.longest_running;
   const empty = jobs.data?.next ? 'No matches so far. The next page may have some.' : 'No jobs';
   return [
-    heading(['Jobs in ', scopeName()], view.group != null && link(listOf(view.state), 'All groups')),
+    heading(['Jobs in ', scopeName(), age >= 30 && tag(`read ${formatTime(age)} ago`)], view.group != null && link(listOf(view.state), 'All groups')),
     group.data && create('p', { class: 'buttons' }, groupState(group.data), groupButtons(group.data)),
     longest && note('Longest running: ', link({ job: longest.id }, label(longest.id)), `, for ${formatTime(longest.running_for)}`),
     stateTabs((view.group ? group : queue).data?.counts),
@@ -224,12 +250,14 @@ function jobSection(reply, features) {
   return [
     top,
     jobFacts(job),
+    isDeadUndo(job) && note('This job was cancelled, and undoing its steps failed. Fix the cause, then retry the undo. ',
+      'It can’t be restarted, because that would delete the record of what has to be undone.'),
     create('p', { class: 'buttons' },
-      job.state === 'dead' && actionButton('retry', 'job', job.id),
+      job.state === 'dead' && actionButton('retry', 'job', job.id, job.cancelling ? 'Retry the undo' : 'Retry'),
       job.state === 'delayed' && features?.repair && actionButton('run_now', 'job', job.id),
       canRestart && actionButton('restart', 'job', job.id, 'Restart from the first step'),
       !hasEnded(job) && !job.cancelling && actionButton('cancel', 'job', job.id, 'Cancel job')),
-    part('Last error', job.last_error != null && create('pre', { class: 'bad' }, printable(job.last_error))),
+    part('Last error', job.last_error != null && create('pre', { class: errorStyle(job) }, printable(job.last_error))),
     part('Recent attempts', job.history.length > 0 && historyTable(job.history)),
     part('Steps', job.steps.length > 0 && facts(job.steps.map(stepRow), 'steps')),
     part('Result', job.result && content(job.result, 'pre')),

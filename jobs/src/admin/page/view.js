@@ -4,9 +4,11 @@ const settings = JSON.parse(document.getElementById('settings').textContent);
 
 function readView() {
   const fragment = new URLSearchParams(location.hash.slice(1));
-  const names = ['queue', 'state', 'group', 'key', 'error', 'error_pattern', 'delay_reason', 'after', 'job', 'all'];
+  const names = ['queue', 'state', 'group', 'key', 'error', 'error_pattern', 'delay_reason', 'after', 'job', 'find', 'all', 'all_errors'];
   const values = Object.fromEntries(names.map(name => [name, fragment.get(name) || null]));
-  return { ...values, queue: values.queue ?? settings.queues[0] };
+  // Without a queue, the page shows the overview.
+  const needsQueue = settings.queues.length === 1 || [values.state, values.group, values.job].some(isPresent);
+  return { ...values, queue: values.queue ?? (needsQueue ? settings.queues[0] : null) };
 }
 
 let view = readView();
@@ -18,6 +20,8 @@ const link = (changes, text, attributes) => create('a', { href: fragmentWith(cha
 /** The changes to the view that open the first page of a list, without further filters. */
 const listOf = (state, group = null) =>
   ({ state, group, key: null, error: null, error_pattern: null, delay_reason: null, after: null });
+
+const openQueue = (queue, state = null) => ({ ...listOf(state), queue, job: null, find: null });
 
 function currentFilters() {
   const { state, group, key, error, error_pattern, delay_reason } = view;
@@ -44,7 +48,7 @@ const ACTIONS = {
   resume: { text: 'Resume', done: 'Resumed' },
   retry: { text: 'Retry', done: 'Requeued' },
   restart: { text: 'Restart', done: 'Requeued', warning: 'Its completed steps are deleted, so all of them run again.' },
-  cancel: { text: 'Cancel', done: 'Requested cancellation of', warning: 'A cancelled job can’t be retried.' },
+  cancel: { text: 'Cancel', done: 'Requested cancellation of', warning: 'A cancelled job can’t be retried. If its queue has an undo handler, that undoes its steps.' },
   run_now: { text: 'Run now', verb: 'run', done: 'Ended the delay of', unchanged: 'The job was already due.' },
   trigger: {
     text: 'Trigger', done: 'Triggered', warning: 'It gets an extra run now, to which its overlap policy applies.',
@@ -54,10 +58,11 @@ const ACTIONS = {
 };
 
 const BULK_ACTIONS = {
+  repair: { doing: 'Requeuing', done: 'Requeued', warning: 'Jobs that await a retry run now. Dead jobs get new attempts, however long ago they died. Completed steps don’t run again. The count may have grown by now.' },
   retry: { text: 'Retry', doing: 'Requeuing', done: 'Requeued', canSpread: true, warning: 'Each gets a fresh set of attempts, and resumes after its completed steps.' },
   run_now: { text: 'Run', doing: 'Ending the delay of', done: 'Ended the delay of', canSpread: true, warning: 'They become due now. Pauses, caps and the order of keys still apply.' },
-  cancel: { text: 'Cancel', doing: 'Cancelling', done: 'Cancelled', warning: 'Cancelled jobs can’t be retried.' },
-  remove: { text: 'Remove', doing: 'Removing', done: 'Removed', warning: 'They are deleted for good, and can’t be retried.' },
+  cancel: { text: 'Cancel', doing: 'Cancelling', done: 'Cancelled', warning: 'Cancelled jobs can’t be retried. If the queue has an undo handler, that undoes their steps.' },
+  remove: { text: 'Remove', doing: 'Removing', done: 'Removed', warning: 'They are deleted for good, and can’t be retried. Their completed steps are not undone.' },
 };
 
 /** Creates a button for an action on all jobs that pass the filters, unless the service is read-only. */
@@ -69,7 +74,7 @@ function bulkButton(action, filters, text) {
 
 /** Creates a button for an action on one queue, group, job or schedule, unless the service is read-only. */
 function actionButton(action, kind, name, text = ACTIONS[action].text) {
-  const target = JSON.stringify({ queue: kind === 'queue' ? name : view.queue, kind, name });
+  const target = JSON.stringify({ queue: ['queue', 'bulk action'].includes(kind) ? name : view.queue, kind, name });
   const attributes = { type: 'button', class: action === 'cancel' && 'danger', 'data-action': action, 'data-target': target };
   return settings.allow_actions && create('button', attributes, text);
 }

@@ -1,12 +1,18 @@
 //! The admin service. The webhook example tests it inside axum.
 
 mod actions;
+mod application;
+mod audit;
 #[path = "../../../../tests/monitor/page/browser.rs"]
 #[allow(unreachable_pub, reason = "it is shared with the tests of the live page")]
 mod browser;
+mod load;
 mod outage;
+mod overview;
 mod page;
+mod providers;
 mod queries;
+mod refusals;
 mod repair;
 mod requests;
 mod server;

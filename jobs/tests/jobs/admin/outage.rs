@@ -56,7 +56,7 @@ async fn open_shop() -> Shop {
 }
 
 /// Clicks with the mouse, so the element has to be on the screen without scrolling, and not covered.
-fn point_and_click(browser: &mut Browser, selector: &str, text: &str) {
+pub(super) fn point_and_click(browser: &mut Browser, selector: &str, text: &str) {
     let element = format!(
         "[...document.querySelectorAll({selector:?})].find(element => element.textContent.includes({text:?}))"
     );
@@ -82,6 +82,7 @@ pub(super) fn an_outage_is_repaired(browser: &mut Browser) {
         );
         browser.wait_for_text("#errors", "can't send to *: status 503 Service Unavailable");
         browser.wait_for_text("#errors", BUG);
+        browser.wait_for_text("#errors", "40 awaiting a retry");
         assert_eq!(browser.text("#queues tbody a"), "mails");
         assert_eq!(browser.text("#queues tbody tr:nth-child(2) a"), "webhooks");
         assert_eq!(count(browser, "b"), 0);
@@ -94,7 +95,7 @@ pub(super) fn an_outage_is_repaired(browser: &mut Browser) {
 
 fn only_the_mails_are_retried_in_two_clicks(browser: &mut Browser, shop: &Shop) {
     point_and_click(browser, "#errors button", "Retry all 4,960");
-    browser.wait_for_text("dialog", "Retry 4,960 dead jobs in mails?");
+    browser.wait_for_text("dialog", "Retry 4,960 jobs in mails?");
     assert_eq!(block_on(shop.mails.counts()).unwrap().dead, 5_000);
     assert_fits(browser, "outage_question");
     point_and_click(browser, "dialog button", "Retry");
@@ -106,7 +107,7 @@ fn only_the_mails_are_retried_in_two_clicks(browser: &mut Browser, shop: &Shop) 
 }
 
 fn backoffs_are_ended(browser: &mut Browser, shop: &Shop) {
-    browser.wait_for("document.querySelectorAll('#errors tbody tr').length === 1");
+    browser.wait_for("document.querySelectorAll('#errors tbody tr').length === 2");
     point_and_click(browser, "#queues a", "Show all 33");
     browser.wait_for_text("#queues", "kind-31");
     browser.evaluate("location.hash = 'queue=webhooks&state=delayed&job=hook-0'");

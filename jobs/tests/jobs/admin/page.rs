@@ -15,7 +15,7 @@ use super::browser::Browser;
 use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::basic_queue;
-use super::{HOUR, ODD_NAMES, admin_of, encode, queue, shop};
+use super::{HOUR, ODD_NAMES, admin_of, encode, providers, queue, shop};
 use crate::common::is_soak;
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";
@@ -25,6 +25,8 @@ const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1
 #[ignore = "needs Chromium"]
 fn the_page_works_in_a_browser() {
     let mut browser = Browser::start();
+    providers::four_kinds_are_repaired_from_the_first_screen(&mut browser);
+    providers::a_failed_undo_can_only_be_retried(&mut browser);
     resize(&mut browser, 1280, 960);
     markup_stays_text(&mut browser);
     any_job_can_be_opened_and_retried(&mut browser);
@@ -50,6 +52,13 @@ fn click(browser: &mut Browser, selector: &str) {
     let element = format!("document.querySelector({selector:?})");
     browser.wait_for(&format!("{element}?.checkVisibility() === true"));
     browser.evaluate(&format!("{element}.click()"));
+}
+
+pub(super) fn find_job(browser: &mut Browser, id: &str) {
+    browser.evaluate("document.querySelector('#find-job').focus()");
+    browser.evaluate("document.activeElement.select()");
+    browser.call("Input.insertText", json!({ "text": id }));
+    browser.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": "Enter" }));
 }
 
 pub(super) fn count(browser: &mut Browser, selector: &str) -> u64 {
@@ -124,9 +133,7 @@ fn harmful_actions_are_confirmed(browser: &mut Browser) {
     let (url, _server) = serve(admin_of(&mails).allow_actions().build().unwrap());
     browser.open(&url);
     browser.wait_for_text("#jobs", "a/1");
-    browser.evaluate("document.querySelector('#find-job').focus()");
-    browser.call("Input.insertText", json!({ "text": "a/1" }));
-    browser.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": "Enter" }));
+    find_job(browser, "a/1");
     click(browser, "#job [data-action=cancel]");
     click(browser, "#decline");
 
@@ -198,15 +205,14 @@ fn it_fits_phones_and_large_screens(browser: &mut Browser) {
         let colors = json!([{ "name": "prefers-color-scheme", "value": colors }]);
         browser.call("Emulation.setEmulatedMedia", json!({ "features": colors }));
         browser.open(&format!("{url}#job=export-4950{view}"));
-        for (part, text) in [
-            ("#queues", "refused"),
-            ("#jobs tbody", "export"),
-            ("#blocked", "umbrella"),
-            ("#job", "62 %"),
-        ] {
+        for (part, text) in [("#jobs tbody", "export"), ("#blocked", "umbrella"), ("#job", "62 %")]
+        {
             browser.wait_for_text(part, text);
         }
         assert_fits(browser, name);
+        click(browser, "#back a");
+        browser.wait_for_text("#queues", "refused");
+        assert_fits(browser, &format!("{name}_overview"));
         leave(browser);
     }
 }
@@ -229,6 +235,7 @@ fn failures_are_shown(browser: &mut Browser) {
     let mails = queue(&Smol::global(), "mails");
     let (url, server) = serve(admin_of(&basic).queue(&mails).allow_actions().build().unwrap());
     browser.open(&url);
+    click(browser, "#queues tbody a");
     browser.wait_for_text("#jobs", "The job store doesn't support job status and control");
     browser.open(&format!("{url}#queue=mails&job=7"));
     browser.wait_for_text("#job", r#"No such job: "7""#);

@@ -1,0 +1,90 @@
+//! The state and the errors of all queues, which all open pages share.
+//!
+//! Stores can't group jobs by error, so the service reads the dead and the delayed jobs and keeps a
+//! tally of each list. Requests do that reading, so it ends when the last page is closed.
+
+mod cache;
+mod report;
+mod tally;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use mtaio_runtime::Runtime;
+use serde_json::Value;
+
+pub(super) use self::cache::Cache;
+use self::report::Snapshot;
+use self::tally::{Source, Tally};
+use super::bulk::BulkActions;
+use super::queries::recent_counts;
+use super::reply::Failure;
+use crate::queue::Shared;
+use crate::store::Counts;
+
+/// How many lists a request reads concurrently. Each takes a connection that workers may need.
+const MAX_CONCURRENT: usize = 2;
+
+/// After this time, a request leaves the remaining lists to the next one.
+const START_READS_FOR: Duration = Duration::from_secs(1);
+
+pub(super) async fn report(queues: &[Arc<Shared>], cache: &Cache, bulk: &BulkActions) -> Value {
+    let counts = join_all(queues.iter().map(|queue| counts(queue, cache, queues.len()))).await;
+    refresh_tallies(queues, &counts, cache).await;
+
+    let snapshots = queues.iter().zip(counts).map(|(queue, counts)| Snapshot {
+        queue,
+        now: queue.info.rt.now(),
+        lists: lists(queue, &counts).map(|(list, _)| (list, cache.tally(queue, list))).collect(),
+        counts,
+        bulk: bulk.status(queue)["bulk"].take(),
+    });
+    report::to_json(&snapshots.collect::<Vec<_>>())
+}
+
+async fn counts(queue: &Shared, cache: &Cache, queues: usize) -> Result<Counts, Failure> {
+    let version = cache.version(queue);
+    if let Some(counts) = cache.counts_or_claim(queue, queues) {
+        return counts;
+    }
+
+    let counts = recent_counts(queue).await;
+    cache.store_counts(queue, version, counts.clone());
+    counts
+}
+
+/// Returns the lists of a queue that have jobs, with their lengths.
+fn lists(queue: &Shared, counts: &Result<Counts, Failure>) -> impl Iterator<Item = (Source, u64)> {
+    let lengths = counts.iter().flat_map(|counts| Source::ALL.map(|list| (list, list.len(counts))));
+    // Other stores don't say which delayed jobs await a retry.
+    lengths.filter(|(list, len)| *len > 0 && (*list == Source::Dead || queue.features.lifecycle))
+}
+
+async fn refresh_tallies(
+    queues: &[Arc<Shared>],
+    counts: &[Result<Counts, Failure>],
+    cache: &Cache,
+) {
+    let mut all = Vec::new();
+    for (index, (queue, counts)) in queues.iter().zip(counts).enumerate() {
+        let stop_at = queue.info.rt.now().saturating_add(START_READS_FOR);
+        all.extend(lists(queue, counts).map(|(list, len)| (index, list, len, stop_at)));
+    }
+    // No list starves, and on the first request, short lists don't wait for long ones.
+    all.sort_by_cached_key(|&(index, list, len, _)| {
+        (cache.tally(&queues[index], list).map(|tally| tally.read_at), len)
+    });
+
+    let lists = all.len();
+    stream::iter(all)
+        .for_each_concurrent(MAX_CONCURRENT, |(index, list, len, stop_at)| async move {
+            let queue = &queues[index];
+            let version = cache.version(queue);
+            if queue.info.rt.now() < stop_at && cache.claim_tally(queue, list, len, lists) {
+                cache.store_tally(queue, list, version, Tally::read(queue, list, len).await);
+            }
+        })
+        .await;
+}

@@ -1,0 +1,160 @@
+//! Merges the tallies of all queues into the JSON of the overview.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mtaio_runtime::Instant;
+use serde_json::{Value, json};
+
+use super::tally::{Failed, MAX_PATTERNS, RECENT, Source, Tally};
+use crate::admin::filters::DELAY_REASONS;
+use crate::admin::json::{self, delay_reason_name, seconds};
+use crate::admin::reply::Failure;
+use crate::queue::Shared;
+use crate::store::Counts;
+
+/// What is known about one queue.
+pub(super) struct Snapshot<'a> {
+    pub(super) queue: &'a Shared,
+    pub(super) now: Instant,
+    pub(super) counts: Result<Counts, Failure>,
+    /// The lists that have jobs. One that has not been read yet has no tally.
+    pub(super) lists: BTreeMap<Source, Option<Arc<Tally>>>,
+    pub(super) bulk: Value,
+}
+
+/// The jobs of one queue that have one error.
+struct Share<'a> {
+    queue: &'a str,
+    awaiting_retry: usize,
+    dead: usize,
+    last_death_ago: Option<Duration>,
+    example: &'a Failed,
+}
+
+/// An error's pattern, and its jobs.
+type Row<'a> = (&'a str, Vec<Share<'a>>);
+
+pub(super) fn to_json(snapshots: &[Snapshot<'_>]) -> Value {
+    let mut by_pattern = BTreeMap::<_, Vec<_>>::new();
+    for (pattern, share) in snapshots.iter().flat_map(Snapshot::shares) {
+        by_pattern.entry(pattern).or_default().push(share);
+    }
+    let rows = by_urgency(by_pattern.into_iter().collect());
+    let (listed, unlisted) = rows.split_at(rows.len().min(MAX_PATTERNS));
+
+    let mut others = BTreeMap::<_, usize>::new();
+    for share in unlisted.iter().flat_map(|(_, shares)| shares) {
+        *others.entry(share.queue).or_default() += share.jobs();
+    }
+    let queues = snapshots.iter().map(|snapshot| {
+        snapshot.to_json(others.get(snapshot.queue.info.name()).copied().unwrap_or(0))
+    });
+    let errors = listed.iter().map(|(pattern, shares)| {
+        let queues: Value = shares.iter().map(Share::to_json).collect();
+        json!({ "pattern": pattern, "queues": queues })
+    });
+    json!({ "queues": queues.collect::<Value>(), "errors": errors.collect::<Value>() })
+}
+
+/// Puts recent errors first, and among them the main error of each queue, so that a queue with many
+/// errors hides no other. Only the magnitude of a count matters, so that rows seldom move.
+fn by_urgency(mut rows: Vec<Row<'_>>) -> Vec<Row<'_>> {
+    rows.sort_by_key(|(_, shares)| {
+        let is_retried = shares.iter().any(|share| share.awaiting_retry > 0);
+        let magnitude = shares.iter().map(Share::jobs).sum::<usize>().checked_ilog10();
+        Reverse((shares.iter().any(Share::is_recent), is_retried, magnitude))
+    });
+
+    let mut shown = BTreeSet::new();
+    let (mut first, rest): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(_, shares)| {
+        let before = shown.len();
+        shown.extend(shares.iter().filter(|share| share.is_recent()).map(|share| share.queue));
+        shown.len() > before
+    });
+    first.extend(rest);
+    first
+}
+
+impl Snapshot<'_> {
+    fn shares(&self) -> BTreeMap<&str, Share<'_>> {
+        let mut shares = BTreeMap::new();
+        for (list, tally) in &self.lists {
+            let Some(tally) = tally else { continue };
+            for (pattern, failed) in &tally.errors {
+                let share = shares.entry(pattern.as_str()).or_insert_with(|| Share {
+                    queue: self.queue.info.name(),
+                    awaiting_retry: 0,
+                    dead: 0,
+                    last_death_ago: None,
+                    example: failed,
+                });
+                match list {
+                    Source::Delayed => share.awaiting_retry = failed.count,
+                    Source::Dead => {
+                        share.dead = failed.count;
+                        share.last_death_ago =
+                            failed.dead_for.map(|time| time.saturating_add(self.age(tally)));
+                    }
+                }
+            }
+        }
+        shares
+    }
+
+    fn age(&self, tally: &Tally) -> Duration {
+        self.now.saturating_duration_since(tally.read_at)
+    }
+
+    /// `unlisted` is the number of its jobs whose errors didn't fit into the report.
+    fn to_json(&self, unlisted: usize) -> Value {
+        let tallies = || self.lists.values().flatten();
+        let failure = tallies().find_map(|tally| tally.failure.as_ref());
+
+        let mut value = json::queue(self.queue, self.counts.clone());
+        value["failing"] = self.shares().values().any(Share::is_recent).into();
+        value["delay_reasons"] = json!(self.delay_reasons());
+        value["bulk"] = self.bulk.clone();
+        value["scan"] = json!({
+            "ago": seconds(tallies().map(|tally| self.age(tally)).max()),
+            "pending": self.lists.values().any(Option::is_none),
+            "truncated": tallies().any(|tally| !tally.is_complete),
+            "others": unlisted + tallies().map(|tally| tally.others).sum::<usize>(),
+            "error": self.counts.as_ref().err().or(failure).map(|failure| &failure.message),
+        });
+        value
+    }
+
+    fn delay_reasons(&self) -> Option<BTreeMap<&str, usize>> {
+        let names = DELAY_REASONS.map(delay_reason_name).into_iter().chain(["unknown"]);
+        let mut reasons: BTreeMap<_, _> = names.map(|name| (name, 0)).collect();
+        if self.counts.as_ref().ok()?.delayed > 0 {
+            reasons.extend(&self.lists.get(&Source::Delayed)?.as_ref()?.delay_reasons);
+        }
+        Some(reasons)
+    }
+}
+
+impl Share<'_> {
+    const fn jobs(&self) -> usize {
+        self.awaiting_retry + self.dead
+    }
+
+    fn is_recent(&self) -> bool {
+        self.awaiting_retry > 0 || self.last_death_ago.is_some_and(|time| time < RECENT)
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "name": self.queue,
+            "awaiting_retry": self.awaiting_retry,
+            "dead": self.dead,
+            "last_death_ago": seconds(self.last_death_ago),
+            "recent": self.is_recent(),
+            "example_id": self.example.example_id,
+            "example": self.example.example,
+        })
+    }
+}

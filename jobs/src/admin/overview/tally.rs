@@ -1,0 +1,137 @@
+//! Reads the dead or the delayed jobs of a queue, and counts them by error.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mtaio_runtime::{Instant, Runtime};
+
+use crate::admin::json::delay_reason_name;
+use crate::admin::reply::{Failure, within};
+use crate::queue::Shared;
+use crate::queue::error_pattern::pattern_of;
+use crate::select::{Criteria, Scan};
+use crate::store::{Counts, JobRecord};
+use crate::{DelayReason, JobState, Selection};
+
+/// How many patterns a tally or a report has.
+pub(super) const MAX_PATTERNS: usize = 100;
+
+/// An error is recent for this long after a job has died of it.
+pub(super) const RECENT: Duration = Duration::from_secs(3_600);
+
+const READ_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Bounds the calls to a store that returns short pages.
+const MAX_PAGES: usize = 100;
+
+/// A list that has failed jobs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Delayed,
+    Dead,
+}
+
+impl Source {
+    pub(super) const ALL: [Self; 2] = [Self::Delayed, Self::Dead];
+
+    pub(super) const fn len(self, counts: &Counts) -> u64 {
+        match self {
+            Self::Delayed => counts.delayed,
+            Self::Dead => counts.dead,
+        }
+    }
+
+    /// Delayed jobs are listed by due time, so retries tend to come first. The latest deaths come
+    /// last, so that limit is twice the default `max_dead`.
+    const fn state_and_limit(self) -> (JobState, usize) {
+        match self {
+            Self::Delayed => (JobState::Delayed, 5_000),
+            Self::Dead => (JobState::Dead, 20_000),
+        }
+    }
+}
+
+pub(super) struct Tally {
+    pub(super) read_at: Instant,
+    /// The length of the list at that time.
+    pub(super) len: u64,
+    pub(super) scanned: usize,
+    pub(super) is_complete: bool,
+    /// What has ended the read early. The jobs before it are still counted.
+    pub(super) failure: Option<Failure>,
+    /// The failed jobs, by the pattern of their error.
+    pub(super) errors: BTreeMap<String, Failed>,
+    /// How many failed jobs didn't fit into `errors`.
+    pub(super) others: usize,
+    pub(super) delay_reasons: BTreeMap<&'static str, usize>,
+}
+
+pub(super) struct Failed {
+    pub(super) count: usize,
+    /// How long the last of these jobs had been dead when it was read.
+    pub(super) dead_for: Option<Duration>,
+    pub(super) example_id: String,
+    pub(super) example: String,
+}
+
+impl Tally {
+    pub(super) async fn read(queue: &Arc<Shared>, list: Source, len: u64) -> Self {
+        let mut tally = Self {
+            read_at: queue.info.rt.now(),
+            len,
+            scanned: 0,
+            is_complete: false,
+            failure: None,
+            errors: BTreeMap::new(),
+            others: 0,
+            delay_reasons: BTreeMap::new(),
+        };
+        tally.failure = within(queue, READ_TIMEOUT, tally.scan(queue, list)).await.err();
+        tally.trim();
+        tally
+    }
+
+    async fn scan(&mut self, queue: &Arc<Shared>, list: Source) -> Result<(), Failure> {
+        let (state, limit) = list.state_and_limit();
+        let selection = Selection::new(queue, state, None, Criteria::default());
+        let mut scan = Scan::new(&selection)?;
+        for _ in 0..MAX_PAGES {
+            let Some(jobs) = scan.next_page().await? else { break };
+            self.scanned = scan.scanned;
+            jobs.into_iter().for_each(|job| self.count(job));
+            if self.scanned >= limit {
+                break;
+            }
+        }
+        self.is_complete = scan.is_over();
+        Ok(())
+    }
+
+    fn count(&mut self, job: JobRecord) {
+        if job.state == JobState::Delayed {
+            let reason = job.delay_reason.map_or("unknown", delay_reason_name);
+            *self.delay_reasons.entry(reason).or_default() += 1;
+            // A sleeping job may still have the error of an earlier attempt.
+            if job.delay_reason != Some(DelayReason::AwaitingRetry) {
+                return;
+            }
+        }
+
+        let example = job.last_error.unwrap_or_default();
+        let pattern = pattern_of(&example);
+        let count = self.errors.get(&pattern).map_or(0, |failed| failed.count) + 1;
+        let latest = Failed { count, dead_for: job.dead_for, example_id: job.id, example };
+        self.errors.insert(pattern, latest);
+    }
+
+    /// Keeps the recent errors, and then the frequent ones.
+    fn trim(&mut self) {
+        let mut errors: Vec<_> = take(&mut self.errors).into_iter().collect();
+        errors.sort_by_key(|(_, failed)| (failed.dead_for >= Some(RECENT), Reverse(failed.count)));
+        self.others = errors.iter().skip(MAX_PATTERNS).map(|(_, failed)| failed.count).sum();
+        self.errors = errors.into_iter().take(MAX_PATTERNS).collect();
+    }
+}

@@ -1,0 +1,140 @@
+//! The routes that cover all queues, and the repair of an error.
+
+use std::time::Duration;
+
+use mtaio::time::Backoff;
+use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, MemoryStore};
+use mtaio_runtime::RuntimeExt;
+use mtaio_sim::Sim;
+use serde_json::json;
+
+use super::stores::{Outage, UNREACHABLE, basic_queue};
+use super::{HOUR, admin_of, each, get, give_up_on_all, post, queue};
+
+async fn kill(queue: &JobQueue<String>, errors: impl IntoIterator<Item = impl ToString>) {
+    for error in errors {
+        queue.push(&error.to_string()).await.unwrap();
+    }
+    give_up_on_all(queue).await;
+}
+
+#[test]
+fn neither_old_nor_varied_errors_hide_a_failing_queue() {
+    Sim::run(0, async |rt| {
+        let [old, noisy, quiet] = ["old", "noisy", "quiet"].map(|name| queue(&rt, name));
+        kill(&old, ["bug"; 100]).await;
+        rt.sleep(2 * HOUR).await;
+        kill(&noisy, (1..=110).map(|length| "a".repeat(length))).await;
+        kill(&quiet, ["timeout"]).await;
+
+        let admin = admin_of(&old).queue(&noisy).queue(&quiet).build().unwrap();
+        let overview = get(&admin, "/overview").await;
+        assert_eq!(each(&overview["errors"], "pattern")[..3], ["a", "timeout", "aa"]);
+        let queues = [0, 1, 2].map(|index| &overview["queues"][index]);
+        assert_eq!(queues.map(|queue| &queue["failing"]), [false, true, true]);
+        assert_eq!(queues.map(|queue| &queue["scan"]["others"]), [100, 11, 0]);
+    });
+}
+
+#[test]
+fn a_repair_takes_the_dead_and_retried_jobs_of_its_errors_and_wakes_no_sleeper() {
+    Sim::run(0, async |rt| {
+        let mails = JobQueue::builder("mails").backoff(Backoff::constant(HOUR));
+        let mails = mails.build(&rt, MemoryStore::new()).unwrap();
+        let send = async |job: Job<String>| -> anyhow::Result<()> {
+            if job.starts_with("dead") {
+                return Err(GiveUp::new("down 1").into());
+            }
+            anyhow::bail!(job.into_inner())
+        };
+        for (id, error) in
+            [("a", "dead"), ("b", "down 2"), ("c", "slow"), ("d", "bug"), ("e", "down 3")]
+        {
+            mails.push(&error.to_owned()).id(id).await.unwrap();
+        }
+        mails.run(1, send).until_idle().await.into_result().unwrap();
+        mails.run_now("e").await.unwrap();
+        let sleep = async |job: Job<String>| anyhow::Ok(job.sleep("wait", HOUR).await?);
+        mails.run(1, sleep).until_idle().await.into_result().unwrap();
+        let texts = queue(&rt, "texts");
+        kill(&texts, ["down 4"]).await;
+
+        let admin = admin_of(&mails).queue(&texts).allow_actions().build().unwrap();
+        let overview = get(&admin, "/overview").await;
+        assert_eq!(each(&overview["errors"], "pattern"), ["bug", "down *", "slow"]);
+        let shares = &overview["errors"][1]["queues"];
+        assert_eq!(each(shares, "name"), ["mails", "texts"]);
+        assert_eq!([&shares[0]["awaiting_retry"], &shares[0]["dead"]], [1, 1]);
+        assert_eq!(
+            overview["queues"][0]["delay_reasons"],
+            json!({ "awaiting_retry": 3, "sleeping": 1, "snoozed": 0, "scheduled": 0, "unknown": 0 })
+        );
+
+        let repair = "/queues/mails/bulk/repair";
+        let too_many = "error_pattern=bug&".repeat(21);
+        for query in ["", "error_pattern=", "error_pattern=bug&group=ada", &too_many] {
+            assert_eq!(post(&admin, &format!("{repair}?{query}")).await.0, 400, "{query}");
+        }
+        let path = format!("{repair}?error_pattern=down+*&error_pattern=slow&spread_over=10");
+        assert_eq!(post(&admin_of(&mails).build().unwrap(), &path).await.0, 403);
+        let (_, reply) = post(&admin, &path).await;
+        assert_eq!([&reply["bulk"]["total"], &reply["bulk"]["done"]], [3, 2]);
+        rt.sleep(Duration::from_secs(5)).await;
+
+        let overview = get(&admin, "/overview").await;
+        assert_eq!(overview["queues"][0]["bulk"]["changed"], 3);
+        assert_eq!(each(&overview["errors"], "pattern"), ["bug", "down *"]);
+        let delayed = get(&admin, "/queues/mails/jobs?state=delayed").await;
+        assert_eq!(each(&delayed["jobs"], "id"), ["d", "e"]);
+    });
+}
+
+#[test]
+fn changes_from_elsewhere_appear() {
+    Sim::run(0, async |rt| {
+        let mails = queue(&rt, "mails");
+        let admin = admin_of(&mails).build().unwrap();
+        let patterns_after = async |seconds| {
+            rt.sleep(Duration::from_secs(seconds)).await;
+            each(&get(&admin, "/overview").await["errors"], "pattern").join(" ")
+        };
+        let remove_dead = async || mails.select(mtaio_jobs::JobState::Dead).remove().await.unwrap();
+        kill(&mails, ["a"]).await;
+        assert_eq!(patterns_after(0).await, "a");
+        kill(&mails, ["b"]).await;
+        assert_eq!(patterns_after(10).await, "a b");
+        remove_dead().await;
+        kill(&mails, ["c", "c"]).await;
+        assert_eq!(patterns_after(60).await, "c");
+        remove_dead().await;
+        assert_eq!(patterns_after(1).await, "");
+        kill(&mails, ["d"]).await;
+        assert_eq!(patterns_after(1).await, "d");
+    });
+}
+
+#[test]
+fn queues_that_cant_be_read_are_named_and_hide_no_other() {
+    Sim::run(0, async |rt| {
+        let readable = [basic_queue(&rt), queue(&rt, "mails"), queue(&rt, "texts")];
+        let mut admin =
+            admin_of(&Outage::Hanging.queue(&rt, "hanging")).queue(&UNREACHABLE.queue(&rt, "down"));
+        for queue in &readable {
+            queue.push(&"bug".to_owned()).id("a/1").await.unwrap();
+            give_up_on_all(queue).await;
+            admin = admin.queue(queue);
+        }
+        let admin = admin.build().unwrap();
+
+        let overview = get(&admin, "/overview").await;
+        assert_eq!(each(&overview["errors"][0]["queues"], "name"), ["mails", "texts"]);
+        let has_error = |index: usize| overview["queues"][index]["scan"]["error"].is_string();
+        assert_eq!([0, 1, 2, 3].map(has_error), [true, true, true, false]);
+
+        let found = get(&admin, "/jobs/a%2F1").await;
+        assert_eq!(each(&found["jobs"], "queue"), ["mails", "texts"]);
+        assert_eq!(each(&found["unsearched"], "queue"), ["hanging", "down", "basic"]);
+        assert!(found["jobs"][0].get("payload").is_none());
+        assert_eq!(get(&admin, "/jobs/other").await["jobs"], json!([]));
+    });
+}
