@@ -69,7 +69,9 @@ async fn main() -> Result<()> {
     });
 
     let rt = Tokio::current()?;
-    let store = PostgresJobs::builder(pool(&url, 2)?).timeout(PATIENCE).build(&rt)?;
+    let listener = (url.parse::<tokio_postgres::Config>()?, tokio_postgres::NoTls);
+    let store = PostgresJobs::builder(pool(&url, 2)?).listen_with(listener);
+    let store = store.timeout(PATIENCE).build(&rt)?;
     let node = PostgresNode::builder(pool(&url, 2)?).timeout(PATIENCE).build(&rt)?;
     store.migrate().await?;
     node.migrate().await?;

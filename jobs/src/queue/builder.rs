@@ -198,6 +198,9 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// Use it for work that is useless when it is late, such as mailing a sign-in link. It also applies to retries, but not
     /// to a job that has stored a [step](crate::JobExt::step). Set it where jobs are pushed too, or the time counts from the
     /// push instead of from the end of its delay.
+    ///
+    /// A job is never due before its push, even with [`at`](crate::Push::at) in the past. To drop a
+    /// schedule's missed runs, use its `skip_after`.
     #[doc(alias = "ttl")]
     pub const fn expire_after(mut self, time: Duration) -> Self {
         self.settings.expire_after = Some(time);

@@ -15,7 +15,7 @@ use super::report::RunReport;
 use super::roster::Roster;
 use super::step_writer::keep_writing;
 use crate::queue::Shared;
-use crate::store::{StoreError, Taken};
+use crate::store::{QueueInfo, StoreError, Taken};
 use crate::sync::lock;
 
 /// The task that talks to the store on behalf of one run. It takes jobs, renews their leases, and stores their steps
@@ -171,12 +171,14 @@ impl Keeper {
         let queue = Arc::clone(&self.queue);
         let link = Arc::clone(&self.link);
         let version = self.version;
+        let waits_until_empty = self.until == Until::Empty;
         let timer = queue.info.rt.sleep_until(wake_at);
         let notified = async {
             if !wants_notification {
                 pending::<()>().await;
             }
-            queue.store.wait(&queue.info, version).await;
+            let info = QueueInfo { waits_until_empty, ..queue.info.clone() };
+            queue.store.wait(&info, version).await;
         };
         match select(link.messages.get(), select(timer, pin!(notified))).await {
             Either::Left((Ok(message), _)) => self.roster.handle(message),

@@ -18,6 +18,7 @@ pub struct QueueInfo {
     pub(crate) max_result_bytes: u64,
     pub(crate) group_limits: GroupLimits,
     pub(crate) compensates: bool,
+    pub(crate) waits_until_empty: bool,
     /// By the [`rank`] of the priority.
     pub(crate) overdue_quotas: [Option<u64>; 3],
 }
@@ -35,6 +36,7 @@ impl QueueInfo {
             max_result_bytes: 64 << 20,
             group_limits: GroupLimits::default(),
             compensates: false,
+            waits_until_empty: false,
             overdue_quotas: [None; 3],
         }
     }
@@ -85,6 +87,13 @@ impl QueueInfo {
     /// Returns whether cancelled jobs that have steps run again, to [compensate](super::Command::Cancel).
     pub const fn compensates(&self) -> bool {
         self.compensates
+    }
+
+    /// Returns whether the caller of [`wait`](super::JobStore::wait) stops once the queue is empty,
+    /// and so has to notice when other workers finish their jobs.
+    #[doc(hidden)]
+    pub const fn waits_until_empty(&self) -> bool {
+        self.waits_until_empty
     }
 
     /// Returns how many jobs of this priority one take may start while a higher priority has a

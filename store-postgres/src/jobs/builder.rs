@@ -81,7 +81,8 @@ impl<P: Pool> PostgresJobsBuilder<P> {
     /// Sets the longest time between two polls: 10 ms to 10 s. Default: 500 ms.
     ///
     /// This is how long an idle instance may take to notice a job that was pushed elsewhere, if no wakeup arrives. One
-    /// statement polls for all queues of the store. The interval starts at 20 ms after any activity, and grows to this.
+    /// statement polls for all queues of the store. Without wakeups, the interval starts at 20 ms
+    /// after any activity, and grows to this.
     pub const fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval;
         self

@@ -3,6 +3,7 @@
 mod builder;
 mod client;
 mod in_tx;
+mod poll;
 mod pushes;
 mod reply;
 mod request;

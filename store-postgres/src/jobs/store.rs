@@ -106,7 +106,7 @@ impl JobStore for PostgresJobs {
         queue: &'a QueueInfo,
         since: u64,
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
-        Box::pin(self.client.watch.wait(queue.name(), since))
+        Box::pin(self.client.watch.wait(queue, since))
     }
 
     fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {

@@ -62,8 +62,11 @@ async fn run(client: Weak<Client>, queue: QueueInfo, mut delay: Duration) {
         };
         sleep.await;
         let Some(client) = client.upgrade() else { return };
-        // Nothing is lost by a failure: the next call of any instance does the same work, and reports its own error.
-        let _ = client.call::<()>(&queue, Request::counts()).await;
+        // Idle workers notice a commit, and admit its pushes themselves.
+        if delay != COMMIT_DELAY || !client.watch.is_idle(queue.name()) {
+            // Nothing is lost by a failure: the next call of any instance does the same work, and reports its own error.
+            let _ = client.call::<()>(&queue, Request::counts()).await;
+        }
         let Some(next) = client.upkeep.next(queue.name()) else { return };
         delay = next;
     }

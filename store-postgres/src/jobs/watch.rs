@@ -2,6 +2,10 @@
 //!
 //! With a listener, each poll also asks the server for one notification per queue, which wakes that queue's workers.
 //! Other transactions may have been committing meanwhile without notifying, so quick polls follow it.
+//! They end once the server reports that no such commit is in progress: wakeups are then *armed*.
+//!
+//! A change that leaves nothing to take, such as another instance's take, wakes only the workers
+//! that wait for the queue to be empty. Schema 4 reports neither fact, and gets more calls.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,14 +14,14 @@ use std::time::Duration;
 use event_listener::Event;
 use futures_channel::oneshot;
 use futures_util::future::select;
+use mtaio_jobs::store::QueueInfo;
 use mtaio_runtime::{Instant, Runtime};
 use parking_lot::Mutex;
-use serde_json::json;
 
-use super::client::CLIENT_VERSION;
-use super::{reply, request, wakeups};
+use super::poll::poll;
+use super::{request, wakeups};
 use crate::database::Database;
-use crate::driver::{Listener, Param};
+use crate::driver::Listener;
 
 /// The interval right after something has happened.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,6 +31,9 @@ const OWN_WAKEUP_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The interval right after any other notification, so that a busy queue doesn't keep unrelated instances spinning.
 const OTHER_WAKEUP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How many poll intervals ahead workers learn of a timer. One would do if no poll were ever late.
+const HORIZON_POLLS: u32 = 2;
 
 pub(super) struct Watch {
     pub(super) database: Database,
@@ -43,6 +50,10 @@ struct State {
     is_polling: bool,
     last_activity: Instant,
     last_notification: Option<Instant>,
+    /// When the first notification since the last poll arrived.
+    first_notification: Option<Instant>,
+    /// Grows with each notification, and when listening starts or ends. That disarms all queues.
+    generation: u64,
     /// How often any queue has been invalidated.
     invalidations: u64,
     /// Dropping it ends the listener's task.
@@ -64,7 +75,13 @@ struct Watched {
     invalidated: Ticket,
     /// Whether a notification has named it since its last poll.
     was_notified: bool,
+    /// The generation in which its last poll began, if that armed wakeups.
+    armed_in: Option<u64>,
+    /// The version in the latest poll, even if the waiters weren't woken for it.
+    polled_version: u64,
     waiters: usize,
+    /// How many of the waiters wait for the queue to be empty. No notification reports that.
+    draining: usize,
     changed: Arc<Event>,
 }
 
@@ -83,6 +100,8 @@ impl Watch {
             is_polling: false,
             last_activity: database.rt.now(),
             last_notification: None,
+            first_notification: None,
+            generation: 0,
             invalidations: 0,
             listener_task: None,
             is_listening: false,
@@ -92,10 +111,10 @@ impl Watch {
         Self { database, max_interval, listener, state, activity: Event::new() }
     }
 
-    /// Waits until the queue's version is no longer `since`.
-    pub(super) async fn wait(self: &Arc<Self>, queue: &str, since: u64) {
-        let queue = request::hex(queue);
-        let waiter = Waiter::register(self, &queue, since);
+    /// Waits until the queue's version is no longer `since`, and the change concerns the caller.
+    pub(super) async fn wait(self: &Arc<Self>, info: &QueueInfo, since: u64) {
+        let queue = request::hex(info.name());
+        let waiter = Waiter::register(self, &queue, since, info.waits_until_empty());
         loop {
             let changed = waiter.changed.listen();
             if self.state.lock().queues.get(&queue).and_then(|queue| queue.version) != Some(since) {
@@ -103,6 +122,12 @@ impl Watch {
             }
             changed.await;
         }
+    }
+
+    /// Returns whether workers are waiting for this queue to change.
+    pub(super) fn is_idle(&self, queue: &str) -> bool {
+        let queue = request::hex(queue);
+        self.state.lock().queues.get(&queue).is_some_and(Watched::is_idle)
     }
 
     /// Returns the ticket of a statement that is about to be sent.
@@ -125,6 +150,8 @@ impl Watch {
         let now = self.database.rt.now();
         let mut state = self.state.lock();
         state.last_notification = Some(now);
+        state.first_notification.get_or_insert(now);
+        state.generation += 1;
         let is_news = state.queues.get_mut(queue).is_some_and(|watched| {
             watched.was_notified = true;
             version.is_none() || watched.version < version
@@ -139,6 +166,7 @@ impl Watch {
     /// Either change is followed by quick polls, since notifications may have been missed.
     pub(super) fn set_listening(&self, is_listening: bool) {
         if std::mem::replace(&mut self.state.lock().is_listening, is_listening) != is_listening {
+            self.state.lock().generation += 1;
             self.record_activity();
         }
     }
@@ -173,6 +201,24 @@ impl Watch {
         drop(state);
         changed.notify(usize::MAX);
         if previous.is_some() {
+            self.record_activity();
+        } else {
+            self.activity.notify(1);
+        }
+    }
+
+    /// Handles the version of a queue that has nothing to take.
+    fn set_quiet_version(&self, queue: String, version: u64, sent: Ticket) {
+        let mut state = self.state.lock();
+        let Some(watched) = state.queues.get_mut(&queue) else { return };
+        let previous = std::mem::replace(&mut watched.polled_version, version);
+        let has_changed = previous != version && watched.version != Some(version);
+        let is_draining = watched.draining > 0;
+        drop(state);
+
+        if is_draining {
+            self.set_version(queue, version, sent);
+        } else if has_changed {
             self.record_activity();
         }
     }
@@ -210,18 +256,24 @@ impl Watch {
     }
 
     async fn poll(&self, queues: Vec<String>) {
-        let (sent, listens) = (self.ticket(), self.state.lock().is_listening);
-        let request = json!({ "queues": queues, "listens": listens }).to_string();
-        let params = [CLIENT_VERSION, Param::Bytes(Some(request.as_bytes()))];
-        let reply = self.database.query("select mtaio.poll($1, $2)", &params).await;
+        let sent = self.ticket();
+        let generation = self.state.lock().generation;
+        let listens = self.state.lock().is_listening;
+        let polled =
+            poll(&self.database, &queues, listens, self.max_interval * HORIZON_POLLS).await;
+
         // After an error, all workers wake up. Their own calls then report it, and back off.
-        let versions = reply.ok().and_then(|reply| reply::decode(reply.as_deref()).ok());
-        let versions: Vec<Option<u64>> = versions.unwrap_or_default();
-        for (i, queue) in queues.into_iter().enumerate() {
-            match versions.get(i) {
-                Some(Some(version)) => self.set_version(queue, *version, sent),
+        let polled = polled.unwrap_or_default();
+        let mut replies = polled.versions.into_iter().zip(polled.has_work);
+        for queue in queues {
+            if let Some(watched) = self.state.lock().queues.get_mut(&queue) {
+                watched.armed_in = polled.is_armed.then_some(generation);
+            }
+            match replies.next() {
+                Some((Some(version), true)) => self.set_version(queue, version, sent),
+                Some((Some(version), false)) => self.set_quiet_version(queue, version, sent),
                 // The inbox has pushes.
-                Some(None) => {
+                Some((None, _)) => {
                     self.invalidate(&queue);
                     self.record_activity();
                 }
@@ -236,15 +288,25 @@ impl State {
         if self.queues.values().any(|queue| queue.was_notified && queue.is_idle()) {
             return OWN_WAKEUP_INTERVAL;
         }
+        let mut idle = self.queues.values().filter(|queue| queue.is_idle()).peekable();
+        if idle.peek().is_some() && idle.all(|queue| queue.relies_on_wakeups(self.generation)) {
+            return Duration::MAX;
+        }
+
         let back_off = |since, min| (last_poll.saturating_duration_since(since) / 2).max(min);
         let after_notification =
             self.last_notification.map_or(Duration::MAX, |at| back_off(at, OTHER_WAKEUP_INTERVAL));
-        back_off(self.last_activity, MIN_INTERVAL).min(after_notification)
+        // Woken workers need a poll after their take, which can then serve the other queues too.
+        let after_take = self
+            .first_notification
+            .map_or(Duration::ZERO, |at| at.saturating_duration_since(last_poll) + MIN_INTERVAL);
+        back_off(self.last_activity, MIN_INTERVAL).min(after_notification).max(after_take)
     }
 
     /// Returns the queues to poll. If there are no waiters, it returns `None`, and the task must end.
     fn begin_poll(&mut self) -> Option<Vec<String>> {
         self.is_polling = self.has_waiters();
+        self.first_notification = None;
         let idle = self.queues.iter_mut().filter(|(_, queue)| queue.is_idle());
         let names = idle.map(|(name, queue)| {
             queue.was_notified = false;
@@ -267,22 +329,30 @@ impl Watched {
     const fn is_idle(&self) -> bool {
         self.waiters > 0 && self.version.is_some()
     }
+
+    fn relies_on_wakeups(&self, generation: u64) -> bool {
+        self.armed_in == Some(generation) && self.draining == 0
+    }
 }
 
 /// Keeps a queue in the polls.
 struct Waiter<'a> {
     watch: &'a Watch,
     queue: &'a str,
+    is_draining: bool,
     changed: Arc<Event>,
 }
 
 impl<'a> Waiter<'a> {
-    fn register(watch: &'a Arc<Watch>, queue: &'a str, since: u64) -> Self {
+    fn register(watch: &'a Arc<Watch>, queue: &'a str, since: u64, is_draining: bool) -> Self {
         let now = watch.database.rt.now();
         let mut state = watch.state.lock();
+        let generation = state.generation;
         let unseen = || Watched { version: Some(since), ..Watched::default() };
         let watched = state.queues.entry(queue.to_owned()).or_insert_with(unseen);
         watched.waiters += 1;
+        watched.draining += usize::from(is_draining);
+        let needs_poll = !watched.relies_on_wakeups(generation);
         let (changed, was_notified) = (Arc::clone(&watched.changed), watched.was_notified);
         if was_notified {
             state.last_activity = now;
@@ -301,10 +371,10 @@ impl<'a> Waiter<'a> {
         }
         if !was_polling {
             watch.database.rt.spawn_detached("postgres jobs poll".into(), Arc::clone(watch).run());
-        } else if was_notified {
+        } else if was_notified || needs_poll {
             watch.activity.notify(1);
         }
-        Self { watch, queue, changed }
+        Self { watch, queue, is_draining, changed }
     }
 }
 
@@ -312,6 +382,7 @@ impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         if let Some(watched) = self.watch.state.lock().queues.get_mut(self.queue) {
             watched.waiters -= 1;
+            watched.draining -= usize::from(self.is_draining);
         }
     }
 }

@@ -60,7 +60,7 @@ async fn until(server: &Server, condition: &str) -> anyhow::Result<()> {
 fn a_change_to_the_sql_raises_the_version() {
     let hash = hash_code(&Schema::default().migration_sql());
     assert_eq!(
-        hash, 0xbd2d_c8d6_59b8_5bab,
+        hash, 0xb105_0a0e_6c52_fcdd,
         "raise `VERSION` in schema.rs, and update this hash to {hash:#x}"
     );
     assert_eq!(hash_code(&version_4_sql(&Schema::default())), 0xf47c_2241_27d4_ccb5);

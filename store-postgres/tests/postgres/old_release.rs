@@ -18,7 +18,7 @@ use mtaio_postgres::{PostgresJobs, PostgresNode};
 use mtaio_tokio::Tokio;
 
 use crate::process::Process;
-use crate::server::{Server, deadpool};
+use crate::server::{Server, deadpool, listener};
 
 /// A time that even an overloaded machine does not need.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -28,6 +28,7 @@ const JOBS: usize = 50;
 
 /// The first job id of each process.
 const FIRST_OLD_ID: u32 = 0;
+const FIRST_UNMIGRATED_ID: u32 = 500_000;
 const FIRST_NEW_ID: u32 = 1_000_000;
 const FIRST_RESTARTED_ID: u32 = 2_000_000;
 
@@ -47,25 +48,27 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
     old.makes_progress().await;
     let (new, old_routines) = (New::connect(&rt, &server)?, server.sql(ROUTINES));
 
-    // Opening the connections makes the first transactions slow, so measure from here on.
-    old.longest_transaction();
-    old.makes_progress().await;
-    let (before, start) = (old.longest_transaction(), rt.now());
-    new.store.migrate().await?;
-    let migration = rt.now() - start;
+    // Both releases share the old schema, and keep running while it is migrated.
+    let early_ids = FIRST_UNMIGRATED_ID..FIRST_UNMIGRATED_ID + JOBS as u32;
+    let stop = CancellationToken::new();
+    let upgrade = async {
+        for id in early_ids.clone() {
+            new.push(id).await?;
+        }
+        new.works_beside(&mut old).await;
+        assert!(new.leader.try_acquire().await?.is_none(), "the old process lost its lease");
+        assert_eq!(server.sql(ROUTINES), old_routines);
+        migrate(&new, &mut old).await?;
+        new.works_beside(&mut old).await;
+        anyhow::Ok(())
+    };
+    let (upgraded, worked) = join(upgrade.inspect(|_| stop.cancel()), new.work(&stop)).await;
+    worked.and(upgraded)?;
     let (routines, lease_end) = (server.sql(ROUTINES), server.sql(LEASE_END));
     assert_ne!(routines, old_routines, "the migration changed nothing");
-    old.makes_progress().await;
-    let around = old.longest_transaction();
-    old.makes_progress().await;
-    let after = old.longest_transaction();
-    println!("The migration took {migration:.0?}.");
-    println!(
-        "Longest user transaction: {before:.0?} before, {around:.0?} around, {after:.0?} after it."
-    );
     old.commit_long_transactions();
 
-    // Today's workers haven't started yet, so the old ones must run today's jobs.
+    // Today's workers have stopped, so the old ones must run today's jobs.
     let new_ids = FIRST_NEW_ID..FIRST_NEW_ID + JOBS as u32;
     for id in new_ids.clone() {
         new.push(id).await?;
@@ -93,13 +96,32 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
     };
     let (pushed, worked) = join(deploy.inspect(|_| stop.cancel()), new.work(&stop)).await;
     let mut pushed = worked.and(pushed)?;
-    pushed.extend(new_ids);
+    pushed.extend(early_ids.chain(new_ids));
 
     let rest = new.queue.run(4, async |job: Job<u32>| new.apply_effect(&job).await);
     rest.until_idle().await.into_result()?;
     assert_eq!(new.queue.counts().await?.jobs(), 0);
     assert_each_took_effect_once(&server, &pushed);
     println!("{} jobs, of which today's workers ran {}.", pushed.len(), new.ran());
+    Ok(())
+}
+
+/// Migrates, and prints how that affected the old process's transactions.
+async fn migrate(new: &New, old: &mut Old) -> Result<()> {
+    // Opening the connections makes the first transactions slow, so measure from here on.
+    old.longest_transaction();
+    old.makes_progress().await;
+    let (before, start) = (old.longest_transaction(), old.rt.now());
+    new.store.migrate().await?;
+    let migration = old.rt.now() - start;
+    old.makes_progress().await;
+    let around = old.longest_transaction();
+    old.makes_progress().await;
+    let after = old.longest_transaction();
+    println!("The migration took {migration:.0?}.");
+    println!(
+        "Longest user transaction: {before:.0?} before, {around:.0?} around, {after:.0?} after it."
+    );
     Ok(())
 }
 
@@ -184,7 +206,8 @@ struct New {
 impl New {
     fn connect(rt: &Tokio, server: &Server) -> Result<Self> {
         let pool = |size| deadpool(&server.url(), size);
-        let store = PostgresJobs::builder(pool(2)).timeout(PATIENCE).build(rt)?;
+        let store = PostgresJobs::builder(pool(2)).listen_with(listener(&server.url()));
+        let store = store.timeout(PATIENCE).build(rt)?;
         let queue = JobQueue::builder("jobs").lease(PATIENCE).build(rt, store.clone())?;
         let node = PostgresNode::builder(pool(1)).timeout(PATIENCE).build(rt)?;
         let leader = Lease::builder(&node, "leader").timeout(PATIENCE).build(rt)?;

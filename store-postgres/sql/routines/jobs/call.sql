@@ -194,7 +194,8 @@ begin
   end if;
 end $$;
 
--- Returns the version of each queue, or null if it may have pushes to admit. It takes no lock and writes no row.
+-- Returns the version of each queue, or null if it may have pushes to admit. It waits for no lock and writes no row.
+-- With a `horizon`, it also says which queues have a job to take within that time, and whether wakeups are armed.
 -- Before version 4, the request was just the array of names.
 create or replace function mtaio.poll(client_version bigint, queues bytea) returns bytea language plpgsql
 security definer set search_path = pg_catalog, pg_temp
@@ -202,22 +203,29 @@ set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
 set jit = off set plan_cache_mode = force_generic_plan as $$
 declare
   request constant jsonb := convert_from(queues, 'UTF8');
-  queue_name bytea;
-  q mtaio.queue_state;
-  versions bigint[] := '{}';
+  epoch constant bigint := mtaio._epoch();
+  soon constant bigint := mtaio.now_micros() + (request->'horizon')::bigint;
+  is_armed boolean := false;
+  polled record;
 begin
   perform mtaio.require_version(client_version);
   if request->'listens' = 'true' then
     perform mtaio._request_wakeup();
+    is_armed := mtaio._is_wakeup_armed();
   end if;
-  for queue_name in select value::bytea from jsonb_array_elements_text(coalesce(request->'queues', request)) loop
-    q := mtaio._queue_state((select id from mtaio.queue where name = queue_name));
-    versions := versions || case
-      when q.inbox_epoch = mtaio._epoch()
-        and not exists(select from mtaio.job_inbox where queue = queue_name and number >= q.first_inbox)
-        and not exists(select from mtaio._new_in_inbox(queue_name, q.inbox_snapshot::pg_snapshot))
+
+  select coalesce(json_agg(state.clock), '[]') as versions, coalesce(json_agg(has_work is true), '[]') as has_work into polled
+  from jsonb_array_elements_text(coalesce(request->'queues', request)) left join lateral (
+    select mtaio._has_ready_jobs(q.plain_ready, q.eligible) or mtaio._next_timer(q) <= soon as has_work, case
+      when q.inbox_epoch = epoch
+        and (select true from mtaio.job_inbox where queue = q.name and number >= q.first_inbox limit 1) is null
+        and (select true from mtaio._new_in_inbox(q.name, q.inbox_snapshot::pg_snapshot) limit 1) is null
       then q.clock
-    end;
-  end loop;
-  return convert_to(to_json(versions)::text, 'UTF8');
+    end as clock
+    from mtaio.queue_state q where q.queue = (select id from mtaio.queue where name = value::bytea)
+    order by version desc limit 1) state on true;
+  return convert_to(case
+    when soon is null then polled.versions
+    else json_build_object('versions', polled.versions, 'has_work', polled.has_work, 'is_armed', is_armed)
+  end::text, 'UTF8');
 end $$;

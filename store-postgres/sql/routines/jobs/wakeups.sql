@@ -12,21 +12,42 @@ begin
   end if;
 end $$;
 
+-- Returns whether the caller, after its request, can look for work once and then rely on notifications.
+--
+-- It can't while a commit is in progress that may have missed the request, or if its snapshot predates this check.
+create or replace function mtaio._is_wakeup_armed() returns boolean language plpgsql as $$
+declare
+  locks constant int := 'mtaio.job_wakeup'::regclass::oid::int;
+  committing constant int := 1;
+begin
+  return case
+    when current_setting('max_prepared_transactions') <> '0' or current_setting('transaction_isolation') <> 'read committed'
+      then false
+    when pg_try_advisory_lock(locks, committing) then pg_advisory_unlock(locks, committing)
+    else false
+  end;
+end $$;
+
 -- Notifies at commit, if this is the queue's first transaction since a request. The payload is the queue's name in the hex
 -- format, and its new version if there is one.
 --
--- The advisory lock keeps notifiers from lining up behind one flush: the polls that follow its holder's notification serve
+-- The exclusive lock keeps notifiers from lining up behind one flush: the polls that follow its holder's notification serve
 -- for both. They also repeat a request that `setval` overwrites here. A full notification queue would fail the commit, so
 -- this stops where the server begins to warn.
 create or replace function mtaio._wake(queue_name bytea, version bigint) returns void language plpgsql as $$
 declare
   hex constant text := encode(queue_name, 'hex');
   queue_bit constant bigint := 1::bigint << abs(hashtext(hex) % 63);
+  locks constant int := 'mtaio.job_wakeup'::regclass::oid::int;
+  notifying constant int := 0;
+  committing constant int := 1;
+  -- For `_is_wakeup_armed`, which must see this commit from before it reads the request.
+  is_announced constant boolean := pg_try_advisory_xact_lock_shared(locks, committing);
   -- Null until the first request.
   notified constant bigint := pg_sequence_last_value('mtaio.job_wakeup');
 begin
   if notified & queue_bit = 0 then
-    if pg_try_advisory_xact_lock('mtaio.job_wakeup'::regclass::oid::int, 0) then
+    if pg_try_advisory_xact_lock(locks, notifying) then
       perform setval('mtaio.job_wakeup', notified | queue_bit);
       if pg_notification_queue_usage() < 0.5 then
         perform pg_notify(left('mtaio_{name}', 63), concat_ws(' ', chr(92) || 'x' || hex, version));
@@ -35,12 +56,16 @@ begin
   end if;
 end $$;
 
+create or replace function mtaio._has_ready_jobs(plain_ready bigint, eligible bigint[]) returns boolean language sql immutable as $$
+  select coalesce(plain_ready > 0, eligible <> '{0,0,0}')
+$$;
+
 -- Wakes workers if a call has left a job that they can take, or has moved a timer forward.
 create or replace function mtaio._wake_after_call(q mtaio.queue_state, stored mtaio.queue_state) returns void
 language plpgsql as $$
 begin
   if not q.is_paused and (
-    coalesce(q.plain_ready > 0, q.eligible <> '{0,0,0}') and (q.running >= q.max_running) is not true
+    mtaio._has_ready_jobs(q.plain_ready, q.eligible) and (q.running >= q.max_running) is not true
     or least(q.first_due, q.first_unblock, stored.first_due, stored.first_unblock)
       is distinct from least(stored.first_due, stored.first_unblock))
   then

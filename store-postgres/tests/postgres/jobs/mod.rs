@@ -8,6 +8,7 @@ mod conformance;
 mod crashes;
 mod drivers;
 mod finish_in;
+mod fleet;
 mod inbox;
 mod kinds;
 mod limits;

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use super::ms;
+use crate::migrations::version_4_sql;
 use crate::server::{Server, unique_schema};
 
 const SEEDS: u64 = 4;
@@ -32,7 +33,7 @@ const SET_CLOCK: &str =
 
 /// A pool, and each of its connections. All of them take turns on one session.
 #[derive(Clone)]
-struct Lockstep(Arc<Shared>);
+pub(super) struct Lockstep(Arc<Shared>);
 
 struct Shared {
     sim: Sim,
@@ -41,13 +42,14 @@ struct Shared {
     /// The session receives its own notifications, before the reply to the statement that sent them.
     received: Arc<Mutex<Vec<String>>>,
     listeners: Mutex<Vec<UnboundedSender<String>>>,
+    statements: Mutex<Vec<String>>,
     tokio: tokio::runtime::Runtime,
 }
 
 impl Lockstep {
-    fn install(sim: &Sim, server: &Server, schema: &Schema) -> Self {
+    /// Puts an existing schema on the simulator's clock.
+    pub(super) fn install(sim: &Sim, server: &Server, schema: &Schema) -> Self {
         let qualify = |sql: &str| sql.replace("mtaio.", &format!("{}.", schema.name()));
-        server.sql(&schema.migration_sql());
         server.sql(&qualify(INSTALL_CLOCK));
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let tokio = tokio.expect("tokio starts");
@@ -71,8 +73,14 @@ impl Lockstep {
             session: Mutex::new(session),
             received,
             listeners: Mutex::default(),
+            statements: Mutex::default(),
             tokio,
         }))
+    }
+
+    /// Returns the statements since the last call.
+    pub(super) fn take_statements(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.statements.lock())
     }
 }
 
@@ -100,7 +108,8 @@ impl Connection for Lockstep {
         sql: &str,
         params: &[Param<'_>],
     ) -> Result<Option<Vec<u8>>, DriverError> {
-        let Shared { sim, set_clock, session, received, listeners, tokio } = &*self.0;
+        let Shared { sim, set_clock, session, received, listeners, statements, tokio } = &*self.0;
+        statements.lock().push(sql.to_owned());
         sim.sleep(ms(1)).await;
         let now = sim.wall_clock().duration_since(UNIX_EPOCH).expect("it is after 1970");
         let run = |sql: &str, params: &[Param<'_>]| {
@@ -120,8 +129,19 @@ impl Connection for Lockstep {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_promises_hold() {
-    crate::promises::check(SEEDS, &|sim, _| {
+    check_promises(SEEDS, Schema::migration_sql);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_promises_hold_on_version_4() {
+    check_promises(1, version_4_sql);
+}
+
+fn check_promises(seeds: u64, migration: fn(&Schema) -> String) {
+    crate::promises::check(seeds, &|sim, _| {
         let schema = unique_schema();
+        Server::shared().sql(&migration(&schema));
         let pool = Lockstep::install(sim, Server::shared(), &schema);
         Box::new(move |host| {
             let mut builder = PostgresJobs::builder(pool.clone()).schema(schema.clone());

@@ -163,3 +163,17 @@ async fn a_commit_that_yields_to_another_notifier_leaves_the_request() -> anyhow
     assert_eq!(observer.count().await?, 1);
     Ok(())
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn wakeups_are_armed_unless_a_poll_could_miss_a_silent_commit() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let poll = r#"mtaio.poll(4, '{"queues": [], "listens": true, "horizon": 0}')"#;
+    let is_armed = format!("select convert_from({poll}, 'UTF8')::json->'is_armed'");
+    let silent = begin_commit(&setup, "jobs").await?;
+    assert_eq!(setup.sql(&is_armed), "false");
+    silent.commit().await?;
+    assert_eq!(setup.sql(&is_armed), "true");
+    assert_eq!(setup.sql(&format!("begin isolation level repeatable read; {is_armed}")), "false");
+    Ok(())
+}

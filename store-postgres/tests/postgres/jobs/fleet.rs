@@ -1,0 +1,157 @@
+//! Several instances on a real server in virtual time: which calls they save, and what they still notice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use mtaio::{Runtime, RuntimeExt, Task};
+use mtaio_jobs::{Job, JobQueue};
+use mtaio_postgres::{PostgresJobs, PostgresJobsBuilder, Schema};
+use mtaio_runtime::Instant;
+use mtaio_sim::Sim;
+use parking_lot::Mutex;
+
+use super::simulated::Lockstep;
+use super::{builder, ms};
+use crate::server::{Server, unique_schema};
+
+struct Fleet {
+    sim: Sim,
+    schema: Schema,
+    pool: Lockstep,
+    starts: Arc<Mutex<Vec<Instant>>>,
+}
+
+impl Fleet {
+    fn check(test: impl AsyncFnOnce(Self) -> Result<()>) -> Result<()> {
+        let schema = unique_schema();
+        Server::shared().sql(&schema.migration_sql());
+        Sim::run(0, async |sim| {
+            let pool = Lockstep::install(&sim, Server::shared(), &schema);
+            test(Self { sim: sim.clone(), schema, pool, starts: Arc::default() }).await?;
+            // A store's tasks end at its next poll.
+            sim.sleep(ms(11_000)).await;
+            Ok(())
+        })
+    }
+
+    fn polling(&self) -> PostgresJobsBuilder<Lockstep> {
+        PostgresJobs::builder(self.pool.clone()).schema(self.schema.clone())
+    }
+
+    fn listening(&self) -> PostgresJobsBuilder<Lockstep> {
+        self.polling().listen_with(self.pool.clone())
+    }
+
+    fn queue(&self, store: PostgresJobsBuilder<Lockstep>) -> Result<JobQueue<u32>> {
+        Ok(builder().build(&self.sim, store.build(&self.sim)?)?)
+    }
+
+    /// Starts workers whose jobs take as many milliseconds as their values say.
+    fn work(&self, queue: JobQueue<u32>) -> Task<()> {
+        let sim = self.sim.clone();
+        let starts = Arc::clone(&self.starts);
+        self.sim.spawn(async move {
+            let run = queue.run(2, async |job: Job<u32>| {
+                starts.lock().push(sim.now());
+                sim.sleep(ms((*job).into())).await;
+                anyhow::Ok(())
+            });
+            drop(run.await);
+        })
+    }
+
+    /// Waits, and returns how long after this call the next job started.
+    async fn next_start(&self, within: Duration) -> Duration {
+        let began = self.sim.now();
+        self.sim.sleep(within).await;
+        self.starts.lock().pop().expect("a job has started").saturating_duration_since(began)
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_job_costs_each_listening_instance_one_take_and_one_poll() -> Result<()> {
+    const JOBS: usize = 20;
+    Fleet::check(async |fleet| {
+        let mut workers = Vec::new();
+        for _ in 0..3 {
+            let store = fleet.listening().build(&fleet.sim)?;
+            for name in ["jobs", "idle"] {
+                workers.push(fleet.work(JobQueue::builder(name).build(&fleet.sim, store.clone())?));
+            }
+        }
+        let queue = fleet.queue(fleet.polling())?;
+        fleet.sim.sleep(ms(1_000)).await;
+        fleet.pool.take_statements();
+
+        for job in 0..JOBS {
+            queue.push(&50).key(job).group(job % 3).await?;
+            assert!(fleet.next_start(ms(200)).await <= ms(5));
+        }
+        let statements = fleet.pool.take_statements();
+        let polls = statements.iter().filter(|sql| sql.contains(".poll(")).count();
+        assert!(polls <= 3 * (JOBS + 1), "{polls} polls");
+        assert_eq!(statements.len() - polls, 5 * JOBS, "a push, three takes and an outcome");
+
+        fleet.sim.sleep(ms(2_000)).await;
+        let later = fleet.pool.take_statements();
+        assert!(
+            later.iter().all(|sql| sql.contains(".poll(")),
+            "an outcome woke workers: {later:?}"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn until_empty_promptly_notices_the_last_job_of_another_instance() -> Result<()> {
+    Fleet::check(async |fleet| {
+        let queue = fleet.queue(fleet.listening())?;
+        let _other = fleet.work(queue.clone());
+        for store in [fleet.listening(), fleet.polling()] {
+            queue.push(&150).await?;
+            fleet.next_start(ms(50)).await;
+
+            let began = fleet.sim.now();
+            let draining = fleet.queue(store.poll_interval(ms(10_000)))?;
+            draining.run(1, async |_| anyhow::Ok(())).until_empty().await.into_result()?;
+            let waited = fleet.sim.now() - began;
+            assert!((ms(90)..ms(200)).contains(&waited), "{waited:?}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_delayed_job_starts_on_time_at_any_poll_interval() -> Result<()> {
+    Fleet::check(async |fleet| {
+        let queue = fleet.queue(fleet.polling())?;
+        for interval in [ms(500), ms(3_000)] {
+            let _workers = fleet.work(fleet.queue(fleet.polling().poll_interval(interval))?);
+            for delay in [ms(3_100), ms(5_300), ms(7_700)] {
+                fleet.sim.sleep(ms(10_100)).await;
+                queue.push(&0).delay(delay).await?;
+                let started = fleet.next_start(delay + ms(100)).await;
+                assert!(started.abs_diff(delay) <= ms(10), "{started:?}, expected {delay:?}");
+            }
+        }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_empty_take_stores_changed_settings() -> Result<()> {
+    Fleet::check(async |fleet| {
+        let store = fleet.listening().build(&fleet.sim)?;
+        for limit in [5, 7] {
+            super::run_all(&builder().max_jobs(limit).build(&fleet.sim, store.clone())?).await?;
+            let stored = format!("select max_jobs from {}.queue_state", fleet.schema.name());
+            assert_eq!(Server::shared().sql(&stored), limit.to_string());
+        }
+        Ok(())
+    })
+}
