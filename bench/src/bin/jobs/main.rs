@@ -13,12 +13,15 @@ mod pickup;
 #[path = "../../plain_load.rs"]
 mod plain_load;
 mod postgres;
+#[path = "../../postgres_server.rs"]
 mod postgres_server;
 #[path = "../../redis_server.rs"]
 mod redis_server;
 mod repair;
 mod scale;
 mod store;
+#[path = "../../system.rs"]
+mod system;
 mod table;
 mod throughput;
 mod waiters;

@@ -13,7 +13,8 @@ use mtaio_tokio::Tokio;
 
 use crate::load::{self, Countdown, Shape, WORKERS, cpu_micros, fill, per_second};
 use crate::plain_load::{payload, push_and_run};
-use crate::store::{Kind, Queue, Store, TempFolder, queue, start_redis};
+use crate::store::{Kind, Queue, Store, queue, start_redis};
+use crate::system::TempFolder;
 use crate::table::{Row, Target};
 use crate::{Options, Outcome};
 

@@ -17,7 +17,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgConnection, PgPool};
 
 use crate::Outcome;
-use crate::store::{TempFolder, cpu_seconds_with_children};
+use crate::system::{TempFolder, cpu_seconds_with_children};
 
 /// The user and group to run as if we are root, which PostgreSQL refuses.
 const NOBODY: u32 = 65_534;
