@@ -54,7 +54,9 @@ fn is_nested_result(output: &str) -> bool {
 
 events! {
     fn nested_result(queue: &str) =>
-        tracing::warn!(target: "mtaio::jobs", queue, "a handler or hook returns a nested Result, whose inner error counts as a success");
+        tracing::warn!(target: "mtaio::jobs", queue, "a handler or hook returns a nested Result, whose inner error counts as a success: add the missing `?`");
+    fn unprepared(queue: &str, missing: &str) =>
+        tracing::warn!(target: "mtaio::jobs", queue, missing, "a push on a kind's queue skipped its `prepare`: use `Jobs::push` or `Jobs::schedule`");
     fn succeeded(queue: &str, job: &str, attempt: u32) =>
         tracing::debug!(target: "mtaio::jobs", queue, job, attempt, "a job succeeded");
     fn failed(queue: &str, job: &str, attempt: u32, retry_after: Duration, error: &str) =>
@@ -73,6 +75,10 @@ events! {
         tracing::debug!(target: "mtaio::jobs", queue, job, attempt, ?delay, reason, "a job was snoozed");
     fn cancelled(queue: &str, job: &str, attempt: u32) =>
         tracing::info!(target: "mtaio::jobs", queue, job, attempt, "a running job was cancelled");
+    fn steps_discarded(queue: &str, job: &str, steps: &[String]) =>
+        tracing::warn!(target: "mtaio::jobs", queue, job, ?steps, "the steps of a cancelled job are discarded because its queue has no on_cancel handler");
+    fn undo_step_skipped(queue: &str, job: &str, step: &str) =>
+        tracing::warn!(target: "mtaio::jobs", queue, job, step, "the on_cancel handler skips a step that the main handler has stored");
     fn hook_failed(queue: &str, job: &str, error: &str) =>
         tracing::error!(target: "mtaio::jobs", queue, job, error, "the on_dead hook failed");
     fn progress_unsupported(queue: &str) =>
@@ -87,6 +93,12 @@ events! {
         tracing::warn!(target: "mtaio::jobs", queue, error = %mtaio_core::with_causes(error), "a call to the job store failed and will be retried");
     fn workers_stopped(queue: &str, error: &StoreError) =>
         tracing::error!(target: "mtaio::jobs", queue, error = %mtaio_core::with_causes(error), "workers are stopping after a permanent error of the job store");
+    #[cfg(feature = "admin")]
+    fn admin_action_started(queue: &str, action: &str, filter: &str) =>
+        tracing::info!(target: "mtaio::jobs", queue, action, filter = %filter, "an admin action started in the background");
+    #[cfg(feature = "admin")]
+    fn admin_action_ended(queue: &str, action: &str, filter: &str, changed: usize, outcome: &str, error: Option<&str>) =>
+        tracing::info!(target: "mtaio::jobs", queue, action, filter = %filter, changed, outcome, error, "an admin action ended");
     #[cfg(feature = "schedule")]
     fn schedule_failed(queue: &str, schedule: &str, error: &str) =>
         tracing::warn!(target: "mtaio::jobs", queue, schedule, error, "a schedule failed to push its job and will retry");

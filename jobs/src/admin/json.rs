@@ -1,4 +1,4 @@
-//! The JSON of queues, groups and jobs. The keys are public API: see docs/jobs/jobs_admin.md.
+//! The JSON of queues, groups and jobs. The keys are public API: see `json.md`.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 
 use super::reply::Failure;
-use crate::features::Features;
 use crate::queue::Shared;
+use crate::queue::features::Features;
 use crate::select::Action;
 use crate::store::{Counts, QueueInfo, StoreError};
 use crate::sync::lock;
@@ -67,7 +67,7 @@ const fn priority_name(priority: Priority) -> &'static str {
     }
 }
 
-fn seconds(time: Option<Duration>) -> Option<f64> {
+pub(super) fn seconds(time: Option<Duration>) -> Option<f64> {
     time.map(|time| time.as_secs_f64())
 }
 
@@ -77,7 +77,7 @@ pub(super) fn seconds_between(start: SystemTime, end: SystemTime) -> f64 {
 }
 
 pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
-    let Features { control, groups, steps, lifecycle, repair } = queue.features;
+    let Features { control, groups, steps, lifecycle, repair, .. } = queue.features;
     let error = counts.as_ref().err().map(|failure| &failure.message);
     let counts = counts.as_ref().ok();
     let by_state = counts.map(|Counts { waiting, running, delayed, dead, .. }| {

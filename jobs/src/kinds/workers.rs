@@ -9,8 +9,8 @@ use mtaio_core::{CancellationToken, ConfigError};
 
 use super::{JobKind, Jobs, Kind};
 use crate::RunReport;
-use crate::job::BoxFuture;
 use crate::run::{Observer, Pool, Until};
+use crate::sync::BoxFuture;
 
 /// Starts a schedule, which runs until the result is dropped.
 type StartSchedule = Box<dyn FnOnce() -> Result<Box<dyn Send>, ConfigError> + Send>;
@@ -25,7 +25,8 @@ type StartSchedule = Box<dyn FnOnce() -> Result<Box<dyn Send>, ConfigError> + Se
 /// A job is only taken when a worker is free for it, so its timeout never runs while it waits. A free worker goes to the kind
 /// that has jobs ready and the fewest running. A running job counts 1, 4 or 16 if its kind's
 /// [priority](JobKind::PRIORITY) is high, normal or low. Ties go to the kind that has waited longest, less 0, 30 or 60 s, so
-/// no kind starves, even with one worker.
+/// no kind starves, even with one worker. But with fewer workers than busy kinds, a lower priority may
+/// start only one job in that time.
 ///
 /// Running jobs are never interrupted, so slow jobs can fill the pool. [Cap](crate::JobQueueBuilder::max_running) their
 /// kind, or give it [a pool of its own](Self::only).
@@ -173,7 +174,11 @@ impl<C: Clone + Send + Sync + 'static> Workers<C> {
             let run = kind.run.as_ref()?;
             let member = pool.join(kind.name, kind.priority);
             kind.metrics.joined(&pool);
-            Some(run(self.context.clone()).run(member, self.drain))
+            Some(run(self.context.clone()).run(
+                member,
+                Arc::clone(&self.jobs.around_attempt),
+                self.drain,
+            ))
         });
         runs.collect()
     }

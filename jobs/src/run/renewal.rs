@@ -8,10 +8,11 @@ use std::time::Duration;
 use event_listener::Event;
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
+use super::chunk_size::ChunkSize;
 use super::link::Link;
-use super::running::Running;
-use crate::queue::Shared;
-use crate::store::{Hold, StoreError, Update};
+use crate::attempt::Running;
+use crate::queue::{Attempts, Shared};
+use crate::store::{StoreError, Update};
 use crate::sync::lock;
 
 /// The maximum time between renewals, even for long leases. On a store without [`Control`](crate::store::Feature::Control),
@@ -30,7 +31,7 @@ const MAX_BATCH: usize = 1_000;
 
 /// The attempts in progress, by fencing token.
 #[derive(Default)]
-pub(crate) struct Leases {
+pub(super) struct Leases {
     attempts: Mutex<BTreeMap<u64, Arc<Running>>>,
     inserted: Event,
 }
@@ -61,10 +62,6 @@ impl Leases {
         lock(&self.attempts).is_empty()
     }
 
-    pub(crate) fn oldest_start(&self) -> Option<Instant> {
-        lock(&self.attempts).values().next().map(|running| running.taken_at)
-    }
-
     /// The attempts that have not lost their jobs, each with the time of its take or last renewal.
     fn held(&self) -> Vec<(Arc<Running>, Instant)> {
         let attempts = lock(&self.attempts);
@@ -92,6 +89,7 @@ impl Leases {
         let interval = (queue.info.lease / 3).min(MAX_INTERVAL);
         // This spaces out the retries of a renewal that fails.
         let mut not_before = Instant::ZERO;
+        let mut updater = Updater::default();
         loop {
             let renew_at = self.oldest_lease().await.saturating_add(interval).max(not_before);
             let now = rt.now();
@@ -104,7 +102,7 @@ impl Leases {
                 let update = running.update();
                 (running, update)
             });
-            if let Err(error) = send_updates(queue, updates.collect()).await {
+            if let Err(error) = updater.send(queue, updates.collect()).await {
                 link.store_failed(queue, error);
             }
         }
@@ -116,6 +114,7 @@ impl Leases {
             return pending().await;
         }
         let rt = &queue.info.rt;
+        let mut updater = Updater::default();
         loop {
             self.oldest_lease().await;
             let (now, interval) = (rt.now(), rt.sleep(CHECK_INTERVAL));
@@ -125,7 +124,7 @@ impl Leases {
                 let update = running.update();
                 (running, Update { renews: update.progress.is_some(), ..update })
             });
-            if let Err(error) = send_updates(queue, updates.collect()).await {
+            if let Err(error) = updater.send(queue, updates.collect()).await {
                 link.store_failed(queue, error);
             }
             interval.await;
@@ -133,33 +132,60 @@ impl Leases {
     }
 }
 
-/// Sends updates to the store, and records its replies in the attempts.
-pub(super) async fn send_updates(
-    queue: &Shared,
-    updates: Vec<(Arc<Running>, Update)>,
-) -> Result<(), StoreError> {
-    for batch in updates.chunks(MAX_BATCH) {
-        let sent_at = queue.info.rt.now();
-        let holds = call_store(queue, batch).await?;
-        if holds.len() != batch.len() {
-            return Err(StoreError::unavailable("the store returned the wrong number of results"));
-        }
-        for ((running, update), hold) in batch.iter().zip(holds) {
-            running.record_reply(update, sent_at, hold);
-        }
+impl Attempts for Leases {
+    fn oldest_start(&self) -> Option<Instant> {
+        lock(&self.attempts).values().next().map(|running| running.taken_at)
     }
-    Ok(())
 }
 
-async fn call_store(
-    queue: &Shared,
-    batch: &[(Arc<Running>, Update)],
-) -> Result<Vec<Hold>, StoreError> {
-    let Shared { store, info, features, .. } = queue;
-    if features.control {
-        return store.update(info, batch.iter().map(|(_, update)| update.clone()).collect()).await;
+/// Sends updates in chunks that the store can handle.
+pub(super) struct Updater(ChunkSize);
+
+impl Default for Updater {
+    fn default() -> Self {
+        Self(ChunkSize::up_to(MAX_BATCH))
     }
-    let starts = batch.iter().map(|(_, update)| update.start.clone()).collect();
-    let renewed = store.renew(info, starts).await?;
-    Ok(renewed.into_iter().map(|is_held| if is_held { Hold::Held } else { Hold::Lost }).collect())
+}
+
+impl Updater {
+    /// Sends updates to the store, and records its replies in the attempts.
+    pub(super) async fn send(
+        &mut self,
+        queue: &Shared,
+        updates: Vec<(Arc<Running>, Update)>,
+    ) -> Result<(), StoreError> {
+        let mut rest = &updates[..];
+        let mut accepted = None;
+        while !rest.is_empty() {
+            let len = rest.len().min(self.0.get());
+            let result = send_chunk(queue, &rest[..len]).await;
+            self.0.record(len, result.is_ok());
+
+            let has_grown = accepted.take().is_some_and(|accepted| len > accepted);
+            match result {
+                Ok(()) => {
+                    accepted = Some(len);
+                    rest = &rest[len..];
+                }
+                // The caller would start over, and might never get to the last updates.
+                Err(error) if has_grown && !error.is_permanent() => {
+                    queue.increment(|stats| &mut stats.store_errors);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn send_chunk(queue: &Shared, chunk: &[(Arc<Running>, Update)]) -> Result<(), StoreError> {
+    let sent_at = queue.info.rt.now();
+    let holds = queue.update(chunk.iter().map(|(_, update)| update.clone()).collect()).await?;
+    if holds.len() != chunk.len() {
+        return Err(StoreError::unavailable("the store returned the wrong number of results"));
+    }
+    for ((running, update), hold) in chunk.iter().zip(holds) {
+        running.record_reply(update, sent_at, hold);
+    }
+    Ok(())
 }

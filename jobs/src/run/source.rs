@@ -6,13 +6,12 @@ use std::sync::{Arc, OnceLock};
 
 use futures_channel::oneshot;
 use mtaio_core::pipeline::{Outcome, Source};
-use mtaio_runtime::RuntimeExt;
+use mtaio_runtime::{Ambient, RuntimeExt};
 
-use super::attempt::{Attempt, Conclusion};
 use super::keeper::Until;
-use super::link::{self, Handed, Message};
+use super::link::Message;
 use super::session::{Detached, Session};
-use super::watch::{Stop, stopped};
+use crate::attempt::{self, Attempt, Conclusion, Handed, Stop, stopped};
 use crate::queue::Shared;
 use crate::store::StoreError;
 use crate::sync::lock;
@@ -35,6 +34,9 @@ pub struct Receipt {
 ///
 /// When a job times out, goes to [sleep](crate::JobExt::sleep) or exceeds the grace period of a cancellation, the pipeline
 /// drops its work and reports it as lost. The queue stores the proper outcome.
+///
+/// An [`on_cancel`](crate::JobQueueBuilder::on_cancel) handler runs in a task outside the pipeline.
+/// The pipeline may wait for it before it takes more jobs.
 impl<T: Send + 'static> Source for JobQueue<T> {
     type Item = Job<T>;
     type Receipt = Receipt;
@@ -45,7 +47,7 @@ impl<T: Send + 'static> Source for JobQueue<T> {
     }
 
     async fn take_batch(&self, max: usize) -> Result<Vec<(Job<T>, Receipt)>, StoreError> {
-        let session = self.shared.session();
+        let session = shared_session(&self.shared);
         loop {
             let (mut jobs, mut hooks) = (Vec::new(), Vec::new());
             for job in session.receive(max.max(1)).await? {
@@ -92,16 +94,25 @@ impl<T: Send + 'static> Source for JobQueue<T> {
     }
 }
 
-/// The task that calls the hook for a dead job, and then reports the outcome.
+/// The task that calls `on_dead` or `on_cancel`, and then reports the outcome.
 type HookTask = Detached<()>;
 
-impl<T: 'static> JobQueue<T> {
-    /// If the job must not run, this reports the outcome and returns an error.
+impl<T: Send + 'static> JobQueue<T> {
+    /// If the job is not for the pipeline, this reports the outcome and returns an error.
     fn begin(
         &self,
         session: &Arc<Session>,
         job: Handed,
     ) -> Result<(Job<T>, Receipt), Option<HookTask>> {
+        if let Some(undo) = self.on_cancel.clone().filter(|_| job.1.is_undoing()) {
+            let begin = attempt::bind(self, move |job| undo.call(Box::new(job)));
+            let undoing = attempt::run_attempt(&self.shared, job, begin);
+            let session = Arc::clone(session);
+            let report = async move { session.0.report(undoing.await) };
+            let spawn = || self.shared.info.rt.spawn_named("job", report);
+            return Err(Some(Detached(Some(Ambient::current().without_deadline().enter(spawn)))));
+        }
+
         let (started, running) = job;
         let mut attempt = Attempt::new(&self.shared, &started, running);
         let begun = catch_unwind(AssertUnwindSafe(|| attempt.begin(self, started)));
@@ -140,7 +151,7 @@ impl Session {
     fn conclude(
         self: &Arc<Self>,
         attempt: &Attempt,
-        outcome: link::Outcome,
+        outcome: attempt::Outcome,
         waiter: Option<oneshot::Sender<()>>,
     ) -> Option<HookTask> {
         let outcome = match attempt.conclude(outcome) {
@@ -189,15 +200,15 @@ impl Drop for Request<'_> {
     }
 }
 
-impl Shared {
-    /// The session that all pipelines share. It ends when the last receipt is dropped.
-    fn session(self: &Arc<Self>) -> Arc<Session> {
-        let mut current = lock(&self.session);
-        if let Some(session) = current.upgrade().filter(|session| !session.0.jobs.is_closed()) {
-            return session;
-        }
-        let (session, _keeper) = Session::start(self, Until::Stopped, None);
-        *current = Arc::downgrade(&session);
-        session
+/// The session that all pipelines share. It ends when the last receipt is dropped.
+fn shared_session(queue: &Arc<Shared>) -> Arc<Session> {
+    let mut current = lock(&queue.session);
+    let session =
+        current.as_ref().and_then(|session| session.upgrade()?.downcast::<Session>().ok());
+    if let Some(session) = session.filter(|session| !session.0.jobs.is_closed()) {
+        return session;
     }
+    let (session, _keeper) = Session::start(queue, Until::Stopped, None);
+    *current = Some(Arc::<Session>::downgrade(&session));
+    session
 }

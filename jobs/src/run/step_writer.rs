@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_channel::oneshot;
 use mtaio_core::queue::Queue;
 use mtaio_runtime::{Runtime, RuntimeExt};
 
 use super::link::Link;
-use super::renewal::send_updates;
-use super::running::Running;
+use super::renewal::Updater;
+use crate::attempt::{Running, Write};
 use crate::queue::Shared;
-use crate::store::{StoreError, StoredStep, Update};
+use crate::store::{StoreError, Update};
 
 /// A batch ends when it reaches either of these.
 const BATCH_STEPS: usize = 256;
@@ -22,15 +21,9 @@ const BATCH_BYTES: usize = 1 << 20;
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-pub(super) struct Write {
-    pub(super) running: Arc<Running>,
-    pub(super) step: StoredStep,
-    /// Dropped without a reply if the attempt is over.
-    pub(super) reply: oneshot::Sender<Result<(), Arc<StoreError>>>,
-}
-
 /// Stores steps until `writes` is closed.
 pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &Link) {
+    let mut updater = Updater::default();
     while let Ok(first) = writes.get().await {
         let mut bytes = first.step.value.len();
         let mut batch = vec![first];
@@ -39,7 +32,7 @@ pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &L
             bytes += write.step.value.len();
             batch.push(write);
         }
-        let result = store(&mut batch, queue, link).await;
+        let result = store(&mut batch, &mut updater, queue, link).await;
         for Write { running, step, reply } in batch {
             if running.is_over() {
                 continue;
@@ -54,13 +47,18 @@ pub(super) async fn keep_writing(writes: &Queue<Write>, queue: &Shared, link: &L
 }
 
 /// Retries for as long as a lease lasts, because a step that isn't stored has to run again.
-async fn store(batch: &mut Vec<Write>, queue: &Shared, link: &Link) -> Result<(), Arc<StoreError>> {
+async fn store(
+    batch: &mut Vec<Write>,
+    updater: &mut Updater,
+    queue: &Shared,
+    link: &Link,
+) -> Result<(), Arc<StoreError>> {
     let rt = &queue.info.rt;
     let retry_until = rt.now().saturating_add(queue.info.lease);
     let mut backoff = MIN_BACKOFF;
     loop {
         batch.retain(|write| !write.running.is_over());
-        match send_updates(queue, updates(batch)).await {
+        match updater.send(queue, updates(batch)).await {
             Ok(()) => return Ok(()),
             Err(error) if error.is_permanent() || rt.now() >= retry_until => {
                 queue.increment(|stats| &mut stats.store_errors);

@@ -1,7 +1,6 @@
 //! Bulk actions on the jobs that match a filter.
 
 mod action;
-mod criteria;
 mod errors;
 mod scan;
 
@@ -12,11 +11,11 @@ use std::time::Duration;
 pub(crate) use self::action::Action;
 #[cfg(feature = "admin")]
 pub(crate) use self::action::Progress;
-pub(crate) use self::criteria::Criteria;
 pub use self::errors::{ErrorCount, ErrorSummary};
 pub(crate) use self::scan::Scan;
 use crate::JobQueue;
 use crate::queue::Shared;
+pub(crate) use crate::queue::criteria::Criteria;
 #[cfg(doc)]
 use crate::store::Feature;
 use crate::store::{DelayReason, JobState, StoreError};
@@ -96,7 +95,7 @@ impl Selection {
 
     /// Selects only the jobs whose last error has this [pattern](ErrorCount::pattern) in the [summary](Self::errors).
     pub fn error_pattern(mut self, pattern: impl Into<String>) -> Self {
-        self.criteria.error_pattern = Some(pattern.into());
+        self.criteria.error_patterns = vec![pattern.into()];
         self
     }
 
@@ -142,7 +141,8 @@ impl Selection {
 
     /// [Cancels](JobQueue::cancel) the jobs.
     ///
-    /// A job that starts just after it was last checked is cancelled as a running job. To rule that out,
+    /// A job that has left the selected state, for example because it has started, is spared. That
+    /// needs [`Feature::Conditions`], and on PostgreSQL schema version 5. Otherwise,
     /// [pause](JobQueue::pause) the queue first.
     pub async fn cancel(&self) -> Result<usize, StoreError> {
         self.apply(Action::Cancel, |_| {}).await
@@ -150,8 +150,8 @@ impl Selection {
 
     /// [Removes](JobQueue::remove) the jobs.
     ///
-    /// With [`Feature::Lifecycle`], a dead job that someone else retries in the meantime is never removed. In other states,
-    /// the same race exists as for [`cancel`](Self::cancel).
+    /// Like [`cancel`](Self::cancel), it spares a job that has left the selected state. For dead
+    /// jobs, [`Feature::Lifecycle`] is enough.
     pub async fn remove(&self) -> Result<usize, StoreError> {
         self.apply(Action::Remove, |_| {}).await
     }

@@ -1,0 +1,366 @@
+use std::error::Error;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mtaio_core::ConfigError;
+use mtaio_core::cache::{Codec, Json};
+use mtaio_core::callback::Callback;
+use mtaio_core::limit::Rate;
+use mtaio_core::time::Backoff;
+use mtaio_runtime::{DynRuntime, Runtime};
+
+use super::cancel_handler::CancelHandler;
+use super::dead_hook::DeadHook;
+use super::settings::Settings;
+use super::{Common, Shared};
+use crate::store::JobStore;
+use crate::{FailedJob, JobQueue};
+
+/// Settings of a [`JobQueue`]. See [`JobQueue::builder`].
+#[must_use = "a builder does nothing until `build`"]
+#[derive(Debug)]
+pub struct JobQueueBuilder<T, C = Json> {
+    name: String,
+    codec: C,
+    pub(crate) settings: Settings,
+    on_dead: Option<DeadHook<T>>,
+    pub(crate) on_cancel: Option<CancelHandler>,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T, C: Clone> Clone for JobQueueBuilder<T, C> {
+    fn clone(&self) -> Self {
+        Self {
+            name: self.name.clone(),
+            codec: self.codec.clone(),
+            settings: self.settings.clone(),
+            on_dead: self.on_dead.clone(),
+            on_cancel: self.on_cancel.clone(),
+            value: PhantomData,
+        }
+    }
+}
+
+impl<T> JobQueueBuilder<T> {
+    pub(crate) fn new(name: String) -> Self {
+        Self {
+            name,
+            codec: Json,
+            settings: Settings::default(),
+            on_dead: None,
+            on_cancel: None,
+            value: PhantomData,
+        }
+    }
+
+    pub(crate) fn with_settings(name: &str, settings: Settings) -> Self {
+        Self { settings, ..Self::new(name.to_owned()) }
+    }
+
+    /// Returns the settings, for queues of any type.
+    pub(crate) fn into_defaults(self) -> Result<Settings, ConfigError> {
+        if self.on_cancel.is_some() {
+            return Err(ConfigError::new(
+                "on_cancel",
+                "a default handler",
+                "a handler for one kind",
+            ));
+        }
+        match self.on_dead {
+            Some(_) => Err(ConfigError::new("on_dead", "a default hook", "a hook for one kind")),
+            None => Ok(self.settings),
+        }
+    }
+}
+
+impl<T, C> JobQueueBuilder<T, C> {
+    /// Sets how values are stored. Default: [`Json`], so that new fields can be added.
+    ///
+    /// The codec only applies to the job's value. Results, steps and cursors are always plain JSON, and headers, progress
+    /// and error messages bypass it too. **A codec that encrypts protects none of them.**
+    pub fn codec<D: Codec<T>>(self, codec: D) -> JobQueueBuilder<T, D> {
+        let Self { name, settings, on_dead, on_cancel, value, .. } = self;
+        JobQueueBuilder { name, codec, settings, on_dead, on_cancel, value }
+    }
+
+    /// Sets how many attempts a job gets before it becomes a [dead job](JobQueue::dead). Default: 20, which takes about
+    /// 6 hours.
+    ///
+    /// An attempt counts as soon as the store has handed out the job, even if the process dies or the reply is lost. So
+    /// with a limit of 1, a job can die without ever having run.
+    #[doc(alias = "dead letter")]
+    pub const fn max_attempts(mut self, attempts: u32) -> Self {
+        self.settings.max_attempts = attempts;
+        self
+    }
+
+    /// Sets the delay between attempts. A [`RetryAfter`](crate::RetryAfter) error, or a rejection by one of mtaio's rate
+    /// limiters or circuit breakers, can extend it to up to an hour.
+    /// Default: exponential from 1 s to 1 h, with [`Jitter::Equal`](mtaio_core::time::Jitter::Equal).
+    pub const fn backoff(mut self, backoff: Backoff) -> Self {
+        self.settings.backoff = backoff;
+        self
+    }
+
+    /// Sets how long an unresponsive process keeps its jobs. The lease of a running job is renewed automatically, so jobs
+    /// may take longer than this. Default: 30 s.
+    #[doc(alias = "visibility timeout")]
+    pub const fn lease(mut self, lease: Duration) -> Self {
+        self.settings.lease = lease;
+        self
+    }
+
+    /// Sets how many jobs the queue can hold, not counting dead ones. Further pushes are rejected. Default:
+    /// 1,000,000.
+    pub const fn max_jobs(mut self, jobs: u64) -> Self {
+        self.settings.max_jobs = jobs;
+        self
+    }
+
+    /// Sets the number of dead jobs at which new jobs are rejected. Default: 10,000, or no limit if dead jobs are removed
+    /// [by age](Self::remove_dead_after) or [by number](Self::remove_dead_above).
+    pub const fn max_dead(mut self, jobs: u64) -> Self {
+        self.settings.max_dead = Some(jobs);
+        self
+    }
+
+    /// [Removes](JobQueue::remove) jobs that have been dead for this long. Default: they stay until you retry or remove them.
+    ///
+    /// Instances that run workers check this every 5 s. Dead jobs then no longer make the queue reject pushes, unless you also
+    /// set [`max_dead`](Self::max_dead) or [`max_dead_per_group`](Self::max_dead_per_group).
+    #[doc(alias("retention", "prune"))]
+    pub const fn remove_dead_after(mut self, time: Duration) -> Self {
+        self.settings.remove_dead_after = Some(time);
+        self
+    }
+
+    /// Keeps this many dead jobs, and removes the oldest of any more. Otherwise like
+    /// [`remove_dead_after`](Self::remove_dead_after), with which it can be combined. Default: all are kept.
+    pub const fn remove_dead_above(mut self, jobs: u64) -> Self {
+        self.settings.remove_dead_above = Some(jobs);
+        self
+    }
+
+    /// Sets the maximum size of an encoded job in bytes. Default: 256 KiB.
+    pub const fn max_size(mut self, bytes: usize) -> Self {
+        self.settings.max_size = bytes;
+        self
+    }
+
+    /// Sets the deduplication window: how long the [id](crate::Push::id) of a finished job is remembered, and how many ids
+    /// at most. Above `max_ids`, those closest to expiry are forgotten early. Default: 24 h and 1,000,000 ids.
+    #[doc(alias = "deduplication window")]
+    pub const fn remember(mut self, time: Duration, max_ids: u64) -> Self {
+        self.settings.remember = time;
+        self.settings.max_remembered = max_ids;
+        self
+    }
+
+    /// Runs a cancelled job again if it has [steps](crate::JobExt::step), so that it can undo them. By default, such a job
+    /// ends and its steps are deleted.
+    ///
+    /// That run sees the cancellation from its start, and has the queue's timeout and retries. The job ends as cancelled
+    /// once the handler returns `Ok` or [`JobError::Cancelled`](crate::JobError::Cancelled), and becomes a dead job if it
+    /// keeps failing. The setting is stored with a job's steps, so it applies whichever instance cancels the job.
+    /// [`remove`](JobQueue::remove) never runs anything.
+    ///
+    /// If the queue also has [`on_cancel`](Self::on_cancel), that handler runs instead, and skips
+    /// the undo steps that the main handler has already stored.
+    #[deprecated(since = "0.1.0", note = "use `on_cancel`, as UPGRADING.md describes")]
+    #[doc(hidden)]
+    pub const fn compensate_on_cancel(mut self) -> Self {
+        self.settings.compensate_on_cancel = true;
+        self
+    }
+
+    /// Limits how long an attempt may run. A job can [override](crate::Push::timeout) it. Default: no limit.
+    ///
+    /// The limit is the handler's [deadline](mtaio_core::time::Deadline), so timeouts and policies inside it respect it. At the
+    /// deadline the handler is dropped, and the attempt has failed. A pipeline's stages are dropped too, but don't see the
+    /// deadline.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.settings.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the age at which a job that fails or snoozes becomes a dead job, even if it has attempts left. Default: no limit.
+    ///
+    /// The age counts from the push, so it includes any delay or sleep. It never prevents an attempt from starting.
+    pub const fn max_age(mut self, age: Duration) -> Self {
+        self.settings.max_age = Some(age);
+        self
+    }
+
+    /// Makes a job a dead job, without running it, if an attempt would start more than this long after the job was first due.
+    /// Default: no limit.
+    ///
+    /// Use it for work that is useless when it is late, such as mailing a sign-in link. It also applies to retries, but not
+    /// to a job that has stored a [step](crate::JobExt::step). Set it where jobs are pushed too, or the time counts from the
+    /// push instead of from the end of its delay.
+    ///
+    /// A job is never due before its push, even with [`at`](crate::Push::at) in the past. To drop a
+    /// schedule's missed runs, use its `skip_after`.
+    #[doc(alias = "ttl")]
+    pub const fn expire_after(mut self, time: Duration) -> Self {
+        self.settings.expire_after = Some(time);
+        self
+    }
+
+    /// Caps the delay that an error can request, as with [`RetryAfter`](crate::RetryAfter). Default: 1 h.
+    pub const fn max_retry_after(mut self, delay: Duration) -> Self {
+        self.settings.max_retry_after = delay;
+        self
+    }
+
+    /// [Snoozes](crate::JobExt::snooze) a job that fails because one of mtaio's circuit breakers or limiters rejected a call, so
+    /// that the rejection costs no attempt. Default: off.
+    ///
+    /// The job waits as long as it would after a failure. Set [`max_age`](Self::max_age) to end endless snoozing.
+    pub const fn snooze_when_rejected(mut self) -> Self {
+        self.settings.snooze_when_rejected = true;
+        self
+    }
+
+    /// Sets how long a handler may keep running after its job was [cancelled](crate::JobExt::cancelled). Then it is dropped.
+    /// Default: 5 s.
+    ///
+    /// With [`on_cancel`](Self::on_cancel), a step that has begun may finish however long it takes.
+    pub const fn cancel_grace(mut self, time: Duration) -> Self {
+        self.settings.cancel_grace = time;
+        self
+    }
+
+    /// Sets the maximum size of an encoded [result](crate::JobExt::set_result) in bytes. Default: 64 KiB.
+    pub const fn max_result_size(mut self, bytes: usize) -> Self {
+        self.settings.max_result_size = bytes;
+        self
+    }
+
+    /// Sets how many bytes the results of all jobs may take together. Above this limit, those closest to expiry are evicted.
+    /// Default: 64 MiB.
+    pub const fn max_result_bytes(mut self, bytes: u64) -> Self {
+        self.settings.max_result_bytes = bytes;
+        self
+    }
+
+    /// Sets how many [steps](crate::JobExt::step) and sleeps one job may have. Default: 1,000.
+    pub const fn max_steps(mut self, steps: usize) -> Self {
+        self.settings.max_steps = steps;
+        self
+    }
+
+    /// Sets how many bytes one job's steps and cursor may take together, including their names. Default: 1 MiB.
+    pub const fn max_step_bytes(mut self, bytes: usize) -> Self {
+        self.settings.max_step_bytes = bytes;
+        self
+    }
+
+    /// Caps how many of the queue's jobs run concurrently, across all instances. Default: no cap.
+    #[doc(alias = "global concurrency")]
+    pub const fn max_running(mut self, jobs: u64) -> Self {
+        self.settings.groups.max_running = Some(jobs);
+        self
+    }
+
+    /// Caps how many jobs of one [group](crate::Push::group) run concurrently, across all instances. Default: no cap.
+    ///
+    /// For this and the other per-group settings, the jobs without a group form one more group.
+    pub const fn max_running_per_group(mut self, jobs: u64) -> Self {
+        self.settings.groups.max_running_per_group = Some(jobs);
+        self
+    }
+
+    /// Sets how many jobs one group can hold, not counting dead ones. Further pushes to it are rejected. Default: no limit.
+    pub const fn max_jobs_per_group(mut self, jobs: u64) -> Self {
+        self.settings.groups.max_jobs_per_group = Some(jobs);
+        self
+    }
+
+    /// Sets the number of dead jobs at which a group's new jobs are rejected. Other groups can then keep pushing, even beyond
+    /// [`max_dead`](Self::max_dead). Default: no limit.
+    pub const fn max_dead_per_group(mut self, jobs: u64) -> Self {
+        self.settings.groups.max_dead_per_group = Some(jobs);
+        self
+    }
+
+    /// Limits how often the attempts of one group start, across all instances. A job that waits for its turn holds no worker.
+    /// Default: no limit.
+    #[doc(alias = "rate limit")]
+    pub const fn rate_per_group(mut self, rate: Rate) -> Self {
+        self.settings.rate_per_group = Some(rate);
+        self
+    }
+
+    /// Sets how many attempts an idle group may start together under its [rate](Self::rate_per_group). Default: 1.
+    pub const fn burst_per_group(mut self, attempts: u32) -> Self {
+        self.settings.burst_per_group = attempts;
+        self
+    }
+
+    /// Sets how long the next job of a lower [priority](crate::Push::priority) waits before it takes turns with higher ones.
+    /// Default: 1 min.
+    pub const fn max_priority_wait(mut self, time: Duration) -> Self {
+        self.settings.groups.max_priority_wait = time;
+        self
+    }
+
+    /// Calls `hook` when a job is about to become a dead job, including one whose last attempt was ended by a crash.
+    ///
+    /// The hook runs in the worker's process, before the outcome is stored, so it is called at least once. It is not
+    /// called for a job that was cancelled, or that the handler has already finished in a transaction. It gets 30 s. If
+    /// it fails, panics or times out, that is logged and the job dies anyway. If the process keeps crashing during the hook,
+    /// the hook is eventually skipped. If a shutdown interrupts it, only the hook runs again.
+    ///
+    /// Use it for alerts. A dead job can still be retried, so undo its work in
+    /// [`on_cancel`](Self::on_cancel) instead.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio_jobs::{FailedJob, JobQueue};
+    ///
+    /// let builder = JobQueue::<String>::builder("mails").on_dead(async |job: FailedJob<String>| {
+    ///     eprintln!("no mail for {:?}: {}", job.value, job.error);
+    ///     anyhow::Ok(())
+    /// });
+    /// ```
+    #[doc(alias = "discard")]
+    pub fn on_dead<F, E>(mut self, hook: F) -> Self
+    where
+        T: 'static,
+        F: Callback<FailedJob<T>, Output = Result<(), E>> + Send + Sync + 'static,
+        F::Future: Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        self.on_dead = Some(DeadHook::new(hook));
+        self
+    }
+
+    /// Builds the queue. Queues can share a store: pass clones of it.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if a setting is out of range, or needs a [feature](crate::store::Feature) that the store lacks.
+    pub fn build<R: Runtime>(self, rt: &R, store: impl JobStore) -> Result<JobQueue<T>, ConfigError>
+    where
+        C: Codec<T>,
+    {
+        self.build_shared(&DynRuntime::new(rt), Arc::new(store), &Common::default())
+    }
+
+    /// Builds a queue that may share its store with others.
+    pub(crate) fn build_shared(
+        self,
+        rt: &DynRuntime,
+        store: Arc<dyn JobStore>,
+        common: &Common,
+    ) -> Result<JobQueue<T>, ConfigError>
+    where
+        C: Codec<T>,
+    {
+        let Self { name, codec, settings, on_dead, on_cancel, .. } = self;
+        let shared = Shared::new(name, settings, rt, store, common)?;
+        Ok(JobQueue { shared, prepare: None, codec: Arc::new(codec), on_dead, on_cancel })
+    }
+}

@@ -1,0 +1,224 @@
+//! The typed queue: its settings, and pushing, inspecting and controlling its jobs.
+
+pub(crate) mod builder;
+pub(crate) mod cancel_handler;
+mod control;
+pub(crate) mod criteria;
+pub(crate) mod dead_hook;
+pub(crate) mod error_pattern;
+pub(crate) mod fallback;
+pub(crate) mod features;
+pub(crate) mod group;
+pub(crate) mod internal;
+pub(crate) mod list;
+mod observed;
+pub(crate) mod push;
+pub(crate) mod push_all;
+pub(crate) mod push_hook;
+pub(crate) mod settings;
+mod shared;
+pub(crate) mod stats;
+pub(crate) mod status;
+mod waiters;
+
+use std::fmt;
+use std::sync::Arc;
+
+use mtaio_core::cache::{Codec, CodecError};
+
+use self::cancel_handler::CancelHandler;
+use self::dead_hook::DeadHook;
+pub(crate) use self::observed::Attempts;
+use self::push::Prepare;
+pub(crate) use self::shared::{Common, Shared};
+use crate::store::{Counts, DeadJob, StoreError};
+use crate::{JobQueueBuilder, JobStats, Push};
+
+/// A durable queue of jobs of type `T`. Clones refer to the same queue.
+///
+/// Queues with the same name in the same store also share their jobs, even across processes if the store is a server.
+#[doc(alias = "background jobs")]
+#[doc(alias = "task queue")]
+#[doc(alias = "outbox")]
+pub struct JobQueue<T> {
+    pub(crate) shared: Arc<Shared>,
+    /// Set for the queue of a kind, to notice pushes that skip it.
+    pub(crate) prepare: Option<Prepare<T>>,
+    pub(crate) codec: Arc<dyn Codec<T>>,
+    pub(crate) on_dead: Option<DeadHook<T>>,
+    pub(crate) on_cancel: Option<CancelHandler>,
+}
+
+impl<T: 'static> JobQueue<T> {
+    /// Returns a builder for the queue with this name, which has 1 to 200 bytes.
+    ///
+    /// Values are stored as [`Json`](mtaio_core::cache::Json), unless you set another
+    /// [`codec`](JobQueueBuilder::codec).
+    pub fn builder(name: impl Into<String>) -> JobQueueBuilder<T> {
+        JobQueueBuilder::new(name.into())
+    }
+
+    /// Pushes a job. It is stored once the returned [`Push`] has been awaited successfully.
+    ///
+    /// # Errors
+    ///
+    /// [`PushError`](crate::PushError) if the queue is full, the job is too large, or the store can't be reached.
+    pub const fn push<'a>(&'a self, job: &'a T) -> Push<'a, T> {
+        Push::new(Some(self), job)
+    }
+}
+
+impl<T> JobQueue<T> {
+    /// Returns the name of the queue.
+    pub fn name(&self) -> &str {
+        self.shared.info.name()
+    }
+
+    /// Returns the queue's statistics, without waiting for the store.
+    ///
+    /// The gauges are as of this process's last call to the store. For 15 minutes after each call of this method, a
+    /// background task refreshes them every 2 s, so they follow the store on any instance that is being monitored. For an
+    /// exact result on demand, use [`counts`](Self::counts).
+    pub fn stats(&self) -> JobStats {
+        self.shared.watch();
+        self.shared.stats()
+    }
+
+    /// Counts the jobs in the store.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses nothing.
+    pub async fn counts(&self) -> Result<Counts, StoreError> {
+        self.shared.counts().await
+    }
+
+    /// Returns up to `limit` dead jobs, in the order in which they died. For the next page, pass the
+    /// [`number`](DeadJob::number) of the last one as `after`; 0 starts at the first.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses nothing.
+    #[doc(alias = "dead letter queue")]
+    pub async fn dead(&self, after: u64, limit: usize) -> Result<Vec<DeadJob>, StoreError> {
+        self.shared.store.dead(&self.shared.info, after, limit).await
+    }
+
+    /// Decodes the value of a dead job.
+    ///
+    /// # Errors
+    ///
+    /// [`CodecError`] if the bytes are not a `T`, which may be why the job is dead.
+    pub fn decode(&self, job: &DeadJob) -> Result<T, CodecError>
+    where
+        T: 'static,
+    {
+        self.codec.decode(&job.payload)
+    }
+
+    /// Requeues a dead job with a fresh set of attempts. Returns `false` if there is no dead job with this id.
+    ///
+    /// The job resumes after its completed [steps](crate::JobExt::step). To start over, use [`restart`](Self::restart).
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the job may or may not have been requeued.
+    #[doc(alias = "redrive")]
+    #[doc(alias = "requeue")]
+    pub async fn retry(&self, id: &str) -> Result<bool, StoreError> {
+        self.shared.retry(id).await
+    }
+
+    /// Requeues all jobs that are currently dead, in the order in which they died. Returns how many there were.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached. Some jobs may have been requeued by then.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, some jobs may have been requeued.
+    pub async fn retry_all(&self) -> Result<usize, StoreError> {
+        let Shared { store, info, .. } = &*self.shared;
+        self.shared.each_dead_page(|ids| store.repeat(info, ids)).await
+    }
+
+    /// The former name of [`retry`](Self::retry).
+    #[deprecated(since = "0.1.0", note = "use `retry`")]
+    #[doc(hidden)]
+    pub async fn repeat(&self, id: &str) -> Result<bool, StoreError> {
+        self.retry(id).await
+    }
+
+    /// The former name of [`retry_all`](Self::retry_all).
+    #[deprecated(since = "0.1.0", note = "use `retry_all`")]
+    #[doc(hidden)]
+    pub async fn repeat_all(&self) -> Result<usize, StoreError> {
+        self.retry_all().await
+    }
+
+    /// Removes a job in any state. Returns `false` if there is no job with this id. The id is remembered as if the job
+    /// had succeeded.
+    ///
+    /// A running job is dropped within a few seconds, whichever process runs it. Unlike [`cancel`](Self::cancel), this gives
+    /// it no grace period, and it is never [undone](JobQueueBuilder::on_cancel). The next job with the same key can start as soon as the removed job has stopped.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the job may or may not have been removed.
+    pub async fn remove(&self, id: &str) -> Result<bool, StoreError> {
+        let removed = self.shared.store.remove(&self.shared.info, vec![id.to_owned()]).await?;
+        self.shared.wake_waiters([id]);
+        Ok(removed > 0)
+    }
+
+    /// Removes all jobs that are currently dead. Returns how many there were. To remove only some, use
+    /// [`select`](Self::select).
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError`] if the store can't be reached. Some jobs may have been removed by then.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, some jobs may have been removed.
+    pub async fn remove_all_dead(&self) -> Result<usize, StoreError> {
+        self.shared.each_dead_page(|ids| self.shared.remove_dead(ids)).await
+    }
+}
+
+impl<T> Clone for JobQueue<T> {
+    fn clone(&self) -> Self {
+        let Self { shared, prepare, codec, on_dead, on_cancel } = self;
+        Self {
+            shared: Arc::clone(shared),
+            prepare: *prepare,
+            codec: Arc::clone(codec),
+            on_dead: on_dead.clone(),
+            on_cancel: on_cancel.clone(),
+        }
+    }
+}
+
+impl<T> fmt::Debug for JobQueue<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let stats = self.shared.stats();
+        f.debug_struct("JobQueue").field("name", &self.name()).field("stats", &stats).finish()
+    }
+}

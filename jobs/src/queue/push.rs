@@ -1,0 +1,431 @@
+use std::any::type_name;
+use std::error::Error;
+use std::fmt;
+use std::future::IntoFuture;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::BoxFuture;
+use mtaio_core::cache::CodecError;
+use mtaio_core::{ConfigError, Retryable, provide_verdict};
+use mtaio_runtime::Runtime;
+
+use super::Shared;
+use crate::format::attributes::Attributes;
+use crate::store::{Feature, JobState, NewJob, Priority, QueueInfo, Replace, StoreError};
+use crate::validate::{check_name, check_not_zero};
+use crate::{JobQueue, PendingPush, log};
+
+/// A push that can be configured before it is awaited. See [`JobQueue::push`].
+///
+/// # Cancel safety
+///
+/// If the future is dropped, the job may or may not have been stored.
+#[must_use = "nothing is stored until it is awaited"]
+pub struct Push<'a, T> {
+    /// `None` for a kind that is not registered.
+    queue: Option<&'a JobQueue<T>>,
+    value: &'a T,
+    /// Whether the job's kind has prepared this push.
+    pub(crate) is_prepared: bool,
+    options: Options,
+}
+
+/// The part of a push that doesn't depend on the job's type, so that its code is compiled once.
+struct Options {
+    id: Option<String>,
+    key: Option<String>,
+    group: Option<String>,
+    priority: Priority,
+    attributes: Attributes,
+    replace: Option<Replace>,
+    due: Due,
+    /// How long the id is remembered beyond the queue's deduplication window.
+    remember_more: Duration,
+}
+
+/// Sets the options that follow from a job's value, like [`JobKind::prepare`](crate::JobKind::prepare).
+pub(crate) type Prepare<T> = for<'a> fn(&T, Push<'a, T>) -> Push<'a, T>;
+
+enum Due {
+    After(Duration),
+    At(SystemTime),
+}
+
+/// The result of a [push](JobQueue::push).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PushReceipt {
+    /// The id of the job.
+    pub id: String,
+    /// `false` if the id was already taken, so that nothing was stored.
+    pub is_new: bool,
+    /// The state of the job that holds the id: the new job, or the earlier one.
+    ///
+    /// A [dead](JobState::Dead) job holds its id until you [retry](JobQueue::retry) or remove it.
+    pub state: JobState,
+}
+
+impl<'a, T> Push<'a, T> {
+    pub(crate) fn queue(&self) -> Result<&'a JobQueue<T>, ConfigError> {
+        self.queue.ok_or_else(unregistered::<T>)
+    }
+}
+
+pub(crate) fn unregistered<K>() -> ConfigError {
+    ConfigError::new("kind", type_name::<K>(), "one that was passed to `register` or `declare`")
+}
+
+impl<'a, T: 'static> Push<'a, T> {
+    pub(crate) const fn new(queue: Option<&'a JobQueue<T>>, value: &'a T) -> Self {
+        let options = Options {
+            id: None,
+            key: None,
+            group: None,
+            priority: Priority::Normal,
+            attributes: Attributes::new(),
+            replace: None,
+            due: Due::After(Duration::ZERO),
+            remember_more: Duration::ZERO,
+        };
+        Self { queue, value, is_prepared: false, options }
+    }
+
+    /// Sets the key, such as the customer: jobs with the same key run one at a time, in the order they were
+    /// pushed. Default: none.
+    #[doc(alias = "partition key")]
+    pub fn key(mut self, key: impl ToString) -> Self {
+        self.options.key = Some(key.to_string());
+        self
+    }
+
+    /// Sets the id, such as the id of the event that caused the job, for deduplication. Default: a new UUID.
+    ///
+    /// The push does nothing if a job with this id is in the queue, is dead, or ended within the
+    /// [deduplication window](crate::JobQueueBuilder::remember). The [receipt](PushReceipt::state) says which.
+    #[doc(alias = "deduplication")]
+    #[doc(alias = "unique")]
+    pub fn id(mut self, id: impl ToString) -> Self {
+        self.options.id = Some(id.to_string());
+        self
+    }
+
+    /// Runs the job after `delay` at the earliest. The job joins its per-key queue when it is due.
+    #[doc(alias = "schedule")]
+    pub const fn delay(mut self, delay: Duration) -> Self {
+        self.options.due = Due::After(delay);
+        self
+    }
+
+    /// Runs the job at `time` at the earliest, by the store's wall clock. The job joins its per-key queue when it is
+    /// due. Jobs with the same key and time run in the order they were pushed.
+    #[doc(alias = "schedule")]
+    pub const fn at(mut self, time: SystemTime) -> Self {
+        self.options.due = Due::At(time);
+        self
+    }
+
+    /// Sets the group, such as the tenant. Groups share the workers fairly, and can have [caps and
+    /// limits](crate::JobQueueBuilder::max_running_per_group). Unlike a key, a group imposes no order. Default: none.
+    #[doc(alias = "tenant")]
+    pub fn group(mut self, group: impl ToString) -> Self {
+        self.options.group = Some(group.to_string());
+        self
+    }
+
+    /// Sets the priority. Default: [`Priority::Normal`].
+    pub const fn priority(mut self, priority: Priority) -> Self {
+        self.options.priority = priority;
+        self
+    }
+
+    /// Limits how long each attempt may run, in place of the [queue's timeout](crate::JobQueueBuilder::timeout).
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.options.attributes.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets a header, such as a trace context, which the handler can [read](crate::JobExt::header).
+    ///
+    /// Names are case-sensitive and have 1 to 200 bytes. A job can have 32 headers, totalling 8 KiB.
+    #[doc(alias = "metadata")]
+    pub fn header(mut self, name: impl Into<String>, value: impl ToString) -> Self {
+        self.options.attributes.headers.insert(name.into(), value.to_string());
+        self
+    }
+
+    /// Replaces the job with the same [id](Self::id), instead of being deduplicated. With a [delay](Self::delay), this
+    /// debounces.
+    ///
+    /// The replacement is a new job, with its own age and [step keys](crate::Step::idempotency_key). If the old one is
+    /// running, the new one becomes its successor and takes over when that attempt ends. If the old one has stored steps, it
+    /// runs to its end first. Only the latest successor is kept. See [`Replace`] for the details.
+    #[doc(alias = "debounce")]
+    pub fn replace(mut self) -> Self {
+        self.options.replace.get_or_insert_default();
+        self
+    }
+
+    /// Like [`replace`](Self::replace), but the job is due at most `max_postponement` after the first of the pushes that it
+    /// replaces. A steady stream of pushes then can't postpone it forever.
+    pub const fn replace_within(mut self, max_postponement: Duration) -> Self {
+        self.options.replace = Some(Replace { max_postponement: Some(max_postponement) });
+        self
+    }
+
+    /// Makes this the run of a schedule. All instances push it, so it must be deduplicated and not replace itself.
+    #[cfg(feature = "schedule")]
+    pub(crate) fn scheduled(mut self, id: String, remember_more: Duration) -> Self {
+        self.options.id = Some(id);
+        self.options.replace = None;
+        self.options.remember_more = remember_more;
+        self
+    }
+
+    /// Checks and encodes the job without storing it. This is for stores that have their own way to push, such as inside a
+    /// database transaction.
+    ///
+    /// # Errors
+    ///
+    /// [`PushError`] if the job is invalid or too large, or needs a feature that the queue's store lacks.
+    pub fn into_new_job(self) -> Result<(&'a QueueInfo, NewJob), PushError> {
+        let JobQueue { shared, codec, prepare, .. } = self.queue()?;
+        if let (Some(prepare), false) = (prepare, self.is_prepared) {
+            let prepared = || prepare(self.value, Push::new(None, self.value)).options;
+            self.options.warn_if_unprepared(shared, &prepared);
+        }
+        self.options.into_job(shared, &|bytes, max| codec.encode_up_to(self.value, bytes, max))
+    }
+}
+
+/// Calls [`encode_up_to`](mtaio_core::cache::Codec::encode_up_to) with the job's value.
+type Encode<'a> = dyn Fn(&mut Vec<u8>, usize) -> Result<usize, CodecError> + 'a;
+
+impl Options {
+    fn into_job<'a>(
+        mut self,
+        shared: &'a Shared,
+        encode: &Encode<'_>,
+    ) -> Result<(&'a QueueInfo, NewJob), PushError> {
+        for hook in &shared.before_push {
+            hook(&mut PendingPush {
+                kind: shared.info.name(),
+                headers: &mut self.attributes.headers,
+            });
+        }
+        self.validate()?;
+
+        let mut payload = Vec::new();
+        let limit = shared.settings.max_size;
+        let cutoff = limit.saturating_add(MAX_EXCESS);
+        let size = encode(&mut payload, cutoff).map_err(PushError::Encode)?;
+        if size > limit {
+            return Err(PushError::TooLarge { size, limit });
+        }
+
+        let rt = &shared.info.rt;
+        // A generated id matters only to a caller who retries a push that got no reply.
+        let window = shared.settings.remember;
+        let remember = if self.id.is_some() { window } else { window.min(RETRY_WINDOW) };
+        let remember = remember.saturating_add(self.remember_more);
+        let id = self.id.unwrap_or_else(|| new_id(rt));
+        let (delay, at) = match self.due {
+            Due::After(delay) => (delay, None),
+            Due::At(time) => (time.duration_since(rt.wall_clock()).unwrap_or_default(), Some(time)),
+        };
+        let Self { key, group, priority, replace, .. } = self;
+        let expires = shared.settings.expire_after.is_some() && !delay.is_zero();
+        let attributes = Attributes { delay: expires.then_some(delay), ..self.attributes }.encode();
+        let job =
+            NewJob { id, key, payload, delay, at, remember, attributes, replace, group, priority };
+        match check_support(shared, &job) {
+            Ok(()) => Ok((&shared.info, job)),
+            Err(source) => Err(PushError::Store { id: job.id, source }),
+        }
+    }
+
+    /// Warns, once per queue, of a push that lacks an option that its kind would have set.
+    fn warn_if_unprepared(&self, queue: &Shared, prepared: &dyn Fn() -> Self) {
+        if !queue.checks_prepare.load(Ordering::Relaxed) {
+            return;
+        }
+        // The caller didn't ask for `prepare` to run, so it must not fail the push.
+        let Ok(prepared) = catch_unwind(AssertUnwindSafe(prepared)) else {
+            return queue.checks_prepare.store(false, Ordering::Relaxed);
+        };
+
+        let own = self.names();
+        let mut missing = prepared.names();
+        missing.retain(|name| !own.contains(name));
+        if prepared
+            .attributes
+            .headers
+            .keys()
+            .any(|name| !self.attributes.headers.contains_key(name))
+        {
+            missing.push("header");
+        }
+        if !missing.is_empty() && queue.checks_prepare.swap(false, Ordering::Relaxed) {
+            log::unprepared(queue.info.name(), &missing.join(", "));
+        }
+    }
+
+    /// The options that are set, except for headers.
+    fn names(&self) -> Vec<&'static str> {
+        let options = [
+            ("id", self.id.is_some()),
+            ("key", self.key.is_some()),
+            ("group", self.group.is_some()),
+            ("priority", self.priority != Priority::Normal),
+            ("timeout", self.attributes.timeout.is_some()),
+            ("replace", self.replace.is_some()),
+            ("delay", !matches!(self.due, Due::After(Duration::ZERO))),
+        ];
+        options.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect()
+    }
+
+    fn validate(&self) -> Result<(), ConfigError> {
+        for (field, text) in [("id", &self.id), ("key", &self.key), ("group", &self.group)] {
+            if let Some(text) = text {
+                check_name(field, text)?;
+            }
+        }
+        if self.replace.is_some() && self.id.is_none() {
+            return Err(ConfigError::new("id", "none", "the id of the job to replace"));
+        }
+        check_not_zero("timeout", self.attributes.timeout)?;
+        self.attributes.validate()
+    }
+}
+
+async fn push(queue: &Shared, job: NewJob) -> Result<PushReceipt, PushError> {
+    let id = job.id.clone();
+    match queue.store.push(&queue.info, job).await {
+        Ok(pushed) => {
+            queue.record_counts(pushed.counts);
+            Ok(PushReceipt { id, is_new: pushed.is_new, state: pushed.state })
+        }
+        Err(source) => Err(queue.push_failed(id, source)),
+    }
+}
+
+fn check_support(queue: &Shared, job: &NewJob) -> Result<(), StoreError> {
+    if job.group.is_some() || job.priority != Priority::Normal {
+        queue.features.require(Feature::Groups)?;
+    }
+    if job.replace.is_some() || !job.attributes.is_empty() {
+        queue.features.require(Feature::Control)?;
+    }
+    Ok(())
+}
+
+impl<'a, T: Sync + 'static> IntoFuture for Push<'a, T> {
+    type Output = Result<PushReceipt, PushError>;
+    type IntoFuture = BoxFuture<'a, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let queue = self.queue()?;
+            let (_, job) = self.into_new_job()?;
+            push(&queue.shared, job).await
+        })
+    }
+}
+
+/// How far encoding continues past the size limit, so that the error has the exact size of all but huge jobs.
+const MAX_EXCESS: usize = 1 << 20;
+
+/// How long a generated id is remembered, so that a push that got no reply can be retried with it.
+const RETRY_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// Generates a version 7 UUID. It starts with a timestamp, so jobs that are pushed together are stored together.
+fn new_id(rt: &impl Runtime) -> String {
+    let time = rt.wall_clock().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let millis = time.as_millis() as u64;
+    let [first, second] = [rt.entropy(), rt.entropy()];
+    format!(
+        "{:08x}-{:04x}-7{:03x}-{:04x}-{:012x}",
+        (millis >> 16) as u32,
+        millis as u16,
+        first & 0xFFF,
+        0x8000 | ((first >> 16) & 0x3FFF),
+        second & 0xFFFF_FFFF_FFFF,
+    )
+}
+
+/// The error from [`JobQueue::push`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum PushError {
+    /// An option of the push is invalid, such as an id that is too long.
+    Invalid(ConfigError),
+    /// The value can't be encoded.
+    Encode(CodecError),
+    /// The encoded job is too large.
+    TooLarge {
+        /// Its size in bytes. Encoding may stop 1 MiB past the limit, so a size beyond that is a lower bound.
+        size: usize,
+        /// The limit.
+        limit: usize,
+    },
+    /// The store rejected the job, or can't be reached.
+    Store {
+        /// The id of the job. Pass it when you retry the push, since the job may have been stored.
+        id: String,
+        /// The cause.
+        source: StoreError,
+    },
+}
+
+impl PushError {
+    /// Returns whether the queue or the disk is full.
+    pub const fn is_full(&self) -> bool {
+        matches!(self, Self::Store { source, .. } if source.is_full())
+    }
+}
+
+impl fmt::Display for PushError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid(error) => error.fmt(f),
+            Self::Encode(error) => write!(f, "can't encode the job: {error}"),
+            Self::TooLarge { size, limit } if size.saturating_sub(*limit) > MAX_EXCESS => {
+                write!(f, "the job has at least {size} bytes, expected {limit} or less")
+            }
+            Self::TooLarge { size, limit } => {
+                write!(f, "the job has {size} bytes, expected {limit} or less")
+            }
+            Self::Store { id, .. } => write!(f, "can't store the job {id:?}"),
+        }
+    }
+}
+
+impl Error for PushError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        provide_verdict(
+            self,
+            if let Self::Store { source, .. } = self { Some(source) } else { None },
+        )
+    }
+}
+
+impl From<ConfigError> for PushError {
+    fn from(error: ConfigError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+impl Retryable for PushError {
+    /// True if the store is full or unreachable. Retry the push with the same id.
+    fn is_retryable(&self) -> bool {
+        matches!(self, Self::Store { source, .. } if source.is_retryable())
+    }
+}
+
+impl<T> fmt::Debug for Push<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Options { id, key, .. } = &self.options;
+        f.debug_struct("Push").field("id", id).field("key", key).finish_non_exhaustive()
+    }
+}
