@@ -145,7 +145,7 @@ impl World {
             rt.sleep(ms(20)).await;
             // No instance works on an entry that another one owns.
             self.with(|ledger| {
-                assert_eq!(ledger.started[entry.id()], start, "{who} no longer owns the entry")
+                assert_eq!(ledger.started[entry.id()], start, "{who} no longer owns the entry");
             });
         }
         if rt.entropy().is_multiple_of(10) {

@@ -277,7 +277,7 @@ async fn concurrent_writes_of_one_key<R: Runtime>(rt: R) {
             .map(|number| {
                 let cache = cache.clone();
                 rt.spawn(async move {
-                    cache.insert(&1, &number).await.expect("`insert` should succeed")
+                    cache.insert(&1, &number).await.expect("`insert` should succeed");
                 })
             })
             .collect();

@@ -119,7 +119,7 @@ impl Case {
                 Ok(told) => assert!(report.replace(told).is_none(), "the scope was reported twice"),
                 Err(TryRecvError::Disconnected) => return report,
                 Err(TryRecvError::Empty) => {
-                    assert!(rt.now() < end, "timed out waiting for the report")
+                    assert!(rt.now() < end, "timed out waiting for the report");
                 }
             }
             rt.sleep(Duration::from_millis(1)).await;
