@@ -1,5 +1,6 @@
 //! The job store on real servers.
 
+mod bulk;
 mod costs;
 
 use std::time::Duration;
