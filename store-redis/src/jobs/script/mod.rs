@@ -37,7 +37,7 @@ pub(super) const JOBS: Script = Script::new(
         include_str!("main.lua"),
         "end)()\n",
     ),
-    "c19b79d9e7ac50453f1e04fd0414ca7f414c6845",
+    "c2de842629d07a46844cfe5d173f85ede92ad442",
 );
 
 /// Checks any number of queues for changes.
