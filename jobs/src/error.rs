@@ -29,18 +29,24 @@ pub enum JobError {
     /// The name of a step has an invalid length, or `on_cancel` reuses one of the main handler.
     Invalid(ConfigError),
     /// This attempt has already used the name for a step or a sleep.
+    ///
+    /// In a loop, put the item's id in the name.
     #[non_exhaustive]
     DuplicateStep {
         /// The name.
         name: String,
     },
     /// The job has [`max_steps`](crate::JobQueueBuilder::max_steps) steps, so the new one did not run.
+    ///
+    /// For a long loop, use a cursor.
     #[non_exhaustive]
     TooManySteps {
         /// The limit.
         limit: usize,
     },
     /// The result is too large, or the job's steps and cursor are too large together.
+    ///
+    /// Store large values elsewhere.
     #[non_exhaustive]
     TooLarge {
         /// A description of the value, such as `the result`.
@@ -59,6 +65,8 @@ pub enum JobError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// A stored value doesn't have the requested type.
+    ///
+    /// Keep the type compatible. Rename a step only if it is safe to run again.
     #[non_exhaustive]
     Decode {
         /// A description of the value, such as `the result`.
@@ -85,8 +93,12 @@ pub enum JobError {
     /// handler can return this error to cancel its own job. Otherwise later steps run as usual.
     Cancelled,
     /// The attempt has ended or lost its lease, so it can't store anything.
+    ///
+    /// Return the error: the step runs again in the next attempt.
     AttemptOver,
     /// The store failed, or lacks the feature. The error is shared because several steps can fail with one write.
+    ///
+    /// In a handler, return the error: the step runs again in the next attempt.
     Store(Arc<StoreError>),
 }
 

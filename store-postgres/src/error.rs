@@ -18,6 +18,8 @@ use crate::schema::{MIN_VERSION, Schema};
 #[non_exhaustive]
 pub enum PostgresError {
     /// The schema is missing, or older than this release needs.
+    ///
+    /// Call `migrate`. Workers keep trying until then.
     #[non_exhaustive]
     NotMigrated {
         /// The name of the schema.
@@ -41,6 +43,8 @@ pub enum PostgresError {
     /// The pool provided no connection in time, or the server didn't reply in time.
     ///
     /// sqlx retries a refused connection without reporting the error, so with sqlx this also occurs if the server is down.
+    ///
+    /// If the store shares its pool, give it one of its own.
     #[non_exhaustive]
     TimedOut {
         /// How long the call waited.

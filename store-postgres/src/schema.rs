@@ -160,6 +160,12 @@ impl Schema {
     /// This release installs version 5, and also runs on version 4. There, a role that can't
     /// migrate gets `Ok`, and a warning is logged.
     ///
+    /// A migration holds up your transactions only for a moment. If it has to change a table that
+    /// they use, it waits 50 ms for a lock, then releases all locks and tries again once the
+    /// transactions in its way have ended. If short transactions overlap without a gap, it extends
+    /// the wait to their length, up to a second. After 30 s it fails without having changed
+    /// anything: wait for long transactions and dumps to end, and run it again.
+    ///
     /// # Errors
     ///
     /// [`PostgresError::Newer`] if the schema no longer serves this release, [`PostgresError::Unavailable`] if other

@@ -44,12 +44,27 @@ use crate::{JobQueueBuilder, Priority, Push};
 pub trait JobKind: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name of the kind's queue: 1 to 200 bytes.
     ///
-    /// Jobs are stored under this name. After a rename, keep a kind with the old name until its queue is empty.
+    /// Jobs are stored under the kind's `NAME`, so you can rename the Rust type at any time. If the
+    /// name changes or the kind is no longer registered, its jobs stay in the store, but nothing
+    /// runs them, and the admin page and metrics don't show them. To retire a kind:
+    ///
+    /// - Release a version that no longer pushes or schedules it, but still registers it. For a
+    ///   rename, register both names: the old one can be a `#[serde(transparent)]` wrapper around
+    ///   the new type.
+    /// - Wait until the old kind has no waiting, delayed or running jobs, and retry or remove its
+    ///   dead ones.
+    /// - Remove the kind.
+    ///
+    /// With the `tracing` feature, workers log a warning if jobs are waiting in a queue that isn't
+    /// registered and that nothing runs. There is no such warning on Redis, which can't list its
+    /// queues cheaply.
     const NAME: &'static str;
 
     /// The kind's [share of the workers](crate::Workers#how-workers-are-shared) while other kinds have jobs too.
     ///
     /// [`Push::priority`] orders the jobs within the kind.
+    ///
+    /// `High`, `Normal` and `Low` have the weights 16, 4 and 1. Default: `Normal`.
     const PRIORITY: Priority = Priority::Normal;
 
     /// Sets the kind's attempts, backoff, timeout and limits. The builder starts with the

@@ -102,6 +102,9 @@ impl<C: Clone + Send + Sync + 'static> Workers<C> {
 
     /// Limits how long the jobs in progress may take after the token is cancelled. After that, they are dropped and
     /// released: they run again later, and the attempt doesn't count. Default: no limit.
+    ///
+    /// If the store is down during the shutdown, the last outcomes can't be stored and those jobs
+    /// run again: the run logs a warning, and its report counts them as `unconfirmed`.
     pub const fn drain_within(mut self, time: Duration) -> Self {
         self.drain = Some(time);
         self

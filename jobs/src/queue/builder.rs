@@ -96,7 +96,7 @@ impl<T, C> JobQueueBuilder<T, C> {
     }
 
     /// Sets the delay between attempts. A [`RetryAfter`](crate::RetryAfter) error, or a rejection by one of mtaio's rate
-    /// limiters or circuit breakers, can extend it to up to an hour.
+    /// limiters or circuit breakers, can extend it up to `max_retry_after`.
     /// Default: exponential from 1 s to 1 h, with [`Jitter::Equal`](mtaio_core::time::Jitter::Equal).
     pub const fn backoff(mut self, backoff: Backoff) -> Self {
         self.settings.backoff = backoff;
@@ -104,7 +104,7 @@ impl<T, C> JobQueueBuilder<T, C> {
     }
 
     /// Sets how long an unresponsive process keeps its jobs. The lease of a running job is renewed automatically, so jobs
-    /// may take longer than this. Default: 30 s.
+    /// may take longer than this. It can be 1 s to 1 h. Default: 30 s.
     #[doc(alias = "visibility timeout")]
     pub const fn lease(mut self, lease: Duration) -> Self {
         self.settings.lease = lease;
@@ -137,12 +137,14 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Keeps this many dead jobs, and removes the oldest of any more. Otherwise like
     /// [`remove_dead_after`](Self::remove_dead_after), with which it can be combined. Default: all are kept.
+    /// It can be 0, and must be less than `max_dead` if you set that.
     pub const fn remove_dead_above(mut self, jobs: u64) -> Self {
         self.settings.remove_dead_above = Some(jobs);
         self
     }
 
     /// Sets the maximum size of an encoded job in bytes. Default: 256 KiB.
+    /// PostgreSQL stores at most 64 MiB.
     pub const fn max_size(mut self, bytes: usize) -> Self {
         self.settings.max_size = bytes;
         self
@@ -150,6 +152,7 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Sets the deduplication window: how long the [id](crate::Push::id) of a finished job is remembered, and how many ids
     /// at most. Above `max_ids`, those closest to expiry are forgotten early. Default: 24 h and 1,000,000 ids.
+    /// A schedule needs at least one id.
     #[doc(alias = "deduplication window")]
     pub const fn remember(mut self, time: Duration, max_ids: u64) -> Self {
         self.settings.remember = time;
@@ -187,6 +190,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// Sets the age at which a job that fails or snoozes becomes a dead job, even if it has attempts left. Default: no limit.
     ///
     /// The age counts from the push, so it includes any delay or sleep. It never prevents an attempt from starting.
+    ///
+    /// Retrying a dead job doesn't reset its age.
     pub const fn max_age(mut self, age: Duration) -> Self {
         self.settings.max_age = Some(age);
         self
@@ -201,6 +206,10 @@ impl<T, C> JobQueueBuilder<T, C> {
     ///
     /// A job is never due before its push, even with [`at`](crate::Push::at) in the past. To drop a
     /// schedule's missed runs, use its `skip_after`.
+    ///
+    /// Snoozing, pausing, `run_now` and retrying a dead job don't change when it expires. An
+    /// expired job counts as an attempt toward `rate_per_group`, so expiry doesn't shorten a
+    /// backlog that the rate holds back.
     #[doc(alias = "ttl")]
     pub const fn expire_after(mut self, time: Duration) -> Self {
         self.settings.expire_after = Some(time);
@@ -238,7 +247,7 @@ impl<T, C> JobQueueBuilder<T, C> {
     }
 
     /// Sets how many bytes the results of all jobs may take together. Above this limit, those closest to expiry are evicted.
-    /// Default: 64 MiB.
+    /// It must be at least `max_result_size`. Default: 64 MiB.
     pub const fn max_result_bytes(mut self, bytes: u64) -> Self {
         self.settings.max_result_bytes = bytes;
         self
@@ -279,6 +288,8 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Sets the number of dead jobs at which a group's new jobs are rejected. Other groups can then keep pushing, even beyond
     /// [`max_dead`](Self::max_dead). Default: no limit.
+    ///
+    /// That ends when dead and unfinished jobs together reach `max_dead` plus `max_jobs`.
     pub const fn max_dead_per_group(mut self, jobs: u64) -> Self {
         self.settings.groups.max_dead_per_group = Some(jobs);
         self
@@ -286,6 +297,8 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Limits how often the attempts of one group start, across all instances. A job that waits for its turn holds no worker.
     /// Default: no limit.
+    ///
+    /// The range is one per day to 1,000,000 per second.
     #[doc(alias = "rate limit")]
     pub const fn rate_per_group(mut self, rate: Rate) -> Self {
         self.settings.rate_per_group = Some(rate);
@@ -293,6 +306,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     }
 
     /// Sets how many attempts an idle group may start together under its [rate](Self::rate_per_group). Default: 1.
+    ///
+    /// The range is 1 to 1,000,000, and the rate must be set.
     pub const fn burst_per_group(mut self, attempts: u32) -> Self {
         self.settings.burst_per_group = attempts;
         self
@@ -300,6 +315,10 @@ impl<T, C> JobQueueBuilder<T, C> {
 
     /// Sets how long the next job of a lower [priority](crate::Push::priority) waits before it takes turns with higher ones.
     /// Default: 1 min.
+    ///
+    /// It then gets about an eighth of each process's busy workers. If fewer than eight jobs are
+    /// running, it gets one worker, with pauses that keep it at an eighth of the workers' total
+    /// time.
     pub const fn max_priority_wait(mut self, time: Duration) -> Self {
         self.settings.groups.max_priority_wait = time;
         self
@@ -309,8 +328,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     ///
     /// The hook runs in the worker's process, before the outcome is stored, so it is called at least once. It is not
     /// called for a job that was cancelled, or that the handler has already finished in a transaction. It gets 30 s. If
-    /// it fails, panics or times out, that is logged and the job dies anyway. If the process keeps crashing during the hook,
-    /// the hook is eventually skipped. If a shutdown interrupts it, only the hook runs again.
+    /// it fails, panics or times out, that is logged and the job dies anyway. After three crashes during the hook,
+    /// it is skipped. If a shutdown interrupts it, only the hook runs again.
     ///
     /// Use it for alerts. A dead job can still be retried, so undo its work in
     /// [`on_cancel`](Self::on_cancel) instead.
@@ -338,6 +357,10 @@ impl<T, C> JobQueueBuilder<T, C> {
     }
 
     /// Builds the queue. Queues can share a store: pass clones of it.
+    ///
+    /// The name has 1 to 200 bytes. Unless a setting says otherwise, counts are at least 1, and
+    /// durations are positive and at most 100 years. `max_retry_after`, `cancel_grace`,
+    /// `max_priority_wait` and `remember` take any value.
     ///
     /// # Errors
     ///

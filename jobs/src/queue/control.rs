@@ -105,6 +105,12 @@ impl<T> JobQueue<T> {
     ///
     /// With [`on_cancel`](crate::JobQueueBuilder::on_cancel), a job that has steps is undone first.
     ///
+    /// **`cancel` ends one job, not a chain.** A handler that pushes its own id with `replace`
+    /// creates a new job, which survives a cancellation that came first. To poll, snooze instead.
+    ///
+    /// The status has `is_cancelling` while the handler is stopping. A cancelled id is still
+    /// deduplicated, so push with `replace` to run it again.
+    ///
     /// # Errors
     ///
     /// [`StoreError`] if the store can't be reached, or lacks [`Feature::Control`]. To compensate, it also needs
@@ -158,7 +164,7 @@ impl<T> JobQueue<T> {
     /// job with this id.
     ///
     /// Unlike [`run_now`](Self::run_now), it never ends a sleep, a backoff or the delay of a push. It
-    /// doesn't affect a running job that is about to snooze: `mtaio::guide::jobs_recipes` shows how to
+    /// doesn't affect a running job that is about to snooze: `mtaio::guide::jobs_recipes#waiting-for-a-webhook` shows how to
     /// wake a job without that race.
     ///
     /// # Errors

@@ -107,6 +107,8 @@ impl List {
     }
 
     /// Sets the maximum number of jobs on the page: 1 to 1,000. Default: 100.
+    ///
+    /// A limit that is out of range makes the call fail with `StoreError::Refused`.
     pub const fn limit(mut self, jobs: usize) -> Self {
         self.limit = jobs;
         self

@@ -19,6 +19,9 @@ use crate::{JobQueue, PendingPush, log};
 
 /// A push that can be configured before it is awaited. See [`JobQueue::push`].
 ///
+/// An id, a key and a group each have 1 to 200 bytes. A timeout must be positive, and `replace`
+/// needs an id.
+///
 /// # Cancel safety
 ///
 /// If the future is dropped, the job may or may not have been stored.
@@ -104,6 +107,8 @@ impl<'a, T: 'static> Push<'a, T> {
     ///
     /// The push does nothing if a job with this id is in the queue, is dead, or ended within the
     /// [deduplication window](crate::JobQueueBuilder::remember). The [receipt](PushReceipt::state) says which.
+    ///
+    /// A generated id is kept for at most 10 minutes after its job has ended.
     #[doc(alias = "deduplication")]
     #[doc(alias = "unique")]
     pub fn id(mut self, id: impl ToString) -> Self {
@@ -158,9 +163,25 @@ impl<'a, T: 'static> Push<'a, T> {
     /// Replaces the job with the same [id](Self::id), instead of being deduplicated. With a [delay](Self::delay), this
     /// debounces.
     ///
-    /// The replacement is a new job, with its own age and [step keys](crate::Step::idempotency_key). If the old one is
-    /// running, the new one becomes its successor and takes over when that attempt ends. If the old one has stored steps, it
-    /// runs to its end first. Only the latest successor is kept. See [`Replace`] for the details.
+    /// Stores implement these rules as [`Replace`]:
+    ///
+    /// | the job with that id | the new job |
+    /// | --- | --- |
+    /// | has not started | takes its place |
+    /// | awaits a retry, or is snoozed | is queued, and the old job is deleted |
+    /// | is running | becomes its *successor*, and takes over when that attempt ends, however it ends. Only the latest successor is kept |
+    /// | has stored a step | becomes its successor, and takes over once the old job has run to its end |
+    /// | is dead | is queued, and the dead job is deleted |
+    /// | has ended, or doesn't exist | is queued |
+    ///
+    /// A replacement is a new job, with its own age, attempts and step keys. A successor takes over
+    /// the id, so its predecessor leaves no status, result or dead job behind, although `on_dead`
+    /// is called if the predecessor fails permanently. Cancelling the id cancels both.
+    ///
+    /// Like any job, a successor joins its per-key queue when it is pushed, or when it is due if it
+    /// has a delay. If its key differs from its predecessor's, it joins only when it takes over.
+    /// When you replace a job or a successor that is already due, the new job inherits its
+    /// position, unless it is delayed or has a different key, group or priority.
     #[doc(alias = "debounce")]
     pub fn replace(mut self) -> Self {
         self.options.replace.get_or_insert_default();
@@ -358,7 +379,7 @@ fn new_id(rt: &impl Runtime) -> String {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum PushError {
-    /// An option of the push is invalid, such as an id that is too long.
+    /// An option is invalid, such as an id that is too long, or the kind is not registered.
     Invalid(ConfigError),
     /// The value can't be encoded.
     Encode(CodecError),

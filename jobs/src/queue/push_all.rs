@@ -32,6 +32,8 @@ impl PushSummary {
 }
 
 /// The error from [`JobQueue::push_all`]. To resume, skip the first `confirmed.total()` jobs.
+///
+/// When you retry, reuse the ids that are `in_doubt`.
 #[derive(Debug, Error)]
 #[error("can't push all jobs: the first {} are confirmed", confirmed.total())]
 #[non_exhaustive]

@@ -17,6 +17,31 @@ use crate::{JobQueue, Priority};
 const MIN_SKIP_AFTER: Duration = Duration::from_secs(30);
 
 /// Configures a [`Schedule`]. See [`JobQueue::schedule`].
+///
+/// For a kind, the name defaults to the kind's. Its [`prepare`](crate::JobKind::prepare) applies
+/// first, and the schedule's `group`, `priority` and `timeout` override it. Whatever `prepare`
+/// sets, each run keeps its own id, and replaces no other job.
+///
+/// # Expressions
+///
+/// An expression has up to 500 bytes. As in Vixie cron, a day has to match both day fields if one
+/// of them starts with `*`, and either field otherwise. These extensions also work:
+///
+/// - `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`.
+/// - `5/15` for `5-59/15`, `L` for the last day of the month, and `MON#2` for its second Monday.
+/// - A leading `CRON_TZ=Europe/Berlin` instead of `time_zone`.
+///
+/// An expression with six fields starts with the second, as in the `cron` and
+/// `tokio-cron-scheduler` crates: `0 30 9 * * MON-FRI`. Libraries disagree about the days of such
+/// expressions, so three forms are an error instead of a guess:
+///
+/// | rejected | because | write |
+/// | --- | --- | --- |
+/// | `0 0 9 * * 1-5` | 1 is Sunday in some libraries, and Monday in others | names: `0 0 9 * * MON-FRI`. Numbers are accepted if one of them is 0, which can only be Sunday |
+/// | `0 0 9 * * MON/2` | the week ends on Saturday in some libraries, and on Sunday in others | a range: `MON-SAT/2` |
+/// | `0 0 9 1 * MON` | some libraries need both day fields to match, and others either | `*` or `?` in one of them, or five fields |
+///
+/// A field for the year is not supported, and the names of days and months have three letters.
 #[must_use = "nothing is scheduled before `start`"]
 pub struct ScheduleBuilder<T> {
     queue: JobQueue<T>,
@@ -79,6 +104,8 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
 
     /// Sets the time zone by its IANA name, such as `Europe/Berlin`. The expression can also name it, as in
     /// `CRON_TZ=Europe/Berlin 0 3 * * *`. Default: `UTC`.
+    ///
+    /// Time zones come from the system's database, with a bundled copy as a fallback.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = Some(name.into());
         self
@@ -95,6 +122,8 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
     /// By default, the most recent missed run is pushed however late it is. Earlier missed runs are always skipped.
     ///
     /// This doesn't affect runs that are already in the queue: see [`overlap`](Self::overlap).
+    ///
+    /// It must be at least 30 s.
     #[doc(alias = "misfire")]
     #[doc(alias = "catch up")]
     pub const fn skip_after(mut self, late: Duration) -> Self {

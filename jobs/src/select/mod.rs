@@ -26,6 +26,10 @@ use crate::store::{DelayReason, JobState, StoreError};
 /// batches. So workers keep running, jobs that arrive in the meantime are left alone, and no job is changed twice, even if
 /// it fails again. It returns how many jobs it has changed.
 ///
+/// It holds the ids in memory, and changes up to 250 jobs per call to the store. Running it again
+/// makes a fresh selection, which includes jobs that have died again. Steps, caps, pauses and the
+/// order of keys still apply to jobs that were retried or made due.
+///
 /// # Errors
 ///
 /// Each method fails with a [`StoreError`] if the store can't be reached or lacks a [`Feature`] that the call needs, or if a

@@ -13,6 +13,8 @@ use super::Feature;
 #[non_exhaustive]
 pub enum StoreError {
     /// The queue is full.
+    ///
+    /// Retry or remove the dead jobs, or raise the limit.
     Full {
         /// Which limit was reached: `jobs`, `dead jobs`, `jobs in the group`, `dead jobs in the group` or `queues`.
         what: &'static str,
@@ -32,11 +34,15 @@ pub enum StoreError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// The store rejects the call because of a setting, a password or a missing permission.
+    ///
+    /// Workers keep trying.
     Refused {
         /// The server's error message, or a description of what has to change.
         reason: Box<str>,
     },
     /// The store's data is damaged, or was not written by a job store.
+    ///
+    /// A damaged file is left untouched. Restore a backup, or use `FileStore::recover`.
     Damaged {
         /// What is wrong.
         reason: Box<str>,
@@ -56,13 +62,17 @@ pub enum StoreError {
         source: std::io::Error,
     },
     /// The file is already open, in another process or in this one.
+    ///
+    /// To share jobs between processes, use Redis or PostgreSQL.
     InUse {
         /// The file.
         path: Box<str>,
     },
-    /// The runtime of the queue has shut down.
+    /// The runtime of the queue has shut down, or the store was closed.
     RuntimeGone,
     /// The store lacks a feature that the call needs.
+    ///
+    /// A store that wraps another must forward all methods.
     Unsupported {
         /// The feature.
         feature: Feature,

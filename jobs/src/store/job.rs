@@ -76,13 +76,14 @@ impl Pushed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum JobState {
-    /// It is due, and waits for a worker or for an earlier job with the same key.
+    /// It is due, and waits for a worker, for its group or for an earlier job with the same key.
     Waiting,
     /// It is not due yet, because it was pushed with a delay, awaits a retry, was snoozed or sleeps.
     Delayed,
     /// A worker has taken it.
     Running,
-    /// It failed permanently or ran out of attempts. It stays until you retry or remove it.
+    /// It returned `GiveUp`, ran out of attempts, failed or snoozed past `max_age`, expired, or was
+    /// displaced by its schedule. It stays until you retry or remove it.
     Dead,
     /// It succeeded, and its id is still remembered.
     Succeeded,

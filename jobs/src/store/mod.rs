@@ -152,6 +152,17 @@ pub trait JobStore: Send + Sync + 'static {
     /// [`Repair`](Feature::Repair), but no feature of a later release. If it rejects the commands of
     /// one of the last two, it is treated as lacking that feature. To find out, the queue may send it
     /// commands for a job that doesn't exist.
+    ///
+    /// Using a feature that the store lacks is an error. Without `Lifecycle`, a store keeps its own
+    /// rules for replacements and priorities, and a schedule removes a failed run instead of
+    /// displacing it. If a store claims everything, but rejects those commands with an error that
+    /// isn't retryable:
+    ///
+    /// | use | result |
+    /// | --- | --- |
+    /// | schedules, removing dead jobs, a queue's admin page, the conformance suite | work as on a store that doesn't declare the feature |
+    /// | `run_now`, filters by delay reason, `cancel` with `on_cancel` | fail with `StoreError::Unsupported` |
+    /// | `remove_dead_after` | removes nothing, and workers log `Unsupported` as a store error |
     fn supports(&self, feature: Feature) -> bool {
         let _ = feature;
         false

@@ -54,6 +54,8 @@ pub enum DrainError {
         error: String,
     },
     /// Delays were skipped 1,000 times, and there are still delayed jobs.
+    ///
+    /// Look for a job that always snoozes, or pushes itself.
     #[error("the {kind} job {id:?} is delayed, although delays were skipped {MAX_PASSES} times")]
     #[non_exhaustive]
     Endless {
@@ -85,6 +87,8 @@ pub enum DrainError {
 impl<C: Clone + Send + Sync + 'static> Jobs<C> {
     /// For tests: runs the jobs of all registered kinds that are due, one at a time, until none is left. This includes the
     /// jobs that they push. It works on any store and runtime (the `testing` feature).
+    ///
+    /// It has only one worker, so a job that calls `wait` for another job blocks it.
     ///
     /// # Examples
     ///

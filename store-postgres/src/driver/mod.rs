@@ -8,7 +8,7 @@
 //! | `diesel-async-0_10` | `deadpool::Pool<AsyncPgConnection>` | `AsyncPgConnection`, `deadpool::Object` | the pool |
 //!
 //! For another driver or an ORM, implement [`Connection`] on a wrapper type. For another pool, implement [`Pool`] too. The
-//! guide, `mtaio::guide::postgres`, has an example of each.
+//! guide, `mtaio::guide::postgres#other-drivers-and-pools`, has an example for an ORM.
 
 #[cfg(feature = "deadpool-postgres-0_15")]
 mod deadpool_postgres;
@@ -43,6 +43,50 @@ pub trait Connection: Send {
 }
 
 /// A connection pool.
+///
+/// # Examples
+///
+/// An adapter for deadpool-postgres, as you would write it for a version that has no feature:
+///
+/// ```
+/// # #[cfg(feature = "deadpool-postgres-0_15")]
+/// # mod example {
+/// use deadpool_postgres::Client;
+/// use deadpool_postgres::tokio_postgres::types::{ToSql, Type};
+/// use mtaio_postgres::driver::{Connection, DriverError, Param, Pool};
+///
+/// pub struct MyPool(pub deadpool_postgres::Pool); // PostgresJobs::new(rt, MyPool(pool))
+/// pub struct MyConnection(Client);
+///
+/// impl Pool for MyPool {
+///     type Connection = MyConnection; // Dropping it returns it to the pool.
+///
+///     async fn acquire(&self) -> Result<MyConnection, DriverError> {
+///         self.0.get().await.map(MyConnection).map_err(DriverError::other)
+///     }
+///
+///     fn discard(connection: MyConnection) {
+///         drop(Client::take(connection.0)); // Closes it and frees its slot, without waiting for the server.
+///     }
+/// }
+///
+/// impl Connection for MyConnection {
+///     async fn query(&mut self, sql: &str, params: &[Param<'_>]) -> Result<Option<Vec<u8>>, DriverError> {
+///         let params = Vec::from_iter(params.iter().map(|param| match param {
+///             Param::Int(value) => (value as &(dyn ToSql + Sync), Type::INT8),
+///             Param::Bytes(value) => (value as &(dyn ToSql + Sync), Type::BYTEA),
+///         }));
+///         // Read all rows, not just the first: the commit follows them, and can still fail.
+///         let rows = self.0.query_typed(sql, &params).await.map_err(|error| match error.as_db_error() {
+///             Some(error) => DriverError::server(error.code().code(), error.message()),
+///             None => DriverError::other(error),
+///         })?;
+///         rows.first().map_or(Ok(None), |row| row.try_get(0)).map_err(DriverError::other)
+///     }
+/// }
+/// # }
+/// # fn main() {}
+/// ```
 pub trait Pool: Send + Sync + 'static {
     /// A connection that returns to the pool when it is dropped.
     type Connection: Connection + 'static;

@@ -51,6 +51,22 @@ impl<P: Pool> PostgresJobsBuilder<P> {
     ///
     /// The pools of sqlx and diesel-async can listen. With any other, the store logs a warning and only polls: use
     /// [`listen_with`](Self::listen_with).
+    ///
+    /// The connection is closed with the store, or some time after the last wait. The store tests
+    /// each new connection with a notification, and again after 60 poll intervals of silence. With
+    /// the `tracing` feature, it logs outages.
+    ///
+    /// | case | what happens |
+    /// | --- | --- |
+    /// | another driver | implement `driver::Listener`, and pass it to `listen_with` |
+    /// | PgBouncer in transaction mode | the test fails, so workers only poll. Give `listen_with` a direct connection |
+    /// | `max_prepared_transactions` is not 0 | pushes in your transactions don't notify, since they couldn't be prepared afterwards. The store's own calls do |
+    /// | the store's pool defaults to a stricter isolation level than `READ COMMITTED` | wakeups work, but workers poll as often as without them |
+    /// | the server's notification queue is half full | nothing notifies, so that no commit fails |
+    /// | a commit for another queue is notifying at that moment | the job waits up to 100 ms for a poll. The same can happen if the queue shares its wakeup flag with a busy queue, as one in 63 pairs of queue names do |
+    /// | a transaction that has pushed stays open after `SET CONSTRAINTS ALL IMMEDIATE` | it may count as notifying until it ends, and workers then only poll |
+    /// | `idle_session_timeout` is set | it ends the connection even while notifications arrive. The store reconnects, and logs an outage each time |
+    /// | a sqlx connection stops responding | it is replaced, but sqlx keeps its socket until TCP times out |
     pub const fn listen(mut self) -> Self {
         self.listens = true;
         self
@@ -91,6 +107,21 @@ impl<P: Pool> PostgresJobsBuilder<P> {
     /// Sets how long a call may take, including the wait for a connection: 10 ms to a day. Default: 5 s.
     ///
     /// Keep it well below the queues' leases. It doesn't apply inside your transactions.
+    ///
+    /// `migrate` gets 60 s.
+    ///
+    /// A call that times out or is dropped closes its connection. So a connection that has stopped
+    /// responding is replaced after one timeout, with every driver.
+    ///
+    /// The server doesn't notice that close while the statement waits for a lock or a synchronous
+    /// standby. To keep such statements from using up `max_connections`, a store holds its calls
+    /// back while four or more of its abandoned calls are still running. A call that is held back
+    /// until its timeout fails with a retryable error that says so. Allow for about three times the
+    /// pool's size, plus four connections.
+    ///
+    /// The store finds its calls in `pg_stat_activity`, by a comment that ends each statement. The
+    /// limit doesn't apply if `track_activities` is off, or if `SET ROLE` hides the login role's
+    /// sessions.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

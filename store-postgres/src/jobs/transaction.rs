@@ -30,6 +30,11 @@ impl PostgresJobs {
     /// - A duplicate id is dropped after the commit, so the result doesn't say whether the job is new.
     /// - The limits on the number of jobs are approximate, and they also reject duplicates and replacements.
     ///
+    /// `SET CONSTRAINTS ALL IMMEDIATE` assigns a job its position early, as if the transaction had
+    /// committed at that point.
+    ///
+    /// If the queue's store is a wrapper, this can't check that it wraps this store.
+    ///
     /// # Errors
     ///
     /// If the job is invalid, the queue belongs to another store or schema, or it [is full](PushError::is_full), the
@@ -58,6 +63,11 @@ impl PostgresJobs {
     /// It is much faster than calling [`push_in`](Self::push_in) for each, and follows the same rules: the count includes
     /// duplicates, which are dropped after the commit. Like [`JobQueue::push_all`], it encodes and sends one chunk of up to
     /// 1,000 jobs or about 1 MiB at a time.
+    ///
+    /// After the commit, a huge transaction is admitted in batches. Jobs that are due but not moved
+    /// yet count as delayed, and `waiting` catches up by about 65,000 jobs per call. If one id was
+    /// pushed thousands of times, its status may lag, and a call that changes it waits up to 3 s
+    /// for those pushes before it fails with a retryable error.
     ///
     /// # Examples
     ///
@@ -171,6 +181,15 @@ impl PostgresJobs {
     /// result is the one that it has now, unless the handler goes on to succeed with another. If the transaction rolls back,
     /// the handler's outcome counts as usual. While it is open, no other attempt starts, and the job keeps its key.
     ///
+    /// - After a commit, `on_dead` isn't called, and reports and metrics count a success.
+    /// - It fails once the job's last attempt has failed.
+    /// - In an `on_cancel` handler, the job ends as cancelled instead, without a result.
+    /// - After a crash that follows the commit, the job shows as running until its lease expires,
+    ///   but doesn't run again. If you remove it in that time, it shows as cancelled until then.
+    /// - If the handler fails while the transaction is still open, the transaction still decides
+    ///   the job's state, but reports and metrics count a failed attempt. After a last attempt, the
+    ///   worker waits up to 30 s for the transaction, and then calls `on_dead` anyway.
+    ///
     /// # Errors
     ///
     /// [`FinishError::Lost`] if this attempt no longer holds the job, or the job has to be
@@ -219,11 +238,15 @@ impl PostgresJobs {
 #[non_exhaustive]
 pub enum FinishError {
     /// The attempt's lease has expired, the job was removed, or it has been finished already.
+    ///
+    /// Return the error from the handler: the transaction can't commit.
     Lost,
     /// The statement failed. Under `REPEATABLE READ` and `SERIALIZABLE`, a lost job can also appear as a serialization
     /// failure.
     Postgres(PostgresError),
     /// The queue was built on another store or schema, or the job's kind is not registered.
+    ///
+    /// Call `finish_in` on the queue's own store.
     Invalid(ConfigError),
 }
 

@@ -21,7 +21,7 @@
 //! }
 //! ```
 //!
-//! The guide (`mtaio::guide::jobs_operations`) lists the required server settings and explains what can be lost in a failover.
+//! The guide (`mtaio::guide::jobs_operations#server-settings`) lists the required server settings.
 
 mod attempts;
 mod control;

@@ -28,10 +28,18 @@ use crate::script::ScriptNode;
 ///
 /// An instance can't take a job that is larger than its node's `max_size`, so use the same value on all instances.
 ///
+/// How soon an idle worker notices a job from another instance depends on the client:
+///
+/// | store | idle workers | delay, by default |
+/// | --- | --- | --- |
+/// | `RedisJobs` on a `RedisNode` | are woken through Pub/Sub, and poll in case a wakeup is lost | none, or up to 5 s after a lost wakeup |
+/// | the same, while `PUBLISH` or `SUBSCRIBE` is refused or the subscription is down | poll | up to 100 ms |
+/// | `RedisJobs` on a `RedisRsNode` or another client | poll, less often the longer the queue is idle | up to 100 ms after activity, growing to 1 s |
+///
 /// # Server
 ///
 /// Durability depends on the server's configuration: enable the append-only file and disable eviction. The guide
-/// (`mtaio::guide::jobs_operations`) lists all settings and explains what can be lost in a failover.
+/// (`mtaio::guide::jobs_operations#server-settings`) lists all settings.
 ///
 /// # Latency
 ///

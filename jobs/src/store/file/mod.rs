@@ -43,10 +43,18 @@ use super::signal::Signals;
 ///
 /// The file is locked while it is open, so jobs that were running when it was last closed are due immediately.
 ///
+/// Workers take priority over pushes.
+///
 /// # Files
 ///
 /// Next to `jobs.db`, the store creates `jobs.db.reserve`, which sets aside 8 MiB. When the disk is full, new jobs are
 /// rejected, and the reserve shrinks so that existing jobs can finish. It grows back when space is available.
+///
+/// - A file larger than 128 MiB only reclaims the space of finished jobs while no job is running.
+/// - Ids kept for deduplication, results, steps, dead jobs and the errors of failed jobs take space
+///   too. A mass failure can use up the reserve.
+/// - On copy-on-write file systems such as Btrfs and ZFS, even overwriting needs space, so the
+///   reserve may not be enough.
 ///
 /// The space of finished jobs is reused. Use a local disk: network file systems often don't lock or sync reliably.
 #[derive(Clone)]
@@ -60,6 +68,9 @@ impl FileStore {
     ///
     /// This blocks while the whole file is verified, so call it at startup or inside
     /// [`unblock`](mtaio_runtime::RuntimeExt::unblock). Dropping the last clone syncs and closes the file.
+    ///
+    /// An empty file, or a symlink to a missing one, also becomes a new store. The folder must
+    /// exist.
     ///
     /// # Errors
     ///
@@ -86,6 +97,11 @@ impl FileStore {
     /// Every page has a checksum, so a job that is restored to its queue is intact. Jobs that finished shortly before the
     /// damage may run again, and in rare cases older ones. Jobs whose checksums were lost go to a separate queue: see
     /// [`Recovered::unchecked`]. This blocks the thread, and needs memory for the ids of all jobs.
+    ///
+    /// A damaged page loses the jobs on it, at most a few dozen small ones. But some pages hold the
+    /// checksums of many others, so hundreds of jobs, or all of them, may be unchecked. Run those
+    /// only if your jobs are idempotent: they are not ordered relative to the jobs of their
+    /// original queue.
     ///
     /// # Examples
     ///
