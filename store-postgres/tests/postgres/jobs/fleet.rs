@@ -15,15 +15,15 @@ use super::simulated::Lockstep;
 use super::{builder, ms};
 use crate::server::{Server, unique_schema};
 
-struct Fleet {
-    sim: Sim,
+pub(super) struct Fleet {
+    pub(super) sim: Sim,
     schema: Schema,
-    pool: Lockstep,
+    pub(super) pool: Lockstep,
     starts: Arc<Mutex<Vec<Instant>>>,
 }
 
 impl Fleet {
-    fn check(test: impl AsyncFnOnce(Self) -> Result<()>) -> Result<()> {
+    pub(super) fn check(test: impl AsyncFnOnce(Self) -> Result<()>) -> Result<()> {
         let schema = unique_schema();
         Server::shared().sql(&schema.migration_sql());
         Sim::run(0, async |sim| {
@@ -35,11 +35,11 @@ impl Fleet {
         })
     }
 
-    fn polling(&self) -> PostgresJobsBuilder<Lockstep> {
+    pub(super) fn polling(&self) -> PostgresJobsBuilder<Lockstep> {
         PostgresJobs::builder(self.pool.clone()).schema(self.schema.clone())
     }
 
-    fn listening(&self) -> PostgresJobsBuilder<Lockstep> {
+    pub(super) fn listening(&self) -> PostgresJobsBuilder<Lockstep> {
         self.polling().listen_with(self.pool.clone())
     }
 
@@ -48,7 +48,7 @@ impl Fleet {
     }
 
     /// Starts workers whose jobs take as many milliseconds as their values say.
-    fn work(&self, queue: JobQueue<u32>) -> Task<()> {
+    pub(super) fn work(&self, queue: JobQueue<u32>) -> Task<()> {
         let sim = self.sim.clone();
         let starts = Arc::clone(&self.starts);
         self.sim.spawn(async move {
@@ -62,7 +62,7 @@ impl Fleet {
     }
 
     /// Waits, and returns how long after this call the next job started.
-    async fn next_start(&self, within: Duration) -> Duration {
+    pub(super) async fn next_start(&self, within: Duration) -> Duration {
         let began = self.sim.now();
         self.sim.sleep(within).await;
         self.starts.lock().pop().expect("a job has started").saturating_duration_since(began)

@@ -1,5 +1,6 @@
 //! `PostgresJobs`.
 
+mod admin;
 mod attempts;
 mod backups;
 mod bulk;
@@ -9,6 +10,7 @@ mod crashes;
 mod drivers;
 mod finish_in;
 mod fleet;
+mod handovers;
 mod inbox;
 mod kinds;
 mod limits;

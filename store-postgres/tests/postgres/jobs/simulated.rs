@@ -78,6 +78,11 @@ impl Lockstep {
         }))
     }
 
+    /// Closes the connections that listen.
+    pub(super) fn drop_listeners(&self) {
+        self.0.listeners.lock().clear();
+    }
+
     /// Returns the statements since the last call.
     pub(super) fn take_statements(&self) -> Vec<String> {
         std::mem::take(&mut self.0.statements.lock())
