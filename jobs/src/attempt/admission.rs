@@ -50,6 +50,10 @@ impl Attempt {
         }
 
         let attributes = self.admit(&started)?;
+        if self.running.is_undoing() && queue.on_cancel.is_none() {
+            return Err(self.lacks_undo());
+        }
+
         match queue.codec.decode(&started.payload) {
             Ok(value) => {
                 let headers = self.start_timeout(attributes);

@@ -50,14 +50,15 @@ impl Running {
 
     /// Returns when the handler of a cancelled job is dropped.
     pub(super) fn end_of_grace(&self, state: &State) -> Option<Instant> {
-        let end = state.cancelled_at?.saturating_add(self.context.settings.cancel_grace);
+        let cancelled_at = state.cancelled_at?;
+        let start = state.step_polled_at.map_or(cancelled_at, |at| at.max(cancelled_at));
+        let end = start.saturating_add(self.context.settings.cancel_grace);
         if !self.can_be_undone() || state.steps.is_idle() {
             return Some(end);
         }
 
         // The write that follows a step's last heartbeat is retried for one lease.
-        let alive_at = state.step_polled_at.map_or(end, |at| at.max(end));
-        Some(alive_at.saturating_add(self.context.info.lease * 2))
+        Some(end.saturating_add(self.context.info.lease * 2))
     }
 
     /// Returns a future for a step to poll beside its work, which extends the grace period. It never

@@ -198,6 +198,10 @@ impl Attempt {
     pub(crate) fn conclude(&self, mut outcome: Outcome) -> Conclusion {
         let is_cancelled = outcome.tally == Some(Tally::Cancelled);
         if is_cancelled && self.running.can_be_undone() && !self.running.is_cancelled() {
+            // A cancellation has no fencing token, and the job may belong to another attempt by now.
+            if self.running.has_lost_its_lease() {
+                return Conclusion::Ready(self.stopped(Stop::Lost));
+            }
             return Conclusion::Pending(self.cancel_own_job(outcome));
         }
 

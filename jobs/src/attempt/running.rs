@@ -72,7 +72,7 @@ pub(crate) struct State {
     pub(crate) is_over: bool,
     pub(super) cancelled_at: Option<Instant>,
     pub(super) has_seen_cancellation: bool,
-    /// The latest [heartbeat](Running::heartbeat) of a step.
+    /// The latest [heartbeat](Running::heartbeat) or end of a step, if the job can be undone.
     pub(super) step_polled_at: Option<Instant>,
     /// What to report instead of a release, once the handler has failed for good.
     pub(super) end_if_released: Option<Box<End>>,

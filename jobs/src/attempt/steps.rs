@@ -294,7 +294,11 @@ impl<'a> InProgress<'a> {
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        self.0.change(|state| state.steps.in_progress -= 1);
+        let ended_at = self.0.can_be_undone().then(|| self.0.now());
+        self.0.change(|state| {
+            state.steps.in_progress -= 1;
+            state.step_polled_at = ended_at;
+        });
     }
 }
 

@@ -25,7 +25,9 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// [`max_age`](Self::max_age), a snooze uses an attempt.
     ///
     /// It reads the main handler's steps with [`stored`](crate::JobExt::stored), and shares its
-    /// [cursor](crate::JobExt::cursor). Its own steps need other names, or they fail.
+    /// [cursor](crate::JobExt::cursor). Its own steps need other names, or they fail. They count
+    /// toward [`max_steps`](Self::max_steps) and [`max_step_bytes`](Self::max_step_bytes) together
+    /// with the main handler's, so leave room for them.
     ///
     /// # The main handler
     ///
@@ -101,6 +103,12 @@ impl Running {
 }
 
 impl Attempt {
+    /// A run on a kind's own queue has no context for the kind's handler.
+    pub(super) fn lacks_undo(&self) -> Outcome {
+        let error = "can't undo the job: only `Jobs::workers` runs its kind's `on_cancel` handler";
+        self.failed(error.to_owned(), None)
+    }
+
     /// Cancels the job at its handler's request. If that fails, so does the attempt.
     pub(super) fn cancel_own_job(&self, cancelled: Outcome) -> BoxFuture<'static, Outcome> {
         let queue = Arc::clone(&self.shared);

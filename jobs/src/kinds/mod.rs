@@ -127,8 +127,9 @@ impl<C> Jobs<C> {
     /// Returns the queue of a kind, to look up, cancel, retry or pause its jobs.
     ///
     /// Push with [`push`](Self::push) instead. A push to the queue skips [`prepare`](JobKind::prepare), so it would lack the
-    /// kind's key, id and group. With the `tracing` feature, `prepare` is called for comparison, and the
-    /// first push that lacks one of its options logs a warning.
+    /// kind's key, id and group. With the `tracing` feature, the first eight such pushes call
+    /// `prepare` for comparison, and warn once if they lack one of its options. Builds with
+    /// `panic = "abort"` skip that check.
     ///
     /// # Errors
     ///

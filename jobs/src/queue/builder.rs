@@ -225,7 +225,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// Sets how long a handler may keep running after its job was [cancelled](crate::JobExt::cancelled). Then it is dropped.
     /// Default: 5 s.
     ///
-    /// With [`on_cancel`](Self::on_cancel), a step that has begun may finish however long it takes.
+    /// With [`on_cancel`](Self::on_cancel), a step that has begun may finish however long it takes,
+    /// and the grace period starts after it.
     pub const fn cancel_grace(mut self, time: Duration) -> Self {
         self.settings.cancel_grace = time;
         self

@@ -247,12 +247,18 @@ impl Options {
 
     /// Warns, once per queue, of a push that lacks an option that its kind would have set.
     fn warn_if_unprepared(&self, queue: &Shared, prepared: &dyn Fn() -> Self) {
-        if !queue.checks_prepare.load(Ordering::Relaxed) {
+        // `prepare` may be costly, or have a side effect such as taking turns among shards.
+        const MAX_CHECKS: u32 = 8;
+
+        let is_enabled = cfg!(all(feature = "tracing", panic = "unwind"));
+        if !is_enabled || queue.prepare_checks.load(Ordering::Relaxed) >= MAX_CHECKS {
             return;
         }
+        queue.prepare_checks.fetch_add(1, Ordering::Relaxed);
+
         // The caller didn't ask for `prepare` to run, so it must not fail the push.
         let Ok(prepared) = catch_unwind(AssertUnwindSafe(prepared)) else {
-            return queue.checks_prepare.store(false, Ordering::Relaxed);
+            return queue.prepare_checks.store(MAX_CHECKS, Ordering::Relaxed);
         };
 
         let own = self.names();
@@ -266,7 +272,8 @@ impl Options {
         {
             missing.push("header");
         }
-        if !missing.is_empty() && queue.checks_prepare.swap(false, Ordering::Relaxed) {
+        if !missing.is_empty() && !queue.has_warned_of_prepare.swap(true, Ordering::Relaxed) {
+            queue.prepare_checks.store(MAX_CHECKS, Ordering::Relaxed);
             log::unprepared(queue.info.name(), &missing.join(", "));
         }
     }

@@ -63,6 +63,7 @@ mod stores;
 mod subscriber;
 mod together;
 mod undo;
+mod undo_edges;
 mod upgrades;
 mod warnings;
 #[allow(dead_code, reason = "the Redis tests use the rest")]

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Result;
 use mtaio_jobs::{Job, JobKind, JobQueue, Jobs, MemoryStore, Push};
@@ -105,6 +106,31 @@ fn a_push_that_loses_no_option_does_not_warn() {
         jobs.queue()?.push(&Mail::Panics).await?;
         Ok(())
     });
+}
+
+#[test]
+fn only_the_first_pushes_are_compared_with_prepare() {
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+
+    #[derive(Serialize, Deserialize)]
+    struct Sharded;
+
+    impl JobKind for Sharded {
+        const NAME: &str = "sharded";
+
+        fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+            push.key(CALLS.fetch_add(1, Ordering::Relaxed) % 2)
+        }
+    }
+
+    assert_warns(&[], async |sim| {
+        let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Sharded>().build()?;
+        for _ in 0..100 {
+            Sharded.prepare(jobs.queue()?.push(&Sharded)).await?;
+        }
+        Ok(())
+    });
+    assert_eq!(CALLS.load(Ordering::Relaxed), 108);
 }
 
 #[test]
