@@ -163,7 +163,7 @@ impl<'a, T: 'static> Push<'a, T> {
     /// Replaces the job with the same [id](Self::id), instead of being deduplicated. With a [delay](Self::delay), this
     /// debounces.
     ///
-    /// Stores implement these rules as [`Replace`]:
+    /// The effect depends on the old job. [`Replace`] has the same rules for stores.
     ///
     /// | the job with that id | the new job |
     /// | --- | --- |

@@ -76,7 +76,8 @@ impl Deref for RunSummary {
     }
 }
 
-/// The workers of a queue stopped because of an error that is permanent, such as a damaged store.
+/// The workers of a queue stopped because of an error that is permanent, such as a damaged store,
+/// or an invalid setting such as 0 workers.
 ///
 /// Its [`source`](Error::source) is the cause, usually a [`StoreError`](crate::store::StoreError).
 #[derive(Debug, Error)]

@@ -24,7 +24,8 @@ const MIN_SKIP_AFTER: Duration = Duration::from_secs(30);
 ///
 /// # Expressions
 ///
-/// An expression has up to 500 bytes. As in Vixie cron, a day has to match both day fields if one
+/// An expression has up to 500 bytes, and five fields: minute, hour, day of the month, month and
+/// day of the week. As in Vixie cron, a day has to match both day fields if one
 /// of them starts with `*`, and either field otherwise. These extensions also work:
 ///
 /// - `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`.
@@ -123,7 +124,7 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
     ///
     /// This doesn't affect runs that are already in the queue: see [`overlap`](Self::overlap).
     ///
-    /// It must be at least 30 s.
+    /// The time must be at least 30 s.
     #[doc(alias = "misfire")]
     #[doc(alias = "catch up")]
     pub const fn skip_after(mut self, late: Duration) -> Self {
