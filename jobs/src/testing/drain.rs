@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use crate::attempt::Running;
 use crate::kinds::Kind;
+use crate::queue::Shared;
 use crate::queue::list::MAX_LIMIT;
 use crate::run::Observer;
 use crate::store::{End, Feature, Filter, JobState, StoreError};
@@ -20,8 +21,10 @@ use crate::{Jobs, RunReport, RunSummary, WorkerError};
 /// Ends a test whose jobs snooze, or push delayed jobs, forever.
 const MAX_PASSES: usize = 1_000;
 
-/// Ends a test whose jobs push due jobs forever.
-const MAX_EXTRA_ATTEMPTS: u64 = 100_000;
+/// Ends a test whose jobs push due jobs forever. The limit grows with the largest backlog, so that
+/// a big fan-out doesn't reach it.
+const BASE_ATTEMPTS: u64 = 10_000;
+const ATTEMPTS_PER_WAITING_JOB: u64 = 100;
 
 /// Delayed jobs whose due times are this close are made due together.
 const SAME_TIME: Duration = Duration::from_secs(1);
@@ -62,11 +65,8 @@ pub enum DrainError {
         /// Its id.
         id: String,
     },
-    /// Jobs were still due after 100,000 attempts, not counting one for each job that was there at
-    /// the start.
-    #[error(
-        "jobs are still due after {MAX_EXTRA_ATTEMPTS} extra attempts: check whether the {kind} job {id:?} keeps pushing itself"
-    )]
+    /// Jobs were still due after 10,000 attempts, plus 100 for each job of the largest backlog.
+    #[error("jobs keep becoming due: check whether the {kind} job {id:?} pushes itself forever")]
     #[non_exhaustive]
     Runaway {
         /// The name of the kind of the last job that ran.
@@ -134,8 +134,7 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
 
     async fn run(self) -> Result<RunSummary, DrainError> {
         let failures = Arc::<Failures>::default();
-        let limit = self.count_jobs().await + MAX_EXTRA_ATTEMPTS;
-        let mut total = self.run_due(RunReport::default(), &failures, limit).await?;
+        let mut total = self.run_due(RunReport::default(), &failures).await?;
         let mut passes = 0;
         loop {
             let delayed = if self.skips_delays { self.delayed().await? } else { Vec::new() };
@@ -147,30 +146,21 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
             let mut rest = &delayed[..];
             while !rest.is_empty() {
                 rest = make_next_due(rest).await?;
-                total = self.run_due(total, &failures, limit).await?;
+                total = self.run_due(total, &failures).await?;
             }
         }
         failures.check(|_| true)?;
         Ok(total.into_result()?)
     }
 
-    async fn count_jobs(&self) -> u64 {
-        let mut jobs = 0;
-        for kind in self.jobs.kinds.iter().filter(|kind| kind.run.is_some()) {
-            // If the store fails, the workers retry or report that.
-            jobs += kind.shared.counts().await.map_or(0, |counts| counts.jobs());
-        }
-        jobs
-    }
-
-    /// Runs the jobs that are due, in up to `limit` attempts, and adds their counts to `total`.
+    /// Runs the jobs that are due, and adds their counts to `total`.
     async fn run_due(
         &self,
         total: RunReport,
         failures: &Arc<Failures>,
-        limit: u64,
     ) -> Result<RunReport, DrainError> {
-        let budget = Arc::new(Budget { limit, ..Budget::default() });
+        let queues = self.jobs.kinds.iter().map(|kind| Arc::clone(&kind.shared)).collect();
+        let budget = Arc::new(Budget { queues, ..Budget::default() });
         let observer = observer(Arc::clone(failures), Arc::clone(&budget));
         let workers = self.jobs.workers(1, self.context.clone()).observe(observer);
         let summary = workers.until(&budget.stop).until_idle().await.into_result()?;
@@ -237,7 +227,9 @@ fn observer(failures: Arc<Failures>, budget: Arc<Budget>) -> Observer {
 /// Stops the workers after a number of attempts.
 #[derive(Default)]
 struct Budget {
-    limit: u64,
+    queues: Vec<Arc<Shared>>,
+    /// The most jobs of one kind that were waiting at the same time.
+    max_backlog: AtomicU64,
     spent: AtomicU64,
     /// The kind and the id of a job.
     exceeded_by: OnceLock<(&'static str, String)>,
@@ -246,7 +238,12 @@ struct Budget {
 
 impl Budget {
     fn spend(&self, kind: &'static str, id: &str) {
-        if self.spent.fetch_add(1, Ordering::Relaxed) >= self.limit {
+        let queue = self.queues.iter().find(|queue| queue.info.name() == kind);
+        let backlog = queue.map_or(0, |queue| queue.stats().counts.waiting);
+        let max_backlog = self.max_backlog.fetch_max(backlog, Ordering::Relaxed);
+
+        let limit = BASE_ATTEMPTS + ATTEMPTS_PER_WAITING_JOB * max_backlog;
+        if self.spent.fetch_add(1, Ordering::Relaxed) >= limit {
             self.exceeded_by.get_or_init(|| (kind, id.to_owned()));
             self.stop.cancel();
         }

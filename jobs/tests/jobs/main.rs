@@ -21,6 +21,7 @@ mod crash_test;
 mod custom;
 mod dead;
 mod direct;
+mod drain_limit;
 mod errors;
 mod every_store;
 mod fairness;

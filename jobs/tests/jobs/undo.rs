@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use http::Request;
 use mtaio_jobs::admin::Admin;
-use mtaio_jobs::testing::{CrashTest, DrainError, Effects, Problem};
+use mtaio_jobs::testing::{CrashTest, Effects, Problem};
 use mtaio_jobs::{
     GiveUp, Job, JobError, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore,
 };
@@ -176,17 +176,4 @@ fn discarded_steps_are_logged() -> Result<()> {
     })?;
     assert!(logs.all().iter().any(|log| log.starts_with("WARN the steps of a cancelled job")));
     Ok(())
-}
-
-#[test]
-#[ignore = "needs several seconds for 100,000 jobs"]
-fn drain_fails_if_a_job_keeps_pushing_itself() -> Result<()> {
-    let handler = async |order: Job<Order>, App(jobs): App| jobs.push(&*order).await;
-    mtaio_tokio::block_on(async |rt| {
-        let jobs = Jobs::builder(&rt, MemoryStore::new()).register(handler).build()?;
-        jobs.push(&Order { is_in_stock: true }).await?;
-        let error = jobs.drain(App(jobs.clone())).await.unwrap_err();
-        assert!(matches!(error, DrainError::Runaway { kind: "order", .. }), "{error}");
-        Ok(())
-    })?
 }
