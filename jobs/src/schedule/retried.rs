@@ -17,10 +17,22 @@ const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// How many pages one search reads. The jobs that are due first come first.
-const MAX_PAGES: usize = 100;
+const MAX_PAGES: u32 = 100;
+
+/// The least pause after a search in vain, for each page that it has read.
+const PAUSE_PER_PAGE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub(super) struct RetriedRuns(Option<Watched>);
+pub(super) struct RetriedRuns {
+    watched: Option<Watched>,
+    /// Outlasts the watched run, or busy workers would cause new searches for every run.
+    paused_until: Option<Instant>,
+}
+
+enum Search {
+    Displaced,
+    NotFound { pages: u32 },
+}
 
 /// The latest run, until it has started.
 struct Watched {
@@ -31,18 +43,21 @@ struct Watched {
 
 impl RetriedRuns {
     pub(super) fn watch(&mut self, id: String, now: Instant) {
-        if let Some(watched) = &mut self.0 {
+        if let Some(watched) = &mut self.watched {
             watched.id = id;
         } else {
             let check_at = now.saturating_add(MIN_INTERVAL);
-            self.0 = Some(Watched { id, check_at, interval: MIN_INTERVAL });
+            self.watched = Some(Watched { id, check_at, interval: MIN_INTERVAL });
         }
     }
 
     /// Displaces the earlier run that holds up the watched one, if it is time to look for one.
     pub(super) async fn check(&mut self, runs: &Runs<'_>) -> Result<(), StoreError> {
         let now = runs.queue.info.rt.now();
-        let Some(watched) = self.0.as_mut().filter(|watched| watched.check_at <= now) else {
+        if self.paused_until.is_some_and(|end| now < end) {
+            return Ok(());
+        }
+        let Some(watched) = self.watched.as_mut().filter(|watched| watched.check_at <= now) else {
             return Ok(());
         };
         watched.interval = (watched.interval * 2).min(MAX_INTERVAL);
@@ -50,41 +65,46 @@ impl RetriedRuns {
 
         let run = runs.find(&watched.id).await?;
         let Some(run) = run.filter(|run| run.state == JobState::Waiting) else {
-            self.0 = None;
+            self.watched = None;
             return Ok(());
         };
-        if displace_earlier(runs, &run).await? {
+        match displace_earlier(runs, &run).await? {
+            Search::NotFound { pages } => {
+                self.paused_until = Some(now.saturating_add(PAUSE_PER_PAGE * pages));
+            }
             // After a bulk retry, another one takes its place.
-            watched.interval = MIN_INTERVAL;
-            watched.check_at = now.saturating_add(MIN_INTERVAL);
+            Search::Displaced => {
+                watched.interval = MIN_INTERVAL;
+                watched.check_at = now.saturating_add(MIN_INTERVAL);
+            }
         }
         Ok(())
     }
 }
 
-/// Returns whether an earlier run with the same key was awaiting a retry.
-async fn displace_earlier(runs: &Runs<'_>, run: &JobRecord) -> Result<bool, StoreError> {
+/// Displaces an earlier run with the same key, if one is awaiting a retry.
+async fn displace_earlier(runs: &Runs<'_>, run: &JobRecord) -> Result<Search, StoreError> {
     let queue = runs.queue;
     let mut after = None;
-    for _ in 0..MAX_PAGES {
+    for pages in 1..=MAX_PAGES {
         let filter = Filter::State(JobState::Delayed);
         let page = queue.store.list(&queue.info, filter, after, MAX_LIMIT).await?;
         for job in &page.jobs {
             let is_earlier =
                 job.key == run.key && job.id < run.id && is_run(runs.schedule, &job.id);
             if is_earlier && runs.displace(job).await? {
-                return Ok(true);
+                return Ok(Search::Displaced);
             }
         }
 
         after = page.next;
         if after.is_none() {
-            break;
+            return Ok(Search::NotFound { pages });
         }
         // The memory store replies without yielding.
         queue.info.rt.yield_now().await;
     }
-    Ok(false)
+    Ok(Search::NotFound { pages: MAX_PAGES })
 }
 
 /// Returns whether this is a [`run_id`](super::control::run_id) of the schedule.

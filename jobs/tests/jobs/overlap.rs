@@ -1,17 +1,19 @@
 //! Overlap policies and cron syntax of schedules.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join;
 use mtaio::CancellationToken;
 use mtaio::time::Backoff;
-use mtaio_jobs::store::JobStore;
+use mtaio_jobs::store::{JobStore, QueueInfo, StoreFuture};
 use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Overlap, Schedule};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
 use crate::clock::{Clock, day};
+use crate::proxy::{Call, Hook, Proxy};
 use crate::stores::{Notes, builder, stores};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -127,6 +129,42 @@ fn dead_runs_that_are_retried_and_keep_failing_are_displaced() {
             assert_eq!(dead.iter().filter(|run| run.is_displaced).count(), 5);
         });
     }
+}
+
+/// Counts the calls other than pushes, takes, updates and lookups.
+#[derive(Default)]
+struct Listings(AtomicUsize);
+
+impl Hook for Listings {
+    fn around<'a, T: Send + 'a>(
+        &'a self,
+        call: Call,
+        _: &'a QueueInfo,
+        next: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        self.0.fetch_add(usize::from(matches!(call, Call::Other)), Ordering::Relaxed);
+        next
+    }
+}
+
+#[test]
+fn runs_that_wait_for_a_worker_cause_few_searches_of_a_long_list() {
+    Sim::run(0, |rt| async move {
+        let store = Arc::new(Proxy::with_hook(MemoryStore::new(), Listings::default()));
+        let queue = instance(&rt, &(Arc::clone(&store) as _), 59);
+        let reminder = String::new();
+        queue.push_all((0..9_500).map(|_| queue.push(&reminder).delay(60 * MINUTE))).await.unwrap();
+        let schedule = queue.schedule("* * * * *", "s", |_| String::new()).overlap(Overlap::Skip);
+        let _schedule = schedule.start().unwrap();
+
+        for _ in 0..4 {
+            rt.sleep(35 * SECOND).await;
+            assert_eq!(queue.run(1, async |_| anyhow::Ok(())).until_idle().await.succeeded, 1);
+            rt.sleep(25 * SECOND).await;
+        }
+        let pages = store.hook.0.load(Ordering::Relaxed);
+        assert!((10..50).contains(&pages), "{pages} pages in four minutes");
+    });
 }
 
 #[test]
