@@ -21,6 +21,7 @@ mod crash_test;
 mod custom;
 mod dead;
 mod direct;
+mod drain_limit;
 mod errors;
 mod every_store;
 mod fairness;
@@ -63,6 +64,7 @@ mod stores;
 mod subscriber;
 mod together;
 mod undo;
+mod undo_edges;
 mod upgrades;
 mod warnings;
 #[allow(dead_code, reason = "the Redis tests use the rest")]
