@@ -62,7 +62,7 @@ fn check_imports(folder: &str, order: Order) {
     let wrong: Vec<String> = rust_files(&root)
         .iter()
         .flat_map(|file| {
-            let within = file.strip_prefix(&root).expect("it was found there");
+            let within = file.strip_prefix(&root).expect("`strip_prefix` should succeed");
             violations(order, within, &read(file), &names)
         })
         .collect();
@@ -73,12 +73,12 @@ fn check_imports(folder: &str, order: Order) {
 #[test]
 fn calls_can_be_followed_in_one_direction() {
     let architecture = read(&workspace().join("ARCHITECTURE.md"));
-    let (_, section) = architecture.split_once("\n## Following a call\n").expect("it is there");
+    let (_, section) = architecture.split_once("\n## Following a call\n").unwrap();
     let section = section.split("\n## ").next().unwrap_or_default();
     let tables: Vec<&str> = section.split("\n| file of `core/src/").skip(1).collect();
     assert!(!tables.is_empty(), "found no table");
     for table in tables {
-        let (part, rows) = table.split_once('`').expect("it names a folder");
+        let (part, rows) = table.split_once('`').unwrap();
         let rows = rows.lines().skip(2).take_while(|line| line.starts_with("| `"));
         let files: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
         assert!(!files.is_empty(), "{part}: found no file");
@@ -101,7 +101,8 @@ fn calls_can_be_followed_in_one_direction() {
 fn dependencies_are_explained() {
     let root = workspace();
     let architecture = read(&root.join("ARCHITECTURE.md"));
-    let (_, section) = architecture.split_once("\n## Dependencies\n").expect("there is a section");
+    let (_, section) =
+        architecture.split_once("\n## Dependencies\n").expect("expected a Dependencies section");
     let section = section.split("\n## ").next().unwrap_or_default();
     let packages = [
         "core",
@@ -117,7 +118,7 @@ fn dependencies_are_explained() {
     ];
     for package in packages {
         let manifest = read(&root.join(package).join("Cargo.toml"));
-        let (_, rest) = manifest.split_once("\n[dependencies]\n").expect("each has some");
+        let (_, rest) = manifest.split_once("\n[dependencies]\n").unwrap();
         let lines = rest.lines().take_while(|line| !line.starts_with('['));
         let names = lines.filter_map(|line| line.split(['.', ' ', '=']).next());
         let is_foreign =
@@ -231,8 +232,8 @@ fn workspace() -> PathBuf {
 /// Every Rust file in a `src` folder of the workspace.
 fn sources() -> Vec<PathBuf> {
     let root = workspace();
-    let entries = fs::read_dir(&root).expect("the workspace is there");
-    let packages = entries.map(|entry| entry.expect("it can be read").path());
+    let entries = fs::read_dir(&root).expect("the folder should be readable");
+    let packages = entries.map(|entry| entry.expect("the folder should be readable").path());
     let mut files = rust_files(&root.join("src"));
     // The package of the small examples has no such folder.
     for sources in packages.map(|path| path.join("src")).filter(|path| path.is_dir()) {
@@ -245,8 +246,8 @@ fn sources() -> Vec<PathBuf> {
 /// The tests and the examples of all packages.
 fn tests() -> Vec<PathBuf> {
     let root = workspace();
-    let entries = fs::read_dir(&root).expect("the workspace is there");
-    let packages = entries.map(|entry| entry.expect("it can be read").path());
+    let entries = fs::read_dir(&root).expect("the folder should be readable");
+    let packages = entries.map(|entry| entry.expect("the folder should be readable").path());
     let folders = packages.map(|package| package.join("tests"));
     let folders = folders.chain([root.join("tests"), root.join("examples")]);
     let files: Vec<_> =
@@ -257,8 +258,8 @@ fn tests() -> Vec<PathBuf> {
 
 fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).expect("the folder is there") {
-        let path = entry.expect("it can be read").path();
+    for entry in fs::read_dir(folder).expect("the folder should be readable") {
+        let path = entry.expect("the folder should be readable").path();
         if path.is_dir() {
             files.extend(rust_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "rs") {

@@ -31,9 +31,9 @@ const PACKAGES: [&str; 14] = [
 fn every_example_is_listed() {
     let list = read(&root().join("examples/README.md"));
     let built = read(&root().join("examples/Cargo.toml"));
-    for entry in fs::read_dir(root().join("examples")).expect("the folder is there") {
-        let path = entry.expect("it can be read").path();
-        let name = path.file_stem().expect("it has a name").to_string_lossy().into_owned();
+    for entry in fs::read_dir(root().join("examples")).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         let is_example = !["Cargo", "README", "common", "data"].contains(&name.as_str());
         assert!(!is_example || list.contains(&format!("[{name}](")), "not listed: {name}");
         let is_built =
@@ -162,9 +162,9 @@ fn the_readme_has_the_ratios_of_benchmarks() {
         cells.map(str::to_owned).collect()
     };
     let cpu_ratios = |text: &str, heading: &str| -> Vec<String> {
-        let table = text.split("\n\n").find(|block| block.contains(heading)).expect("a table");
-        let header = table.lines().next().expect("a header");
-        let at = header.split(" | ").position(|cell| cell.starts_with(heading)).expect("a column");
+        let table = text.split("\n\n").find(|block| block.contains(heading)).unwrap();
+        let header = table.lines().next().unwrap();
+        let at = header.split(" | ").position(|cell| cell.starts_with(heading)).unwrap();
         column(table, at).split_off(2)
     };
     let measured = cpu_ratios(&page("benchmarks"), "CPU ratio");
@@ -199,7 +199,7 @@ fn every_link_resolves_in_a_checkout() {
         let text = read(&page);
         for link in inline_links(&text).chain(defined_links(&text)) {
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
-            let folder = page.parent().expect("it is in a folder");
+            let folder = page.parent().unwrap();
             let target = if path.is_empty() { page.clone() } else { folder.join(path) };
             let is_found = if heading.is_empty() {
                 target.exists()
@@ -259,7 +259,7 @@ fn deprecated_items_are_hidden() {
         for at in (0..lines.len()).filter(|at| lines[*at].starts_with("#[deprecated")) {
             let before = lines[..at].iter().rev().take_while(|line| line.starts_with("#["));
             let length = lines[at..].iter().position(|line| line.starts_with("pub "));
-            let item = at + length.expect("a public item follows");
+            let item = at + length.unwrap();
             if !before.chain(&lines[at..item]).any(|line| *line == "#[doc(hidden)]") {
                 visible.push(lines[item].to_owned());
             }
@@ -376,8 +376,8 @@ fn sources() -> Vec<String> {
 }
 
 fn collect(folder: &Path, found: &mut Vec<String>) {
-    for entry in fs::read_dir(folder).expect("the folder is there") {
-        let path = entry.expect("it can be read").path();
+    for entry in fs::read_dir(folder).expect("the folder should be readable") {
+        let path = entry.expect("the folder should be readable").path();
         if path.is_dir() {
             collect(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {

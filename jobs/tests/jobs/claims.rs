@@ -251,11 +251,15 @@ fn a_store_that_implements_its_claims_keeps_every_feature() {
         assert_eq!(queue.remove_all_dead().await.unwrap(), 2);
         queue.push(&String::new()).id("later").delay(MINUTE).await.unwrap();
         assert!(queue.run_now("later").await.unwrap());
-        assert_eq!(store.commands.load(Ordering::Relaxed), 2, "no reply called for a probe");
+        assert_eq!(store.commands.load(Ordering::Relaxed), 2, "no reply should trigger a probe");
 
         assert!(queue.cancel("later").await.unwrap());
         assert!(!queue.cancel("later").await.unwrap());
-        assert_eq!(store.commands.load(Ordering::Relaxed), 5, "one probe is enough");
+        assert_eq!(
+            store.commands.load(Ordering::Relaxed),
+            5,
+            "the store should be probed only once"
+        );
     });
 }
 

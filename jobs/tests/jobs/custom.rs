@@ -152,14 +152,14 @@ fn a_run_ends_when_its_store_panics() {
         let store = Custom::new(MemoryStore::new(), |jobs| assert!(jobs > 0, "planted"));
         let queue: JobQueue<String> = builder("tests").build(&rt, store).unwrap();
         let run = queue.run(1, async |_job| Ok::<(), String>(())).into_future();
-        let report = timeout(&rt, LONG, run).await.expect("it ends");
+        let report = timeout(&rt, LONG, run).await.unwrap();
         assert!(report.error.unwrap().to_string().contains("planted"));
 
         push(&queue, &["a"]).await;
         let (_job, receipt) = queue.take().await.unwrap().unwrap();
         // The outcome is reported by the next take, which returns no job and so panics.
         let settled = timeout(&rt, LONG, queue.settle(&receipt, &Outcome::Finish)).await;
-        assert!(settled.expect("it ends").is_err());
+        assert!(settled.unwrap().is_err());
     })
     .unwrap();
 }
@@ -191,7 +191,7 @@ fn pushes_at_the_same_time_wake_workers() {
             }
             last += PUSHES * step;
             let woken = futures_util::FutureExt::now_or_never(store.wait(&info, last - 1));
-            assert!(woken.is_some(), "asleep in round {round}");
+            assert!(woken.is_some(), "the worker was not woken in round {round}");
         }
     })
     .unwrap();

@@ -94,7 +94,7 @@ async fn dead_jobs_are_listed_retried_and_removed<R: Runtime>(rt: R) {
         assert!(queue.remove("1").await.unwrap());
         assert!(!queue.remove("1").await.unwrap());
         assert!(queue.retry("2").await.unwrap());
-        assert!(!queue.retry("2").await.unwrap(), "it is not dead any more");
+        assert!(!queue.retry("2").await.unwrap(), "the job should no longer be dead");
         assert_eq!(ids(0, 9).await.0, ["0", "3", "4"]);
         assert_eq!(queue.retry_all().await.unwrap(), 3);
         let counts = queue.counts().await.unwrap();

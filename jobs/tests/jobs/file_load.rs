@@ -40,7 +40,7 @@ fn a_store_works_while_the_blocking_pool_is_full() {
         rt.unblock(|| {}).await.unwrap();
         assert_eq!(queue.counts().await.unwrap().remembered, 3);
         drop(queue);
-        FileStore::open(folder.file()).expect("the thread doesn't keep the file open");
+        FileStore::open(folder.file()).expect("the thread should release the file");
     });
 }
 
@@ -62,7 +62,7 @@ fn a_worker_overtakes_waiting_pushes() {
             assert!(futures_util::FutureExt::now_or_never(push).is_none());
         }
         let (taken, pushed) = join(store.take(&info, Vec::new(), 1), join_all(pushes)).await;
-        assert_eq!(taken.unwrap().counts.waiting, 0, "pushes went first");
+        assert_eq!(taken.unwrap().counts.waiting, 0, "the worker should overtake the pushes");
         assert!(pushed.iter().all(|pushed| pushed.as_ref().unwrap().is_new));
     });
 }

@@ -40,7 +40,7 @@ impl Drop for Folder {
 
 #[track_caller]
 fn refused(path: &Path) -> String {
-    mtaio::with_causes(&FileStore::open(path).expect_err("it is refused"))
+    mtaio::with_causes(&FileStore::open(path).unwrap_err())
 }
 
 async fn jobs_are_there_after_a_restart<R: Runtime>(rt: R) {
@@ -123,7 +123,7 @@ fn damaged_files_are_refused() {
         fs::write(&path, &whole[..length]).unwrap();
         let refusal = refused(&path);
         assert!(refusal.starts_with("the job store is damaged: "), "{length} bytes: {refusal}");
-        assert_eq!(fs::read(&path).unwrap(), &whole[..length], "it was changed");
+        assert_eq!(fs::read(&path).unwrap(), &whole[..length], "the file should be unchanged");
     }
     fs::write(&path, &whole).unwrap();
     assert!(FileStore::open(&path).is_ok());

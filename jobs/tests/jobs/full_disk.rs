@@ -57,7 +57,10 @@ impl Disk {
 
     #[track_caller]
     fn assert_locked(&self) {
-        assert!(matches!(self.open(), Err(StoreError::InUse { .. })), "the lock was released");
+        assert!(
+            matches!(self.open(), Err(StoreError::InUse { .. })),
+            "the file should still be locked"
+        );
     }
 }
 
@@ -222,7 +225,7 @@ fn on_a_real_file_system() {
             .args(["--exact", "full_disk::on_a_real_file_system", "--ignored"])
             .env(FOLDER, folder.file().parent().unwrap())
             .output()
-            .expect("unshare is installed");
+            .expect("`unshare` should be installed");
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|s| String::from_utf8_lossy(s));
         assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}{stderr}");
         return;

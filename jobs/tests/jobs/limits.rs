@@ -20,7 +20,7 @@ async fn a_full_queue_refuses<R: Runtime>(rt: R) {
         assert_eq!(mtaio::with_causes(&refused), text);
         assert!(
             !queue.push(&"a".to_owned()).id("a").await.unwrap().is_new,
-            "a known id is no new job"
+            "a duplicate id should not create a job"
         );
         run_calls(&queue, 2, 2, async |_| Ok(())).await;
         push(&queue, &["c"]).await;

@@ -12,7 +12,7 @@ use crate::files::Folder;
 use crate::stores::{builder, push};
 
 fn open(rt: &Sim, disk: &MemoryDisk) -> JobQueue<String> {
-    let store = FileStore::open_on(disk).expect("the file opens after a power failure");
+    let store = FileStore::open_on(disk).expect("the file should open after a power failure");
     builder("tests").max_size(usize::MAX).build(rt, store).unwrap()
 }
 

@@ -28,10 +28,10 @@ async fn a_known_id_is_pushed_once<R: Runtime>(rt: R) {
     for queue in queues(&rt) {
         let push = async |id: &str| queue.push(&id.to_owned()).id(id).await.unwrap().is_new;
         assert!(push("a").await);
-        assert!(!push("a").await, "while it waits");
+        assert!(!push("a").await, "the id of a waiting job should be a duplicate");
         assert!(push("b").await);
         run_calls(&queue, 1, 2, async |_| Ok(())).await;
-        assert!(!push("a").await, "after its end");
+        assert!(!push("a").await, "the id of a finished job should be a duplicate");
         assert_eq!(queue.counts().await.unwrap().jobs(), 0);
     }
 }
@@ -45,9 +45,9 @@ async fn an_id_is_forgotten_in_time<R: Runtime>(rt: R) {
             assert!(push(id).await);
         }
         run_calls(&queue, 1, 4, async |_| Ok(())).await;
-        assert!(push(0).await, "two are remembered at most");
+        assert!(push(0).await, "at most two ids should be remembered");
         mtaio_runtime::RuntimeExt::sleep(&rt, remember * 2).await;
-        assert!(push(3).await, "the time is over");
+        assert!(push(3).await, "the deduplication window should have passed");
     }
 }
 

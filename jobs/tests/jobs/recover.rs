@@ -100,9 +100,12 @@ async fn recover<R: Runtime>(
     // Otherwise nobody would know that there is something to recover.
     if recovered.lost != Some(0) || !recovered.unchecked.is_empty() {
         let opened = FileStore::open(folder.file());
-        assert!(matches!(opened, Err(StoreError::Damaged { .. })), "{how}: it was opened");
+        assert!(
+            matches!(opened, Err(StoreError::Damaged { .. })),
+            "{how}: the file should be reported as damaged"
+        );
     }
-    assert!(fs::read(folder.file()).unwrap() == damaged, "{how}: it was changed");
+    assert!(fs::read(folder.file()).unwrap() == damaged, "{how}: the file should be unchanged");
     let queue = open(rt, folder, "new.db", recovered.unnamed.first());
     let counts = queue.counts().await.unwrap();
     assert_eq!((counts.jobs(), counts.dead), (recovered.jobs, recovered.dead), "{how}");
@@ -233,7 +236,7 @@ fn nothing_is_recovered_from_or_into_another_file() {
     mtaio_tokio::block_on(async |rt| {
         let new = folder.file().with_file_name("new.db");
         let refused = || FileStore::recover(&rt, folder.file(), &new).unwrap_err();
-        assert!(matches!(refused(), StoreError::File { .. }), "there is no file");
+        assert!(matches!(refused(), StoreError::File { .. }), "a missing file should be an error");
         fs::write(folder.file(), "my notes".repeat(10_000)).unwrap();
         assert_eq!(
             refused().to_string(),

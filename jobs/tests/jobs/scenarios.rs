@@ -210,7 +210,7 @@ pub(crate) async fn a_removed_job_frees_its_key_when_it_ends(sim: &Sim, store: P
         sim.sleep(SECOND).await;
         assert!(queue.remove("0").await.unwrap());
         sim.sleep(SECOND / 2).await;
-        assert_eq!(*started.lock().unwrap(), [0], "the key is held while the job runs");
+        assert_eq!(*started.lock().unwrap(), [0], "the key should be held while the job runs");
         sim.sleep(SECOND).await;
         assert_eq!(*started.lock().unwrap(), [0, 1]);
         assert!(queue.remove("1").await.unwrap());
@@ -275,7 +275,10 @@ pub(crate) async fn workers_and_pipelines_outlast_rejected_calls(sim: &Sim, stor
     let stages = pipeline::<String>().then(work).build().unwrap();
     let report = beside(|stop| stages.serve(sim, &queue).until(stop), outage()).await;
     assert_eq!(report.into_result().unwrap().finished, 3);
-    assert!((2..=12).contains(&queue.stats().store_errors), "they back off: {queue:?}");
+    assert!(
+        (2..=12).contains(&queue.stats().store_errors),
+        "the workers should back off: {queue:?}"
+    );
 }
 
 /// Each renewal takes longer than the interval between renewals.

@@ -202,9 +202,15 @@ fn a_corrected_clock_neither_repeats_nor_stops_runs() {
         clock.set(day(11, 43_300));
         assert_eq!(ran(&rt, &queue, "noon", MINUTE).await, ["01-12T12:00"]);
         clock.set(day(10, 43_100));
-        assert!(ran(&rt, &queue, "noon", 5 * MINUTE).await.is_empty(), "it has run");
+        assert!(
+            ran(&rt, &queue, "noon", 5 * MINUTE).await.is_empty(),
+            "the run should not be repeated"
+        );
         clock.set(day(11, 43_100));
-        assert!(ran(&rt, &queue, "noon", 5 * MINUTE).await.is_empty(), "it has run, too early");
+        assert!(
+            ran(&rt, &queue, "noon", 5 * MINUTE).await.is_empty(),
+            "a run that came early should not be repeated"
+        );
         clock.set(day(300, 100));
         assert_eq!(ran(&rt, &queue, "noon", MINUTE).await, ["10-27T12:00"]);
         clock.set(day(12, 43_100));
@@ -359,9 +365,9 @@ fn a_schedule_ends_with_its_handle_or_its_supervisor() {
         tasks.try_spawn_once("often", supervised.unwrap());
         rt.sleep(MINUTE / 3).await;
         let jobs = queue.counts().await.unwrap().jobs();
-        assert_eq!(jobs, 2, "what was missed in between runs once");
+        assert_eq!(jobs, 2, "the missed runs should be merged into one");
         let report = tasks.shutdown(MINUTE).report().await;
-        assert_eq!(report.cut_off, [], "it needs no time to end");
+        assert_eq!(report.cut_off, [], "the schedule should stop immediately");
         rt.sleep(5 * MINUTE).await;
         assert_eq!(queue.counts().await.unwrap().jobs(), jobs);
 

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 thread_local! {
     /// Opened once per test, because opening is slow in an unoptimized build.
-    static FILE: FileStore = FileStore::open_on(&MemoryDisk::new()).expect("an empty disk");
+    static FILE: FileStore = FileStore::open_on(&MemoryDisk::new()).unwrap();
     static CALLS: Cell<u32> = const { Cell::new(0) };
 }
 

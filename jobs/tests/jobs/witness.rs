@@ -64,7 +64,7 @@ impl Witness {
         let mut state = self.lock();
         let State { running, started, frozen_fences, failovers, .. } = &mut *state;
         let last = started.insert(key.to_owned(), fence);
-        assert!(last < Some(fence), "{fence} of {key} follows {last:?}");
+        assert!(last < Some(fence), "fencing token {fence} of {key} should exceed {last:?}");
         let others = running.iter().filter(|(_, other, _)| other == key);
         for (_, _, older) in others {
             let mut failovers = failovers.iter().map(|failover| &failover.fences);
@@ -181,7 +181,7 @@ pub(crate) fn work(number: usize, instance: &Instance, queue: JobQueue<String>, 
                 }
                 assert!(
                     witness.write(&key, fence, value) || witness.may_be_forgotten(fence),
-                    "the newest start was refused"
+                    "the latest attempt's write was rejected"
                 );
                 Ok(())
             });

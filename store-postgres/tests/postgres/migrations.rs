@@ -76,14 +76,14 @@ fn hash_code(script: &str) -> u64 {
 #[test]
 fn a_schema_name_is_a_plain_identifier() {
     for name in ["mtaio", "_jobs_2", "user", &"a".repeat(63)] {
-        assert_eq!(Schema::new(name).expect("it is valid").name(), name);
+        assert_eq!(Schema::new(name).unwrap().name(), name);
     }
     for name in ["", "Jobs", "2jobs", "pg_jobs", "a.b", "a\"b", "a'b", "a$b", "ä", &"a".repeat(64)]
     {
         let expected = format!(
             "invalid `schema`: {name:?}, expected 1 to 63 of `a-z`, `0-9` and `_`, starting with neither a digit nor `pg_`"
         );
-        assert_eq!(Schema::new(name).expect_err("it is invalid").to_string(), expected);
+        assert_eq!(Schema::new(name).unwrap_err().to_string(), expected);
     }
 }
 
@@ -115,7 +115,8 @@ async fn the_script_runs_in_psql_and_a_schema_that_no_longer_serves_us_is_reject
     schema.migrate(&mut connection).await?;
 
     server.sql(&later_release(&schema, 7, 5));
-    let error = schema.migrate(&mut connection).await.expect_err("the schema is newer");
+    let error =
+        schema.migrate(&mut connection).await.expect_err("a newer schema should be rejected");
     assert!(matches!(error, PostgresError::Newer { found: 7, supported: 4, .. }), "{error:?}");
     assert_eq!(
         error.to_string(),
@@ -164,7 +165,7 @@ async fn a_migrated_schema_equals_a_new_one_and_keeps_its_owner() -> anyhow::Res
     server.restore(&format!("set role app;\n{dump}"));
     let store = PostgresJobs::builder(deadpool(&server.url_as("app"), 1)).timeout(PATIENCE);
     let queue = JobQueue::<u32>::builder("jobs").build(&rt, store.build(&rt)?)?;
-    let error = queue.counts().await.expect_err("the schema is old").to_string();
+    let error = queue.counts().await.expect_err("an old schema should be rejected").to_string();
     assert!(error.contains("is missing or older than version 4: call `migrate`"), "{error}");
 
     // A superuser's migration tool runs it, and gets its settings back.
@@ -306,7 +307,7 @@ async fn a_migration_that_never_gets_its_locks_fails_and_changes_nothing() -> an
     let (migrator, long) = (pool.get().await?, pool.get().await?);
     long.batch_execute("begin; select mtaio.push('jobs', '1')").await?;
     let impatient = Schema::default().migration_sql().replace("+ '30s'", "+ '300ms'");
-    let error = migrator.batch_execute(&impatient).await.expect_err("the tables are in use");
+    let error = migrator.batch_execute(&impatient).await.expect_err("should time out");
     assert_eq!(
         error.as_db_error().map(|error| error.message()),
         Some(

@@ -128,7 +128,7 @@ async fn migrate(new: &New, old: &mut Old) -> Result<()> {
 fn assert_each_took_effect_once(server: &Server, pushed: &[u32]) {
     let mut surplus = BTreeMap::from_iter(pushed.iter().map(|id| (*id, -1)));
     for id in server.sql("select id from effects").lines() {
-        *surplus.entry(id.parse().expect("a number")).or_default() += 1;
+        *surplus.entry(id.parse().expect("expected a number")).or_default() += 1;
     }
     surplus.retain(|_, surplus| *surplus != 0);
     assert!(surplus.is_empty(), "jobs with too many or too few effects: {surplus:?}");
@@ -178,7 +178,7 @@ impl Old {
     fn longest_transaction(&mut self) -> Duration {
         let times = self.process.values("took ");
         let new = &times[std::mem::replace(&mut self.measured, times.len())..];
-        let micros = new.iter().map(|micros| micros.parse().expect("a number"));
+        let micros = new.iter().map(|micros| micros.parse().expect("expected a number"));
         Duration::from_micros(micros.max().unwrap_or(0))
     }
 
@@ -190,7 +190,11 @@ impl Old {
     async fn stop(mut self) -> Vec<u32> {
         self.process.send("stop");
         self.until("it has stopped", |old| old.count("stopped") > 0).await;
-        self.process.values("pushed ").iter().map(|id| id.parse().expect("a number")).collect()
+        self.process
+            .values("pushed ")
+            .iter()
+            .map(|id| id.parse().expect("expected a number"))
+            .collect()
     }
 }
 

@@ -20,7 +20,7 @@ impl Process {
     pub(crate) fn spawn(command: &mut Command) -> Self {
         let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = spawned.unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        let output = BufReader::new(child.stdout.take().expect("it is piped"));
+        let output = BufReader::new(child.stdout.take().expect("stdio should be piped"));
         let lines = Arc::<Mutex<Vec<String>>>::default();
         let reader = thread::spawn({
             let lines = Arc::clone(&lines);
@@ -30,8 +30,8 @@ impl Process {
     }
 
     pub(crate) fn send(&mut self, line: &str) {
-        let input = self.child.stdin.as_mut().expect("it is piped");
-        writeln!(input, "{line}").expect("the process is running");
+        let input = self.child.stdin.as_mut().expect("stdio should be piped");
+        writeln!(input, "{line}").expect("the process should be running");
     }
 
     /// Returns the rest of each line of its output that starts with `prefix`. Panics if the process has exited.
@@ -54,10 +54,11 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("there is a shell");
-        let reply = BufReader::new(shell.stdout.take().expect("it is piped")).lines().next();
+            .expect("the process should start");
+        let reply =
+            BufReader::new(shell.stdout.take().expect("stdio should be piped")).lines().next();
         let frozen = Frozen { _process: self, shell };
-        assert!(reply.is_some(), "the process can't be stopped");
+        assert!(reply.is_some(), "the process should have stopped");
         frozen
     }
 
@@ -69,7 +70,7 @@ impl Process {
     }
 
     fn assert_running(&mut self) {
-        if let Some(status) = self.child.try_wait().expect("it is our child") {
+        if let Some(status) = self.child.try_wait().expect("`try_wait` should succeed") {
             self.end();
             let lines = self.lines.lock();
             panic!(
@@ -80,10 +81,10 @@ impl Process {
     }
 
     fn end(&mut self) {
-        self.child.kill().expect("it is our child");
-        self.child.wait().expect("it is our child");
+        self.child.kill().expect("`kill` should succeed");
+        self.child.wait().expect("`wait` should succeed");
         if let Some(reader) = self.reader.take() {
-            reader.join().expect("reading doesn't panic");
+            reader.join().expect("the task should not panic");
         }
     }
 }
@@ -104,6 +105,6 @@ pub(crate) struct Frozen<'a> {
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
         // Waiting closes its input first.
-        self.shell.wait().expect("it is our child");
+        self.shell.wait().expect("`wait` should succeed");
     }
 }

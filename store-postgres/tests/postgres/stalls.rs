@@ -72,7 +72,7 @@ async fn abandoned_calls_do_not_use_up_the_servers_connections() -> Result<()> {
     let jobs = jobs.timeout(SHORT).build(rt)?;
     let push = async || {
         let queue = JobQueue::<u32>::builder(unique()).build(rt, jobs.clone());
-        queue.expect("the settings are valid").push(&1).await
+        queue.expect("valid settings").push(&1).await
     };
     let node = |application, timeout| {
         PostgresNode::builder(deadpool(&url(application), POOL_SIZE)).timeout(timeout).build(rt)
@@ -99,7 +99,7 @@ async fn abandoned_calls_do_not_use_up_the_servers_connections() -> Result<()> {
     let stuck = <[u64; 3]>::from(stuck.await?);
     assert!(stuck.iter().all(|count| *count <= MAX_STUCK), "{stuck:?}");
     until(rt, "an error explains it", async || {
-        let error = push().await.expect_err("nothing commits");
+        let error = push().await.expect_err("should time out");
         assert!(error.is_retryable());
         with_causes(&error).contains("earlier calls that timed out or were cancelled")
     })

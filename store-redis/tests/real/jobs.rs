@@ -35,7 +35,7 @@ fn queue(on: &On, node: &RedisNode) -> JobQueue<String> {
     builder
         .backoff(Backoff::constant(ms(10)))
         .build(&on.rt, RedisJobs::new(node))
-        .expect("settings")
+        .expect("valid settings")
 }
 
 async fn push(queue: &JobQueue<String>, id: u32) -> Result<bool, StoreError> {
@@ -57,12 +57,12 @@ async fn run_all(on: &On, queue: &JobQueue<String>) -> Vec<String> {
         stop.cancel();
     };
     let run = queue.run(4, async |job: Job<String>| {
-        ids.lock().expect("no panic").push(job.id().to_owned());
+        ids.lock().expect("the lock should not be poisoned").push(job.id().to_owned());
         Ok::<(), String>(())
     });
     let (report, ()) = futures_util::future::join(run.until(&stop).into_future(), watch).await;
     assert!(report.error.is_none(), "{report:?}");
-    ids.into_inner().expect("no panic")
+    ids.into_inner().expect("the lock should not be poisoned")
 }
 
 async fn it_passes_the_suite_for_stores(on: On) {
@@ -91,7 +91,7 @@ async fn a_full_server_still_finishes_jobs(on: On) {
     assert!(pushed > 100, "{pushed} jobs of 10 kB");
     // The server is full while the first jobs are taken, renewed and finished.
     assert_eq!(run_all(&on, &queue).await.len(), pushed as usize);
-    assert!(push(&queue, pushed).await.expect("there is space again"));
+    assert!(push(&queue, pushed).await.expect("the server should have space again"));
 }
 
 /// The server stays full, no matter how much is freed.
@@ -99,14 +99,14 @@ async fn a_full_server_rejects_only_new_jobs(on: On) {
     let server = Server::start_with(&["--maxmemory-policy noeviction"]);
     let queue =
         JobQueue::builder("jobs").max_attempts(1).build(&on.rt, RedisJobs::new(&on.node(&server)));
-    let queue = queue.expect("settings");
+    let queue = queue.expect("valid settings");
     for id in 0..3 {
-        push(&queue, id).await.expect("there is space");
+        push(&queue, id).await.expect("`push` should succeed");
     }
     server.say("CONFIG SET maxmemory 1");
     server.say("SCRIPT FLUSH");
     assert!(matches!(push(&queue, 3).await, Err(StoreError::NoSpace { .. })));
-    assert!(!push(&queue, 0).await.expect("a duplicate needs no space"));
+    assert!(!push(&queue, 0).await.expect("a full server should allow this"));
     let stop = CancellationToken::new();
     let run = queue.run(3, async |job: Job<String>| {
         // Past the first renewal.
@@ -118,36 +118,40 @@ async fn a_full_server_rejects_only_new_jobs(on: On) {
             _ => std::future::pending().await,
         }
     });
-    let report =
-        run.until(&stop).drain_within(ms(3_000)).await.into_result().expect("it is stopped");
+    let report = run
+        .until(&stop)
+        .drain_within(ms(3_000))
+        .await
+        .into_result()
+        .expect("the run should succeed");
     assert_eq!((report.succeeded, report.given_up, report.given_back), (1, 1, 1), "{report:?}");
-    assert_eq!(queue.dead(0, 9).await.expect("a read").len(), 1);
-    assert!(queue.retry("1").await.expect("a retry"));
-    assert!(queue.remove("2").await.expect("a removal"));
-    assert_eq!(queue.counts().await.expect("a read").waiting, 1);
+    assert_eq!(queue.dead(0, 9).await.expect("`dead` should succeed").len(), 1);
+    assert!(queue.retry("1").await.expect("`retry` should succeed"));
+    assert!(queue.remove("2").await.expect("`remove` should succeed"));
+    assert_eq!(queue.counts().await.expect("`counts` should succeed").waiting, 1);
     assert_eq!(queue.stats().store_errors, 0);
 }
 
 async fn a_server_that_evicts_jobs_is_refused(on: On) {
     let server = Server::start_with(&["--maxmemory 100mb", "--maxmemory-policy allkeys-lru"]);
     let queue = queue(&on, &on.node(&server));
-    let error = push(&queue, 1).await.expect_err("it would lose jobs");
+    let error = push(&queue, 1).await.expect_err("a server that evicts jobs should be rejected");
     assert!(matches!(error, StoreError::Refused { .. }) && !error.is_retryable(), "{error}");
     assert!(error.to_string().contains("not `allkeys-lru`"), "{error}");
     server.say("CONFIG SET maxmemory-policy volatile-lru");
-    assert!(push(&queue, 1).await.expect("jobs don't expire"));
+    assert!(push(&queue, 1).await.expect("`push` should succeed"));
 }
 
 async fn a_replica_is_left(on: On) {
     let (server, primary) = (Server::start(), Server::start());
     let queue = queue(&on, &on.node(&server));
-    assert!(push(&queue, 1).await.expect("it is the primary"));
+    assert!(push(&queue, 1).await.expect("`push` should succeed"));
     server.say(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
-    let error = push(&queue, 2).await.expect_err("it is a replica");
+    let error = push(&queue, 2).await.expect_err("a replica should reject writes");
     assert!(matches!(error, StoreError::Unavailable { .. }) && error.is_retryable(), "{error}");
     assert!(mtaio::with_causes(&error).contains("READONLY"), "{error}");
     // A replica may lose its jobs, so it must not confirm the push.
-    push(&queue, 1).await.expect_err("it is a replica");
+    push(&queue, 1).await.expect_err("a replica should reject writes");
     server.say("REPLICAOF NO ONE");
     on.until("it stays", async || push(&queue, 2).await.is_ok()).await;
 }
@@ -158,7 +162,7 @@ async fn a_restart_without_data_leaves_a_queue_that_works(on: On) {
     let queue = queue(&on, &on.node(&server));
     let (stop, fences) = (CancellationToken::new(), std::sync::Mutex::new(Vec::new()));
     let run = queue.run(1, async |job: Job<String>| {
-        fences.lock().expect("no panic").push(job.fence());
+        fences.lock().expect("the lock should not be poisoned").push(job.fence());
         if job.id() == "2" {
             stop.cancel();
             return Ok(());
@@ -167,14 +171,17 @@ async fn a_restart_without_data_leaves_a_queue_that_works(on: On) {
         Err("its job is lost, and it was not dropped")
     });
     let losing = async {
-        push(&queue, 1).await.expect("it is there");
-        on.until("it doesn't run", async || !fences.lock().expect("no panic").is_empty()).await;
+        push(&queue, 1).await.expect("`push` should succeed");
+        on.until("it doesn't run", async || {
+            !fences.lock().expect("the lock should not be poisoned").is_empty()
+        })
+        .await;
         server.restart();
         on.until("it stays away", async || push(&queue, 2).await.is_ok()).await;
     };
     let (report, ()) = futures_util::future::join(run.until(&stop).into_future(), losing).await;
     assert_eq!((report.lost, report.succeeded), (1, 1), "{report:?}");
-    let fences = fences.into_inner().expect("no panic");
+    let fences = fences.into_inner().expect("the lock should not be poisoned");
     assert!(fences[0] < fences[1], "{fences:?}");
 }
 
@@ -183,15 +190,15 @@ async fn lost_keys_are_reported(on: On) {
     let queue = queue(&on, &on.node(&server));
     let run = async || queue.run(1, async |_: Job<String>| Ok::<(), String>(())).await;
     for lost in ["payloads", "ready", "jobs"] {
-        assert!(push(&queue, 1).await.expect("it is there"));
+        assert!(push(&queue, 1).await.expect("`push` should succeed"));
         server.say(&format!("DEL mtaio:jobs:{{jobs}}:{lost}"));
         let report = run().await;
-        let error = report.error.expect("it ends").to_string();
+        let error = report.error.expect("the task should finish").to_string();
         assert!(error.contains("Has the server evicted or lost keys?"), "{lost}: {error}");
         server.say("FLUSHALL");
     }
-    assert!(push(&queue, 1).await.expect("it is there"));
+    assert!(push(&queue, 1).await.expect("`push` should succeed"));
     server.say("HSET mtaio:jobs:{jobs} format 3");
-    let error = run().await.error.expect("it ends").to_string();
+    let error = run().await.error.expect("the task should finish").to_string();
     assert!(error.contains("format 3, expected 2 or less"), "{error}");
 }

@@ -44,8 +44,9 @@ struct Log(PathBuf, usize);
 impl Log {
     fn note(&self, what: &str, rest: impl std::fmt::Display) {
         let line = format!("{} {what} {rest}\n", self.1);
-        let mut file = OpenOptions::new().append(true).open(&self.0).expect("the parent made it");
-        file.write_all(line.as_bytes()).expect("there is space");
+        let mut file =
+            OpenOptions::new().append(true).open(&self.0).expect("`open` should succeed");
+        file.write_all(line.as_bytes()).expect("`write_all` should succeed");
     }
 }
 
@@ -74,19 +75,20 @@ fn child() {
 }
 
 async fn work(on: On, log: Log) {
-    let ports = std::env::var(PORTS).expect("the parent sets it");
-    let ports = ports.split(' ').map(|port| port.parse().expect("a port")).collect::<Vec<u16>>();
+    let ports = std::env::var(PORTS).expect("the parent should set the variable");
+    let ports =
+        ports.split(' ').map(|port| port.parse().expect("expected a number")).collect::<Vec<u16>>();
     let (sentinel, open) = (Endpoint::new("127.0.0.1", ports[0]), on.connect);
     let connect = async move |to: Address| {
-        let place = ports.iter().position(|port| *port == to.port()).expect("a server");
+        let place = ports.iter().position(|port| *port == to.port()).expect("expected a match");
         open(Endpoint::new("127.0.0.1", ports[ports.len() / 2 + place]).address().clone()).await
     };
-    let builder = RedisNode::builder("redis://main".parse().expect("a URL")).timeout(ms(500));
+    let builder = RedisNode::builder("redis://main".parse().expect("valid URL")).timeout(ms(500));
     let builder = builder.connect_timeout(ms(500)).backoff(Backoff::constant(ms(100)));
-    let node = builder.build(&on.rt, Sentinel::new([sentinel], connect)).expect("settings");
+    let node = builder.build(&on.rt, Sentinel::new([sentinel], connect)).expect("valid settings");
     let builder = JobQueue::<String>::builder("jobs").lease(LEASE).max_attempts(1_000);
     let queue = builder.backoff(Backoff::constant(ms(50))).build(&on.rt, RedisJobs::new(&node));
-    let queue = queue.expect("settings");
+    let queue = queue.expect("valid settings");
 
     let pushers = (0..4).map(|pusher| {
         let (on, log, queue) = (on.clone(), log.clone(), queue.clone());
@@ -130,21 +132,21 @@ async fn work(on: On, log: Log) {
 
 fn spawn(number: usize, ports: &[u16], log: &Path) -> Child {
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-    let mut command = Command::new(std::env::current_exe().expect("it runs"));
+    let mut command = Command::new(std::env::current_exe().expect("the test binary should exist"));
     command.args(["--exact", "processes::child", "--ignored", "--nocapture", "--test-threads=1"]);
     command.env(PROCESS, number.to_string()).env(PORTS, ports.join(" ")).env(LOG, log);
-    command.spawn().expect("it can run again")
+    command.spawn().expect("the process should start")
 }
 
 fn signal(process: &Child, signal: &str) {
     let status = Command::new("kill").args([signal, &process.id().to_string()]).status();
-    assert!(status.expect("there is a `kill`").success());
+    assert!(status.expect("`kill` should run").success());
 }
 
 fn until(what: &str, is_so: impl Fn() -> bool) {
     let begin = Instant::now();
     while !is_so() {
-        assert!(begin.elapsed() < LONGEST, "{what}");
+        assert!(begin.elapsed() < LONGEST, "timed out: {what}");
         thread::sleep(ms(1));
     }
 }
@@ -153,7 +155,7 @@ fn until(what: &str, is_so: impl Fn() -> bool) {
 fn until_busy(log: &Path, process: usize) {
     let own = format!("{process} ");
     until(&format!("process {process} gets no jobs"), || {
-        let text = fs::read_to_string(log).expect("it is there");
+        let text = fs::read_to_string(log).expect("`read_to_string` should succeed");
         let mut lines = text.lines().rev().filter_map(|line| line.strip_prefix(&own));
         lines.find(|line| !line.starts_with("push")).is_some_and(|line| line.starts_with("starts"))
     });
@@ -203,7 +205,7 @@ fn no_job_is_lost_and_order_is_kept() {
     let networks = direct.map(|port| Network::to(port, Duration::ZERO));
     let cut = |is_cut| networks.iter().for_each(|to| to.is_cut.store(is_cut, Ordering::Relaxed));
     let log = Log(primary.path("log"), PARENT);
-    fs::write(&log.0, "").expect("there is space");
+    fs::write(&log.0, "").unwrap();
     let mut processes: Vec<Child> = (0..PROCESSES)
         .map(|number| {
             let to = if number == 2 { networks.each_ref().map(|to| to.port) } else { direct };
@@ -212,7 +214,7 @@ fn no_job_is_lost_and_order_is_kept() {
         .collect();
 
     until_busy(&log.0, 0);
-    processes[0].kill().expect("it runs");
+    processes[0].kill().unwrap();
     until_busy(&log.0, 1);
     signal(&processes[1], "-STOP");
     until_busy(&log.0, 2);
@@ -227,26 +229,26 @@ fn no_job_is_lost_and_order_is_kept() {
     signal(&processes[1], "-CONT");
     cut(false);
     let held = fail_over(&mut primary, &replica, &sentinel, &log);
-    let end = fs::metadata(&log.0).expect("it is there").len() as usize;
+    let end = fs::metadata(&log.0).unwrap().len() as usize;
     until("no job runs after the failover", || {
-        let text = fs::read_to_string(&log.0).expect("it is there");
+        let text = fs::read_to_string(&log.0).unwrap();
         (1..PROCESSES).all(|process| text[end..].contains(&format!("{process} writes ")))
     });
-    fs::write(enough(&log.0), "").expect("there is space");
+    fs::write(enough(&log.0), "").unwrap();
 
     let begin = Instant::now();
     for (number, process) in processes.iter_mut().enumerate() {
-        while process.try_wait().expect("it is a child").is_none() {
+        while process.try_wait().unwrap().is_none() {
             if begin.elapsed() > LONGEST {
-                process.kill().expect("it runs");
-                panic!("process {number} does not end");
+                process.kill().unwrap();
+                panic!("process {number} did not exit");
             }
             thread::sleep(ms(50));
         }
-        let status = process.wait().expect("it has ended");
+        let status = process.wait().unwrap();
         assert_eq!(status.success(), number > 0, "process {number}: {status}");
     }
-    check(&fs::read_to_string(&log.0).expect("it is there"), &held);
+    check(&fs::read_to_string(&log.0).unwrap(), &held);
 }
 
 /// Replays the log against a database that rejects writes with stale fencing tokens.

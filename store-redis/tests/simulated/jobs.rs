@@ -177,7 +177,7 @@ fn many_leases_are_renewed_in_one_round_trip() {
         timeout(&sim, ms(6_000), run.into_future()).await.unwrap_err();
         assert_eq!(store.state().slowest_renewal, ms(60));
         sim.sleep(ms(200)).await;
-        assert_eq!(queue.counts().await.unwrap().waiting, 500, "they are released together, too");
+        assert_eq!(queue.counts().await.unwrap().waiting, 500, "all jobs should be released");
     });
 }
 
@@ -233,7 +233,7 @@ fn pushes_at_the_same_time_share_calls() {
 
         let first = timeout(&sim, Duration::from_micros(500), push(0, "job"));
         let (first, pushed) = join(first, join_all((1..100).map(|id| push(id, "job")))).await;
-        first.expect_err("it takes 2 ms");
+        first.unwrap_err();
         let count = |is_so: fn(&Result<PushReceipt, PushError>) -> bool| {
             pushed.iter().filter(|pushed| is_so(pushed)).count()
         };
@@ -263,7 +263,9 @@ fn a_push_that_is_not_polled_holds_up_no_other() {
         let queue = queue(&sim, RedisJobs::new(&world.client()));
         let (mut first, second) = (Box::pin(push(&sim, &queue, 1)), push(&sim, &queue, 2));
         assert!(first.as_mut().now_or_never().is_none());
-        timeout(&sim, ms(100), second).await.expect("nobody waits for the first one");
+        timeout(&sim, ms(100), second)
+            .await
+            .expect("the second call should not wait for the first");
         first.await;
         assert_eq!(queue.counts().await.unwrap().jobs(), 2);
     });
@@ -381,7 +383,7 @@ fn work_that_succeeds_after_a_refusal_is_reported() {
         });
         let report = report.until(&stop).await.into_result().unwrap();
         assert_eq!((report.succeeded, report.unconfirmed), (1, 0), "{report:?}");
-        assert_eq!(queue.counts().await.unwrap().jobs(), 0, "it would run again");
+        assert_eq!(queue.counts().await.unwrap().jobs(), 0, "the job should be finished");
     });
 }
 
@@ -403,12 +405,14 @@ fn queues_with_odd_names_are_apart() {
                 assert_eq!(counts.jobs(), 5, "{name}");
             }
         }
-        let Reply::Array(keys) = world.redis.call(&[b"KEYS", b"*"]) else { panic!("no keys") };
+        let Reply::Array(keys) = world.redis.call(&[b"KEYS", b"*"]) else {
+            panic!("expected an array of keys")
+        };
         for key in keys {
-            let Reply::Bulk(key) = key else { panic!("no key") };
+            let Reply::Bulk(key) = key else { panic!("expected a key") };
             let key = String::from_utf8(key).unwrap();
             let tag = key.split_once('{').and_then(|(_, rest)| rest.split_once('}')).unwrap().0;
-            assert!(!tag.is_empty(), "a cluster would spread {key}");
+            assert!(!tag.is_empty(), "{key} should have a hash tag");
         }
     });
 }

@@ -80,7 +80,7 @@ fn one_customer_delays_no_other() {
         });
 
         rt.sleep(Duration::from_secs(2)).await;
-        assert_eq!(count("healthy"), EVENTS, "others delay a healthy customer");
+        assert_eq!(count("healthy"), EVENTS, "a healthy customer should not be delayed by others");
         let (_, dead) = call(&hooks, "GET", "/dead", String::new()).await;
         assert!(dead.contains("bad-url") && dead.contains("status 410"), "{dead}");
         rt.sleep(Duration::from_secs(20 * 3_600)).await;

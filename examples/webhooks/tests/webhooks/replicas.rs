@@ -68,7 +68,7 @@ fn replicas_share_deliveries_and_take_over() {
         rt.sleep(Duration::from_secs(60)).await;
         let accepted = accepted.lock().unwrap();
         let by_one = accepted.values().flatten().filter(|(_, sender)| *sender == one.ip()).count();
-        assert!(by_one > 0 && by_one < EVENTS, "one replica did all: {accepted:?}");
+        assert!(by_one > 0 && by_one < EVENTS, "both replicas should deliver events: {accepted:?}");
         for (customer, bodies) in &*accepted {
             let mut bodies: Vec<&String> = bodies.iter().map(|(body, _)| body).collect();
             assert!(bodies.is_sorted(), "customer {customer} got {bodies:?}");

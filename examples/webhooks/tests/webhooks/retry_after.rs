@@ -42,6 +42,6 @@ fn a_delivery_waits_as_long_as_its_customer_asks() {
         let requests = requests.lock().unwrap();
         let pause = requests[1].0 - requests[0].0;
         assert!(pause >= PAUSE && pause < PAUSE + Duration::from_secs(1), "{pause:?}");
-        assert_eq!(requests[0].1, requests[1].1, "both attempts have the same key");
+        assert_eq!(requests[0].1, requests[1].1, "both attempts should have the same key");
     });
 }

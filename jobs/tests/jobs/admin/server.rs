@@ -29,7 +29,7 @@ async fn respond(mut stream: TcpStream, admin: Admin) -> io::Result<()> {
     let mut lines = (&mut reader).lines();
     let Some(first) = lines.try_next().await? else { return Ok(()) };
     let words: Vec<&str> = first.split(' ').collect();
-    let path = words[1].strip_prefix("/ops/jobs").expect("the page stays below its own path");
+    let path = words[1].strip_prefix("/ops/jobs").expect("the page should stay below its own path");
     let mut request =
         Request::builder().method(words[0]).uri(if path.is_empty() { "/" } else { path });
     while let Some((name, value)) =

@@ -48,7 +48,7 @@ fn histograms_show_how_long_each_kind_waited_and_ran() {
             r#"mtaio_jobs_run_seconds_sum{name="k1"} 20"#,
             r#"mtaio_jobs_run_seconds_count{name="k1"} 2"#,
         ] {
-            assert!(text.lines().any(|found| found == line), "{line} is not in {text}");
+            assert!(text.lines().any(|found| found == line), "expected {line} in {text}");
         }
     });
 }

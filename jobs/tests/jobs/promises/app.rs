@@ -89,7 +89,7 @@ impl App {
     }
 
     pub(super) fn on_dead<T: Borrow<Task>>(&self, job: &FailedJob<T>, process: usize) {
-        let token = job.value.as_ref().expect("the value decodes").borrow().token;
+        let token = job.value.as_ref().expect("the value should decode").borrow().token;
         let at = self.log(Some(&job.id), format!("{token:?} on_dead: {}", job.error));
         let mut history = self.history();
         let log = history.job(token);

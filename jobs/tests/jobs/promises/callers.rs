@@ -215,7 +215,7 @@ impl Caller {
             }
         }
         let waits = timeout(&self.host, secs(60), join_all(self.waits.drain(..))).await;
-        waits.expect("a wait outlasts its job").into_iter().for_each(Result::unwrap);
+        waits.expect("a wait should end with its job").into_iter().for_each(Result::unwrap);
         if self.app.settings().retention.is_some() {
             self.host.sleep(RETENTION_TIME).await;
         }

@@ -158,7 +158,7 @@ impl History {
     }
 
     pub(super) fn job(&mut self, token: Token) -> &mut JobLog {
-        self.jobs.get_mut(&token).expect("a job is recorded before its push")
+        self.jobs.get_mut(&token).expect("the job should be recorded")
     }
 
     /// Describes the events that concern these ids or the whole queue.

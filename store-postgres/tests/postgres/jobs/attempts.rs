@@ -20,7 +20,7 @@ impl Attempts {
         let workers = setup.rt.spawn(async move {
             let run = queue.run(2, async |job: Job<u32>| {
                 let (end, outcome) = oneshot::channel();
-                sender.unbounded_send((job, end)).expect("the test listens");
+                sender.unbounded_send((job, end)).expect("the receiver should be alive");
                 outcome.await?
             });
             drop(run.await);
@@ -29,7 +29,7 @@ impl Attempts {
     }
 
     pub(super) async fn next(&mut self) -> (Job<u32>, End) {
-        self.started.next().await.expect("the workers run")
+        self.started.next().await.expect("a job should start")
     }
 
     /// Lets the next attempts succeed, and returns their jobs' values.
@@ -38,12 +38,12 @@ impl Attempts {
         for _ in 0..count {
             let (job, end) = self.next().await;
             values.push(*job);
-            end.send(Ok(())).expect("the attempt waits");
+            end.send(Ok(())).expect("the receiver should be alive");
         }
         values
     }
 }
 
 pub(super) fn fail(end: End, error: anyhow::Error) {
-    end.send(Err(error)).expect("the attempt waits");
+    end.send(Err(error)).expect("the receiver should be alive");
 }

@@ -82,7 +82,7 @@ async fn idle_queues_share_one_poll_that_backs_off() -> anyhow::Result<()> {
     let done = Arc::new(Mutex::new(None));
     let start = |name: u32| {
         let queue = JobQueue::<u32>::builder(format!("queue {name}")).build(rt, store.clone());
-        let (queue, done) = (queue.expect("the settings are valid"), Arc::clone(&done));
+        let (queue, done) = (queue.expect("valid settings"), Arc::clone(&done));
         rt.spawn(async move {
             let run = queue.run(1, async |job: Job<u32>| {
                 *done.lock() = Some(*job);
@@ -123,7 +123,9 @@ async fn a_call_without_a_reply_times_out_and_gives_up_its_connection() -> anyho
     let lock = sqlx::AssertSqlSafe(setup.qualify("lock table mtaio.queue"));
     sqlx::query(lock).execute(&mut *tx).await?;
 
-    let error = anyhow::Error::from(queue.push(&1).id("a").await.expect_err("the table is locked"));
+    let error = anyhow::Error::from(
+        queue.push(&1).id("a").await.expect_err("a locked table should fail the push"),
+    );
     assert!(format!("{error:#}").contains("no reply from PostgreSQL within 300ms"), "{error:#}");
     assert_eq!(log.lock().last().map(String::as_str), Some("discard"));
     Ok(())
@@ -137,13 +139,15 @@ async fn a_server_that_is_down_is_reported_as_a_failure_to_connect() -> anyhow::
 
     // deadpool reports the driver's error.
     let queue = builder().build(&rt, store(&rt, &unique_schema(), deadpool(&server.url(), 1)))?;
-    let error = mtaio::with_causes(&queue.counts().await.expect_err("the server is down"));
+    let error =
+        mtaio::with_causes(&queue.counts().await.expect_err("should fail during the outage"));
     assert!(error.contains("Connection refused"), "{error}");
 
     // sqlx keeps retrying, and reports nothing.
     let store = PostgresJobs::builder(sqlx_pool(&server.url(), 1)).timeout(ms(300)).build(&rt)?;
     let queue = builder().build(&rt, store)?;
-    let error = mtaio::with_causes(&queue.counts().await.expect_err("the server is down"));
+    let error =
+        mtaio::with_causes(&queue.counts().await.expect_err("should fail during the outage"));
     let expected = "can't get a connection to PostgreSQL within 300ms: the server is down";
     assert!(error.contains(expected), "{error}");
     Ok(())
@@ -159,10 +163,13 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
     let missing = format!(
         "the job store rejected the call: the PostgreSQL schema `{name}` is missing or older than version 4: call `migrate`, or run the script from `Schema::migration_sql`"
     );
-    assert_eq!(queue.counts().await.expect_err("there is no schema").to_string(), missing);
+    assert_eq!(
+        queue.counts().await.expect_err("a missing schema should be an error").to_string(),
+        missing
+    );
     server.sql(&format!("create schema {name}"));
     let pushed = store.push_in(&mut pool.get().await?, queue.push(&1)).await;
-    let error = anyhow::Error::from(pushed.expect_err("the schema is empty"));
+    let error = anyhow::Error::from(pushed.expect_err("a missing schema should be an error"));
     assert_eq!(error.root_cause().to_string(), missing);
 
     store.migrate().await?;
@@ -175,7 +182,7 @@ async fn a_missing_or_newer_schema_is_a_clear_error() -> anyhow::Result<()> {
         matches!(&pushed, Err(PushError::Store { source, .. }) if is_newer(source)),
         "{pushed:?}"
     );
-    let stopped = run_all(&queue).await.expect_err("the workers stop");
+    let stopped = run_all(&queue).await.expect_err("the workers should stop");
     assert!(format!("{stopped:#}").contains("use a newer release"), "{stopped:#}");
     Ok(())
 }
@@ -197,7 +204,10 @@ async fn settings_out_of_range_are_rejected() -> anyhow::Result<()> {
             "invalid `timeout`: 86401s, expected 10 ms to a day",
         ),
     ] {
-        assert_eq!(builder.build(&rt).expect_err("it is out of range").to_string(), expected);
+        assert_eq!(
+            builder.build(&rt).expect_err("the setting should be rejected").to_string(),
+            expected
+        );
     }
     Ok(())
 }

@@ -14,12 +14,12 @@ use crate::server::{deadpool, sqlx_pool, unique_schema};
 
 pub(super) fn sqlx_0_8_pool(url: &str, size: u32) -> sqlx_0_8::PgPool {
     let options = sqlx_0_8::postgres::PgPoolOptions::new().max_connections(size);
-    options.connect_lazy(url).expect("the URL is valid")
+    options.connect_lazy(url).expect("valid URL")
 }
 
 pub(super) fn diesel_pool(url: &str, size: usize) -> DieselPool<AsyncPgConnection> {
     let manager = AsyncDieselConnectionManager::new(url);
-    DieselPool::builder(manager).max_size(size).build().expect("it has no timeouts")
+    DieselPool::builder(manager).max_size(size).build().expect("valid settings")
 }
 
 /// Runs each scenario with a function that creates a pool of one connection.
@@ -54,7 +54,7 @@ async fn a_store_migrates_and_runs_jobs<P: Pool>(
     let (schema, url) = (unique_schema(), setup.server.url());
     let store = store(&setup.rt, &schema, pool(&url));
     let queue = builder().build(&setup.rt, store.clone())?;
-    let error = queue.counts().await.expect_err("there is no schema").to_string();
+    let error = queue.counts().await.expect_err("a missing schema should be an error").to_string();
     assert!(error.contains("call `migrate`"), "{error}");
 
     store.migrate().await?;
@@ -79,12 +79,13 @@ async fn errors_keep_their_sqlstate_even_after_the_row<P: Pool>(
     for reply in [Some(b"\0\xff".as_slice()), None] {
         let params = [Param::Int(Some(reply.is_some().into())), Param::Bytes(reply)];
         assert_eq!(connection.query(&sql, &params).await?.as_deref(), reply);
-        let error = connection.query(&sql, &params).await.expect_err("it is a duplicate");
+        let error =
+            connection.query(&sql, &params).await.expect_err("a duplicate should be rejected");
         assert_eq!(error.sqlstate(), Some("23505"), "{error}");
     }
 
     let store = store(&setup.rt, &setup.schema, pool(&setup.server.url_as("no_such_role")));
-    let error = store.migrate().await.expect_err("the login fails");
+    let error = store.migrate().await.expect_err("authentication should fail");
     assert!(
         matches!(&error, PostgresError::Refused { source, .. } if source.sqlstate() == Some("28000")),
         "{error:?}"
@@ -118,7 +119,7 @@ async fn a_diesel_transaction_pushes_and_finishes_jobs() -> anyhow::Result<()> {
         store.push_in(tx, queue.push(&0)).await?;
         Err::<(), _>(anyhow::anyhow!("roll back"))
     });
-    assert_eq!(rolled_back.await.expect_err("it fails").to_string(), "roll back");
+    assert_eq!(rolled_back.await.expect_err("the call should fail").to_string(), "roll back");
     let push = async |tx: &mut Object<AsyncPgConnection>| {
         anyhow::Ok(store.push_in(tx, queue.push(&1).id("a")).await?)
     };

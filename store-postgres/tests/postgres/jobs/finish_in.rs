@@ -64,7 +64,7 @@ async fn an_outcome_waits_for_the_open_transaction() -> anyhow::Result<()> {
         until(&setup.rt, "the outcome has arrived", is_pending).await;
         setup.rt.sleep(ms(250)).await;
         assert_eq!(queue.status(id).await?.state, JobState::Running);
-        assert_eq!(queue.counts().await?.waiting, 1, "the job keeps its key");
+        assert_eq!(queue.counts().await?.waiting, 1, "the job should keep its key");
 
         if commits {
             tx.commit().await?;
@@ -84,7 +84,7 @@ async fn an_outcome_waits_for_the_open_transaction() -> anyhow::Result<()> {
         }
         let (next, end) = attempts.next().await;
         assert_eq!(*next, 2);
-        end.send(Ok(())).expect("the attempt waits");
+        end.send(Ok(())).expect("the receiver should be alive");
         queue.wait(next.id()).await?.into_result()?;
     }
     assert_eq!((setup.rows("job_body"), setup.rows("job_attempt")), (0, 0));
@@ -126,7 +126,7 @@ async fn an_attempt_that_has_lost_its_job_cannot_commit() -> anyhow::Result<()> 
 
     queue.remove("a").await?;
     let removed = store.finish_in(&mut setup.pool.begin().await?, &queue, &job).await;
-    let error = removed.expect_err("the job was removed");
+    let error = removed.expect_err("a removed job should not finish");
     assert_eq!(error.to_string(), "can't finish the job: this attempt no longer holds it");
     Ok(())
 }
@@ -201,7 +201,7 @@ async fn a_job_cannot_be_finished_once_its_hook_runs() -> anyhow::Result<()> {
     let setup = Setup::new();
     let (called, mut calls) = mpsc::unbounded();
     let queue = setup.build(builder().on_dead(move |_: FailedJob<u32>| {
-        called.unbounded_send(()).expect("the test listens");
+        called.unbounded_send(()).expect("the receiver should be alive");
         std::future::pending::<anyhow::Result<()>>()
     }));
     queue.push(&1).await?;
@@ -264,7 +264,7 @@ async fn regaining_an_expired_lease_does_not_let_a_dying_attempt_finish() -> any
     assert_eq!(queue.status("a").await?.state, JobState::Running);
     let finish = setup.qualify(&format!("select mtaio.finish_in(1, 'jobs', 'a', {fence}, null)"));
     let finished = sqlx::query(sqlx::AssertSqlSafe(finish)).execute(&setup.pool).await;
-    let error = finished.expect_err("the attempt was revoked").to_string();
+    let error = finished.expect_err("a revoked attempt should not finish").to_string();
     assert!(error.contains("the attempt no longer holds its job"), "{error}");
     Ok(())
 }

@@ -61,7 +61,7 @@ async fn queues_that_share_a_gauge_keep_their_own_limits() -> anyhow::Result<()>
     large.push(&0).await?;
     setup.sql("alter table mtaio.queue alter id restart with 65");
     setup.build(JobQueue::builder("small").max_jobs(3)).push(&0).await?;
-    assert_eq!(setup.sql(&objects), before, "a new queue needs no DDL");
+    assert_eq!(setup.sql(&objects), before, "a new queue should need no DDL");
 
     assert_eq!(setup.accepted("large", 5), "5");
     assert_eq!(setup.accepted("small", 5), "2");

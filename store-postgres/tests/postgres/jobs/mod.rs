@@ -51,7 +51,7 @@ const fn ms(millis: u64) -> Duration {
 
 /// How many times longer than usual the tests run.
 fn soak() -> u32 {
-    std::env::var("MTAIO_SOAK").map_or(1, |factor| factor.parse().expect("a number"))
+    std::env::var("MTAIO_SOAK").map_or(1, |factor| factor.parse().expect("expected a number"))
 }
 
 /// A migrated schema with a store on tokio, and the application's own pool.
@@ -83,7 +83,7 @@ impl<'a> Setup<'a> {
 
     /// Uses a schema that exists already.
     fn of(server: &'a Server, schema: Schema) -> Self {
-        let rt = Tokio::current().expect("tokio runs");
+        let rt = Tokio::current().expect("should run on tokio");
         let store = store(&rt, &schema, deadpool(&server.url(), 4));
         Self { rt, server, schema, store, pool: sqlx_pool(&server.url(), 8) }
     }
@@ -93,7 +93,7 @@ impl<'a> Setup<'a> {
     }
 
     fn build(&self, builder: JobQueueBuilder<u32>) -> JobQueue<u32> {
-        builder.build(&self.rt, self.store.clone()).expect("the settings are valid")
+        builder.build(&self.rt, self.store.clone()).expect("valid settings")
     }
 
     /// Replaces `mtaio.` by the test's schema.
@@ -119,7 +119,7 @@ impl<'a> Setup<'a> {
     }
 
     fn rows(&self, table: &str) -> u32 {
-        self.sql(&format!("select count(*) from mtaio.{table}")).parse().expect("a number")
+        self.sql(&format!("select count(*) from mtaio.{table}")).parse().expect("expected a number")
     }
 }
 
@@ -134,7 +134,7 @@ fn build_store(
     builder: PostgresJobsBuilder<impl Pool>,
 ) -> PostgresJobs {
     let builder = builder.schema(schema.clone());
-    builder.timeout(PATIENCE).poll_interval(ms(50)).build(rt).expect("the settings are valid")
+    builder.timeout(PATIENCE).poll_interval(ms(50)).build(rt).expect("valid settings")
 }
 
 fn builder() -> JobQueueBuilder<u32> {

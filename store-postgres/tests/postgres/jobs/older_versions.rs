@@ -28,7 +28,7 @@ impl OldClient<'_> {
         request["settings"] = json!({ "lease": HOUR.as_micros() as u64 });
         let reply = self.0.sql(&format!("call mtaio.call(1, '{request}', null)"));
         let value = self.0.sql(&format!("select convert_from('{reply}', 'UTF8')::json->'value'"));
-        serde_json::from_str(&value).expect("the reply is JSON")
+        serde_json::from_str(&value).expect("valid JSON")
     }
 
     fn replace(&self, id: &str, value: u32) {

@@ -141,7 +141,7 @@ async fn a_role_that_owns_only_its_schema_is_enough() -> anyhow::Result<()> {
     // Another role needs the right to call the functions, and none on the tables.
     let app = deadpool(&server.url_as(&format!("{name}_app")), 2);
     let denied = owner.push_in(&mut app.get().await?, queue.push(&9)).await;
-    let denied = mtaio::with_causes(&denied.expect_err("the role has no grant"));
+    let denied = mtaio::with_causes(&denied.expect_err("permission should be denied"));
     assert!(denied.contains("permission denied for function push_in"), "{denied}");
     server.sql(&format!("grant execute on all routines in schema {name} to {name}_app"));
     owner.push_in(&mut app.get().await?, queue.push(&2)).await?;
@@ -236,7 +236,7 @@ async fn the_rows_read_per_job_are_few_despite_a_backlog_and_an_old_transaction(
         "select (select sum(idx_tup_read) from pg_stat_user_indexes where schemaname = '{name}')
            + (select sum(seq_tup_read) from pg_stat_user_tables where schemaname = '{name}')"
     );
-    let per_job = || setup.sql(&rows_read).parse::<u32>().expect("a number") / jobs;
+    let per_job = || setup.sql(&rows_read).parse::<u32>().expect("expected a number") / jobs;
     let has_reported = async || setup.sql(&sessions) == "0" && per_job() > 0;
     until(&setup.rt, "the statistics have arrived", has_reported).await;
     assert!(per_job() < 60, "{} rows read per job", per_job());

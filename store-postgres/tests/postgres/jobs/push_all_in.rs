@@ -45,7 +45,7 @@ async fn a_full_queue_keeps_the_first_jobs_and_is_counted() -> anyhow::Result<()
     let values = Vec::from_iter(0..1_005);
     let mut tx = setup.pool.begin().await?;
     let pushes = values.iter().map(|value| queue.push(value).id(value));
-    let error = store.push_all_in(&mut tx, pushes).await.expect_err("the queue is full");
+    let error = store.push_all_in(&mut tx, pushes).await.expect_err("the queue should be full");
     assert!(error.source.is_full() && error.in_doubt.is_empty(), "{error:?}");
     assert!(matches!(&error.source, PushError::Store { id, .. } if id == "1002"), "{error:?}");
     assert_eq!((error.confirmed.total(), queue.stats().refused), (1_002, 1));
@@ -68,7 +68,11 @@ async fn an_invalid_push_ends_the_call_and_leaves_the_transaction_usable() -> an
         (other.push(&0), "invalid `queue`: \"other\", expected the queue of the first push"),
     ] {
         let pushes = [queue.push(&1), invalid, queue.push(&2)];
-        let error = setup.store.push_all_in(&mut tx, pushes).await.expect_err("one is invalid");
+        let error = setup
+            .store
+            .push_all_in(&mut tx, pushes)
+            .await
+            .expect_err("an invalid job should fail the batch");
         assert_eq!(error.confirmed.total(), 1);
         assert!(error.source.to_string().starts_with(expected), "{error:?}");
     }
@@ -93,9 +97,12 @@ async fn a_queue_from_another_store_or_schema_is_rejected() -> anyhow::Result<()
             "invalid `queue`: \"jobs\" in {location}, expected a queue in this store's schema"
         );
         let one = setup.store.push_in(&mut tx, queue.push(&1)).await;
-        assert_eq!(one.expect_err("it is foreign").to_string(), expected);
+        assert_eq!(one.expect_err("a foreign queue should be rejected").to_string(), expected);
         let all = setup.store.push_all_in(&mut tx, [queue.push(&1)]).await;
-        assert_eq!(all.expect_err("it is foreign").source.to_string(), expected);
+        assert_eq!(
+            all.expect_err("a foreign queue should be rejected").source.to_string(),
+            expected
+        );
     }
     tx.commit().await?;
     assert_eq!(setup.rows("job_body"), 0);

@@ -52,9 +52,9 @@ impl Lockstep {
         let qualify = |sql: &str| sql.replace("mtaio.", &format!("{}.", schema.name()));
         server.sql(&qualify(INSTALL_CLOCK));
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let tokio = tokio.expect("tokio starts");
+        let tokio = tokio.expect("the runtime should start");
         let connected = tokio.block_on(tokio_postgres::connect(&server.url(), NoTls));
-        let (session, mut connection) = connected.expect("the server runs");
+        let (session, mut connection) = connected.expect("should connect");
         let received = Arc::<Mutex<Vec<String>>>::default();
         let payloads = Arc::clone(&received);
         tokio.spawn(async move {
@@ -66,7 +66,7 @@ impl Lockstep {
             }
         });
         let listen = format!("listen mtaio_{}", schema.name());
-        tokio.block_on(session.batch_execute(&listen)).expect("the channel is valid");
+        tokio.block_on(session.batch_execute(&listen)).expect("`LISTEN` should succeed");
         Self(Arc::new(Shared {
             sim: sim.clone(),
             set_clock: qualify(SET_CLOCK),
@@ -116,7 +116,8 @@ impl Connection for Lockstep {
         let Shared { sim, set_clock, session, received, listeners, statements, tokio } = &*self.0;
         statements.lock().push(sql.to_owned());
         sim.sleep(ms(1)).await;
-        let now = sim.wall_clock().duration_since(UNIX_EPOCH).expect("it is after 1970");
+        let now =
+            sim.wall_clock().duration_since(UNIX_EPOCH).expect("the clock should be past 1970");
         let run = |sql: &str, params: &[Param<'_>]| {
             tokio.block_on(Connection::query(&mut *session.lock(), sql, params))
         };
@@ -153,7 +154,7 @@ fn check_promises(seeds: u64, migration: fn(&Schema) -> String) {
             if host.entropy() % 2 == 0 {
                 builder = builder.listen_with(pool.clone());
             }
-            Arc::new(builder.build(host).expect("the settings are valid"))
+            Arc::new(builder.build(host).expect("valid settings"))
         })
     });
 }

@@ -10,8 +10,8 @@ impl Setup<'_> {
     /// Returns the SQLSTATE and the message with which a statement fails.
     async fn error_of(&self, statement: &str) -> String {
         let query = sqlx::query(sqlx::AssertSqlSafe(self.qualify(statement)));
-        let error = query.execute(&self.pool).await.expect_err("the statement fails");
-        let error = error.as_database_error().expect("the server rejects it");
+        let error = query.execute(&self.pool).await.expect_err("the call should fail");
+        let error = error.as_database_error().expect("expected a database error");
         format!("{} {}", error.code().unwrap_or_default(), error.message())
     }
 }

@@ -109,7 +109,8 @@ async fn clearing_spans_several_calls_and_sizes_are_limited() -> Result<()> {
     node.clear(b"1:").await?;
     assert_eq!(setup.sql("select count(*), max(get_byte(key, 0)) from mtaio.cache"), "1250|48");
 
-    let error = node.insert(b"k", &vec![0; 8 << 20], None).await.expect_err("it is too large");
+    let error =
+        node.insert(b"k", &vec![0; 8 << 20], None).await.expect_err("the size limit should apply");
     assert!(matches!(error, NodeError::TooLarge { size: 8_388_609, limit: 8_388_608 }));
     Ok(())
 }

@@ -49,13 +49,13 @@ async fn post(
     let mut last = None;
     let is_final = async || {
         let request = Request::post("/payments").header("idempotency-key", "8e03978e");
-        let request = request.body(Full::from(body)).expect("the request is valid");
+        let request = request.body(Full::from(body)).expect("valid request");
         let Ok(response) = instance.clone().call(request).await;
         let response = last.insert(response);
         response.status() != 503 && !response.headers().contains_key("retry-after")
     };
     setup.until("there is a final response", is_final).await;
-    let (head, body) = last.expect("there was a response").into_parts();
+    let (head, body) = last.expect("expected a response").into_parts();
     Ok((head.status, body.collect().await?.to_bytes()))
 }
 
@@ -63,7 +63,7 @@ async fn a_request_runs_once_across_instances(setup: &Setup<'_>) -> Result<()> {
     let payments = Payments::default();
     let layers = setup.instances().map(|node| {
         let layer = IdempotencyLayer::new(&setup.rt, node, |_| Some("ada".to_owned()));
-        layer.lease(HOUR).expect("the lease is valid")
+        layer.lease(HOUR).expect("valid settings")
     });
     let instances = layers.each_ref().map(|layer| layer.layer(payments.clone()));
 

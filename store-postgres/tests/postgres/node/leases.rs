@@ -22,12 +22,12 @@ on_both_drivers!(
 
 fn lease(setup: &Setup<'_>, node: &PostgresNode, ttl: Duration) -> Lease {
     let builder = Lease::builder(node, "nul\0'; --").ttl(ttl).timeout(PATIENCE);
-    builder.build(&setup.rt).expect("the settings are valid")
+    builder.build(&setup.rt).expect("valid settings")
 }
 
 fn once(setup: &Setup<'_>, node: &PostgresNode, ttl: Duration) -> Once {
     let builder = Once::builder(node, "reports").ttl(ttl).timeout(PATIENCE);
-    builder.build(&setup.rt).expect("the settings are valid")
+    builder.build(&setup.rt).expect("valid settings")
 }
 
 fn on_tokio() -> Setup<'static> {
@@ -37,7 +37,7 @@ fn on_tokio() -> Setup<'static> {
 async fn holders_exclude_each_other_and_tokens_grow(setup: &Setup<'_>) -> Result<()> {
     let (is_held, last_fence) = (&AtomicBool::new(false), &AtomicU64::new(0));
     let work = async |fence| {
-        assert!(!is_held.swap(true, Ordering::SeqCst), "two holders");
+        assert!(!is_held.swap(true, Ordering::SeqCst), "the lease has two holders");
         assert!(last_fence.swap(fence, Ordering::SeqCst) < fence, "the token didn't grow");
         setup.rt.sleep(Duration::from_millis(2)).await;
         is_held.store(false, Ordering::SeqCst);
@@ -47,7 +47,7 @@ async fn holders_exclude_each_other_and_tokens_grow(setup: &Setup<'_>) -> Result
     for _ in 0..5 {
         let held = try_join_all(leases.iter().cycle().take(9).map(Lease::try_acquire)).await?;
         let [held] = <[_; 1]>::try_from(Vec::from_iter(held.into_iter().flatten()))
-            .expect("exactly one caller wins");
+            .expect("exactly one caller should win");
         held.run(work(held.fence())).await?;
         held.release().await;
         setup.sql("delete from mtaio.lease");
@@ -66,7 +66,7 @@ async fn an_expired_lease_is_taken_over(setup: &Setup<'_>) -> Result<()> {
     let current = second.try_acquire().await?.context("it has expired")?;
     assert!(current.fence() > stale.fence());
     stale.release().await;
-    assert!(third.try_acquire().await?.is_none(), "a former holder released it");
+    assert!(third.try_acquire().await?.is_none(), "a former holder released the lease");
     current.release().await;
     third.try_acquire().await?.context("it was released")?.release().await;
     Ok(())
@@ -126,10 +126,10 @@ async fn waiters_take_turns_and_a_repeated_request_keeps_its_token() {
     let call = |action: &str, holder: &str| {
         let arguments = format!("'{action}', 'key', '{holder}', 0, 1000000, 1000, 0");
         let reply = setup.sql(&format!("call mtaio.lease_hold(1, 60000, 2, {arguments})"));
-        let reply = u64::from_str_radix(&reply[2..], 16).expect("it is hexadecimal") as i64;
+        let reply = u64::from_str_radix(&reply[2..], 16).expect("expected hex digits") as i64;
         (reply > 0).then_some(reply)
     };
-    let fence = call("acquire", "holder").expect("it is free");
+    let fence = call("acquire", "holder").expect("should be available");
     assert_eq!(call("acquire", "holder"), Some(fence));
 
     for waiter in ["impatient", "first", "crashed", "last", "first"] {
@@ -184,7 +184,10 @@ async fn a_missing_schema_is_a_clear_error() -> Result<()> {
     let setup = on_tokio();
     setup.server.sql(&format!("drop schema {} cascade", setup.schema.name()));
     let node = setup.instance();
-    let error = lease(&setup, &node, HOUR).acquire().await.expect_err("there is no schema");
+    let error = lease(&setup, &node, HOUR)
+        .acquire()
+        .await
+        .expect_err("a missing schema should be an error");
     let LeaseError::Server(NodeError::Refused { reason }) = error else { panic!("{error:?}") };
     assert!(reason.contains("call `migrate`"), "{reason}");
     assert!(node.ping().await.is_err());
@@ -206,7 +209,7 @@ async fn leases_claims_and_entries_survive_a_crash_of_the_server() -> Result<()>
     node.insert(b"key", b"value", None).await?;
 
     server.kill();
-    let error = once.claim("tuesday").await.expect_err("the server is down");
+    let error = once.claim("tuesday").await.expect_err("should fail during the outage");
     assert!(matches!(error, LeaseError::Server(NodeError::Unavailable { .. })), "{error:?}");
     server.restart();
     setup.until("it reconnects", async || node.ping().await.is_ok()).await;

@@ -39,7 +39,9 @@ impl<'a> Setup<'a> {
     fn new(driver: Driver, server: &'a Server) -> Self {
         let rt = match driver {
             Driver::SqlxOnSmol => DynRuntime::new(&Smol::global()),
-            Driver::DeadpoolOnTokio => DynRuntime::new(&Tokio::current().expect("tokio runs")),
+            Driver::DeadpoolOnTokio => {
+                DynRuntime::new(&Tokio::current().expect("should run on tokio"))
+            }
         };
         let schema = unique_schema();
         server.sql(&schema.migration_sql());
@@ -67,7 +69,7 @@ impl<'a> Setup<'a> {
 
     fn instance_on(&self, pool: impl Pool) -> PostgresNode {
         let builder = PostgresNode::builder(pool).schema(self.schema.clone());
-        builder.timeout(PATIENCE).build(&self.rt).expect("the settings are valid")
+        builder.timeout(PATIENCE).build(&self.rt).expect("valid settings")
     }
 
     /// Runs statements in which `mtaio.` stands for the schema.
@@ -116,7 +118,10 @@ async fn invalid_settings_are_rejected() -> anyhow::Result<()> {
         (builder().timeout(25 * HOUR), "invalid `timeout`: 90000s, expected 10 ms to a day"),
         (builder().max_size(0), "invalid `max_size`: 0, expected 1 to 268435456 bytes"),
     ] {
-        assert_eq!(builder.build(&rt).expect_err("it is invalid").to_string(), message);
+        assert_eq!(
+            builder.build(&rt).expect_err("the setting should be rejected").to_string(),
+            message
+        );
     }
     Ok(())
 }

@@ -37,8 +37,8 @@ impl Network {
         let ((deliver, arrives), (has_run, done)) = (oneshot::channel(), oneshot::channel());
         *self.next.lock() = Some(Delay { disconnects, arrives, has_run });
         async move {
-            deliver.send(()).expect("the statement is waiting");
-            done.await.expect("the statement ran");
+            deliver.send(()).expect("the receiver should be alive");
+            done.await.expect("the statement should run");
         }
     }
 }
@@ -68,7 +68,7 @@ impl Connection for Network {
         let statement = tokio::spawn(async move {
             arrives.await.map_err(DriverError::other)?;
             let reply = Connection::query(&mut pool.acquire().await?, &sql, &params).await?;
-            has_run.send(()).expect("the test is waiting");
+            has_run.send(()).expect("the receiver should be alive");
             Ok(reply)
         });
         if disconnects {
@@ -119,7 +119,7 @@ async fn a_slow_write_succeeds_although_a_later_one_was_abandoned() -> Result<()
     let (inserted, ()) = join(node.insert_if(b"slow", None, b"value", None), async {
         let _never_delivered = network.delay_next(true);
         assert!(node.insert(b"other", b"value", None).await.is_err());
-        node.ping().await.expect("the server is up");
+        node.ping().await.expect("the server should be up");
         deliver.await;
     })
     .await;

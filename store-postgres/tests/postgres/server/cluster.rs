@@ -42,7 +42,7 @@ impl Server {
         let options = ["--no-sync", "--auth=trust", "--username=postgres", "--no-locale", "-EUTF8"];
         run(server.command("initdb").args(options));
         let file = server.folder.join("postgresql.conf");
-        fs::write(file, SETTINGS).expect("the settings can be written");
+        fs::write(file, SETTINGS).expect("`write` should succeed");
         server.start_on_free_port();
         server
     }
@@ -69,14 +69,14 @@ impl Server {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("there is a shell");
+            .expect("the process should start");
         Self { folder, port: 0, janitor }
     }
 
     fn start_on_free_port(&mut self) {
         for _ in 0..5 {
-            let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
-            self.port = listener.local_addr().expect("it is bound").port();
+            let listener = TcpListener::bind("127.0.0.1:0").expect("a port should be free");
+            self.port = listener.local_addr().expect("the socket should be bound").port();
             drop(listener);
             if self.try_start() {
                 return;
@@ -89,7 +89,7 @@ impl Server {
         let mut command = self.command("pg_ctl");
         command.args(["start", "-o", &format!("-p {}", self.port), "-l"]);
         let status = command.arg(self.folder.join("log")).stdout(Stdio::null()).status();
-        status.expect("there is a `pg_ctl`").success()
+        status.expect("`pg_ctl` should run").success()
     }
 
     /// Stops the server as in a crash: it writes nothing more, and has to recover.
@@ -139,7 +139,7 @@ impl Server {
     #[allow(dead_code, reason = "the webhook example doesn't use it")]
     pub(crate) fn restore(&self, script: &str) {
         let file = self.folder.join(unique_name("script"));
-        fs::write(&file, script).expect("the script can be written");
+        fs::write(&file, script).expect("`write` should succeed");
         let options = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--file"];
         run(self.command("psql").args(options).arg(file).arg(self.url()));
     }
@@ -154,7 +154,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         // Waiting closes its input first.
-        self.janitor.wait().expect("it is our child");
+        self.janitor.wait().expect("`wait` should succeed");
     }
 }
 
@@ -182,7 +182,9 @@ fn unprivileged(program: &Path) -> Command {
         use std::os::unix::process::CommandExt;
 
         static NOBODY: LazyLock<Option<(u32, u32)>> = LazyLock::new(|| {
-            let id = |args: &[&str]| run(Command::new("id").args(args)).parse().expect("a number");
+            let id = |args: &[&str]| {
+                run(Command::new("id").args(args)).parse().expect("expected a number")
+            };
             (id(&["-u"]) == 0).then(|| (id(&["-u", "nobody"]), id(&["-g", "nobody"])))
         });
         if let Some((user, group)) = *NOBODY {

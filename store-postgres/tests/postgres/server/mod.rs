@@ -12,21 +12,21 @@ use self::cluster::unique_name;
 
 /// A schema that no other test uses. It doesn't exist yet.
 pub(crate) fn unique_schema() -> Schema {
-    Schema::new(&unique_name("test")).expect("the name is valid")
+    Schema::new(&unique_name("test")).expect("valid name")
 }
 
 /// A pool of sqlx, which runs on tokio inside a tokio runtime and otherwise on smol.
 pub(crate) fn sqlx_pool(url: &str, size: u32) -> PgPool {
-    PgPoolOptions::new().max_connections(size).connect_lazy(url).expect("the URL is valid")
+    PgPoolOptions::new().max_connections(size).connect_lazy(url).expect("valid URL")
 }
 
 pub(crate) fn deadpool(url: &str, size: usize) -> deadpool_postgres::Pool {
-    let config = url.parse().expect("the URL is valid");
+    let config = url.parse().expect("valid URL");
     let manager = deadpool_postgres::Manager::new(config, tokio_postgres::NoTls);
-    deadpool_postgres::Pool::builder(manager).max_size(size).build().expect("it has no timeouts")
+    deadpool_postgres::Pool::builder(manager).max_size(size).build().expect("valid settings")
 }
 
 /// The listener that goes with [`deadpool`].
 pub(crate) fn listener(url: &str) -> impl Listener + use<> {
-    (url.parse::<tokio_postgres::Config>().expect("the URL is valid"), tokio_postgres::NoTls)
+    (url.parse::<tokio_postgres::Config>().expect("valid URL"), tokio_postgres::NoTls)
 }

@@ -16,7 +16,7 @@ on_tokio_and_smol!(an_action_on_waiting_jobs_leaves_no_job_half_done);
 async fn an_action_on_waiting_jobs_leaves_no_job_half_done(on: On) {
     let server = Server::start_with(&[]);
     let store = RedisJobs::new(&on.node(&server));
-    let queue = JobQueue::builder("transfers").build(&on.rt, store).expect("settings");
+    let queue = JobQueue::builder("transfers").build(&on.rt, store).expect("valid settings");
     for removes in [false, true].repeat(5) {
         queue.push_all((0..300).map(|_| queue.push(&0))).await.expect("the pushes");
         let unbalanced = AtomicU32::new(0);

@@ -31,7 +31,7 @@ fn calls(server: &Server, name: &str) -> u64 {
 }
 
 fn queue(on: &On, store: RedisJobs) -> JobQueue<u32> {
-    JobQueue::builder("jobs").build(&on.rt, store).expect("settings")
+    JobQueue::builder("jobs").build(&on.rt, store).expect("valid settings")
 }
 
 /// Runs `scenario` while the queue has workers.
@@ -43,13 +43,13 @@ async fn with_workers(queue: &JobQueue<u32>, scenario: impl Future<Output = ()>)
         stop.cancel();
     };
     let (report, ()) = join(run.until(&stop).into_future(), scenario).await;
-    report.into_result().expect("it is stopped");
+    report.into_result().expect("the run should succeed");
     assert_eq!(queue.stats().store_errors, 0);
 }
 
 async fn run_one(queue: &JobQueue<u32>) {
-    let id = queue.push(&7).await.expect("it is allowed").id;
-    assert_eq!(queue.wait(&id).await.expect("it ends").state, JobState::Succeeded);
+    let id = queue.push(&7).await.expect("the ACL should allow the call").id;
+    assert_eq!(queue.wait(&id).await.expect("the task should finish").state, JobState::Succeeded);
 }
 
 /// The user has only the documented permissions.
@@ -60,8 +60,11 @@ async fn an_idle_queue_costs_at_most_two_commands_a_second(on: On) {
     let queue = queue(&on, RedisJobs::new(&node));
     let scenario = async {
         on.until("it doesn't subscribe", async || calls(&server, "subscribe") > 0).await;
-        queue.push(&0).id("grouped").group("ada").await.expect("it is allowed");
-        assert_eq!(queue.wait("grouped").await.expect("it ends").state, JobState::Succeeded);
+        queue.push(&0).id("grouped").group("ada").await.expect("the ACL should allow the call");
+        assert_eq!(
+            queue.wait("grouped").await.expect("the task should finish").state,
+            JobState::Succeeded
+        );
         on.rt.sleep(ms(2_000)).await;
         let (start, before) = (on.rt.now(), calls(&server, ""));
         on.rt.sleep(ms(20_000)).await;
@@ -96,30 +99,30 @@ async fn costs(on: &On, size: u32) -> Vec<u64> {
     let server = Server::start();
     let store = RedisJobs::new(&on.node(&server));
     let builder = JobQueue::<u32>::builder("jobs").lease(Duration::from_secs(3_600));
-    let queue = builder.build(&on.rt, store.clone()).expect("settings");
-    let info: &QueueInfo = queue.push(&0).into_new_job().expect("it is valid").0;
+    let queue = builder.build(&on.rt, store.clone()).expect("valid settings");
+    let info: &QueueInfo = queue.push(&0).into_new_job().expect("valid job").0;
     let due = on.rt.wall_clock() + Duration::from_secs(3_600);
-    queue.group("paused").pause().await.expect("it is there");
+    queue.group("paused").pause().await.expect("`pause` should succeed");
     let waiting = (0..size).map(|_| queue.push(&0).group("paused"));
     let delayed = (0..size).map(|_| queue.push(&0).at(due));
     let others = (0..4).map(|_| queue.push(&0).group("other"));
-    queue.push_all(waiting.chain(delayed).chain(others)).await.expect("there is space");
+    queue.push_all(waiting.chain(delayed).chain(others)).await.expect("`push_all` should succeed");
 
     let take = async |ended| {
-        let job = store.take(info, ended, 1).await.expect("it is there").jobs.remove(0);
+        let job = store.take(info, ended, 1).await.expect("`take` should succeed").jobs.remove(0);
         Start { id: job.id, fence: job.fence }
     };
     let (first, second) = (take(Vec::new()).await, take(Vec::new()).await);
     let store_steps = async |names: std::ops::Range<u32>| {
         let mut update = Update::new(second.clone());
         update.steps = names.map(|name| StoredStep::new(name.to_string(), "value")).collect();
-        store.update(info, vec![update]).await.expect("it is there");
+        store.update(info, vec![update]).await.expect("`update` should succeed");
     };
     store_steps(1..size).await;
 
     let list = async |list: &dyn Fn() -> List| {
-        let next = list().limit(20).await.expect("it is there").next;
-        assert_eq!(list().after(next).limit(20).await.expect("it is there").jobs.len(), 20);
+        let next = list().limit(20).await.expect("valid settings").next;
+        assert_eq!(list().after(next).limit(20).await.expect("valid settings").jobs.len(), 20);
     };
     let ended = vec![Ended { start: first, end: End::Finished }];
     vec![

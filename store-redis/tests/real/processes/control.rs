@@ -53,7 +53,7 @@ fn child() {
             }
             Ok(job.set_result(&*job)?)
         });
-        run.await.into_result().expect("it runs until it is killed");
+        run.await.into_result().unwrap();
     });
 }
 
@@ -66,15 +66,15 @@ fn caps_and_order_hold_while_jobs_are_controlled() {
 async fn operate(on: On) {
     let server = Server::start();
     let (queue, log) = (exports(&on, server.port()), Log(server.path("log"), PARENT));
-    fs::write(&log.0, "").expect("there is space");
-    let read = || fs::read_to_string(&log.0).expect("it is there");
+    fs::write(&log.0, "").expect("`write` should succeed");
+    let read = || fs::read_to_string(&log.0).expect("`read_to_string` should succeed");
     let spawn = |number| Some(Worker::spawn("control", number, server.port(), &log.0));
     let mut workers: Vec<_> = (0..PROCESSES).map(spawn).collect();
 
     // One process dies while holding a slot and a key.
-    queue.push(&0).id(ENDLESS).key(ENDLESS).group(0).await.expect("it is there");
+    queue.push(&0).id(ENDLESS).key(ENDLESS).group(0).await.expect("`push` should succeed");
     on.until("it doesn't start", async || read().contains("starts endless")).await;
-    let victim: usize = read()[..1].parse().expect("a process");
+    let victim: usize = read()[..1].parse().expect("expected a number");
     log.note("kills", format_args!("{victim} - 0"));
     workers[victim] = None;
 
@@ -82,35 +82,44 @@ async fn operate(on: On) {
     for job in 0..JOBS {
         let priority = [Priority::Low, Priority::Normal, Priority::High][job as usize % 5 % 3];
         let push = queue.push(&job).id(job).key(job % KEYS).group(job % GROUPS);
-        push.priority(priority).await.expect("it is there");
+        push.priority(priority).await.expect("`push` should succeed");
         if job % 10 == 9 {
             let target = job - (on.rt.entropy() % 10) as u32;
-            if queue.cancel(&target.to_string()).await.expect("it is there") {
+            if queue.cancel(&target.to_string()).await.expect("`cancel` should succeed") {
                 cancelled.insert(target);
             }
-            queue.push(&job).id(LATEST).key(LATEST).replace().await.expect("it is there");
+            queue
+                .push(&job)
+                .id(LATEST)
+                .key(LATEST)
+                .replace()
+                .await
+                .expect("`replace` should succeed");
             on.rt.sleep(ms(20)).await;
         }
     }
     on.until("it isn't taken over", async || read().matches("starts endless").count() > 1).await;
-    assert!(queue.cancel(ENDLESS).await.expect("it is there"));
-    assert_eq!(queue.wait(ENDLESS).await.expect("it ends").state, JobState::Cancelled);
+    assert!(queue.cancel(ENDLESS).await.expect("`cancel` should succeed"));
+    assert_eq!(
+        queue.wait(ENDLESS).await.expect("the task should finish").state,
+        JobState::Cancelled
+    );
 
-    assert!(queue.pause().await.expect("it is there"));
+    assert!(queue.pause().await.expect("`pause` should succeed"));
     on.until("jobs still run", async || queue.counts().await.is_ok_and(|n| n.running == 0)).await;
     log.note("pauses", "- - 0");
-    queue.push(&JOBS).id(LATEST).key(LATEST).replace().await.expect("it is there");
+    queue.push(&JOBS).id(LATEST).key(LATEST).replace().await.expect("`replace` should succeed");
     on.rt.sleep(ms(300)).await;
     log.note("resumes", "- - 0");
-    assert!(queue.resume().await.expect("it is there"));
+    assert!(queue.resume().await.expect("`resume` should succeed"));
 
-    let latest = queue.wait(LATEST).await.expect("it ends");
-    assert_eq!(latest.result().expect("a number"), Some(JOBS));
+    let latest = queue.wait(LATEST).await.expect("the task should finish");
+    assert_eq!(latest.result().expect("expected a number"), Some(JOBS));
     let mut succeeded = BTreeSet::new();
     for job in 0..JOBS {
-        let status = queue.wait(&job.to_string()).await.expect("it ends");
+        let status = queue.wait(&job.to_string()).await.expect("the task should finish");
         if status.state == JobState::Succeeded {
-            assert_eq!(status.result().expect("a number"), Some(job));
+            assert_eq!(status.result().expect("expected a number"), Some(job));
             succeeded.insert(job);
         } else {
             assert!(status.state == JobState::Cancelled && cancelled.contains(&job), "{status:?}");

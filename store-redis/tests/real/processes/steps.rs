@@ -41,7 +41,7 @@ fn child() {
             }
             job.set_result(&sum)
         });
-        run.await.into_result().expect("it runs until it is killed");
+        run.await.into_result().unwrap();
     });
 }
 
@@ -54,11 +54,14 @@ fn a_step_that_has_returned_never_runs_again() {
 async fn kill_and_check(on: On) {
     let server = Server::start();
     let (queue, log) = (orders(&on, server.port()), server.path("log"));
-    fs::write(&log, "").expect("there is space");
-    let size = || fs::metadata(&log).expect("it is there").len();
+    fs::write(&log, "").expect("`write` should succeed");
+    let size = || fs::metadata(&log).expect("`metadata` should succeed").len();
     for kill in 0..KILLS {
         let ids = kill * JOBS_PER_KILL..(kill + 1) * JOBS_PER_KILL;
-        queue.push_all(ids.map(|id| queue.push(&0).id(id))).await.expect("there is space");
+        queue
+            .push_all(ids.map(|id| queue.push(&0).id(id)))
+            .await
+            .expect("`push_all` should succeed");
         // The new jobs write more than this.
         let end = size() + 1 + on.rt.entropy() % 600;
         let _worker = Worker::spawn("steps", kill, server.port(), &log);
@@ -66,15 +69,15 @@ async fn kill_and_check(on: On) {
     }
     let worker = Worker::spawn("steps", KILLS, server.port(), &log);
     for id in 0..KILLS * JOBS_PER_KILL {
-        let status = queue.wait(&id.to_string()).await.expect("it ends");
+        let status = queue.wait(&id.to_string()).await.expect("the task should finish");
         assert_eq!(status.state, JobState::Succeeded);
-        assert_eq!(status.result::<u32>().expect("a number"), Some((0..STEPS).sum()));
+        assert_eq!(status.result::<u32>().expect("expected a number"), Some((0..STEPS).sum()));
     }
     drop(worker);
 
     // For each step, the first attempt in which its call returned.
     let (mut returned, mut resumed) = (BTreeMap::new(), 0);
-    let text = fs::read_to_string(&log).expect("it is there");
+    let text = fs::read_to_string(&log).expect("`read_to_string` should succeed");
     for line in text.lines() {
         let [_, what, step, fence] = line.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{line}")

@@ -35,7 +35,9 @@ fn ended(job: &Started, end: End) -> Ended {
 }
 
 pub(super) fn keys(world: &World) -> Vec<String> {
-    let Reply::Array(keys) = world.redis.call(&[b"KEYS", b"*"]) else { panic!("no keys") };
+    let Reply::Array(keys) = world.redis.call(&[b"KEYS", b"*"]) else {
+        panic!("expected an array of keys")
+    };
     let text = |key| if let Reply::Bulk(key) = key { String::from_utf8(key).ok() } else { None };
     keys.into_iter().map(|key| text(key).unwrap()).collect()
 }
@@ -192,7 +194,7 @@ fn no_status_is_wrong_beside_the_first_release() {
         sim.sleep(2 * MINUTE).await;
         assert_eq!(old.counts().await.unwrap().remembered, 0);
         new.counts().await.unwrap();
-        assert_eq!(keys(&world), ["mtaio:jobs:{jobs}"], "outcomes expire by themselves");
+        assert_eq!(keys(&world), ["mtaio:jobs:{jobs}"], "the outcomes should have expired");
     });
 }
 

@@ -277,7 +277,7 @@ fn a_node_that_cannot_subscribe_backs_off_and_polls_once_for_all_queues() {
             assert!(expected.contains(&commands), "{commands}");
             assert!(service.slowest_pickup(ms(8_000)).await <= ms(1_000) + IMMEDIATELY);
             service.pickup(0).await;
-            assert!(service.pickup(0).await <= ms(150), "a queue in use is polled often");
+            assert!(service.pickup(0).await <= ms(150), "a busy queue should be polled often");
             service.stop().await;
         });
     }

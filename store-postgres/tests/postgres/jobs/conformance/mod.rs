@@ -34,8 +34,8 @@ fn migrated(isolation: &str) -> (Schema, String) {
 }
 
 async fn execute(pool: &impl Pool, sql: &str, params: &[Param<'_>]) {
-    let mut connection = pool.acquire().await.expect("the server is up");
-    connection.query(sql, params).await.expect("the statement is valid");
+    let mut connection = pool.acquire().await.expect("the server should be up");
+    connection.query(sql, params).await.expect("`query` should succeed");
 }
 
 async fn matches_the_model<P: Pool>(rt: impl Runtime, isolation: &str, pool: fn(&str) -> P) {
@@ -61,7 +61,7 @@ async fn matches_the_model<P: Pool>(rt: impl Runtime, isolation: &str, pool: fn(
 }
 
 fn tokio() -> Tokio {
-    Tokio::current().expect("tokio runs")
+    Tokio::current().expect("should run on tokio")
 }
 
 /// The rules test the SQL, so one driver is enough. This isolation level is the hardest for concurrent calls.

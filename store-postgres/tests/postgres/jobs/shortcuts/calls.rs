@@ -219,6 +219,6 @@ impl Calls {
 
 /// Decodes ASCII in PostgreSQL's hex format.
 fn decode(hex: &str) -> String {
-    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex digits");
+    let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("expected hex digits");
     (2..hex.len()).step_by(2).map(byte).map(char::from).collect()
 }

@@ -68,7 +68,7 @@ impl Path {
     async fn query(&self, client: &mut Client, sql: &str, params: &[Param<'_>]) -> Value {
         match Connection::query(client, &self.qualify(sql), params).await {
             Ok(None) => Value::Null,
-            Ok(Some(reply)) => without_nulls(serde_json::from_slice(&reply).expect("it is JSON")),
+            Ok(Some(reply)) => without_nulls(serde_json::from_slice(&reply).expect("valid JSON")),
             Err(error) => json!({ "error": error.to_string() }),
         }
     }

@@ -21,7 +21,7 @@ pub(super) fn violations(server: &Server, history: &History) -> Vec<String> {
             let (first, second) = line.split_once('|')?;
             Some((first.parse().ok()?, second.parse().ok()?))
         };
-        server.sql(sql).lines().map(|line| pair(line).expect("two numbers")).collect()
+        server.sql(sql).lines().map(|line| pair(line).expect("expected two numbers")).collect()
     };
     let keys = BTreeMap::from_iter(pairs("select id, key from orders"));
     let effects = pairs("select id, position from effects order by position");

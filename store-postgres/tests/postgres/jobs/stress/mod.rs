@@ -57,10 +57,10 @@ struct Instance {
 
 impl Instance {
     fn new(store_pool: impl Pool, app_url: &str) -> Self {
-        let rt = Tokio::current().expect("tokio runs");
+        let rt = Tokio::current().expect("should run on tokio");
         let store = store(&rt, &Schema::default(), store_pool);
         let queue = builder().lease(LEASE).max_attempts(u32::MAX).build(&rt, store.clone());
-        let (queue, pool) = (queue.expect("the settings are valid"), sqlx_pool(app_url, 8));
+        let (queue, pool) = (queue.expect("valid settings"), sqlx_pool(app_url, 8));
         Self { rt, store, queue, pool }
     }
 
@@ -159,7 +159,10 @@ impl Run<'_> {
     fn kill(&self, worker: Process) {
         let output = worker.kill();
         let ids = output.iter().filter_map(|line| line.strip_prefix(STARTED));
-        self.history.started.lock().extend(ids.map(|id| id.parse::<u32>().expect("a number")));
+        self.history
+            .started
+            .lock()
+            .extend(ids.map(|id| id.parse::<u32>().expect("expected a number")));
     }
 }
 

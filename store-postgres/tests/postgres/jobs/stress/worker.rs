@@ -29,7 +29,7 @@ pub(super) const HOLD_BEFORE_COMMIT: &str = "hold before commit";
 /// Starts a worker process whose store uses `sqlx`, and listens, or `deadpool`, and only polls.
 pub(super) fn spawn(server: &Server, driver: &str) -> Process {
     Process::spawn(
-        Command::new(env::current_exe().expect("the test binary exists"))
+        Command::new(env::current_exe().expect("the test binary should exist"))
             .args(["--exact", "jobs::stress::worker::child", "--nocapture", "--test-threads=1"])
             .env(DRIVER, driver)
             .env(STORE_URL, server.url())
@@ -105,5 +105,5 @@ impl Worker {
 
 /// Uses one write per line, so that a kill can't leave half a line.
 fn say(line: &str) {
-    stdout().write_all(format!("{line}\n").as_bytes()).expect("the test is reading");
+    stdout().write_all(format!("{line}\n").as_bytes()).expect("the receiver should be alive");
 }

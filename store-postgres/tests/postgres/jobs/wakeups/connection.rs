@@ -22,7 +22,7 @@ async fn notifications_do_not_keep_an_unused_connection_open() -> anyhow::Result
     let probe = format!("notify mtaio_{}", setup.schema.name());
     let is_closed = format!("count(*) = 0 {}", setup.listeners());
     until(&setup.rt, "the connection is closed", async || {
-        setup.execute(&probe).await.expect("the statement is valid");
+        setup.execute(&probe).await.expect("`execute` should succeed");
         clock.advance(POLL_INTERVAL * 6);
         setup.is(&is_closed).await
     })

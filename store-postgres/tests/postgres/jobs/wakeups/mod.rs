@@ -36,7 +36,7 @@ impl Setup<'_> {
 
     async fn is(&self, condition: &str) -> bool {
         let query = sqlx::query_scalar(AssertSqlSafe(self.qualify(&format!("select {condition}"))));
-        query.fetch_one(&self.pool).await.expect("the query is valid")
+        query.fetch_one(&self.pool).await.expect("`fetch_one` should succeed")
     }
 
     async fn is_wakeup_requested(&self) -> bool {
@@ -226,7 +226,7 @@ async fn quick_polls_find_a_commit_that_was_too_late_for_the_wakeup() -> anyhow:
     setup.rt.sleep(ms(60)).await;
     second.commit().await?;
     waited += workers.tick_until(ms(5), "the job has run", async || workers.has_done(1)).await;
-    assert!(waited < POLL_INTERVAL / 3, "it waited {waited:?} for a regular poll");
+    assert!(waited < POLL_INTERVAL / 3, "the job waited {waited:?} for a regular poll");
     Ok(())
 }
 
@@ -290,7 +290,10 @@ async fn a_connection_that_delivers_nothing_is_noticed_and_replaced() -> anyhow:
     };
     reconnect(ms(1_000)).await;
     reconnect(ms(1_000)).await;
-    assert!(!setup.is_wakeup_requested().await, "commits would notify in vain");
+    assert!(
+        !setup.is_wakeup_requested().await,
+        "no wakeup should be requested on a dead connection"
+    );
     setup.execute("select mtaio.push('jobs', '1')").await?;
     workers.tick_until(ms(1_000), "a poll has found the job", async || workers.has_done(1)).await;
 

@@ -35,7 +35,7 @@ async fn only_the_first_commit_after_a_request_notifies() -> anyhow::Result<()> 
     setup.execute(push).await?;
     setup.execute("select mtaio.poll(3, '[]')").await?;
     setup.execute(push).await?;
-    assert_eq!(observer.count().await?, 0, "nobody has asked");
+    assert_eq!(observer.count().await?, 0, "a commit should not notify without a request");
 
     request_wakeup(&setup).await?;
     request_wakeup(&other_schema).await?;
@@ -118,7 +118,7 @@ async fn a_transaction_that_has_pushed_can_be_prepared() -> anyhow::Result<()> {
     setup.sql("commit prepared 'order'");
     assert_eq!(observer.count().await?, 0);
     queue.push(&2).await?;
-    assert_eq!(observer.count().await?, 1, "the store's calls are never prepared");
+    assert_eq!(observer.count().await?, 1, "the store's own calls should still notify");
     assert_eq!(run_all(&queue).await?, [1, 2]);
     Ok(())
 }

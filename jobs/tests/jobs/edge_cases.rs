@@ -129,7 +129,7 @@ fn a_clock_that_is_set_back_by_a_day_stops_nothing() {
             run_calls(&queue, 1, 2, &work).await;
             assert!(
                 rt.now() - begin < Duration::from_secs(1),
-                "waiting jobs don't wait for the clock"
+                "waiting jobs should run despite the clock change"
             );
             assert!(fences.lock().unwrap().is_sorted_by(|a, b| a < b), "{fences:?}");
         }

@@ -75,7 +75,7 @@ async fn jobs_that_outlast_the_drain_are_requeued<R: Runtime>(rt: R) {
         let report = run.until(&stop).drain_within(Duration::from_millis(5)).await;
         assert_eq!((report.given_back, report.unconfirmed), (1, 0));
         run_calls(&queue, 1, 1, async |job| {
-            assert_eq!(job.attempt(), 1, "a stop is no attempt");
+            assert_eq!(job.attempt(), 1, "a shutdown should not count as an attempt");
             Ok(())
         })
         .await;
@@ -162,7 +162,7 @@ async fn a_panic_of_a_decoder_or_an_error_is_a_failed_attempt<R: Runtime>(rt: R)
         let (second, _second) = taken().await;
         let mut jobs = [first.0.clone(), second.0.clone()];
         jobs.sort();
-        assert_eq!(jobs, ["good", "mute"], "a pipeline gets the next job");
+        assert_eq!(jobs, ["good", "mute"], "the pipeline should get the next job");
     }
 }
 
