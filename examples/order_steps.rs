@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use mtaio::Runtime;
-use mtaio_jobs::{Job, JobError, JobExt, JobKind, Jobs, MemoryStore};
+use mtaio_jobs::{Job, JobError, JobExt, JobKind, Jobs, MemoryStore, UndoExt};
 use parking_lot::Mutex;
 
 #[derive(serde::Serialize, serde::Deserialize)]

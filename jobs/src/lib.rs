@@ -68,7 +68,7 @@ mod validate;
 #[doc(inline)]
 pub use mtaio_core::{GiveUp, RetryAfter};
 
-pub use attempt::{FinishedAttempt, Job, JobExt, PendingAttempt, Step};
+pub use attempt::{FinishedAttempt, Job, JobExt, PendingAttempt, Step, UndoExt};
 pub use error::{JobError, Snooze, WaitError};
 pub use format::history::{AttemptOutcome, PastAttempt};
 pub use kinds::{HandlerResult, JobKind, Jobs, JobsBuilder, Workers};

@@ -15,7 +15,7 @@ use crate::{JobError, Snooze, Step};
 
 /// A running job: its value and its metadata. It dereferences to the value.
 ///
-/// [`JobExt`] has more methods.
+/// [`JobExt`] and [`UndoExt`] have more methods.
 #[derive(Debug)]
 pub struct Job<T> {
     value: T,
@@ -217,14 +217,6 @@ pub trait JobExt: sealed::Sealed {
         V: Serialize + DeserializeOwned + Send + 'a,
         E: Into<Box<dyn Error + Send + Sync>> + 'a;
 
-    /// Returns the value of a [step](Self::step) without running it, or `None` if the job has not
-    /// stored it. A step that failed or was interrupted is not stored, but may have had its effect.
-    ///
-    /// # Errors
-    ///
-    /// [`JobError`] if the value is not a `V`, or if the store doesn't support steps.
-    fn stored<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError>;
-
     /// Sleeps for `time` without holding a worker. The job keeps its key.
     ///
     /// The first call stores the wake time as a [step](Self::step) and stays pending. Once the steps in progress have
@@ -328,10 +320,6 @@ impl<T> JobExt for Job<T> {
         Box::pin(Arc::clone(&self.running).step(name.to_owned(), work))
     }
 
-    fn stored<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError> {
-        self.running.stored(name)?.map(|value| step_value::decode(name, &value)).transpose()
-    }
-
     fn sleep(&self, name: &str, time: Duration) -> BoxFuture<'static, Result<(), JobError>> {
         Box::pin(Arc::clone(&self.running).sleep(name.to_owned(), time))
     }
@@ -358,8 +346,28 @@ impl<T> JobExt for Job<T> {
     }
 }
 
+/// Lets an [`on_cancel`](crate::JobsBuilder::on_cancel) handler read the steps of its [`Job`].
+///
+/// The trait is sealed.
+// A method added to `JobExt` would shadow a payload's method of that name in existing programs.
+pub trait UndoExt: sealed::Sealed {
+    /// Returns the value of a [step](JobExt::step) without running it, or `None` if the job has not
+    /// stored it. A step that failed or was interrupted is not stored, but may have had its effect.
+    ///
+    /// # Errors
+    ///
+    /// [`JobError`] if the value is not a `V`, or if the store doesn't support steps.
+    fn stored<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError>;
+}
+
+impl<T> UndoExt for Job<T> {
+    fn stored<V: DeserializeOwned>(&self, name: &str) -> Result<Option<V>, JobError> {
+        self.running.stored(name)?.map(|value| step_value::decode(name, &value)).transpose()
+    }
+}
+
 mod sealed {
-    #[expect(unnameable_types, reason = "it seals `JobExt`")]
+    #[expect(unnameable_types, reason = "it seals the extension traits")]
     pub trait Sealed {}
 
     impl<T> Sealed for super::Job<T> {}

@@ -20,7 +20,7 @@ use std::time::Duration;
 pub(crate) use self::handler::{Begin, bind, run_attempt};
 pub(crate) use self::hook::{AttemptHook, with_hooks};
 pub use self::hook::{FinishedAttempt, PendingAttempt};
-pub use self::job::{Job, JobExt};
+pub use self::job::{Job, JobExt, UndoExt};
 pub(crate) use self::outcome::{Conclusion, Outcome, Tally};
 pub(crate) use self::running::{Context, Running};
 pub use self::steps::Step;

@@ -24,7 +24,7 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// job is dead, and [`retry`](crate::JobQueue::retry) resumes `undo`. Past
     /// [`max_age`](Self::max_age), a snooze uses an attempt.
     ///
-    /// It reads the main handler's steps with [`stored`](crate::JobExt::stored), and shares its
+    /// It reads the main handler's steps with [`stored`](crate::UndoExt::stored), and shares its
     /// [cursor](crate::JobExt::cursor). Its own steps need other names, or they fail. They count
     /// toward [`max_steps`](Self::max_steps) and [`max_step_bytes`](Self::max_step_bytes) together
     /// with the main handler's, so leave room for them.
@@ -49,7 +49,7 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// # Examples
     ///
     /// ```
-    /// use mtaio_jobs::{Job, JobExt, JobQueue};
+    /// use mtaio_jobs::{Job, JobExt, JobQueue, UndoExt};
     ///
     /// # async fn refund(_: &str, _: String) -> anyhow::Result<()> { Ok(()) }
     /// async fn undo(order: Job<u64>) -> anyhow::Result<()> {

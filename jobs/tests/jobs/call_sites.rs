@@ -55,3 +55,23 @@ fn a_service_that_uses_them_can_be_spawned() {
         sim.spawn(service(orders, vec![1, 2], "acme")).await.unwrap().unwrap();
     });
 }
+
+#[test]
+fn job_ext_does_not_shadow_a_payload_method_named_stored() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Upload(u32);
+
+    impl Upload {
+        fn stored(&self) -> u32 {
+            self.0
+        }
+    }
+
+    Sim::run(0, async |sim| {
+        let uploads = JobQueue::builder("uploads").build(&sim, MemoryStore::new()).unwrap();
+        uploads.push(&Upload(7)).id("a").await.unwrap();
+        let run = uploads.run(1, async |job: Job<Upload>| job.set_result(&job.stored()));
+        run.until_empty().await.into_result().unwrap();
+        assert_eq!(uploads.result::<u32>("a").await.unwrap(), Some(7));
+    });
+}

@@ -5,7 +5,7 @@ use http::Request;
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::testing::{CrashTest, Effects, Problem};
 use mtaio_jobs::{
-    GiveUp, Job, JobError, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore,
+    GiveUp, Job, JobError, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore, UndoExt,
 };
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;

@@ -29,7 +29,7 @@ impl JobKind for Signal {
 async fn wait_for_payment(job: &Job<Order>, app: &App, window: Duration) -> Result<bool> {
     let wait = job.step("payment", async |_| match read(app, job.id()).await? {
         Some(is_paid) => Ok(is_paid),
-        None if job.age() < window => Err(job.snooze(window - job.age()).into()),
+        None if job.age() < window => Err(job.snooze(window.saturating_sub(job.age())).into()),
         None => signal(app, job.id(), false).await,
     });
     Ok(wait.await?)

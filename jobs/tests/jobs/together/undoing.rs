@@ -5,7 +5,7 @@ use futures_util::future::join;
 use futures_util::{FutureExt, StreamExt, stream};
 use mtaio::CancellationToken;
 use mtaio::pipeline::pipeline;
-use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobQueueBuilder, JobState};
+use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobQueueBuilder, JobState, UndoExt};
 
 use super::{Handled, MINUTE, SECOND, World, final_state, push};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
-use mtaio_jobs::{GiveUp, Job, JobError, JobExt};
+use mtaio_jobs::{GiveUp, Job, JobError, JobExt, UndoExt};
 use mtaio_runtime::RuntimeExt;
 
 use super::{Case, Process};
