@@ -1,4 +1,4 @@
-//! graphile_worker, with a local queue, so that an instance fetches once for all its workers.
+//! graphile_worker, with batched completions.
 
 use std::time::Duration;
 
@@ -37,13 +37,17 @@ impl Instance for Graphile {
     }
 
     async fn start(&self, handler: Handler) -> Outcome {
+        let has_backlog = handler.duration.is_zero();
         let mut options = WorkerOptions::default()
             .concurrency(WORKERS)
             .complete_job_batch_delay(Duration::from_millis(5))
-            .local_queue(LocalQueueConfig::default().with_size(WORKERS))
             .listen_os_shutdown_signals(false)
             .add_extension(handler)
             .pg_pool(self.pool.clone());
+        // A local queue speeds up a backlog, but costs the server more under a light load.
+        if has_backlog {
+            options = options.local_queue(LocalQueueConfig::default().with_size(WORKERS));
+        }
         for_each_kind!(N < self.kinds, options = options.define_job::<Kind<N>>());
         let worker = options.init().await?;
         tokio::spawn(async move { worker.run().await });
