@@ -33,7 +33,7 @@ const FAULTS: &[(&str, &str)] = &[
         "g.first_ready[normal] := q.plain_first_ready + 1;",
     ),
     ("ctid), since = q.now where", "ctid) where"),
-    ("q.first_lease := least(q.first_lease, q.now + q.lease);\n    q.waiting", "q.waiting"),
+    ("q.first_lease := least(q.first_lease, q.now + q.lease);\nq.waiting", "q.waiting"),
     (
         "key is null or row_number() over (partition by key order by number) = 1 and (",
         "key is null or (",
