@@ -17,11 +17,13 @@ on_every_runtime!(
     shutdown_refuses_a_run_that_waits_for_a_permit,
     shutdown_can_be_dropped_and_called_again,
     shutdown_of_an_idle_executor_is_quick,
-    a_deadline_of_the_caller_does_not_shorten_the_drain,
     the_report_counts_each_task_by_how_it_ended,
 );
 
-crate::common::in_virtual_time!(shutdown_cancels_after_its_patience,);
+crate::common::in_virtual_time!(
+    shutdown_cancels_after_its_patience,
+    a_deadline_of_the_caller_does_not_shorten_the_drain,
+);
 
 async fn cancel_all_ends_running_and_waiting_tasks<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
@@ -74,16 +76,22 @@ async fn dropping_the_last_clone_ends_everything<R: Runtime>(rt: R) {
 async fn shutdown_lets_tasks_finish<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let census = Census::default();
+    // The report omits a task that ends before the shutdown begins.
+    let gate = Gate::default();
     for _ in 0..5 {
-        let (rt, census) = (rt.clone(), census.clone());
+        let (rt, census, gate) = (rt.clone(), census.clone(), gate.clone());
         executor
             .spawn(async move {
                 let _alive = census.enter();
+                gate.passed().await;
                 rt.sleep(Duration::from_millis(3)).await;
             })
             .detach();
     }
-    let report = executor.shutdown(Drain::complete()).await;
+    let mut shutdown = Box::pin(executor.shutdown(Drain::complete()));
+    assert!(poll_once(&mut shutdown).await.is_pending());
+    gate.open();
+    let report = shutdown.await;
     assert_eq!((report.finished, report.cancelled), (5, 0));
     assert!(report.stuck.is_empty());
     assert_eq!(census.now(), 0);
