@@ -144,7 +144,8 @@ impl Browser {
     /// Waits until a condition is true.
     #[track_caller]
     pub fn wait_for(&mut self, condition: &str) {
-        let end = Instant::now() + LONG;
+        // The admin page refreshes some figures only every 10 s.
+        let end = Instant::now() + 6 * LONG;
         while self.evaluate(condition) != true {
             if Instant::now() > end {
                 let text = self.text("body");
