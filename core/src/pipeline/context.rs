@@ -22,6 +22,8 @@ pub struct RunContext<E> {
     /// The number of items that came out of the last stage.
     pub(super) outputs: Count,
     end: OnceLock<RunEnd>,
+    /// What started the drain timer, once it has expired.
+    cut_short: OnceLock<RunEnd>,
     error: Mutex<Option<PipelineError<E>>>,
     /// Set when serving a `Source`. Converts a stage error into the failure that is reported to the source. In this
     /// mode, a failed item doesn't end the run.
@@ -47,6 +49,7 @@ impl<E> RunContext<E> {
             stages: (0..stages).map(|_| StageCounts::default()).collect(),
             outputs: Count::default(),
             end: OnceLock::new(),
+            cut_short: OnceLock::new(),
             error: Mutex::new(None),
             describe: None,
             stops_at_failure: false,
@@ -140,6 +143,21 @@ impl<E> RunContext<E> {
     #[inline]
     pub(super) fn stopped(&self) -> Option<RunEnd> {
         self.end.get().copied()
+    }
+
+    /// Records that the drain has timed out, and what started it.
+    pub(super) fn cut_short(&self, end: RunEnd) {
+        let _ = self.cut_short.set(end);
+    }
+
+    /// How the run ended, apart from errors. This differs from [`stopped`](Self::stopped) if items
+    /// were dropped after the source had ended.
+    pub(super) fn end(&self) -> RunEnd {
+        self.cut_short.get().or(self.end.get()).copied().unwrap_or(RunEnd::Finished)
+    }
+
+    pub(super) fn has_error(&self) -> bool {
+        lock(&self.error).is_some()
     }
 
     pub(super) fn take_error(&self) -> Option<PipelineError<E>> {

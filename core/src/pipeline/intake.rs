@@ -1,15 +1,16 @@
-use std::future::pending;
-use std::pin::{Pin, pin};
+//! Takes a run's items from its source.
+
+use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
-use futures_util::future::{BoxFuture, Either, select};
-use mtaio_runtime::{Coop, Instant, Runtime};
+use futures_util::future::BoxFuture;
+use mtaio_runtime::Coop;
 
-use super::context::{ItemCounts, RunContext, Ticket, Tracked};
+use super::context::{RunContext, Ticket, Tracked};
 use super::report::RunEnd;
-use super::stream::ItemStream;
-use crate::executor::CancellationToken;
+use super::stop::Stop;
+use super::stream::{ItemStream, Items};
 
 /// Pulls items from a source until the source ends, the token is cancelled, the time limit expires, or a stage fails.
 ///
@@ -17,66 +18,59 @@ use crate::executor::CancellationToken;
 pub(super) struct Intake<'a, S, E> {
     source: S,
     context: &'a RunContext<E>,
-    token: CancellationToken,
-    stop_at: Option<Instant>,
+    stop: &'a Stop,
     /// Ready when the token is cancelled or the time is up.
     over: BoxFuture<'a, ()>,
     coop: Coop,
 }
 
-impl<'a, S, E: Send> Intake<'a, S, E> {
-    pub(super) fn new(
-        source: S,
-        context: &'a RunContext<E>,
-        token: CancellationToken,
-        stop_at: Option<Instant>,
-    ) -> Self {
-        let cancelled = token.cancelled();
-        let over = async move {
-            let time_up = async {
-                match stop_at {
-                    Some(stop_at) => context.rt.sleep_until(stop_at).await,
-                    None => pending().await,
-                }
-            };
-            context.stop(match select(cancelled, pin!(time_up)).await {
-                Either::Left(_) => RunEnd::Cancelled,
-                Either::Right(_) => RunEnd::TimeUp,
-            });
-        };
-        let over = Box::pin(over);
-        Self { source, context, token, stop_at, over, coop: Coop::new() }
+/// The source of an [`Intake`]. If the run has stopped, `poll_progress` drops a read in progress.
+pub(super) trait Feed: ItemStream + Unpin {
+    /// Returns an item that was read before the run stopped, and that the source can't take back.
+    fn take_ahead(&mut self) -> Option<Self::Item> {
+        None
     }
 }
 
-impl<S, E> Intake<'_, S, E> {
+/// The items of a [`Source`](super::Source), which gets back those that the run doesn't process.
+impl<T> Feed for Items<'_, T> {}
+
+impl<'a, S, E: Send> Intake<'a, S, E> {
+    pub(super) fn new(source: S, context: &'a RunContext<E>, stop: &'a Stop) -> Self {
+        let over = Box::pin(async move { context.stop(stop.requested(&context.rt).await) });
+        Self { source, context, stop, over, coop: Coop::new() }
+    }
+}
+
+impl<S: Feed, E> Intake<'_, S, E> {
     /// Whether the run has stopped taking items.
     fn is_over(&self) -> bool {
         let context = self.context;
-        if context.stopped().is_none() {
-            if self.token.is_cancelled() {
-                context.stop(RunEnd::Cancelled);
-            } else if self.stop_at.is_some_and(|stop_at| context.rt.now() >= stop_at) {
-                context.stop(RunEnd::TimeUp);
-            }
+        if context.stopped().is_some() {
+            return true;
         }
-        context.stopped().is_some()
+        self.stop.reason(&context.rt).inspect(|end| context.stop(*end)).is_some()
     }
 
     /// Waits until the run stops taking items.
     fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.is_over() { Poll::Ready(()) } else { self.over.as_mut().poll(cx) }
     }
+
+    /// Ends a read in progress after the run has stopped. Returns the last item, if there is one.
+    fn finish(&mut self, cx: &mut Context<'_>) -> Option<S::Item> {
+        Pin::new(&mut self.source).poll_progress(cx);
+        self.source.take_ahead()
+    }
 }
 
-impl<S: ItemStream + Unpin, E> Stream for Intake<'_, S, E> {
+impl<S: Feed, E> Stream for Intake<'_, S, E> {
     type Item = S::Item;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
         if this.is_over() {
-            Pin::new(&mut this.source).poll_progress(cx);
-            return Poll::Ready(None);
+            return Poll::Ready(this.finish(cx));
         }
         ready!(this.coop.poll_proceed(cx));
         match Pin::new(&mut this.source).poll_next(cx) {
@@ -88,12 +82,12 @@ impl<S: ItemStream + Unpin, E> Stream for Intake<'_, S, E> {
                 this.context.stop(RunEnd::Finished);
                 Poll::Ready(None)
             }
-            Poll::Pending => this.poll_over(cx).map(|()| None),
+            Poll::Pending => this.poll_over(cx).map(|()| this.finish(cx)),
         }
     }
 }
 
-impl<S: ItemStream + Unpin, E> ItemStream for Intake<'_, S, E> {
+impl<S: Feed, E> ItemStream for Intake<'_, S, E> {
     /// Keeps checking for a reason to stop. Otherwise, a hung stage would prevent the drain timeout from starting.
     fn poll_progress(self: Pin<&mut Self>, cx: &mut Context<'_>) {
         let this = self.get_mut();
@@ -102,28 +96,78 @@ impl<S: ItemStream + Unpin, E> ItemStream for Intake<'_, S, E> {
     }
 }
 
-/// Pulls items from a stream on demand, without reading ahead.
-pub(super) struct FromStream<'a, S> {
-    stream: Pin<Box<S>>,
-    counts: &'a ItemCounts,
+/// Pulls items from a stream on demand.
+///
+/// A read that has begun may hold something that a stage needs, such as a pooled connection. So it
+/// continues while the stages are busy, and is dropped if the run stops.
+pub(super) struct FromStream<'a, S, T, E> {
+    /// The run owns the stream, because items may refer to its resources after it has ended.
+    stream: Pin<&'a mut Option<S>>,
+    context: &'a RunContext<E>,
+    read: Read<Tracked<'a, T>>,
 }
 
-impl<'a, S> FromStream<'a, S> {
-    pub(super) fn new(stream: S, counts: &'a ItemCounts) -> Self {
-        Self { stream: Box::pin(stream), counts }
+enum Read<T> {
+    Idle,
+    Pending,
+    /// The read finished while no stage was asking for an item.
+    Ahead(T),
+    Ended,
+}
+
+// Items are never pinned.
+impl<S, T, E> Unpin for FromStream<'_, S, T, E> {}
+
+impl<'a, S, T, E> FromStream<'a, S, T, E> {
+    pub(super) const fn new(stream: Pin<&'a mut Option<S>>, context: &'a RunContext<E>) -> Self {
+        Self { stream, context, read: Read::Idle }
     }
 }
 
-impl<'a, S: Stream> Stream for FromStream<'a, S> {
-    type Item = Tracked<'a, S::Item>;
+impl<'a, S: Stream<Item = T>, T, E> Stream for FromStream<'a, S, T, E> {
+    type Item = Tracked<'a, T>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        let next = ready!(this.stream.as_mut().poll_next(cx));
-        Poll::Ready(next.map(|value| Tracked { value, ticket: Ticket::taken(this.counts) }))
+        let (Read::Idle | Read::Pending, Some(stream)) =
+            (&this.read, this.stream.as_mut().as_pin_mut())
+        else {
+            return Poll::Ready(this.take_ahead());
+        };
+
+        let polled = stream.poll_next(cx);
+        this.read = match polled {
+            Poll::Ready(Some(_)) => Read::Idle,
+            Poll::Ready(None) => Read::Ended,
+            Poll::Pending => Read::Pending,
+        };
+        let track = |value| Tracked { value, ticket: Ticket::taken(&this.context.items) };
+        polled.map(|next| next.map(track))
     }
 }
 
-impl<S: Stream> ItemStream for FromStream<'_, S> {
-    fn poll_progress(self: Pin<&mut Self>, _: &mut Context<'_>) {}
+impl<S: Stream<Item = T>, T, E> ItemStream for FromStream<'_, S, T, E> {
+    fn poll_progress(mut self: Pin<&mut Self>, cx: &mut Context<'_>) {
+        if !matches!(self.read, Read::Pending) {
+            return;
+        }
+        if self.context.stopped().is_some() {
+            self.read = Read::Ended;
+            self.stream.set(None);
+        } else if let Poll::Ready(Some(item)) = self.as_mut().poll_next(cx) {
+            self.read = Read::Ahead(item);
+        }
+    }
+}
+
+impl<S: Stream<Item = T>, T, E> Feed for FromStream<'_, S, T, E> {
+    fn take_ahead(&mut self) -> Option<Self::Item> {
+        match std::mem::replace(&mut self.read, Read::Idle) {
+            Read::Ahead(item) => Some(item),
+            other => {
+                self.read = other;
+                None
+            }
+        }
+    }
 }

@@ -85,6 +85,7 @@ mod serve_window;
 mod source;
 mod stage;
 mod stage_list;
+mod stop;
 mod stream;
 mod transform;
 mod worker;

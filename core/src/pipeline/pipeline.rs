@@ -160,7 +160,15 @@ where
     /// Prepares a run over the items of `source`, which starts when it is awaited.
     ///
     /// The stages are set up before the first item and closed after the last one, unless another run or guard keeps the
-    /// pipeline open. Pass `&mut source` to keep the items that the run doesn't take.
+    /// pipeline open.
+    ///
+    /// A read from `source` that has begun continues while the stages are busy, so both can share a
+    /// connection pool. If the run stops during a read, it drops the source immediately. Otherwise
+    /// it keeps the source until the last item is done.
+    ///
+    /// Pass `&mut source` to keep the items that the run doesn't take. The run can't drop a borrowed
+    /// source's read, though. If that holds something that a stage needs, such as the last pooled
+    /// connection, the drain hangs until [`drain_within`](Run::drain_within) expires.
     pub fn run<'a, R, S>(&'a self, rt: &R, source: S) -> Run<'a, In, Out, E, C, A, R, S>
     where
         R: Runtime,

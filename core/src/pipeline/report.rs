@@ -12,7 +12,7 @@ use super::error::PipelineError;
 #[must_use = "it may hold the error that ended the run: call `into_result`"]
 #[non_exhaustive]
 pub struct RunReport<E> {
-    /// Why the run stopped taking items.
+    /// Why the run ended.
     pub end: RunEnd,
     /// Items taken from the source.
     pub taken: u64,
@@ -39,7 +39,10 @@ pub struct RunReport<E> {
     pub close_errors: Vec<PipelineError<E>>,
 }
 
-/// Why a run stopped taking items.
+/// Why a run ended.
+///
+/// A cancellation or time limit that comes after the end of the source is reported only if the
+/// drain then times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RunEnd {
@@ -89,7 +92,7 @@ impl<E> RunReport<E> {
         // Report a failure even if the source had already ended.
         let failed = error.is_some().then_some(RunEnd::Failed);
         Self {
-            end: failed.or(context.stopped()).unwrap_or(RunEnd::Finished),
+            end: failed.unwrap_or(context.end()),
             taken: items.taken.get(),
             delivered: items.ended(End::Delivered),
             filtered: items.ended(End::Filtered),

@@ -1,12 +1,11 @@
-use std::future::{Future, IntoFuture, pending, poll_fn, ready};
+use std::future::{Future, IntoFuture, ready};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, select};
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, StreamExt};
-use mtaio_runtime::{Ambient, DynRuntime, Runtime, RuntimeExt};
+use mtaio_runtime::{Ambient, DynRuntime, Runtime};
 
 use super::arity::One;
 use super::context::{End, Place, RunContext, Tracked};
@@ -16,12 +15,12 @@ use super::intake::{FromStream, Intake};
 use super::link::Link;
 use super::pipeline::Pipeline;
 use super::report::{RunEnd, RunReport};
+use super::stop::StopSettings;
 use super::stream::{Items, beside};
 use crate::contain::Contained;
 use crate::executor::CancellationToken;
 use crate::format::debug_shows;
 use crate::sync::lock;
-use crate::time::Deadline;
 
 /// A pipeline run that has not started yet. See [`Pipeline::run`].
 ///
@@ -42,9 +41,7 @@ pub struct Run<'a, In, Out, E, C: ?Sized, A, R, S> {
     pipeline: &'a Pipeline<In, Out, E, C, A>,
     rt: R,
     source: S,
-    token: CancellationToken,
-    within: Option<Duration>,
-    drain: Option<Duration>,
+    stop: StopSettings,
     stops_at_failure: bool,
 }
 
@@ -64,37 +61,35 @@ impl<'a, In, Out, E, C: ?Sized, A, R, S> Run<'a, In, Out, E, C, A, R, S> {
     where
         R: Runtime,
     {
-        let token = CancellationToken::new();
-        Self {
-            pipeline,
-            rt: rt.clone(),
-            source,
-            token,
-            within: None,
-            drain: None,
-            stops_at_failure: false,
-        }
+        let stop = StopSettings::default();
+        Self { pipeline, rt: rt.clone(), source, stop, stops_at_failure: false }
     }
 
     /// Stops taking items once the token is cancelled, and finishes those in flight.
     #[doc(alias = "graceful shutdown")]
     pub fn until(mut self, token: &CancellationToken) -> Self {
-        self.token = token.clone();
+        self.stop.token = Some(token.clone());
         self
     }
 
     /// Stops taking items after `time`, and finishes those in flight. The ambient deadline has the same effect; it is
     /// not propagated to the stages or the `for_each` body.
     pub const fn within(mut self, time: Duration) -> Self {
-        self.within = Some(time);
+        self.stop.within = Some(time);
         self
     }
 
-    /// Limits the drain: once the run stops taking items, those in flight have this long to finish. After that they are
-    /// dropped and count as unprocessed. Default: no limit.
+    /// Limits the drain: after a cancellation, a time limit or a failure, the items in flight have
+    /// this long to finish. Then they are dropped and count as
+    /// [unprocessed](RunReport::unprocessed), and the report's [`end`](RunReport::end) says what
+    /// stopped the run. Default: no limit.
+    ///
+    /// With [`until`](Self::until) or [`within`](Self::within), the end of the source doesn't start
+    /// this timer. Without them it does, which bounds a run that you stop by closing its queue. Such
+    /// a run ends as [`Finished`](RunEnd::Finished) even if it drops items, so check `unprocessed`.
     #[doc(alias = "drain")]
     pub const fn drain_within(mut self, time: Duration) -> Self {
-        self.drain = Some(time);
+        self.stop.drain = Some(time);
         self
     }
 
@@ -227,7 +222,7 @@ where
     S: Stream<Item = In> + Send + 'a,
 {
     async fn with_body<B: AsyncFnMut(Out)>(self, body: B) -> RunReport<E> {
-        let Self { pipeline, rt, source, token, within, drain, stops_at_failure } = self;
+        let Self { pipeline, rt, source, stop, stops_at_failure } = self;
         let lifecycle = pipeline.lifecycle();
         let rt = DynRuntime::new(&rt);
         let mut context = RunContext::new(rt.clone(), lifecycle.names.len());
@@ -241,15 +236,16 @@ where
             }
         };
         let mut meter = lifecycle.meter.run(&context);
-        let own = within.map(|within| rt.now().saturating_add(within));
-        let inherited = Deadline::current().map(|deadline| deadline.instant());
-        let stop_at = own.into_iter().chain(inherited).min();
-        let source = FromStream::new(source, &context.items);
-        let intake = Box::pin(Intake::new(source, &context, token, stop_at));
+        let stop = stop.start(&rt);
+        let mut source = Box::pin(Some(source));
+        let items = FromStream::new(source.as_mut(), &context);
+        let intake = Box::pin(Intake::new(items, &context, &stop));
         let work = process_all(&context, lifecycle.link.connect(&context, intake), body);
         // The caller's deadline only stops the intake. It doesn't apply to items in flight.
         let ambient = Ambient::current().without_deadline();
-        meter.observe(ambient.attach(drained(&context, drain, work))).await;
+        meter.observe(ambient.attach(stop.limit(&context, work))).await;
+        drop(source);
+
         let mut report = RunReport::new(&context, &lifecycle.names);
         report.close_errors = session.leave().await;
         meter.end(report.end, report.close_errors.len());
@@ -296,21 +292,6 @@ pub(super) async fn process_all<T, E, B: AsyncFnMut(T)>(
             }
         }
     }
-}
-
-/// Runs `work`, and drops it if it takes longer than `drain` after the last item was taken.
-pub(super) async fn drained<E>(
-    context: &RunContext<E>,
-    drain: Option<Duration>,
-    work: impl Future<Output = ()>,
-) {
-    let time_up = async {
-        let Some(drain) = drain else { return pending().await };
-        // The drain starts when the intake stops, which happens while `work` is being polled.
-        poll_fn(|_| context.stopped().map_or(Poll::Pending, Poll::Ready)).await;
-        context.rt.sleep(drain).await;
-    };
-    select(pin!(work), pin!(time_up)).await;
 }
 
 /// Boxed, so that the compiler can prove the future is `Send` wherever a run is spawned. This uses `C::Out`, which the

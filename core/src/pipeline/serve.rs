@@ -19,10 +19,11 @@ use super::intake::Intake;
 use super::link::Link;
 use super::pipeline::Pipeline;
 use super::report::{RunEnd, RunReport};
-use super::run::{drained, process_all};
+use super::run::process_all;
 use super::serve_report::{Outcomes, ServeError, ServeReport};
 use super::serve_window::FetchWindow;
 use super::source::{Failure, Outcome, Source};
+use super::stop::StopSettings;
 use super::stream::{Items, steps};
 use crate::config::ConfigError;
 use crate::executor::CancellationToken;
@@ -30,7 +31,7 @@ use crate::format::debug_shows;
 use crate::log;
 use crate::retryable::Retryable;
 use crate::sync::lock;
-use crate::time::{Backoff, Deadline, Delays, Jitter};
+use crate::time::{Backoff, Delays, Jitter};
 
 /// A run over the items of a [`Source`] that has not started yet. See [`Pipeline::serve`].
 ///
@@ -43,8 +44,7 @@ pub struct Serve<'a, In, Out, E, C: ?Sized, A, S> {
     pipeline: &'a Pipeline<In, Out, E, C, A>,
     rt: DynRuntime,
     source: &'a S,
-    token: CancellationToken,
-    drain: Option<Duration>,
+    stop: StopSettings,
 }
 
 /// The backoff after an error from the source.
@@ -69,22 +69,24 @@ impl<'a, In, Out, E, C: ?Sized, A, S> Serve<'a, In, Out, E, C, A, S> {
         rt: &R,
         source: &'a S,
     ) -> Self {
-        let token = CancellationToken::new();
-        Self { pipeline, rt: DynRuntime::new(rt), source, token, drain: None }
+        Self { pipeline, rt: DynRuntime::new(rt), source, stop: StopSettings::default() }
     }
 
     /// Stops taking items once the token is cancelled, and finishes those in flight.
     #[doc(alias = "graceful shutdown")]
     pub fn until(mut self, token: &CancellationToken) -> Self {
-        self.token = token.clone();
+        self.stop.token = Some(token.clone());
         self
     }
 
-    /// Limits the drain: once the run stops taking items, those in flight have this long to finish. After that they are
-    /// released to the source. Default: no limit.
+    /// Limits the drain: after a cancellation, the ambient deadline or a permanent error from the
+    /// source, the items in flight have this long to finish. Then they are released to the source.
+    /// Default: no limit.
+    ///
+    /// The end of the source starts this timer only in a run without [`until`](Self::until).
     #[doc(alias = "drain")]
     pub const fn drain_within(mut self, time: Duration) -> Self {
-        self.drain = Some(time);
+        self.stop.drain = Some(time);
         self
     }
 }
@@ -98,7 +100,7 @@ where
     S: Source<Item = In>,
 {
     async fn serve(self) -> ServeReport<E> {
-        let Self { pipeline, rt, source, token, drain } = self;
+        let Self { pipeline, rt, source, stop } = self;
         let lifecycle = pipeline.lifecycle();
         let mut context = RunContext::new(rt.clone(), lifecycle.names.len());
         context.describe = Some(Failure::of::<E>);
@@ -120,18 +122,17 @@ where
         };
         let mut meter = lifecycle.meter.run(&context);
         let served = Served::new(source, &context);
-        let stop_at = Deadline::current().map(|deadline| deadline.instant());
+        let stop = stop.start(&rt);
         let items = served.items(lifecycle.link.capacity(0));
-        let intake = Box::pin(Intake::new(items, &context, token, stop_at));
+        let intake = Box::pin(Intake::new(items, &context, &stop));
         let work = process_all(&context, lifecycle.link.connect(&context, intake), |out| {
             drop(out);
             ready(())
         });
         // The caller's deadline only stops the intake. It doesn't apply to items in flight.
         let ambient = Ambient::current().without_deadline();
-        let outcomes = meter
-            .observe(ambient.attach(served.settle_beside(drained(&context, drain, work))))
-            .await;
+        let outcomes =
+            meter.observe(ambient.attach(served.settle_beside(stop.limit(&context, work)))).await;
         let error = lock(&served.error).take().map(ServeError::Source);
         let report = RunReport::new(&context, &lifecycle.names);
         let mut report = ServeReport::new(report, outcomes, error);

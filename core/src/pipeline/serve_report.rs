@@ -14,7 +14,7 @@ use crate::retryable::{Retryable, retryable_as};
 #[must_use = "it may hold the error that ended the run: call `into_result`"]
 #[non_exhaustive]
 pub struct ServeReport<E> {
-    /// Why the run stopped taking items.
+    /// Why the run ended.
     pub end: RunEnd,
     /// Items taken from the source.
     pub taken: u64,

@@ -183,6 +183,10 @@ pub trait StreamExt: Stream {
     /// The calls run in the task that polls the stream. To use several cores, spawn tasks in the
     /// function.
     ///
+    /// At its limit, the stream stops polling its source. If the source is another `map_async` whose
+    /// calls hold something that these calls need, such as a pooled connection, the two deadlock.
+    /// Chain such steps in a `pipeline`, which keeps polling all calls.
+    ///
     /// # Examples
     ///
     /// ```

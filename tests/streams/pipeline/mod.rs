@@ -17,6 +17,8 @@ mod ordered_stop;
 mod panics;
 mod progress;
 mod serve;
+mod shared_pool;
+mod source_end;
 mod transforms;
 mod yielding;
 
