@@ -54,66 +54,44 @@
 //! computations to [`unblock`](mtaio_runtime::RuntimeExt::unblock).
 
 mod arity;
-mod batch;
-mod batch_call;
-mod batch_each;
-mod batch_limits;
-mod batch_open;
+mod batches;
 mod builder;
-mod builder_batch;
-mod context;
-mod dispose;
 mod error;
-mod follow;
+mod flow;
 mod former;
-mod intake;
-mod key_locks;
-mod lifecycle;
-mod link;
-mod map;
-pub(crate) mod meter;
-mod on_error;
-mod parallel;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]
 mod pipeline;
-mod recover;
-mod report;
-mod run;
-mod serve;
-mod serve_report;
-mod serve_window;
-mod source;
-mod stage;
-mod stage_list;
-mod stop;
-mod stream;
-mod transform;
-mod worker;
+mod reports;
+mod running;
+mod serving;
+mod stages;
 
 pub use self::arity::{Arity, AtMostOne, Many, Maybe, One};
-pub use self::batch::{Batch, Gather};
-pub use self::batch_call::BatchRetry;
-pub use self::batch_each::{BatchFunction, BatchWorker};
-pub use self::batch_limits::{BatchKey, BatchWeight};
+pub use self::batches::batch::{Batch, Gather};
+pub use self::batches::call::BatchRetry;
+pub use self::batches::each::{BatchFunction, BatchWorker};
+pub use self::batches::limits::{BatchKey, BatchWeight};
 pub use self::builder::{Begin, Builder, pipeline};
 pub use self::error::{Fault, PipelineError};
-#[doc(hidden)]
-pub use self::former::{errors, signatures, stats};
 #[expect(deprecated, reason = "for those who use it")]
 #[doc(hidden)]
-pub use self::link::EachLink;
-pub use self::link::{Buffer, Chain, Link, Start};
-pub use self::map::{Filter, FilterMap, Immediate, Map};
-pub use self::on_error::{DeadLetter, Fail, Letter, OnError, Retried, Settled, Skip};
-pub use self::parallel::{AcrossCalls, ByKey, Order, Ordered, Parallel, Unordered};
+pub use self::flow::link::EachLink;
+pub use self::flow::link::{Buffer, Chain, Link, Start};
+#[doc(hidden)]
+pub use self::former::{errors, signatures, stats};
 pub use self::pipeline::{BoxOpened, BoxPipeline, Opened, Pipeline};
-pub use self::recover::TryDeadLetter;
-pub use self::report::{RunEnd, RunReport, StageReport};
-pub use self::run::{BoxRun, Run};
-pub use self::serve::Serve;
-pub use self::serve_report::{ServeError, ServeReport};
-pub use self::source::{Failure, Outcome, Source};
-pub use self::stage::Stage;
-pub use self::stage_list::StageList;
-pub use self::transform::{Emit, Transform, TransformWorker};
-pub use self::worker::{OneByOne, Pace, Worker};
+#[cfg(feature = "monitor")]
+pub(crate) use self::reports::meter;
+pub use self::reports::report::{RunEnd, RunReport, StageReport};
+pub use self::running::run::{BoxRun, Run};
+pub use self::serving::report::{ServeError, ServeReport};
+pub use self::serving::serve::Serve;
+pub use self::serving::source::{Failure, Outcome, Source};
+pub use self::stages::map::{Filter, FilterMap, Immediate, Map};
+pub use self::stages::on_error::{DeadLetter, Fail, Letter, OnError, Retried, Settled, Skip};
+pub use self::stages::parallel::{AcrossCalls, ByKey, Order, Ordered, Parallel, Unordered};
+pub use self::stages::recover::TryDeadLetter;
+pub use self::stages::stage::Stage;
+pub use self::stages::stage_list::StageList;
+pub use self::stages::transform::{Emit, Transform, TransformWorker};
+pub use self::stages::worker::{OneByOne, Pace, Worker};

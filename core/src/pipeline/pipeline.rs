@@ -7,14 +7,14 @@ use mtaio_runtime::{Coop, DynRuntime, Runtime};
 
 use super::arity::{AtMostOne, One};
 use super::builder::Types;
-use super::context::{End, RunContext, Ticket, Tracked};
 use super::error::PipelineError;
-use super::lifecycle::{Lifecycle, Session};
-use super::link::{Link, Outline};
-use super::run::{BoxRun, Run};
-use super::serve::Serve;
-use super::source::Source;
-use super::stream::steps;
+use super::flow::context::{End, RunContext, Ticket, Tracked};
+use super::flow::link::{Link, Outline};
+use super::flow::stream::steps;
+use super::running::lifecycle::{Lifecycle, Session};
+use super::running::run::{BoxRun, Run};
+use super::serving::serve::Serve;
+use super::serving::source::Source;
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::lock;
 
@@ -92,7 +92,7 @@ impl<In, Out, E, C: ?Sized, A> Pipeline<In, Out, E, C, A> {
 
     /// Starts adding up all runs and calls, and returns the totals.
     #[cfg(feature = "monitor")]
-    pub(crate) fn watch(&self) -> Arc<std::sync::Mutex<super::meter::Totals>> {
+    pub(crate) fn watch(&self) -> Arc<std::sync::Mutex<super::reports::meter::Totals>> {
         self.lifecycle.meter.watch(&self.lifecycle.names)
     }
 

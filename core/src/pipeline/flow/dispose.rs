@@ -1,0 +1,37 @@
+//! Drops user values on cold paths, ignoring panics in their destructors.
+//!
+//! Unlike [`discard`], these functions share one `catch_unwind`, so a user's crate doesn't compile
+//! a copy of it for each stage.
+
+use std::pin::Pin;
+
+use crate::contain::{contain, discard};
+
+/// Drops `value`.
+#[cold]
+#[inline(never)]
+pub(crate) fn dispose<T>(value: T) {
+    clear(&mut Some(value));
+}
+
+/// Drops the content of `slot` in place.
+#[cold]
+pub(crate) fn clear(slot: &mut dyn Slot) {
+    discard(contain(|| slot.clear()));
+}
+
+pub(crate) trait Slot {
+    fn clear(&mut self);
+}
+
+impl<T> Slot for Option<T> {
+    fn clear(&mut self) {
+        *self = None;
+    }
+}
+
+impl<T> Slot for Pin<&mut Option<T>> {
+    fn clear(&mut self) {
+        self.set(None);
+    }
+}

@@ -1,0 +1,180 @@
+use std::future::ready;
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+
+use super::context::RunContext;
+use super::stream::{Items, progress, steps};
+use crate::pipeline::error::PipelineError;
+
+/// A part of a pipeline: one stage or several in a row.
+///
+/// Only the builder creates links; the trait is public so that it can be named in bounds. To write your
+/// own step, implement [`Stage`](crate::pipeline::Stage) or [`Transform`](crate::pipeline::Transform).
+pub trait Link<In: Send, E: Send>: Send + Sync {
+    /// The type of the output items.
+    type Out: Send;
+
+    /// Connects the stages to a source for one run.
+    #[doc(hidden)]
+    fn connect<'a>(
+        &'a self,
+        context: &'a RunContext<E>,
+        source: Items<'a, In>,
+    ) -> Items<'a, Self::Out>
+    where
+        In: 'a;
+
+    /// Sets up all stages in order. If one fails, those before it are closed again.
+    #[doc(hidden)]
+    fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
+    where
+        E: 'a,
+    {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// Closes all stages in reverse order, and adds their errors to `_errors`.
+    #[doc(hidden)]
+    fn close<'a>(&'a self, _errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Describes the stages, once, when the pipeline is built.
+    #[doc(hidden)]
+    fn outline(&self, _outline: &mut Outline) {}
+
+    /// Whether a stage can hold an item forever if no more items arrive.
+    #[doc(hidden)]
+    fn can_hold_forever(&self) -> bool {
+        false
+    }
+
+    /// The number of input items that this link and all later links can process concurrently. `downstream` is the
+    /// capacity of the later links, measured in this link's outputs.
+    #[doc(hidden)]
+    fn capacity(&self, downstream: usize) -> usize {
+        downstream
+    }
+}
+
+/// What a pipeline needs to know about its stages.
+#[derive(Default)]
+#[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
+pub struct Outline {
+    /// The names of the stages in the report.
+    pub(crate) names: Vec<String>,
+    /// Whether a stage orders the items of different `process` calls.
+    pub(crate) orders_calls: bool,
+}
+
+/// The same as [`Link`].
+#[deprecated(since = "0.1.0", note = "use `Link`")]
+#[doc(hidden)]
+pub trait EachLink<In: Send, E: Send>: Link<In, E> {}
+
+#[expect(deprecated, reason = "for those who use it")]
+impl<In: Send, E: Send, L: Link<In, E> + ?Sized> EachLink<In, E> for L {}
+
+/// The beginning of every pipeline, which returns its items unchanged.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Start;
+
+impl<In: Send, E: Send> Link<In, E> for Start {
+    type Out = In;
+
+    fn connect<'a>(&'a self, _: &'a RunContext<E>, source: Items<'a, In>) -> Items<'a, In>
+    where
+        In: 'a,
+    {
+        source
+    }
+}
+
+/// Two links in a row.
+#[derive(Clone, Debug)]
+pub struct Chain<First, Last> {
+    pub(crate) first: First,
+    pub(crate) last: Last,
+}
+
+impl<In, E, First, Last> Link<In, E> for Chain<First, Last>
+where
+    In: Send,
+    E: Send,
+    First: Link<In, E>,
+    Last: Link<First::Out, E>,
+{
+    type Out = Last::Out;
+
+    fn connect<'a>(
+        &'a self,
+        context: &'a RunContext<E>,
+        source: Items<'a, In>,
+    ) -> Items<'a, Self::Out>
+    where
+        In: 'a,
+    {
+        self.last.connect(context, self.first.connect(context, source))
+    }
+
+    fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
+    where
+        E: 'a,
+    {
+        Box::pin(async {
+            self.first.setup().await?;
+            let result = self.last.setup().await;
+            if result.is_err() {
+                // The setup error matters more than any errors from closing.
+                self.first.close(&mut Vec::new()).await;
+            }
+            result
+        })
+    }
+
+    fn close<'a>(&'a self, errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            self.last.close(errors).await;
+            self.first.close(errors).await;
+        })
+    }
+
+    fn outline(&self, outline: &mut Outline) {
+        self.first.outline(outline);
+        self.last.outline(outline);
+    }
+
+    fn can_hold_forever(&self) -> bool {
+        self.first.can_hold_forever() || self.last.can_hold_forever()
+    }
+
+    fn capacity(&self, downstream: usize) -> usize {
+        self.first.capacity(self.last.capacity(downstream))
+    }
+}
+
+/// The buffer added by [`Builder::buffer`](crate::pipeline::Builder::buffer), which smooths out differences in speed between
+/// stages.
+#[derive(Clone, Copy, Debug)]
+pub struct Buffer {
+    pub(crate) capacity: usize,
+}
+
+impl<In: Send, E: Send> Link<In, E> for Buffer {
+    type Out = In;
+
+    fn connect<'a>(&'a self, _: &'a RunContext<E>, source: Items<'a, In>) -> Items<'a, In>
+    where
+        In: 'a,
+    {
+        steps(source, self.capacity, progress, move |mut source| async move {
+            let next = source.next().await;
+            (source, next)
+        })
+    }
+
+    fn capacity(&self, downstream: usize) -> usize {
+        downstream.saturating_add(self.capacity)
+    }
+}

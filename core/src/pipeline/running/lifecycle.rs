@@ -1,0 +1,229 @@
+use std::future::{Future, poll_fn};
+use std::mem;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::Poll;
+
+use async_lock::Semaphore;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use mtaio_runtime::{Ambient, DynRuntime, JoinError, Runtime, RuntimeExt, Task, TaskName};
+
+use crate::contain::{contain, discard};
+use crate::log;
+use crate::pipeline::error::PipelineError;
+use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::reports::meter::Meter;
+use crate::sync::lock;
+
+/// The stages of a pipeline, which are set up for the first user and closed after the last one.
+///
+/// Setup and close each run in their own task. That way, dropping a user's future never leaves a stage half set up, and
+/// a future that isn't polled doesn't block other users.
+pub(crate) struct Lifecycle<C: ?Sized, E> {
+    /// The names of the stages in the report.
+    pub(crate) names: Vec<String>,
+    /// Whether a stage orders the items of different `process` calls.
+    pub(crate) orders_calls: bool,
+    has_checked_output: AtomicBool,
+    entrance: Mutex<Entrance<E>>,
+    /// A single permit, held from the start of setup until the stages are closed.
+    in_use: Arc<Semaphore>,
+    /// Receives close errors when no caller is waiting for them.
+    pub(crate) on_close_error: Arc<Mutex<Option<CloseListener<E>>>>,
+    pub(crate) meter: Meter,
+    pub(crate) link: C,
+}
+
+pub(crate) type CloseListener<E> = Arc<dyn Fn(PipelineError<E>) + Send + Sync>;
+
+struct Entrance<E> {
+    session: Weak<Session<E>>,
+    /// The setup in progress, which all users await.
+    setup: Option<Setup<E>>,
+}
+
+/// A shared setup future. If it fails, one user gets the error and the others retry.
+type Setup<E> = Shared<BoxFuture<'static, Result<Arc<Session<E>>, Arc<Mutex<SetupError<E>>>>>>;
+
+type SetupError<E> = Option<PipelineError<E>>;
+
+/// Keeps the stages open. All users share it.
+pub(crate) struct Session<E> {
+    pub(crate) rt: DynRuntime,
+    /// `None` once closing has started.
+    close: Mutex<Option<BoxFuture<'static, ()>>>,
+    errors: Arc<CloseErrors<E>>,
+}
+
+/// Errors from closing the stages. Errors that no caller has collected are passed to the listener on drop.
+struct CloseErrors<E> {
+    errors: Mutex<Vec<PipelineError<E>>>,
+    listener: Arc<Mutex<Option<CloseListener<E>>>>,
+}
+
+impl<E> Drop for CloseErrors<E> {
+    fn drop(&mut self) {
+        let errors = mem::take(&mut *lock(&self.errors));
+        for error in errors {
+            log::stage_not_closed(error.stage().unwrap_or_default());
+            let listener = lock(&self.listener).clone();
+            // The listener runs in a destructor, where a panic could abort the process.
+            discard(contain(|| match listener {
+                Some(listener) => listener(error),
+                None => drop(error),
+            }));
+        }
+    }
+}
+
+impl<C, E> Lifecycle<C, E> {
+    pub(crate) fn new(link: C, Outline { names, orders_calls }: Outline) -> Self {
+        let entrance = Mutex::new(Entrance { session: Weak::new(), setup: None });
+        let in_use = Arc::new(Semaphore::new(1));
+        Self {
+            names,
+            orders_calls,
+            has_checked_output: AtomicBool::new(false),
+            entrance,
+            in_use,
+            on_close_error: Arc::default(),
+            meter: Meter::default(),
+            link,
+        }
+    }
+}
+
+impl<C: ?Sized, E> Lifecycle<C, E> {
+    pub(crate) fn is_open(&self) -> bool {
+        lock(&self.entrance).session.strong_count() > 0
+    }
+
+    /// Warns once if `method` is about to drop outputs that are `Result`s.
+    pub(crate) fn check_dropped_output<Out>(&self, method: &str) {
+        if !self.has_checked_output.swap(true, Ordering::Relaxed) {
+            log::warn_if_result::<Out>(method, "return the last stage's error from a `then` stage");
+        }
+    }
+
+    /// Waits until the stages are set up. The first user starts the setup.
+    ///
+    /// Boxed, so that the compiler can see that it is `Send` wherever a run is spawned.
+    pub(crate) fn enter<In>(
+        self: &Arc<Self>,
+        rt: DynRuntime,
+    ) -> BoxFuture<'_, Result<Arc<Session<E>>, PipelineError<E>>>
+    where
+        In: Send + 'static,
+        E: Send + 'static,
+        C: Link<In, E> + 'static,
+    {
+        Box::pin(async move {
+            loop {
+                let setup = {
+                    let mut entrance = lock(&self.entrance);
+                    if let Some(session) = entrance.session.upgrade() {
+                        return Ok(session);
+                    }
+                    let new = || Arc::clone(self).set_up::<In>(rt.clone()).boxed().shared();
+                    entrance.setup.get_or_insert_with(new).clone()
+                };
+                match setup.await {
+                    Ok(session) => return Ok(session),
+                    // If another user has already taken the error, start a new setup.
+                    Err(error) => {
+                        if let Some(error) = lock(&error).take() {
+                            return Err(error);
+                        }
+                    }
+                }
+            }
+        })
+    }
+
+    async fn set_up<In>(
+        self: Arc<Self>,
+        rt: DynRuntime,
+    ) -> Result<Arc<Session<E>>, Arc<Mutex<SetupError<E>>>>
+    where
+        In: Send + 'static,
+        E: Send + 'static,
+        C: Link<In, E> + 'static,
+    {
+        let running = Running(self);
+        let own_rt = rt.clone();
+        let work = async move {
+            let lifecycle = Arc::clone(&running.0);
+            let in_use = lifecycle.in_use.acquire_arc().await;
+            lifecycle.link.setup().await?;
+            let closing = Arc::clone(&lifecycle);
+            let listener = Arc::clone(&lifecycle.on_close_error);
+            let errors = Arc::new(CloseErrors { errors: Mutex::default(), listener });
+            let kept = Arc::clone(&errors);
+            let close = async move {
+                let mut errors = Vec::new();
+                closing.link.close(&mut errors).await;
+                *lock(&kept.errors) = errors;
+                drop(in_use);
+            };
+            let close = Mutex::new(Some(close.boxed()));
+            let session = Arc::new(Session { rt: own_rt, close, errors });
+            lock(&lifecycle.entrance).session = Arc::downgrade(&session);
+            Ok(session)
+        };
+        let set_up = to_end(&rt, "pipeline setup", work).await;
+        let set_up = set_up.unwrap_or(Err(PipelineError::RuntimeGone));
+        set_up.map_err(|error| Arc::new(Mutex::new(Some(error))))
+    }
+}
+
+/// Marks a setup as in progress until this guard is dropped, which also happens if the runtime drops the task.
+struct Running<C: ?Sized, E>(Arc<Lifecycle<C, E>>);
+
+impl<C: ?Sized, E> Drop for Running<C, E> {
+    fn drop(&mut self) {
+        // Drop the setup future outside the lock, because dropping it ends the session if there are no other users.
+        let _setup = lock(&self.0.entrance).setup.take();
+    }
+}
+
+impl<E> Session<E> {
+    /// Leaves the session. The last user waits until the stages are closed, and gets their errors.
+    pub(crate) async fn leave(self: Arc<Self>) -> Vec<PipelineError<E>> {
+        let Some(last) = Arc::into_inner(self) else { return Vec::new() };
+        let Some(close) = lock(&last.close).take() else { return Vec::new() };
+        match to_end(&last.rt, "pipeline close", close).await {
+            Ok(()) => mem::take(&mut *lock(&last.errors.errors)),
+            Err(_) => vec![PipelineError::RuntimeGone],
+        }
+    }
+}
+
+impl<E> Drop for Session<E> {
+    fn drop(&mut self) {
+        let close = lock(&self.close).take();
+        if let Some(close) = close {
+            self.rt.spawn_detached(TaskName::from("pipeline close"), close);
+        }
+    }
+}
+
+/// Runs `work` as a task, which continues if this future is dropped. The caller's deadline is not inherited.
+async fn to_end<T: Send + 'static>(
+    rt: &DynRuntime,
+    name: &'static str,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, JoinError> {
+    struct Detached<T: Send + 'static>(Option<Task<T>>);
+
+    impl<T: Send + 'static> Drop for Detached<T> {
+        fn drop(&mut self) {
+            self.0.take().into_iter().for_each(Task::detach);
+        }
+    }
+
+    let spawn = || rt.spawn_named(name, work);
+    let mut task = Detached(Some(Ambient::current().without_deadline().enter(spawn)));
+    poll_fn(|cx| task.0.as_mut().map_or(Poll::Pending, |task| Pin::new(task).poll(cx))).await
+}

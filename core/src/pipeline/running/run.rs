@@ -1,0 +1,343 @@
+use std::future::{Future, IntoFuture, ready};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream, StreamExt};
+use mtaio_runtime::{Ambient, DynRuntime, Runtime};
+
+use super::intake::{FromStream, Intake};
+use super::stop::StopSettings;
+use crate::contain::Contained;
+use crate::executor::CancellationToken;
+use crate::format::debug_shows;
+use crate::pipeline::arity::One;
+use crate::pipeline::error::Fault;
+use crate::pipeline::flow::context::{End, Place, RunContext, Tracked};
+use crate::pipeline::flow::dispose::dispose;
+use crate::pipeline::flow::link::Link;
+use crate::pipeline::flow::stream::{Items, beside};
+use crate::pipeline::pipeline::Pipeline;
+use crate::pipeline::reports::report::{RunEnd, RunReport};
+use crate::sync::lock;
+
+/// A pipeline run that has not started yet. See [`Pipeline::run`].
+///
+/// Awaiting it processes all items, drops the results, and returns a [`RunReport`]. To use the results,
+/// call [`for_each`](Self::for_each) or [`collect`](Self::collect).
+///
+/// # Panics
+///
+/// Panics if the source panics. A panic in a stage, a filter or the `for_each` body is stored in the report's
+/// [`error`](RunReport::error) instead.
+///
+/// # Cancel safety
+///
+/// Dropping the future drops the items in flight, and a new task closes the stages. To stop a run
+/// without losing items, use [`until`](Self::until).
+#[must_use = "nothing runs before it is awaited"]
+pub struct Run<'a, In, Out, E, C: ?Sized, A, R, S> {
+    pipeline: &'a Pipeline<In, Out, E, C, A>,
+    rt: R,
+    source: S,
+    stop: StopSettings,
+    stops_at_failure: bool,
+}
+
+/// A [`BoxPipeline`](crate::pipeline::BoxPipeline) run that has not started yet.
+pub type BoxRun<
+    'a,
+    In,
+    Out,
+    E,
+    A = One,
+    R = DynRuntime,
+    S = Pin<Box<dyn Stream<Item = In> + Send + 'a>>,
+> = Run<'a, In, Out, E, dyn Link<In, E, Out = Out>, A, R, S>;
+
+impl<'a, In, Out, E, C: ?Sized, A, R, S> Run<'a, In, Out, E, C, A, R, S> {
+    pub(crate) fn new(pipeline: &'a Pipeline<In, Out, E, C, A>, rt: &R, source: S) -> Self
+    where
+        R: Runtime,
+    {
+        let stop = StopSettings::default();
+        Self { pipeline, rt: rt.clone(), source, stop, stops_at_failure: false }
+    }
+
+    /// Stops taking items once the token is cancelled, and finishes those in flight.
+    #[doc(alias = "graceful shutdown")]
+    pub fn until(mut self, token: &CancellationToken) -> Self {
+        self.stop.token = Some(token.clone());
+        self
+    }
+
+    /// Stops taking items after `time`, and finishes those in flight. The ambient deadline has the same effect; it is
+    /// not propagated to the stages or the `for_each` body.
+    pub const fn within(mut self, time: Duration) -> Self {
+        self.stop.within = Some(time);
+        self
+    }
+
+    /// Limits the drain: after a cancellation, a time limit or a failure, the items in flight have
+    /// this long to finish. Then they are dropped and count as
+    /// [unprocessed](RunReport::unprocessed), and the report's [`end`](RunReport::end) says what
+    /// stopped the run. Default: no limit.
+    ///
+    /// With [`until`](Self::until) or [`within`](Self::within), the end of the source doesn't start
+    /// this timer. Without them it does, which bounds a run that you stop by closing its queue. Such
+    /// a run ends as [`Finished`](RunEnd::Finished) even if it drops items, so check `unprocessed`.
+    #[doc(alias = "drain")]
+    pub const fn drain_within(mut self, time: Duration) -> Self {
+        self.stop.drain = Some(time);
+        self
+    }
+
+    /// Lets no item pass a failed one, so that an ordered import can resume from its last commit.
+    /// Default: after a failure, all items in flight are finished, including those behind it.
+    ///
+    /// Once an item has failed, that stage and the earlier ones start no more items. Calls that are
+    /// running finish, but the items behind the failed one are dropped and count as
+    /// [unprocessed](RunReport::unprocessed). Those ahead of it continue through the pipeline, unless
+    /// the failed stage was holding them back, as a transform may. The report has the error of the
+    /// earliest item. Skipped and dead-lettered items stop nothing.
+    ///
+    /// Commit in a sequential stage, because a concurrent one may have started later items already.
+    /// Unordered and keyed stages let items overtake each other, so don't put them before the commit.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::stream;
+    /// use mtaio::pipeline::{Parallel, pipeline};
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// async fn look_up(line: u64) -> Result<u64, String> {
+    ///     if line == 3 { Err(format!("line {line} has an unknown customer")) } else { Ok(line) }
+    /// }
+    ///
+    /// async fn commit(line: u64) -> Result<u64, String> {
+    ///     Ok(line) // Store the row and its line number in one transaction.
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let rt = Tokio::current()?;
+    ///     let import = pipeline::<String>()
+    ///         .map_async(Parallel::ordered(8), look_up)
+    ///         .then(commit)
+    ///         .build()?;
+    ///
+    ///     let (committed, report) = import.run(&rt, stream::iter(1..=6)).stop_at_failure().collect().await;
+    ///     assert_eq!(committed, [1, 2]);
+    ///     assert!(report.into_result().is_err());
+    ///     Ok(())
+    /// }
+    /// ```
+    #[doc(alias = "fail fast")]
+    #[doc(alias = "checkpoint")]
+    pub const fn stop_at_failure(mut self) -> Self {
+        self.stops_at_failure = true;
+        self
+    }
+}
+
+impl<'a, In, Out, E, C, A, R, S> Run<'a, In, Out, E, C, A, R, S>
+where
+    In: Send + 'static,
+    Out: Send + 'a,
+    E: Send + 'static,
+    C: Link<In, E, Out = Out> + 'static,
+    A: 'a,
+    R: Runtime,
+    S: Stream<Item = In> + Send + 'a,
+{
+    /// Runs the pipeline and calls `body` with each result, one at a time. Stages continue with other items while the
+    /// body waits.
+    ///
+    /// The body may borrow from its environment, but then the run can't be [spawned](mtaio_runtime::RuntimeExt::spawn):
+    /// the compiler reports that an implementation `is not general enough`. To spawn it, move clones into an
+    /// `async move` body, or use [`collect`](Self::collect). If the results have a type with a lifetime, such as
+    /// `&'static str`, [box](Pipeline::boxed) the pipeline.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::stream;
+    /// use mtaio::pipeline::pipeline;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let doubled = pipeline::<String>().map(|n: u64| n * 2).build()?;
+    /// let mut sum = 0;
+    /// let report = doubled.run(&rt, stream::iter([1, 2, 3])).for_each(async |n| sum += n).await;
+    /// assert_eq!((sum, report.delivered), (12, 3));
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// If the source panics. A panic in the body is reported in the report's [`error`](RunReport::error) instead.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as for the [run](Self#cancel-safety). The item that the body is working on is dropped, too.
+    pub async fn for_each<B: AsyncFnMut(Out)>(self, body: B) -> RunReport<E> {
+        self.with_body(body).await
+    }
+}
+
+impl<'a, In, Out, E, A, R, S> Run<'a, In, Out, E, dyn Link<In, E, Out = Out>, A, R, S>
+where
+    In: Send + 'static,
+    Out: Send + 'static,
+    E: Send + 'static,
+    A: 'a,
+    R: Runtime,
+    S: Stream<Item = In> + Send + 'a,
+{
+    /// Runs the pipeline and calls `body` with each result, like the method of the same name on an unboxed
+    /// [`Pipeline`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as for the [run](Self#cancel-safety). The item that the body is working on is dropped, too.
+    pub async fn for_each<B, Fut>(self, mut body: B) -> RunReport<E>
+    where
+        B: FnMut(Out) -> Fut + Send,
+        Fut: Future<Output = ()> + Send,
+    {
+        self.with_body(move |out| Box::pin(body(out))).await
+    }
+}
+
+impl<'a, In, Out, E, C, A, R, S> Run<'a, In, Out, E, C, A, R, S>
+where
+    In: Send + 'static,
+    Out: Send + 'a,
+    E: Send + 'static,
+    C: Link<In, E, Out = Out> + ?Sized + 'static,
+    A: 'a,
+    R: Runtime,
+    S: Stream<Item = In> + Send + 'a,
+{
+    async fn with_body<B: AsyncFnMut(Out)>(self, body: B) -> RunReport<E> {
+        let Self { pipeline, rt, source, stop, stops_at_failure } = self;
+        let lifecycle = pipeline.lifecycle();
+        let rt = DynRuntime::new(&rt);
+        let mut context = RunContext::new(rt.clone(), lifecycle.names.len());
+        context.stops_at_failure = stops_at_failure;
+        let session = match lifecycle.enter(rt.clone()).await {
+            Ok(session) => session,
+            Err(error) => {
+                context.fail(error);
+                lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
+                return RunReport::new(&context, &lifecycle.names);
+            }
+        };
+        let mut meter = lifecycle.meter.run(&context);
+        let stop = stop.start(&rt);
+        let mut source = Box::pin(Some(source));
+        let items = FromStream::new(source.as_mut(), &context);
+        let intake = Box::pin(Intake::new(items, &context, &stop));
+        let work = process_all(&context, lifecycle.link.connect(&context, intake), body);
+        // The caller's deadline only stops the intake. It doesn't apply to items in flight.
+        let ambient = Ambient::current().without_deadline();
+        meter.observe(ambient.attach(stop.limit(&context, work))).await;
+        drop(source);
+
+        let mut report = RunReport::new(&context, &lifecycle.names);
+        report.close_errors = session.leave().await;
+        meter.end(report.end, report.close_errors.len());
+        report
+    }
+
+    /// Runs the pipeline and collects all results in memory.
+    ///
+    /// # Panics
+    ///
+    /// If the source panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as for the [run](Self#cancel-safety). The collected results are dropped, too.
+    pub async fn collect(self) -> (Vec<Out>, RunReport<E>) {
+        collected(self).await
+    }
+}
+
+/// Calls `body` with all items that the last stage returns.
+///
+/// This is not generic over the stages, because the compiler can't prove their bounds where a run is spawned.
+pub(crate) async fn process_all<T, E, B: AsyncFnMut(T)>(
+    context: &RunContext<E>,
+    mut items: Items<'_, T>,
+    mut body: B,
+) {
+    while let Some(Tracked { value, ticket }) = items.next().await {
+        context.outputs.add(1);
+        let working = pin!(Contained::new(async { body(value).await }));
+        match beside(&mut items, working).await {
+            Ok(()) => ticket.end(End::Delivered),
+            Err(panic) => {
+                let at = Place { stage: context.stages.len(), position: 0 };
+                context.fail_item(ticket, at, Fault::<E>::Panic(panic).of("body"));
+                if context.stops_at_failure {
+                    // Let the running calls finish.
+                    while let Some(behind) = items.next().await {
+                        dispose(behind);
+                    }
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Boxed, so that the compiler can prove the future is `Send` wherever a run is spawned. This uses `C::Out`, which the
+/// compiler knows is `'static`. It couldn't prove that for a separate type parameter.
+fn collected<'a, In, E, C, A, R, S>(
+    run: Run<'a, In, C::Out, E, C, A, R, S>,
+) -> BoxFuture<'a, (Vec<C::Out>, RunReport<E>)>
+where
+    In: Send + 'static,
+    E: Send + 'static,
+    C: Link<In, E> + ?Sized + 'static,
+    A: 'a,
+    R: Runtime,
+    S: Stream<Item = In> + Send + 'a,
+{
+    let collected = Arc::new(Mutex::new(Vec::new()));
+    let all = Arc::clone(&collected);
+    let running = run.with_body(move |out| {
+        lock(&all).push(out);
+        ready(())
+    });
+    Box::pin(running.map(move |report| (std::mem::take(&mut *lock(&collected)), report)))
+}
+
+impl<'a, In, Out, E, C, A, R, S> IntoFuture for Run<'a, In, Out, E, C, A, R, S>
+where
+    In: Send + 'static,
+    Out: Send + 'a,
+    E: Send + 'static,
+    C: Link<In, E, Out = Out> + ?Sized + 'static,
+    A: 'a,
+    R: Runtime,
+    S: Stream<Item = In> + Send + 'a,
+{
+    type Output = RunReport<E>;
+    type IntoFuture = BoxFuture<'a, RunReport<E>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.pipeline.lifecycle().check_dropped_output::<Out>("run");
+        Box::pin(self.with_body(|out| {
+            drop(out);
+            ready(())
+        }))
+    }
+}
+
+debug_shows! {
+    [In, Out, E, C: ?Sized, A, R, S] Run['_, In, Out, E, C, A, R, S] { pipeline: pipeline }
+}

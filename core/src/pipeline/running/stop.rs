@@ -1,0 +1,99 @@
+//! When a run stops taking items, and how long those in flight may take after that.
+
+use std::future::{Future, pending, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use mtaio_runtime::{DynRuntime, Instant, Runtime, RuntimeExt};
+
+use crate::executor::CancellationToken;
+use crate::pipeline::flow::context::RunContext;
+use crate::pipeline::reports::report::RunEnd;
+use crate::time::Deadline;
+
+/// The settings of `until`, `within` and `drain_within`.
+#[derive(Default)]
+pub(crate) struct StopSettings {
+    pub(crate) token: Option<CancellationToken>,
+    pub(crate) within: Option<Duration>,
+    pub(crate) drain: Option<Duration>,
+}
+
+impl StopSettings {
+    /// Starts the run's time limit.
+    pub(crate) fn start(self, rt: &DynRuntime) -> Stop {
+        let Self { token, within, drain } = self;
+        let own = within.map(|within| rt.now().saturating_add(within));
+        let inherited = Deadline::current().map(|deadline| deadline.instant());
+        Stop {
+            stops_by_closing: token.is_none() && within.is_none(),
+            token: token.unwrap_or_default(),
+            at: own.into_iter().chain(inherited).min(),
+            drain,
+        }
+    }
+}
+
+/// The reasons for a run to stop early.
+pub(crate) struct Stop {
+    token: CancellationToken,
+    at: Option<Instant>,
+    drain: Option<Duration>,
+    /// Without a token or a time limit, the user stops a run by closing its source. Only then does
+    /// the end of the source start the drain timer.
+    stops_by_closing: bool,
+}
+
+impl Stop {
+    /// Returns why the run should stop, if it should.
+    #[inline]
+    pub(crate) fn reason(&self, rt: &DynRuntime) -> Option<RunEnd> {
+        if self.token.is_cancelled() {
+            Some(RunEnd::Cancelled)
+        } else {
+            self.at.is_some_and(|at| rt.now() >= at).then_some(RunEnd::TimeUp)
+        }
+    }
+
+    /// Waits until the token is cancelled or the time is up.
+    pub(crate) async fn requested(&self, rt: &DynRuntime) -> RunEnd {
+        let time_up = async {
+            match self.at {
+                Some(at) => rt.sleep_until(at).await,
+                None => pending().await,
+            }
+        };
+        match select(self.token.cancelled(), pin!(time_up)).await {
+            Either::Left(_) => RunEnd::Cancelled,
+            Either::Right(_) => RunEnd::TimeUp,
+        }
+    }
+
+    /// Runs `work`, and drops it if the drain times out.
+    pub(crate) async fn limit<E>(&self, context: &RunContext<E>, work: impl Future<Output = ()>) {
+        select(pin!(work), pin!(self.drain_timeout(context))).await;
+    }
+
+    /// Waits until the drain times out. Must be polled after each poll of the run's work, because
+    /// changes to `context` wake nobody.
+    async fn drain_timeout<E>(&self, context: &RunContext<E>) {
+        let Some(drain) = self.drain else { return pending().await };
+        let rt = &context.rt;
+
+        let mut end = poll_fn(|_| context.stopped().map_or(Poll::Pending, Poll::Ready)).await;
+        if end == RunEnd::Finished && !self.stops_by_closing {
+            let failed = poll_fn(|_| {
+                if context.has_error() { Poll::Ready(RunEnd::Failed) } else { Poll::Pending }
+            });
+            end = select(failed, pin!(self.requested(rt))).await.factor_first().0;
+        }
+        rt.sleep(drain).await;
+
+        if end == RunEnd::Finished {
+            end = self.reason(rt).unwrap_or(end);
+        }
+        context.cut_short(end);
+    }
+}

@@ -1,0 +1,316 @@
+use std::future::Future;
+use std::hash::Hash;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::Stream;
+use mtaio_runtime::Panic;
+use pin_project_lite::pin_project;
+
+use super::key_locks::KeyLocks;
+use super::worker::{Pace, RunningStage};
+use crate::callback::Callback;
+use crate::config::{ConfigError, check};
+use crate::contain::contain;
+use crate::format::debug_shows;
+use crate::pipeline::error::PipelineError;
+use crate::pipeline::flow::context::{Cutoff, Tracked};
+use crate::pipeline::flow::dispose::dispose;
+use crate::pipeline::flow::stream::{ItemStream, Items, progress};
+use crate::stream::{self, AsFinished, Called, InOrder, MapAsync, MapOrder, StreamExt};
+
+/// The number of items that a stage processes concurrently, and the order of its output.
+///
+/// The limit counts per run, and per [`process`](crate::pipeline::Opened::process) call. For a limit that
+/// they all share, use a [limiter](crate::limit) inside the stage.
+#[derive(Clone, Copy, Debug)]
+#[doc(alias = "worker pool")]
+#[doc(alias = "concurrency")]
+#[must_use = "pass it to `map_async`"]
+pub struct Parallel<O> {
+    pub(crate) limit: usize,
+    pub(crate) order: O,
+}
+
+/// Ordered output: items leave the stage in the order they arrived.
+#[derive(Clone, Copy, Debug)]
+pub struct Ordered;
+
+/// Unordered output: items leave the stage as soon as they are done.
+#[derive(Clone, Copy, Debug)]
+pub struct Unordered;
+
+/// Output that is ordered by key: items with the same key are processed one at a time.
+#[derive(Clone, Copy, Debug)]
+pub struct ByKey<K>(pub(crate) K);
+
+/// Like [`ByKey`], across all calls and runs. See [`Parallel::across_calls`].
+#[derive(Clone)]
+pub struct AcrossCalls<KeyOf, K> {
+    key: KeyOf,
+    locks: Arc<KeyLocks<K>>,
+}
+
+impl Parallel<Ordered> {
+    /// Processes up to `limit` items concurrently, with ordered output.
+    pub const fn ordered(limit: usize) -> Self {
+        Self { limit, order: Ordered }
+    }
+}
+
+impl Parallel<Unordered> {
+    /// Processes up to `limit` items concurrently, with unordered output.
+    pub const fn unordered(limit: usize) -> Self {
+        Self { limit, order: Unordered }
+    }
+}
+
+impl<K> Parallel<ByKey<K>> {
+    /// Processes up to `limit` items concurrently, but one at a time for each key, so that items with the same key keep
+    /// their order. This holds within one run, unless you add [`across_calls`](Self::across_calls).
+    pub const fn by_key(limit: usize, key: K) -> Self {
+        Self { limit, order: ByKey(key) }
+    }
+
+    /// Processes one item per key at a time across all [`process`](crate::pipeline::Opened::process) calls and
+    /// runs of the pipeline and its clones, in the order that the items arrive at this stage.
+    ///
+    /// An item holds its key until it leaves the stage, including retries and the dead-letter sink.
+    /// Dropping a call frees its key. In a run, items that wait for a key count toward the limit.
+    ///
+    /// If the stage calls its own pipeline with a key that it holds, that call fails with
+    /// [`PipelineError::Reentered`]. As with any lock, it can still deadlock by awaiting another
+    /// task that needs its key, or if two items each call the pipeline with the other's key.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::future::try_join_all;
+    /// use mtaio::pipeline::{Parallel, pipeline};
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// struct Update { account: u64, version: u64 }
+    ///
+    /// async fn apply(update: Update) -> std::io::Result<()> {
+    ///     println!("account {} is at version {}", update.account, update.version);
+    ///     Ok(())
+    /// }
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let per_account = Parallel::by_key(16, |update: &Update| update.account).across_calls();
+    ///     let updates = pipeline::<std::io::Error>().map_async(per_account, apply).build()?;
+    ///     let updates = updates.open(&Tokio::current()?).await?;
+    ///
+    ///     let calls = (1..=20).map(|version| updates.process(Update { account: 7, version }));
+    ///     try_join_all(calls).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn across_calls<In, Key>(self) -> Parallel<AcrossCalls<K, Key>>
+    where
+        K: Fn(&In) -> Key,
+        Key: Hash + Eq + Clone,
+    {
+        let order = AcrossCalls { key: self.order.0, locks: Arc::new(KeyLocks::new()) };
+        Parallel { limit: self.limit, order }
+    }
+}
+
+impl<O> Parallel<O> {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        check(self.limit > 0, "limit", self.limit, "1 or more")
+    }
+}
+
+/// The output order of a [`Parallel`]: [`Ordered`], [`Unordered`], [`ByKey`] or [`AcrossCalls`].
+/// There are no other implementations.
+pub trait Order<In>: Send + Sync {
+    #[doc(hidden)]
+    const ORDERS_CALLS: bool = false;
+
+    #[doc(hidden)]
+    fn order<'a, T: Send + 'a>(&'a self) -> impl MapOrder<Tracked<'a, In>, T> + Send + 'a
+    where
+        In: Send + 'a,
+    {
+        InOrder(PhantomData)
+    }
+
+    /// Creates a stream of the items that up to `limit` concurrent calls of `work` return.
+    #[doc(hidden)]
+    fn connect_calls<'a, E: Send, Out, F, Fut>(
+        &'a self,
+        source: Items<'a, In>,
+        limit: usize,
+        work: F,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
+    ) -> Items<'a, Out>
+    where
+        In: Send + 'a,
+        Out: Send + 'a,
+        F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
+        Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
+    {
+        let RunningStage { context, index, name } = stage;
+        #[expect(clippy::expect_used, reason = "`Builder::build` refuses zero")]
+        let calls = source.map_async(limit, work).expect("the limit is more than zero");
+        Box::pin(Calls {
+            calls: calls.with_order(self.order()),
+            on_panic: move |panic| context.fail_key(index, name(), panic),
+            cutoff: &context.stages[index].cutoff,
+            returned: 0,
+        })
+    }
+}
+
+impl<In> Order<In> for Ordered {}
+
+impl<In> Order<In> for Unordered {
+    fn order<'a, T: Send + 'a>(&'a self) -> impl MapOrder<Tracked<'a, In>, T> + Send + 'a
+    where
+        In: Send + 'a,
+    {
+        AsFinished(PhantomData)
+    }
+}
+
+impl<In, K, KeyOf> Order<In> for ByKey<KeyOf>
+where
+    KeyOf: Fn(&In) -> K + Send + Sync,
+    K: Hash + Eq + Clone + Send + 'static,
+{
+    fn order<'a, T: Send + 'a>(&'a self) -> impl MapOrder<Tracked<'a, In>, T> + Send + 'a
+    where
+        In: Send + 'a,
+    {
+        stream::ByKey::new(|item: &Tracked<'a, In>| (self.0)(&item.value))
+    }
+}
+
+impl<In, K, KeyOf> Order<In> for AcrossCalls<KeyOf, K>
+where
+    KeyOf: Fn(&In) -> K + Send + Sync,
+    K: Hash + Eq + Clone + Send + 'static,
+{
+    const ORDERS_CALLS: bool = true;
+
+    fn connect_calls<'a, E: Send, Out, F, Fut>(
+        &'a self,
+        source: Items<'a, In>,
+        limit: usize,
+        work: F,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
+    ) -> Items<'a, Out>
+    where
+        In: Send + 'a,
+        Out: Send + 'a,
+        F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
+        Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
+    {
+        let RunningStage { context, index, name } = stage;
+        let locked = move |item: Tracked<'a, In>| {
+            let work = work.clone();
+            async move {
+                let error = match contain(|| self.locks.claim((self.key)(&item.value))) {
+                    Ok(Some(claim)) => return claim.run(work(item)).await,
+                    Ok(None) => PipelineError::Reentered { stage: name().to_owned() },
+                    Err(panic) => PipelineError::Panicked { stage: name().to_owned(), panic },
+                };
+                dispose(item.value);
+                context.reject_item(item.ticket, index, error);
+                None
+            }
+        };
+        Unordered.connect_calls(source, limit, locked, stage)
+    }
+}
+
+impl<In, O: Order<In>> Pace<In> for Parallel<O> {
+    const ORDERS_CALLS: bool = O::ORDERS_CALLS;
+
+    fn concurrency(&self) -> usize {
+        self.limit
+    }
+
+    fn connect<'a, E: Send, Out, F, Fut>(
+        &'a self,
+        source: Items<'a, In>,
+        work: F,
+        stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
+    ) -> Items<'a, Out>
+    where
+        In: Send + 'a,
+        Out: Send + 'a,
+        F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
+        Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
+    {
+        self.order.connect_calls(source, self.limit, work, stage)
+    }
+}
+
+pin_project! {
+    /// The stream of a concurrent stage's outputs.
+    ///
+    /// Each method polls the source only once. Polling it twice would double the cost with every additional stage.
+    struct Calls<'a, C, P> {
+        #[pin]
+        calls: C,
+        on_panic: P,
+        cutoff: &'a Cutoff,
+        // The number of results that were taken from `calls`.
+        returned: u64,
+    }
+}
+
+impl<'a, In, Out, F, O, P> Stream for Calls<'a, MapAsync<Items<'a, In>, F, O>, P>
+where
+    F: Callback<Tracked<'a, In>, Output = Option<Tracked<'a, Out>>>,
+    O: MapOrder<Tracked<'a, In>, Called<Items<'a, In>, F>>,
+    P: Fn(Panic),
+{
+    type Item = Tracked<'a, Out>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let mut this = self.project();
+        loop {
+            match this.calls.as_mut().poll_next(cx) {
+                // The item produced no output.
+                Poll::Ready(Some(Ok(None))) => {}
+                // Without an order, any result may be behind a failed item.
+                Poll::Ready(Some(Ok(out)))
+                    if !this.cutoff.is_set()
+                        || O::IS_SORTED && !this.cutoff.excludes(*this.returned) =>
+                {
+                    *this.returned += 1;
+                    return Poll::Ready(out);
+                }
+                Poll::Ready(Some(Ok(behind))) => dispose(behind),
+                // Stage panics are handled inside the call, so this panic came from the key function.
+                Poll::Ready(Some(Err(panicked))) => (this.on_panic)(panicked.into_panic()),
+                Poll::Ready(None) => return Poll::Ready(None),
+                Poll::Pending => break,
+            }
+            *this.returned += 1;
+        }
+        this.calls.idle_source().into_iter().for_each(|source| progress(source.get_mut(), cx));
+        Poll::Pending
+    }
+}
+
+impl<'a, In, Out, F, O, P> ItemStream for Calls<'a, MapAsync<Items<'a, In>, F, O>, P>
+where
+    F: Callback<Tracked<'a, In>, Output = Option<Tracked<'a, Out>>>,
+    O: MapOrder<Tracked<'a, In>, Called<Items<'a, In>, F>>,
+    P: Fn(Panic),
+{
+    fn poll_progress(self: Pin<&mut Self>, cx: &mut Context<'_>) {
+        let mut calls = self.project().calls;
+        calls.as_mut().poll_progress(cx);
+        calls.idle_source().into_iter().for_each(|source| progress(source.get_mut(), cx));
+    }
+}
+
+debug_shows! { [KeyOf, K] AcrossCalls[KeyOf, K] {} }

@@ -1,0 +1,115 @@
+//! How a stage invokes its error handling, including a dead-letter sink that can fail.
+
+use std::future::Future;
+
+use super::on_error::{Letter, OnError, Settled, sealed};
+use crate::callback::Callback;
+use crate::contain::Contained;
+use crate::pipeline::error::Fault;
+use crate::pipeline::flow::context::{End, Place, RunContext, Ticket};
+
+/// Items that fail are passed to a fallible function, with their errors. See
+/// [`Builder::try_dead_letter`](crate::pipeline::Builder::try_dead_letter).
+#[derive(Clone, Copy, Debug)]
+pub struct TryDeadLetter<F>(pub(crate) F);
+
+/// Like [`OnError`], but the handling itself can fail with the pipeline's error type `E`.
+#[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
+pub trait Recover<In, Err, E>: Send + Sync {
+    /// What is kept of an item while the stage works on it.
+    type Saved: Send;
+
+    /// Whether `save` does anything.
+    const SAVES: bool;
+
+    /// Warns if the errors of a dead-letter sink would be lost.
+    fn check_sink() {}
+
+    /// Saves whatever is needed to handle a failure of this item.
+    fn save(&self, item: &In) -> Option<Self::Saved>;
+
+    /// Handles a failure. `saved` is `None` if `save` panicked.
+    fn recover(
+        &self,
+        saved: Option<Self::Saved>,
+        fault: Fault<Err>,
+    ) -> impl Future<Output = Recovery<Err, E>> + Send;
+}
+
+/// What became of a failed item.
+#[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
+pub enum Recovery<Err, E> {
+    Failed(Fault<Err>),
+    Skipped(Option<Fault<Err>>),
+    DeadLettered,
+    SinkFailed(E),
+}
+
+impl<Err: Into<E>, E> Recovery<Err, E> {
+    /// Records the item's outcome.
+    pub(crate) fn record(self, context: &RunContext<E>, ticket: Ticket<'_>, at: Place, name: &str) {
+        let (end, fault) = match self {
+            Self::Failed(fault) => (End::Failed, Some(fault)),
+            Self::Skipped(fault) => (End::Skipped, fault),
+            Self::DeadLettered => (End::DeadLettered, None),
+            Self::SinkFailed(error) => {
+                return context.fail_item(ticket, at, Fault::Error(error).of(name));
+            }
+        };
+        context.end_item(ticket, at, end, name, fault);
+    }
+}
+
+// The explicit `Sealed` bound tells the compiler that this doesn't cover `TryDeadLetter`.
+impl<In, Err: Send, E, P: OnError<In, Err> + sealed::Sealed> Recover<In, Err, E> for P {
+    type Saved = P::Kept;
+
+    const SAVES: bool = P::KEEPS;
+
+    fn check_sink() {
+        P::check_output();
+    }
+
+    fn save(&self, item: &In) -> Option<P::Kept> {
+        self.keep(item)
+    }
+
+    async fn recover(&self, saved: Option<P::Kept>, fault: Fault<Err>) -> Recovery<Err, E> {
+        if self.skips() {
+            return Recovery::Skipped(Some(fault));
+        }
+        match self.settle(saved, fault).await {
+            Settled::Failed(fault) => Recovery::Failed(fault),
+            Settled::Skipped => Recovery::Skipped(None),
+            Settled::DeadLettered => Recovery::DeadLettered,
+        }
+    }
+}
+
+impl<In, Err, E, F, SinkErr> Recover<In, Err, E> for TryDeadLetter<F>
+where
+    F: Callback<Letter<In, Err>, Output = Result<(), SinkErr>, Future: Send> + Send + Sync,
+    In: Clone + Send,
+    Err: Send,
+    SinkErr: Into<E>,
+{
+    type Saved = In;
+
+    const SAVES: bool = true;
+
+    fn save(&self, item: &In) -> Option<In> {
+        Some(item.clone())
+    }
+
+    async fn recover(&self, item: Option<In>, fault: Fault<Err>) -> Recovery<Err, E> {
+        let Some(item) = item else { return Recovery::Failed(fault) };
+        let letter = Letter::new(item, fault);
+
+        let storing = async move { self.0.clone().call(letter).await.map_err(Into::into) };
+        match Contained::new(storing).await {
+            Ok(Ok(())) => Recovery::DeadLettered,
+            Ok(Err(error)) => Recovery::SinkFailed(error),
+            Err(panic) => Recovery::Failed(Fault::Panic(panic)),
+        }
+    }
+}

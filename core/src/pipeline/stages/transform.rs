@@ -1,0 +1,220 @@
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::pin;
+use std::task::Context;
+
+use futures_util::StreamExt;
+use mtaio_runtime::Coop;
+
+use super::stage::short_name;
+use crate::contain::Contained;
+use crate::pipeline::error::Fault;
+use crate::pipeline::flow::context::{End, Place, RunContext, Ticket, Tracked};
+use crate::pipeline::flow::dispose::dispose;
+use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::stream::{Items, beside, steps};
+
+/// A stateful step of a [`Pipeline`](crate::pipeline::Pipeline), which emits any number of outputs per item.
+///
+/// Each run works on its own clone, so runs don't share state.
+///
+/// # Outcomes
+///
+/// The outputs of a call stand for the current item and for all earlier ones that have had no
+/// output yet. Those items share the outputs' outcome, so a [source](crate::pipeline::Source) acknowledges them
+/// once the outputs are delivered. If a call emits earlier items but keeps the current one, it must
+/// call [`Emit::hold`]. An earlier item can't be held past an output.
+///
+/// See `mtaio::guide::extending#a-stateful-pipeline-stage` for an example.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a transform of items of type `{In}`",
+    label = "not a transform of `{In}`",
+    note = "a transform takes the output of the stage before it: implement `Transform<{In}>`"
+)]
+pub trait Transform<In>: Send {
+    /// The type of the output items.
+    type Out: Send;
+    /// The error type.
+    type Err: Send;
+
+    /// Processes an item, and emits any number of items.
+    fn push(
+        &mut self,
+        item: In,
+        out: &mut Emit<Self::Out>,
+    ) -> impl Future<Output = Result<(), Self::Err>> + Send;
+
+    /// Emits the remaining items, after the last input has arrived.
+    fn finish(
+        &mut self,
+        out: &mut Emit<Self::Out>,
+    ) -> impl Future<Output = Result<(), Self::Err>> + Send;
+
+    /// Returns the name used in errors and reports. Default: the type's name.
+    fn name(&self) -> &str {
+        short_name::<Self>()
+    }
+}
+
+/// Collects the items that a [`Transform`] emits.
+#[derive(Debug)]
+pub struct Emit<T> {
+    items: VecDeque<T>,
+    is_held: bool,
+}
+
+impl<T> Emit<T> {
+    /// Emits an item. Emitted items are passed to the next stage, in order, once the transform's call returns.
+    pub fn emit(&mut self, item: T) {
+        self.items.push_back(item);
+    }
+
+    /// Declares that the transform still holds the current item, and that this call's outputs
+    /// contain only earlier ones. The item gets the outcome of the next call that emits something.
+    ///
+    /// It has no effect in [`finish`](Transform::finish), or if the call fails.
+    pub const fn hold(&mut self) {
+        self.is_held = true;
+    }
+}
+
+impl<T> Extend<T> for Emit<T> {
+    fn extend<I: IntoIterator<Item = T>>(&mut self, items: I) {
+        self.items.extend(items);
+    }
+}
+
+/// A [`Transform`] as a link in a pipeline.
+#[derive(Clone, Debug)]
+pub struct TransformWorker<T> {
+    pub(crate) transform: T,
+    pub(crate) skips_errors: bool,
+    /// The stage's position in the report.
+    pub(crate) index: usize,
+}
+
+/// A transform's state during one run.
+struct Transforming<'a, In, T: Transform<In>> {
+    source: Items<'a, In>,
+    transform: T,
+    /// The ticket for the items that haven't produced an output yet.
+    absorbed: Ticket<'a>,
+    ready: VecDeque<Tracked<'a, T::Out>>,
+    is_finished: bool,
+}
+
+impl<T> TransformWorker<T> {
+    /// Calls `push` with the next item, or `finish` if the source has ended.
+    async fn call<'a, In, E>(&self, context: &'a RunContext<E>, run: &mut Transforming<'a, In, T>)
+    where
+        T: Transform<In, Err: Into<E>>,
+    {
+        let Transforming { source, transform, absorbed, ready, is_finished } = run;
+        let counts = &context.stages[self.index];
+        let next = source.next().await;
+        *is_finished = next.is_none();
+        if counts.cutoff.is_set() {
+            return dispose(next);
+        }
+        if next.as_ref().is_some_and(|next| next.ticket.is_lost()) {
+            next.into_iter().for_each(|next| next.ticket.lose());
+            return;
+        }
+
+        let at = Place { stage: self.index, position: counts.taken.get() };
+        let started = next.is_some().then(|| counts.start(&context.rt)).flatten();
+        let (item, ticket) = next.map(|next| (next.value, next.ticket)).unzip();
+        let mut out = Emit { items: VecDeque::new(), is_held: false };
+        let calling = Contained::new(async {
+            match item {
+                Some(item) => transform.push(item, &mut out).await,
+                None => transform.finish(&mut out).await,
+            }
+        });
+        let called = beside(source, pin!(calling)).await;
+        counts.end(started, &context.rt);
+
+        // A failed call may have emitted part of its item, which must not be committed.
+        if context.stops_at_failure && !self.skips_errors && !matches!(called, Ok(Ok(()))) {
+            dispose(std::mem::take(&mut out.items));
+        }
+        counts.given.add(out.items.len() as u64);
+        let (fault, mut ticket) = match called {
+            Ok(Ok(())) if out.is_held => (None, ticket),
+            Ok(Ok(())) => {
+                ticket.into_iter().for_each(|ticket| absorbed.absorb(ticket));
+                (None, None)
+            }
+            Ok(Err(error)) => (Some(Fault::Error(error)), ticket),
+            Err(panic) => (Some(Fault::Panic(panic)), ticket),
+        };
+
+        // The first output accounts for all items consumed since the previous output. Their outcomes are reported to
+        // the source only after all of these outputs are done.
+        let mut further = None;
+        if let (Some(held), None, false) = (&mut ticket, &fault, absorbed.is_followed()) {
+            // Without earlier items, the outputs can only come from the held one.
+            held.follow_also(&mut further);
+        }
+        ready.extend(out.items.into_iter().map(|value| {
+            let mut ticket = absorbed.split_off();
+            ticket.follow_also(&mut further);
+            Tracked { value, ticket }
+        }));
+
+        if let Some(fault) = fault {
+            // An error from `finish` applies to the items that were held back.
+            let ticket = ticket.unwrap_or_else(|| absorbed.split_off());
+            counts.errors.add(1);
+            let end = if self.skips_errors { End::Skipped } else { End::Failed };
+            context.end_item(ticket, at, end, self.transform.name(), Some(fault));
+        } else if let Some(held) = ticket {
+            absorbed.absorb(held);
+        }
+        if *is_finished {
+            absorbed.split_off().end(End::Filtered);
+        }
+    }
+}
+
+impl<In, E, T> Link<In, E> for TransformWorker<T>
+where
+    In: Send,
+    E: Send,
+    T: Transform<In, Err: Into<E>> + Clone + Sync,
+{
+    type Out = T::Out;
+
+    fn capacity(&self, downstream: usize) -> usize {
+        downstream.saturating_add(1)
+    }
+
+    fn connect<'a>(&'a self, context: &'a RunContext<E>, source: Items<'a, In>) -> Items<'a, T::Out>
+    where
+        In: 'a,
+    {
+        let run = Box::new(Transforming {
+            source,
+            transform: self.transform.clone(),
+            absorbed: Ticket::none(&context.items),
+            ready: VecDeque::new(),
+            is_finished: false,
+        });
+        let progress = |run: &mut Box<Transforming<'a, In, T>>, cx: &mut Context<'_>| {
+            run.source.as_mut().poll_progress(cx);
+        };
+        steps(run, 1, progress, move |mut run| async move {
+            // Yield cooperatively, since one item can produce any number of outputs.
+            Coop::new().await;
+            while run.ready.is_empty() && !run.is_finished {
+                self.call(context, &mut run).await;
+            }
+            let next = run.ready.pop_front();
+            (run, next)
+        })
+    }
+
+    fn outline(&self, outline: &mut Outline) {
+        outline.names.push(self.transform.name().to_owned());
+    }
+}
