@@ -21,6 +21,9 @@ pub trait Host: 'static {
     /// The runtime's handle.
     type Rt: Runtime;
 
+    /// Whether the runtime's clock is the machine's.
+    const IS_REAL_TIME: bool = true;
+
     /// Builds a runtime, runs `body` on it, and shuts it down before it returns. Smol's global executor is
     /// never shut down.
     fn run<F: Future>(body: impl FnOnce(Self::Rt) -> F) -> F::Output;
@@ -32,7 +35,7 @@ pub trait Host: 'static {
         S: Fn(Self::Rt) -> F + Send + 'static,
     {
         watched(name, move || {
-            IS_REAL_TIME.set(true);
+            IS_REAL_TIME.set(Self::IS_REAL_TIME);
             Self::run(scenario);
         });
     }
@@ -42,7 +45,8 @@ thread_local! {
     static IS_REAL_TIME: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether this thread runs a scenario on a real runtime, where a short timeout may fire on a busy machine.
+/// Whether this thread runs a scenario on the real clock, where a short timeout may fire on a busy
+/// machine.
 pub fn is_real_time() -> bool {
     IS_REAL_TIME.get()
 }
@@ -80,6 +84,8 @@ pub struct TokioPaused;
 
 impl Host for TokioPaused {
     type Rt = Tokio;
+
+    const IS_REAL_TIME: bool = false;
 
     fn run<F: Future>(body: impl FnOnce(Tokio) -> F) -> F::Output {
         on_tokio(Builder::new_current_thread().start_paused(true), body)
@@ -138,6 +144,8 @@ pub struct Sim;
 impl Host for Sim {
     type Rt = mtaio_sim::Sim;
 
+    const IS_REAL_TIME: bool = false;
+
     /// Runs one schedule. `body` may leave tasks behind and join threads.
     fn run<F: Future>(body: impl FnOnce(Self::Rt) -> F) -> F::Output {
         let run = Explore::new().allow_leaks().allow_foreign_wakes().run_seed(0, body);
@@ -159,6 +167,8 @@ pub struct Dyn<H>(PhantomData<H>);
 
 impl<H: Host> Host for Dyn<H> {
     type Rt = DynRuntime;
+
+    const IS_REAL_TIME: bool = H::IS_REAL_TIME;
 
     fn run<F: Future>(body: impl FnOnce(DynRuntime) -> F) -> F::Output {
         H::run(|rt| body(DynRuntime::new(&rt)))

@@ -1,7 +1,22 @@
-//! Helpers for all tests. [`on_every_runtime`] runs a scenario on every runtime.
+//! Helpers for all tests.
 //!
 //! A scenario is `async fn scenario<R: Runtime>(rt: R)`. To work in a simulation, it waits only through
 //! `rt`. It blocks a thread only to join one that needs no runtime.
+//!
+//! # Choosing a macro
+//!
+//! A test must pass even if any thread pauses at any point, as it does on a busy machine. Ask
+//! whether such a pause could change what the scenario asserts.
+//!
+//! - If it could, use [`in_virtual_time`]. This covers a short timeout that must not fire, a value
+//!   that must not have expired yet, the order of two sleeps, an exact count of calls that overlap,
+//!   and a sleep that gives another task time to get somewhere.
+//! - If it couldn't, use [`on_every_runtime`], which adds real threads. Such a scenario may assert
+//!   that at least some time has passed, or that an endless future times out. It waits for other
+//!   tasks with a [`Gate`] or [`eventually`], and sets limits that must not fire to [`LONG`].
+//! - If it can't run in a simulation, use [`on_every_real_runtime`], under the same rules.
+//!
+//! Keep scenarios of the second kind for every component, since virtual time has only one thread.
 
 #![allow(
     dead_code,
@@ -99,8 +114,8 @@ macro_rules! on_every_real_runtime {
     };
 }
 
-/// Like [`on_every_runtime`], for scenarios that depend on exact timing, which a busy machine doesn't deliver. They run
-/// in simulations and on tokio with a paused clock.
+/// Like [`on_every_runtime`], for scenarios that depend on timing. They run in simulations and on
+/// tokio with a paused clock. A module can use this macro once.
 macro_rules! in_virtual_time {
     (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
         mod virtual_time {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{LONG, ms, on_every_runtime};
+use crate::common::{LONG, in_virtual_time, ms, on_every_runtime};
 use allocation_counter::measure;
 use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
@@ -122,11 +122,13 @@ async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
     assert_eq!(keys().await, [1, 2, 1, 2]);
 }
 
-on_every_runtime!(seeds = 10;
+on_every_runtime!(seeds = 10; tasks_share_the_component_of_a_key);
+
+in_virtual_time!(
+    seeds = 10;
     a_key_keeps_its_component,
     idle_keys_are_evicted_unless_they_are_in_use,
     keys_beyond_the_limit_share_a_component,
-    tasks_share_the_component_of_a_key,
     components_in_use_are_not_evicted,
 );
 

@@ -16,7 +16,7 @@ use mtaio::{Ambient, ConfigError, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 use crate::common::{
-    Gate, WORKER, done_or_dropped, eventually, grows_with_the_work, ms, on_every_runtime, survives,
+    Gate, WORKER, done_or_dropped, eventually, grows_with_the_work, in_virtual_time, ms, survives,
 };
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -111,7 +111,7 @@ async fn readings_are_taken_until_stop<R: Runtime>(rt: R) {
     );
 }
 
-on_every_runtime!(seeds = 20; readings_are_taken_until_stop);
+in_virtual_time!(seeds = 20; readings_are_taken_until_stop);
 
 #[test]
 fn readings_start_immediately_and_follow_the_interval() {

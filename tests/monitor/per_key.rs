@@ -12,7 +12,7 @@ use mtaio::policy::{
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{eventually, ms, on_every_runtime};
+use crate::common::{eventually, in_virtual_time, ms};
 use crate::parser::parse;
 
 type Limiters = PerKey<String, ConcurrencyLimiter>;
@@ -60,7 +60,7 @@ async fn the_metrics_of_each_key_come_and_go_with_its_component<R: Runtime>(rt: 
     assert_eq!(registry.render(), "", "the registry should keep no component alive");
 }
 
-on_every_runtime!(seeds = 10; the_metrics_of_each_key_come_and_go_with_its_component);
+in_virtual_time!(seeds = 10; the_metrics_of_each_key_come_and_go_with_its_component);
 
 #[test]
 fn a_flood_of_keys_displaces_no_metrics() {

@@ -7,7 +7,7 @@ use mtaio::monitor::{Alert, AlertState, Monitor, Registry, Rule, Signal};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{eventually, ms, on_every_runtime};
+use crate::common::{eventually, in_virtual_time, ms};
 
 /// Each alert with its state, its value and its episode.
 type Seen = Arc<Mutex<Vec<(AlertState, f64, u64)>>>;
@@ -44,7 +44,7 @@ async fn an_alert_repeats_while_there_are_too_many_errors<R: Runtime>(rt: R) {
     monitor.shutdown().await;
 }
 
-on_every_runtime!(seeds = 20; an_alert_repeats_while_there_are_too_many_errors);
+in_virtual_time!(seeds = 20; an_alert_repeats_while_there_are_too_many_errors);
 
 #[test]
 fn an_alert_repeats_each_minute_even_if_readings_are_slightly_late() {

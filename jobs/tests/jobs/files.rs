@@ -11,7 +11,7 @@ use mtaio_jobs::{FileStore, JobQueue, MemoryDisk};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::on_every_runtime;
+use crate::common::{in_virtual_time, on_every_runtime};
 use crate::custom::Custom;
 use crate::stores::{Notes, builder, push, run_calls};
 
@@ -219,8 +219,6 @@ async fn jobs_finish_on_a_full_disk<R: Runtime>(rt: R) {
     push(&queue, &["a"]).await;
 }
 
-on_every_runtime!(seeds = 3;
-    jobs_are_there_after_a_restart,
-    jobs_finish_on_a_full_disk,
-    a_failed_sync_is_reported,
-);
+on_every_runtime!(seeds = 3; jobs_are_there_after_a_restart);
+
+in_virtual_time!(seeds = 3; jobs_finish_on_a_full_disk, a_failed_sync_is_reported);

@@ -9,7 +9,7 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_tokio::Tokio;
 
-use crate::common::on_every_runtime;
+use crate::common::in_virtual_time;
 use crate::stores::{Notes, builder, push, stores};
 
 const LEASE: Duration = Duration::from_secs(1);
@@ -97,4 +97,4 @@ fn a_removed_job_is_dropped_soon() {
     });
 }
 
-on_every_runtime!(seeds = 20; a_slow_job_is_not_started_again);
+in_virtual_time!(seeds = 20; a_slow_job_is_not_started_again);

@@ -9,7 +9,7 @@ use mtaio::pipeline::{Batch, Parallel, pipeline};
 use mtaio_jobs::{Job, RetryAfter};
 use mtaio_runtime::{Runtime, RuntimeExt};
 
-use crate::common::{eventually, on_every_runtime};
+use crate::common::{eventually, in_virtual_time, on_every_runtime};
 use crate::stores::{Notes, push, queues, run_calls};
 
 type Text = Job<String>;
@@ -129,9 +129,11 @@ async fn a_stage_can_ask_for_a_pause<R: Runtime>(rt: R) {
     }
 }
 
-on_every_runtime!(seeds = 10;
+on_every_runtime!(
+    seeds = 10;
     a_stage_can_ask_for_a_pause,
     each_job_ends_as_its_item,
     a_stop_gives_jobs_back,
-    a_failed_batch_retries_its_jobs,
 );
+
+in_virtual_time!(seeds = 10; a_failed_batch_retries_its_jobs);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio_jobs::{JobQueue, Push, PushError};
 use mtaio_runtime::Runtime;
 
-use crate::common::on_every_runtime;
+use crate::common::{in_virtual_time, on_every_runtime};
 use crate::stores::{Notes, builder, push, queues, run_calls, stores};
 
 async fn a_job_has_what_it_was_pushed_with<R: Runtime>(rt: R) {
@@ -107,12 +107,14 @@ async fn values_that_json_cannot_store_are_rejected<R: Runtime>(rt: R) {
     }
 }
 
-on_every_runtime!(seeds = 20;
+on_every_runtime!(
+    seeds = 20;
     a_job_has_what_it_was_pushed_with,
     a_known_id_is_pushed_once,
     an_id_is_forgotten_in_time,
-    a_delayed_job_waits,
     bad_pushes_are_refused,
     queues_in_a_store_are_separate,
     values_that_json_cannot_store_are_rejected,
 );
+
+in_virtual_time!(seeds = 20; a_delayed_job_waits);

@@ -10,7 +10,7 @@ use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Faults, Sim};
 
 use crate::clock::{Clock, day};
-use crate::common::on_every_runtime;
+use crate::common::in_virtual_time;
 use crate::instance::Instance;
 use crate::proxy::Proxy;
 use crate::stores::{Notes, builder, push, run_calls, stores};
@@ -65,7 +65,7 @@ async fn a_job_runs_in_time<R: Runtime>(rt: R) {
     }
 }
 
-on_every_runtime!(seeds = 10; a_job_runs_in_time);
+in_virtual_time!(seeds = 10; a_job_runs_in_time);
 
 /// Instances whose clocks are wrong by up to 2 s start late, are replaced, and lose the store.
 #[test]

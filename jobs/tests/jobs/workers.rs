@@ -12,7 +12,7 @@ use mtaio_jobs::{Job, RetryAfter};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::common::{Census, eventually, on_every_runtime};
+use crate::common::{Census, eventually, in_virtual_time, on_every_runtime};
 use crate::stores::{Notes, builder, push, queues, run_calls, stores};
 
 async fn jobs_are_taken_when_a_worker_is_free<R: Runtime>(rt: R) {
@@ -186,12 +186,17 @@ async fn an_error_can_ask_for_a_pause<R: Runtime>(rt: R) {
     }
 }
 
-on_every_runtime!(seeds = 20;
-    jobs_are_taken_when_a_worker_is_free,
+on_every_runtime!(
+    seeds = 20;
     a_new_job_wakes_an_idle_worker,
     a_stop_finishes_running_jobs,
-    jobs_that_outlast_the_drain_are_requeued,
     a_dropped_run_gives_its_jobs_back,
     a_panic_of_a_decoder_or_an_error_is_a_failed_attempt,
     an_error_can_ask_for_a_pause,
+);
+
+in_virtual_time!(
+    seeds = 20;
+    jobs_are_taken_when_a_worker_is_free,
+    jobs_that_outlast_the_drain_are_requeued,
 );

@@ -7,7 +7,8 @@ use mtaio::cache::{LoadError, TtlCache};
 use mtaio::{Ambient, Runtime, RuntimeExt, Task};
 
 use crate::common::{
-    Gate, LONG, WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives,
+    Gate, LONG, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime,
+    survives,
 };
 use crate::in_process::below;
 use crate::in_process::loading::{Cache, held_load};
@@ -258,13 +259,17 @@ on_every_runtime!(
     missing_keys_are_loaded_in_one_call,
     a_key_that_comes_twice_is_loaded_once,
     a_loader_may_return_missing_extra_and_unrelated_keys,
+    an_expired_value_is_returned_on_error,
+    a_deadline_ends_the_wait_of_its_caller_alone,
+    a_key_that_changes_during_the_load_is_not_cached,
+);
+
+in_virtual_time!(
+    seeds = 10;
     absence_is_remembered_as_a_value,
     loads_in_flight_are_joined,
     callers_share_errors_and_absence,
-    an_expired_value_is_returned_on_error,
     the_next_caller_takes_over_an_abandoned_load,
-    a_deadline_ends_the_wait_of_its_caller_alone,
-    a_key_that_changes_during_the_load_is_not_cached,
 );
 
 /// Callers with overlapping keys in different orders, some of which are dropped at any point. No caller

@@ -8,7 +8,7 @@ use mtaio::event::{Event, EventEmitter, Priority};
 use mtaio::{Runtime, RuntimeExt};
 
 use super::loading::{Cache, held_load};
-use crate::common::{ms, on_every_runtime};
+use crate::common::{in_virtual_time, ms, on_every_runtime};
 
 struct Updated(Vec<u32>);
 
@@ -183,6 +183,7 @@ on_every_runtime!(
     other_readers_never_see_an_invalidated_value,
     a_panic_affects_only_its_own_event,
     a_load_that_overlaps_an_invalidation_is_not_cached,
-    a_lease_is_void_after_any_change,
     a_lease_does_not_block_loads,
 );
+
+in_virtual_time!(seeds = 10; a_lease_is_void_after_any_change);

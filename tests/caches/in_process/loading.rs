@@ -363,21 +363,21 @@ async fn maintenance_frees_expired_entries<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 20;
     many_callers_load_once,
-    an_error_is_shared_and_not_cached,
     a_waiter_with_another_error_type_loads_again,
     a_panic_reaches_only_its_caller_and_another_caller_loads,
     a_change_overtakes_a_load,
     a_change_in_place_overtakes_a_refresh,
     a_waiter_times_out_at_its_deadline,
     a_value_is_refreshed_before_it_expires,
-    a_stale_value_is_returned_while_it_is_reloaded,
-    a_stale_value_is_returned_on_error,
     a_cached_function_is_called_once_per_argument,
     a_loader_may_use_the_cache,
-    maintenance_frees_expired_entries,
 );
 
 crate::common::in_virtual_time!(
     seeds = 20;
     absence_has_a_time_of_its_own,
+    an_error_is_shared_and_not_cached,
+    a_stale_value_is_returned_while_it_is_reloaded,
+    a_stale_value_is_returned_on_error,
+    maintenance_frees_expired_entries,
 );

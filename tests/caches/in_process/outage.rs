@@ -7,7 +7,7 @@ use mtaio::cache::{TtlCache, TtlCacheBuilder};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{ms, on_every_runtime};
+use crate::common::{in_virtual_time, ms};
 use crate::in_process::loading::{Cache, Origin};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ async fn many_reads_in_an_outage_call_the_origin_only_twice<R: Runtime>(rt: R) {
     );
 }
 
-on_every_runtime!(seeds = 5; many_reads_in_an_outage_call_the_origin_only_twice);
+in_virtual_time!(seeds = 5; many_reads_in_an_outage_call_the_origin_only_twice);
 
 /// Reads key 7 every 100 ms for a minute, and returns the times of the origin calls, in seconds.
 async fn asked<F: Future<Output = Option<u32>>>(

@@ -194,10 +194,7 @@ async fn a_superseding_leader_can_be_superseded_too<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 20;
-    a_leaked_leader_is_superseded,
-    a_waiter_may_be_leaked_too,
     without_patience_a_leader_is_never_superseded,
-    dropping_a_superseded_leader_starts_no_new_load,
     a_superseding_leader_can_be_superseded_too,
 );
 
@@ -205,4 +202,7 @@ crate::common::in_virtual_time!(
     seeds = 20;
     the_first_who_succeeds_is_for_all,
     the_watch_is_handed_on,
+    a_leaked_leader_is_superseded,
+    a_waiter_may_be_leaked_too,
+    dropping_a_superseded_leader_starts_no_new_load,
 );

@@ -132,9 +132,6 @@ async fn a_stale_value_is_counted_even_without_waiters<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    a_slow_reload_goes_on,
-    callers_wait_for_a_quick_reload,
-    a_failed_reload_is_not_a_slow_one,
     a_removed_value_is_not_returned,
     a_stale_value_is_counted_even_without_waiters,
 );
@@ -142,6 +139,9 @@ on_every_runtime!(
 crate::common::in_virtual_time!(
     seeds = 10;
     a_deadline_ends_the_wait_and_not_the_reload,
+    a_slow_reload_goes_on,
+    callers_wait_for_a_quick_reload,
+    a_failed_reload_is_not_a_slow_one,
 );
 
 /// The timeout counts from the start of the reload, so only the first caller waits.

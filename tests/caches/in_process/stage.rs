@@ -12,7 +12,7 @@ use mtaio::policy::{
 use mtaio::time::Deadline;
 use mtaio::{Ambient, Runtime, RuntimeExt};
 
-use crate::common::{LONG, eventually, ms, on_every_runtime};
+use crate::common::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
 
 type Cache<R> = Arc<TtlCache<String, u32, R>>;
 
@@ -157,9 +157,13 @@ async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 10;
     a_cached_result_skips_the_call,
+    a_waiter_times_out_at_its_deadline,
+    invalid_stage_orders_are_rejected,
+);
+
+in_virtual_time!(
+    seeds = 10;
     an_error_reaches_all_waiters_and_is_not_cached,
     outer_stages_run_for_each_caller,
-    a_waiter_times_out_at_its_deadline,
     an_outer_deadline_applies_only_to_its_caller,
-    invalid_stage_orders_are_rejected,
 );

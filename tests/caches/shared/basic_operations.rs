@@ -11,13 +11,13 @@ use crate::shared::{alone, over, three};
 on_every_runtime!(
     seeds = 10;
     services_and_releases_share_nodes,
-    a_removal_is_remembered,
     a_node_that_lost_everything_is_repaired,
 );
 
 crate::common::in_virtual_time!(
     seeds = 10;
     values_are_put_in_and_taken_out,
+    a_removal_is_remembered,
 );
 
 async fn values_are_put_in_and_taken_out<R: Runtime>(rt: R) {

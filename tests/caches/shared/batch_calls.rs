@@ -11,17 +11,21 @@ use mtaio::cache::{
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
-use crate::common::{ms, on_every_runtime};
+use crate::common::{in_virtual_time, ms, on_every_runtime};
 use crate::shared::{Node, over, three};
 
 on_every_runtime!(
     seeds = 2;
     many_keys_wait_for_their_turn,
-    many_keys_take_one_request_per_node,
     one_rejected_value_does_not_affect_the_others,
     loads_in_flight_are_joined,
     a_node_without_write_many_gets_a_bounded_number_of_calls,
     without_nodes_the_origin_is_asked_once,
+);
+
+in_virtual_time!(
+    seeds = 2;
+    many_keys_take_one_request_per_node,
     more_keys_than_calls_take_several_writes,
 );
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, MemoryNode, NodeFuture};
 use mtaio::{Runtime, RuntimeExt};
 
-use crate::common::{Gate, on_every_runtime};
+use crate::common::{Gate, in_virtual_time};
 
 /// A node that stores a value when the first gate opens, and replies when the second one does.
 struct Gated<R: Runtime> {
@@ -47,7 +47,7 @@ impl<R: Runtime> CacheNode for Gated<R> {
     }
 }
 
-on_every_runtime!(seeds = 10; a_value_read_during_a_cancelled_write_is_not_trusted);
+in_virtual_time!(seeds = 10; a_value_read_during_a_cancelled_write_is_not_trusted);
 
 async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R) {
     for is_removal in [false, true] {

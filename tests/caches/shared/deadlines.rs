@@ -4,10 +4,10 @@ use mtaio::cache::{DistributedError, LayeredCache, LayeredError, Link, NodeFault
 use mtaio::time::{Elapsed, sleep};
 use mtaio::{Ambient, Retryable, Runtime, RuntimeExt};
 
-use crate::common::{Gate, LONG, ms, on_every_runtime};
+use crate::common::{Gate, LONG, in_virtual_time, ms};
 use crate::shared::{alone, over, three};
 
-on_every_runtime!(
+in_virtual_time!(
     seeds = 10;
     a_write_reaches_the_slow_node_after_its_callers_deadline,
     a_write_ends_at_its_callers_deadline,

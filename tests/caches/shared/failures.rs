@@ -11,7 +11,7 @@ use mtaio::time::Deadline;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{ms, on_every_runtime};
+use crate::common::{in_virtual_time, ms, on_every_runtime};
 use crate::shared::{over, three};
 
 /// A node that returns the same result for every call.
@@ -57,7 +57,9 @@ fn beside<R: Runtime>(
     cache.build_with_runtime(rt).expect("valid settings")
 }
 
-on_every_runtime!(seeds = 10; a_failing_node_is_bypassed, errors_report_which_nodes_failed);
+on_every_runtime!(seeds = 10; errors_report_which_nodes_failed);
+
+in_virtual_time!(seeds = 10; a_failing_node_is_bypassed);
 
 async fn a_failing_node_is_bypassed<R: Runtime>(rt: R) {
     let cache = beside(&rt, || panic!("on purpose"));

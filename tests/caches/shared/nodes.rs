@@ -13,9 +13,11 @@ use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
-use crate::common::{ms, on_every_runtime};
+use crate::common::{in_virtual_time, ms, on_every_runtime};
 
-on_every_runtime!(seeds = 10; a_node_holds_bytes, clients_receive_each_others_invalidations);
+on_every_runtime!(seeds = 10; clients_receive_each_others_invalidations);
+
+in_virtual_time!(seeds = 10; a_node_holds_bytes);
 
 async fn a_node_holds_bytes<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");

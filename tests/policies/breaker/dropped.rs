@@ -11,9 +11,9 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 use crate::breaker::{SECOND, SMALL, breaker, call, ms, open};
-use crate::common::on_every_runtime;
+use crate::common::in_virtual_time;
 
-on_every_runtime!(seeds = 10; a_dropped_probe_frees_its_slot);
+in_virtual_time!(seeds = 10; a_dropped_probe_frees_its_slot);
 
 async fn a_dropped_probe_frees_its_slot<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("valid settings");

@@ -7,9 +7,9 @@ use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 use crate::breaker::{SECOND, SMALL, call, ms, open};
-use crate::common::on_every_runtime;
+use crate::common::in_virtual_time;
 
-on_every_runtime!(seeds = 10; a_listener_receives_every_state_change);
+in_virtual_time!(seeds = 10; a_listener_receives_every_state_change);
 
 type Heard = Arc<Mutex<Vec<PolicyEvent>>>;
 

@@ -7,9 +7,11 @@ use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 use crate::breaker::{SECOND, SMALL, breaker, call, ms};
-use crate::common::on_every_runtime;
+use crate::common::{LONG, in_virtual_time, on_every_runtime};
 
-on_every_runtime!(seeds = 10; it_opens_refuses_and_closes_again, a_wrapped_function_is_protected);
+on_every_runtime!(seeds = 10; a_wrapped_function_is_protected);
+
+in_virtual_time!(seeds = 10; it_opens_refuses_and_closes_again);
 
 async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("valid settings");
@@ -30,7 +32,7 @@ async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
 }
 
 async fn a_wrapped_function_is_protected<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL).expect("valid settings");
+    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(LONG)).expect("valid settings");
     let called = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let counted = std::sync::Arc::clone(&called);
     // The function counts its calls, not the polls of its future.

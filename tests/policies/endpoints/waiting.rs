@@ -13,7 +13,7 @@ use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
 use super::{Calls, DOWN, Fault, Mode, Reply, Servers, UP, throttles};
-use crate::common::{FAULTS, WORKER, done_or_dropped, is_soak, ms, on_every_runtime, survives};
+use crate::common::{FAULTS, WORKER, done_or_dropped, in_virtual_time, is_soak, ms, survives};
 
 const MINUTE: u64 = 60_000;
 
@@ -339,4 +339,4 @@ async fn waiters_take_the_only_permit_that_becomes_free<R: Runtime>(rt: R) {
     assert_eq!(shares(&replies), [0, 20, 0]);
 }
 
-on_every_runtime!(seeds = 5; waiters_take_the_only_permit_that_becomes_free);
+in_virtual_time!(seeds = 5; waiters_take_the_only_permit_that_becomes_free);

@@ -7,7 +7,9 @@ use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{LONG, WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives};
+use crate::common::{
+    LONG, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime, survives,
+};
 use crate::policy::Count;
 
 type Batches = Arc<Mutex<Vec<Vec<u32>>>>;
@@ -160,9 +162,10 @@ on_every_runtime!(
     a_panicking_batch_function_fails_its_callers,
     a_wrong_number_of_results_fails_all_callers,
     a_deadline_ends_only_its_own_callers_wait,
-    a_batch_has_no_callers_deadline,
     it_may_run_under_a_policy,
 );
+
+in_virtual_time!(seeds = 20; a_batch_has_no_callers_deadline);
 
 /// A dropped caller does not affect the others. No input is sent twice or lost, and no timer or task is
 /// left.

@@ -296,8 +296,6 @@ on_every_runtime!(
     a_retry_stops_at_the_first_error_that_is_not_retryable,
     callers_share_a_policys_state,
     a_wrapped_function_can_be_spawned_and_reused,
-    an_outer_deadline_ends_the_wait_for_a_permit,
-    a_timeout_outside_a_permit_includes_the_wait,
     a_wrapped_error_knows_whether_to_try_again,
     an_empty_policy_is_the_call,
 );
@@ -305,4 +303,6 @@ on_every_runtime!(
 crate::common::in_virtual_time!(
     seeds = 20;
     the_deadline_is_for_all_attempts,
+    an_outer_deadline_ends_the_wait_for_a_permit,
+    a_timeout_outside_a_permit_includes_the_wait,
 );

@@ -4,7 +4,7 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{Attempt, Fallback, Policy, PolicyError, Retry};
 use mtaio::{Runtime, RuntimeExt};
 
-use crate::common::{ms, on_every_runtime};
+use crate::common::{in_virtual_time, ms, on_every_runtime};
 use crate::policy::Count;
 
 async fn up(answer: u32) -> Result<u32, &'static str> {
@@ -71,7 +71,8 @@ async fn a_wrapped_function_falls_back<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 10;
     the_last_good_result_is_kept_and_shared,
-    an_expired_result_is_not_used,
     a_fallback_function_receives_the_policys_error,
     a_wrapped_function_falls_back,
 );
+
+in_virtual_time!(seeds = 10; an_expired_result_is_not_used);

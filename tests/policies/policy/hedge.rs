@@ -167,9 +167,7 @@ async fn a_wrapped_function_is_hedged<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 20;
     a_quick_response_is_not_hedged,
-    the_first_success_wins_and_the_others_are_dropped,
     losers_are_dropped_before_the_result_is_returned,
-    a_retry_and_a_hedge_share_one_deposit,
     a_wrapped_function_is_hedged,
 );
 
@@ -179,6 +177,8 @@ crate::common::in_virtual_time!(
     a_failure_waits_for_those_in_flight,
     an_unhedged_call_is_repeated_one_by_one,
     where_all_fail_it_is_the_last_error,
+    the_first_success_wins_and_the_others_are_dropped,
+    a_retry_and_a_hedge_share_one_deposit,
 );
 
 /// A hedge makes no more calls than it may, alone or in a policy, and none is alive after the result or

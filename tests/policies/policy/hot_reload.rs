@@ -19,8 +19,8 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Schedule, Sim};
 
 use crate::common::{
-    FAULTS, Host, LONG, TokioCurrentThread, WORKER, done_or_dropped, ms, on_every_runtime,
-    poll_once,
+    FAULTS, Host, LONG, TokioCurrentThread, WORKER, done_or_dropped, in_virtual_time, ms,
+    on_every_runtime, poll_once,
 };
 
 /// The components of a service, all in use.
@@ -382,7 +382,8 @@ on_every_runtime!(
     a_retry_budget_keeps_its_balance,
     a_file_applies_to_all_components_or_to_none,
     nothing_is_lost_when_settings_change,
-    a_running_call_keeps_its_settings,
     an_open_breaker_stays_open,
     settings_have_to_fit_the_stages_around_them,
 );
+
+in_virtual_time!(seeds = 20; a_running_call_keeps_its_settings);

@@ -275,15 +275,7 @@ async fn settings_change_under_traffic<R: Runtime>(rt: R) {
     assert_eq!((permits.stats().in_use, permits.stats().waiting), (0, 0));
 }
 
-on_every_runtime!(
-    seeds = 20;
-    a_wait_makes_no_call_slow,
-    a_hedge_that_waits_hides_no_slow_call,
-    a_call_that_was_never_made_may_be_retried,
-    a_wait_inside_the_called_function_counts_as_call_time,
-    callers_with_different_deadlines_get_what_they_have_time_for,
-    settings_change_under_traffic,
-);
+on_every_runtime!(seeds = 20; settings_change_under_traffic);
 
 mod real_time {
     use super::*;
@@ -294,4 +286,9 @@ mod real_time {
 crate::common::in_virtual_time!(
     seeds = 20;
     a_hedge_sends_no_call_because_the_first_one_waits,
+    a_wait_makes_no_call_slow,
+    a_hedge_that_waits_hides_no_slow_call,
+    a_call_that_was_never_made_may_be_retried,
+    a_wait_inside_the_called_function_counts_as_call_time,
+    callers_with_different_deadlines_get_what_they_have_time_for,
 );

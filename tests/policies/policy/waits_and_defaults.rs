@@ -10,7 +10,7 @@ use mtaio::policy::{
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{LONG, ms, on_every_runtime};
+use crate::common::{LONG, in_virtual_time, ms, on_every_runtime};
 use crate::policy::Count;
 
 /// A breaker that opens after one failure.
@@ -81,11 +81,12 @@ async fn all_that_wait_are_served_after_the_outage<R: Runtime>(rt: R) {
     assert_eq!(breaker.state(), BreakerState::Closed);
 }
 
-on_every_runtime!(
+on_every_runtime!(seeds = 20; all_that_wait_are_served_after_the_outage);
+
+in_virtual_time!(
     seeds = 20;
     work_that_can_wait_outlasts_an_open_breaker,
     a_wait_for_the_breaker_ends_at_the_deadline_and_if_it_is_forced_open,
-    all_that_wait_are_served_after_the_outage,
 );
 
 #[test]

@@ -13,7 +13,6 @@ use crate::event::journal::{Journal, Number, fails};
 on_every_runtime!(
     seeds = 20;
     all_batches_but_the_last_are_full,
-    events_during_a_running_batch_form_the_next_one,
     a_backlog_comes_in_full_batches,
     an_emit_waits_for_capacity_or_fails,
     a_failure_is_reported_and_the_next_batch_runs,
@@ -26,6 +25,7 @@ on_every_runtime!(
 crate::common::in_virtual_time!(
     seeds = 20;
     a_batch_does_not_wait_longer_than_it_may,
+    events_during_a_running_batch_form_the_next_one,
 );
 
 /// The handled batches.

@@ -7,10 +7,12 @@ use std::time::Duration;
 use mtaio::event::EventEmitter;
 use mtaio::{Ambient, Runtime, RuntimeExt};
 
-use crate::common::{ms, on_every_runtime, poll_once};
+use crate::common::{in_virtual_time, ms, on_every_runtime, poll_once};
 use crate::event::journal::Number;
 
-on_every_runtime!(seeds = 10; a_delayed_emit, a_periodic_emit, a_timed_emit_outlives_its_callers_deadline);
+on_every_runtime!(seeds = 10; a_timed_emit_outlives_its_callers_deadline);
+
+in_virtual_time!(seeds = 10; a_delayed_emit, a_periodic_emit);
 
 async fn a_delayed_emit<R: Runtime>(rt: R) {
     let emitter = EventEmitter::new();

@@ -124,14 +124,11 @@ async fn a_silent_source_times_out_repeatedly<R: Runtime>(rt: R) {
     assert_eq!(told, [Err(ms(5)); 3]);
 }
 
-on_every_runtime!(
-    seeds = 10;
-    debounce_emits_one_item_after_a_burst,
-    throttling_emits_the_first_and_last_of_a_burst,
-    a_silent_source_times_out_repeatedly,
-);
+on_every_runtime!(seeds = 10; a_silent_source_times_out_repeatedly);
 
 crate::common::in_virtual_time!(
     seeds = 10;
     batches_wait_by_the_clock,
+    debounce_emits_one_item_after_a_burst,
+    throttling_emits_the_first_and_last_of_a_burst,
 );

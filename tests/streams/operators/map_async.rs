@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt as _, stream};
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
 
-use crate::common::{Census, Held, block_on, ms, on_every_runtime};
+use crate::common::{Census, Held, block_on, in_virtual_time, ms, on_every_runtime};
 use crate::operators::script::below;
 
 async fn results_are_in_input_order<R: Runtime>(rt: R) {
@@ -73,12 +73,9 @@ async fn rt_yield() {
     .await;
 }
 
-on_every_runtime!(
-    seeds = 20;
-    results_are_in_input_order,
-    results_are_in_completion_order,
-    a_panic_is_the_error_of_its_item,
-);
+on_every_runtime!(seeds = 20; a_panic_is_the_error_of_its_item);
+
+in_virtual_time!(seeds = 20; results_are_in_input_order, results_are_in_completion_order);
 
 #[test]
 fn a_panicking_key_function_fails_its_item() {

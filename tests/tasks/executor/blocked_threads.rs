@@ -3,18 +3,24 @@
 use std::time::Duration;
 
 use mtaio::executor::Drain;
-use mtaio::{Runtime, RuntimeExt, TaskExecutor};
+use mtaio::{Runtime, TaskExecutor};
 
-use crate::common::{on_every_real_runtime, poll_once};
+use crate::common::{Gate, on_every_real_runtime, poll_once};
 
 on_every_real_runtime!(a_blocked_thread_is_reported_as_stuck);
 
 async fn a_blocked_thread_is_reported_as_stuck<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let (release, blocked) = std::sync::mpsc::channel::<()>();
-    let mut job = Box::pin(executor.run_blocking(move || blocked.recv()));
+    let started = Gate::default();
+    let start = started.clone();
+    let mut job = Box::pin(executor.run_blocking(move || {
+        start.open();
+        blocked.recv()
+    }));
     assert!(poll_once(&mut job).await.is_pending());
-    rt.sleep(Duration::from_millis(50)).await;
+    started.passed().await;
+
     let drain = Drain::now().grace(Duration::from_millis(5));
     let report = executor.shutdown(drain).await;
     assert_eq!((report.finished, report.cancelled), (0, 0));

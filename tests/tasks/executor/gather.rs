@@ -8,20 +8,21 @@ use std::time::Duration;
 use mtaio::executor::{GatherError, RunError};
 use mtaio::{Runtime, RuntimeExt, TaskExecutor};
 
-use crate::common::{Census, eventually, on_every_runtime, poll_once};
+use crate::common::{Census, eventually, in_virtual_time, on_every_runtime, poll_once};
 
 on_every_runtime!(
     gather_returns_results_in_order,
     an_empty_gather_returns_no_results,
     map_clones_what_it_captures,
     plain_values_need_no_result,
-    unordered_returns_the_quickest_first,
     the_first_error_ends_the_rest_and_waits_for_it,
     a_panic_in_gather_names_its_item,
     a_panic_before_the_future_exists_fails_its_item,
     settle_returns_every_outcome,
-    dropping_gather_ends_everything
+    dropping_gather_ends_everything,
 );
+
+in_virtual_time!(unordered_returns_the_quickest_first);
 
 type Fallible = Pin<Box<dyn Future<Output = Result<u32, String>> + Send>>;
 

@@ -9,21 +9,23 @@ use std::time::Duration;
 use mtaio::time::{CascadeError, Deadline, Elapsed, Step, TimeLimit, cascade};
 use mtaio::{Runtime, RuntimeExt};
 
-use crate::common::{Held, LONG, on_every_runtime, poll_once};
+use crate::common::{Held, LONG, in_virtual_time, on_every_runtime, poll_once};
 use crate::time::{HOUR, ms};
 
-on_every_runtime!(seeds = 20;
+on_every_runtime!(
+    seeds = 20;
     each_timeout_is_tried_in_turn,
     a_timely_attempt_ends_the_cascade,
     an_error_ends_the_cascade_immediately,
     a_fallback_runs_last_and_receives_the_cause,
     the_last_timeout_is_reported,
-    an_outer_deadline_ends_the_attempt_and_starts_no_other,
     nothing_begins_when_the_deadline_is_over,
     an_attempt_is_dropped_before_the_next_starts,
     a_dropped_cascade_drops_its_attempt,
     invalid_settings_are_rejected,
 );
+
+in_virtual_time!(seeds = 20; an_outer_deadline_ends_the_attempt_and_starts_no_other);
 
 async fn each_timeout_is_tried_in_turn<R: Runtime>(rt: R) {
     let tried = Arc::new(AtomicUsize::new(0));

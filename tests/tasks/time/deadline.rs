@@ -17,16 +17,15 @@ use crate::common::{
 use crate::time::probe::{Counts, Probe};
 use crate::time::{HOUR, ms};
 
-on_every_runtime!(seeds = 20;
+on_every_runtime!(
+    seeds = 20;
     a_timely_future_returns_its_value,
-    a_deadline_is_visible_only_inside_its_scope,
     a_spawned_task_inherits_it_and_its_waits_end_with_it,
     a_detached_future_inherits_nothing,
     a_passed_deadline_ends_only_pending_futures,
     the_future_is_dropped_before_the_error_is_returned,
     an_infinite_deadline_is_none,
     without_a_deadline_the_runtime_is_never_called,
-    each_nested_scope_makes_one_timer,
     an_owned_scope_can_be_spawned,
     timeouts_are_counted,
     a_dropped_scope_drops_all,
@@ -35,10 +34,13 @@ on_every_runtime!(seeds = 20;
 );
 
 // In real time, the deadline can pass between the polls of the inner and the outer timer.
-in_virtual_time!(seeds = 20;
+in_virtual_time!(
+    seeds = 20;
     a_deadline_error_has_its_name,
     the_time_counts_from_creation,
     the_tighter_of_two_nested_deadlines_wins,
+    a_deadline_is_visible_only_inside_its_scope,
+    each_nested_scope_makes_one_timer,
 );
 
 async fn a_timely_future_returns_its_value<R: Runtime>(rt: R) {

@@ -13,10 +13,10 @@ use mtaio::time::{Deadline, Elapsed};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
 
-use crate::common::{Gate, Wakes, on_every_runtime, poll_once, poll_with};
+use crate::common::{Gate, Wakes, in_virtual_time, poll_once, poll_with};
 use crate::time::{HOUR, ms};
 
-on_every_runtime!(seeds = 20; nested_scopes_can_move_anywhere);
+in_virtual_time!(seeds = 20; nested_scopes_can_move_anywhere);
 
 /// A future that several tasks can poll or take.
 type Shared = Arc<Mutex<Option<Pin<Box<dyn Future<Output = Result<(), Elapsed>> + Send>>>>>;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use mtaio::time::{Elapsed, TimeLimit, Timeout, timeout};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 
-use crate::common::{Gate, Held, LONG, eventually, on_every_type, poll_once};
+use crate::common::{Gate, Held, LONG, eventually, in_virtual_time, on_every_type, poll_once};
 use crate::time::probe::{Counts, Probe};
 use crate::time::{HOUR, ms};
 
@@ -19,20 +19,23 @@ on_every_type!(
     without_a_limit_the_runtime_is_never_called,
     a_timely_future_returns_its_value,
     a_timeout_error_has_its_limit,
-    the_time_counts_from_the_first_poll,
     without_a_limit_it_waits,
     the_maximum_duration_is_a_valid_limit,
     a_zero_timeout_lets_a_ready_future_finish,
     a_zero_timeout_ends_a_pending_future,
-    a_future_that_is_ready_at_a_late_poll_wins,
     the_future_inside_is_woken,
     dropping_it_drops_the_future_and_the_timer,
     the_future_lives_as_long_as_its_timeout,
     an_owned_timeout_can_be_spawned,
-    an_owned_timeout_keeps_its_limit_and_its_timer,
-    a_timeout_moves_from_task_to_task,
     the_tighter_of_two_timeouts_holds,
     many_concurrent_timeouts,
+);
+
+in_virtual_time!(
+    the_time_counts_from_the_first_poll,
+    a_future_that_is_ready_at_a_late_poll_wins,
+    an_owned_timeout_keeps_its_limit_and_its_timer,
+    a_timeout_moves_from_task_to_task,
 );
 
 async fn a_ready_future_never_calls_the_runtime<R: Runtime>(rt: R) {

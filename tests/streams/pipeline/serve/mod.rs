@@ -18,7 +18,9 @@ use mtaio::pipeline::{
 use mtaio::{CancellationToken, DynRuntime, Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{Census, WORKER, done_or_dropped, ms, on_every_runtime, survives};
+use crate::common::{
+    Census, WORKER, done_or_dropped, in_virtual_time, ms, on_every_runtime, survives,
+};
 
 /// A queue in memory, with leases that a test can take away.
 #[derive(Clone)]
@@ -188,14 +190,18 @@ fn assert_conserved<E: fmt::Debug>(report: &ServeReport<E>) {
 on_every_runtime!(
     seeds = 20;
     each_item_ends_as_its_source_needs_it,
-    a_stop_requeues_items_in_flight,
-    a_stop_ends_the_wait_for_items_immediately,
     work_without_a_lease_is_dropped,
-    items_are_taken_when_there_is_room,
     all_items_of_a_failed_batch_are_retried,
     an_item_is_finished_after_its_last_output,
     errors_of_the_source_end_the_run_only_if_they_are_permanent,
     a_panicking_key_function_retries_the_item,
+);
+
+in_virtual_time!(
+    seeds = 20;
+    a_stop_requeues_items_in_flight,
+    a_stop_ends_the_wait_for_items_immediately,
+    items_are_taken_when_there_is_room,
 );
 
 async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {

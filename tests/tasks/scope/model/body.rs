@@ -8,7 +8,7 @@ use mtaio::scope::{Close, Scoped};
 use mtaio::{DynRuntime, ResourceScope, Runtime, RuntimeExt};
 
 use super::ledger::{Ledger, Resource, Way};
-use crate::common::poll_once;
+use crate::common::{LONG, is_real_time, poll_once};
 
 /// Random choices of a body, determined by the seed.
 pub struct Chance(u64);
@@ -138,7 +138,11 @@ async fn act<'s>(
             ledger.forgotten(number);
             if chance.pick(2) == 0 { mem::forget(guard) } else { mem::forget(guard.close()) }
         }
-        _ => held.push(guard.close_within(Duration::from_millis(5)).expect("valid limit")),
+        _ => {
+            // Only a close that hangs may reach the limit.
+            let limit = if is_real_time() { LONG } else { Duration::from_millis(5) };
+            held.push(guard.close_within(limit).expect("valid limit"));
+        }
     }
 }
 
