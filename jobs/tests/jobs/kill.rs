@@ -19,6 +19,9 @@ use crate::files::Folder;
 use crate::stores::builder;
 
 const KILLS: u32 = 50;
+
+/// The pushes and runs that a child under load reports before it is killed, however slow it is.
+const MIN_PROGRESS: u32 = 4;
 pub(crate) const FILE: &str = "MTAIO_JOBS_KILL_FILE";
 pub(crate) const FIRST: &str = "MTAIO_JOBS_KILL_FIRST";
 
@@ -78,13 +81,13 @@ pub(crate) fn kill_repeatedly(test: &str, folder: &Folder, mut note: impl FnMut(
         });
         // Kill every third child while it opens the file, and the others under load.
         if kill % 3 > 0 {
-            let first = |line: &String| line.starts_with("ran ");
-            while let Ok(line) = lines.recv_timeout(LONG) {
-                let is_first = first(&line);
+            let mut pushed = 0;
+            let mut ran = 0;
+            while pushed.min(ran) < MIN_PROGRESS {
+                let Ok(line) = lines.recv_timeout(LONG) else { break };
+                pushed += u32::from(line.starts_with("pushed "));
+                ran += u32::from(line.starts_with("ran "));
                 note(line);
-                if is_first {
-                    break;
-                }
             }
         }
         thread::sleep(Duration::from_millis((kill * 3).into()));

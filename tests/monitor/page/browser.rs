@@ -48,7 +48,9 @@ impl Browser {
         let program = ["chromium", "chromium-browser", "google-chrome"].into_iter().find(is_there);
         let program =
             program.expect("Chromium is missing: install it (on Debian: apt-get install chromium)");
-        let profile = Path::new(env!("CARGO_TARGET_TMPDIR")).join("browser");
+        // Several test binaries start a browser, possibly at the same time.
+        let name = format!("browser-{}", std::process::id());
+        let profile = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         let _ = fs::remove_dir_all(&profile);
         fs::create_dir_all(&profile).expect("the folder should be writable");
         // The protocol uses the file descriptors 3 and 4.
