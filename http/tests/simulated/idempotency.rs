@@ -3,6 +3,7 @@
 
 mod handlers;
 mod nodes;
+mod records;
 mod replays;
 
 use std::future::Future;

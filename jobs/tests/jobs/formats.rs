@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use mtaio_jobs::{FileStore, JobQueue, JobQueueBuilder};
 use mtaio_runtime::Runtime;
+use mtaio_sim::Sim;
 use redb::{Database, ReadableTable, TableDefinition};
 
 use crate::direct::Direct;
 use crate::files::Folder;
+use crate::marked::expect_marks;
 use crate::stores::{Notes, run_calls};
 use crate::upgrades::use_all_features;
 
@@ -49,6 +51,14 @@ fn a_file_in_format_1_is_read() {
         assert_eq!(notes.all(), ["free - 1", "first ada 1", "running bob 2", "second ada 1"]);
     })
     .unwrap();
+}
+
+#[test]
+fn a_file_with_marks_is_read() {
+    let folder = Folder::new();
+    fs::write(folder.file(), sample("marks")).unwrap();
+    let store = || FileStore::open(folder.file()).unwrap();
+    Sim::run(0, async |sim| expect_marks(&sim, store()).await);
 }
 
 /// Changes the rows with the counters and with the jobs of the first queue.

@@ -27,6 +27,7 @@ mod limits;
 mod processes;
 mod rate_processes;
 mod simulator_parity;
+mod stored;
 #[cfg(feature = "streams")]
 mod stream_limits;
 #[cfg(feature = "streams")]

@@ -7,6 +7,7 @@ mod marks;
 mod plain;
 mod promises;
 mod second_release;
+mod stored_marks;
 mod wakeups;
 
 use std::sync::Arc;

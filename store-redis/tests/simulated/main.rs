@@ -10,6 +10,8 @@ mod common;
 mod cache_promises;
 mod caches;
 mod connect;
+#[cfg(feature = "streams")]
+mod dead_letters;
 mod every_await;
 mod failover;
 mod failures;
@@ -31,6 +33,9 @@ mod limit_utilization;
 mod live_page;
 #[cfg(feature = "tracing")]
 mod log;
+#[cfg(feature = "jobs")]
+#[path = "../../../jobs/tests/jobs/marked.rs"]
+mod marked;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/operated.rs"]
 mod operated;

@@ -18,6 +18,14 @@ const VERSION_2: [&str; 3] = [
     "create or replace function mtaio.schema_version() returns int language sql as 'select 2'",
 ];
 
+/// The scripts with which earlier commits installed each version after the first.
+const INSTALLERS: [(u32, &str); 4] = [
+    (2, include_str!("../../data/schema_2.sql")),
+    (3, include_str!("../../data/schema_3.sql")),
+    (4, include_str!("../../data/schema_4.sql")),
+    (5, include_str!("../../data/schema_5.sql")),
+];
+
 /// A client of version 1, on the queue `old`.
 struct OldClient<'a>(&'a Setup<'a>);
 
@@ -90,6 +98,52 @@ async fn delayed_and_dead_jobs_and_successors_of_older_schemas_open_whole() -> a
         let orphans = "job_body where queue is null and not exists(
             select from mtaio.job where job_body.number in (body, (successor).body))";
         assert_eq!(setup.rows(orphans), 0);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn jobs_that_the_routines_of_each_version_stored_open_whole() -> anyhow::Result<()> {
+    let server = Server::start();
+    for (version, installer) in INSTALLERS {
+        server.sql("drop schema if exists mtaio cascade");
+        server.restore(installer);
+        assert_eq!(server.sql("select mtaio.schema_version()"), version.to_string());
+        let setup = Setup::of(&server, Schema::default());
+        let old = OldClient(&setup);
+        old.run("dead", "dead", Some("no such user"));
+        old.run("failed", "failed", Some("try again"));
+        old.replace("running", 2);
+        let taken = old.call(json!({ "op": "take", "outcomes": [], "limit": 1 }));
+        old.replace("running", 3);
+        old.replace("waiting", 4);
+        server.sql("select mtaio.push('old', '5')");
+
+        setup.store.migrate().await?;
+
+        let queue = setup.build(JobQueue::builder("old"));
+        let dead = queue.status("dead").await?;
+        assert_eq!(
+            (dead.state, dead.last_error.as_deref()),
+            (JobState::Dead, Some("no such user"))
+        );
+        let failed = queue.status("failed").await?;
+        assert_eq!((failed.attempts, failed.last_error.as_deref()), (1, Some("try again")));
+        let reason = (version >= 3).then_some(DelayReason::AwaitingRetry);
+        assert_eq!((failed.state, failed.delay_reason), (JobState::Delayed, reason), "{version}");
+        let running = queue.status("running").await?;
+        assert_eq!((running.state, running.has_successor), (JobState::Running, true), "{version}");
+        assert_eq!(run_all(&queue).await?, [4, 5], "{version}");
+
+        // The attempt that began before the migration still counts.
+        let outcome = json!({
+            "id": "running", "fence": taken[0]["fence"], "kind": "dead", "delay": 0, "error": "a bad value",
+        });
+        old.call(json!({ "op": "take", "outcomes": [outcome], "limit": 0 }));
+        assert_eq!(run_all(&queue).await?, [3], "{version}");
+        assert!(queue.retry("dead").await?);
+        assert_eq!(run_all(&queue).await?, [1], "{version}");
     }
     Ok(())
 }

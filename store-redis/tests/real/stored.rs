@@ -1,0 +1,87 @@
+//! Limits, leases and claims in the exact form in which earlier releases stored them.
+//! `docs/internals/formats.md` describes them.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use mtaio::Retryable;
+use mtaio::cache::CacheNode;
+use mtaio::lease::{Lease, Once};
+use mtaio::limit::Rate;
+use mtaio_redis::RedisNode;
+use mtaio_redis::limit::SharedRateLimiter;
+use mtaio_runtime::Runtime;
+
+use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
+use crate::common::server::Server;
+
+on_tokio_and_smol!(
+    stored_debts_pauses_and_suspensions_apply,
+    stored_leases_and_claims_hold_until_they_end,
+);
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn since_1970(on: &On) -> Duration {
+    on.rt.wall_clock().duration_since(UNIX_EPOCH).expect("the clock should be past 1970")
+}
+
+async fn set(node: &RedisNode, key: &str, value: String) {
+    node.insert(key.as_bytes(), value.as_bytes(), None).await.expect("`insert` should succeed");
+}
+
+async fn stored_debts_pauses_and_suspensions_apply(on: On) {
+    /// A suspension of an hour with a deficit of 3 tokens, as since commit eba9aa48.
+    const SUSPENDED: &str = "+9.04166666666666636000000003000000e0";
+
+    let server = Server::start();
+    let node = on.node(&server);
+    let per_day = Rate::new(1, 24 * HOUR).expect("valid rate");
+    // The deficit, the hours since it was stored, the tokens that are left, and the hours until the next one.
+    for (debt, age, tokens, wait) in [
+        ("3", 0, 7, 24),
+        ("12", 0, 0, 72),
+        ("+9.5", 0, 0, 12),
+        (SUSPENDED, 0, 0, 1),
+        (SUSPENDED, 2, 7, 22),
+    ] {
+        let time = (since_1970(&on) - age * HOUR).as_micros();
+        set(&node, "mtaio:rate:calls", format!("{debt} {time}")).await;
+        let builder = SharedRateLimiter::builder(&node, "calls", per_day, 10).timeout(PATIENCE);
+        let limiter = builder.build(&on.rt).expect("valid settings").without_waiting();
+
+        for _ in 0..tokens {
+            limiter.acquire().await.expect("should be admitted");
+        }
+        let error = limiter.acquire().await.expect_err("the limit should be reached");
+        let hours = error.retry_after().map(|after| after.div_duration_f64(HOUR).round() as u32);
+        assert_eq!(hours, Some(wait), "{debt} after {age} h");
+    }
+}
+
+/// Commit 1b6d3ad6 stored no waiters after the holder.
+async fn stored_leases_and_claims_hold_until_they_end(on: On) {
+    /// Ahead of the clock, from which a token comes otherwise.
+    const FENCE: u64 = 9_000_000_000_000_000;
+
+    let server = Server::start();
+    let node = on.node(&server);
+    let now = since_1970(&on);
+    for holder in ["old", "old;", "old;gone=1,"] {
+        for (end, is_over) in [(now + HOUR, false), (now - HOUR, true)] {
+            let entry = format!("{FENCE} {} {holder} 7200000", end.as_millis());
+            let name = format!("work{}-{is_over}", holder.len());
+            set(&node, &format!("mtaio:lease:{name}"), entry.clone()).await;
+            set(&node, &format!("mtaio:once:{name}|monday"), entry).await;
+
+            let lease = Lease::builder(&node, &name).timeout(PATIENCE).build(&on.rt);
+            let lease = lease.expect("valid settings");
+            let held = lease.try_acquire().await.expect("the server should reply");
+            assert_eq!(held.map(|held| held.fence()), is_over.then_some(FENCE + 1), "{holder}");
+
+            let once = Once::builder(&node, &name).timeout(PATIENCE).build(&on.rt);
+            let once = once.expect("valid settings");
+            let claim = once.claim("monday").await.expect("the server should reply");
+            assert_eq!(claim.is_some(), is_over, "{holder}");
+        }
+    }
+}
