@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod deprecated;
 mod error_conversions;
 mod from_python;
 mod invalid_settings;

@@ -40,6 +40,44 @@ fn no_update_is_lost_between_threads() {
     assert_eq!((total.min(), total.max()), (Some(1.0), Some(6.0)));
 }
 
+/// Each pair of threads ends before the next one starts, and may reuse its memory.
+#[test]
+fn no_update_is_lost_when_threads_come_and_go() {
+    let counter = Counter::new();
+    let histogram = Histogram::new(&HistogramOptions::new()).unwrap();
+    let work = || {
+        for _ in 0..500 {
+            counter.inc();
+            histogram.record(1.0);
+        }
+    };
+    for _ in 0..100 {
+        thread::scope(|scope| {
+            scope.spawn(work);
+            scope.spawn(work);
+        });
+    }
+    assert_eq!((counter.get(), histogram.total().count()), (100_000, 100_000));
+}
+
+#[test]
+fn no_value_is_lost_when_two_threads_record_the_first_ones() {
+    let new = |_| Histogram::new(&HistogramOptions::new()).unwrap();
+    let histograms = Vec::from_iter((0..500).map(new));
+    let barrier = Barrier::new(2);
+    let record = || {
+        for histogram in &histograms {
+            barrier.wait();
+            (0..20).for_each(|_| histogram.record(1.0));
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(record);
+        record();
+    });
+    assert!(histograms.iter().all(|histogram| histogram.total().count() == 40));
+}
+
 /// Scrapes while other threads write: the count of a histogram is the sum of its buckets, and nothing
 /// ever decreases.
 #[test]

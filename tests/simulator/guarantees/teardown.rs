@@ -57,6 +57,28 @@ fn everything_that_tasks_and_timers_hold_is_dropped() {
 }
 
 #[test]
+fn a_destructor_may_spawn_and_sleep_after_the_run() {
+    let held = Arc::new(());
+    let result = LEAKY.run_seed(1, async |rt| {
+        let (late, held) = (rt.clone(), Arc::clone(&held));
+        let guard = OnDrop(move || {
+            let held = Arc::clone(&held);
+            let task = late.spawn(async move { drop(held) });
+            let mut cx = Context::from_waker(Waker::noop());
+            assert!(matches!(pin!(task).poll(&mut cx), Poll::Ready(Err(JoinError::RuntimeGone))));
+            assert!(pin!(late.sleep(ms(1))).poll(&mut cx).is_pending());
+        });
+        rt.spawn_detached(TaskName::new("guarded"), async move {
+            let _guard = guard;
+            pending::<()>().await;
+        });
+        rt.sleep(ms(1)).await;
+    });
+    assert!(result.is_ok(), "{result:?}");
+    assert_eq!(Arc::strong_count(&held), 1);
+}
+
+#[test]
 fn a_job_that_did_not_run_is_dropped() {
     let ran = Arc::new(AtomicUsize::new(0));
     for seed in 0..20 {

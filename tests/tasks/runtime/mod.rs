@@ -8,6 +8,7 @@
 #![allow(clippy::async_yields_async, reason = "these tests pass tasks and sleeps around")]
 
 mod adapter;
+mod ambient;
 mod blocking;
 mod cancel;
 mod context;
