@@ -20,9 +20,9 @@ pub(crate) fn is_grpc(method: &Method, headers: &HeaderMap) -> bool {
 
 /// Whether the body is a stream of server-sent events, which may never end.
 pub(crate) fn is_event_stream(headers: &HeaderMap) -> bool {
-    let of_type = headers.get(CONTENT_TYPE).and_then(|of_type| of_type.to_str().ok());
-    let of_type = of_type.and_then(|of_type| of_type.split(';').next());
-    of_type.is_some_and(|of_type| of_type.trim().eq_ignore_ascii_case("text/event-stream"))
+    let of_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let of_type = of_type.and_then(|of_type| of_type.split(|&byte| byte == b';').next());
+    of_type.is_some_and(|of_type| of_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream"))
 }
 
 /// The HTTP statuses of the gRPC codes, in order from `OK` to `UNAUTHENTICATED`, as `google.rpc.Code` defines them.

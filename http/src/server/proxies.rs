@@ -1,5 +1,7 @@
+use std::iter::from_fn;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
+use std::str::from_utf8;
 use std::sync::Arc;
 
 use http::header::FORWARDED;
@@ -51,7 +53,8 @@ impl TrustedProxies {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if an entry is neither an address nor a network.
+    /// [`ConfigError`] if an entry is neither an address nor a network, or if its prefix is longer
+    /// than its address.
     pub fn new<'a>(networks: impl IntoIterator<Item = &'a str>) -> Result<Self, ConfigError> {
         let parse = |text| {
             let expected = "addresses and networks, such as `10.0.0.0/8`";
@@ -77,10 +80,12 @@ impl TrustedProxies {
         if !self.trusts(client) {
             return client;
         }
-        let fields = headers.get_all(&self.header).iter().rev().map(HeaderValue::to_str);
-        // Scan from the right, where the nearest proxy appends. Commas always separate entries, so a client can't hide
-        // later entries behind an unclosed quote.
-        let mut nodes = fields.flat_map(|field| field.unwrap_or("").rsplit(','));
+
+        // Scan from the right, where the nearest proxy appends. The bytes that the client has put
+        // in front may be anything, and are never reached.
+        let fields = headers.get_all(&self.header).iter().rev().map(HeaderValue::as_bytes);
+        let has_quoting = self.header == FORWARDED;
+        let mut nodes = fields.flat_map(|field| rsplit(field, b',', has_quoting));
         while self.trusts(client) {
             match nodes.next().and_then(|node| self.address(node)) {
                 Some(address) => client = address,
@@ -95,21 +100,57 @@ impl TrustedProxies {
     }
 
     /// The address in one element of the header.
-    fn address(&self, element: &str) -> Option<IpAddr> {
+    fn address(&self, element: &[u8]) -> Option<IpAddr> {
         let node = if self.header == FORWARDED {
-            let mut parameters =
-                element.split(';').filter_map(|parameter| parameter.split_once('='));
-            let (_, node) = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("for"))?;
-            node
+            rsplit(element, b';', true).filter_map(value_of_for).last()?
         } else {
             element
         };
-        let node = node.trim().trim_matches('"');
+
+        let node = from_utf8(node.trim_ascii()).ok()?.trim_matches('"');
         let bare = node.trim_start_matches('[').trim_end_matches(']');
         let address = bare.parse().ok();
         let address = address.or_else(|| node.parse::<SocketAddr>().ok().map(|node| node.ip()));
         address.map(|address: IpAddr| address.to_canonical())
     }
+}
+
+/// Splits `text` at `separator`, from the right. With `has_quoting`, a quoted string stays whole: a
+/// proxy may copy the client's `Host` into one.
+fn rsplit(text: &[u8], separator: u8, mut has_quoting: bool) -> impl Iterator<Item = &[u8]> {
+    let mut rest = Some(text);
+    from_fn(move || {
+        let text = rest.take()?;
+        let mut index = text.len();
+        while index > 0 {
+            index -= 1;
+            if text[index] == separator {
+                rest = Some(&text[..index]);
+                return Some(&text[index + 1..]);
+            }
+            if has_quoting && text[index] == b'"' {
+                match opening_quote(&text[..index]) {
+                    Some(opening) => index = opening,
+                    // Later searches would fail too, and take quadratic time.
+                    None => has_quoting = false,
+                }
+            }
+        }
+        Some(text)
+    })
+}
+
+/// The position of the last quote that isn't escaped.
+fn opening_quote(text: &[u8]) -> Option<usize> {
+    let before = text.windows(2).rposition(|pair| pair[0] != b'\\' && pair[1] == b'"')?;
+    Some(before + 1)
+}
+
+/// The value of a parameter of `Forwarded`, if its name is `for`.
+fn value_of_for(parameter: &[u8]) -> Option<&[u8]> {
+    let equals = parameter.iter().position(|&byte| byte == b'=')?;
+    let is_for = parameter[..equals].trim_ascii().eq_ignore_ascii_case(b"for");
+    is_for.then(|| &parameter[equals + 1..])
 }
 
 impl Network {
@@ -119,10 +160,9 @@ impl Network {
             None => (text, None),
         };
         let address: IpAddr = address.parse().ok()?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.unwrap_or(most);
-        let network = Self { address: to_bits(address), bits: bits + 128 - most };
-        (bits <= most).then_some(network)
+        let max_bits = if address.is_ipv4() { 32 } else { 128 };
+        let host_bits = u32::checked_sub(max_bits, bits.unwrap_or(max_bits))?;
+        Some(Self { address: to_bits(address), bits: 128 - host_bits })
     }
 
     fn contains(self, address: IpAddr) -> bool {

@@ -342,6 +342,7 @@ fn an_answer_without_an_end_is_passed_on() {
     for (of_type, wait) in [
         ("text/event-stream", 0),
         ("Text/Event-Stream ; charset=utf-8", 0),
+        ("text/event-stream; title=\"é\"", 0),
         ("application/x-ndjson", 30),
     ] {
         Sim::run(0, |rt| async move {

@@ -12,6 +12,7 @@ mod endpoints;
 mod idempotency;
 #[cfg(feature = "tracing")]
 mod log;
+mod proxies;
 mod server;
 #[cfg(feature = "tracing")]
 #[path = "../../../tests/common/subscriber.rs"]
