@@ -5,9 +5,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use http::{Extensions, HeaderMap, Method, StatusCode};
+use http::{Extensions, HeaderMap, Method, StatusCode, Uri};
 
 use crate::retryable::Retryable;
+use crate::retryable::blame::{self, Excuse};
+pub use crate::retryable::stall::report_stalled_connect;
 pub use crate::retryable::verdict::provide_unrepeatable;
 use crate::sync::lock;
 
@@ -74,7 +76,11 @@ impl Retryable for Failure {
         match self {
             Self::Status { status, .. } => status.is_server_error(),
             Self::NoResponse | Self::Permanent => true,
-            Self::NotRepeated | Self::RequestBody => false,
+            Self::NotRepeated => false,
+            Self::RequestBody => {
+                blame::excuse(Excuse::UnlessFailure);
+                false
+            }
         }
     }
 
@@ -120,7 +126,23 @@ struct Sends {
     undelivered: Option<Undelivered>,
     has_body_failed: bool,
     is_body_pending: bool,
-    is_only_host: bool,
+    failover: Option<Failover>,
+    has_moved_on: bool,
+}
+
+/// The layer's offer to take a request elsewhere, if the client returns it unsent.
+#[derive(Clone)]
+pub struct Failover {
+    /// The URL that the layer has given the request.
+    pub url: Uri,
+    /// Returns the base URLs of the upstreams that the request could go to now.
+    pub untried: Arc<dyn Fn() -> Vec<Uri> + Send + Sync>,
+}
+
+impl fmt::Debug for Failover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Failover").finish_non_exhaustive()
+    }
 }
 
 /// Why a request certainly wasn't processed.
@@ -137,14 +159,24 @@ pub enum Undelivered {
 }
 
 impl Delivery {
-    /// Creates the extension for a request that can't fail over to another host.
-    pub fn to_only_host() -> Self {
-        Self(Arc::new(Mutex::new(Sends { is_only_host: true, ..Sends::default() })))
+    /// Creates the extension for a request. `failover` is `None` if it can't go to another host.
+    pub fn new(failover: Option<Failover>) -> Self {
+        Self(Arc::new(Mutex::new(Sends { failover, ..Sends::default() })))
     }
 
-    /// Returns whether the request can't fail over to another host.
-    pub fn is_to_only_host(&self) -> bool {
-        lock(&self.0).is_only_host
+    /// Takes the layer's offer. Only the first send gets it, since a later one proves nothing.
+    pub fn take_failover(&self) -> Option<Failover> {
+        lock(&self.0).failover.take()
+    }
+
+    /// Records that the client has stopped waiting for a connection because of that offer.
+    pub fn move_on(&self) {
+        lock(&self.0).has_moved_on = true;
+    }
+
+    /// Returns whether the client has done so.
+    pub fn has_moved_on(&self) -> bool {
+        lock(&self.0).has_moved_on
     }
 
     /// Records that the client has been given the request.

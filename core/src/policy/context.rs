@@ -24,10 +24,10 @@ pub(super) trait Reroute: Send + Sync {
     /// Returns the names of the endpoints that have failed since this was last called. A hedge can make it several.
     fn take_failed(&self) -> Option<String>;
 
-    /// Reports that a retry surrounds a call that may only be sent once, and will move it on while it is unsent.
+    /// Reports that a retry surrounds the call, and will move it on while it is unsent.
     fn enter_retry(&self);
 
-    /// Returns whether such a call is known not to have been sent.
+    /// Returns whether the call is known not to have been sent.
     fn is_unsent(&self) -> bool;
 }
 

@@ -135,7 +135,8 @@ impl Attempt {
     pub const ONLY: Self = Self { number: 1, is_only: true, is_alone: true };
 
     /// The first attempt of a call that may be retried after a failure, but not hedged.
-    pub(super) const ALONE: Self = Self { number: 1, is_only: false, is_alone: true };
+    #[doc(hidden)]
+    pub const ALONE: Self = Self { number: 1, is_only: false, is_alone: true };
 
     /// Returns the number of the attempt, from 1.
     pub const fn number(self) -> u32 {

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use super::blame::Excuse;
 use super::verdict::{Verdict, verdicts};
 use super::{Retryable, blame, retryable_as};
 
@@ -13,12 +14,19 @@ fn verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
 
 /// Like [`verdict`], for the methods that decide whether a call counts against its service.
 fn noted_verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
-    verdict(error).inspect(|verdict| blame::note(verdict.is_service_at_fault))
+    verdict(error).inspect(|verdict| blame::note(verdict.is_service_at_fault, || verdict.is_outage))
 }
 
 impl Retryable for dyn Error {
     fn is_retryable(&self) -> bool {
-        noted_verdict(self).is_some_and(|verdict| verdict.is_retryable)
+        let Some(verdict) = noted_verdict(self) else { return false };
+        match verdict.is_service_at_fault {
+            // A breaker resends nothing, so it doesn't matter there that a resend would be unsafe.
+            Some(true) if blame::is_judging() => return true,
+            Some(false) => blame::excuse(Excuse::UnlessFailure),
+            _ => {}
+        }
+        verdict.is_retryable
     }
 
     fn retry_after(&self) -> Option<Duration> {

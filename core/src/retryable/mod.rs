@@ -2,6 +2,8 @@
 
 mod any_error;
 pub(crate) mod blame;
+#[cfg(any(feature = "http", feature = "policy"))]
+pub(crate) mod stall;
 pub(crate) mod verdict;
 
 use std::convert::Infallible;
@@ -25,7 +27,7 @@ use self::verdict::{Verdict, provide_verdict, verdicts};
 /// variants. A box hides your own implementation of this trait: use [`RetryAfter`] to mark a boxed error as retryable.
 ///
 /// A box also hides whether an HTTP request is safe to resend. So a boxed error of our HTTP clients is not retryable
-/// if its request isn't idempotent and may have arrived.
+/// if its request isn't idempotent and may have arrived, except in a circuit breaker's predicate.
 ///
 /// # Examples
 ///

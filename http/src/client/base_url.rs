@@ -29,6 +29,10 @@ impl BaseUrl {
         self.0.authority().map_or("", |authority| authority.as_str())
     }
 
+    pub(super) fn to_uri(&self) -> Uri {
+        self.0.clone()
+    }
+
     /// Appends the path and query of `target`. Returns `None` if it isn't a path, or if the result is too long.
     pub(super) fn join(&self, target: &Uri) -> Option<Uri> {
         let mut path = match target.path() {

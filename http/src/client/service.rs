@@ -11,8 +11,10 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use mtaio_core::RuntimeExt;
-use mtaio_core::http::{Delivery, Undelivered, has_idempotency_key};
-use mtaio_core::policy::{Endpoints, Handover, Policy, PolicyError, Stage, excuse_attempt};
+use mtaio_core::http::{Delivery, Failover, Undelivered, has_idempotency_key};
+use mtaio_core::policy::{
+    Attempt, Endpoints, Handover, Policy, PolicyError, Stage, excuse_attempt,
+};
 use parking_lot::Mutex;
 use tower_service::Service;
 
@@ -143,7 +145,7 @@ impl<I, C, const COVERS_BODIES: bool> ClientService<I, C, COVERS_BODIES> {
                 repeat_body: C::repeat,
                 may_repeat: sent_once.is_none(),
                 has_key: has_idempotency_key(&head.headers),
-                tracker: endpoints.and(sent_once).map(|_| Tracker::default()),
+                tracker: endpoints.map(|_| Tracker::default()),
                 state: Mutex::new(State {
                     next: Some((service, head, body)),
                     is_reserved: true,
@@ -228,7 +230,7 @@ struct Exchange<'a, I, B, R, E> {
     may_repeat: bool,
     /// Whether it has an `Idempotency-Key`.
     has_key: bool,
-    /// Present if the request goes to the endpoints, and may only be sent once.
+    /// Present if the request goes to the endpoints.
     tracker: Option<Tracker>,
     state: Mutex<State<I, B, R, E>>,
 }
@@ -332,9 +334,9 @@ where
         copy
     }
 
-    /// Makes an attempt: the first one, or a retry if the request allows it. `endpoint` is the request's URL at the
-    /// endpoint that was chosen for it.
-    async fn attempt(&self, endpoint: Option<Uri>) -> Result<(), Failure> {
+    /// Makes an attempt: the first one, or a retry if the request allows it. `endpoint` has the
+    /// request's URL at the endpoint that was chosen for it.
+    async fn attempt(&self, endpoint: Option<Failover>) -> Result<(), Failure> {
         let (service, head, body) = self.begin().ok_or(Failure::NotRepeated)?;
         let in_flight = InFlight(&self.state);
         let result = self.send(service, head, body, endpoint.as_ref()).await;
@@ -377,32 +379,43 @@ where
         if self.shared.routes_all && !forward::is_confined(target.path()) {
             return Err(PolicyError::Failed(Failure::Permanent));
         }
-        let attempt = |base: Arc<BaseUrl>, _attempt| self.attempt_at(base.join(&target));
-        match repeats {
-            Repeats::AnyTime => endpoints.run(policy, attempt).await,
-            Repeats::AfterFailure => endpoints.run_unhedged(policy, attempt).await,
-            Repeats::Never(_) => {
-                let tracker = self.tracker.clone();
-                let is_unsent = move || tracker.as_ref().is_some_and(Tracker::is_unsent);
-                endpoints.run_until_sent(policy, Box::new(is_unsent), attempt).await
-            }
-        }
+
+        let first = match repeats {
+            Repeats::AnyTime => Attempt::FIRST,
+            Repeats::AfterFailure => Attempt::ALONE,
+            Repeats::Never(_) => Attempt::ONLY,
+        };
+        let tracker = self.tracker.clone();
+        let is_unsent = move || tracker.as_ref().is_some_and(Tracker::is_unsent);
+        let attempt = |base: Arc<BaseUrl>, untried| self.attempt_at(base.join(&target), untried);
+        endpoints.run_until_sent(policy, first, Box::new(is_unsent), attempt).await
     }
 
-    /// Makes an attempt at an endpoint. `uri` is `None` if the request's path can't be appended to its base URL.
-    async fn attempt_at(&self, uri: Option<Uri>) -> Result<(), Failure> {
-        if uri.is_none() {
+    /// Makes an attempt at an endpoint. `url` is `None` if the request's path can't be appended to
+    /// its base URL.
+    async fn attempt_at(
+        &self,
+        url: Option<Uri>,
+        untried: impl Fn() -> Vec<Arc<BaseUrl>> + Send + Sync + 'static,
+    ) -> Result<(), Failure> {
+        let Some(url) = url else {
             self.track(|| Status::Final);
             return Err(Failure::Permanent);
-        }
-        self.attempt(uri).await
+        };
+        let untried = Arc::new(move || untried().iter().map(|base| base.to_uri()).collect());
+        self.attempt(Some(Failover { url, untried })).await
     }
 
-    /// Updates the tracker. A request whose body can't be replayed never moves on.
+    /// Whether the request could be sent again. One whose body can't be replayed never moves on.
+    fn has_copy(&self) -> bool {
+        self.state.lock().next.is_some()
+    }
+
+    /// Updates the tracker. A request that may be retried leaves its failures to the retry.
     fn track(&self, status: impl FnOnce() -> Status) {
         if let Some(tracker) = &self.tracker {
-            let has_copy = self.state.lock().next.is_some();
-            tracker.set(if has_copy { status() } else { Status::Final });
+            let is_tracked = !self.may_repeat && self.has_copy();
+            tracker.set(if is_tracked { status() } else { Status::Final });
         }
     }
 
@@ -426,12 +439,12 @@ where
         mut service: I,
         mut head: Parts,
         mut body: B,
-        endpoint: Option<&Uri>,
+        endpoint: Option<&Failover>,
     ) -> Result<Response<R>, NoResponse<E>> {
         let mut resends = Resends::new(!self.may_repeat && endpoint.is_none());
         loop {
-            if let Some(uri) = endpoint {
-                head.uri = uri.clone();
+            if let Some(endpoint) = endpoint {
+                head.uri = endpoint.url.clone();
                 head.headers.remove(HOST);
             }
             self.track(|| Status::Unsent);
@@ -439,8 +452,7 @@ where
                 .await
                 .map_err(|error| self.no_response(error, None))?;
 
-            let delivery =
-                if endpoint.is_some() { Delivery::default() } else { Delivery::to_only_host() };
+            let delivery = Delivery::new(endpoint.filter(|_| self.has_copy()).cloned());
             head.extensions.insert(delivery.clone());
             self.track(|| Status::InFlight(delivery.clone()));
             self.state.lock().delivery = Some(delivery.clone());
@@ -479,6 +491,10 @@ where
         let is_unsent = || self.shared.is_unsent.as_ref().is_some_and(|is| is(&error));
         let reason = reported.or_else(|| is_unsent().then_some(Undelivered::Unreachable));
         self.track(|| if blames_host(reason) { Status::Unsent } else { Status::Final });
+        // The client was promised a failover, even if the policy has no retry left.
+        if blames_host(reason) && delivery.is_some_and(Delivery::has_moved_on) {
+            self.tracker.iter().for_each(|tracker| tracker.set(Status::Unsent));
+        }
 
         let has_body_failed = delivery.is_some_and(Delivery::has_body_failed)
             || self.shared.is_body_error.as_ref().is_some_and(|is| is(&error));

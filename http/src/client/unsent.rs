@@ -52,8 +52,8 @@ impl Resends {
     }
 }
 
-/// Tracks whether a request that may only be sent once can still move to another endpoint. It outlives an attempt that
-/// times out.
+/// Tracks whether a request can move to another endpoint without using a retry. It outlives an
+/// attempt that times out.
 #[derive(Clone, Default)]
 pub(super) struct Tracker(Arc<Mutex<Status>>);
 

@@ -61,8 +61,14 @@ impl ClientBuilder {
     /// Limits the time to open a connection, including name resolution and the TLS handshake. Default: 8 s.
     ///
     /// The default outlasts one silent name server, which costs 5 s, and ends before `ClientLayer`'s attempt of 10 s.
-    /// It drops to 5 s if the request's deadline is less than 9.5 s away, to leave time for a
-    /// failover, except behind a `ClientLayer` without upstreams.
+    /// Unlike a timeout that you set, it also leaves time for a failover:
+    ///
+    /// - Behind a `ClientLayer` with upstreams, a request that has had no connection for 5 s moves
+    ///   on unsent if the client can quickly connect to another upstream. Its own connect goes on,
+    ///   and serves a later request.
+    /// - A request that is cancelled after such a wait counts against its endpoint.
+    /// - Without a `ClientLayer`, the default is 5 s if the request's deadline is less than
+    ///   9.5 s away.
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self

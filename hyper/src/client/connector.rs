@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use mtaio_runtime::{Ambient, DynNetwork, Network, Runtime, RuntimeExt};
+use mtaio_runtime::{Ambient, DynNetwork, Instant, Network, Runtime, RuntimeExt};
 use parking_lot::Mutex;
 use tower_service::Service;
 
@@ -21,17 +21,23 @@ use super::ClientBuilder;
 use super::failure::Failure;
 use super::origin::Origin;
 use super::protocol::Protocol;
+use super::spare::{Link, Opening, Spare};
 use crate::http2::{Http2Settings, StreamIds, WatchedStream};
 use crate::rt::{Io, Transport};
 
 /// The default connect timeout. It outlasts one silent name server, which costs 5 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The default when [`TIMEOUT`] would leave less than [`FAILOVER_TIME`] before the deadline.
+/// The default without a `ClientLayer`, when [`TIMEOUT`] would leave less than [`FAILOVER_TIME`]
+/// before the deadline.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time that a request should have left for its next host.
 const FAILOVER_TIME: Duration = Duration::from_millis(1_500);
+
+/// A connect that has run for this long goes on when its request leaves. A request moves to another
+/// upstream a little later, by a timer of its own.
+const CONTINUE_AFTER: Duration = Duration::from_secs(4);
 
 type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 
@@ -66,6 +72,7 @@ impl fmt::Debug for Hook {
 pub(super) struct Dialer {
     rt: DynNetwork,
     timeout: Option<Duration>,
+    idle_timeout: Duration,
     http2: Http2Settings,
     hook: Option<Hook>,
     #[cfg(feature = "tls")]
@@ -77,6 +84,7 @@ impl Dialer {
         Self {
             rt: DynNetwork::new(rt),
             timeout: settings.connect_timeout,
+            idle_timeout: settings.idle_timeout,
             http2: settings.http2,
             hook: settings.connector.clone(),
             #[cfg(feature = "tls")]
@@ -84,11 +92,27 @@ impl Dialer {
         }
     }
 
-    /// The pool may finish a connect in the background after its caller has stopped waiting, so it needs its own
-    /// timeout.
-    async fn connect_in_time(&self, route: &Route) -> io::Result<Stream> {
-        let timeout = self.timeout.unwrap_or_else(|| self.default_timeout(route));
-        match select(pin!(self.connect(route)), self.rt.sleep(timeout)).await {
+    pub(super) const fn has_default_timeout(&self) -> bool {
+        self.timeout.is_none()
+    }
+
+    /// A connect is first polled by the request that needs it, so it sees that request's deadline.
+    /// Without a `ClientLayer`, the caller may have another host to try, but we can't ask.
+    fn timeout(&self, has_layer: bool) -> Duration {
+        let needed = self.rt.now().saturating_add(TIMEOUT + FAILOVER_TIME);
+        let is_hurried = Ambient::current().deadline().is_some_and(|deadline| deadline < needed);
+        self.timeout.unwrap_or(if is_hurried && !has_layer { SHORT_TIMEOUT } else { TIMEOUT })
+    }
+
+    /// A connect may go on in the background after its caller has stopped waiting, so it needs its
+    /// own timeout.
+    async fn connect_within(
+        self: Arc<Self>,
+        timeout: Duration,
+        origin: Origin,
+        protocol: Protocol,
+    ) -> io::Result<Link> {
+        match select(pin!(self.connect(&origin, protocol)), self.rt.sleep(timeout)).await {
             Either::Left((result, _)) => result,
             Either::Right(_) => {
                 let message = format!("timed out after {timeout:?}");
@@ -97,38 +121,22 @@ impl Dialer {
         }
     }
 
-    /// A connect is first polled by the request that needs it, so it sees that request's deadline.
-    fn default_timeout(&self, route: &Route) -> Duration {
-        let needed = self.rt.now().saturating_add(TIMEOUT + FAILOVER_TIME);
-        let is_hurried = Ambient::current().deadline().is_some_and(|deadline| deadline < needed);
-        if is_hurried && route.may_fail_over.load(Ordering::Relaxed) {
-            SHORT_TIMEOUT
-        } else {
-            TIMEOUT
-        }
-    }
-
-    async fn connect(&self, route: &Route) -> io::Result<Stream> {
-        let origin = &route.origin;
+    #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS negotiates"))]
+    async fn connect(&self, origin: &Origin, protocol: Protocol) -> io::Result<Link> {
+        let began = self.rt.now();
         let stream = match &self.hook {
             Some(Hook(connect)) => connect(origin.host().to_owned(), origin.port).await?,
             None => Box::new(self.rt.dial(origin.host(), origin.port).await?),
         };
-        let watch = |stream, negotiated_http2: bool| {
-            let (is_suspect, ids) = (Arc::clone(&route.is_suspect), StreamIds::new());
-            let stream =
-                WatchedStream::client(&self.rt, stream, self.http2, is_suspect, ids.clone());
-            let ids = (negotiated_http2 || route.protocol == Protocol::Http2).then_some(ids);
-            Stream { io: Io::new(stream), negotiated_http2, ids }
-        };
         // Without the feature, `Origin::of` rejects `https`.
         #[cfg(feature = "tls")]
         if origin.is_https {
-            let stream = self.tls.connect(&self.rt, origin.host(), route.protocol, stream).await?;
+            let stream = self.tls.connect(&self.rt, origin.host(), protocol, stream).await?;
             let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-            return Ok(watch(Box::new(stream) as Box<dyn Transport>, negotiated_http2));
+            let connect_time = self.rt.now() - began;
+            return Ok(Link { stream: Box::new(stream), negotiated_http2, connect_time });
         }
-        Ok(watch(stream, false))
+        Ok(Link { stream, negotiated_http2: false, connect_time: self.rt.now() - began })
     }
 }
 
@@ -139,8 +147,9 @@ pub(super) struct Route {
     protocol: Protocol,
     /// False from the start of a connect until one succeeds.
     pub(super) is_connected: AtomicBool,
-    /// Whether the latest request could go to another host. hyper-util shows a connector only the URI.
-    pub(super) may_fail_over: AtomicBool,
+    /// Whether the latest request came from a `ClientLayer`. A connector only sees the URI.
+    pub(super) has_layer: AtomicBool,
+    spare: Spare,
     last_failure: Mutex<Option<Failure>>,
     /// Set by an HTTP/2 connection that has gone silent.
     pub(super) is_suspect: Arc<AtomicBool>,
@@ -153,7 +162,8 @@ impl Route {
             origin,
             protocol,
             is_connected: AtomicBool::new(false),
-            may_fail_over: AtomicBool::new(false),
+            has_layer: AtomicBool::new(false),
+            spare: Spare::new(&dialer.rt, dialer.idle_timeout),
             last_failure: Mutex::default(),
             is_suspect: Arc::default(),
         }
@@ -165,6 +175,80 @@ impl Route {
 
     pub(super) fn last_failure(&self) -> Option<Failure> {
         self.last_failure.lock().clone()
+    }
+
+    pub(super) fn rt(&self) -> &DynNetwork {
+        &self.dialer.rt
+    }
+
+    /// Returns whether the host accepts connections quickly. Unless it has done so after `since`,
+    /// this opens one for the next request.
+    pub(super) async fn is_reachable(&self, since: Instant) -> bool {
+        if !self.spare.has_connected_fast(since) {
+            self.spare.open(self.dial(TIMEOUT)).await;
+        }
+        self.spare.has_connected_fast(since)
+    }
+
+    fn dial(&self, timeout: Duration) -> Opening {
+        Box::pin(Arc::clone(&self.dialer).connect_within(
+            timeout,
+            self.origin.clone(),
+            self.protocol,
+        ))
+    }
+
+    /// Takes the spare connection, or opens one.
+    async fn connect(&self) -> io::Result<Stream> {
+        let dial = self.dial(self.dialer.timeout(self.has_layer.load(Ordering::Relaxed)));
+        let mut own = OwnConnect { route: self, began: self.rt().now(), dial: Some(dial) };
+        let result = match select(pin!(self.spare.take()), &mut own).await {
+            Either::Left((link, _)) => Ok(link),
+            Either::Right((result, _)) => {
+                self.spare.record(result.as_ref().ok());
+                result
+            }
+        };
+        own.dial = None;
+
+        let Link { stream, negotiated_http2, .. } = result?;
+        let (is_suspect, ids) = (Arc::clone(&self.is_suspect), StreamIds::new());
+        let stream =
+            WatchedStream::client(self.rt(), stream, self.dialer.http2, is_suspect, ids.clone());
+        let ids = (negotiated_http2 || self.protocol == Protocol::Http2).then_some(ids);
+        Ok(Stream { io: Io::new(stream), negotiated_http2, ids })
+    }
+}
+
+/// A request's connect. If it is dropped after a long wait, it goes on as the route's spare, so
+/// that the next request needn't start a slow lookup all over.
+struct OwnConnect<'a> {
+    route: &'a Route,
+    began: Instant,
+    /// `None` once it is no longer needed.
+    dial: Option<Opening>,
+}
+
+impl Future for OwnConnect<'_> {
+    type Output = io::Result<Link>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // Take it out, so that a connect that panics isn't continued.
+        let Some(mut dial) = self.dial.take() else { return Poll::Pending };
+        let polled = dial.as_mut().poll(cx);
+        self.dial = polled.is_pending().then_some(dial);
+        polled
+    }
+}
+
+impl Drop for OwnConnect<'_> {
+    fn drop(&mut self) {
+        let Some(dial) = self.dial.take() else { return };
+        let is_slow = self.route.rt().now() - self.began >= CONTINUE_AFTER;
+        if is_slow && self.route.dialer.has_default_timeout() {
+            self.route.spare.record(None);
+            drop(self.route.spare.open(dial));
+        }
     }
 }
 
@@ -185,7 +269,7 @@ impl Service<Uri> for Connector {
         let route = Arc::clone(&self.0);
         route.is_connected.store(false, Ordering::Relaxed);
         Box::pin(async move {
-            let result = route.dialer.connect_in_time(&route).await;
+            let result = route.connect().await;
             match result.as_ref().map_err(Failure::of) {
                 Ok(_) => route.is_connected.store(true, Ordering::Relaxed),
                 Err(failure) => *route.last_failure.lock() = Some(failure),

@@ -2,7 +2,7 @@ use std::error::Error as StdError;
 use std::fmt;
 
 use hyper_util::client::legacy;
-use mtaio_core::http::{Undelivered, provide_unrepeatable};
+use mtaio_core::http::{Failure, Undelivered, provide_unrepeatable};
 use mtaio_core::{Retryable, provide_verdict};
 use thiserror::Error;
 
@@ -160,7 +160,10 @@ impl Retryable for RequestError {
     }
 
     fn is_outage(&self) -> bool {
-        !self.has_body_failed()
+        // `Failure` also keeps a breaker from counting a failed body as a success.
+        let failure =
+            if self.has_body_failed() { Failure::RequestBody } else { Failure::NoResponse };
+        failure.is_outage()
     }
 
     fn is_service_at_fault(&self) -> Option<bool> {

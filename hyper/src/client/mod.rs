@@ -1,5 +1,6 @@
 //! The client. `pools.rs` picks the pool for a request's origin (`origin.rs`), and the pool (`pool.rs`) opens
-//! connections with `connector.rs`.
+//! connections with `connector.rs`. If a connect is slow, `stall.rs` decides whether the request
+//! should go elsewhere, and `spare.rs` keeps the connections that this leaves without a request.
 
 mod builder;
 mod connector;
@@ -9,6 +10,8 @@ mod origin;
 mod pool;
 mod pools;
 mod protocol;
+mod spare;
+mod stall;
 #[cfg(feature = "tls")]
 mod tls;
 mod watch;

@@ -37,12 +37,16 @@ impl Pool {
         self.route.is_suspect.load(Ordering::Relaxed)
     }
 
+    pub(super) fn route(&self) -> &Route {
+        &self.route
+    }
+
     pub(super) async fn send(
         &self,
         request: Request<BoxBody>,
-        may_fail_over: bool,
+        has_layer: bool,
     ) -> Result<Response<Incoming>, RequestError> {
-        self.route.may_fail_over.store(may_fail_over, Ordering::Relaxed);
+        self.route.has_layer.store(has_layer, Ordering::Relaxed);
         if self.route.is_connected.load(Ordering::Relaxed) {
             self.client.request(request).await.map_err(|error| self.error(error))
         } else {

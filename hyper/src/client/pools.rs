@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::client::legacy;
+use mtaio_core::http::Delivery;
 use mtaio_runtime::Network;
 use parking_lot::Mutex;
 use tower_service::Service;
@@ -19,6 +21,7 @@ use super::connector::{Dialer, Route};
 use super::origin::Origin;
 use super::pool::Pool;
 use super::protocol::Protocol;
+use super::stall::Stall;
 use super::watch::Watch;
 use super::{ClientBuilder, RequestError};
 use crate::BoxError;
@@ -117,21 +120,38 @@ impl Client {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let (watch, request) = Watch::begin(request);
+        let (mut watch, request) = Watch::begin(request);
         let origin = match Origin::of(request.uri()) {
             Ok(origin) => origin,
             Err(error) => return ResponseFuture(Box::pin(ready(Err(error))), watch),
         };
-        let key = Key { origin, protocol: Protocol::of(&request) };
-        let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
-        let pool = self.0.pool(&key);
-        let may_fail_over = watch.may_fail_over();
-        ResponseFuture(Box::pin(async move { pool.send(request, may_fail_over).await }), watch)
+        let protocol = Protocol::of(&request);
+        let pool = self.0.pool(origin, protocol);
+        let mut request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+        let has_layer = watch.delivery().is_some();
+
+        // Other requests don't pay for a timer and a view of their connection.
+        let failover = watch.delivery().and_then(Delivery::take_failover);
+        let may_stall = failover.is_some() || !pool.route().is_connected.load(Ordering::Relaxed);
+        if !(may_stall && self.0.dialer.has_default_timeout()) {
+            let response = async move { pool.send(request, has_layer).await };
+            return ResponseFuture(Box::pin(response), watch);
+        }
+
+        let stall =
+            Stall::new(watch.capture(&mut request), failover.zip(watch.delivery().cloned()));
+        let shared = Arc::clone(&self.0);
+        let response = async move {
+            let pool_of = |origin| shared.pool(origin, protocol);
+            stall.watch(pool.send(request, has_layer), pool.route(), pool_of).await
+        };
+        ResponseFuture(Box::pin(response), watch)
     }
 }
 
 impl Shared {
-    fn pool(&self, key: &Key) -> Arc<Pool> {
+    fn pool(&self, origin: Origin, protocol: Protocol) -> Arc<Pool> {
+        let key = &Key { protocol: protocol.at(&origin), origin };
         let mut pools = self.pools.lock();
         pools.requests += 1;
         let last_used = pools.requests;

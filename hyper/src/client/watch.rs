@@ -35,6 +35,7 @@ pub(super) struct Watch {
     is_idempotent: bool,
     /// `None` without a `ClientLayer`, and once an error has been reported.
     delivery: Option<Delivery>,
+    connection: Option<CaptureConnection>,
 }
 
 impl Watch {
@@ -45,13 +46,22 @@ impl Watch {
             is_idempotent(request.method(), request.headers(), request.extensions());
 
         let state = Arc::default();
-        let watch = Self { state: Arc::clone(&state), is_idempotent, delivery: delivery.clone() };
+        let watch = Self {
+            state: Arc::clone(&state),
+            is_idempotent,
+            delivery: delivery.clone(),
+            connection: connection.clone(),
+        };
         (watch, request.map(|body| Watched { body, state, delivery, connection }))
     }
 
-    /// Whether the caller may have another host to try. Without a `ClientLayer`, we can't rule it out.
-    pub(super) fn may_fail_over(&self) -> bool {
-        !self.delivery.as_ref().is_some_and(Delivery::is_to_only_host)
+    pub(super) const fn delivery(&self) -> Option<&Delivery> {
+        self.delivery.as_ref()
+    }
+
+    /// Returns a view of the connection that `request` gets. A request can only have one.
+    pub(super) fn capture<B>(&mut self, request: &mut Request<B>) -> CaptureConnection {
+        self.connection.take().unwrap_or_else(|| capture_connection(request))
     }
 
     fn is_unsent(&mut self) -> bool {

@@ -198,7 +198,7 @@ fn an_expired_certificate_counts_against_its_endpoint() {
     }
 }
 
-/// The connect timeout is 8 s, and the healthy server needs most of the attempt's timeout.
+/// The request moves on within 5 s, and the healthy server needs most of the attempt's timeout.
 #[test]
 fn an_unsent_post_gets_a_whole_timeout_at_the_next_endpoint() {
     for timeout in [secs(1), secs(8), secs(9)] {

@@ -17,9 +17,11 @@ mod outer_retries;
 #[cfg(unix)]
 mod peers;
 mod pings;
+mod predicates;
 mod retryable_errors;
 mod server;
 mod shutdown;
+mod silent_hosts;
 mod sockets;
 mod streams;
 #[path = "../../../tests/common/subscriber.rs"]

@@ -78,11 +78,7 @@ impl<'a, R: Runtime> Call<'a, R> {
 
 /// Judges a call by its error. One that says nothing about the service doesn't count as a success either.
 fn outcome_of_error(is_failure: impl FnOnce() -> bool) -> CallOutcome {
-    match blame::observe(is_failure) {
-        (is_failure, None) => CallOutcome::failure_if(is_failure),
-        (_, Some(true)) => CallOutcome::Failure,
-        (_, Some(false)) => CallOutcome::Unknown,
-    }
+    blame::judge(is_failure).map_or(CallOutcome::Unknown, CallOutcome::failure_if)
 }
 
 impl<R: Runtime> Drop for Call<'_, R> {

@@ -139,6 +139,15 @@ impl<R: Runtime> CircuitBreaker<R> {
     /// Runs a call like [`run`](Self::run), but counts an error as a failure only if `is_failure` returns `true`. Any
     /// other error counts as a success, since the service did respond.
     ///
+    /// Two rules apply to the errors of mtaio's HTTP clients, here and in
+    /// [`breaker_with`](super::Builder::breaker_with):
+    ///
+    /// - If the predicate calls [`is_outage`](crate::Retryable::is_outage) on an error of the
+    ///   request's own body, the call counts neither as a failure nor as a success.
+    /// - A boxed error isn't retryable if its `POST` may have arrived. Inside the predicate it is,
+    ///   like the bare error, so `is_retryable()` counts a lost `POST`. Don't keep that result to
+    ///   decide on a retry.
+    ///
     /// # Cancel safety
     ///
     /// The same as [`run`](Self::run).

@@ -1,7 +1,7 @@
 //! One attempt: calls the user's function once an endpoint has admitted it, and reports the outcome.
 
 use std::any::type_name;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::policy::progress::{Observed, Progress, Queued};
 use crate::policy::retry::Verdict;
 use crate::policy::stage::{Attempt, Next, Stage};
 use crate::policy::stream::Handover;
-use crate::retryable::blame;
+use crate::retryable::{blame, stall};
 use crate::time::{Elapsed, timeout};
 
 /// The user's function and its endpoints, inside all stages of the policy.
@@ -59,7 +59,12 @@ where
             let Some(admitted) = admitted.inspect_err(|_| log::rejected())? else { continue };
             let mut sending = Sending::start(route, admitted, began);
             let (f, value) = (f.clone(), Arc::clone(&sending.member.value));
-            let call = pin!(Call(move |attempt| f(value, attempt)).call(attempt));
+            let mut call = pin!(Call(move |attempt| f(value, attempt)).call(attempt));
+            let call = poll_fn(|cx| {
+                let (polled, is_stalled) = stall::observe(|| call.as_mut().poll(cx));
+                sending.is_stalled = is_stalled;
+                polled
+            });
             let call = Observed::new(call, &mut sending.progress);
             let result = match route.list.settings.timeout {
                 Some(limit) => timeout(&route.list.rt, limit, call).await.unwrap_or_else(timed_out),
@@ -145,6 +150,8 @@ struct Sending<'a, V> {
     permits: Permits<'a>,
     _in_flight: InFlight<'a>,
     progress: Progress,
+    /// Whether the latest poll has reported a stalled connect.
+    is_stalled: bool,
     number: u32,
     /// From this time on, the attempt has run for as long as it had waited. If the policy's timeout drops it earlier,
     /// the wait is to blame rather than the endpoint.
@@ -164,6 +171,7 @@ impl<'a, V> Sending<'a, V> {
             permits,
             _in_flight: in_flight,
             progress: Progress::default(),
+            is_stalled: false,
             number,
             fair_from: sent_at + (sent_at - began),
         }
@@ -202,6 +210,8 @@ impl<V> Drop for Sending<'_, V> {
         self.route.failed(&self.member.health);
         if self.progress.is_excused {
             admission.report(Evidence::None);
+        } else if self.is_stalled {
+            admission.report(Evidence::Outage);
         } else if self.route.list.rt.now() >= self.fair_from {
             self.route.dropped(self.number, admission);
         } else {

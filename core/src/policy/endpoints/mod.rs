@@ -55,6 +55,7 @@ use crate::format::{clone_fields, debug_shows};
 /// | fails with any other retryable error | moves on | is the last choice for 1 s |
 /// | is overtaken by a hedge | returns the hedge's result | counts a failure |
 /// | is cancelled by the caller | ends | counts it as [abandoned](EndpointStats::abandoned), which never ejects it |
+/// | is cancelled after `mtaio-hyper` has had no connection for 5 s | ends | counts a failure |
 ///
 /// If the policy has no retry, every error is an outage. The policy's own circuit breaker ignores the errors of these
 /// calls, because one failing endpoint must not block the others.

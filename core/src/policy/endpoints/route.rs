@@ -108,6 +108,20 @@ impl<V> Route<V> {
         lock(&self.state).find(endpoint).map_or(0, |tried| tried.tries)
     }
 
+    /// The endpoints that the call could move on to now without trying one twice.
+    pub(super) fn untried(&self) -> Vec<Arc<V>> {
+        let members = self.list.members();
+        if !self.choose(&members).is_fresh() {
+            return Vec::new();
+        }
+
+        let now = self.list.rt.now();
+        let is_untried = |Member { health, .. }: &&Member<V>| {
+            self.tries(health) == 0 && health.status().paused_until <= now
+        };
+        members.iter().filter(is_untried).map(|member| Arc::clone(&member.value)).collect()
+    }
+
     /// The end of the delay that `endpoint` has requested from this call.
     pub(super) fn not_before(&self, endpoint: &Health) -> Instant {
         lock(&self.state).find(endpoint).map_or(Instant::ZERO, |tried| tried.not_before)

@@ -1,4 +1,4 @@
-//! Failover for a call that may only be sent once, and that can tell at any time whether it has been.
+//! Failover for a call that can tell at any time whether it has been sent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,8 +30,12 @@ impl Unsent {
     }
 }
 
+/// Returns the endpoints that a call could move on to now.
+type Untried<V> = Box<dyn Fn() -> Vec<Arc<V>> + Send + Sync>;
+
 impl<V: Send + Sync + 'static> Endpoints<V> {
-    /// Like [`run_once_with`](Self::run_once_with), but `is_unsent` needs no error. `mtaio-http` uses it.
+    /// Like [`run_once_with`](Self::run_once_with), but `is_unsent` needs no error, and the call
+    /// may allow retries and hedges too. `mtaio-http` uses it.
     ///
     /// If the policy has a retry, the call also moves on when it times out unsent, and each endpoint gets the whole
     /// timeout. These moves count neither as attempts nor against the retry budget.
@@ -43,23 +47,35 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     pub fn run_until_sent<S, F, C, T, E>(
         &self,
         policy: &Policy<S>,
+        first: Attempt,
         is_unsent: Box<dyn Fn() -> bool + Send + Sync>,
         f: F,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
         S: Stage<T, E>,
-        F: FnOnce(Arc<V>, Attempt) -> C + Clone + Send,
+        F: FnOnce(Arc<V>, Untried<V>) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
         async move {
             let stage = &policy.stage;
             let (list, is_stream) = (Arc::clone(&self.0), stage.handover().is_some());
-            let mut route = Route::new(list, stage.call_context().cost, is_stream, true);
+            let mut route = Route::new(list, stage.call_context().cost, is_stream, first.is_only());
             route.unsent = Some(Unsent { is_unsent, has_retry: AtomicBool::new(false) });
             let route = Arc::new(route);
             let is_unsent = |_: &E| route.unsent.as_ref().is_some_and(Unsent::is_unsent);
+            let f = |value, _attempt| {
+                // Weak, so that a request that outlives the call doesn't keep its attempts open.
+                let route = Arc::downgrade(&route);
+                f(
+                    value,
+                    Box::new(move || {
+                        route.upgrade().map_or_else(Vec::new, |route| route.untried())
+                    }),
+                )
+            };
+
             let attempts = Attempts { route: &route, stage, is_unsent: &is_unsent, f };
-            let result = stage.call(Attempt::ONLY, attempts).await;
+            let result = stage.call(first, attempts).await;
             route.finish(result.as_ref().err().and_then(PolicyError::elapsed));
             result
         }

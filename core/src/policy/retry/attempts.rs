@@ -416,7 +416,7 @@ where
             let mut attempts = Attempts::begin(retry, attempt.is_only());
             // Stop an inner hedge from making a second call if the caller has disabled hedging.
             attempts.attempt = attempts.attempt.within(attempt);
-            if let Some(route) = attempt.is_only().then(|| next.call_context().route).flatten() {
+            if let Some(route) = next.call_context().route {
                 route.enter_retry();
             }
             // The error of the last attempt that no inner stage rejected.

@@ -19,7 +19,7 @@ impl Verdict {
     /// Returns the verdict that a [`Retryable`] error asks for. A [`retry_after`](Retryable::retry_after) of zero is
     /// ignored.
     pub fn of<E: Retryable + ?Sized>(error: &E) -> Self {
-        blame::note(error.is_service_at_fault());
+        blame::note(error.is_service_at_fault(), || error.is_outage());
         match error.retry_after() {
             _ if !error.is_retryable() => Self::Stop,
             // Ignore a zero delay, which would disable the backoff.
@@ -128,8 +128,10 @@ impl<E: Retryable> Classify<E> for OnlyRetryable {
     }
 
     fn is_outage(&self, error: &E) -> bool {
-        blame::note(error.is_service_at_fault());
-        error.is_outage()
+        let is_outage = error.is_outage();
+        blame::note(error.is_service_at_fault(), || is_outage);
+        blame::excuse_if_blameless();
+        is_outage
     }
 }
 
