@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::mem;
 use std::ops::Range;
+use std::sync::{Mutex, MutexGuard};
 
 use mtaio_runtime::Instant;
 
@@ -16,20 +17,23 @@ use super::single_flight::Flights;
 use super::stale::Pauses;
 use super::stats::CacheStats;
 use super::tags::Tags;
-use crate::sync::{Held, Lock, shrunk_to};
+use crate::sync::{lock, shrunk_to};
 
 /// Shards are aligned to cache lines to avoid false sharing.
+///
+/// User code and scans of all entries run under the lock, so it must put waiting threads to sleep.
+/// A panic in that code leaves the entries consistent, so poisoning is ignored.
 #[repr(align(64))]
-pub(crate) struct Shard<K, V>(Lock<Entries<K, V>>);
+pub(crate) struct Shard<K, V>(Mutex<Entries<K, V>>);
 
 impl<K, V> Shard<K, V> {
     pub(crate) const fn new(entries: Entries<K, V>) -> Self {
-        Self(Lock::new(entries))
+        Self(Mutex::new(entries))
     }
 
     #[inline]
-    pub(crate) fn lock(&self) -> Held<'_, Entries<K, V>> {
-        self.0.lock()
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Entries<K, V>> {
+        lock(&self.0)
     }
 }
 

@@ -2,7 +2,7 @@ use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hash};
 use std::mem;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
@@ -18,7 +18,7 @@ use super::single_flight::Flight;
 use crate::config::ConfigError;
 use crate::contain::discard;
 use crate::format::debug_shows;
-use crate::sync::{Held, KeyedState};
+use crate::sync::KeyedState;
 
 /// A bounded in-memory cache with a time to live, a choice of eviction policies, and request coalescing.
 ///
@@ -192,7 +192,13 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     //
     // A separate function, because inlining it would take registers from the fast path.
     #[inline(never)]
-    fn insert_locked(&self, hash: u32, key: K, value: V, mut entries: Held<'_, Entries<K, V>>) {
+    fn insert_locked(
+        &self,
+        hash: u32,
+        key: K,
+        value: V,
+        mut entries: MutexGuard<'_, Entries<K, V>>,
+    ) {
         let now = self.now_to_insert(&entries, None);
         let lifetime = entries.expiry.start(&self.rt, now, None);
         entries.insert(New { hash, key, value, weight: 1, lifetime, tags: Vec::new() }, now);
@@ -332,7 +338,7 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
         hash: u32,
         key: &K,
         ttl: Ttl,
-    ) -> (Held<'_, Entries<K, V>>, Instant) {
+    ) -> (MutexGuard<'_, Entries<K, V>>, Instant) {
         let mut entries = self.lock(shard);
         let now = self.now_to_insert(&entries, ttl);
         if self.notifier.is_some() {
@@ -400,7 +406,7 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     #[inline(never)]
     fn read_checked<Q: Eq + ?Sized, T>(
         &self,
-        mut entries: Held<'_, Entries<K, V>>,
+        mut entries: MutexGuard<'_, Entries<K, V>>,
         shard: usize,
         hash: u32,
         key: &Q,
@@ -479,7 +485,7 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
 
     /// Locks a shard. Panics if called from a closure that runs under a shard lock.
     #[inline(always)]
-    pub(super) fn lock(&self, shard: usize) -> Held<'_, Entries<K, V>> {
+    pub(super) fn lock(&self, shard: usize) -> MutexGuard<'_, Entries<K, V>> {
         refuse_reentry(&self.shards);
         self.shards[shard].lock()
     }
@@ -524,7 +530,7 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
 
     /// Unlocks a shard, then reports the removed entries to the listener and drops them.
     #[inline]
-    pub(super) fn finish(&self, mut entries: Held<'_, Entries<K, V>>) {
+    pub(super) fn finish(&self, mut entries: MutexGuard<'_, Entries<K, V>>) {
         if entries.removed.is_empty() && entries.flights.void_keys.is_empty() {
             return;
         }
