@@ -53,6 +53,13 @@ impl<K, V> Caller<K, V> {
         }
     }
 
+    /// Ends the flight with a value that this caller found in the cache. One of its tags may have
+    /// been invalidated since, so the callers that joined after an invalidation look again.
+    pub(super) fn end_with_cached(&mut self, value: V) {
+        self.member.flight.exclude_late_callers();
+        self.end(Arc::new(Ok(Some(value))));
+    }
+
     /// Records the finished load in the stats, and returns whether its outcome applies to the other callers too. If so,
     /// removes the flight from the shard's table.
     fn report_end(&mut self, has_value: bool, has_failed: bool) -> bool {

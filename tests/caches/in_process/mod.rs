@@ -26,6 +26,7 @@ mod settings;
 mod slow_loads;
 mod soft_timeout;
 mod stage;
+mod tag_races;
 mod tags;
 mod thread_stress;
 mod yielding;
