@@ -59,7 +59,7 @@ impl Tracking {
     /// If tracking is unavailable, reports that changes may have been missed.
     pub(crate) fn invalidate_if_untracked(&self) {
         if self.is_on() && !self.is_reported() {
-            self.lost();
+            self.revalidate();
         }
     }
 
@@ -72,7 +72,12 @@ impl Tracking {
         drop(replaced);
     }
 
-    /// Reports that changes may have been missed.
+    /// Reports that changes may have been missed, although no connection was lost.
+    pub(super) fn revalidate(&self) {
+        self.listeners().iter().for_each(Invalidator::revalidate);
+    }
+
+    /// Reports that the connection was lost.
     pub(super) fn lost(&self) {
         for listener in &*self.listeners() {
             listener.lost();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{join, join_all};
 use mtaio::cache::{CacheNode, DistributedCache, Invalidation, LayeredCache, LayeredCacheBuilder};
+use mtaio::monitor::{Page, Registry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::net::{Link, Net};
@@ -162,6 +163,33 @@ fn an_expiry_after_a_lost_connection_proves_nothing() {
         rt.sleep(2 * TTL).await;
         assert_eq!(fallback(&cache, 0).await, None);
     });
+}
+
+#[test]
+fn only_a_lost_connection_is_a_problem() {
+    for has_tracking in [true, false] {
+        Sim::run(0, |rt| async move {
+            let (net, _) = start(&rt, has_tracking);
+            let cache = instance(&net, "a").build().unwrap();
+            let registry = Registry::new();
+            let watched = cache.clone();
+            registry.watch("users", move || watched.clone()).unwrap();
+            let page = Page::new(&rt, "shop", &registry);
+
+            for _ in 0..10 {
+                let problems: Vec<_> = page.problems().iter().map(ToString::to_string).collect();
+                assert_eq!(problems, [""; 0]);
+                cache.get_or_load(&0, async || Ok::<_, ()>(Some(7))).await.unwrap();
+                rt.sleep(ms(700)).await;
+            }
+            assert_eq!(cache.stats().losses, 0);
+
+            net.host("redis").crash();
+            cache.get(&2).await.unwrap_err();
+            assert!(cache.stats().losses > 0);
+            assert!(page.problems().iter().any(|problem| problem.to_string().contains("lost")));
+        });
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod cancelled_writes;
 mod cleared;
 mod coherence;
 mod corrupt_data;
+mod counters;
 mod deadlines;
 mod deferred_writes;
 mod failures;

@@ -1,6 +1,6 @@
 use std::hash::Hash;
 use std::mem;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -83,7 +83,9 @@ pub struct LayeredCache<K, V, R: Runtime = DynRuntime>(
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LayeredStats {
-    /// The near cache's counters. `loads` includes both loads from the origin and node reads that found a value.
+    /// The near cache's counters. `loads` counts the keys that were loaded from the origin or found on
+    /// the nodes, and `load_failures` those whose loader failed, panicked or was dropped. Serving an
+    /// old value counts as neither.
     pub local: CacheStats,
     /// The distributed cache's counters, which include calls made through its other handles.
     pub remote: DistributedStats,
@@ -105,13 +107,21 @@ pub(super) struct Inner<K, V, R: Runtime> {
     pub(super) keeps_writes: bool,
     /// How long to keep a value that could not be written to the nodes.
     pub(super) keep_unwritten: Option<Duration>,
-    /// The counters that neither layer tracks itself.
-    pub(super) stats: Mutex<LayeredStats>,
-    /// How many times a connection was lost. Values read before the latest loss may be outdated.
-    pub(super) losses: AtomicU64,
+    pub(super) counts: Mutex<Counts>,
+    /// How many times changes may have been missed. Values read in an earlier epoch may be outdated.
+    pub(super) epoch: AtomicU64,
     pub(super) refresh: RefreshSettings,
     pub(super) refreshing: Refreshing<K>,
     pub(super) suspects: Suspects<K>,
+}
+
+/// The counters that neither layer tracks itself. To the near cache, every miss is a load, even one
+/// that ends with an old value.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) loads: u64,
+    pub(super) load_failures: u64,
+    pub(super) unkept: u64,
 }
 
 impl<K: 'static, V: 'static, R: Runtime> LayeredCache<K, V, R> {
@@ -122,10 +132,17 @@ impl<K: 'static, V: 'static, R: Runtime> LayeredCache<K, V, R> {
 
     /// Returns the counters of this cache.
     pub fn stats(&self) -> LayeredStats {
-        let local = self.0.local.stats();
+        let Counts { loads, load_failures, unkept } = *lock(&self.0.counts);
+        let local = CacheStats { loads, load_failures, ..self.0.local.stats() };
         let remote = self.0.remote.stats();
-        let losses = self.0.losses.load(Ordering::Acquire);
-        LayeredStats { local, remote, losses, ..*lock(&self.0.stats) }
+        let mut stats = LayeredStats { local, remote, unkept, ..LayeredStats::default() };
+
+        for source in &self.0.invalidations {
+            let settled = source.mailbox.settled();
+            stats.invalidations += settled.invalidations;
+            stats.losses += settled.losses;
+        }
+        stats
     }
 }
 
@@ -282,8 +299,8 @@ impl<K: 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     }
 }
 
-/// Calls a function when a write to the nodes ends, even if its future is dropped.
-struct AtEnd<F: Fn()>(F);
+/// Calls a function when an operation ends, even if its future is dropped.
+pub(super) struct AtEnd<F: Fn()>(pub(super) F);
 
 impl<F: Fn()> Drop for AtEnd<F> {
     fn drop(&mut self) {

@@ -10,7 +10,6 @@ use super::layered_cache::Inner;
 use crate::cache::expiry::Lifetime;
 use crate::cache::node::{Invalidation, Invalidations};
 use crate::contain::contain;
-use crate::sync::lock;
 
 #[derive(Clone)]
 pub(super) struct Near<V> {
@@ -77,7 +76,6 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     fn apply_pending(&self, invalidations: &Invalidations) {
         let (arrived, end) = invalidations.mailbox.unsettled();
         for arrival in arrived {
-            lock(&self.stats).invalidations += 1;
             match arrival.invalidation {
                 Invalidation::Key(key) => self.forget(&key, arrival.at),
                 Invalidation::All if arrival.is_only_keys && self.has_suspects() => {
@@ -160,7 +158,7 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     /// from an older epoch expires when it is read.
     #[inline]
     pub(super) fn epoch(&self) -> u64 {
-        self.losses.load(Ordering::Acquire)
+        self.epoch.load(Ordering::Acquire)
     }
 
     /// Starts a new epoch. If the nodes are unreachable, older values may still be served for a while after `lost_at`.
@@ -172,7 +170,7 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
         if let Some(keep) = self.settings.keep_near_while_unreachable {
             self.keep_until(lost_at + keep);
         }
-        self.losses.fetch_add(1, Ordering::AcqRel);
+        self.epoch.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Allows currently valid values to be served during an outage, up to `until` or their expiry, whichever comes

@@ -36,6 +36,7 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::hash::Hash;
 use std::iter;
+use std::mem;
 use std::slice;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -45,7 +46,7 @@ use mtaio_runtime::{Coop, Instant, Runtime};
 
 use super::builder::LayeredSettings;
 use super::error::LayeredError;
-use super::layered_cache::{Inner, LayeredCache};
+use super::layered_cache::{AtEnd, Inner, LayeredCache};
 use super::near::Near;
 use crate::cache::codec::Kind;
 use crate::cache::distributed::{Fetched, Gap, Hit, Put};
@@ -243,7 +244,9 @@ where
 
     /// Builds the near entry for a reply to a request that was sent in `epoch`.
     fn near_entry(&self, key: &K, fetched: Fetched<V>, epoch: u64) -> Result<Near<V>, Gap> {
-        Ok(self.skip_cache_if_no_ttl(key, self.near_of(&mut fetched?, epoch)))
+        let near = self.near_of(&mut fetched?, epoch);
+        lock(&self.counts).loads += 1;
+        Ok(self.skip_cache_if_no_ttl(key, near))
     }
 
     /// Moves the value of `hit` into a near entry.
@@ -381,6 +384,8 @@ where
             return Ok(filled);
         }
         let begun = self.remote.runtime().now();
+        let count = missing.len() as u64;
+        let failure_guard = AtEnd(|| lock(&self.counts).load_failures += count);
         let values = load(missing.clone()).await.map(|loaded| {
             let mut values = HashMap::with_hasher(self.local.hasher.clone());
             for (key, value) in loaded {
@@ -399,6 +404,9 @@ where
                 return Err(LayeredError::Failed(Arc::new(error)));
             }
         };
+        mem::forget(failure_guard);
+        lock(&self.counts).loads += count;
+
         let loaded = missing.into_iter().map(|key| {
             let value = values.remove(&key);
             (key, value)
@@ -474,7 +482,7 @@ where
                 }
             };
             if ttl.is_zero() && value.is_some() {
-                lock(&self.stats).unkept += 1;
+                lock(&self.counts).unkept += 1;
             }
             let stored = match write_back {
                 WriteBack::Stored => self.written(self.remote_ttl_of(&value), sent),

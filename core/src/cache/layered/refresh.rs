@@ -335,19 +335,18 @@ where
             written = remote.put("refresh", fill).await.swap_remove(0);
         }
         if !matches!(written, Ok(true)) {
-            lock(&cache.stats).unkept += 1;
+            lock(&cache.counts).unkept += 1;
         }
         written.map(drop).map_err(log_failure)
     }
 
     fn record(&self, has_succeeded: bool) {
-        let local = &self.cache.local;
-        let (shard, _) = local.locate(&self.key);
+        let Self { cache, key, .. } = self;
         if has_succeeded {
-            local.lock(shard).counts.loads += 1;
+            lock(&cache.counts).loads += 1;
         } else {
-            local.lock(shard).counts.load_failures += 1;
-            local.pause_reloads(&self.key);
+            lock(&cache.counts).load_failures += 1;
+            cache.local.pause_reloads(key);
         }
     }
 }

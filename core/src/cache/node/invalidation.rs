@@ -96,16 +96,27 @@ impl Invalidator {
         self.tell(Invalidation::All);
     }
 
-    /// Reports that changes may have been missed because the connection was lost. Call this when you notice the loss.
-    /// Call it again after reconnecting, once changes are being reported again but before anything is read.
+    /// Reports that changes may have been missed because the connection was lost. Call this when you notice the loss,
+    /// and [`revalidate`](Self::revalidate) after reconnecting.
     pub fn lost(&self) {
         self.tell(Invalidation::Lost);
+    }
+
+    /// Reports that changes may have been missed although nothing has failed. The stream yields
+    /// [`Lost`](Invalidation::Lost), but a cache doesn't count it among its
+    /// [`losses`](crate::cache::LayeredStats::losses), which monitoring lists as a problem.
+    ///
+    /// Call this for each new connection, once changes are being reported but before anything is read.
+    pub fn revalidate(&self) {
+        if let Some(mailbox) = self.0.0.upgrade() {
+            mailbox.put(Invalidation::Lost, Occasion::Routine);
+        }
     }
 
     /// Sends an invalidation.
     pub fn tell(&self, invalidation: Invalidation) {
         if let Some(mailbox) = self.0.0.upgrade() {
-            mailbox.put(invalidation, false);
+            mailbox.put(invalidation, Occasion::Event);
         }
     }
 
@@ -130,7 +141,7 @@ impl Stream for Invalidations {
 impl Drop for End {
     fn drop(&mut self) {
         if let Some(mailbox) = self.0.upgrade() {
-            mailbox.put(Invalidation::Lost, true);
+            mailbox.put(Invalidation::Lost, Occasion::End);
         }
     }
 }
@@ -162,6 +173,25 @@ struct Buffer {
     /// The sequence number of the first pending invalidation.
     first: u64,
     has_ended: bool,
+    settled: Settled,
+}
+
+/// Counts the invalidations that have been applied, no matter by how many threads.
+#[derive(Clone, Copy, Default)]
+pub(in crate::cache) struct Settled {
+    pub(in crate::cache) invalidations: u64,
+    pub(in crate::cache) losses: u64,
+}
+
+/// Why an invalidation is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    /// Something has changed or failed.
+    Event,
+    /// Nothing is known to have changed or failed.
+    Routine,
+    /// The last sender was dropped.
+    End,
 }
 
 #[derive(Clone)]
@@ -171,6 +201,8 @@ pub(in crate::cache) struct Arrival {
     pub(in crate::cache) at: Instant,
     /// Whether it is a `Key`, or an `All` that replaces nothing but keys.
     pub(in crate::cache) is_only_keys: bool,
+    /// Whether it reports a lost connection.
+    is_loss: bool,
 }
 
 impl Mailbox {
@@ -179,7 +211,8 @@ impl Mailbox {
         self.clock.get_or_init(|| DynRuntime::new(rt));
     }
 
-    fn put(&self, invalidation: Invalidation, is_last: bool) {
+    fn put(&self, invalidation: Invalidation, occasion: Occasion) {
+        let is_last = occasion == Occasion::End;
         let mut at = self.clock.get().map_or(Instant::ZERO, Runtime::now);
         let mut buffer = lock(&self.buffer);
         let waiting = buffer.waiting.len();
@@ -193,7 +226,8 @@ impl Mailbox {
             at = at.min(earlier.at);
             is_only_keys &= earlier.is_only_keys;
         }
-        buffer.waiting.push_back(Arrival { invalidation, at, is_only_keys });
+        let is_loss = invalidation == Invalidation::Lost && occasion != Occasion::Routine;
+        buffer.waiting.push_back(Arrival { invalidation, at, is_only_keys, is_loss });
         self.remove(&mut buffer, replaced);
         buffer.has_ended |= is_last;
         drop(buffer);
@@ -227,7 +261,15 @@ impl Mailbox {
         let mut buffer = lock(&self.buffer);
         let count = usize::try_from(end.saturating_sub(buffer.first)).unwrap_or(usize::MAX);
         let count = count.min(buffer.waiting.len());
+
+        let losses = buffer.waiting.range(..count).filter(|arrival| arrival.is_loss).count();
+        buffer.settled.invalidations += count as u64;
+        buffer.settled.losses += losses as u64;
         self.remove(&mut buffer, count);
+    }
+
+    pub(in crate::cache) fn settled(&self) -> Settled {
+        lock(&self.buffer).settled
     }
 
     /// Takes the next invalidation, or returns `None` at the end of the stream.
