@@ -94,6 +94,19 @@ impl Envelope {
         Err("another codec wrote it: increment the schema version when the codec changes".into())
     }
 
+    /// Whether `new` only renews `old`: the same write, with another expiry. Tag generations are
+    /// extended this way.
+    pub(in crate::cache) fn is_renewal(old: &[u8], new: &[u8]) -> bool {
+        let identity = |bytes| {
+            let body = <[u8]>::split_last_chunk::<8>(bytes)?.0;
+            let fields = body.strip_prefix(&[b'm', b't', FORMAT])?;
+            let (key, Opened { envelope, stamps, payload }) = Fields(fields).parse(body.len())?;
+            let Self { kind, schema, version, expires } = envelope;
+            Some(((key, kind, schema, version.nanos, stamps, &body[payload]), expires))
+        };
+        identity(old).zip(identity(new)).is_some_and(|(old, new)| old.0 == new.0 && old.1 != new.1)
+    }
+
     /// Parses the bytes that a node stores under `key`, and checks them against the reader's schema version.
     pub(in crate::cache) fn open(
         bytes: &[u8],

@@ -4,8 +4,8 @@
 //! generations when it is written, and counts as missing once any of them has changed or disappeared. An invalidation
 //! is therefore a single write, and a node losing a generation never resurrects an old value.
 //!
-//! A generation must outlive its values, so a write extends one that is about to expire. Near caches
-//! can't tell that from an invalidation, so each extension lasts for many times a value's lifetime.
+//! A generation must outlive its values, so a write extends one that is about to expire. Redis reports
+//! that like an invalidation, so each extension lasts for many times a value's lifetime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

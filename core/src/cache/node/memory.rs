@@ -8,6 +8,7 @@ use super::cache_node::{CacheNode, NodeFuture, NodeWrite};
 use super::error::NodeError;
 use super::invalidation::{Invalidation, Invalidations, Invalidator};
 use crate::cache::CacheStats;
+use crate::cache::codec::Envelope;
 use crate::cache::ttl_cache::TtlCache;
 use crate::config::ConfigError;
 use crate::contain::contain;
@@ -93,7 +94,7 @@ impl<R: Runtime> MemoryNode<R> {
     }
 
     /// Returns a stream of the changes that other clients make from now on, with a buffer for `capacity` keys. Expired
-    /// and evicted keys are not reported.
+    /// and evicted keys are not reported, and neither is a cache's extension of a tag's lifetime.
     ///
     /// # Errors
     ///
@@ -129,7 +130,11 @@ impl<R: Runtime> MemoryNode<R> {
         }
         entries.insert_with_ttl(key.into(), value.into(), ttl);
         drop(changing);
-        self.tell(&Invalidation::Key(key.into()));
+
+        // Near caches would take the extension of a tag for its invalidation.
+        if !expected.flatten().is_some_and(|old| Envelope::is_renewal(old, value)) {
+            self.tell(&Invalidation::Key(key.into()));
+        }
         Ok(true)
     }
 
