@@ -15,6 +15,7 @@ use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Sim};
 
 use crate::cache_promises::{Client, check};
+use crate::cache_slow_loads;
 use crate::common::ms;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -68,6 +69,40 @@ fn promises_hold_with_and_without_tracking() {
             check(&rt, ["a", "b"].map(client), has_tracking).await;
         });
     }
+}
+
+#[test]
+fn a_slow_load_is_cached_unless_its_key_changes() {
+    Sim::run(0, |rt| async move {
+        let (net, _) = start(&rt, true);
+        let connect = || {
+            let node = node(&net, "api", "");
+            let invalidations = node.invalidations(1_000).ok();
+            (node, invalidations)
+        };
+        cache_slow_loads::check(&rt, connect).await;
+    });
+}
+
+#[test]
+fn a_load_that_cannot_check_the_server_for_too_long_is_not_stored() {
+    Sim::run(0, |rt| async move {
+        let (net, _) = start(&rt, true);
+        let [a, b] = ["a", "b"].map(|name| instance(&net, name).build().unwrap());
+        let load = async || {
+            net.partition(["a"], ["redis"]);
+            b.remove(&0).await.unwrap();
+            rt.sleep(10 * KEEP_REMOVALS).await;
+            net.heal();
+            rt.sleep(10 * KEEP_REMOVALS).await;
+            Ok::<_, ()>(Some(7))
+        };
+        a.get_or_load(&0, load).await.unwrap();
+        assert_eq!(b.get(&0).await.ok(), Some(None));
+
+        a.get_or_load(&0, async || Ok::<_, ()>(Some(8))).await.unwrap();
+        assert_eq!(b.get(&0).await.ok(), Some(Some(8)), "the next load should be stored");
+    });
 }
 
 #[test]

@@ -8,6 +8,8 @@ mod common;
 
 #[path = "../../../tests/caches/shared/promises.rs"]
 mod cache_promises;
+#[path = "../../../tests/caches/shared/slow_loads.rs"]
+mod cache_slow_loads;
 mod caches;
 mod connect;
 #[cfg(feature = "streams")]

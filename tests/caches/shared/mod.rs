@@ -29,6 +29,7 @@ mod refresh;
 mod scripted;
 mod short_deadlines;
 mod skewed;
+mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;

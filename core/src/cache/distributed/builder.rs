@@ -168,6 +168,9 @@ impl<K: 'static, V: 'static, KC, VC> DistributedCacheBuilder<K, V, KC, VC> {
 
     /// Sets how long the nodes keep the tombstone of a removed key. Set it longer than a node can be down, or that node
     /// may resurrect the old value. Default: 60 s.
+    ///
+    /// A slow load of a [`LayeredCache`](crate::cache::LayeredCache) looks for tombstones four times
+    /// per period; see `mtaio::guide::shared_caches#slow-loads`.
     pub const fn keep_removals(mut self, period: Duration) -> Self {
         self.settings.keep_removals = period;
         self

@@ -1,13 +1,13 @@
 //! Tells values that merely expired from those that were replaced, removed, cleared or invalidated.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use mtaio_runtime::Runtime;
 
 use super::distributed_cache::DistributedCache;
-use super::error::DistributedError;
-use super::read::Read;
-use crate::cache::codec::Envelope;
+use super::error::{DistributedError, QuorumError};
+use super::read::{Gap, Read};
+use crate::cache::codec::{Envelope, Version};
 
 /// A value that the nodes had, and whose time to live has run out.
 pub(in crate::cache) struct Suspect<'a, K, V> {
@@ -41,16 +41,11 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
             ranges.push(start..keys.len());
         }
         // The marker is read last, since `clear` writes it before it removes any tombstone.
-        let mark_key = replicas.mark_key();
-        keys.push(mark_key.clone());
+        keys.push(replicas.mark_key());
         let mut reads = replicas.read_many(&keys).await;
-
-        let Some(Ok(Read::Nothing(mark))) = reads.pop() else {
+        let Some(cleared) = self.cleared_at(reads.pop()) else {
             return Ok(vec![None; suspects.len()]);
         };
-        let schema = replicas.settings.schema;
-        let mark = mark.tombstone().and_then(|mark| Envelope::open(mark, &mark_key, schema).ok());
-        let cleared = mark.map_or(0, |mark| mark.envelope.version.nanos);
 
         let now = replicas.rt.wall_clock();
         let verdicts = suspects.iter().zip(ranges).map(|(suspect, range)| {
@@ -69,8 +64,42 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
                     Read::Nothing(_) => false,
                 };
             }
-            Some(is_unchanged && cleared <= suspect.seen)
+            Some(is_unchanged && cleared.nanos <= suspect.seen)
         });
         Ok(verdicts.collect())
+    }
+
+    /// Returns for each lease whether the nodes show a trace of a later change, or `None` if they
+    /// could not be read.
+    pub(in crate::cache) async fn are_revoked(&self, gaps: &[&Gap]) -> Vec<Option<bool>> {
+        let replicas = &self.0.replicas;
+        let mut keys: Vec<_> = gaps.iter().map(|gap| gap.key.clone()).collect();
+        keys.push(replicas.mark_key());
+        let mut reads = replicas.read_many(&keys).await;
+        let cleared = self.cleared_at(reads.pop());
+
+        let verdicts = gaps.iter().zip(&reads).map(|(gap, read)| {
+            let entry = match read.as_ref().ok()? {
+                Read::Newest(newest) => Some(&*newest.bytes),
+                Read::Nothing(had) => had.tombstone(),
+            };
+            Some(entry.is_some() && entry != gap.entry() || cleared? > gap.version)
+        });
+        verdicts.collect()
+    }
+
+    /// If a lease is for replacing an entry that expires, returns how long that had left to live.
+    pub(in crate::cache) fn ttl_left(&self, gap: &Gap) -> Option<Duration> {
+        let opened =
+            Envelope::open(gap.entry()?, &gap.key, self.0.replicas.settings.schema).ok()?;
+        opened.envelope.expires.left(UNIX_EPOCH + Duration::from_nanos(gap.version.nanos))
+    }
+
+    /// Interprets a read of the `clear` marker. Without a marker, the result precedes all writes.
+    fn cleared_at(&self, read: Option<Result<Read, QuorumError>>) -> Option<Version> {
+        let replicas = &self.0.replicas;
+        let Read::Nothing(had) = read?.ok()? else { return None };
+        let open = |mark| Envelope::open(mark, &replicas.mark_key(), replicas.settings.schema).ok();
+        Some(had.tombstone().and_then(open).map(|mark| mark.envelope.version).unwrap_or_default())
     }
 }

@@ -63,6 +63,16 @@ impl Gap {
         Self { key: self.key.clone(), version: self.version, had: Had::default() }
     }
 
+    /// Whether the nodes had no entry at all, not even a tombstone.
+    pub(in crate::cache) const fn is_empty(&self) -> bool {
+        self.had.others.is_none()
+    }
+
+    /// The newest entry that the nodes had.
+    pub(super) fn entry(&self) -> Option<&[u8]> {
+        self.had.others.as_deref()
+    }
+
     /// Whether the key was removed or invalidated by tag, as far as the nodes still know.
     pub(in crate::cache) const fn is_invalidated(&self) -> bool {
         self.had.others.is_some()

@@ -46,7 +46,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     /// write to the nodes that hold the tag.
     ///
     /// A value that is being loaded during the call is not cached, provided the processes' clocks differ by less than
-    /// the load's duration.
+    /// the load's duration, and the load takes less than ten times the default time to live.
     ///
     /// # Errors
     ///

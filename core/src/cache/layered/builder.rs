@@ -10,6 +10,7 @@ use super::expired::Suspects;
 use super::layered_cache::{Inner, LayeredCache};
 use super::near::Near;
 use super::refresh::RefreshSettings;
+use super::watch::Watches;
 use crate::cache::distributed::DistributedCache;
 use crate::cache::eviction::Eviction;
 use crate::cache::node::Invalidations;
@@ -323,6 +324,7 @@ where
             refresh,
             refreshing,
             suspects,
+            watches: Watches::default(),
         });
         let task = inner.watch_expiries().map(|task| Arc::new(Mutex::new(task)));
         Ok(LayeredCache(inner, task))

@@ -1,4 +1,4 @@
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 use std::mem;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -10,6 +10,7 @@ use super::builder::{LayeredCacheBuilder, LayeredSettings};
 use super::expired::Suspects;
 use super::near::Near;
 use super::refresh::{RefreshSettings, Refreshing};
+use super::watch::Watches;
 use crate::cache::CacheStats;
 use crate::cache::codec::Kind;
 use crate::cache::distributed::{
@@ -50,7 +51,8 @@ use crate::sync::lock;
 ///
 /// If a key is changed during its load, by any process, the loaded value is not written to the nodes either,
 /// since it may be older than the change. So change the origin first, and then [`remove`](Self::remove) the
-/// key or [`insert`](Self::insert) the new value.
+/// key or [`insert`](Self::insert) the new value. For loads that take minutes, see
+/// `mtaio::guide::shared_caches#slow-loads`.
 ///
 /// # Examples
 ///
@@ -113,6 +115,7 @@ pub(super) struct Inner<K, V, R: Runtime> {
     pub(super) refresh: RefreshSettings,
     pub(super) refreshing: Refreshing<K>,
     pub(super) suspects: Suspects<K>,
+    pub(super) watches: Watches,
 }
 
 /// The counters that neither layer tracks itself. To the near cache, every miss is a load, even one
@@ -288,12 +291,13 @@ where
     }
 }
 
-impl<K: 'static, V: 'static, R: Runtime> Inner<K, V, R> {
+impl<K: Hash + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     async fn write(
         &self,
         operation: &'static str,
         put: Put<'_, K, V>,
     ) -> Result<(), DistributedError> {
+        self.watches.change(self.local.hasher.hash_one(put.key));
         let put = Put { is_repeated: self.keep_unwritten.is_some(), ..put };
         self.remote.put(operation, vec![put]).await.into_iter().try_for_each(|made| made.map(drop))
     }

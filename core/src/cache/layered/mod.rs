@@ -7,6 +7,7 @@ mod layered_cache;
 mod near;
 mod read;
 mod refresh;
+mod watch;
 
 pub use self::builder::{LayeredCacheBuilder, LayeredSettings};
 pub use self::error::LayeredError;

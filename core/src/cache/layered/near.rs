@@ -1,12 +1,13 @@
 //! Near-cache entries and their coherence: a value that was changed elsewhere is no longer served.
 
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mtaio_runtime::{Instant, Runtime};
 
 use super::layered_cache::Inner;
+use super::watch::Report;
 use crate::cache::expiry::Lifetime;
 use crate::cache::node::{Invalidation, Invalidations};
 use crate::contain::contain;
@@ -65,43 +66,58 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     /// source of invalidations.
     #[inline]
     pub(super) fn settle(&self) {
-        for invalidations in &self.invalidations {
+        for (source, invalidations) in self.invalidations.iter().enumerate() {
             if invalidations.mailbox.is_unsettled() {
-                self.apply_pending(invalidations);
+                self.apply_pending(source, invalidations);
             }
         }
     }
 
     #[cold]
-    fn apply_pending(&self, invalidations: &Invalidations) {
+    fn apply_pending(&self, source: usize, invalidations: &Invalidations) {
         let (arrived, end) = invalidations.mailbox.unsettled();
-        for arrival in arrived {
+        let first = end - arrived.len() as u64;
+        for (number, arrival) in (first..).zip(arrived) {
+            let at = arrival.at;
+            if !matches!(arrival.invalidation, Invalidation::Key(_)) {
+                self.watches.doubt_all(at);
+            }
             match arrival.invalidation {
-                Invalidation::Key(key) => self.forget(&key, arrival.at),
+                Invalidation::Key(key) => {
+                    let may_be_expiry = invalidations.may_report_expiry;
+                    self.forget(&key, Report { source, number, at, may_be_expiry });
+                }
                 Invalidation::All if arrival.is_only_keys && self.has_suspects() => {
-                    self.suspect_or_remove_all(arrival.at);
+                    self.suspect_or_remove_all(at);
                 }
                 Invalidation::All => self.local.clear(),
-                Invalidation::Lost => self.start_epoch(arrival.at),
+                Invalidation::Lost => self.start_epoch(at),
             }
         }
         invalidations.mailbox.settle(end);
     }
 
-    /// Removes the near entries affected by a change to this node key, reported at `at`.
-    fn forget(&self, key: &[u8], at: Instant) {
+    /// Removes the near entries affected by a change to this node key.
+    fn forget(&self, key: &[u8], report: Report) {
         if self.remote.is_clear_marker(key) {
-            return self.suspect_all_expired(at);
+            self.watches.doubt_all(report.at);
+            return self.suspect_all_expired(report.at);
         }
         if let Some(tag) = self.remote.tag_of(key) {
             return self.local.invalidate_tag_number(tag);
         }
         match contain(|| self.remote.key_of(key)) {
-            Ok(Some(Ok(key))) => self.suspect_or_remove(key, at),
+            Ok(Some(Ok(key))) => {
+                self.watches.report(self.local.hasher.hash_one(&key), report);
+                self.suspect_or_remove(key, report.at);
+            }
             // It belongs to another namespace.
             Ok(None) => {}
             // The key belongs to this cache but can't be decoded, so any entry could be affected.
-            Ok(Some(Err(_))) | Err(_) => self.local.clear(),
+            Ok(Some(Err(_))) | Err(_) => {
+                self.watches.doubt_all(report.at);
+                self.local.clear();
+            }
         }
     }
 

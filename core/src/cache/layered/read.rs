@@ -27,7 +27,7 @@
 //! - An entry carries the epoch from *before* its request was sent. Losing an invalidation connection starts a new
 //!   epoch, and an entry from an older one is never a near hit.
 //! - A loaded value is only written to the nodes under the [`Gap`] lease from the read that missed, so it doesn't
-//!   overwrite a newer value or a tombstone.
+//!   overwrite a newer value or a tombstone. A [`Watch`] covers loads that outlast those.
 //! - The nodes send no invalidations for a value that they don't have. Such an entry has `until` set, which is measured
 //!   from the start of its load and never extended.
 //! - An entry with a TTL of zero is never cached, not even as a stale value.
@@ -37,6 +37,7 @@ use std::future::Future;
 use std::hash::Hash;
 use std::iter;
 use std::mem;
+use std::pin::pin;
 use std::slice;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -48,6 +49,7 @@ use super::builder::LayeredSettings;
 use super::error::LayeredError;
 use super::layered_cache::{AtEnd, Inner, LayeredCache};
 use super::near::Near;
+use super::watch::Watch;
 use crate::cache::codec::Kind;
 use crate::cache::distributed::{Fetched, Gap, Hit, Put};
 use crate::sync::lock;
@@ -353,10 +355,10 @@ where
         L: IntoIterator<Item = (K, V)>,
     {
         // These share the keys' flights, so they show which keys are invalidated from now on.
-        let watched = if self.has_suspects() { &keys[..] } else { &[] };
-        let leases: Vec<_> = watched.iter().map(|key| self.local.lease(key)).collect();
+        let leased = if self.has_suspects() { &keys[..] } else { &[] };
+        let leases: Vec<_> = leased.iter().map(|key| self.local.lease(key)).collect();
         let mut leases = leases.into_iter();
-        let mut watches = Vec::new();
+        let mut load_leases = Vec::new();
 
         let epoch = self.epoch();
         let fetched = self.remote.fetch_many(&keys).await;
@@ -373,7 +375,7 @@ where
                     Some(near) => filled.push((key, near)),
                     None => {
                         let replaces = matches!(&miss, Miss::NotFound(gap) if gap.is_invalidated());
-                        watches.extend(lease.map(|lease| (lease, replaces)));
+                        load_leases.extend(lease.map(|lease| (lease, replaces)));
                         missing.push(key);
                         misses.push(miss);
                     }
@@ -386,7 +388,9 @@ where
         let begun = self.remote.runtime().now();
         let count = missing.len() as u64;
         let failure_guard = AtEnd(|| lock(&self.counts).load_failures += count);
-        let values = load(missing.clone()).await.map(|loaded| {
+        let watch = Watch::new(self, &missing);
+        let gaps = gaps_of(&misses);
+        let values = watch.during(&gaps, pin!(load(missing.clone()))).await.map(|loaded| {
             let mut values = HashMap::with_hasher(self.local.hasher.clone());
             for (key, value) in loaded {
                 values.entry(key).or_insert(value);
@@ -398,7 +402,7 @@ where
             Err(error) => {
                 missing.iter().for_each(|key| self.local.pause_reloads(key));
                 self.settle();
-                if misses.iter().any(|miss| matches!(miss, Miss::NotFound(_))) {
+                if !gaps.is_empty() {
                     Box::pin(self.check_suspects(&missing)).await;
                 }
                 return Err(LayeredError::Failed(Arc::new(error)));
@@ -411,10 +415,10 @@ where
             let value = values.remove(&key);
             (key, value)
         });
-        let mut loaded = self.store(loaded.collect(), misses, epoch, begun).await;
+        let mut loaded = self.store(loaded.collect(), misses, &watch, epoch, begun).await;
 
         let mut uncached = Vec::new();
-        for ((key, near), (lease, replaces)) in loaded.iter().zip(watches) {
+        for ((key, near), (lease, replaces)) in loaded.iter().zip(load_leases) {
             if near.stored.is_some() && (replaces || !lease.is_valid()) {
                 uncached.push(key.clone());
             }
@@ -443,6 +447,7 @@ where
         &self,
         loaded: Vec<(K, Option<V>)>,
         misses: Vec<Miss>,
+        watch: &Watch<'_, K, V, R>,
         epoch: u64,
         begun: Instant,
     ) -> Vec<(K, Near<V>)> {
@@ -455,12 +460,12 @@ where
                 };
                 Some((place, Put { gap: Some(gap), ..put }))
             });
-        let (places, puts): (Vec<_>, Vec<_>) = puts.unzip();
+        let puts: Vec<_> = puts.collect();
         let sent = self.remote.runtime().now();
-        let written = self.remote.put("fill", puts).await;
+        let written = watch.put("fill", puts).await;
         self.settle();
         let mut write_backs = vec![WriteBack::NotStored; loaded.len()];
-        for (place, written) in places.into_iter().zip(written) {
+        for (place, written) in written {
             write_backs[place] = match written {
                 Ok(true) => WriteBack::Stored,
                 Ok(false) => WriteBack::Superseded,
@@ -493,4 +498,13 @@ where
         });
         near.collect()
     }
+}
+
+/// Returns the leases among `misses`, with their positions.
+fn gaps_of(misses: &[Miss]) -> Vec<(usize, &Gap)> {
+    let gaps = misses.iter().enumerate().filter_map(|(place, miss)| match miss {
+        Miss::NotFound(gap) => Some((place, gap)),
+        Miss::Unreachable => None,
+    });
+    gaps.collect()
 }

@@ -7,6 +7,7 @@ use std::any::type_name;
 use std::collections::HashSet;
 use std::future::Future;
 use std::hash::Hash;
+use std::pin::pin;
 use std::slice;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,6 +18,7 @@ use mtaio_runtime::{Ambient, Coop, Instant, Runtime, RuntimeExt, TaskName};
 use super::error::LayeredError;
 use super::layered_cache::{Inner, LayeredCache};
 use super::near::Near;
+use super::watch::Watch;
 use crate::cache::codec::Kind;
 use crate::cache::distributed::{Gap, Put};
 use crate::config::{ConfigError, check, check_period};
@@ -313,10 +315,9 @@ where
         let remote = &cache.remote;
         let limit =
             if *ttl == Duration::MAX { MIN_LOAD_TIMEOUT } else { MIN_LOAD_TIMEOUT.max(*ttl) };
-        let begun = remote.runtime().now();
-        let expires_at = cache.with_entry(key, |near| Some(near.stored.as_ref()?.expires_at));
+        let watch = Watch::new(cache, slice::from_ref(key));
         let load = Ambient::current().without_deadline().attach(load);
-        let loaded = timeout(remote.runtime(), limit, load).await;
+        let loaded = watch.during(&[(0, &gap)], pin!(timeout(remote.runtime(), limit, load))).await;
         let value = loaded.map_err(log_failure)??;
 
         let put = match (&value, cache.settings.absent_ttl) {
@@ -324,16 +325,8 @@ where
             (None, Some(ttl)) => Put::nothing(key, Kind::Absent, ttl),
             (None, None) => Put::nothing(key, Kind::Removed, remote.removal_ttl()),
         };
-        let puts = [gap.after_expiry(), gap].map(|gap| vec![Put { gap: Some(gap), ..put }]);
-        let [fill, replacement] = puts;
-        let mut written = remote.put("refresh", replacement).await.swap_remove(0);
-
-        // If the old value expired during the load, a removal would still have its tombstone.
-        let now = remote.runtime().now();
-        let has_expired = expires_at.flatten().is_some_and(|at| (begun..=now).contains(&at));
-        if matches!(written, Ok(false)) && has_expired && now < begun + remote.removal_ttl() / 2 {
-            written = remote.put("refresh", fill).await.swap_remove(0);
-        }
+        let put = Put { gap: Some(gap), ..put };
+        let (_, written) = watch.put("refresh", vec![(0, put)]).await.swap_remove(0);
         if !matches!(written, Ok(true)) {
             lock(&cache.counts).unkept += 1;
         }
