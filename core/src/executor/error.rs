@@ -5,6 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::{JoinError, Panic};
 
 use crate::causes::with_causes;
+use crate::contain::{contain, discard};
 use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
 use crate::time::Elapsed;
@@ -19,6 +20,23 @@ pub enum EndReason {
     Failed(Box<dyn Error + Send + Sync>),
     /// The task panicked with this message.
     Panicked(String),
+}
+
+impl EndReason {
+    /// Returns a copy in which an error is replaced by its message, including its causes.
+    pub(crate) fn copy(&self) -> Self {
+        match self {
+            Self::Returned => Self::Returned,
+            Self::Panicked(message) => Self::Panicked(message.clone()),
+            Self::Failed(error) => {
+                let message = contain(|| with_causes(&**error)).unwrap_or_else(|panic| {
+                    discard(panic);
+                    "formatting the error panicked".to_owned()
+                });
+                Self::Failed(message.into())
+            }
+        }
+    }
 }
 
 impl fmt::Display for EndReason {
@@ -46,7 +64,8 @@ impl Error for EndReason {
 pub enum RunError {
     /// The work panicked.
     Panicked(Panic),
-    /// The work was cancelled by `cancel_all`, by a shutdown, or by dropping its executor.
+    /// The work was cancelled by `cancel_all` or `cancel_all_and_pending`, by a shutdown, or by
+    /// dropping its executor.
     Cancelled,
     /// The time limit has passed.
     Elapsed(Elapsed),
@@ -102,6 +121,23 @@ impl From<JoinError> for RunError {
             JoinError::Cancelled => Self::Cancelled,
             JoinError::Panicked(panic) => Self::Panicked(panic),
             JoinError::RuntimeGone => Self::RuntimeGone,
+        }
+    }
+}
+
+/// Why an executor doesn't start a task.
+#[derive(Clone, Copy, Debug)]
+#[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
+pub enum Rejection {
+    Cancelled,
+    Closed,
+}
+
+impl From<Rejection> for RunError {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Cancelled => Self::Cancelled,
+            Rejection::Closed => Self::Closed,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use mtaio_runtime::Coop;
 
-use super::error::{GatherError, RunError};
+use super::error::{GatherError, Rejection, RunError};
 use super::launch::{InFlight, Launch, Limited};
 use crate::format::debug_shows;
 use crate::sync::{Acquire, Permit};
@@ -151,9 +151,9 @@ pub struct Gathering<
     launch: L,
     /// The pending permit request, while this gather is waiting for other work to release a permit.
     turn: Option<Acquire>,
-    /// The index of a future that a shutdown rejected. It is reported after those in flight have
+    /// The index of a future that the executor rejected. It is reported after those in flight have
     /// ended, since an error would cancel them.
-    rejected: Option<usize>,
+    rejected: Option<(usize, Rejection)>,
     /// Whether there may be too many futures to start them all before looking at a result.
     is_endless: bool,
     /// The number of futures that were put in flight since the last wait for a result.
@@ -233,9 +233,13 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
             let Some((index, future)) = self.next.take() else {
                 break;
             };
-            let Ok(running) = self.launch.launch(Limited::admitted(future, permit)) else {
-                self.rejected = Some(index);
-                break;
+            let launch = |permit| self.launch.launch(Limited::admitted(future, permit));
+            let running = match permit.and_then(launch) {
+                Ok(running) => running,
+                Err(rejection) => {
+                    self.rejected = Some((index, rejection));
+                    break;
+                }
             };
             if let Poll::Ready(result) = self.in_flight.start(index, || running) {
                 return Poll::Ready(Some(ended(result)));
@@ -246,8 +250,8 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
         match self.in_flight.poll_next(cx) {
             Poll::Ready(Some(result)) => return Poll::Ready(Some(ended(result))),
             Poll::Ready(None) => {
-                if let Some(index) = self.rejected.take() {
-                    return Poll::Ready(Some((index, Err(RunError::Closed))));
+                if let Some((index, rejection)) = self.rejected.take() {
+                    return Poll::Ready(Some((index, Err(rejection.into()))));
                 }
                 // None of our futures is running, but the next one may be waiting for a permit.
                 if !self.has_next() {
@@ -286,7 +290,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
     }
 
     /// Waits for a permit to start one more future.
-    fn poll_permit(&mut self, cx: &mut Context<'_>) -> Poll<Option<Permit>> {
+    fn poll_permit(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Permit>, Rejection>> {
         // If this gather holds every permit, there is no need to queue: its own futures will wake it.
         let max = self.launch.permits().map_or(usize::MAX, |permits| permits.count());
         if self.turn.is_none() && self.in_flight.len() >= max {

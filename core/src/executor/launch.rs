@@ -8,7 +8,8 @@ use std::task::{Context, Poll, ready};
 use mtaio_runtime::{DynRuntime, JoinError, Panic, Runtime, Task, TaskName};
 use pin_project_lite::pin_project;
 
-use super::error::RunError;
+use super::error::{Rejection, RunError};
+use super::registry::{Epoch, Rejected};
 use super::task_executor::TaskExecutor;
 use crate::contain::Contained;
 use crate::sync::{Acquire, Permit, Permits, SlotSet};
@@ -23,18 +24,24 @@ pub trait Launch<F: Future> {
 
     /// Waits for a permit, storing the pending request in `turn`. Returns immediately if there is no limit.
     fn poll_permit(
-        &self,
+        &mut self,
         turn: &mut Option<Acquire>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Permit>> {
-        let Some(permits) = self.permits() else { return Poll::Ready(None) };
-        let permit = ready!(Pin::new(turn.get_or_insert_with(|| permits.acquire())).poll(cx));
+    ) -> Poll<Result<Option<Permit>, Rejection>> {
+        let Some(permits) = self.permits() else { return Poll::Ready(Ok(None)) };
+        let permit = match Pin::new(turn.get_or_insert_with(|| permits.acquire())).poll(cx) {
+            Poll::Ready(permit) => Ok(Some(permit)),
+            Poll::Pending => Err(ready!(self.poll_rejected(cx))),
+        };
         *turn = None;
-        Poll::Ready(Some(permit))
+        Poll::Ready(permit)
     }
 
-    /// Starts `work`. The only error is [`RunError::Closed`].
-    fn launch(&self, work: Limited<F>) -> Result<Self::Running, RunError>;
+    /// Waits until no more work can be launched.
+    fn poll_rejected(&mut self, cx: &mut Context<'_>) -> Poll<Rejection>;
+
+    /// Starts `work`.
+    fn launch(&self, work: Limited<F>) -> Result<Self::Running, Rejection>;
 
     /// Cancels every future in flight. Futures that don't stop immediately stay in the set.
     fn cancel(in_flight: &mut InFlight<Self::Running>);
@@ -45,8 +52,18 @@ pub(super) type InFlight<F> = SlotSet<usize, F>;
 
 /// Runs each future as a task of the executor.
 pub struct Tasks<R: Runtime = DynRuntime> {
-    pub(super) executor: TaskExecutor<R>,
-    pub(super) name: TaskName,
+    executor: TaskExecutor<R>,
+    name: TaskName,
+    epoch: Epoch,
+    /// Set once the call has had to wait for a permit.
+    rejected: Option<Rejected>,
+}
+
+impl<R: Runtime> Tasks<R> {
+    pub(super) fn new(executor: &TaskExecutor<R>, name: TaskName) -> Self {
+        let epoch = executor.registry().epoch();
+        Self { executor: executor.clone(), name, epoch, rejected: None }
+    }
 }
 
 impl<R, F> Launch<F> for Tasks<R>
@@ -61,8 +78,13 @@ where
         self.executor.permits()
     }
 
-    fn launch(&self, work: Limited<F>) -> Result<Self::Running, RunError> {
-        self.executor.start(self.name.clone(), work).ok_or(RunError::Closed)
+    fn poll_rejected(&mut self, cx: &mut Context<'_>) -> Poll<Rejection> {
+        let registry = self.executor.registry();
+        Pin::new(self.rejected.get_or_insert_with(|| registry.rejected(self.epoch))).poll(cx)
+    }
+
+    fn launch(&self, work: Limited<F>) -> Result<Self::Running, Rejection> {
+        self.executor.start(self.name.clone(), work, self.epoch)
     }
 
     fn cancel(in_flight: &mut InFlight<Self::Running>) {
@@ -84,7 +106,11 @@ impl<F: Future> Launch<F> for InPlace {
         self.permits.as_ref()
     }
 
-    fn launch(&self, work: Limited<F>) -> Result<Self::Running, RunError> {
+    fn poll_rejected(&mut self, _: &mut Context<'_>) -> Poll<Rejection> {
+        Poll::Pending
+    }
+
+    fn launch(&self, work: Limited<F>) -> Result<Self::Running, Rejection> {
         Ok(work)
     }
 

@@ -80,7 +80,7 @@ impl<F: Future, L: Launch<F>> Future for Work<F, L> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         if this.future.is_some() {
-            let permit = ready!(this.launch.poll_permit(this.turn, cx));
+            let permit = ready!(this.launch.poll_permit(this.turn, cx))?;
             if let Some(future) = this.future.take() {
                 let work = Limited::admitted(future, permit);
                 this.running.set(Some(this.launch.launch(work)?));

@@ -2,15 +2,15 @@ use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
 
-use futures_util::future::{Either, OptionFuture, select};
+use futures_util::future::{Either, select};
 use mtaio_runtime::{Coop, DynRuntime, JoinError, NewTask, Runtime, Task, TaskName};
 
-use super::error::{EndReason, RunError};
+use super::error::{EndReason, Rejection, RunError};
 use super::gather::Gather;
 use super::inline::Inline;
 use super::launch::{InPlace, Limited, Tasks};
 use super::map::Calls;
-use super::registry::{OnFailure, Registry, Tracked};
+use super::registry::{Epoch, OnFailure, Registry, Tracked};
 use super::run::Run;
 use super::shutdown::{self, Drain, ShutdownReport};
 use crate::callback::Callback;
@@ -55,15 +55,15 @@ struct Shared {
 }
 
 impl Shared {
-    /// Waits for a permit, if there is a limit, or until a shutdown begins.
-    async fn wait_for_room(&self) -> Result<Option<Permit>, RunError> {
+    /// Waits for a permit, if there is a limit, or until a call made in `epoch` is rejected.
+    async fn wait_for_room(&self, epoch: Epoch) -> Result<Option<Permit>, Rejection> {
         let Some(permits) = &self.permits else {
             Coop::new().await;
             return Ok(None);
         };
-        match select(permits.acquire(), self.registry.closed()).await {
+        match select(permits.acquire(), self.registry.rejected(epoch)).await {
             Either::Left((permit, _)) => Ok(Some(permit)),
-            Either::Right(_) => Err(RunError::Closed),
+            Either::Right((rejection, _)) => Err(rejection),
         }
     }
 }
@@ -151,7 +151,7 @@ impl<R: Runtime> TaskExecutor<R> {
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
-        Run::new(&self.rt, self.tasks(TaskName::caller()), future)
+        Run::new(&self.rt, Tasks::new(self, TaskName::caller()), future)
     }
 
     /// Spawns `future` as a task. This never blocks: if there is a concurrency limit, the spawned task waits for a
@@ -174,18 +174,23 @@ impl<R: Runtime> TaskExecutor<R> {
     {
         let name = name.into();
         let work = Limited::waiting(future, self.permits());
-        let task = self.start(name.clone(), work);
-        task.unwrap_or_else(|| NewTask::new(name).end(Err(JoinError::Cancelled)))
+        let task = self.start(name.clone(), work, self.registry().epoch());
+        task.unwrap_or_else(|_| NewTask::new(name).end(Err(JoinError::Cancelled)))
     }
 
-    /// Runs `work` as a task. Returns `None` after a shutdown.
-    pub(super) fn start<F>(&self, name: TaskName, work: Limited<F>) -> Option<Task<F::Output>>
+    /// Runs `work` as a task, for a call that was made in `epoch`.
+    pub(super) fn start<F>(
+        &self,
+        name: TaskName,
+        work: Limited<F>,
+        epoch: Epoch,
+    ) -> Result<Task<F::Output>, Rejection>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let task = NewTask::new(name);
-        let entry = self.shared.registry.register(task.abort_handle())?;
-        Some(task.spawn(&self.rt, Tracked::new(work, entry)))
+        let entry = self.registry().register(task.abort_handle(), epoch)?;
+        Ok(task.spawn(&self.rt, Tracked::new(work, entry)))
     }
 
     /// Spawns `future` as a detached background task. If it returns an error, the error is counted and passed to
@@ -206,7 +211,8 @@ impl<R: Runtime> TaskExecutor<R> {
     ///
     /// # Errors
     ///
-    /// [`RunError::Closed`] as soon as a shutdown begins.
+    /// [`RunError::Closed`] as soon as a shutdown begins, or [`RunError::Cancelled`] after
+    /// [`cancel_all_and_pending`](Self::cancel_all_and_pending).
     ///
     /// # Cancel safety
     ///
@@ -221,9 +227,10 @@ impl<R: Runtime> TaskExecutor<R> {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let name = TaskName::caller();
+        let epoch = self.registry().epoch();
         async move {
-            let permit = self.shared.wait_for_room().await?;
-            self.start(name, Limited::admitted(future, permit)).ok_or(RunError::Closed)
+            let permit = self.shared.wait_for_room(epoch).await?;
+            Ok(self.start(name, Limited::admitted(future, permit), epoch)?)
         }
     }
 
@@ -232,7 +239,8 @@ impl<R: Runtime> TaskExecutor<R> {
     ///
     /// # Errors
     ///
-    /// [`RunError::Closed`] as soon as a shutdown begins.
+    /// [`RunError::Closed`] as soon as a shutdown begins, or [`RunError::Cancelled`] after
+    /// [`cancel_all_and_pending`](Self::cancel_all_and_pending).
     ///
     /// # Cancel safety
     ///
@@ -247,10 +255,12 @@ impl<R: Runtime> TaskExecutor<R> {
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         let name = name.into();
+        let epoch = self.registry().epoch();
         async move {
-            let permit = self.shared.wait_for_room().await?;
+            let permit = self.shared.wait_for_room(epoch).await?;
             let work = Limited::admitted(self.reporting(name.clone(), future), permit);
-            self.start(name, work).map(Task::detach).ok_or(RunError::Closed)
+            self.start(name, work, epoch)?.detach();
+            Ok(())
         }
     }
 
@@ -308,7 +318,7 @@ impl<R: Runtime> TaskExecutor<R> {
     where
         I: IntoIterator<Item: Future<Output: Send + 'static> + Send + 'static>,
     {
-        Gather::new(futures.into_iter(), self.tasks(TaskName::caller()))
+        Gather::new(futures.into_iter(), Tasks::new(self, TaskName::caller()))
     }
 
     /// Calls `f` on each item in its own task, and returns the outputs in item order.
@@ -325,13 +335,13 @@ impl<R: Runtime> TaskExecutor<R> {
         F: Callback<I::Item, Future: Send + 'static, Output: Send + 'static>,
     {
         let calls = Calls::new(items.into_iter(), f);
-        Gather::new(calls, self.tasks(TaskName::caller()))
+        Gather::new(calls, Tasks::new(self, TaskName::caller()))
     }
 
     /// Returns an executor that polls futures in place, in the task that awaits them.
     ///
     /// The futures may borrow, need not be `Send` and aren't spawned, but they don't run in parallel. They count
-    /// against the limit. [`cancel_all`](Self::cancel_all) and [`shutdown`](Self::shutdown) don't affect them.
+    /// against the limit. Cancelling the executor's tasks or shutting it down doesn't affect them.
     pub fn inline(&self) -> Inline<R> {
         Inline::new(self.rt.clone(), InPlace { permits: self.permits().cloned() })
     }
@@ -347,21 +357,23 @@ impl<R: Runtime> TaskExecutor<R> {
     /// Dropping it cancels a function that has not started. One that has started runs to completion, and its result is
     /// dropped.
     #[doc(alias = "spawn_blocking")]
-    pub async fn run_blocking<T, F>(&self, job: F) -> Result<T, RunError>
+    pub fn run_blocking<T, F>(&self, job: F) -> impl Future<Output = Result<T, RunError>>
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
         let name = TaskName::caller();
-        Coop::new().await;
-        let permit = OptionFuture::from(self.permits().map(|permits| permits.acquire())).await;
-        let task = NewTask::new(name);
-        let entry = self.shared.registry.register(task.abort_handle()).ok_or(RunError::Closed)?;
-        let task = task.unblock(&self.rt, move || {
-            let _permit = permit;
-            entry.run(job)
-        });
-        Ok(task.await?)
+        let epoch = self.registry().epoch();
+        async move {
+            let permit = self.shared.wait_for_room(epoch).await?;
+            let task = NewTask::new(name);
+            let entry = self.registry().register(task.abort_handle(), epoch)?;
+            let task = task.unblock(&self.rt, move || {
+                let _permit = permit;
+                entry.run(job)
+            });
+            Ok(task.await?)
+        }
     }
 
     /// Former name of [`run_blocking`](Self::run_blocking).
@@ -386,9 +398,39 @@ impl<R: Runtime> TaskExecutor<R> {
     /// Cancels every live task, including those waiting for a permit, and returns how many there were.
     ///
     /// The tasks stop the next time they are polled. The executor continues to accept new work,
-    /// including calls such as [`run`](Self::run) that are still waiting to start their task.
+    /// including calls such as [`run`](Self::run) that are still waiting to start their task. To
+    /// cancel those too, use [`cancel_all_and_pending`](Self::cancel_all_and_pending).
     pub fn cancel_all(&self) -> usize {
         self.shared.registry.abort_all()
+    }
+
+    /// Cancels all work that has been submitted so far, whether it is running or waiting for a
+    /// permit, and returns the number of live tasks among it. The executor accepts new work.
+    ///
+    /// Unlike [`cancel_all`](Self::cancel_all), this includes the calls that have not started their
+    /// task yet, such as a [`run`](Self::run) or the rest of a [`gather`](Self::gather). They fail
+    /// with [`RunError::Cancelled`], even if they have not been polled yet. A blocking function that
+    /// has started runs to completion.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::TaskExecutor;
+    /// use mtaio::executor::RunError;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let executor = TaskExecutor::new(&rt).limit(2)?;
+    /// let mail = executor.run(async { "sent" });
+    ///
+    /// executor.cancel_all_and_pending();
+    /// assert!(matches!(mail.await, Err(RunError::Cancelled)));
+    /// assert_eq!(executor.run(async { "sent" }).await?, "sent");
+    /// # Ok::<(), mtaio::Error>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "abort_all")]
+    pub fn cancel_all_and_pending(&self) -> usize {
+        self.shared.registry.abort_all_and_pending()
     }
 
     /// Shuts down gracefully: rejects new work, waits for live tasks as long as `drain` allows, cancels the rest, and
@@ -430,8 +472,8 @@ impl<R: Runtime> TaskExecutor<R> {
         self.shared.permits.as_ref()
     }
 
-    fn tasks(&self, name: TaskName) -> Tasks<R> {
-        Tasks { executor: self.clone(), name }
+    pub(super) fn registry(&self) -> &Arc<Registry> {
+        &self.shared.registry
     }
 }
 

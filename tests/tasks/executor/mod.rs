@@ -9,6 +9,7 @@
 
 mod backpressure;
 mod blocked_threads;
+mod cancel_pending;
 mod failures;
 mod gather;
 mod in_flight;
