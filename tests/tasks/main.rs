@@ -8,5 +8,6 @@ mod executor;
 mod runtime;
 mod scope;
 mod supervisor;
+mod supervisor_reports;
 mod time;
 mod tokio_adapter;

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
-use std::mem;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -59,7 +58,8 @@ impl Cleanups {
     }
 
     pub(super) async fn wait(&self, rt: &DynRuntime) {
-        let mut pending = mem::take(&mut *lock(&self.0));
+        // The tokens stay in the list during the wait, so that a concurrent shutdown waits too.
+        let mut pending = lock(&self.0).clone();
         pending.retain(|done| !done.is_cancelled());
         if pending.is_empty() {
             return;
@@ -70,5 +70,6 @@ impl Cleanups {
             }
         });
         select(all, pin!(rt.sleep(MAX_WAIT))).await;
+        lock(&self.0).clear();
     }
 }

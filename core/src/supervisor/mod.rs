@@ -27,7 +27,7 @@
 //! | --- | --- |
 //! | returns, fails or panics | a restart, with exponential [backoff](Restart::backoff) |
 //! | fails [too often](Restart::give_up_after) | the token is cancelled, and [`shutdown`](Supervisor::shutdown) returns the error |
-//! | ends after the token was cancelled | nothing: that is a stop, not a failure |
+//! | ends after the token was cancelled | no restart; an error or a panic is only [reported](SupervisorReport::failed_during_shutdown) |
 //!
 //! A server that owns its listener can't be restarted. Spawn such a task with
 //! [`try_spawn_once`](Supervisor::try_spawn_once), which stops the service as soon as the task exits.
@@ -36,6 +36,7 @@
 //! that is expected to finish, use [`TaskExecutor`](crate::TaskExecutor).
 
 mod cleanup;
+mod failures;
 mod report;
 mod restart;
 mod shutdown;

@@ -32,6 +32,9 @@ pub enum NextStep {
 }
 
 /// The supervisor gave up on a task, because it failed too often or can't be restarted.
+///
+/// A [report](SupervisorReport::failed_during_shutdown) also uses it for a task that failed while
+/// the service was stopping.
 #[derive(Debug)]
 pub struct TaskFailed {
     pub(super) name: TaskName,
@@ -48,6 +51,11 @@ impl TaskFailed {
     /// Returns the reason for its last exit.
     pub const fn reason(&self) -> &EndReason {
         &self.reason
+    }
+
+    /// Returns a copy that has only the message of the error.
+    pub(super) fn copy(&self) -> Self {
+        Self { name: self.name.clone(), restarts: self.restarts, reason: self.reason.copy() }
     }
 }
 
@@ -77,6 +85,12 @@ impl Error for TaskFailed {
 pub struct SupervisorReport {
     /// The tasks that the supervisor gave up on, in order.
     pub failed: Vec<TaskFailed>,
+    /// The tasks that returned an error or panicked after the token was cancelled, such as one whose
+    /// last flush failed.
+    ///
+    /// Each has the error's message and causes as text. [`on_end`](super::Supervisor::on_end) gets
+    /// the error itself.
+    pub failed_during_shutdown: Vec<TaskFailed>,
     /// The tasks that were still running when the shutdown timed out, and were cancelled.
     pub cut_off: Vec<TaskName>,
     /// The cancelled tasks that are still running, because they block their thread.
@@ -85,7 +99,7 @@ pub struct SupervisorReport {
 
 impl SupervisorReport {
     /// Converts the report into the result of [`Supervisor::run_until`](super::Supervisor::run_until), which ignores
-    /// tasks that were cancelled.
+    /// tasks that were cancelled, or that failed during the shutdown.
     ///
     /// # Errors
     ///

@@ -22,8 +22,8 @@ impl<F> Shutdown<F> {
         Self { report }
     }
 
-    /// Returns a [`SupervisorReport`] instead, which also names the tasks that were cancelled when the shutdown timed
-    /// out.
+    /// Returns a [`SupervisorReport`] instead, which also names the tasks that failed during the
+    /// shutdown, or were cancelled when it timed out.
     ///
     /// ```
     /// use std::time::Duration;
@@ -36,6 +36,9 @@ impl<F> Shutdown<F> {
     ///
     /// let signal = async {}; // Such as `mtaio_tokio::shutdown_signal()?`.
     /// let report = tasks.run_until(signal, Duration::from_secs(10)).report().await;
+    /// for failure in &report.failed_during_shutdown {
+    ///     eprintln!("{failure}");
+    /// }
     /// for task in &report.cut_off {
     ///     eprintln!("`{task}` was not done in time");
     /// }

@@ -1,7 +1,6 @@
 use std::convert::Infallible;
 use std::error::Error;
 use std::future::Future;
-use std::mem;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::log;
 use crate::sync::lock;
 
 use super::cleanup::Cleanups;
+use super::failures::{Failures, Reader};
 use super::report::{NextStep, SupervisorReport, SupervisorStats, TaskEnd, TaskFailed, TaskStats};
 use super::restart::Restart;
 use super::shutdown::Shutdown;
@@ -42,6 +42,7 @@ struct Child {
     pause: Option<Duration>,
     on_end: Option<Hook>,
     state: Arc<Mutex<State>>,
+    failures: Arc<Failures>,
 }
 
 type Hook = Arc<dyn Fn(&TaskEnd) + Send + Sync>;
@@ -49,8 +50,6 @@ type Hook = Arc<dyn Fn(&TaskEnd) + Send + Sync>;
 #[derive(Default)]
 struct State {
     tasks: Vec<Supervised>,
-    /// The tasks that the supervisor gave up on.
-    failed: Vec<TaskFailed>,
 }
 
 struct Supervised {
@@ -69,8 +68,16 @@ impl Supervisor {
         let rt = DynRuntime::new(rt);
         let stop = stop.clone();
         let restart = Restart::new();
-        let executor = TaskExecutor::new(&rt);
-        let child = Child { rt, stop, restart, pause: None, on_end: None, state: Arc::default() };
+        let state = Arc::default();
+        let failures = Arc::<Failures>::default();
+
+        // The executor sees only the panics of destructors, when a task is cancelled or has ended.
+        let executor = TaskExecutor::new(&rt).on_failure({
+            let failures = Arc::clone(&failures);
+            move |name, reason| failures.add_during_shutdown(name, reason)
+        });
+
+        let child = Child { rt, stop, restart, pause: None, on_end: None, state, failures };
         Self { child, executor, cleanups: Cleanups::default() }
     }
 
@@ -212,7 +219,8 @@ impl Supervisor {
     ///
     /// # Errors
     ///
-    /// The same as [`shutdown`](Self::shutdown).
+    /// [`TaskFailed`] for the first task that the supervisor gave up on, if any, whatever other
+    /// calls have returned.
     ///
     /// # Cancel safety
     ///
@@ -223,9 +231,10 @@ impl Supervisor {
         limit: Duration,
     ) -> Shutdown<impl Future<Output = SupervisorReport>> {
         log::warn_if_result::<F::Output>("run_until", "handle the error inside the future");
+        let failures = self.child.failures.for_run_until();
         Shutdown::new(async move {
             self.child.stop.run_until_cancelled(end).await;
-            self.stop(limit).await
+            self.stop(limit, failures).await
         })
     }
 
@@ -238,17 +247,21 @@ impl Supervisor {
     ///
     /// # Errors
     ///
-    /// [`TaskFailed`] for the first task that the supervisor gave up on, if any. A cancelled task is not an error;
-    /// [`report`](Shutdown::report) lists it.
+    /// [`TaskFailed`] for the first task that the supervisor gave up on, if any. A task that is
+    /// cancelled, or fails during the shutdown, is not an error; [`report`](Shutdown::report) lists it.
+    ///
+    /// A failure that was returned before this call began is not returned again, so a cleanup after
+    /// [`run_until`](Self::run_until) succeeds. Concurrent calls all return it. Only one can have the
+    /// task's error itself, preferably `run_until`, and the others have its message.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future cancels the tasks.
     pub fn shutdown(&self, limit: Duration) -> Shutdown<impl Future<Output = SupervisorReport>> {
-        Shutdown::new(self.stop(limit))
+        Shutdown::new(async move { self.stop(limit, self.child.failures.for_shutdown()).await })
     }
 
-    async fn stop(&self, limit: Duration) -> SupervisorReport {
+    async fn stop(&self, limit: Duration, failures: Reader<'_>) -> SupervisorReport {
         /// Cancels the tasks when it is dropped.
         struct Cancel<'a>(&'a TaskExecutor);
 
@@ -265,8 +278,13 @@ impl Supervisor {
         if !report.stuck.is_empty() {
             log::shutdown_ended(report.finished, report.cancelled, &report.stuck);
         }
-        let failed = mem::take(&mut lock(&self.child.state).failed);
-        SupervisorReport { failed, cut_off: report.cut_off, stuck: report.stuck }
+        let (failed, failed_during_shutdown) = failures.read();
+        SupervisorReport {
+            failed,
+            failed_during_shutdown,
+            cut_off: report.cut_off,
+            stuck: report.stuck,
+        }
     }
 
     /// Returns the current state of each task, in spawn order.
@@ -372,7 +390,10 @@ impl Child {
             NextStep::Restart(delay) => log::task_restarts(&end.name, &end.reason, delay),
             NextStep::GiveUp => log::task_given_up(&end.name, &end.reason),
             NextStep::Stop if matches!(end.reason, EndReason::Returned) => {}
-            NextStep::Stop => log::task_failed_during_shutdown(&end.name, &end.reason),
+            NextStep::Stop => {
+                self.failures.add_during_shutdown(&end.name, &end.reason);
+                log::task_failed_during_shutdown(&end.name, &end.reason);
+            }
         }
         if let Some(hook) = &self.on_end {
             contain(|| hook(end)).unwrap_or_else(discard);
@@ -382,7 +403,7 @@ impl Child {
     /// Keeps the error for [`Supervisor::shutdown`], and stops the service.
     fn give_up(&self, end: TaskEnd, restarts: usize) {
         let failed = TaskFailed { name: end.name, restarts, reason: end.reason };
-        lock(&self.state).failed.push(failed);
+        self.failures.add_given_up(failed);
         self.stop.cancel();
     }
 }
