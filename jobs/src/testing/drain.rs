@@ -23,7 +23,7 @@ const MAX_PASSES: usize = 1_000;
 
 /// Ends a test whose jobs push due jobs forever. The limit grows with the largest backlog, so that
 /// a big fan-out doesn't reach it.
-const BASE_ATTEMPTS: u64 = 10_000;
+const BASE_ATTEMPTS: u64 = 50_000;
 const ATTEMPTS_PER_WAITING_JOB: u64 = 100;
 
 /// Delayed jobs whose due times are this close are made due together.
@@ -39,6 +39,7 @@ pub struct DrainJobs<C> {
     jobs: Jobs<C>,
     context: C,
     skips_delays: bool,
+    max_total_attempts: Option<u64>,
 }
 
 /// The error from [`Jobs::drain`].
@@ -67,8 +68,11 @@ pub enum DrainError {
         /// Its id.
         id: String,
     },
-    /// Jobs were still due after 10,000 attempts, plus 100 for each job of the largest backlog.
-    #[error("jobs keep becoming due: check whether the {kind} job {id:?} pushes itself forever")]
+    /// The jobs needed more than [`max_total_attempts`](DrainJobs::max_total_attempts).
+    #[error(
+        "jobs keep becoming due: check whether the {kind} job {id:?} pushes itself forever, or \
+         raise `max_total_attempts`"
+    )]
     #[non_exhaustive]
     Runaway {
         /// The name of the kind of the last job that ran.
@@ -119,9 +123,10 @@ impl<C: Clone + Send + Sync + 'static> Jobs<C> {
     /// # Errors
     ///
     /// [`DrainError::Failed`] for the first job that panicked, became a dead job, or failed without succeeding later. The
-    /// other due jobs have run by then. [`DrainError::Runaway`] if jobs keep pushing more jobs.
+    /// other due jobs have run by then. [`DrainError::Runaway`] if jobs keep pushing more jobs, beyond
+    /// [`max_total_attempts`](DrainJobs::max_total_attempts).
     pub fn drain(&self, context: C) -> DrainJobs<C> {
-        DrainJobs { jobs: self.clone(), context, skips_delays: false }
+        DrainJobs { jobs: self.clone(), context, skips_delays: false, max_total_attempts: None }
     }
 }
 
@@ -136,9 +141,20 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
         self
     }
 
+    /// Sets how many attempts all jobs together may make. One more ends the drain with
+    /// [`DrainError::Runaway`], so that a job that pushes itself forever doesn't hang the test.
+    ///
+    /// Default: 50,000, plus 100 for each job of the largest backlog, counted anew whenever delays
+    /// are skipped.
+    pub const fn max_total_attempts(mut self, attempts: u64) -> Self {
+        self.max_total_attempts = Some(attempts);
+        self
+    }
+
     async fn run(self) -> Result<RunSummary, DrainError> {
         let failures = Arc::<Failures>::default();
-        let mut total = self.run_due(RunReport::default(), &failures).await?;
+        let attempts = Arc::default();
+        let mut total = self.run_due(RunReport::default(), &failures, &attempts).await?;
         let mut passes = 0;
         loop {
             let delayed = if self.skips_delays { self.delayed().await? } else { Vec::new() };
@@ -150,7 +166,7 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
             let mut rest = &delayed[..];
             while !rest.is_empty() {
                 rest = make_next_due(rest).await?;
-                total = self.run_due(total, &failures).await?;
+                total = self.run_due(total, &failures, &attempts).await?;
             }
         }
         failures.check(|_| true)?;
@@ -162,9 +178,12 @@ impl<C: Clone + Send + Sync + 'static> DrainJobs<C> {
         &self,
         total: RunReport,
         failures: &Arc<Failures>,
+        attempts: &Arc<AtomicU64>,
     ) -> Result<RunReport, DrainError> {
         let queues = self.jobs.kinds.iter().map(|kind| Arc::clone(&kind.shared)).collect();
-        let budget = Arc::new(Budget { queues, ..Budget::default() });
+        let limit = self.max_total_attempts;
+        let spent = if limit.is_some() { Arc::clone(attempts) } else { Arc::default() };
+        let budget = Arc::new(Budget { queues, limit, spent, ..Budget::default() });
         let observer = observer(Arc::clone(failures), Arc::clone(&budget));
         let workers = self.jobs.workers(1, self.context.clone()).observe(observer);
         let summary = workers.until(&budget.stop).until_idle().await.into_result()?;
@@ -232,9 +251,11 @@ fn observer(failures: Arc<Failures>, budget: Arc<Budget>) -> Observer {
 #[derive(Default)]
 struct Budget {
     queues: Vec<Arc<Shared>>,
+    /// `None` for the default, which depends on `max_backlog`.
+    limit: Option<u64>,
     /// The most jobs of one kind that were waiting at the same time.
     max_backlog: AtomicU64,
-    spent: AtomicU64,
+    spent: Arc<AtomicU64>,
     /// The kind and the id of a job.
     exceeded_by: OnceLock<(&'static str, String)>,
     stop: CancellationToken,
@@ -246,7 +267,7 @@ impl Budget {
         let backlog = queue.map_or(0, |queue| queue.stats().counts.waiting);
         let max_backlog = self.max_backlog.fetch_max(backlog, Ordering::Relaxed);
 
-        let limit = BASE_ATTEMPTS + ATTEMPTS_PER_WAITING_JOB * max_backlog;
+        let limit = self.limit.unwrap_or(BASE_ATTEMPTS + ATTEMPTS_PER_WAITING_JOB * max_backlog);
         if self.spent.fetch_add(1, Ordering::Relaxed) >= limit {
             self.exceeded_by.get_or_init(|| (kind, id.to_owned()));
             self.stop.cancel();
@@ -311,6 +332,9 @@ impl<C: Clone + Send + Sync + 'static> IntoFuture for DrainJobs<C> {
 
 impl<C> fmt::Debug for DrainJobs<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DrainJobs").field("skip_delays", &self.skips_delays).finish_non_exhaustive()
+        f.debug_struct("DrainJobs")
+            .field("skip_delays", &self.skips_delays)
+            .field("max_total_attempts", &self.max_total_attempts)
+            .finish_non_exhaustive()
     }
 }
