@@ -55,8 +55,6 @@ fn is_nested_result(output: &str) -> bool {
 events! {
     fn nested_result(queue: &str) =>
         tracing::warn!(target: "mtaio::jobs", queue, "a handler or hook returns a nested Result, whose inner error counts as a success: add the missing `?`");
-    fn unprepared(queue: &str, missing: &str) =>
-        tracing::warn!(target: "mtaio::jobs", queue, missing, "a push on a kind's queue skipped its `prepare`: use `Jobs::push` or `Jobs::schedule`");
     fn succeeded(queue: &str, job: &str, attempt: u32) =>
         tracing::debug!(target: "mtaio::jobs", queue, job, attempt, "a job succeeded");
     fn failed(queue: &str, job: &str, attempt: u32, retry_after: Duration, error: &str) =>

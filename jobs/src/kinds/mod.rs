@@ -93,7 +93,7 @@ impl<C> Jobs<C> {
     /// As for [`JobQueue::push`], and [`PushError::Invalid`](crate::PushError::Invalid) if the kind is not registered.
     #[doc(alias = "enqueue")]
     pub fn push<'a, K: JobKind>(&'a self, job: &'a K) -> Push<'a, K> {
-        prepare(job, Push::new(self.find(), job))
+        job.prepare(Push::new(self.find(), job))
     }
 
     /// Stores many [pushes](Self::push) of one kind in order. See [`JobQueue::push_all`].
@@ -127,9 +127,7 @@ impl<C> Jobs<C> {
     /// Returns the queue of a kind, to look up, cancel, retry or pause its jobs.
     ///
     /// Push with [`push`](Self::push) instead. A push to the queue skips [`prepare`](JobKind::prepare), so it would lack the
-    /// kind's key, id and group. With the `tracing` feature, the first eight such pushes call
-    /// `prepare` for comparison, and warn once if they lack one of its options. Builds with
-    /// `panic = "abort"` skip that check.
+    /// kind's key, id and group.
     ///
     /// # Errors
     ///
@@ -159,7 +157,7 @@ impl<C> Jobs<C> {
         expression: &str,
         make: impl FnMut(std::time::SystemTime) -> K + Send + 'static,
     ) -> Result<crate::ScheduleBuilder<K>, ConfigError> {
-        let schedule = self.queue()?.schedule(expression, K::NAME, make).prepare(prepare);
+        let schedule = self.queue()?.schedule(expression, K::NAME, make).prepare(K::prepare);
         schedule.check_expression()?;
         Ok(schedule)
     }
@@ -170,11 +168,6 @@ impl<C> Jobs<C> {
         crate::admin::Admin::builder()
             .queues(self.kinds.iter().map(|kind| Arc::clone(&kind.shared)))
     }
-}
-
-fn prepare<'a, K: JobKind>(job: &K, mut push: Push<'a, K>) -> Push<'a, K> {
-    push.is_prepared = true;
-    job.prepare(push)
 }
 
 impl<C> Clone for Jobs<C> {

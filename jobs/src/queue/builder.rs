@@ -385,6 +385,6 @@ impl<T, C> JobQueueBuilder<T, C> {
     {
         let Self { name, codec, settings, on_dead, on_cancel, .. } = self;
         let shared = Shared::new(name, settings, rt, store, common)?;
-        Ok(JobQueue { shared, prepare: None, codec: Arc::new(codec), on_dead, on_cancel })
+        Ok(JobQueue { shared, codec: Arc::new(codec), on_dead, on_cancel })
     }
 }

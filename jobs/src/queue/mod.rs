@@ -29,7 +29,6 @@ use mtaio_core::cache::{Codec, CodecError};
 use self::cancel_handler::CancelHandler;
 use self::dead_hook::DeadHook;
 pub(crate) use self::observed::Attempts;
-use self::push::Prepare;
 pub(crate) use self::shared::{Common, Shared};
 use crate::store::{Counts, DeadJob, StoreError};
 use crate::{JobQueueBuilder, JobStats, Push};
@@ -42,8 +41,6 @@ use crate::{JobQueueBuilder, JobStats, Push};
 #[doc(alias = "outbox")]
 pub struct JobQueue<T> {
     pub(crate) shared: Arc<Shared>,
-    /// Set for the queue of a kind, to notice pushes that skip it.
-    pub(crate) prepare: Option<Prepare<T>>,
     pub(crate) codec: Arc<dyn Codec<T>>,
     pub(crate) on_dead: Option<DeadHook<T>>,
     pub(crate) on_cancel: Option<CancelHandler>,
@@ -205,10 +202,9 @@ impl<T> JobQueue<T> {
 
 impl<T> Clone for JobQueue<T> {
     fn clone(&self) -> Self {
-        let Self { shared, prepare, codec, on_dead, on_cancel } = self;
+        let Self { shared, codec, on_dead, on_cancel } = self;
         Self {
             shared: Arc::clone(shared),
-            prepare: *prepare,
             codec: Arc::clone(codec),
             on_dead: on_dead.clone(),
             on_cancel: on_cancel.clone(),

@@ -2,8 +2,6 @@ use std::any::type_name;
 use std::error::Error;
 use std::fmt;
 use std::future::IntoFuture;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
@@ -15,7 +13,7 @@ use super::Shared;
 use crate::format::attributes::Attributes;
 use crate::store::{Feature, JobState, NewJob, Priority, QueueInfo, Replace, StoreError};
 use crate::validate::{check_name, check_not_zero};
-use crate::{JobQueue, PendingPush, log};
+use crate::{JobQueue, PendingPush};
 
 /// A push that can be configured before it is awaited. See [`JobQueue::push`].
 ///
@@ -30,8 +28,6 @@ pub struct Push<'a, T> {
     /// `None` for a kind that is not registered.
     queue: Option<&'a JobQueue<T>>,
     value: &'a T,
-    /// Whether the job's kind has prepared this push.
-    pub(crate) is_prepared: bool,
     options: Options,
 }
 
@@ -49,6 +45,7 @@ struct Options {
 }
 
 /// Sets the options that follow from a job's value, like [`JobKind::prepare`](crate::JobKind::prepare).
+#[cfg(any(feature = "schedule", feature = "testing"))]
 pub(crate) type Prepare<T> = for<'a> fn(&T, Push<'a, T>) -> Push<'a, T>;
 
 enum Due {
@@ -92,7 +89,7 @@ impl<'a, T: 'static> Push<'a, T> {
             due: Due::After(Duration::ZERO),
             remember_more: Duration::ZERO,
         };
-        Self { queue, value, is_prepared: false, options }
+        Self { queue, value, options }
     }
 
     /// Sets the key, such as the customer: jobs with the same key run one at a time, in the order they were
@@ -211,11 +208,7 @@ impl<'a, T: 'static> Push<'a, T> {
     ///
     /// [`PushError`] if the job is invalid or too large, or needs a feature that the queue's store lacks.
     pub fn into_new_job(self) -> Result<(&'a QueueInfo, NewJob), PushError> {
-        let JobQueue { shared, codec, prepare, .. } = self.queue()?;
-        if let (Some(prepare), false) = (prepare, self.is_prepared) {
-            let prepared = || prepare(self.value, Push::new(None, self.value)).options;
-            self.options.warn_if_unprepared(shared, &prepared);
-        }
+        let JobQueue { shared, codec, .. } = self.queue()?;
         self.options.into_job(shared, &|bytes, max| codec.encode_up_to(self.value, bytes, max))
     }
 }
@@ -264,53 +257,6 @@ impl Options {
             Ok(()) => Ok((&shared.info, job)),
             Err(source) => Err(PushError::Store { id: job.id, source }),
         }
-    }
-
-    /// Warns, once per queue, of a push that lacks an option that its kind would have set.
-    fn warn_if_unprepared(&self, queue: &Shared, prepared: &dyn Fn() -> Self) {
-        // `prepare` may be costly, or have a side effect such as taking turns among shards.
-        const MAX_CHECKS: u32 = 8;
-
-        let is_enabled = cfg!(all(feature = "tracing", panic = "unwind"));
-        if !is_enabled || queue.prepare_checks.load(Ordering::Relaxed) >= MAX_CHECKS {
-            return;
-        }
-        queue.prepare_checks.fetch_add(1, Ordering::Relaxed);
-
-        // The caller didn't ask for `prepare` to run, so it must not fail the push.
-        let Ok(prepared) = catch_unwind(AssertUnwindSafe(prepared)) else {
-            return queue.prepare_checks.store(MAX_CHECKS, Ordering::Relaxed);
-        };
-
-        let own = self.names();
-        let mut missing = prepared.names();
-        missing.retain(|name| !own.contains(name));
-        if prepared
-            .attributes
-            .headers
-            .keys()
-            .any(|name| !self.attributes.headers.contains_key(name))
-        {
-            missing.push("header");
-        }
-        if !missing.is_empty() && !queue.has_warned_of_prepare.swap(true, Ordering::Relaxed) {
-            queue.prepare_checks.store(MAX_CHECKS, Ordering::Relaxed);
-            log::unprepared(queue.info.name(), &missing.join(", "));
-        }
-    }
-
-    /// The options that are set, except for headers.
-    fn names(&self) -> Vec<&'static str> {
-        let options = [
-            ("id", self.id.is_some()),
-            ("key", self.key.is_some()),
-            ("group", self.group.is_some()),
-            ("priority", self.priority != Priority::Normal),
-            ("timeout", self.attributes.timeout.is_some()),
-            ("replace", self.replace.is_some()),
-            ("delay", !matches!(self.due, Due::After(Duration::ZERO))),
-        ];
-        options.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect()
     }
 
     fn validate(&self) -> Result<(), ConfigError> {

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -33,9 +33,6 @@ pub(crate) struct Shared {
     /// Whether this process is running the last attempt of a job that is suspected of causing a crash.
     pub(crate) has_suspect: Arc<AtomicBool>,
     pub(super) before_push: Vec<PushHook>,
-    /// How many pushes that skipped their kind's `prepare` were compared with it.
-    pub(super) prepare_checks: AtomicU32,
-    pub(super) has_warned_of_prepare: AtomicBool,
     /// The session of all pipelines that serve the queue. Its type belongs to a higher layer.
     pub(crate) session: Mutex<Option<Weak<dyn Any + Send + Sync>>>,
     /// Shared by all calls to [`JobQueue::wait`](super::JobQueue::wait).
@@ -85,8 +82,6 @@ impl Shared {
             observed: Observed::new(rt.now()),
             has_suspect: Arc::clone(&common.has_suspect),
             before_push: common.before_push.clone(),
-            prepare_checks: AtomicU32::new(0),
-            has_warned_of_prepare: AtomicBool::new(false),
             session: Mutex::default(),
             poller: Mutex::default(),
             schedules: Mutex::default(),

@@ -2,7 +2,6 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Result;
@@ -55,61 +54,15 @@ fn assert_warns(endings: &[&str], test: impl AsyncFnOnce(Sim) -> Result<()>) {
 #[derive(Serialize, Deserialize)]
 enum Mail {
     Plain,
-    Ordered,
-    Panics,
 }
 
 impl JobKind for Mail {
     const NAME: &str = "mail";
-
-    fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
-        match self {
-            Self::Plain => push,
-            Self::Ordered => push.id("id").key("key").group("acme"),
-            Self::Panics => resume_unwind(Box::new("planted")),
-        }
-    }
 }
 
-fn mails(sim: &Sim) -> Jobs {
-    Jobs::builder(sim, MemoryStore::new()).declare::<Mail>().build().unwrap()
-}
-
+/// `prepare` may have side effects, or read a task-local that only some callers set.
 #[test]
-fn a_push_that_skips_prepare_warns_once_and_is_stored_as_it_is() {
-    assert_warns(&[r#"queue="mail" missing="id, key""#], async |sim| {
-        let jobs = mails(&sim);
-        for _ in 0..3 {
-            assert!(jobs.queue()?.clone().push(&Mail::Ordered).group("own").await?.is_new);
-        }
-        Ok(())
-    });
-}
-
-#[test]
-fn a_schedule_that_skips_prepare_warns() {
-    assert_warns(&[r#"missing="group""#], async |sim| {
-        let _schedule =
-            mails(&sim).queue()?.schedule("* * * * *", "s", |_| Mail::Ordered).start()?;
-        sim.sleep(secs(61)).await;
-        Ok(())
-    });
-}
-
-#[test]
-fn a_push_that_loses_no_option_does_not_warn() {
-    assert_warns(&[], async |sim| {
-        let jobs = mails(&sim);
-        jobs.push(&Mail::Ordered).await?;
-        jobs.queue()?.push(&Mail::Plain).await?;
-        jobs.queue()?.push(&Mail::Ordered).id(1).key(2).group(3).await?;
-        jobs.queue()?.push(&Mail::Panics).await?;
-        Ok(())
-    });
-}
-
-#[test]
-fn only_the_first_pushes_are_compared_with_prepare() {
+fn a_push_on_a_kinds_queue_never_calls_prepare() {
     static CALLS: AtomicU32 = AtomicU32::new(0);
 
     #[derive(Serialize, Deserialize)]
@@ -125,12 +78,15 @@ fn only_the_first_pushes_are_compared_with_prepare() {
 
     assert_warns(&[], async |sim| {
         let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Sharded>().build()?;
-        for _ in 0..100 {
-            Sharded.prepare(jobs.queue()?.push(&Sharded)).await?;
-        }
+        jobs.queue()?.push(&Sharded).await?;
+        let _schedule = jobs.queue()?.schedule("* * * * *", "s", |_| Sharded).start()?;
+        sim.sleep(secs(61)).await;
+        assert_eq!(CALLS.load(Ordering::Relaxed), 0);
+
+        jobs.push(&Sharded).await?;
+        assert_eq!(CALLS.load(Ordering::Relaxed), 1);
         Ok(())
     });
-    assert_eq!(CALLS.load(Ordering::Relaxed), 108);
 }
 
 #[test]
