@@ -40,7 +40,9 @@ pub use self::order::Notice;
 use self::order::Order;
 use crate::config::{ConfigError, check, check_period};
 use crate::format::{clone_fields, debug_shows};
-use crate::sync::{Shards, lock, shrink_table};
+#[doc(hidden)]
+pub use crate::sync::owns_all_handles;
+use crate::sync::{Shards, count_handles, lock, shrink_table};
 
 /// A map that holds one component of type `T` for each key of type `K`. Clones share the components.
 ///
@@ -92,7 +94,7 @@ use crate::sync::{Shards, lock, shrink_table};
 /// /// Call this every few seconds, on a thread that may block.
 /// fn reload(tenants: &Tenants, file: &SettingsFile) -> Result<(), Box<dyn Error>> {
 ///     if file.reload(&[])? {
-///         for policy in tenants.parts() {
+///         for policy in tenants.all_parts() {
 ///             policy.apply(of(&file.current(), policy.key())?)?;
 ///         }
 ///     }
@@ -109,10 +111,14 @@ pub struct PerKey<K, T>(Arc<Inner<K, T>>);
 /// | component | in use |
 /// | --- | --- |
 /// | [`CircuitBreaker`](crate::policy::CircuitBreaker) | while it is open, until it would admit a probe; if it was forced open or closed |
-/// | [`Policy`](crate::policy::Policy) | while one of its breakers is in use, or a rate limiter that only this policy holds is not full |
+/// | [`Policy`](crate::policy::Policy) | while one of its breakers is in use, a stream holds one of its limiters, or one of the key's own rate limiters is paused or not full |
 /// | [`BoxPolicy`](crate::policy::BoxPolicy) | even while clones of it exist, so create a new one for each key |
-/// | limiters | while a permit is held, a caller is waiting, or the bucket is not full |
+/// | limiters | while a permit is held, a caller is waiting, or the bucket is paused or not full |
 /// | pairs, `Arc` | while a component inside is in use |
+///
+/// A limiter is the key's own if only the key's policies hold it, in any number of stages. One that
+/// is also held elsewhere outlives the key, so it doesn't prevent eviction. If a closure, such as a
+/// listener, has a clone of a key's own limiter, store the pair `(policy, limiter)`.
 ///
 /// For your own type, implement this trait by delegating to the type's fields, or use
 /// [`build_with`](PerKeyBuilder::build_with).
@@ -180,6 +186,8 @@ struct Inner<K, T> {
     beyond: Arc<Part<K, T>>,
     order: Order<Part<K, T>>,
     keys: AtomicUsize,
+    /// Counts the calls of `all_parts`.
+    reloads: AtomicUsize,
     shards: Shards<Shard<K, T>>,
 }
 
@@ -212,13 +220,28 @@ impl<K, T> PerKey<K, T> {
         self.len() == 0
     }
 
-    /// Returns every key's component, in no particular order. The shared component is not included.
+    /// Returns every key's component, in no particular order. The shared component is not
+    /// included, so use [`all_parts`](Self::all_parts) to change settings.
     pub fn parts(&self) -> Vec<KeyPart<K, T>> {
         let shards = self.0.shards.iter();
         let parts = |shard: &Mutex<Shard<K, T>>| -> Vec<_> {
             lock(shard).iter().map(|entry| KeyPart(Arc::clone(&entry.part))).collect()
         };
         shards.flat_map(parts).collect()
+    }
+
+    /// Returns the component that keys beyond [`max_keys`](PerKeyBuilder::max_keys) share, followed
+    /// by every key's component. Use it to apply new settings, after you have stored them where
+    /// `make` reads them.
+    ///
+    /// A component that another thread is creating meanwhile may have the old settings, so it is
+    /// created once more.
+    #[doc(alias = "reload")]
+    pub fn all_parts(&self) -> Vec<KeyPart<K, T>> {
+        self.0.reloads.fetch_add(1, Ordering::Release);
+        let mut parts = vec![KeyPart(Arc::clone(&self.0.beyond))];
+        parts.extend(self.parts());
+        parts
     }
 
     /// Returns a function that lists the shared component, followed by up to `max` per-key components: first those that
@@ -262,13 +285,18 @@ impl<K: Hash + Eq, T> PerKey<K, T> {
         let hash = inner.shards.hash(key);
         let of_part = |part: &Part<K, T>| part.key.as_ref().is_some_and(|of| of.borrow() == key);
         let mut new = None;
+        // The value of `reloads` before the first `make`. Only that one is repeated, so that a
+        // stream of reloads can't hold up a lookup.
+        let mut reloads = None;
         loop {
             let mut shard = inner.shards.lock(hash);
             if let Some(known) = shard.find_mut(hash, |entry| of_part(&entry.part)) {
                 known.used = now;
                 return KeyPart(Arc::clone(&known.part));
             }
-            if let Some(part) = &new {
+            let is_outdated =
+                reloads.take().is_some_and(|seen| seen != inner.reloads.load(Ordering::Acquire));
+            if let Some(part) = new.as_ref().filter(|_| !is_outdated) {
                 let one_more = |keys| (keys < inner.settings.max_keys).then_some(keys + 1);
                 if inner.keys.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_err()
                 {
@@ -288,6 +316,7 @@ impl<K: Hash + Eq, T> PerKey<K, T> {
             }
             // Run user code without the lock. That includes dropping our component if another caller created one first.
             let key = key.to_owned();
+            reloads = new.is_none().then(|| inner.reloads.load(Ordering::Acquire));
             let Ok(part) = (inner.make)(&inner.settings.rt, Some(&key)) else { break };
             let number = inner.order.next();
             (inner.set_notice)(&part, &inner.order.notice(number));
@@ -313,7 +342,7 @@ impl<K, T> Inner<K, T> {
             }
         }
         // `is_in_use` is user code, so it runs without the lock. The key may be looked up again in the meantime.
-        idle.retain(|(_, part)| !(self.is_in_use)(&part.part));
+        idle.retain(|(_, part)| !count_handles(|| (self.is_in_use)(&part.part)));
         let mut locked = lock(shard);
         idle.retain(|(hash, part)| {
             let is_unused = |entry: &Entry<K, T>| {
@@ -408,6 +437,7 @@ impl<K, T> PerKeyBuilder<K, T> {
             beyond: Arc::new(Part { key: None, number: 0, part }),
             order: Order::new(),
             keys: AtomicUsize::new(0),
+            reloads: AtomicUsize::new(0),
         })))
     }
 }

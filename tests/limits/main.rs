@@ -7,4 +7,6 @@ mod service;
 
 mod concurrency;
 mod per_key;
+mod per_key_quotas;
+mod per_key_reload;
 mod rate;

@@ -135,6 +135,11 @@ impl TokenBucket {
         now < self.suspended_until
     }
 
+    /// Whether the bucket is full, and not suspended.
+    pub(super) fn is_fresh(&self, now: Instant) -> bool {
+        self.available(now) >= self.quota.burst && !self.is_suspended(now)
+    }
+
     /// Whether `tat` alone doesn't describe the bucket.
     pub(super) fn is_paused_or_in_debt(&self, now: Instant) -> bool {
         self.is_paused(now) || self.is_suspended(now) || self.debt(now) > 0

@@ -17,7 +17,7 @@ use super::rate_limiter::RateLimiter;
 use super::settings::RateSettings;
 use crate::config::ConfigError;
 use crate::format::{clone_fields, debug_shows};
-use crate::sync::{KeyedState, Shards, Supply, lock};
+use crate::sync::{KeyedState, Shards, Supply, lock, owns_all_handles};
 
 /// A [`RateLimiter`] per key: per client, address or tenant, all with the same rate
 /// and burst.
@@ -181,6 +181,18 @@ impl<K, R: Runtime> KeyedRateLimiter<K, R> {
             stats.bytes += awaited.len() * size_of::<Core<TokenBucket, R>>();
         }
         stats
+    }
+
+    /// Like [`Limiter::is_recovering`](super::Limiter::is_recovering), for all keys. It may have to
+    /// visit each of them.
+    pub(crate) fn is_recovering(&self) -> bool {
+        let now = self.rt.now();
+        let is_used = |table| {
+            let Table { quota, idle, awaited, .. } = &*lock(table);
+            idle.values().any(|tat| *tat > quota.parts(now))
+                || awaited.values().any(|key| !key.core.lock().semaphore.supply.is_fresh(now))
+        };
+        owns_all_handles(&self.keys) && (!self.others.is_fresh() || self.tables.iter().any(is_used))
     }
 }
 

@@ -103,9 +103,12 @@ pub trait Limiter: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether this is the limiter's only handle and earlier calls still count against the limit. If so, a
-    /// [`PerKey`](crate::keyed::PerKey) keeps an idle key's policy, because dropping it would reset the limit. Default:
-    /// `false`.
+    /// Returns whether earlier calls still count against the limit, and nothing else keeps the
+    /// limiter alive. If so, a [`PerKey`](crate::keyed::PerKey) keeps an idle key's policy, because
+    /// dropping it would reset the limit. Default: `false`.
+    ///
+    /// A key's stages may hold several handles to one of this crate's limiters. Each stage asks its
+    /// own, and the last one returns `true`. A wrapper should therefore always forward this call.
     fn is_recovering(&self) -> bool {
         false
     }

@@ -13,7 +13,7 @@ use super::settings::RateSettings;
 use super::wait::{Acquire, Admit, Patience};
 use crate::config::ConfigError;
 use crate::format::debug_shows;
-use crate::sync::Supply;
+use crate::sync::{Supply, owns_all_handles};
 
 /// A token bucket that limits the rate of calls.
 ///
@@ -236,6 +236,13 @@ impl<R: Runtime> RateLimiter<R> {
         let available = semaphore.supply.available(now);
         RateStats { rate, burst, available, waiting: semaphore.waiting() }
     }
+
+    /// Returns whether a new limiter would behave the same.
+    pub(crate) fn is_fresh(&self) -> bool {
+        let now = self.core.rt.now();
+        let semaphore = &self.core.lock().semaphore;
+        semaphore.waiting() == 0 && semaphore.supply.is_fresh(now)
+    }
 }
 
 impl<R: Runtime> Limiter for RateLimiter<R> {
@@ -261,10 +268,7 @@ impl<R: Runtime> Limiter for RateLimiter<R> {
     }
 
     fn is_recovering(&self) -> bool {
-        let stats = self.stats();
-        let now = self.core.rt.now();
-        let is_suspended = self.core.lock().semaphore.supply.is_suspended(now);
-        Arc::strong_count(&self.core) == 1 && (stats.available < stats.burst || is_suspended)
+        owns_all_handles(&self.core) && !self.is_fresh()
     }
 }
 

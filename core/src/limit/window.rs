@@ -12,7 +12,7 @@ use super::wait::{Acquire, Admit, Patience};
 use super::window_count::WindowCount;
 use crate::config::{ConfigError, check};
 use crate::format::debug_shows;
-use crate::sync::Supply;
+use crate::sync::{Supply, owns_all_handles};
 
 /// Limits the number of calls in each window of time, as in "100 calls per hour": a fixed-window or
 /// sliding-window counter.
@@ -285,7 +285,7 @@ impl<R: Runtime> Limiter for WindowLimiter<R> {
 
     fn is_recovering(&self) -> bool {
         let stats = self.stats();
-        Arc::strong_count(&self.core) == 1 && stats.available < stats.limit
+        owns_all_handles(&self.core) && stats.available < stats.limit
     }
 }
 

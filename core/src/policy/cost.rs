@@ -285,6 +285,7 @@ impl<K: Send + Sync, R: Runtime, L: Listener> Stageable for KeyedCostStage<K, R,
 
     fn describe(&self, plan: &mut Plan) {
         plan.add_stage("cost_limit_by_key");
+        plan.keep_if(plan.checks_use && self.limiter.is_recovering());
     }
 }
 

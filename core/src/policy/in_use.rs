@@ -14,7 +14,7 @@ use crate::limit::{
 
 impl<S: Stageable> InUse for Policy<S> {
     fn is_in_use(&self) -> bool {
-        Plan::of(&self.stage).is_in_use
+        Plan::is_in_use(&self.stage)
     }
 
     fn set_notice(&self, notice: &Notice) {
@@ -50,10 +50,7 @@ in_use! {
         let stats = of.stats().concurrency;
         stats.in_use > 0 || stats.waiting > 0
     };
-    [R: Runtime] RateLimiter<R>: |of| {
-        let stats = of.stats();
-        stats.available < stats.burst || stats.waiting > 0
-    };
+    [R: Runtime] RateLimiter<R>: |of| !of.is_fresh();
     [R: Runtime] WindowLimiter<R>: |of| {
         let stats = of.stats();
         stats.available < stats.limit || stats.waiting > 0

@@ -229,6 +229,7 @@ impl<K: Send + Sync, R: Runtime, L: Listener> Stageable for KeyedRateStage<K, R,
 
     fn describe(&self, plan: &mut Plan) {
         plan.add_stage("rate_limit_by_key");
+        plan.keep_if(plan.checks_use && self.limiter.is_recovering());
     }
 }
 

@@ -1,5 +1,6 @@
 //! The stage that pauses a limiter when a service asks callers to wait.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio_runtime::Runtime;
@@ -78,11 +79,14 @@ pub struct PauseStage<P, C = OnlyRetryable> {
     classify: C,
     /// Gives a stream its own handle. The stage's bounds don't include `Clone`.
     clone_limiter: fn(&P) -> P,
+    /// Each open stream holds a weak reference to this.
+    streams: Arc<()>,
 }
 
 impl<P: Clone, C> PauseStage<P, C> {
     fn new(limiter: &P, max: Duration, classify: C) -> Self {
-        Self { limiter: limiter.clone(), max, classify, clone_limiter: P::clone }
+        let streams = Arc::default();
+        Self { limiter: limiter.clone(), max, classify, clone_limiter: P::clone, streams }
     }
 }
 
@@ -102,6 +106,8 @@ impl<P: Metered, C: Send + Sync> Stageable for PauseStage<P, C> {
 
     fn describe(&self, plan: &mut Plan) {
         plan.add_stage("pause_on_retry_after").time = Some(self.max);
+        // An open stream may still pause the limiter, and its handle makes the limiter look shared.
+        plan.keep_if(self.limiter.is_recovering() || Arc::weak_count(&self.streams) > 0);
     }
 }
 
@@ -116,7 +122,7 @@ impl<T, E, P: Metered, C: Classify<E> + Send + Sync> Stage<T, E> for PauseStage<
 
     fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
         let limiter = (self.clone_limiter)(&self.limiter);
-        watch.add_pause(&self.classify, pauser(limiter, self.max));
+        watch.add_pause(&self.classify, pauser(limiter, self.max, &self.streams));
     }
 
     fn stream_failed(&self, error: &E) {
@@ -125,8 +131,16 @@ impl<T, E, P: Metered, C: Classify<E> + Send + Sync> Stage<T, E> for PauseStage<
 }
 
 /// A closure inside the stage would have its type parameters, which need not be `'static`.
-fn pauser<P: Metered>(limiter: P, max: Duration) -> impl Fn(Duration) + Send + 'static {
-    move |delay| limiter.pause_for(delay.min(max))
+fn pauser<P: Metered>(
+    limiter: P,
+    max: Duration,
+    streams: &Arc<()>,
+) -> impl Fn(Duration) + Send + use<P> {
+    let counted = Arc::downgrade(streams);
+    move |delay| {
+        let _counted = &counted;
+        limiter.pause_for(delay.min(max));
+    }
 }
 
 debug_shows! { [P: std::fmt::Debug, C] PauseStage[P, C] { limiter: limiter, max: max } }

@@ -11,6 +11,7 @@ use crate::config::{ConfigError, check, check_period};
 use crate::format::debug_shows;
 use crate::keyed::Notice;
 use crate::limit::check_pause;
+use crate::sync::count_handles;
 
 /// A description of a policy's stages, from outermost to innermost, which [`build`](super::Builder::build) uses to
 /// check their [order](super::Policy#order-of-the-stages).
@@ -18,7 +19,9 @@ use crate::limit::check_pause;
 pub struct Plan {
     stages: Vec<Entry>,
     /// Whether recreating the policy would lose state that a stage needs.
-    pub(super) is_in_use: bool,
+    is_in_use: bool,
+    /// Whether `is_in_use` will be read. If not, a stage can skip a costly check.
+    pub(super) checks_use: bool,
     /// New settings for the policy, and the stages that can apply them.
     pub(super) new_settings: Option<PolicySettings>,
     pub(super) takers: Vec<Arc<dyn TakeSettings>>,
@@ -68,6 +71,13 @@ impl Plan {
         let mut plan = Self::default();
         stages.describe(&mut plan);
         plan
+    }
+
+    /// Returns whether recreating the policy would lose state that a stage needs.
+    pub(super) fn is_in_use<S: Stageable>(stages: &S) -> bool {
+        let mut plan = Self { checks_use: true, ..Self::default() };
+        count_handles(|| stages.describe(&mut plan));
+        plan.is_in_use
     }
 
     /// Returns the counts of the outermost breaker.

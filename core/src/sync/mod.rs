@@ -4,6 +4,7 @@
 mod hasher;
 mod lock;
 mod numbered;
+mod ownership;
 mod permits;
 mod run_to_completion;
 mod semaphore;
@@ -17,6 +18,8 @@ mod wakers;
 pub use self::hasher::{KeyedHasher, KeyedState};
 pub(crate) use self::lock::{Held, Lock, lock};
 pub(crate) use self::numbered::Numbered;
+pub(crate) use self::ownership::count_handles;
+pub use self::ownership::owns_all_handles;
 pub(crate) use self::permits::{Acquire, Permit, Permits};
 pub use self::run_to_completion::RunToCompletion;
 pub(crate) use self::semaphore::{Capacity, Semaphore, Supply, WaitEnd};

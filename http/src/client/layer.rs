@@ -198,7 +198,7 @@ impl ClientLayer {
         let rt = DynRuntime::new(rt);
         let beyond = make(&rt, None)?;
         let sample = beyond.0.clone();
-        // Never evict a policy whose circuit breaker is open.
+        // Never evict a policy whose circuit breaker is open, or whose quota would be reset.
         let is_in_use = |host: &HostPolicy| host.policy.is_in_use();
         let make = move |rt: &DynRuntime, authority: Option<&String>| {
             let (policy, counts) = match authority {

@@ -9,6 +9,7 @@ mod common;
 mod connections;
 mod deadline;
 mod endpoints;
+mod hosts;
 mod idempotency;
 #[cfg(feature = "tracing")]
 mod log;

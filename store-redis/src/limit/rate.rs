@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio_core::cache::NodeError;
-use mtaio_core::keyed::InUse;
+use mtaio_core::keyed::{InUse, owns_all_handles};
 use mtaio_core::lease::RunToCompletion;
 use mtaio_core::limit::{
     AcquireError, Limiter, MAX_PAUSE, Metered, Rate, RateLimiter, RateSettings, Reservation,
@@ -84,6 +84,8 @@ use crate::script::ScriptNode;
 pub struct SharedRateLimiter {
     bucket: Arc<Bucket>,
     rejects: bool,
+    /// Counts the clones. `bucket` can't, because calls to the server hold it too.
+    handles: Arc<()>,
 }
 
 /// Who admitted a call.
@@ -108,7 +110,8 @@ impl SharedRateLimiter {
     }
 
     pub(super) fn new(server: Server, settings: Settings) -> Result<Self, ConfigError> {
-        Ok(Self { bucket: Arc::new(Bucket::new(server, settings)?), rejects: false })
+        let bucket = Arc::new(Bucket::new(server, settings)?);
+        Ok(Self { bucket, rejects: false, handles: Arc::default() })
     }
 
     /// Returns a limiter with a separate bucket for `key`, such as a user, address or tenant.
@@ -438,6 +441,10 @@ impl Limiter for SharedRateLimiter {
     fn rank(&self) -> Option<u64> {
         Some(u64::MAX)
     }
+
+    fn is_recovering(&self) -> bool {
+        owns_all_handles(&self.handles) && self.is_in_use()
+    }
 }
 
 impl Metered for SharedRateLimiter {
@@ -468,7 +475,9 @@ impl Metered for SharedRateLimiter {
 /// The shared bucket is safe on the server.
 impl InUse for SharedRateLimiter {
     fn is_in_use(&self) -> bool {
-        matches!(self.bucket.fallback(), Fallback::Local(limiter) if limiter.is_in_use())
+        // The server may not know of the pause.
+        self.bucket.pause_left().is_some()
+            || matches!(self.bucket.fallback(), Fallback::Local(limiter) if limiter.is_in_use())
     }
 }
 

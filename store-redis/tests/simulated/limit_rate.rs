@@ -390,6 +390,25 @@ fn the_bucket_of_the_fallback_is_in_use_until_it_is_full() {
 }
 
 #[test]
+fn a_policy_is_in_use_while_only_its_own_limiter_knows_of_a_pause() {
+    explore(|rt| async move {
+        let client = Client::new(&rt);
+        let limiter = builder(&client, 1, 5).fallback(Fallback::Admit).build(&rt).unwrap();
+        let policy = Policy::builder(&rt).rate_limit(&limiter);
+        let policy = policy.pause_on_retry_after(&limiter, ms(60_000)).build().unwrap();
+        client.set(Condition::Gone);
+        limiter.pause_until(rt.now() + ms(30_000));
+        assert!(limiter.is_in_use());
+        assert!(!policy.is_in_use(), "a limiter that is held elsewhere should not keep the policy");
+
+        drop(limiter);
+        assert!(policy.is_in_use());
+        rt.sleep(ms(31_000)).await;
+        assert!(!policy.is_in_use());
+    });
+}
+
+#[test]
 fn refunds_during_an_outage_add_no_tokens() {
     explore(|rt| async move {
         let client = Client::new(&rt);
