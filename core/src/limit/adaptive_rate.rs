@@ -264,7 +264,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     {
         let resource = self.resource(id);
         match &self.budget {
-            Some(budget) => budget.try_acquire(self.rt.now(), &resource),
+            Some(budget) => budget.try_acquire(&self.rt, &resource),
             None => resource.try_acquire(),
         }
     }

@@ -8,6 +8,7 @@ use mtaio_core::keyed::InUse;
 use mtaio_core::limit::{AcquireError, Limiter, TryAcquireError, WeightError};
 use mtaio_core::settings::{Change, Reload, ServiceSettings};
 use mtaio_core::time::until_deadline;
+use mtaio_runtime::Coop;
 
 use super::builder::SharedConcurrencyLimiterBuilder;
 use super::lease::{self, FirstWaiter, Lease, Waiter};
@@ -128,7 +129,12 @@ impl SharedConcurrencyLimiter {
     pub async fn acquire_many(&self, weight: u32) -> Result<SharedPermit, AcquireError> {
         let (lease, rejects) = (&self.lease, self.rejects);
         WeightError::check(weight, lease.limit())?;
+        Coop::new().await;
         let _waiter = Waiter::new(lease, weight);
+        if !lease.has_waiters() && lease.take(weight) {
+            return Ok(SharedPermit { lease: Arc::clone(lease), weight });
+        }
+
         let _turn = lease.turn(rejects).await?;
         let first = FirstWaiter { lease, weight, rejects };
         let rt = lease.server.runtime();
@@ -145,7 +151,9 @@ impl SharedConcurrencyLimiter {
     /// [`TryAcquireError::Weight`] if `weight` is zero or more than the limit.
     pub fn try_acquire_many(&self, weight: u32) -> Result<SharedPermit, TryAcquireError> {
         WeightError::check(weight, self.lease.limit())?;
-        let _turn = self.lease.turn.try_acquire()?;
+        if self.lease.has_waiters() {
+            return Err(TryAcquireError::Limited { retry_after: None });
+        }
         if self.lease.take(weight) {
             return Ok(SharedPermit { lease: Arc::clone(&self.lease), weight });
         }

@@ -28,7 +28,8 @@ pub(super) struct Lease {
     pub(super) settings: Settings,
     /// The name of the instance.
     id: String,
-    /// Held by the first waiter.
+    /// Held by the first waiter. Callers that don't have to wait never take it, because others
+    /// would mistake them for waiters.
     pub(super) turn: ConcurrencyLimiter,
     /// See [`Limiter::rank`](mtaio_core::limit::Limiter::rank).
     pub(super) rank: u64,
@@ -149,6 +150,10 @@ impl Lease {
     /// The limit of this instance.
     pub(super) fn limit(&self) -> u32 {
         self.server.terms().burst
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        self.turn.stats().in_use > 0
     }
 
     /// Waits until the caller is the first waiter.
