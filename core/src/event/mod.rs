@@ -57,6 +57,7 @@ mod handler;
 mod hooks;
 mod listener;
 mod pattern;
+mod publish_order;
 mod registry;
 mod report;
 mod stream;

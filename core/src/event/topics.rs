@@ -13,6 +13,7 @@ use mtaio_runtime::Coop;
 use super::error::PublishError;
 use super::event::Name;
 use super::pattern::{Pattern, PatternMap};
+use super::publish_order::PublishOrder;
 use crate::config::ConfigError;
 use crate::format::{clone_fields, debug_shows};
 use crate::queue::fanout::Delivery;
@@ -66,6 +67,8 @@ struct Hub<T> {
     /// Shared with the subscribers.
     table: Arc<Mutex<Table<T>>>,
     retained_limit: usize,
+    /// Makes retained messages arrive in the order in which they were retained.
+    retained_order: PublishOrder,
 }
 
 struct Table<T> {
@@ -97,7 +100,8 @@ impl<T: Clone + Send + Sync + 'static> Topics<T> {
         let table = Table { patterns: PatternMap::default(), retained: BTreeMap::new() };
         let fanout = Arc::new(Fanout::new());
         let table = Arc::new(Mutex::new(table));
-        Self { hub: Arc::new(Hub { fanout, table, retained_limit: limit }) }
+        let retained_order = PublishOrder::default();
+        Self { hub: Arc::new(Hub { fanout, table, retained_limit: limit, retained_order }) }
     }
 
     /// Subscribes to all topics that match `pattern`. The subscriber first receives their retained values, and then
@@ -172,6 +176,9 @@ impl<T: Clone + Send + Sync + 'static> Topics<T> {
 
     /// Publishes `value` and retains it for later subscribers, replacing the topic's previous retained value.
     ///
+    /// Concurrent calls for one topic deliver their values in the order in which they retained
+    /// them, so current and later subscribers agree on the last value.
+    ///
     /// # Errors
     ///
     /// [`PublishError::Closed`] if the topics are closed, or [`PublishError::Retained`] if the [limit](Self::retaining)
@@ -192,7 +199,7 @@ impl<T: Clone + Send + Sync + 'static> Topics<T> {
         }
         let topic = message.topic.clone();
         let retained = Arc::new(message.clone());
-        let keys = {
+        let (keys, place) = {
             let mut table = lock(&hub.table);
             let is_full = table.retained.len() >= hub.retained_limit;
             if is_full && !table.retained.contains_key(&topic) {
@@ -200,12 +207,15 @@ impl<T: Clone + Send + Sync + 'static> Topics<T> {
                 return Err(PublishError::Retained(message.value));
             }
             let keys = table.patterns.find(&topic);
+            let place = hub.retained_order.join(topic.clone());
             let before = table.retained.insert(topic, retained);
             // Unlock before dropping the old value, since its destructor is user code.
             drop(table);
             drop(before);
-            keys
+            (keys, place)
         };
+
+        place.wait_until_first().await;
         self.publish_to(&keys, message).await
     }
 
