@@ -42,7 +42,7 @@ use crate::config::{ConfigError, check, check_period};
 use crate::format::{clone_fields, debug_shows};
 #[doc(hidden)]
 pub use crate::sync::owns_all_handles;
-use crate::sync::{Shards, count_handles, lock, shrink_table};
+use crate::sync::{Shards, Survivors, lock, shrink_table};
 
 /// A map that holds one component of type `T` for each key of type `K`. Clones share the components.
 ///
@@ -341,8 +341,18 @@ impl<K, T> Inner<K, T> {
                 idle.push((entry.hash, Arc::clone(&entry.part)));
             }
         }
+
         // `is_in_use` is user code, so it runs without the lock. The key may be looked up again in the meantime.
-        idle.retain(|(_, part)| !count_handles(|| (self.is_in_use)(&part.part)));
+        let mut survivors = Survivors::default();
+        if !idle.is_empty() {
+            // The shared component always stays, so no key has to stay for a limiter that it holds.
+            survivors.check(|| {
+                (self.is_in_use)(&self.beyond.part);
+                true
+            });
+        }
+        idle.retain(|(_, part)| !survivors.check(|| (self.is_in_use)(&part.part)));
+
         let mut locked = lock(shard);
         idle.retain(|(hash, part)| {
             let is_unused = |entry: &Entry<K, T>| {

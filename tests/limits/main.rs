@@ -9,4 +9,5 @@ mod concurrency;
 mod per_key;
 mod per_key_quotas;
 mod per_key_reload;
+mod per_key_sharing;
 mod rate;

@@ -14,6 +14,7 @@ use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
 use super::stream::ErrorWatch;
 use crate::format::debug_shows;
 use crate::limit::Metered;
+use crate::sync::owns_all_handles;
 
 impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// Pauses `limiter` when an attempt fails with a [`retry_after`](crate::Retryable::retry_after), so that one 429
@@ -107,7 +108,9 @@ impl<P: Metered, C: Send + Sync> Stageable for PauseStage<P, C> {
     fn describe(&self, plan: &mut Plan) {
         plan.add_stage("pause_on_retry_after").time = Some(self.max);
         // An open stream may still pause the limiter, and its handle makes the limiter look shared.
-        plan.keep_if(self.limiter.is_recovering() || Arc::weak_count(&self.streams) > 0);
+        // If the stage has clones elsewhere, the limiter really is shared.
+        let has_streams = Arc::weak_count(&self.streams) > 0 && owns_all_handles(&self.streams);
+        plan.keep_if(self.limiter.is_recovering() || has_streams);
     }
 }
 

@@ -6,8 +6,9 @@
 //! count in, so a thread-local does the counting.
 
 use std::cell::RefCell;
-use std::ptr;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::{mem, ptr};
 
 /// The addresses of some shared state, and of one handle to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -16,41 +17,76 @@ struct Handle {
     address: usize,
 }
 
+#[derive(Default)]
+struct Count {
+    seen: Vec<Handle>,
+    survivors: Survivors,
+}
+
+/// The addresses of the state that is kept alive by components that stay.
+///
+/// Components that share an `Arc<Policy>` all reach the same handles, so each would seem to own them.
+#[derive(Default)]
+pub(crate) struct Survivors(BTreeSet<usize>);
+
 thread_local! {
-    /// The handles that the running `count_handles` has seen.
-    static SEEN: RefCell<Option<Vec<Handle>>> = const { RefCell::new(None) };
+    /// The count of the component that is being checked.
+    static COUNT: RefCell<Option<Count>> = const { RefCell::new(None) };
+}
+
+impl Survivors {
+    /// Returns the result of `must_stay`, which checks one component. If that stays, the components
+    /// that are checked later don't own any state that it holds.
+    pub(crate) fn check(&mut self, must_stay: impl FnOnce() -> bool) -> bool {
+        let count = Count { seen: Vec::new(), survivors: mem::take(self) };
+        let (stays, Count { seen, survivors }) = count.during(must_stay);
+
+        *self = survivors;
+        if stays {
+            self.0.extend(seen.iter().map(|handle| handle.state));
+        }
+        stays
+    }
+}
+
+impl Count {
+    /// Makes this the current count while `visit` runs.
+    fn during<T>(self, visit: impl FnOnce() -> T) -> (T, Self) {
+        struct Restore(Option<Count>);
+
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                COUNT.set(self.0.take());
+            }
+        }
+
+        let _restore = Restore(COUNT.replace(Some(self)));
+        let result = visit();
+        (result, COUNT.take().unwrap_or_default())
+    }
+
+    /// Adds `handle`, and returns how many handles to its state count as the component's own.
+    fn add(&mut self, handle: Handle) -> usize {
+        if self.survivors.0.contains(&handle.state) {
+            return 0;
+        }
+        if !self.seen.contains(&handle) {
+            self.seen.push(handle);
+        }
+        self.seen.iter().filter(|other| other.state == handle.state).count()
+    }
 }
 
 /// Calls `visit`, and counts the handles that it passes to [`owns_all_handles`]. A nested call adds
 /// to the outer count.
 pub(crate) fn count_handles<T>(visit: impl FnOnce() -> T) -> T {
-    struct Reset;
-
-    impl Drop for Reset {
-        fn drop(&mut self) {
-            SEEN.set(None);
-        }
-    }
-
-    if SEEN.with_borrow(Option::is_some) {
-        return visit();
-    }
-
-    SEEN.set(Some(Vec::new()));
-    let _reset = Reset;
-    visit()
+    if COUNT.with_borrow(Option::is_some) { visit() } else { Count::default().during(visit).0 }
 }
 
 /// Counts `handle`, and returns whether the component that is being checked has now shown all of
 /// its clones. Outside a check, returns whether there are no clones.
 pub fn owns_all_handles<T>(handle: &Arc<T>) -> bool {
     let this = Handle { state: Arc::as_ptr(handle).addr(), address: ptr::from_ref(handle).addr() };
-    let count = SEEN.with_borrow_mut(|seen| {
-        let Some(seen) = seen else { return 1 };
-        if !seen.contains(&this) {
-            seen.push(this);
-        }
-        seen.iter().filter(|other| other.state == this.state).count()
-    });
-    count >= Arc::strong_count(handle)
+    let owned = COUNT.with_borrow_mut(|count| count.as_mut().map_or(1, |count| count.add(this)));
+    owned >= Arc::strong_count(handle)
 }
