@@ -19,7 +19,8 @@ in_virtual_time!(
     a_cancellation_at_any_time_frees_the_connection,
     a_failure_during_a_read_frees_the_connection,
     a_source_is_not_read_while_no_stage_asks_for_an_item,
-    a_source_keeps_its_folder_until_the_last_item_is_done,
+    a_source_keeps_its_folder_until_the_first_stage_is_done,
+    a_cursor_frees_its_connection_for_the_last_batch,
 );
 
 on_every_runtime!(seeds = 5; a_read_continues_while_a_batch_is_written);
@@ -136,7 +137,7 @@ async fn a_source_is_not_read_while_no_stage_asks_for_an_item<R: Runtime>(rt: R)
 }
 
 /// The source owns an `Arc`, which stands for a temporary folder that is deleted on drop.
-async fn a_source_keeps_its_folder_until_the_last_item_is_done<R: Runtime>(rt: R) {
+async fn a_source_keeps_its_folder_until_the_first_stage_is_done<R: Runtime>(rt: R) {
     for cancels in [false, true] {
         let folder = Arc::new(());
         let path = Arc::downgrade(&folder);
@@ -151,12 +152,37 @@ async fn a_source_keeps_its_folder_until_the_last_item_is_done<R: Runtime>(rt: R
             clock.sleep(ms(10)).await;
             opened.upgrade().map(drop).ok_or("the folder is gone")
         };
-        let import = pipeline::<String>().map(|n: u64| n).map_async(Parallel::ordered(4), read);
+        let import = pipeline::<String>().map_async(Parallel::ordered(4), read);
         let import = import.build().expect("valid settings");
 
         let report = import.run(&rt, files).until(&stop).await;
         let report = report.into_result().expect("every file should be readable");
         assert_eq!(report.delivered, if cancels { 3 } else { 6 });
         assert_eq!(path.strong_count(), 0, "the folder should be deleted after the run");
+    }
+}
+
+/// The source holds the only connection until it is dropped.
+async fn a_cursor_frees_its_connection_for_the_last_batch<R: Runtime>(rt: R) {
+    for cancels in [false, true] {
+        let database = Database::new(&rt);
+        let pool = database.pool.clone();
+        let connection = pool.acquire().await.expect("the pool should be open");
+        let stop = CancellationToken::new();
+        let stopping = stop.clone();
+        let cursor = stream::iter(0..6).inspect(move |&row| {
+            let _connection = &connection;
+            if cancels && row == 2 {
+                stopping.cancel();
+            }
+        });
+
+        let write = async move |rows: Vec<u64>| database.write(rows).await;
+        let copy = pipeline::<String>().map(|row: u64| row + 1).batch_each(Batch::size(100), write);
+        let copy = copy.build().expect("valid settings");
+
+        let copied = timeout(&rt, LONG, copy.run(&rt, cursor).until(&stop).collect()).await;
+        let (rows, _) = copied.expect("the run should not deadlock");
+        assert_eq!(rows, (1..=if cancels { 3 } else { 6 }).collect::<Vec<_>>());
     }
 }

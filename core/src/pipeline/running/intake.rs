@@ -101,8 +101,8 @@ impl<S: Feed, E> ItemStream for Intake<'_, S, E> {
 /// A read that has begun may hold something that a stage needs, such as a pooled connection. So it
 /// continues while the stages are busy, and is dropped if the run stops.
 pub(crate) struct FromStream<'a, S, T, E> {
-    /// The run owns the stream, because items may refer to its resources after it has ended.
-    stream: Pin<&'a mut Option<S>>,
+    /// Dropped with the first stage, because later ones may be waiting for what it holds.
+    stream: Pin<Box<Option<S>>>,
     context: &'a RunContext<E>,
     read: Read<Tracked<'a, T>>,
 }
@@ -119,8 +119,8 @@ enum Read<T> {
 impl<S, T, E> Unpin for FromStream<'_, S, T, E> {}
 
 impl<'a, S, T, E> FromStream<'a, S, T, E> {
-    pub(crate) const fn new(stream: Pin<&'a mut Option<S>>, context: &'a RunContext<E>) -> Self {
-        Self { stream, context, read: Read::Idle }
+    pub(crate) fn new(stream: S, context: &'a RunContext<E>) -> Self {
+        Self { stream: Box::pin(Some(stream)), context, read: Read::Idle }
     }
 }
 

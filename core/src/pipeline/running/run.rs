@@ -237,14 +237,12 @@ where
         };
         let mut meter = lifecycle.meter.run(&context);
         let stop = stop.start(&rt);
-        let mut source = Box::pin(Some(source));
-        let items = FromStream::new(source.as_mut(), &context);
+        let items = FromStream::new(source, &context);
         let intake = Box::pin(Intake::new(items, &context, &stop));
         let work = process_all(&context, lifecycle.link.connect(&context, intake), body);
         // The caller's deadline only stops the intake. It doesn't apply to items in flight.
         let ambient = Ambient::current().without_deadline();
         meter.observe(ambient.attach(stop.limit(&context, work))).await;
-        drop(source);
 
         let mut report = RunReport::new(&context, &lifecycle.names);
         report.close_errors = session.leave().await;
