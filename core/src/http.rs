@@ -135,9 +135,12 @@ struct Sends {
 pub struct Failover {
     /// The URL that the layer has given the request.
     pub url: Uri,
-    /// Returns the base URLs of the upstreams that the request could go to now.
-    pub untried: Arc<dyn Fn() -> Vec<Uri> + Send + Sync>,
+    /// Returns the base URLs of the upstreams that the request could go to now, best first.
+    pub untried: Arc<dyn Fn() -> Vec<(Uri, Prefer)> + Send + Sync>,
 }
+
+/// Makes its upstream the request's next one.
+pub type Prefer = Box<dyn FnOnce() + Send>;
 
 impl fmt::Debug for Failover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

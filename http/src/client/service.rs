@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use mtaio_core::RuntimeExt;
-use mtaio_core::http::{Delivery, Failover, Undelivered, has_idempotency_key};
+use mtaio_core::http::{Delivery, Failover, Prefer, Undelivered, has_idempotency_key};
 use mtaio_core::policy::{
     Attempt, Endpoints, Handover, Policy, PolicyError, Stage, excuse_attempt,
 };
@@ -396,13 +396,15 @@ where
     async fn attempt_at(
         &self,
         url: Option<Uri>,
-        untried: impl Fn() -> Vec<Arc<BaseUrl>> + Send + Sync + 'static,
+        untried: impl Fn() -> Vec<(Arc<BaseUrl>, Prefer)> + Send + Sync + 'static,
     ) -> Result<(), Failure> {
         let Some(url) = url else {
             self.track(|| Status::Final);
             return Err(Failure::Permanent);
         };
-        let untried = Arc::new(move || untried().iter().map(|base| base.to_uri()).collect());
+        let untried = Arc::new(move || {
+            untried().into_iter().map(|(base, prefer)| (base.to_uri(), prefer)).collect()
+        });
         self.attempt(Some(Failover { url, untried })).await
     }
 

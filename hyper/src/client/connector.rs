@@ -184,9 +184,13 @@ impl Route {
     /// Returns whether the host accepts connections quickly. Unless it has done so after `since`,
     /// this opens one for the next request.
     pub(super) async fn is_reachable(&self, since: Instant) -> bool {
-        if !self.spare.has_connected_fast(since) {
+        if !self.has_connected_fast(since) {
             self.spare.open(self.dial(TIMEOUT)).await;
         }
+        self.has_connected_fast(since)
+    }
+
+    pub(super) fn has_connected_fast(&self, since: Instant) -> bool {
         self.spare.has_connected_fast(since)
     }
 

@@ -83,19 +83,27 @@ impl Stall {
 
         // If a middleware has rewritten the URL, we can't know where the others lead.
         let is_rewritten = Origin::of(&failover.url).ok().as_ref() != Some(route.origin());
+        let mut pools = Vec::new();
         if !is_rewritten {
-            let untried = (failover.untried)();
-            let origins = untried.iter().filter_map(|url| Origin::of(url).ok());
-            let pools = origins.take(MAX_PROBES).map(pool_of).collect();
-            if !is_any_reachable(pools, began).await {
+            let untried = (failover.untried)().into_iter();
+            let origins = untried.filter_map(|(url, _)| Origin::of(&url).ok());
+            pools.extend(origins.take(MAX_PROBES).map(pool_of));
+            if !is_any_reachable(&pools, began).await {
                 return pending().await;
             }
         }
 
+        // The next upstream in line may be as slow as this one, so name one that has connected.
         route.rt().sleep_until(began.saturating_add(STALLED_AFTER)).await;
-        if (failover.untried)().is_empty() {
-            return pending().await;
-        }
+        let has_connected = |origin: Origin| {
+            let mut routes = pools.iter().map(|pool| pool.route());
+            routes.any(|route| *route.origin() == origin && route.has_connected_fast(began))
+        };
+        let next = (failover.untried)()
+            .into_iter()
+            .find(|(url, _)| is_rewritten || Origin::of(url).is_ok_and(has_connected));
+        let Some((_, prefer)) = next else { return pending().await };
+        prefer();
 
         delivery.move_on();
         let message = format!("timed out after {STALLED_AFTER:?}, to try another upstream");
@@ -106,7 +114,7 @@ impl Stall {
     }
 }
 
-async fn is_any_reachable(pools: Vec<Arc<Pool>>, since: Instant) -> bool {
+async fn is_any_reachable(pools: &[Arc<Pool>], since: Instant) -> bool {
     let mut probes: FuturesUnordered<_> =
         pools.iter().map(|pool| pool.route().is_reachable(since)).collect();
     while let Some(is_reachable) = probes.next().await {

@@ -204,6 +204,30 @@ fn a_slow_lookup_is_not_abandoned_for_an_upstream_that_is_no_faster() {
 }
 
 #[test]
+fn a_request_moves_to_the_first_upstream_that_has_connected() {
+    for (upstreams, server) in [
+        ([SlowName, Silent, Healthy], "c"),
+        ([SlowName, SlowName, Healthy], "c"),
+        ([Silent, Silent, Healthy], "c"),
+        ([Silent, Healthy, Healthy], "b"),
+    ] {
+        for settings in [PolicySettings::default(), without_retry()] {
+            for kind in kinds() {
+                simulate(1, async |net| {
+                    let fleet = Fleet::new(&net, &upstreams, millis(1));
+                    net.set_link("client", "b", LINK.latency(millis(50)));
+                    let layer = fleet.layer(&settings);
+                    let is_ok = fleet.within(millis(5_400), fleet.send(&layer, &kind, 0)).await;
+                    assert!(is_ok, "{upstreams:?}, {kind:?}, {settings:?}");
+                    assert_eq!(fleet.servers_of(0), [server]);
+                    Ok(())
+                });
+            }
+        }
+    }
+}
+
+#[test]
 fn the_last_upstream_may_have_a_slow_lookup() {
     all_reach("b", &[Silent, SlowName], &PolicySettings::default(), millis(1), secs(14));
 }

@@ -44,6 +44,8 @@ struct State {
     is_entered: bool,
     /// Whether a retry has moved to an untried endpoint.
     has_moved: bool,
+    /// The id of the endpoint to try next, among those that are available and untried.
+    preferred: Option<u64>,
     /// The number of attempts sent. They are numbered from 1.
     sent: u32,
     /// The number of the attempt that succeeded.
@@ -100,7 +102,19 @@ impl<V> Route<V> {
             candidate
         };
         let all: Vec<_> = members.iter().enumerate().map(candidate).collect();
-        choose(&all, self.list.order, self.is_only, &self.list.rt, self.list.rt.now())
+        let rt = &self.list.rt;
+        let mut choice = choose(&all, self.list.order, self.is_only, rt, rt.now());
+
+        let preferred = lock(&self.state).preferred;
+        if let (Choice::Available(candidates), Some(id)) = (&mut choice, preferred) {
+            candidates.sort_by_key(|one| one.tries > 0 || members[one.index].health.id != id);
+        }
+        choice
+    }
+
+    /// Puts the endpoint with this id first, until the call has tried it.
+    pub(super) fn prefer(&self, id: u64) {
+        lock(&self.state).preferred = Some(id);
     }
 
     /// How often the call has tried `endpoint`.
@@ -108,18 +122,17 @@ impl<V> Route<V> {
         lock(&self.state).find(endpoint).map_or(0, |tried| tried.tries)
     }
 
-    /// The endpoints that the call could move on to now without trying one twice.
-    pub(super) fn untried(&self) -> Vec<Arc<V>> {
+    /// The endpoints that the call could move on to now without trying one twice, best first, and
+    /// their ids.
+    pub(super) fn untried(&self) -> Vec<(Arc<V>, u64)> {
         let members = self.list.members();
-        if !self.choose(&members).is_fresh() {
-            return Vec::new();
-        }
-
-        let now = self.list.rt.now();
-        let is_untried = |Member { health, .. }: &&Member<V>| {
-            self.tries(health) == 0 && health.status().paused_until <= now
+        let candidates = match self.choose(&members) {
+            Choice::Available(candidates) => candidates,
+            Choice::Ejected(candidate) => vec![candidate],
+            Choice::Wait(_) | Choice::TooLate(_) => Vec::new(),
         };
-        members.iter().filter(is_untried).map(|member| Arc::clone(&member.value)).collect()
+        let untried = candidates.iter().filter(|one| one.tries == 0).map(|one| &members[one.index]);
+        untried.map(|member| (Arc::clone(&member.value), member.health.id)).collect()
     }
 
     /// The end of the delay that `endpoint` has requested from this call.

@@ -1,7 +1,7 @@
 //! Failover for a call that can tell at any time whether it has been sent.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 use super::Endpoints;
 use super::attempt::Attempts;
@@ -30,8 +30,24 @@ impl Unsent {
     }
 }
 
-/// Returns the endpoints that a call could move on to now.
-type Untried<V> = Box<dyn Fn() -> Vec<Arc<V>> + Send + Sync>;
+/// Returns the endpoints that a call could move on to now, best first.
+type Untried<V> = Box<dyn Fn() -> Vec<(Arc<V>, Prefer)> + Send + Sync>;
+
+/// Makes its endpoint the call's next choice.
+type Prefer = Box<dyn FnOnce() + Send>;
+
+fn untried<V: Send + Sync + 'static>(route: &Weak<Route<V>>) -> Vec<(Arc<V>, Prefer)> {
+    let with_prefer = |(value, id)| {
+        let route = Weak::clone(route);
+        let prefer = move || {
+            if let Some(route) = route.upgrade() {
+                route.prefer(id);
+            }
+        };
+        (value, Box::new(prefer) as Prefer)
+    };
+    route.upgrade().iter().flat_map(|route| route.untried()).map(with_prefer).collect()
+}
 
 impl<V: Send + Sync + 'static> Endpoints<V> {
     /// Like [`run_once_with`](Self::run_once_with), but `is_unsent` needs no error, and the call
@@ -66,12 +82,7 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
             let f = |value, _attempt| {
                 // Weak, so that a request that outlives the call doesn't keep its attempts open.
                 let route = Arc::downgrade(&route);
-                f(
-                    value,
-                    Box::new(move || {
-                        route.upgrade().map_or_else(Vec::new, |route| route.untried())
-                    }),
-                )
+                f(value, Box::new(move || untried(&route)))
             };
 
             let attempts = Attempts { route: &route, stage, is_unsent: &is_unsent, f };
