@@ -1,4 +1,5 @@
 use std::fmt;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use crate::Instant;
@@ -37,12 +38,16 @@ impl FastClock {
     /// Creates a clock that starts at the reference's time. The first one in a process takes some
     /// time, because the counter is calibrated.
     pub fn new(reference: impl Fn() -> Instant) -> Self {
-        Self::of(quanta::Clock::new(), reference)
+        static RATE: OnceLock<u64> = OnceLock::new();
+
+        let counter = quanta::Clock::new();
+        #[expect(clippy::disallowed_methods, reason = "`reference` may be coarse, or paused")]
+        let system = || Instant::from_std(std::time::Instant::now());
+        let rate = *RATE.get_or_init(|| checked_rate(&counter, system));
+        Self::of(counter, rate, reference)
     }
 
-    fn of(counter: quanta::Clock, reference: impl Fn() -> Instant) -> Self {
-        let nanos = counter.delta_as_nanos(0, RATE_SAMPLE).max(1);
-        let rate = fixed(nanos, RATE_SAMPLE);
+    fn of(counter: quanta::Clock, rate: u64, reference: impl Fn() -> Instant) -> Self {
         let clock = Self {
             version: AtomicU64::new(0),
             base_count: AtomicU64::new(0),
@@ -53,7 +58,7 @@ impl FastClock {
             returned: AtomicU64::new(0),
             counter,
         };
-        let (nanos, count) = clock.sample(reference);
+        let (nanos, count) = sample(&clock.counter, rate, reference);
         clock.base_count.store(count, Ordering::Relaxed);
         clock.base_nanos.store(nanos, Ordering::Relaxed);
         clock
@@ -98,7 +103,7 @@ impl FastClock {
     #[cold]
     #[inline(never)]
     fn compare(&self, version: u64, reference: impl Fn() -> Instant) {
-        let (reference, sampled) = self.sample(reference);
+        let (reference, sampled) = sample(&self.counter, self.true_rate, reference);
         let claimed = self.version.compare_exchange(
             version,
             version + 1,
@@ -135,19 +140,39 @@ impl FastClock {
             None => u64::MAX,
         }
     }
+}
 
-    /// Reads the reference and the counter together. Reads them again if the thread was interrupted
-    /// in between.
-    fn sample(&self, reference: impl Fn() -> Instant) -> (u64, u64) {
-        let mut tries = 4;
-        loop {
-            let before = self.counter.raw();
-            let nanos = reference().as_nanos();
-            let after = self.counter.raw();
-            tries -= 1;
-            if tries == 0 || scale(after.saturating_sub(before), self.true_rate) < INTERRUPTED {
-                return (nanos, after);
-            }
+/// Returns the rate that `quanta` has calibrated, unless a short measurement against the system's
+/// clock contradicts it. If the thread stalls during the calibration, `quanta` runs out of time and
+/// keeps a default rate, which can be off by half.
+fn checked_rate(counter: &quanta::Clock, system: impl Fn() -> Instant) -> u64 {
+    let calibrated = fixed(counter.delta_as_nanos(0, RATE_SAMPLE).max(1), RATE_SAMPLE);
+
+    let (start, first) = sample(counter, calibrated, &system);
+    while system().as_nanos() < start + CHECK_TIME {
+        std::hint::spin_loop();
+    }
+    let (end, last) = sample(counter, calibrated, &system);
+    if last <= first {
+        return calibrated;
+    }
+
+    let measured = fixed(end - start, last - first);
+    let is_plausible = calibrated.abs_diff(measured) <= measured / 50;
+    if is_plausible { calibrated } else { measured }
+}
+
+/// Reads the reference and the counter together. Reads them again if the thread was interrupted in
+/// between.
+fn sample(counter: &quanta::Clock, rate: u64, reference: impl Fn() -> Instant) -> (u64, u64) {
+    let mut tries = 4;
+    loop {
+        let before = counter.raw();
+        let nanos = reference().as_nanos();
+        let after = counter.raw();
+        tries -= 1;
+        if tries == 0 || scale(after.saturating_sub(before), rate) < INTERRUPTED {
+            return (nanos, after);
         }
     }
 }
@@ -161,6 +186,9 @@ const STEP: u64 = 1_000;
 
 /// If reading the reference takes longer than this many nanoseconds, the thread was interrupted.
 const INTERRUPTED: u64 = 10_000;
+
+/// For how many nanoseconds the calibration is checked. That is enough to find an error of 2 %.
+const CHECK_TIME: u64 = 100 * INTERRUPTED;
 
 /// The number of counter ticks used to compute the rate that `quanta` has calibrated.
 const RATE_SAMPLE: u64 = 1 << 40;
@@ -194,6 +222,24 @@ mod tests {
 
     use super::*;
 
+    /// The rate of a mock counter: one nanosecond per count.
+    const ONE_TO_ONE: u64 = 1 << 32;
+
+    #[test]
+    fn a_wrong_calibration_is_replaced_and_a_right_one_is_kept() {
+        for (counts_per_micro, expected) in
+            [(1_001, ONE_TO_ONE), (2_000, ONE_TO_ONE / 2), (500, ONE_TO_ONE * 2), (0, ONE_TO_ONE)]
+        {
+            let (counter, processor) = quanta::Clock::mock();
+            let time = AtomicU64::new(0);
+            let system = || {
+                processor.increment::<u64>(counts_per_micro);
+                Instant::from_nanos(time.fetch_add(1_000, Ordering::Relaxed))
+            };
+            assert_eq!(checked_rate(&counter, system), expected, "{counts_per_micro}");
+        }
+    }
+
     #[test]
     #[expect(clippy::disallowed_methods, reason = "compares with the real clock")]
     fn follows_its_reference_and_never_goes_back() {
@@ -212,8 +258,8 @@ mod tests {
                 });
             }
         });
-        let (ours, theirs) = (clock.now(reference), reference());
-        let apart = (ours - theirs).max(theirs - ours);
+        let (before, ours, after) = (reference(), clock.now(reference), reference());
+        let apart = (before - ours).max(ours - after);
         assert!(apart < Duration::from_millis(20), "the clocks are {apart:?} apart");
     }
 
@@ -223,7 +269,7 @@ mod tests {
         processor.increment(1_000 * PERIOD);
         let time = AtomicU64::new(1_000);
         let reference = || Instant::from_nanos(time.load(Ordering::Relaxed));
-        let clock = FastClock::of(counter, reference);
+        let clock = FastClock::of(counter, ONE_TO_ONE, reference);
         let before = clock.now(reference);
         // Reading from a CPU whose counter is slightly behind must not change the time.
         processor.decrement(PERIOD / 2);
@@ -242,7 +288,7 @@ mod tests {
     fn stands_still_while_the_counter_is_behind_an_earlier_reading() {
         let (counter, processor) = quanta::Clock::mock();
         let reference = || Instant::from_nanos(PERIOD);
-        let clock = FastClock::of(counter, reference);
+        let clock = FastClock::of(counter, ONE_TO_ONE, reference);
         processor.increment(50_000);
         let before = clock.now(reference);
         assert_eq!(before, reference() + Duration::from_micros(50));
