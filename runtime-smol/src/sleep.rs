@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn no_timer_waits_longer_than_the_system_can() {
-        for deadline in [Instant::MAX, exact_now() + MAX_SLEEP * 2] {
+        for deadline in [Instant::MAX, exact_now() + Duration::from_secs(3_600)] {
             let (end, later) = end(deadline);
             assert!(end <= exact_now() + MAX_SLEEP);
             assert_eq!(later, Some(deadline));
@@ -103,10 +103,10 @@ mod tests {
             assert!(rt.now() - start >= MAX_SLEEP * 5);
 
             let mut sleep = Box::pin(rt.sleep(Duration::MAX));
-            sleep.as_mut().reset(rt.now() + MAX_SLEEP * 3);
-            let start = rt.now();
+            let deadline = rt.now() + MAX_SLEEP * 3;
+            sleep.as_mut().reset(deadline);
             sleep.await;
-            assert!(rt.now() - start >= MAX_SLEEP * 2);
+            assert!(rt.now() >= deadline);
         });
     }
 }

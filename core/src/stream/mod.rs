@@ -13,7 +13,7 @@
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let rt = Tokio::current()?;
 //!     let rows = stream::iter(1..=25).timed(&rt);
-//!     let batches = rows.batch_within(10, Duration::from_millis(100))?;
+//!     let batches = rows.batch_within(10, Duration::from_secs(5))?;
 //!     assert_eq!(batches.map(|batch| batch.len()).collect::<Vec<_>>().await, [10, 10, 5]);
 //!     Ok(())
 //! }

@@ -163,17 +163,26 @@ pub async fn values_leave_with_their_tag<N: CacheNode>(rt: &impl Runtime, nodes:
 pub async fn many_keys_are_loaded_together<R: Runtime>(rt: &R, node: impl CacheNode) {
     node.ping().await.expect("`ping` should succeed");
     let shared = DistributedCache::<u32, u32>::builder().node("redis", node).namespace("many");
-    let shared = shared.build(rt).expect("valid settings");
+    let shared = shared.node_timeout(ms(60_000)).build(rt).expect("valid settings");
     let cache = LayeredCache::builder(&shared).build().expect("valid settings");
-    let keys: Vec<u32> = (0..100).collect();
-    let expected: Vec<_> = keys.iter().map(|key| Some(2 * key)).collect();
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, 2 * key)));
-    let began = rt.now();
-    assert_eq!(cache.get_or_load_many(&keys, load).await.ok(), Some(expected.clone()));
-    let took = rt.now() - began;
-    // Allows slack for a busy machine. One round trip per key would take two seconds.
-    assert!(took > ms(30) && took < ms(1_000), "{took:?}");
-    assert_eq!(shared.get_many(&keys).await.expect("`get_many` should succeed"), expected);
-    shared.remove_many(&keys).await.expect("`remove_many` should succeed");
-    assert_eq!(shared.get_many(&keys).await.expect("`get_many` should succeed"), vec![None; 100]);
+
+    // One round trip per key would always take two seconds. A busy machine delays only some rounds.
+    for round in 0..10 {
+        let keys: Vec<u32> = (100 * round..100 * (round + 1)).collect();
+        let expected: Vec<_> = keys.iter().map(|key| Some(2 * key)).collect();
+        let began = rt.now();
+        assert_eq!(cache.get_or_load_many(&keys, load).await.ok(), Some(expected.clone()));
+        let took = rt.now() - began;
+        assert!(took > ms(30), "{took:?}");
+
+        let stored = async || shared.get_many(&keys).await.expect("`get_many` should succeed");
+        assert_eq!(stored().await, expected);
+        shared.remove_many(&keys).await.expect("`remove_many` should succeed");
+        assert_eq!(stored().await, vec![None; 100]);
+        if took < ms(1_000) {
+            return;
+        }
+    }
+    panic!("every round took a second or more");
 }

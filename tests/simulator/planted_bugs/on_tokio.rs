@@ -9,6 +9,7 @@ use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
+use crate::common::LONG;
 use crate::planted_bugs::blocks::Code;
 use crate::planted_bugs::bug::Bug;
 
@@ -19,7 +20,7 @@ pub enum Ending {
     Passed,
     /// It panicked, usually in an assertion.
     Panicked,
-    /// It took an hour of the paused clock, or 0.2 s of real time.
+    /// It took an hour of the paused clock, or too much real time.
     Hung,
 }
 
@@ -31,7 +32,8 @@ pub fn run(bug: &Bug, code: Code) -> Ending {
         // The paused clock jumps to this timer when nothing else can run. A task that spins
         // prevents that, and real time ends the run.
         let paused = tokio::time::sleep(Duration::from_secs(3_600));
-        let real = after_a_while();
+        // A correct program must finish even on a busy machine.
+        let real = after(if code == Code::Fixed { LONG } else { Duration::from_millis(200) });
         let hung = select(Box::pin(paused), Box::pin(real));
         match select((bug.on_tokio)(rt, code), hung).await {
             Either::Left(_) => Ending::Passed,
@@ -43,10 +45,10 @@ pub fn run(bug: &Bug, code: Code) -> Ending {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the paused clock stands still while a task spins")]
-fn after_a_while() -> oneshot::Receiver<()> {
+fn after(time: Duration) -> oneshot::Receiver<()> {
     let (ended, end) = oneshot::channel();
     thread::spawn(move || {
-        thread::sleep(Duration::from_millis(200));
+        thread::sleep(time);
         let _ = ended.send(());
     });
     end

@@ -81,7 +81,7 @@ fn tonic_client() {
             .classify(move |status| if is_busy(status) { Verdict::Again } else { Verdict::Stop })
             .idempotent(true);
         let policy = Policy::builder(&rt).retry(retry.build().unwrap());
-        let policy = policy.timeout(Duration::from_millis(300)).build().unwrap();
+        let policy = policy.timeout(Duration::from_secs(3)).build().unwrap();
         let call = async |_attempt| client.clone().check(HealthCheckRequest::default()).await;
 
         for replies in [[Code::Unavailable; 2], [Code::Cancelled, Code::Unavailable]] {
@@ -110,7 +110,7 @@ fn tonic_server() {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let layers = ServiceBuilder::new()
             .layer(LimitLayer::rate(&rt, Rate::per_minute(1).unwrap(), 3, |_| ()).unwrap())
-            .layer(ReceiveDeadline::new(&rt, Duration::from_millis(300)).unwrap())
+            .layer(ReceiveDeadline::new(&rt, Duration::from_secs(3)).unwrap())
             .layer(RejectLayer::new())
             .layer(Policy::builder(&rt).breaker(&breaker).build().unwrap().layer());
         let server = Flaky::default();

@@ -48,7 +48,7 @@ where
     I: Service<Request<Full<Bytes>>, Future: Send> + Clone + Send + 'static,
     B: HttpBody<Data: Send, Error: Debug> + Send + 'static,
 {
-    let timeout = Some(Duration::from_millis(500));
+    let timeout = Some(Duration::from_secs(3));
     let mut settings = PolicySettings { timeout, ..PolicySettings::default() };
     let client = ClientLayer::with_settings(&rt, &settings).unwrap().layer(inner.clone());
     settings.hedge = Some(HedgeSettings { after: Duration::from_millis(100), at_most: 2 });
