@@ -26,6 +26,7 @@ mod new_series;
 mod page;
 mod parser;
 mod per_key;
+mod pipeline_stages;
 mod pipelines;
 mod problems;
 mod proc;

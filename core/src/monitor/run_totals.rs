@@ -1,6 +1,7 @@
 //! Exports the totals of pipelines.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use super::alert::Severity;
 use super::collection::Collection;
@@ -60,10 +61,14 @@ impl RunTotals {
         totals.items.iter_mut().zip(items).for_each(|(sum, count)| *sum += count);
         totals.taken += report.taken;
         totals.outputs += report.outputs;
+        totals.lost_outputs += report.lost_outputs;
+        totals.last_lost_outputs = report.lost_outputs;
         totals.close_errors += report.close_errors.len() as u64;
         for (index, stage) in report.stages.iter().enumerate() {
             // The name and the times come from the last run.
             let mut sum = stage.clone();
+            // The run is over, so no call is running.
+            sum.oldest_call = Duration::ZERO;
             if let Some(total) = totals.stages.get_mut(index) {
                 sum.taken += total.taken;
                 sum.given += total.given;
@@ -130,7 +135,7 @@ impl Registry {
     ) -> Result<CollectorId, ConfigError> {
         self.register(move |metrics: &mut Collection| {
             // Copy the totals, so that a scrape doesn't hold up the pipeline.
-            let totals = lock(&totals).clone();
+            let totals = Totals::read(&totals);
             metrics.labelled("name", &name, |metrics| {
                 let help = "Items that were taken and have no outcome yet.";
                 metrics.gauge("mtaio_pipeline_in_flight", help, &[], totals.in_flight as f64);
@@ -163,6 +168,11 @@ fn report(totals: &Totals, metrics: &mut Collection) {
     for (name, help, count) in [
         ("mtaio_pipeline_taken_total", "Items taken from the source.", totals.taken),
         ("mtaio_pipeline_outputs_total", "Outputs of the last stage.", totals.outputs),
+        (
+            "mtaio_pipeline_lost_outputs_total",
+            "Outputs of a transform or flat_map that were lost.",
+            totals.lost_outputs,
+        ),
         ("mtaio_pipeline_close_errors_total", "Stages that failed to close.", totals.close_errors),
     ] {
         metrics.counter(name, help, &[], count);
@@ -180,6 +190,9 @@ fn report(totals: &Totals, metrics: &mut Collection) {
         let problem = Problem::counted(severity, text, totals.items[outcome]);
         metrics.problem(problem.stays_while(last_items[outcome] > 0));
     }
+    let lost =
+        Problem::counted(Severity::Warning, "loses outputs of its items", totals.lost_outputs);
+    metrics.problem(lost.stays_while(totals.last_lost_outputs > 0));
     let close_errors =
         Problem::counted(Severity::Warning, "has stages that fail to close", totals.close_errors);
     metrics.problem(close_errors);
@@ -195,11 +208,16 @@ fn report(totals: &Totals, metrics: &mut Collection) {
         }
         let mean = stage.mean_latency;
         let longest = stage.longest_latency;
+        // A long call is not a `Problem`, because it must not fail a health check.
+        let oldest = stage.oldest_call;
         for (name, help, time) in [
-            ("mtaio_pipeline_stage_mean_seconds", "Mean time per item, last run.", mean),
+            ("mtaio_pipeline_stage_mean_seconds", "Mean time per call, last run.", mean),
             ("mtaio_pipeline_stage_longest_seconds", "Longest time, last run.", longest),
+            ("mtaio_pipeline_stage_oldest_call_seconds", "Age of the oldest running call.", oldest),
         ] {
             metrics.gauge(name, help, &labels, time.as_secs_f64());
         }
+        let help = "The share of its concurrency that the stage used, last run.";
+        metrics.gauge("mtaio_pipeline_stage_busy_ratio", help, &labels, stage.busy_share());
     }
 }

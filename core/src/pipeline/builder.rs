@@ -7,8 +7,9 @@ use mtaio_runtime::{DynRuntime, Runtime};
 use super::arity::{Arity, Many, Maybe, One};
 use super::batches::batch::{Batch, Gather};
 use super::batches::each::{BatchFunction, BatchWorker};
-use super::flow::link::{Buffer, Chain, Link, Start};
+use super::flow::link::{Buffer, Chain, Link, Named, Start};
 use super::pipeline::Pipeline;
+use super::stages::flat_map::FlatMap;
 use super::stages::map::{Each, Filter, FilterMap, Immediate, Map};
 use super::stages::on_error::{DeadLetter, Fail, Retried, Skip};
 use super::stages::parallel::{Order, Parallel};
@@ -113,6 +114,16 @@ impl<E: Send> Begin<E> {
         self.start().filter_map(f)
     }
 
+    /// Adds the first stage; see [`Builder::flat_map`].
+    pub fn flat_map<In, I, F>(self, f: F) -> Builder<In, I::Item, E, Chain<Start, FlatMap<F>>, Many>
+    where
+        In: Send,
+        I: IntoIterator<Item: Send, IntoIter: Send>,
+        F: Fn(In) -> I + Send + Sync,
+    {
+        self.start().flat_map(f)
+    }
+
     /// Adds the first stage; see [`Builder::map_async`].
     pub fn map_async<In, O, S>(
         self,
@@ -178,7 +189,8 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
     where
         S: Stage<Out, Err: Into<E>>,
     {
-        let worker = Worker { stage, on_error: Fail, pace: OneByOne, index: self.stages };
+        let worker =
+            Worker { stage, on_error: Fail, pace: OneByOne, index: self.stages, name: None };
         self.add(worker, 1)
     }
 
@@ -194,7 +206,8 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         S: Stage<Out, Err: Into<E>>,
     {
         self.check(parallel.check());
-        let worker = Worker { stage, on_error: Fail, pace: parallel, index: self.stages };
+        let worker =
+            Worker { stage, on_error: Fail, pace: parallel, index: self.stages, name: None };
         self.add(worker, 1)
     }
 
@@ -230,9 +243,48 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         self.each(FilterMap(f))
     }
 
+    /// Turns each item into the outputs that `f` returns, such as the chunks of a file.
+    ///
+    /// The item is done when all of its outputs are, and gets the worst of their outcomes: failed,
+    /// unprocessed, dead-lettered, skipped, delivered or filtered, in that order. So it is delivered
+    /// only if none of its outputs is lost. An item without outputs is filtered.
+    ///
+    /// The iterator advances as the next stage takes outputs, so it can be large. If `f` or the
+    /// iterator panics, the item fails. Do work that waits or can fail in the stage before this one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::stream;
+    /// use mtaio::pipeline::pipeline;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let numbers = pipeline::<std::num::ParseIntError>()
+    ///     .flat_map(|line: &str| line.split(',').map(str::to_owned).collect::<Vec<_>>())
+    ///     .then(async |field: String| field.parse::<u32>())
+    ///     .skip()
+    ///     .build()?;
+    ///
+    /// let (numbers, report) = numbers.run(&rt, stream::iter(["1,2", "3,x"])).collect().await;
+    /// assert_eq!(numbers, [1, 2, 3]);
+    /// assert_eq!((report.delivered, report.skipped, report.lost_outputs), (1, 1, 1));
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "fan-out")]
+    #[doc(alias = "split")]
+    pub fn flat_map<I, F>(self, f: F) -> Builder<In, I::Item, E, Chain<C, FlatMap<F>>, Many>
+    where
+        I: IntoIterator<Item: Send, IntoIter: Send>,
+        F: Fn(Out) -> I + Send + Sync,
+    {
+        let index = self.stages;
+        self.add(FlatMap { f, index, name: None }, 1)
+    }
+
     fn each<T: Each<Out>, B>(self, each: T) -> Builder<In, T::Out, E, Chain<C, Immediate<T>>, B> {
         let index = self.stages;
-        self.add(Immediate { each, index }, 1)
+        self.add(Immediate { each, index, name: None }, 1)
     }
 
     /// Adds a stateful stage, which emits any number of outputs per item.
@@ -244,10 +296,11 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         T: Transform<Out, Err: Into<E>> + Clone + Sync,
     {
         let index = self.stages;
-        self.add(TransformWorker { transform, skips_errors: false, index }, 1)
+        self.add(TransformWorker { transform, skips_errors: false, index, name: None }, 1)
     }
 
-    /// Adds a stage that processes batches of items, one batch at a time.
+    /// Adds a stage that processes batches of items, one at a time unless you set a
+    /// [concurrency](Batch::concurrency).
     ///
     /// Follow it with [`max_weight`](Self::max_weight) or [`by_key`](Self::by_key) to batch by bytes
     /// or per tenant.
@@ -297,8 +350,8 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
         F: BatchFunction<Out, Err: Into<E>>,
     {
         self.check(batch.check());
-        let worker =
-            BatchWorker { gather: Gather::new(batch, self.stages), f, retry: (), on_error: Fail };
+        let gather = Gather::new(batch, self.stages);
+        let worker = BatchWorker { gather, f, retry: (), on_error: Fail, name: None };
         self.add(worker, 1)
     }
 
@@ -316,7 +369,8 @@ impl<In: Send, Out: Send, E: Send, C: Link<In, E, Out = Out>, A: Arity> Builder<
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a limit, a size or a capacity is zero, or a duration is zero or more than 100 years.
+    /// [`ConfigError`] if a limit, a size or a capacity is zero, a duration is zero or more than 100 years, or a
+    /// [lookahead](Parallel::lookahead) is less than its limit.
     pub fn build(self) -> Result<Pipeline<In, Out, E, C, A>, ConfigError> {
         match self.refused {
             Some(error) => Err(error),
@@ -338,15 +392,27 @@ impl<In, Out, E, C, A> Builder<In, Out, E, C, A> {
     }
 }
 
+impl<In, Out, E, First, Last, A> Builder<In, Out, E, Chain<First, Last>, A> {
+    /// Names the most recently added stage in errors, reports and metrics.
+    /// Default: the name of its function or type. A closure is named after the enclosing function.
+    pub fn named(mut self, name: impl Into<String>) -> Self
+    where
+        Last: Named,
+    {
+        self.link.last.set_name(name.into());
+        self
+    }
+}
+
 impl<In, Out, E, First, S, P, N, A> Builder<In, Out, E, Chain<First, Worker<S, P, N>>, A> {
     fn map_worker<T, Q, B>(
         self,
         map: impl FnOnce(S, P) -> (T, Q),
     ) -> Builder<In, Out, E, Chain<First, Worker<T, Q, N>>, B> {
         let Self { link: Chain { first, last }, stages, refused, .. } = self;
-        let Worker { stage, on_error, pace, index } = last;
+        let Worker { stage, on_error, pace, index, name } = last;
         let (stage, on_error) = map(stage, on_error);
-        let last = Worker { stage, on_error, pace, index };
+        let last = Worker { stage, on_error, pace, index, name };
         Builder { link: Chain { first, last }, stages, refused, types: PhantomData }
     }
 }

@@ -30,12 +30,15 @@
 //! | an async function, one item at a time | [`then`](Builder::then) |
 //! | a worker pool, with ordered or unordered output | [`map_async`](Builder::map_async) with [`Parallel`] |
 //! | one call for many items | [`batch`](Builder::batch), or [`batch_each`](Builder::batch_each) with a result for each |
+//! | several calls for batches at a time | [`Batch::concurrency`] |
 //! | batches by bytes or per tenant | [`max_weight`](Builder::max_weight), [`by_key`](Builder::by_key) |
 //! | the items of a job queue or broker | [`serve`](Pipeline::serve) |
-//! | any number of outputs per item, or state | [`transform`](Builder::transform) |
+//! | many outputs per item, such as the chunks of a file | [`flat_map`](Builder::flat_map) |
+//! | state, or outputs that combine several items | [`transform`](Builder::transform) |
 //! | room between a fast and a slow stage | [`buffer`](Builder::buffer) |
 //! | stages that are only known at run time | [`StageList`] |
 //! | errors that don't end the run | [`retry`](Builder::retry), [`skip`](Builder::skip), [`try_dead_letter`](Builder::try_dead_letter) |
+//! | to find the slowest stage | [`named`](Builder::named), [`RunReport::stage_table`] |
 //! | an import that resumes from its last commit | [`stop_at_failure`](Run::stop_at_failure) |
 //!
 //! # Guarantees
@@ -82,11 +85,13 @@ pub use self::former::{errors, signatures, stats};
 pub use self::pipeline::{BoxOpened, BoxPipeline, Opened, Pipeline};
 #[cfg(feature = "monitor")]
 pub(crate) use self::reports::meter;
-pub use self::reports::report::{RunEnd, RunReport, StageReport};
+pub use self::reports::report::{RunEnd, RunReport};
+pub use self::reports::stage::StageReport;
 pub use self::running::run::{BoxRun, Run};
 pub use self::serving::report::{ServeError, ServeReport};
 pub use self::serving::serve::Serve;
 pub use self::serving::source::{Failure, Outcome, Source};
+pub use self::stages::flat_map::FlatMap;
 pub use self::stages::map::{Filter, FilterMap, Immediate, Map};
 pub use self::stages::on_error::{DeadLetter, Fail, Letter, OnError, Retried, Settled, Skip};
 pub use self::stages::parallel::{AcrossCalls, ByKey, Order, Ordered, Parallel, Unordered};

@@ -1,4 +1,3 @@
-use std::future::ready;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -10,7 +9,8 @@ use super::builder::Types;
 use super::error::PipelineError;
 use super::flow::context::{End, RunContext, Ticket, Tracked};
 use super::flow::link::{Link, Outline};
-use super::flow::stream::steps;
+use super::flow::stream::once;
+use super::reports::meter::observe_call;
 use super::running::lifecycle::{Lifecycle, Session};
 use super::running::run::{BoxRun, Run};
 use super::serving::serve::Serve;
@@ -93,7 +93,7 @@ impl<In, Out, E, C: ?Sized, A> Pipeline<In, Out, E, C, A> {
     /// Starts adding up all runs and calls, and returns the totals.
     #[cfg(feature = "monitor")]
     pub(crate) fn watch(&self) -> Arc<std::sync::Mutex<super::reports::meter::Totals>> {
-        self.lifecycle.meter.watch(&self.lifecycle.names)
+        self.lifecycle.meter.watch(&self.lifecycle.stages)
     }
 
     /// Returns whether the stages are set up.
@@ -288,7 +288,7 @@ where
 {
     /// Passes an item through all stages.
     ///
-    /// With a batch or a transform, outputs don't correspond to single items. [Run](Pipeline::run) such a pipeline over
+    /// With a batch, a transform or a `flat_map`, outputs don't correspond to single items. [Run](Pipeline::run) such a pipeline over
     /// a queue instead, as shown in `mtaio::guide::streams#batching-single-items`.
     ///
     /// Each call is a run of its own, so the limits of stages count per call: concurrent calls enter
@@ -336,17 +336,16 @@ where
 
     /// A run with a single item.
     async fn process_one(&self, item: In) -> Result<Option<Out>, PipelineError<E>> {
-        let Lifecycle { names, link, orders_calls, .. } = &**self.pipeline.lifecycle();
+        let Lifecycle { stages, link, orders_calls, meter, .. } = &**self.pipeline.lifecycle();
         // Yielding here lets later calls overtake this one. Where that matters, yield at the end.
         if !orders_calls {
             Coop::new().await;
         }
 
-        let context = RunContext::new(self.session.rt.clone(), names.len());
+        let context = RunContext::new(self.session.rt.clone(), stages.len());
         let item = Tracked { value: item, ticket: Ticket::taken(&context.items) };
-        let _meter = self.pipeline.lifecycle.meter.call(&context);
-        let source = steps(Some(item), 0, |_, _| {}, |item| ready((None, item)));
-        let out = link.connect(&context, source).next().await;
+        let mut publisher = meter.call(&context);
+        let out = observe_call(&mut publisher, link.connect(&context, once(item)).next()).await;
 
         if *orders_calls {
             Coop::new().await;

@@ -49,6 +49,8 @@ pin_project! {
         source: Fuse<S>,
         f: F,
         limit: usize,
+        // The limit for the calls in flight plus the results that were not taken.
+        lookahead: usize,
         in_flight: SlotSet<u64, Contained<Fut>>,
         // Results of finished calls. In ordered mode, it also has placeholders for the calls in flight.
         results: VecDeque<Option<Out>>,
@@ -80,12 +82,31 @@ impl<S: Stream, F: Callback<S::Item>> MapAsync<S, F> {
             source: source.fuse(),
             f,
             limit,
+            lookahead: limit,
             in_flight: SlotSet::new(),
             results: VecDeque::new(),
             order: InOrder(PhantomData),
             taken: 0,
             returned: 0,
         })
+    }
+
+    /// Keeps starting calls while an earlier one is slow, until the stream holds `items`: running
+    /// calls plus results that were not taken. Default: the limit, so finished results use up the
+    /// concurrency.
+    ///
+    /// To stay busy, allow for the items that finish during one slow call. With 64 calls of 20 ms on
+    /// average and some of 1 s, that is 64 × 50: `.map_async(64, call)?.lookahead(4096)?`.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `items` is less than the limit.
+    #[doc(alias = "head-of-line blocking")]
+    #[doc(alias = "reorder buffer")]
+    pub fn lookahead(mut self, items: usize) -> Result<Self, ConfigError> {
+        check_lookahead(items, self.limit)?;
+        self.lookahead = items;
+        Ok(self)
     }
 
     /// Returns results as soon as their calls finish, in any order.
@@ -112,10 +133,11 @@ impl<S: Stream, F: Callback<S::Item>> MapAsync<S, F> {
     }
 
     pub(crate) fn with_order<O>(self, order: O) -> MapAsync<S, F, O> {
-        let Self { source, f, limit, in_flight, mut results, taken, returned, .. } = self;
+        let Self { source, f, limit, lookahead, in_flight, mut results, taken, returned, .. } =
+            self;
         // Remove the placeholders for the calls in flight.
         results.retain(Option::is_some);
-        MapAsync { source, f, limit, in_flight, results, order, taken, returned }
+        MapAsync { source, f, limit, lookahead, in_flight, results, order, taken, returned }
     }
 }
 
@@ -246,10 +268,11 @@ impl<S: Stream, F: Callback<S::Item>, O: Order<S::Item, Called<S, F>>> MapAsync<
 
     /// Whether one more call may start.
     fn has_room(&self) -> bool {
-        // Buffered results count toward the limit, which bounds memory use. In ordered mode, `results` already has a
+        // Buffered results count toward the lookahead, which bounds memory use. In ordered mode, `results` already has a
         // placeholder for each running call.
         let running = if O::IS_SORTED { 0 } else { self.in_flight.len() };
-        self.results.len() + running < self.limit
+        let held = self.results.len() + running;
+        held < self.limit || held < self.lookahead && self.in_flight.len() < self.limit
     }
 
     /// Starts the call for the next item, if there is room. Returns whether there was an item.
@@ -381,6 +404,10 @@ impl Retryable for CallPanicked {
     fn is_retryable(&self) -> bool {
         false
     }
+}
+
+pub(crate) fn check_lookahead(items: usize, limit: usize) -> Result<(), ConfigError> {
+    check(items >= limit, "lookahead", items, "at least the concurrency limit")
 }
 
 /// The index of an item and the result of its call.

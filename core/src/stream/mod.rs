@@ -73,6 +73,8 @@ pub use self::ext::StreamExt;
 #[doc(hidden)]
 pub use self::former::signatures;
 pub use self::group_by::{Group, GroupBy};
+#[cfg(feature = "pipeline")]
+pub(crate) use self::map_async::check_lookahead;
 pub use self::map_async::{CallPanicked, Called, MapAsync, MapStats};
 pub(crate) use self::map_order::Order as MapOrder;
 pub use self::map_order::{AsFinished, ByKey, InOrder};

@@ -40,6 +40,7 @@ pub struct Outcome {
     pub summary: Summary,
     pub news: News,
     pub metrics: Snapshot,
+    pub stages: String,
 }
 
 impl Job {
@@ -103,7 +104,7 @@ impl Job {
         let metrics = registry.gather();
         let (summary, news) = (mem::take(&mut *locked(&desk.summary)), paper.read());
         InputError::check(summary.rows, news.malformed, first_malformed)?;
-        Ok(Outcome { summary, news, metrics })
+        Ok(Outcome { summary, news, metrics, stages: desk.stages.take().unwrap_or_default() })
     }
 }
 

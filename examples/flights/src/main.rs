@@ -78,7 +78,7 @@ pub(crate) fn run(
     run_at(arguments, stdout, stderr, false)
 }
 
-/// Runs the program, with a progress bar on a terminal.
+/// Runs the program, with a progress bar and a table of stages on a terminal.
 fn run_at(
     arguments: impl IntoIterator<Item = OsString>,
     stdout: &mut impl Write,
@@ -95,7 +95,7 @@ fn run_at(
 
     let worked = on_runtime(args.runtime, args.seed, job, |message| console.notify(message));
     console.erase();
-    let Outcome { summary, news, metrics } = worked?;
+    let Outcome { summary, news, metrics, stages } = worked?;
     if let Some(flights) = summary.without_aircraft() {
         console.notify(Message::NoAircraft { flights, planes: &args.planes });
     }
@@ -111,6 +111,9 @@ fn run_at(
         // exports them.
         if args.metrics.is_none() {
             console.notify(Message::Activity(&activity(&metrics)));
+        }
+        if is_terminal {
+            console.notify(Message::Activity(&stages));
         }
     }
     console.report_count();

@@ -3,7 +3,7 @@
 //! Malformed rows become dead letters. A flight whose lookup failed is retried later, so no flight
 //! is lost. The events are in `news.rs`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -50,6 +50,8 @@ pub struct Desk<R: Runtime> {
     /// The summary of all flights so far.
     pub summary: Arc<Mutex<Summary>>,
     pub runs: RunTotals,
+    /// The table of stages from the run over the file.
+    pub stages: OnceLock<String>,
     /// Records the batches, for the page of the run.
     pub profiler: Profiler<R>,
 }
@@ -58,7 +60,7 @@ impl<R: Runtime> Desk<R> {
     pub fn new(lookups: Lookups<R>) -> Self {
         let (emitter, runs) = (EventEmitter::new(), RunTotals::new());
         let (lookups, profiler) = (Arc::new(lookups), Profiler::off());
-        Self { lookups, emitter, summary: Arc::default(), runs, profiler }
+        Self { lookups, emitter, summary: Arc::default(), runs, stages: OnceLock::new(), profiler }
     }
 }
 
@@ -77,7 +79,7 @@ pub async fn work<R: Runtime>(
     Outputs { mut journal, dead_letters }: Outputs,
     notify: &mut (dyn FnMut(Message) + Send),
 ) -> Result<(), Failure> {
-    let Desk { lookups, emitter, summary, runs, profiler } = desk;
+    let Desk { lookups, emitter, summary, runs, stages, profiler } = desk;
     let written = journal.as_mut().map(Journal::take_written).unwrap_or_default();
     *locked(summary) = written.summary;
     let lookups = Arc::clone(lookups);
@@ -89,15 +91,19 @@ pub async fn work<R: Runtime>(
     let pipeline = pipeline::<Failure>()
         // An error in the input file ends the run.
         .then(async |row: Result<Parsed, Failure>| row)
+        .named("read")
         // A malformed row goes to the dead letters and does not end the run,
         .then(async |row: Parsed| row)
+        .named("check")
         .try_dead_letter(async move |letter: Letter<Parsed, Arc<Malformed>>| {
             let Some(row) = letter.error else { return Ok(()) };
             // unless the dead letters can't be written.
             letters.write(row).await
         })
         .then(Watch { airports: Mutex::default(), emitter: emitter.clone() })
+        .named("watch")
         .map_async(Parallel::unordered(FLIGHTS), async move |row: Row| enrich(&lookups, row).await)
+        .named("enrich")
         .try_dead_letter(async move |letter: Letter<Row, LookupError>| {
             // A lookup that panicked would panic again.
             if letter.error.is_none() {
@@ -107,6 +113,7 @@ pub async fn work<R: Runtime>(
             Ok(())
         })
         .batch(BATCH, batches)
+        .named("write")
         .build()?;
 
     let summary = Arc::clone(summary);
@@ -119,6 +126,7 @@ pub async fn work<R: Runtime>(
     loop {
         let report = pipeline.run(rt, rows).for_each(add.clone()).await;
         runs.add(&report);
+        stages.get_or_init(|| report.stage_table().to_string());
         let _counted = report.into_result().map_err(failure)?;
         // Flights that were requeued after the end of the file are processed now.
         let left: Vec<_> = locked(&again).drain(..).map(|row| Ok(Ok(row))).collect();

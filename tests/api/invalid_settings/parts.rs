@@ -157,6 +157,13 @@ fn pipelines(table: &mut Table) {
     table.each("pipeline::Builder::by_key", "max_keys", [0_usize], SOME, |n| {
         pipeline::<String>().batch_each(Batch::size(9), each).by_key(n, |_| 1).build()
     });
+    table.each("pipeline::Batch::concurrency", "concurrency", [0_usize], SOME, |n| {
+        pipeline::<String>().batch(Batch::size(9).concurrency(n), batch).build()
+    });
+    let enough = "at least the concurrency limit";
+    table.each("pipeline::Parallel::lookahead", "lookahead", [0_usize, 7], enough, |n| {
+        pipeline::<String>().map_async(Parallel::ordered(8).lookahead(n), stage).build()
+    });
     table.period("pipeline::Batch::within", "within", |d| {
         pipeline::<String>().batch(Batch::size(9).within(d), batch).build()
     });

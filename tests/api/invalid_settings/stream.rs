@@ -41,6 +41,10 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.each("stream::StreamExt::map_async", "limit", zero, SOME, |n| {
         none().map_async(n, async |item| item)
     });
+    let enough = "at least the concurrency limit";
+    table.each("stream::MapAsync::lookahead", "lookahead", [0_usize, 7], enough, |n| {
+        none().map_async(8, async |item| item)?.lookahead(n)
+    });
     table.each("stream::StreamExt::progress", "every", [0_u64], SOME, |n| {
         none().progress(n, |_| {})
     });

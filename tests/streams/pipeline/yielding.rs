@@ -136,10 +136,9 @@ fn a_stage_with_many_outputs_yields() {
 }
 
 #[test]
-fn calls_are_timed_by_sampling() {
+fn every_call_that_waits_is_timed() {
     Sim::run(0, |rt| async move {
-        // The first and the 65th call are timed.
-        for longest in [0, 64] {
+        for longest in [0, 50] {
             let clock = rt.clone();
             let slow = async move |n: u64| {
                 clock.sleep(ms(if n == longest { 30 } else { 10 })).await;
@@ -152,7 +151,7 @@ fn calls_are_timed_by_sampling() {
                 .unwrap();
             let report = pipeline.run(&rt, stream::iter(0..100)).await;
             for stage in &report.stages {
-                assert_eq!((stage.mean_latency, stage.longest_latency), (ms(20), ms(30)));
+                assert_eq!((stage.mean_latency, stage.longest_latency), (ms(1_020) / 100, ms(30)));
                 assert_eq!((stage.taken, stage.given), (100, 100));
             }
         }

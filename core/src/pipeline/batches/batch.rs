@@ -3,17 +3,20 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use mtaio_runtime::Runtime;
 
+use super::concurrent::{Call, concurrently};
 use super::limits::{Partition, Weigh};
 use super::open::OpenBatches;
 use crate::config::{ConfigError, check, check_period};
 use crate::pipeline::flow::context::{RunContext, Ticket, Tracked};
-use crate::pipeline::flow::link::Link;
-use crate::pipeline::flow::stream::{Items, steps};
+use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::stream::{Items, once, steps};
 use crate::time::Timer;
 
-/// The size of batches, and the longest time that a batch waits for more items. All methods are `const`.
+/// The size of batches, how long they wait for more items, and how many are processed concurrently.
+/// All methods are `const`.
 ///
 /// To also batch by bytes or per tenant, follow the stage with
 /// [`max_weight`](crate::pipeline::Builder::max_weight) or [`by_key`](crate::pipeline::Builder::by_key).
@@ -22,6 +25,7 @@ use crate::time::Timer;
 pub struct Batch {
     pub(crate) size: usize,
     pub(crate) within: Option<Duration>,
+    pub(super) concurrency: Option<usize>,
 }
 
 /// If items are always ready, the clock is checked only once in this many items.
@@ -30,7 +34,7 @@ pub(crate) const CLOCK_INTERVAL: usize = 16;
 impl Batch {
     /// Batches of `size` items. The last one may be smaller.
     pub const fn size(size: usize) -> Self {
-        Self { size, within: None }
+        Self { size, within: None, concurrency: None }
     }
 
     /// Completes a batch this long after its first item, even if it is not full. If the source always has an item
@@ -40,8 +44,59 @@ impl Batch {
         self
     }
 
+    /// Runs up to `calls` batches concurrently, and keeps filling the next ones meanwhile.
+    /// Default: one call at a time, with batches sealed on time whether or not it has finished.
+    ///
+    /// A batch is sealed when it is full, or when it is [due](Self::within) and a call is free for
+    /// it. So batches grow when the calls fall behind. A call includes its retries.
+    ///
+    /// # Order
+    ///
+    /// Calls can overtake each other, but their outputs leave in the order of the items. With
+    /// [`by_key`](crate::pipeline::Builder::by_key), one call runs per key, in order, and the
+    /// outputs of different keys leave as their calls finish.
+    ///
+    /// Don't commit an [ordered import](crate::pipeline::Run::stop_at_failure) in concurrent calls.
+    ///
+    /// # Memory and backpressure
+    ///
+    /// The stage holds one open batch per key and one more item, plus `2 * calls` batches that are
+    /// running or waiting to leave. When an item arrives for a full batch, the stage takes no more
+    /// items, of any key, until that batch's call starts. So make a stuck key
+    /// fail fast, as shown in `mtaio::guide::streams#a-slow-tenant`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures::stream;
+    /// use mtaio::pipeline::{Batch, pipeline};
+    ///
+    /// async fn insert(rows: Vec<u32>) -> std::io::Result<usize> {
+    ///     Ok(rows.len())
+    /// }
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let import = pipeline::<std::io::Error>().batch(Batch::size(500).concurrency(8), insert).build()?;
+    /// let (inserted, _) = import.run(&rt, stream::iter(0..1_200)).collect().await;
+    /// assert_eq!(inserted, [500, 500, 200]);
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    #[doc(alias = "parallel")]
+    #[doc(alias = "in flight")]
+    pub const fn concurrency(mut self, calls: usize) -> Self {
+        self.concurrency = Some(calls);
+        self
+    }
+
+    /// The number of items in `open` batches and in the concurrent calls.
+    pub(super) fn capacity(&self, open: usize) -> usize {
+        self.size.saturating_mul(open.saturating_add(self.concurrency.unwrap_or(0)))
+    }
+
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         check(self.size > 0, "size", self.size, "1 or more")?;
+        check(self.concurrency != Some(0), "concurrency", 0, "1 or more")?;
         check_period("within", self.within)
     }
 
@@ -62,7 +117,7 @@ impl Batch {
         context: &RunContext<E>,
         source: &mut Items<'a, In>,
     ) -> Option<Vec<Tracked<'a, In>>> {
-        let Self { size, within } = *self;
+        let Self { size, within, .. } = *self;
         let rt = &context.rt;
         let mut timer = pin!(Timer::new());
         let mut items = Vec::new();
@@ -130,7 +185,7 @@ impl<W, K> Gather<W, K> {
         K: Partition<In>,
     {
         loop {
-            let mut items = if const { W::IS_SET || K::IS_SET } {
+            let items = if const { W::IS_SET || K::IS_SET } {
                 let open = run.open.get_or_insert_with(|| {
                     let max_weight = self.weight.max_weight();
                     Box::new(OpenBatches::new(self.batch, max_weight, self.key.max_keys()))
@@ -140,12 +195,7 @@ impl<W, K> Gather<W, K> {
                 self.batch.next(context, &mut run.source).await?
             };
 
-            // Leases may expire while the batch is waiting for more items.
-            if items.iter().any(|item| item.ticket.is_lost()) {
-                let lost: Vec<_>;
-                (lost, items) = items.into_iter().partition(|item| item.ticket.is_lost());
-                lost.into_iter().for_each(|item| item.ticket.lose());
-            }
+            let items = without_lost(items);
             if !items.is_empty() {
                 return Some(items);
             }
@@ -166,16 +216,36 @@ impl<In: Send, E: Send, W: Weigh<In>, K: Partition<In>> Link<In, E> for Gather<W
     {
         let room = self.batch.room(context);
         steps(Gathering::new(source), room, Gathering::progress, move |mut run| async move {
-            let Some(items) = self.next(context, &mut run).await else { return (run, None) };
-
-            let mut values = Vec::with_capacity(items.len());
-            let mut tickets = Ticket::none(&context.items);
-            for Tracked { value, ticket } in items {
-                values.push(value);
-                tickets.absorb(ticket);
-            }
-            (run, Some(Tracked { value: values, ticket: tickets }))
+            let items = self.next(context, &mut run).await;
+            (run, items.map(|items| merge(items, context)))
         })
+    }
+
+    fn connect_to<'a, Next: Link<Vec<In>, E>>(
+        &'a self,
+        next: &'a Next,
+        context: &'a RunContext<E>,
+        source: Items<'a, In>,
+    ) -> Items<'a, Next::Out>
+    where
+        In: 'a,
+    {
+        let Some(limit) = self.batch.concurrency else {
+            return next.connect(context, self.connect(context, source));
+        };
+        // `next` is a sequential stage, so each batch gets a stream of its own.
+        concurrently(self, limit, context, source, move |items| -> Call<'a, Next::Out> {
+            let mut output = next.connect(context, once(merge(items, context)));
+            Box::pin(async move { output.next().await.into_iter().collect() })
+        })
+    }
+
+    fn drives_next(&self) -> bool {
+        self.batch.concurrency.is_some()
+    }
+
+    fn outline(&self, outline: &mut Outline) {
+        outline.next_concurrency = self.batch.concurrency;
     }
 
     fn can_hold_forever(&self) -> bool {
@@ -184,6 +254,26 @@ impl<In: Send, E: Send, W: Weigh<In>, K: Partition<In>> Link<In, E> for Gather<W
 
     fn capacity(&self, downstream: usize) -> usize {
         let batches = self.key.max_keys().saturating_add(downstream.saturating_sub(1));
-        self.batch.size.saturating_mul(batches)
+        self.batch.capacity(batches)
     }
+}
+
+/// Removes the items whose leases expired while their batch was open.
+pub(super) fn without_lost<T>(items: Vec<Tracked<'_, T>>) -> Vec<Tracked<'_, T>> {
+    if !items.iter().any(|item| item.ticket.is_lost()) {
+        return items;
+    }
+    let (lost, items): (Vec<_>, _) = items.into_iter().partition(|item| item.ticket.is_lost());
+    lost.into_iter().for_each(|item| item.ticket.lose());
+    items
+}
+
+fn merge<'a, T, E>(items: Vec<Tracked<'a, T>>, context: &'a RunContext<E>) -> Tracked<'a, Vec<T>> {
+    let mut values = Vec::with_capacity(items.len());
+    let mut tickets = Ticket::none(&context.items);
+    for Tracked { value, ticket } in items {
+        values.push(value);
+        tickets.absorb(ticket);
+    }
+    Tracked { value: values, ticket: tickets }
 }

@@ -113,8 +113,8 @@ impl<In: Send, Out, E: Send, First: Link<In, E>, F, P, W, K, R, A>
         map: impl FnOnce(Gather<W, K>) -> G,
     ) -> Builder<In, Out, E, Chain<First, BatchWorker<F, P, G, R>>, A> {
         self.map_link(|Chain { first, last }| {
-            let BatchWorker { gather, f, retry, on_error } = last;
-            Chain { first, last: BatchWorker { gather: map(gather), f, retry, on_error } }
+            let BatchWorker { gather, f, retry, on_error, name } = last;
+            Chain { first, last: BatchWorker { gather: map(gather), f, retry, on_error, name } }
         })
     }
 }
@@ -135,8 +135,8 @@ impl<In, Out, E, First, F, G, A> Builder<In, Out, E, Chain<First, BatchWorker<F,
     ) -> Builder<In, Out, E, Chain<First, BatchWorker<F, Fail, G, BatchRetry<C, L>>>, A> {
         let retry = BatchRetry { rt: DynRuntime::new(rt), retry: RetryEach::new(retry) };
         self.map_link(|Chain { first, last }| {
-            let BatchWorker { gather, f, on_error, .. } = last;
-            Chain { first, last: BatchWorker { gather, f, retry, on_error } }
+            let BatchWorker { gather, f, on_error, name, .. } = last;
+            Chain { first, last: BatchWorker { gather, f, retry, on_error, name } }
         })
     }
 }
@@ -183,8 +183,8 @@ impl<In, Out, E, First, F, G, R, A: Arity>
         on_error: P,
     ) -> Builder<In, Out, E, Chain<First, BatchWorker<F, P, G, R>>, B> {
         self.map_link(|Chain { first, last }| {
-            let BatchWorker { gather, f, retry, .. } = last;
-            Chain { first, last: BatchWorker { gather, f, retry, on_error } }
+            let BatchWorker { gather, f, retry, name, .. } = last;
+            Chain { first, last: BatchWorker { gather, f, retry, on_error, name } }
         })
     }
 }

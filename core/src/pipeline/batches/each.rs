@@ -5,12 +5,13 @@ use std::task::Context;
 
 use super::batch::{Gather, Gathering};
 use super::call::CallBatch;
+use super::concurrent::{Call, concurrently};
 use super::limits::{Partition, Weigh};
 use crate::callback::Callback;
 use crate::contain::contain;
 use crate::pipeline::flow::context::{Place, RunContext, Ticket, Tracked};
 use crate::pipeline::flow::dispose::dispose;
-use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::link::{Link, Named, Outline};
 use crate::pipeline::flow::stream::{Items, beside, steps};
 use crate::pipeline::stages::on_error::Fail;
 use crate::pipeline::stages::recover::Recover;
@@ -24,6 +25,13 @@ pub struct BatchWorker<F, P = Fail, G = Gather, R = ()> {
     pub(crate) f: F,
     pub(crate) retry: R,
     pub(crate) on_error: P,
+    pub(crate) name: Option<String>,
+}
+
+impl<F, P, G, R> Named for BatchWorker<F, P, G, R> {
+    fn set_name(&mut self, name: String) {
+        self.name = Some(name);
+    }
 }
 
 /// An async function that takes a batch and returns a result for each item, in order.
@@ -68,6 +76,10 @@ struct Batches<'a, In, Out, K> {
 }
 
 impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_else(|| short_name::<F>())
+    }
+
     /// Calls the function with a batch. Returns the items for which it succeeded.
     async fn work<'a, In, E>(
         &self,
@@ -87,7 +99,7 @@ impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
         }
 
         let first = counts.taken.get();
-        let started = counts.start(&context.rt);
+        let mut timer = counts.start(&context.rt);
         let count = items.len();
         counts.taken.add(count as u64 - 1);
         let mut values = Vec::with_capacity(count);
@@ -99,9 +111,10 @@ impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
             tickets.push(ticket);
         }
 
-        let calling = pin!(Some(self.retry.call_batch(&self.f, values)));
-        let called = Ticket::lease_of_all(&tickets).run(calling).await;
-        counts.end(started, &context.rt);
+        let called = {
+            let calling = pin!(Some(timer.time(self.retry.call_batch(&self.f, values))));
+            Ticket::lease_of_all(&tickets).run(calling).await
+        };
         let Some(results) = called else {
             tickets.into_iter().for_each(Ticket::lose);
             return VecDeque::new();
@@ -111,7 +124,7 @@ impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
         let mut at = Place { stage, position: first };
         for ((result, ticket), kept) in results.into_iter().zip(tickets).zip(kept) {
             match result {
-                result if counts.cutoff.is_set() => {
+                result if counts.cutoff.excludes(at.position) => {
                     dispose(result);
                     dispose(kept);
                 }
@@ -121,10 +134,10 @@ impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
                 }
                 Err(fault) => {
                     counts.errors.add(1);
-                    let recovering = pin!(Some(self.on_error.recover(kept, fault)));
+                    let recovering = pin!(Some(timer.time(self.on_error.recover(kept, fault))));
                     let recovery = ticket.lease().run(recovering).await;
                     match recovery {
-                        Some(recovery) => recovery.record(context, ticket, at, short_name::<F>()),
+                        Some(recovery) => recovery.record(context, ticket, at, self.name()),
                         None => ticket.lose(),
                     }
                 }
@@ -151,6 +164,11 @@ where
     where
         In: 'a,
     {
+        if let Some(limit) = self.gather.batch.concurrency {
+            let call = move |items| -> Call<'a, F::Out> { Box::pin(self.work(context, items)) };
+            return concurrently(&self.gather, limit, context, source, call);
+        }
+
         let progress = |run: &mut Box<Batches<'a, In, F::Out, K::Key>>, cx: &mut Context<'_>| {
             run.input.progress(cx);
         };
@@ -168,7 +186,7 @@ where
     }
 
     fn outline(&self, outline: &mut Outline) {
-        outline.names.push(short_name::<F>().to_owned());
+        outline.add(self.name(), self.gather.batch.concurrency.unwrap_or(1));
         P::check_sink();
     }
 
@@ -178,6 +196,6 @@ where
 
     fn capacity(&self, downstream: usize) -> usize {
         let Gather { batch, key, .. } = &self.gather;
-        downstream.saturating_add(batch.size.saturating_mul(key.max_keys()))
+        downstream.saturating_add(batch.capacity(key.max_keys()))
     }
 }

@@ -3,6 +3,8 @@
 pub(super) mod batch;
 mod builder;
 pub(super) mod call;
+mod concurrent;
 pub(super) mod each;
+mod filling;
 pub(super) mod limits;
 mod open;

@@ -37,10 +37,11 @@ struct Open<'a, T, K> {
     due: Option<Instant>,
 }
 
-struct Arrival<'a, T, K> {
-    item: Tracked<'a, T>,
-    key: K,
-    weight: usize,
+/// An item with its key and weight.
+pub(super) struct Arrival<'a, T, K> {
+    pub(super) item: Tracked<'a, T>,
+    pub(super) key: K,
+    pub(super) weight: usize,
     /// When a carried item should leave.
     due: Option<Instant>,
 }
@@ -147,7 +148,7 @@ impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
 
 impl<'a, T, K> Arrival<'a, T, K> {
     /// Computes an item's key and weight. If that panics, the item fails.
-    fn new<E, W: Weigh<T>, P: Partition<T, Key = K>>(
+    pub(super) fn new<E, W: Weigh<T>, P: Partition<T, Key = K>>(
         item: Tracked<'a, T>,
         gather: &Gather<W, P>,
         context: &RunContext<E>,

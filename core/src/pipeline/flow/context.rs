@@ -1,12 +1,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
-use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::select_all;
-use mtaio_runtime::{DynRuntime, Instant, Panic, Runtime};
+use mtaio_runtime::{DynRuntime, Panic};
 
 use super::follow::{Followed, Lease};
+use super::timing::{CallTimer, StageTimes};
 use crate::contain::discard;
 use crate::pipeline::error::{Fault, PipelineError};
 use crate::pipeline::reports::report::RunEnd;
@@ -22,7 +21,7 @@ pub struct RunContext<E> {
     /// The number of items that came out of the last stage.
     pub(crate) outputs: Count,
     end: OnceLock<RunEnd>,
-    /// What started the drain timer, once it has expired.
+    /// The event that started the drain timer, once it has expired.
     cut_short: OnceLock<RunEnd>,
     error: Mutex<Option<PipelineError<E>>>,
     /// Set when serving a `Source`. Converts a stage error into the failure that is reported to the source. In this
@@ -148,6 +147,7 @@ impl<E> RunContext<E> {
     /// Records that the drain has timed out, and what started it.
     pub(crate) fn cut_short(&self, end: RunEnd) {
         let _ = self.cut_short.set(end);
+        self.stages.iter().for_each(|stage| stage.times.cut_short());
     }
 
     /// How the run ended, apart from errors. This differs from [`stopped`](Self::stopped) if items
@@ -174,10 +174,14 @@ pub struct Tracked<'a, T> {
 
 /// Accounts for source items until they have an outcome. If the ticket is dropped first, they count as unprocessed.
 pub(crate) struct Ticket<'a> {
+    /// The number of source items that this ticket counts. Those with several outputs are counted by
+    /// the first output of a transform, or by the group that `followed` refers to.
     weight: u64,
+    /// The number of outputs of a transform or `flat_map` that the value contains.
+    outputs: u32,
     end: End,
     counts: &'a ItemCounts,
-    /// The individual items, if their source needs to know each outcome.
+    /// The individual items, if their source needs to know each outcome, or other values share them.
     followed: Option<Box<Followed<'a>>>,
 }
 
@@ -197,11 +201,17 @@ pub(crate) enum End {
 pub(crate) struct ItemCounts {
     pub(crate) taken: Count,
     ended: [Count; 6],
+    pub(crate) lost_outputs: Count,
 }
 
 impl ItemCounts {
     pub(crate) fn ended(&self, end: End) -> u64 {
         self.ended[end as usize].get()
+    }
+
+    #[inline]
+    pub(super) fn add_ended(&self, end: End, items: u64) {
+        self.ended[end as usize].add(items);
     }
 
     /// The number of items that were taken and have no outcome yet.
@@ -230,12 +240,13 @@ impl<'a> Ticket<'a> {
 
     /// Creates an empty ticket.
     pub(crate) const fn none(counts: &'a ItemCounts) -> Self {
-        Self { weight: 0, end: End::Unprocessed, counts, followed: None }
+        Self { weight: 0, outputs: 0, end: End::Unprocessed, counts, followed: None }
     }
 
     #[inline]
     pub(crate) fn absorb(&mut self, mut other: Self) {
         self.weight += std::mem::take(&mut other.weight);
+        self.outputs = self.outputs.saturating_add(std::mem::take(&mut other.outputs));
         match (&mut self.followed, other.followed.take()) {
             (Some(own), Some(more)) => own.absorb(*more),
             (own @ None, more) => *own = more,
@@ -248,11 +259,36 @@ impl<'a> Ticket<'a> {
     pub(crate) fn follow_also(&mut self, first: &mut Option<Box<Followed<'a>>>) {
         match first {
             Some(_) => self.followed.clone_from(first),
-            None => first.clone_from(&self.followed),
+            None => {
+                if let Some(followed) = &mut self.followed {
+                    followed.condense(self.counts);
+                }
+                first.clone_from(&self.followed);
+            }
         }
     }
 
-    /// Whether a source is waiting for the outcome of these items.
+    /// Makes the items wait for the worst outcome among this ticket and those that
+    /// [`for_output`](Self::for_output) returns.
+    pub(crate) fn share(&mut self) {
+        let weight = std::mem::take(&mut self.weight);
+        let parents = self.followed.take().map(|followed| *followed);
+        self.followed = Some(Box::new(Followed::group(weight, self.counts, parents)));
+    }
+
+    /// Creates a ticket for one output of [shared](Self::share) items.
+    pub(crate) fn for_output(&self) -> Self {
+        let mut ticket = Self::none(self.counts);
+        ticket.followed.clone_from(&self.followed);
+        ticket.count_as_output();
+        ticket
+    }
+
+    pub(crate) const fn count_as_output(&mut self) {
+        self.outputs = 1;
+    }
+
+    /// Whether a source or a group is waiting for the outcome of these items.
     pub(crate) const fn is_followed(&self) -> bool {
         self.followed.is_some()
     }
@@ -264,21 +300,19 @@ impl<'a> Ticket<'a> {
     /// The leases of the items.
     #[inline]
     pub(crate) fn lease(&self) -> Lease<'_> {
-        Lease { lost: self.followed.as_ref().map(|followed| followed.lost()) }
+        Lease { lost: self.followed.as_ref().and_then(|followed| followed.lost()) }
     }
 
     /// Whether any of the leases has been lost.
     #[inline]
     pub(crate) fn is_lost(&self) -> bool {
-        let is_lost = |followed: &Followed<'_>| followed.lost().now_or_never().is_some();
-        self.followed.as_deref().is_some_and(is_lost)
+        self.lease().lost.is_some_and(|lost| lost.now_or_never().is_some())
     }
 
     /// Combines the leases of all `tickets`.
     pub(crate) fn lease_of_all(tickets: &[Self]) -> Lease<'_> {
-        let followed = tickets.iter().filter_map(|ticket| ticket.followed.as_ref());
-        let leases: Vec<_> = followed.map(|followed| followed.lost()).collect();
-        Lease { lost: (!leases.is_empty()).then(|| select_all(leases).map(drop).boxed()) }
+        let followed = tickets.iter().filter_map(|ticket| ticket.followed.as_deref());
+        Lease { lost: Followed::any_lost(followed) }
     }
 
     /// Marks the items as failed after a [`Lease`] was lost.
@@ -304,7 +338,10 @@ impl<'a> Ticket<'a> {
 impl Drop for Ticket<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.counts.ended[self.end as usize].add(self.weight);
+        self.counts.add_ended(self.end, self.weight);
+        if !matches!(self.end, End::Delivered | End::Filtered) {
+            self.counts.lost_outputs.add(self.outputs.into());
+        }
         if let Some(followed) = self.followed.take() {
             followed.end(self.end, None);
         }
@@ -322,7 +359,7 @@ impl Count {
     }
 
     #[inline]
-    fn set(&self, n: u64) {
+    pub(super) fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);
     }
 
@@ -363,38 +400,14 @@ pub(crate) struct StageCounts {
     pub(crate) taken: Count,
     pub(crate) given: Count,
     pub(crate) errors: Count,
-    timed: Count,
-    timed_nanos: Count,
-    longest_nanos: Count,
+    pub(crate) times: StageTimes,
 }
 
-/// Only one in this many calls is timed, because reading the clock often costs more than the call itself.
-const INTERVAL: u64 = 64;
-
 impl StageCounts {
-    /// Counts an item entering the stage. Returns the start time if this call is sampled for timing.
+    /// Counts an item entering the stage, and starts timing its call.
     #[inline]
-    pub(crate) fn start(&self, rt: &DynRuntime) -> Option<Instant> {
-        let earlier = self.taken.get();
+    pub(crate) fn start<'a>(&'a self, rt: &'a DynRuntime) -> CallTimer<'a> {
         self.taken.add(1);
-        (earlier % INTERVAL == 0).then(|| rt.now())
-    }
-
-    /// Records the latency of a finished call, if it was sampled.
-    #[inline]
-    pub(crate) fn end(&self, started: Option<Instant>, rt: &DynRuntime) {
-        if let Some(started) = started {
-            let latency = rt.now() - started;
-            let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
-            self.timed.add(1);
-            self.timed_nanos.add(nanos);
-            self.longest_nanos.set(nanos.max(self.longest_nanos.get()));
-        }
-    }
-
-    /// The mean and maximum latency of the sampled calls.
-    pub(crate) fn latency(&self) -> (Duration, Duration) {
-        let mean = self.timed_nanos.get().checked_div(self.timed.get()).unwrap_or(0);
-        (Duration::from_nanos(mean), Duration::from_nanos(self.longest_nanos.get()))
+        self.times.start(rt)
     }
 }

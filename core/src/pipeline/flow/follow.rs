@@ -1,4 +1,5 @@
-//! Tracks each item from a [`Source`] through the pipeline, until it has an outcome or its lease is lost.
+//! Tracks an item that comes from a [`Source`] or has several outputs, until it has an outcome or its
+//! lease is lost.
 
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -8,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, select_all};
+use futures_util::future::{BoxFuture, Shared, select_all};
 
-use super::context::End;
+use super::context::{End, ItemCounts};
 use super::dispose::clear;
 use crate::pipeline::serving::source::{Failure, Source};
 use crate::sync::lock;
@@ -19,10 +20,10 @@ use crate::sync::lock;
 #[derive(Clone)]
 pub(crate) struct Followed<'a>(Vec<Arc<dyn Follow + 'a>>);
 
-/// A type-erased source item.
+/// A type-erased source item, or a group of them.
 trait Follow: Send + Sync {
-    /// Waits until the lease is lost.
-    fn lost(&self) -> BoxFuture<'_, ()>;
+    /// Waits until a lease is lost. Returns `None` if there are no leases.
+    fn lost(&self) -> Option<BoxFuture<'_, ()>>;
 
     fn end(&self, end: End, failure: Option<&Failure>);
 }
@@ -38,20 +39,92 @@ impl<'a> Followed<'a> {
         Self(vec![Arc::new(InWork { source, receipt: Some(receipt), is_lost, fate, ended })])
     }
 
-    pub(crate) fn absorb(&mut self, mut other: Self) {
-        self.0.append(&mut other.0);
+    /// Creates a [`Group`] that counts `weight` items, and passes outcomes on to `parents`.
+    pub(super) fn group(weight: u64, counts: &'a ItemCounts, parents: Option<Self>) -> Self {
+        let leased = parents.clone().filter(|parents| parents.lost().is_some());
+        let lost = leased.map(|leased| {
+            let lost = async move {
+                if let Some(lost) = leased.lost() {
+                    lost.await;
+                }
+            };
+            lost.boxed().shared()
+        });
+        Self(vec![Arc::new(Group { weight, counts, worst: Mutex::new(None), parents, lost })])
     }
 
-    /// Waits until one of the leases is lost.
-    pub(crate) fn lost(&self) -> BoxFuture<'_, ()> {
+    /// Makes this cheap to clone.
+    pub(super) fn condense(&mut self, counts: &'a ItemCounts) {
+        if self.0.len() > 1 {
+            *self = Self::group(0, counts, Some(Self(mem::take(&mut self.0))));
+        }
+    }
+
+    pub(super) fn absorb(&mut self, other: Self) {
+        for item in other.0 {
+            // The outputs of one item are usually adjacent.
+            if !self.0.last().is_some_and(|last| Arc::ptr_eq(last, &item)) {
+                self.0.push(item);
+            }
+        }
+    }
+
+    /// Waits until one of the leases is lost. Returns `None` if there are no leases.
+    pub(super) fn lost(&self) -> Option<BoxFuture<'_, ()>> {
         match &*self.0 {
             [item] => item.lost(),
-            items => select_all(items.iter().map(|item| item.lost())).map(drop).boxed(),
+            _ => Self::any_lost([self].into_iter()),
         }
+    }
+
+    /// Like [`lost`](Self::lost), for several values.
+    pub(super) fn any_lost<'s>(all: impl Iterator<Item = &'s Self>) -> Option<BoxFuture<'s, ()>>
+    where
+        'a: 's,
+    {
+        let mut items: Vec<_> = all.flat_map(|followed| &followed.0).collect();
+        items.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        let leases: Vec<_> = items.into_iter().filter_map(|item| item.lost()).collect();
+        (!leases.is_empty()).then(|| select_all(leases).map(drop).boxed())
     }
 
     pub(crate) fn end(&self, end: End, failure: Option<&Failure>) {
         self.0.iter().for_each(|item| item.end(end, failure));
+    }
+}
+
+/// Items that several values were derived from. Each value holds one pointer to the group, however
+/// many items it has.
+struct Group<'a> {
+    /// The number of items to count under the worst outcome.
+    weight: u64,
+    counts: &'a ItemCounts,
+    worst: Mutex<Option<End>>,
+    parents: Option<Followed<'a>>,
+    /// Watches the parents' leases for all of the values.
+    lost: Option<Shared<BoxFuture<'a, ()>>>,
+}
+
+impl Follow for Group<'_> {
+    fn lost(&self) -> Option<BoxFuture<'_, ()>> {
+        self.lost.clone().map(FutureExt::boxed)
+    }
+
+    fn end(&self, end: End, failure: Option<&Failure>) {
+        if let Some(parents) = &self.parents {
+            parents.end(end, failure);
+        }
+        let mut worst = lock(&self.worst);
+        if worst.is_none_or(|worst| severity(end) > severity(worst)) {
+            *worst = Some(end);
+        }
+    }
+}
+
+impl Drop for Group<'_> {
+    fn drop(&mut self) {
+        let worst = lock(&self.worst).unwrap_or(End::Unprocessed);
+        self.counts.add_ended(worst, self.weight);
     }
 }
 
@@ -69,12 +142,12 @@ struct InWork<'a, S: Source> {
 }
 
 impl<S: Source> Follow for InWork<'_, S> {
-    fn lost(&self) -> BoxFuture<'_, ()> {
-        let Some(receipt) = &self.receipt else { return Box::pin(std::future::pending()) };
-        Box::pin(async move {
+    fn lost(&self) -> Option<BoxFuture<'_, ()>> {
+        let receipt = self.receipt.as_ref()?;
+        Some(Box::pin(async move {
             self.source.lost(receipt).await;
             self.is_lost.store(true, Ordering::Relaxed);
-        })
+        }))
     }
 
     fn end(&self, end: End, failure: Option<&Failure>) {
@@ -91,10 +164,12 @@ impl<S: Source> Follow for InWork<'_, S> {
 /// An item with several outputs is retried if one of them failed, and finished only if all were delivered.
 const fn severity(end: End) -> u8 {
     match end {
-        End::Delivered | End::Filtered => 0,
-        End::Skipped | End::DeadLettered => 1,
-        End::Unprocessed => 2,
-        End::Failed => 3,
+        End::Filtered => 0,
+        End::Delivered => 1,
+        End::Skipped => 2,
+        End::DeadLettered => 3,
+        End::Unprocessed => 4,
+        End::Failed => 5,
     }
 }
 

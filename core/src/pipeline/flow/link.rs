@@ -25,6 +25,27 @@ pub trait Link<In: Send, E: Send>: Send + Sync {
     where
         In: 'a;
 
+    /// Connects these stages and then `next`.
+    #[doc(hidden)]
+    fn connect_to<'a, Next: Link<Self::Out, E>>(
+        &'a self,
+        next: &'a Next,
+        context: &'a RunContext<E>,
+        source: Items<'a, In>,
+    ) -> Items<'a, Next::Out>
+    where
+        Self: Sized,
+        In: 'a,
+    {
+        next.connect(context, self.connect(context, source))
+    }
+
+    /// Whether `connect_to` schedules the next link's calls, as concurrent batches need to.
+    #[doc(hidden)]
+    fn drives_next(&self) -> bool {
+        false
+    }
+
     /// Sets up all stages in order. If one fails, those before it are closed again.
     #[doc(hidden)]
     fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
@@ -62,10 +83,41 @@ pub trait Link<In: Send, E: Send>: Send + Sync {
 #[derive(Default)]
 #[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
 pub struct Outline {
-    /// The names of the stages in the report.
-    pub(crate) names: Vec<String>,
+    pub(crate) stages: Vec<StageOutline>,
+    /// Whether any stage's calls are timed. If not, a run doesn't read the clock.
+    pub(crate) is_timed: bool,
+    /// Overrides the concurrency of the next stage, if the link before it makes its calls.
+    pub(crate) next_concurrency: Option<usize>,
     /// Whether a stage orders the items of different `process` calls.
     pub(crate) orders_calls: bool,
+}
+
+impl Outline {
+    pub(crate) fn add(&mut self, name: &str, concurrency: usize) {
+        let concurrency = self.next_concurrency.take().unwrap_or(concurrency);
+        self.stages.push(StageOutline { name: name.to_owned(), concurrency });
+        self.is_timed = true;
+    }
+
+    pub(crate) fn add_untimed(&mut self, name: &str) {
+        self.stages.push(StageOutline { name: name.to_owned(), concurrency: 1 });
+    }
+}
+
+/// A stage in the report.
+pub(crate) struct StageOutline {
+    pub(crate) name: String,
+    pub(crate) concurrency: usize,
+}
+
+/// A link that appears in the report.
+#[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a stage, so it can't have a name",
+    note = "call `named` after a stage, before any `buffer`"
+)]
+pub trait Named {
+    fn set_name(&mut self, name: String);
 }
 
 /// The same as [`Link`].
@@ -115,7 +167,23 @@ where
     where
         In: 'a,
     {
-        self.last.connect(context, self.first.connect(context, source))
+        self.first.connect_to(&self.last, context, source)
+    }
+
+    fn connect_to<'a, Next: Link<Self::Out, E>>(
+        &'a self,
+        next: &'a Next,
+        context: &'a RunContext<E>,
+        source: Items<'a, In>,
+    ) -> Items<'a, Next::Out>
+    where
+        In: 'a,
+    {
+        if self.last.drives_next() {
+            self.last.connect_to(next, context, self.first.connect(context, source))
+        } else {
+            next.connect(context, self.connect(context, source))
+        }
     }
 
     fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>

@@ -1,7 +1,8 @@
-//! What all stages share: the state of a run, the items' tickets, and the streams between stages.
+//! Shared by all stages: the state of a run, the items' tickets, and the streams between stages.
 
 pub(super) mod context;
 pub(super) mod dispose;
 pub(super) mod follow;
 pub(super) mod link;
 pub(super) mod stream;
+pub(super) mod timing;

@@ -1,7 +1,7 @@
 //! The streams of a run. Each stage is a stream over the one before it.
 
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::{self, Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -61,6 +61,11 @@ where
 {
     let ahead = VecDeque::new();
     Box::pin(Steps { state: Some(state), step, progress, running: None, ahead, room })
+}
+
+/// Creates a stream of one item.
+pub(crate) fn once<'a, T: Send + 'a>(item: Tracked<'a, T>) -> Items<'a, T> {
+    steps(Some(item), 0, |_, _| {}, |item| future::ready((None, item)))
 }
 
 /// The `progress` callback for [`steps`] when the state is an upstream stage.

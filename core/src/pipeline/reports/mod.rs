@@ -1,4 +1,5 @@
-//! What a run reports at its end, and the totals that can be read while it runs.
+//! The report at the end of a run, and the totals that can be read while it runs.
 
 pub(crate) mod meter;
 pub(super) mod report;
+pub(super) mod stage;

@@ -1,13 +1,18 @@
-use std::time::Duration;
+use std::fmt::Display;
 
+use mtaio_runtime::{Instant, Runtime};
+
+use super::stage::{StageReport, StageTable, bottleneck};
 use crate::pipeline::error::PipelineError;
 use crate::pipeline::flow::context::{End, RunContext};
+use crate::pipeline::flow::link::StageOutline;
 
 /// The result of a run. Every item that was taken from the source is counted under exactly one outcome.
 ///
 /// `taken` is always the sum of `delivered`, `filtered`, `skipped`, `dead_lettered`, `failed` and `unprocessed`. All
-/// items in a batch share its outcome. If a transform emits several outputs for one item, the first determines the
-/// item's outcome.
+/// items in a batch share its outcome. After [`flat_map`](crate::pipeline::Builder::flat_map), an item gets its worst
+/// output's outcome. If a transform emits several outputs for one item, the first determines the item's outcome, so
+/// check [`lost_outputs`](Self::lost_outputs) too.
 #[derive(Debug)]
 #[must_use = "it may hold the error that ended the run: call `into_result`"]
 #[non_exhaustive]
@@ -31,6 +36,8 @@ pub struct RunReport<E> {
     pub unprocessed: u64,
     /// Items that came out of the pipeline.
     pub outputs: u64,
+    /// Outputs of a transform or `flat_map` that were then skipped, dead-lettered, failed or left unprocessed.
+    pub lost_outputs: u64,
     /// The stages, in order.
     pub stages: Vec<StageReport>,
     /// The first error that ended the run.
@@ -56,37 +63,23 @@ pub enum RunEnd {
     Failed,
 }
 
-/// Counters for one stage in a run.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct StageReport {
-    /// The stage's name.
-    pub name: String,
-    /// Items that the stage started to process.
-    pub taken: u64,
-    /// Items that the stage returned.
-    pub given: u64,
-    /// Errors and panics, including for skipped items.
-    pub errors: u64,
-    /// The mean time per item. One item in 64 is timed, beginning with the first.
-    pub mean_latency: Duration,
-    /// The longest time among the timed items.
-    pub longest_latency: Duration,
-}
-
 impl<E> RunReport<E> {
-    pub(crate) fn new(context: &RunContext<E>, names: &[String]) -> Self {
+    pub(crate) fn new(
+        context: &RunContext<E>,
+        stages: &[StageOutline],
+        began: Option<Instant>,
+    ) -> Self {
         let items = &context.items;
-        let stages = names.iter().cloned().zip(&context.stages).map(|(name, counts)| {
-            let (mean_latency, longest_latency) = counts.latency();
-            StageReport {
-                name,
-                taken: counts.taken.get(),
-                given: counts.given.get(),
-                errors: counts.errors.get(),
-                mean_latency,
-                longest_latency,
+        let period = began.map(|began| (began, context.rt.now()));
+        let stages = stages.iter().zip(&context.stages).map(|(stage, counts)| {
+            let mut report = StageReport::new(stage);
+            report.taken = counts.taken.get();
+            report.given = counts.given.get();
+            report.errors = counts.errors.get();
+            if let Some((began, now)) = period {
+                report.set_times(&counts.times.read(stage.concurrency, began, now));
             }
+            report
         });
         let error = context.take_error();
         // Report a failure even if the source had already ended.
@@ -101,10 +94,31 @@ impl<E> RunReport<E> {
             failed: items.ended(End::Failed),
             unprocessed: items.ended(End::Unprocessed),
             outputs: context.outputs.get(),
+            lost_outputs: items.lost_outputs.get(),
             stages: stages.collect(),
             close_errors: Vec::new(),
             error,
         }
+    }
+
+    /// Returns the stage with the highest [busy share](StageReport::busy_share), if that is at least
+    /// a half.
+    ///
+    /// Without one, the run mostly waited for its source, for the `for_each` body, or for a slow
+    /// item in an ordered stage that has no [lookahead](crate::pipeline::Parallel::lookahead).
+    pub fn bottleneck(&self) -> Option<&StageReport> {
+        self.stages.get(bottleneck(&self.stages)?)
+    }
+
+    /// Formats the stages as a table for people to read, and marks the [bottleneck](Self::bottleneck).
+    ///
+    /// ```text
+    /// stage   taken  given  errors  concurrency     mean  longest  busy
+    /// embed      60     60       0            4  400.0ms  400.0ms    5%
+    /// insert     60     60       0            1     2.0s     2.0s  100%  <- bottleneck
+    /// ```
+    pub fn stage_table(&self) -> impl Display + '_ {
+        StageTable(&self.stages)
     }
 
     /// Returns an `Err` if the run had an error.

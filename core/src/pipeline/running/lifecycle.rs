@@ -13,7 +13,7 @@ use mtaio_runtime::{Ambient, DynRuntime, JoinError, Runtime, RuntimeExt, Task, T
 use crate::contain::{contain, discard};
 use crate::log;
 use crate::pipeline::error::PipelineError;
-use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::link::{Link, Outline, StageOutline};
 use crate::pipeline::reports::meter::Meter;
 use crate::sync::lock;
 
@@ -22,8 +22,7 @@ use crate::sync::lock;
 /// Setup and close each run in their own task. That way, dropping a user's future never leaves a stage half set up, and
 /// a future that isn't polled doesn't block other users.
 pub(crate) struct Lifecycle<C: ?Sized, E> {
-    /// The names of the stages in the report.
-    pub(crate) names: Vec<String>,
+    pub(crate) stages: Vec<StageOutline>,
     /// Whether a stage orders the items of different `process` calls.
     pub(crate) orders_calls: bool,
     has_checked_output: AtomicBool,
@@ -79,17 +78,17 @@ impl<E> Drop for CloseErrors<E> {
 }
 
 impl<C, E> Lifecycle<C, E> {
-    pub(crate) fn new(link: C, Outline { names, orders_calls }: Outline) -> Self {
+    pub(crate) fn new(link: C, Outline { stages, is_timed, orders_calls, .. }: Outline) -> Self {
         let entrance = Mutex::new(Entrance { session: Weak::new(), setup: None });
         let in_use = Arc::new(Semaphore::new(1));
         Self {
-            names,
+            stages,
             orders_calls,
             has_checked_output: AtomicBool::new(false),
             entrance,
             in_use,
             on_close_error: Arc::default(),
-            meter: Meter::default(),
+            meter: Meter::new(is_timed),
             link,
         }
     }

@@ -103,6 +103,7 @@ impl<'a, In, Out, E, C: ?Sized, A, R, S> Run<'a, In, Out, E, C, A, R, S> {
     /// earliest item. Skipped and dead-lettered items stop nothing.
     ///
     /// Commit in a sequential stage, because a concurrent one may have started later items already.
+    /// That includes batches with a [concurrency](crate::pipeline::Batch::concurrency).
     /// Unordered and keyed stages let items overtake each other, so don't put them before the commit.
     ///
     /// # Examples
@@ -225,14 +226,14 @@ where
         let Self { pipeline, rt, source, stop, stops_at_failure } = self;
         let lifecycle = pipeline.lifecycle();
         let rt = DynRuntime::new(&rt);
-        let mut context = RunContext::new(rt.clone(), lifecycle.names.len());
+        let mut context = RunContext::new(rt.clone(), lifecycle.stages.len());
         context.stops_at_failure = stops_at_failure;
         let session = match lifecycle.enter(rt.clone()).await {
             Ok(session) => session,
             Err(error) => {
                 context.fail(error);
                 lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
-                return RunReport::new(&context, &lifecycle.names);
+                return RunReport::new(&context, &lifecycle.stages, None);
             }
         };
         let mut meter = lifecycle.meter.run(&context);
@@ -244,7 +245,7 @@ where
         let ambient = Ambient::current().without_deadline();
         meter.observe(ambient.attach(stop.limit(&context, work))).await;
 
-        let mut report = RunReport::new(&context, &lifecycle.names);
+        let mut report = RunReport::new(&context, &lifecycle.stages, meter.began);
         report.close_errors = session.leave().await;
         meter.end(report.end, report.close_errors.len());
         report

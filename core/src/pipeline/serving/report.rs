@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::source::Outcome;
 use crate::config::ConfigError;
 use crate::pipeline::error::PipelineError;
-use crate::pipeline::reports::report::{RunEnd, RunReport, StageReport};
+use crate::pipeline::reports::report::{RunEnd, RunReport};
+use crate::pipeline::reports::stage::{StageReport, StageTable, bottleneck};
 use crate::retryable::{Retryable, retryable_as};
 
 /// The result of [`Pipeline::serve`](crate::pipeline::Pipeline::serve). `taken` is the sum of `finished`, `given_up`,
@@ -75,6 +76,16 @@ impl<E> ServeReport<E> {
             error,
             close_errors,
         }
+    }
+
+    /// Returns the busiest stage, like [`RunReport::bottleneck`].
+    pub fn bottleneck(&self) -> Option<&StageReport> {
+        self.stages.get(bottleneck(&self.stages)?)
+    }
+
+    /// Formats the stages as a table, like [`RunReport::stage_table`].
+    pub fn stage_table(&self) -> impl fmt::Display + '_ {
+        StageTable(&self.stages)
     }
 
     /// Returns an `Err` if the run had an error.

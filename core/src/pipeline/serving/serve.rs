@@ -102,13 +102,13 @@ where
     async fn serve(self) -> ServeReport<E> {
         let Self { pipeline, rt, source, stop } = self;
         let lifecycle = pipeline.lifecycle();
-        let mut context = RunContext::new(rt.clone(), lifecycle.names.len());
+        let mut context = RunContext::new(rt.clone(), lifecycle.stages.len());
         context.describe = Some(Failure::of::<E>);
         let context = context;
         let failed = |error| {
             context.stop(RunEnd::Failed);
             lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
-            let report = RunReport::new(&context, &lifecycle.names);
+            let report = RunReport::new(&context, &lifecycle.stages, None);
             ServeReport::new(report, Outcomes::default(), Some(error))
         };
         if lifecycle.link.can_hold_forever() {
@@ -134,7 +134,7 @@ where
         let outcomes =
             meter.observe(ambient.attach(served.settle_beside(stop.limit(&context, work)))).await;
         let error = lock(&served.error).take().map(ServeError::Source);
-        let report = RunReport::new(&context, &lifecycle.names);
+        let report = RunReport::new(&context, &lifecycle.stages, meter.began);
         let mut report = ServeReport::new(report, outcomes, error);
         report.close_errors = session.leave().await;
         meter.end(report.end, report.close_errors.len());

@@ -10,7 +10,7 @@ use crate::contain::contain;
 use crate::pipeline::error::Fault;
 use crate::pipeline::flow::context::{End, Place, RunContext, Tracked};
 use crate::pipeline::flow::dispose::dispose;
-use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::link::{Link, Named, Outline};
 use crate::pipeline::flow::stream::{ItemStream, Items};
 
 /// A synchronous function applied to each item.
@@ -74,6 +74,13 @@ pub struct Immediate<T> {
     pub(crate) each: T,
     /// The stage's position in the report.
     pub(crate) index: usize,
+    pub(crate) name: Option<String>,
+}
+
+impl<T> Named for Immediate<T> {
+    fn set_name(&mut self, name: String) {
+        self.name = Some(name);
+    }
 }
 
 impl<In: Send, E: Send, T: Each<In>> Link<In, E> for Immediate<T> {
@@ -93,7 +100,7 @@ impl<In: Send, E: Send, T: Each<In>> Link<In, E> for Immediate<T> {
     }
 
     fn outline(&self, outline: &mut Outline) {
-        outline.names.push(T::NAME.to_owned());
+        outline.add_untimed(self.name.as_deref().unwrap_or(T::NAME));
     }
 }
 
@@ -121,7 +128,7 @@ impl<'a, In, E, T: Each<In>> Stream for Applied<'a, In, T::Out, E, T> {
             return Poll::Ready(this.ahead.take());
         }
         let Some(source) = this.source else { return Poll::Ready(None) };
-        let Immediate { each, index } = *this.stage;
+        let Immediate { each, index, name } = *this.stage;
         let counts = &this.context.stages[*index];
 
         *this.is_waiting = true;
@@ -142,7 +149,8 @@ impl<'a, In, E, T: Each<In>> Stream for Applied<'a, In, T::Out, E, T> {
                 Err(panic) => {
                     counts.errors.add(1);
                     let at = Place { stage: *index, position: counts.taken.get() - 1 };
-                    this.context.fail_item(ticket, at, Fault::<E>::Panic(panic).of(T::NAME));
+                    let name = name.as_deref().unwrap_or(T::NAME);
+                    this.context.fail_item(ticket, at, Fault::<E>::Panic(panic).of(name));
                 }
             }
         }

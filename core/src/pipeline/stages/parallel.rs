@@ -19,7 +19,9 @@ use crate::pipeline::error::PipelineError;
 use crate::pipeline::flow::context::{Cutoff, Tracked};
 use crate::pipeline::flow::dispose::dispose;
 use crate::pipeline::flow::stream::{ItemStream, Items, progress};
-use crate::stream::{self, AsFinished, Called, InOrder, MapAsync, MapOrder, StreamExt};
+use crate::stream::{
+    self, AsFinished, Called, InOrder, MapAsync, MapOrder, StreamExt, check_lookahead,
+};
 
 /// The number of items that a stage processes concurrently, and the order of its output.
 ///
@@ -31,6 +33,8 @@ use crate::stream::{self, AsFinished, Called, InOrder, MapAsync, MapOrder, Strea
 #[must_use = "pass it to `map_async`"]
 pub struct Parallel<O> {
     pub(crate) limit: usize,
+    /// The limit for running calls plus results that wait to leave.
+    lookahead: usize,
     pub(crate) order: O,
 }
 
@@ -56,14 +60,27 @@ pub struct AcrossCalls<KeyOf, K> {
 impl Parallel<Ordered> {
     /// Processes up to `limit` items concurrently, with ordered output.
     pub const fn ordered(limit: usize) -> Self {
-        Self { limit, order: Ordered }
+        Self { limit, lookahead: limit, order: Ordered }
+    }
+
+    /// Keeps starting calls while an earlier one is slow, until the stage holds `items`: running
+    /// calls plus results that wait for their turn. It must be at least the limit.
+    /// Default: the limit, so finished results use up the concurrency.
+    ///
+    /// To stay busy, allow for the items that finish during one slow call. With 64 calls of 20 ms on
+    /// average and some of 1 s, that is 64 × 50: `Parallel::ordered(64).lookahead(4096)`.
+    #[doc(alias = "head-of-line blocking")]
+    #[doc(alias = "reorder buffer")]
+    pub const fn lookahead(mut self, items: usize) -> Self {
+        self.lookahead = items;
+        self
     }
 }
 
 impl Parallel<Unordered> {
     /// Processes up to `limit` items concurrently, with unordered output.
     pub const fn unordered(limit: usize) -> Self {
-        Self { limit, order: Unordered }
+        Self { limit, lookahead: limit, order: Unordered }
     }
 }
 
@@ -71,7 +88,7 @@ impl<K> Parallel<ByKey<K>> {
     /// Processes up to `limit` items concurrently, but one at a time for each key, so that items with the same key keep
     /// their order. This holds within one run, unless you add [`across_calls`](Self::across_calls).
     pub const fn by_key(limit: usize, key: K) -> Self {
-        Self { limit, order: ByKey(key) }
+        Self { limit, lookahead: limit, order: ByKey(key) }
     }
 
     /// Processes one item per key at a time across all [`process`](crate::pipeline::Opened::process) calls and
@@ -115,13 +132,14 @@ impl<K> Parallel<ByKey<K>> {
         Key: Hash + Eq + Clone,
     {
         let order = AcrossCalls { key: self.order.0, locks: Arc::new(KeyLocks::new()) };
-        Parallel { limit: self.limit, order }
+        Parallel { limit: self.limit, lookahead: self.lookahead, order }
     }
 }
 
 impl<O> Parallel<O> {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
-        check(self.limit > 0, "limit", self.limit, "1 or more")
+        check(self.limit > 0, "limit", self.limit, "1 or more")?;
+        check_lookahead(self.lookahead, self.limit)
     }
 }
 
@@ -145,6 +163,7 @@ pub trait Order<In>: Send + Sync {
         &'a self,
         source: Items<'a, In>,
         limit: usize,
+        lookahead: usize,
         work: F,
         stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
     ) -> Items<'a, Out>
@@ -155,8 +174,11 @@ pub trait Order<In>: Send + Sync {
         Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
     {
         let RunningStage { context, index, name } = stage;
-        #[expect(clippy::expect_used, reason = "`Builder::build` refuses zero")]
-        let calls = source.map_async(limit, work).expect("the limit is more than zero");
+        #[expect(clippy::expect_used, reason = "`Builder::build` checks both")]
+        let calls = source
+            .map_async(limit, work)
+            .and_then(|calls| calls.lookahead(lookahead))
+            .expect("the limits are valid");
         Box::pin(Calls {
             calls: calls.with_order(self.order()),
             on_panic: move |panic| context.fail_key(index, name(), panic),
@@ -201,6 +223,7 @@ where
         &'a self,
         source: Items<'a, In>,
         limit: usize,
+        lookahead: usize,
         work: F,
         stage: RunningStage<'a, E, impl Fn() -> &'a str + Copy + Send + 'a>,
     ) -> Items<'a, Out>
@@ -224,7 +247,7 @@ where
                 None
             }
         };
-        Unordered.connect_calls(source, limit, locked, stage)
+        Unordered.connect_calls(source, limit, lookahead, locked, stage)
     }
 }
 
@@ -233,6 +256,10 @@ impl<In, O: Order<In>> Pace<In> for Parallel<O> {
 
     fn concurrency(&self) -> usize {
         self.limit
+    }
+
+    fn capacity(&self) -> usize {
+        self.lookahead
     }
 
     fn connect<'a, E: Send, Out, F, Fut>(
@@ -247,7 +274,7 @@ impl<In, O: Order<In>> Pace<In> for Parallel<O> {
         F: Fn(Tracked<'a, In>) -> Fut + Clone + Send + 'a,
         Fut: Future<Output = Option<Tracked<'a, Out>>> + Send + 'a,
     {
-        self.order.connect_calls(source, self.limit, work, stage)
+        self.order.connect_calls(source, self.limit, self.lookahead, work, stage)
     }
 }
 

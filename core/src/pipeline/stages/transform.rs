@@ -11,12 +11,13 @@ use crate::contain::Contained;
 use crate::pipeline::error::Fault;
 use crate::pipeline::flow::context::{End, Place, RunContext, Ticket, Tracked};
 use crate::pipeline::flow::dispose::dispose;
-use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::link::{Link, Named, Outline};
 use crate::pipeline::flow::stream::{Items, beside, steps};
 
 /// A stateful step of a [`Pipeline`](crate::pipeline::Pipeline), which emits any number of outputs per item.
 ///
-/// Each run works on its own clone, so runs don't share state.
+/// Each run works on its own clone, so runs don't share state. To split an item without any state, use
+/// [`flat_map`](crate::pipeline::Builder::flat_map), whose report counts the worst output's outcome.
 ///
 /// # Outcomes
 ///
@@ -91,6 +92,13 @@ pub struct TransformWorker<T> {
     pub(crate) skips_errors: bool,
     /// The stage's position in the report.
     pub(crate) index: usize,
+    pub(crate) name: Option<String>,
+}
+
+impl<T> Named for TransformWorker<T> {
+    fn set_name(&mut self, name: String) {
+        self.name = Some(name);
+    }
 }
 
 /// A transform's state during one run.
@@ -104,6 +112,13 @@ struct Transforming<'a, In, T: Transform<In>> {
 }
 
 impl<T> TransformWorker<T> {
+    fn name<In>(&self) -> &str
+    where
+        T: Transform<In>,
+    {
+        self.name.as_deref().unwrap_or_else(|| self.transform.name())
+    }
+
     /// Calls `push` with the next item, or `finish` if the source has ended.
     async fn call<'a, In, E>(&self, context: &'a RunContext<E>, run: &mut Transforming<'a, In, T>)
     where
@@ -122,7 +137,8 @@ impl<T> TransformWorker<T> {
         }
 
         let at = Place { stage: self.index, position: counts.taken.get() };
-        let started = next.is_some().then(|| counts.start(&context.rt)).flatten();
+        counts.taken.add(next.is_some().into());
+        let mut timer = counts.times.start(&context.rt);
         let (item, ticket) = next.map(|next| (next.value, next.ticket)).unzip();
         let mut out = Emit { items: VecDeque::new(), is_held: false };
         let calling = Contained::new(async {
@@ -131,8 +147,8 @@ impl<T> TransformWorker<T> {
                 None => transform.finish(&mut out).await,
             }
         });
-        let called = beside(source, pin!(calling)).await;
-        counts.end(started, &context.rt);
+        let called = beside(source, pin!(timer.time(calling))).await;
+        drop(timer);
 
         // A failed call may have emitted part of its item, which must not be committed.
         if context.stops_at_failure && !self.skips_errors && !matches!(called, Ok(Ok(()))) {
@@ -159,6 +175,7 @@ impl<T> TransformWorker<T> {
         ready.extend(out.items.into_iter().map(|value| {
             let mut ticket = absorbed.split_off();
             ticket.follow_also(&mut further);
+            ticket.count_as_output();
             Tracked { value, ticket }
         }));
 
@@ -167,7 +184,7 @@ impl<T> TransformWorker<T> {
             let ticket = ticket.unwrap_or_else(|| absorbed.split_off());
             counts.errors.add(1);
             let end = if self.skips_errors { End::Skipped } else { End::Failed };
-            context.end_item(ticket, at, end, self.transform.name(), Some(fault));
+            context.end_item(ticket, at, end, self.name(), Some(fault));
         } else if let Some(held) = ticket {
             absorbed.absorb(held);
         }
@@ -215,6 +232,6 @@ where
     }
 
     fn outline(&self, outline: &mut Outline) {
-        outline.names.push(self.transform.name().to_owned());
+        outline.add(self.name(), 1);
     }
 }

@@ -14,7 +14,7 @@ use crate::contain::{Contained, contain, discard};
 use crate::pipeline::error::{Fault, PipelineError};
 use crate::pipeline::flow::context::{Place, RunContext, Tracked};
 use crate::pipeline::flow::dispose::{clear, dispose};
-use crate::pipeline::flow::link::{Link, Outline};
+use crate::pipeline::flow::link::{Link, Named, Outline};
 use crate::pipeline::flow::stream::{ItemStream, Items};
 
 /// A [`Stage`] as a link in a pipeline, with its error handling and its concurrency: [`OneByOne`] or
@@ -26,9 +26,23 @@ pub struct Worker<S, P = Fail, N = OneByOne> {
     pub(crate) pace: N,
     /// The stage's position in the report.
     pub(crate) index: usize,
+    pub(crate) name: Option<String>,
+}
+
+impl<S, P, N> Named for Worker<S, P, N> {
+    fn set_name(&mut self, name: String) {
+        self.name = Some(name);
+    }
 }
 
 impl<S, P, N> Worker<S, P, N> {
+    fn name<In>(&self) -> &str
+    where
+        S: Stage<In>,
+    {
+        self.name.as_deref().unwrap_or_else(|| self.stage.name())
+    }
+
     /// Passes an item through the stage, and handles any failure. Returns `None` if the item produced no output.
     //
     // Kept as one function, because every additional async function would move the item and its output again.
@@ -57,7 +71,7 @@ impl<S, P, N> Worker<S, P, N> {
                     dispose(value);
                     break 'failed None;
                 }
-                let started = counts.start(&context.rt);
+                let mut timer = counts.start(&context.rt);
                 let mut kept = None;
                 let called = {
                     let mut call = pin!(None);
@@ -74,7 +88,10 @@ impl<S, P, N> Worker<S, P, N> {
                         }
                     };
                     match begun {
-                        Ok(()) => poll_fn(|cx| lease.poll(call.as_mut(), cx, poll_call)).await,
+                        Ok(()) => {
+                            poll_fn(|cx| timer.observe(lease.poll(call.as_mut(), cx, poll_call)))
+                                .await
+                        }
                         Err(panic) => Some(Err(Fault::Panic(panic))),
                     }
                 };
@@ -82,7 +99,6 @@ impl<S, P, N> Worker<S, P, N> {
                     dispose(kept);
                     break 'failed None;
                 };
-                counts.end(started, &context.rt);
                 let fault = match called {
                     // Drop the copy that was kept for error handling. Its destructor may panic too.
                     Ok(value) => match drop_saved(&mut kept) {
@@ -104,12 +120,13 @@ impl<S, P, N> Worker<S, P, N> {
                     dispose(fault);
                     return None;
                 }
-                lease.run(pin!(Some(self.on_error.recover(kept, fault)))).await
+                let recovering = pin!(Some(timer.time(self.on_error.recover(kept, fault))));
+                lease.run(recovering).await
             };
             drop(lease);
             let at = Place { stage: self.index, position };
             match failed {
-                Some(recovery) => recovery.record(context, ticket, at, self.stage.name()),
+                Some(recovery) => recovery.record(context, ticket, at, self.name()),
                 None => ticket.lose(),
             }
             None
@@ -168,7 +185,7 @@ where
         In: 'a,
     {
         let work = move |item| self.work(context, item);
-        let stage = RunningStage { context, index: self.index, name: || self.stage.name() };
+        let stage = RunningStage { context, index: self.index, name: || self.name() };
         self.pace.connect(source, work, stage)
     }
 
@@ -176,19 +193,15 @@ where
     where
         E: 'a,
     {
-        set_up(self.stage.name(), Box::pin(async { self.stage.setup().await.map_err(Into::into) }))
+        set_up(self.name(), Box::pin(async { self.stage.setup().await.map_err(Into::into) }))
     }
 
     fn close<'a>(&'a self, errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
-        close(
-            self.stage.name(),
-            Box::pin(async { self.stage.close().await.map_err(Into::into) }),
-            errors,
-        )
+        close(self.name(), Box::pin(async { self.stage.close().await.map_err(Into::into) }), errors)
     }
 
     fn outline(&self, outline: &mut Outline) {
-        outline.names.push(self.stage.name().to_owned());
+        outline.add(self.name(), self.pace.concurrency());
         outline.orders_calls |= N::ORDERS_CALLS;
         if P::SAVES {
             P::check_sink();
@@ -196,7 +209,7 @@ where
     }
 
     fn capacity(&self, downstream: usize) -> usize {
-        downstream.saturating_add(self.pace.concurrency())
+        downstream.saturating_add(self.pace.capacity())
     }
 }
 
@@ -242,6 +255,12 @@ pub trait Pace<In>: Send + Sync {
     /// How many items the stage works on concurrently.
     #[doc(hidden)]
     fn concurrency(&self) -> usize {
+        1
+    }
+
+    /// How many items the stage holds, including results that wait to leave.
+    #[doc(hidden)]
+    fn capacity(&self) -> usize {
         1
     }
 

@@ -1,6 +1,7 @@
 //! Work sources that pipelines serve: every item is settled as its source requires, and none is lost.
 
 mod bulk;
+mod fan_out;
 mod finite;
 mod ingestion;
 

@@ -1,0 +1,276 @@
+//! Times the calls of a stage.
+//!
+//! A call's time has two parts. From its first `Pending` on, every call is timed, since a call that
+//! waits costs far more than reading the clock. The first poll is only sampled, because most are
+//! trivial. Each sample is weighted by the number of calls since the previous one.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use mtaio_runtime::{DynRuntime, Instant, Runtime};
+use pin_project_lite::pin_project;
+
+use super::context::Count;
+use crate::sync::{Numbered, lock};
+
+/// The distance between samples. It is prime, so that it doesn't resonate with a pattern in the items.
+const SAMPLE_INTERVAL: u64 = 67;
+
+/// After a first poll this slow, the next one is sampled too.
+const SLOW_POLL: Duration = Duration::from_micros(50);
+
+/// The value of `next_sample` for a stage that isn't timed at all.
+const NEVER: u64 = u64::MAX;
+
+/// The times of a stage's calls in one run.
+#[derive(Default)]
+pub(crate) struct StageTimes {
+    calls: Count,
+    /// The value of `calls` at the next sample, and at the last one.
+    next_sample: Count,
+    last_sample: Count,
+    /// The weighted sum of the sampled first polls.
+    first_polls: Sum,
+    /// The time that the calls that have ended took after their first poll.
+    waits: Sum,
+    longest_nanos: Count,
+    /// Set when the drain times out. The calls that end after that were dropped.
+    is_cut_short: AtomicBool,
+    oldest_dropped_nanos: Count,
+    /// Only kept for a watched pipeline.
+    waiting: OnceLock<Box<Mutex<Waiting>>>,
+}
+
+/// The calls in progress.
+#[derive(Default)]
+struct Waiting {
+    /// When each began to wait, oldest first.
+    since: Numbered<Instant>,
+    /// The sum of `since`, in nanoseconds.
+    sum: u128,
+}
+
+impl StageTimes {
+    /// Counts a call. It must get its first poll before the stage starts another.
+    #[inline]
+    pub(crate) fn start<'a>(&'a self, rt: &'a DynRuntime) -> CallTimer<'a> {
+        self.calls.add(1);
+        let is_sampled = self.calls.get() >= self.next_sample.get();
+        let state = if is_sampled { State::Sampled(rt.now()) } else { State::Untimed };
+        CallTimer { times: self, rt, state }
+    }
+
+    pub(crate) fn turn_off(&self) {
+        self.next_sample.set(NEVER);
+    }
+
+    /// Starts keeping track of the calls in progress.
+    pub(crate) fn watch(&self) {
+        self.waiting.get_or_init(Box::default);
+    }
+
+    pub(super) fn cut_short(&self) {
+        self.is_cut_short.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the times of a stage that has been able to run `slots` calls at a time since `began`.
+    pub(crate) fn read(&self, slots: usize, began: Instant, now: Instant) -> Times {
+        let calls = self.calls.get();
+        let first_poll = self.first_polls.get() / self.last_sample.get().max(1) as f64;
+        let mut times = Times {
+            calls,
+            busy: first_poll * calls as f64 + self.waits.get(),
+            available: slots as f64 * nanos(now.saturating_duration_since(began)) as f64,
+            longest: Duration::from_nanos(self.longest_nanos.get()),
+            oldest: Duration::from_nanos(self.oldest_dropped_nanos.get()),
+            waiting: 0,
+            slots,
+        };
+
+        let Some(waiting) = self.waiting.get().map(|waiting| lock(waiting)) else { return times };
+        if let Some((_, oldest)) = waiting.since.first() {
+            times.waiting = waiting.since.len();
+            times.oldest = now.saturating_duration_since(*oldest);
+            let ends = times.waiting as u128 * u128::from(now.as_nanos());
+            times.busy += ends.saturating_sub(waiting.sum) as f64;
+        }
+        times
+    }
+
+    fn add_sample(&self, first_poll: Duration) {
+        let calls = self.calls.get();
+        let weight = calls - self.last_sample.get();
+        self.first_polls.add(weight as f64 * nanos(first_poll) as f64);
+        self.last_sample.set(calls);
+        self.next_sample.set(calls + if first_poll > SLOW_POLL { 1 } else { SAMPLE_INTERVAL });
+    }
+}
+
+/// Times one call, until it is dropped.
+pub(crate) struct CallTimer<'a> {
+    times: &'a StageTimes,
+    rt: &'a DynRuntime,
+    state: State,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Untimed,
+    /// In its first poll, which began at this time.
+    Sampled(Instant),
+    Waiting {
+        /// The start of the first poll if that was sampled, and otherwise the same as `since`.
+        began: Instant,
+        since: Instant,
+        /// Its number in [`Waiting`].
+        number: Option<u64>,
+    },
+}
+
+impl<'a> CallTimer<'a> {
+    /// Notes the result of polling the call.
+    #[inline]
+    pub(crate) fn observe<T>(&mut self, polled: Poll<T>) -> Poll<T> {
+        if polled.is_pending() && !matches!(self.state, State::Waiting { .. }) {
+            self.begin_waiting();
+        }
+        polled
+    }
+
+    /// Observes every poll of `work`.
+    pub(crate) const fn time<F>(&mut self, work: F) -> TimedCall<'_, 'a, F> {
+        TimedCall { work, timer: self }
+    }
+
+    fn begin_waiting(&mut self) {
+        let times = self.times;
+        if times.next_sample.get() == NEVER {
+            return;
+        }
+
+        let since = self.rt.now();
+        let mut began = since;
+        if let State::Sampled(start) = self.state {
+            times.add_sample(since.saturating_duration_since(start));
+            began = start;
+        }
+        let number = times.waiting.get().map(|waiting| {
+            let mut waiting = lock(waiting);
+            waiting.sum += u128::from(since.as_nanos());
+            waiting.since.insert(since)
+        });
+        self.state = State::Waiting { began, since, number };
+    }
+
+    fn end(&self) {
+        let times = self.times;
+        let now = self.rt.now();
+        let began = match self.state {
+            State::Untimed => return,
+            State::Sampled(began) => {
+                times.add_sample(now.saturating_duration_since(began));
+                began
+            }
+            State::Waiting { began, since, number } => {
+                times.waits.add(nanos(now.saturating_duration_since(since)) as f64);
+                if let Some((number, waiting)) = number.zip(times.waiting.get()) {
+                    let mut waiting = lock(waiting);
+                    waiting.sum -= u128::from(since.as_nanos());
+                    waiting.since.remove(number);
+                }
+                began
+            }
+        };
+
+        let latency = nanos(now.saturating_duration_since(began));
+        times.longest_nanos.set(latency.max(times.longest_nanos.get()));
+        if times.is_cut_short.load(Ordering::Relaxed) {
+            times.oldest_dropped_nanos.set(latency.max(times.oldest_dropped_nanos.get()));
+        }
+    }
+}
+
+impl Drop for CallTimer<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if !matches!(self.state, State::Untimed) {
+            self.end();
+        }
+    }
+}
+
+pin_project! {
+    /// The future returned by [`CallTimer::time`].
+    pub(crate) struct TimedCall<'t, 'a, F> {
+        #[pin]
+        work: F,
+        timer: &'t mut CallTimer<'a>,
+    }
+}
+
+impl<F: Future> Future for TimedCall<'_, '_, F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let this = self.project();
+        this.timer.observe(this.work.poll(cx))
+    }
+}
+
+/// A reading of [`StageTimes`], or the sum of several.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Times {
+    pub(crate) calls: u64,
+    /// The time spent in calls, and the time that the stage could have spent, in nanoseconds.
+    pub(crate) busy: f64,
+    pub(crate) available: f64,
+    pub(crate) longest: Duration,
+    pub(crate) oldest: Duration,
+    /// The number of calls in progress, and their limit.
+    waiting: usize,
+    slots: usize,
+}
+
+impl Times {
+    /// Returns the reading as it would be `time` later, if no call starts or ends.
+    pub(crate) fn after(mut self, time: Duration) -> Self {
+        self.busy += self.waiting as f64 * nanos(time) as f64;
+        self.available += self.slots as f64 * nanos(time) as f64;
+        if self.waiting > 0 {
+            self.oldest = self.oldest.saturating_add(time);
+        }
+        self
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.calls += other.calls;
+        self.busy += other.busy;
+        self.available += other.available;
+        self.longest = self.longest.max(other.longest);
+        if other.waiting > 0 {
+            self.oldest = self.oldest.max(other.oldest);
+        }
+    }
+}
+
+/// A sum of nanoseconds, written like a [`Count`]. Thousands of concurrent calls would overflow a
+/// `u64` within weeks.
+#[derive(Default)]
+struct Sum(Count);
+
+impl Sum {
+    fn add(&self, nanos: f64) {
+        self.0.set((self.get() + nanos).to_bits());
+    }
+
+    fn get(&self) -> f64 {
+        f64::from_bits(self.0.get())
+    }
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
