@@ -1,0 +1,53 @@
+use mtaio::RuntimeExt;
+use mtaio::policy::{BreakerState, CircuitBreaker};
+use mtaio_threads::{MS, check, on_threads, race};
+
+/// Records a failed call. Returns `false` if the breaker rejected it.
+fn fail(breaker: &CircuitBreaker) -> bool {
+    breaker.try_begin().map(|call| call.failure()).is_ok()
+}
+
+#[test]
+fn a_concurrent_success_does_not_hide_failures() {
+    check(async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).window(4).build()?;
+        for _ in 0..4 {
+            breaker.try_begin()?.success();
+        }
+
+        race!(
+            breaker.try_begin().map(|call| call.success()).ok(),
+            assert!(fail(&breaker)),
+            assert!(fail(&breaker)),
+        );
+        assert_eq!(breaker.stats().opened, 1);
+        assert!(breaker.try_begin().is_err());
+        Ok(())
+    });
+}
+
+#[test]
+fn calls_in_flight_do_not_undo_force_open() {
+    check(async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).window(2).build()?;
+
+        race!(fail(&breaker), fail(&breaker), breaker.force_open());
+        assert_eq!(breaker.state(), BreakerState::ForcedOpen);
+        assert!(breaker.try_begin().is_err());
+        Ok(())
+    });
+}
+
+#[test]
+fn only_one_caller_becomes_the_probe() {
+    check(async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).window(2).probes(1).open_for(MS).build()?;
+        fail(&breaker);
+        fail(&breaker);
+        rt.sleep(MS).await;
+
+        let admitted = on_threads([(); 3], async |()| u32::from(fail(&breaker)));
+        assert_eq!(admitted.iter().sum::<u32>(), 1);
+        Ok(())
+    });
+}

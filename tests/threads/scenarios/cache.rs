@@ -1,0 +1,80 @@
+use std::future::pending;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use mtaio::{RuntimeExt, TtlCache};
+use mtaio_threads::{Counter, MS, Rt, check, on_threads, race, switch};
+
+type Cache = TtlCache<u32, u32>;
+
+fn cache(rt: &Rt) -> Cache {
+    TtlCache::builder(8).build(rt).unwrap()
+}
+
+/// A load during which other threads may run.
+async fn load<T>(value: T) -> Result<T, ()> {
+    switch();
+    Ok(value)
+}
+
+#[test]
+fn concurrent_misses_share_one_load() {
+    check(async |rt| {
+        let cache = cache(&rt);
+        let loads = Counter::default();
+
+        let values = on_threads([(); 3], async |()| {
+            cache.get_or_load(&1, || load(loads.increment())).await.unwrap()
+        });
+        assert_eq!(values, [1; 3]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_waiter_takes_over_from_a_cancelled_load() {
+    check(async |rt| {
+        let cache = cache(&rt);
+        let cancel =
+            async |()| drop(cache.get_or_load(&1, pending::<Result<u32, ()>>).now_or_never());
+
+        let (_, value) =
+            race!(on_threads([(); 2], cancel), cache.get_or_load(&1, || load(7)).await);
+        assert_eq!(value.unwrap(), 7);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_waiter_continues_an_abandoned_refresh() {
+    check(async |rt| {
+        let cache = Arc::new(cache(&rt));
+        let slow_load = move || async move {
+            rt.sleep(MS).await;
+            load(7).await
+        };
+        let get = async || cache.get_or_refresh(&1, slow_load.clone()).await.unwrap();
+
+        let (_, value) = race!(on_threads([(); 2], async |()| get().now_or_never()), get().await);
+        assert_eq!(value, 7);
+        Ok(())
+    });
+}
+
+#[test]
+fn the_removal_listener_sees_each_removal_and_never_overlaps() {
+    check(async |rt| {
+        let removals = Counter::default();
+        let section = Counter::default();
+        let seen = removals.clone();
+        let listener = move |_: &u32, _: &u32, _| {
+            section.assert_exclusive();
+            seen.increment();
+        };
+        let cache = Cache::builder(1).on_removed(listener).build(&rt)?;
+
+        on_threads([1, 2, 1], async |key| cache.insert(key, 0));
+        assert_eq!(removals.get(), 2);
+        Ok(())
+    });
+}

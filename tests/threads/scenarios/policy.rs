@@ -1,0 +1,39 @@
+use std::io;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use mtaio::policy::{Batcher, Endpoints, Policy, Retry};
+use mtaio_threads::{check, on_threads, race};
+
+#[test]
+fn calls_fail_over_while_the_endpoints_are_replaced() {
+    check(async |rt| {
+        let hosts = Endpoints::in_order(["down", "old"]).build(&rt)?;
+        let policy = Policy::builder(&rt).retry(Retry::builder().build()?).build()?;
+        let call = async |host: Arc<&str>, _| match *host {
+            "down" => Err(io::Error::other("connection refused")),
+            _ => Ok(()),
+        };
+
+        race!(
+            on_threads([(); 2], async |()| hosts.run(&policy, call).await.unwrap()),
+            hosts.replace(["down", "new"]).unwrap(),
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn each_caller_of_a_batcher_gets_its_own_result() {
+    check(async |rt| {
+        let echo = async |ids: Vec<u32>| ids.into_iter().map(Ok::<_, ()>).collect::<Vec<_>>();
+        let batcher = Batcher::builder(&rt, echo).max_size(2).build()?;
+
+        let (results, _) = race!(
+            on_threads([1, 2], async |id| batcher.call(id).await.unwrap()),
+            batcher.call(3).now_or_never(),
+        );
+        assert_eq!(results, [1, 2]);
+        Ok(())
+    });
+}
