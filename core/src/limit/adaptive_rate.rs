@@ -2,6 +2,7 @@ use std::borrow::Borrow;
 use std::hash::Hash;
 use std::mem;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use hashbrown::HashMap;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
@@ -12,7 +13,8 @@ use super::rate::Rate;
 use super::rate_limiter::RateLimiter;
 use super::settings::AdaptiveRateSettings;
 use super::shared_budget::SharedBudget;
-use crate::config::{ConfigError, check};
+use super::wait::with_max_wait;
+use crate::config::{ConfigError, check, check_period};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::{KeyedState, Shrink, lock};
 
@@ -51,6 +53,7 @@ pub struct AdaptiveRateLimiter<K = String, R: Runtime = DynRuntime> {
     resources: Arc<Mutex<Resources<K, R>>>,
     /// `None` if each resource has its own budget.
     budget: Option<Arc<SharedBudget<R>>>,
+    max_wait: Option<Duration>,
 }
 
 /// How an [`AdaptiveRateLimiter`] changes a rate when a load is reported.
@@ -116,14 +119,14 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     fn with_settings(rt: R, settings: AdaptiveRateSettings) -> Self {
         let known = HashMap::with_hasher(KeyedState::new(&rt));
         let resources = Resources { settings, known, part: 1.0, uses: 0 };
-        Self { rt, resources: Arc::new(Mutex::new(resources)), budget: None }
+        Self { rt, resources: Arc::new(Mutex::new(resources)), budget: None, max_wait: None }
     }
 
     fn set(self, set: impl FnOnce(&mut AdaptiveRateSettings)) -> Result<Self, ConfigError> {
         let mut settings = lock(&self.resources).settings.clone();
         set(&mut settings);
         settings.validate()?;
-        let limiter = Self::with_settings(self.rt, settings);
+        let limiter = Self { max_wait: self.max_wait, ..Self::with_settings(self.rt, settings) };
         Ok(if self.budget.is_some() { limiter.one_budget() } else { limiter })
     }
 
@@ -159,7 +162,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     pub fn one_budget(self) -> Self {
         let settings = lock(&self.resources).settings.clone();
         let budget = Some(Arc::new(SharedBudget::new(&self.rt)));
-        Self { budget, ..Self::with_settings(self.rt, settings) }
+        Self { budget, max_wait: self.max_wait, ..Self::with_settings(self.rt, settings) }
     }
 
     /// Changes the settings while the limiter is in use. Waiters and token counts are kept. Each resource keeps its
@@ -231,6 +234,18 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         self.max_resources(limit)
     }
 
+    /// Limits how long callers of this handle wait, including through [`resource`](Self::resource). Unlike the other
+    /// setters, it keeps the resources. See [`RateLimiter::max_wait`]. Default: no limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `limit` is zero or more than 100 years.
+    pub fn max_wait(mut self, limit: Duration) -> Result<Self, ConfigError> {
+        check_period("max_wait", limit)?;
+        self.max_wait = Some(limit);
+        Ok(self)
+    }
+
     /// Waits for one token of the resource `id`.
     ///
     /// # Errors
@@ -247,7 +262,9 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     {
         let resource = self.resource(id);
         match &self.budget {
-            Some(budget) => budget.acquire(&self.rt, &resource).await,
+            Some(budget) => {
+                with_max_wait(&self.rt, self.max_wait, budget.acquire(&self.rt, &resource)).await
+            }
             None => resource.acquire().await,
         }
     }
@@ -272,6 +289,14 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     /// Returns the limiter for the resource `id`, which you can use for weighted calls, refunds and policies. Its rate
     /// follows the reported load until the resource is removed or evicted.
     pub fn resource<Q>(&self, id: &Q) -> RateLimiter<R>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
+    {
+        RateLimiter { max_wait: self.max_wait, ..self.get_or_add(id) }
+    }
+
+    fn get_or_add<Q>(&self, id: &Q) -> RateLimiter<R>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
@@ -374,7 +399,7 @@ impl<K, R: Runtime> AdaptiveRateLimiter<K, R> {
     }
 }
 
-clone_fields! { [K, R: Runtime] AdaptiveRateLimiter[K, R] { rt, resources, budget } }
+clone_fields! { [K, R: Runtime] AdaptiveRateLimiter[K, R] { rt, resources, budget, max_wait } }
 debug_shows! { [K, R: Runtime] AdaptiveRateLimiter[K, R] { stats: stats() } }
 
 impl<K: Hash + Eq, R: Runtime> Resources<K, R> {

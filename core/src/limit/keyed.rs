@@ -15,7 +15,8 @@ use super::metered::Reservation;
 use super::rate::Rate;
 use super::rate_limiter::RateLimiter;
 use super::settings::RateSettings;
-use crate::config::ConfigError;
+use super::wait::{Acquire, Patience};
+use crate::config::{ConfigError, check_period};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::{KeyedState, Shards, Supply, lock, owns_all_handles};
 
@@ -60,6 +61,7 @@ pub struct KeyedRateLimiter<K, R: Runtime = DynRuntime> {
     /// The number of keys in all tables.
     keys: Arc<AtomicUsize>,
     max_keys: usize,
+    max_wait: Option<Duration>,
     /// The bucket shared by all keys beyond `max_keys`.
     others: RateLimiter<R>,
 }
@@ -120,6 +122,7 @@ impl<K, R: Runtime> KeyedRateLimiter<K, R> {
             tables: Arc::new(tables),
             keys: Arc::default(),
             max_keys: 1_000_000,
+            max_wait: None,
             others: RateLimiter::with_quota(rt.clone(), quota),
         })
     }
@@ -133,6 +136,17 @@ impl<K, R: Runtime> KeyedRateLimiter<K, R> {
     pub const fn max_keys(mut self, max: usize) -> Self {
         self.max_keys = max;
         self
+    }
+
+    /// Limits how long callers of this handle wait. See [`RateLimiter::max_wait`]. Default: no limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `limit` is zero or more than 100 years.
+    pub fn max_wait(mut self, limit: Duration) -> Result<Self, ConfigError> {
+        check_period("max_wait", limit)?;
+        self.max_wait = Some(limit);
+        Ok(self)
     }
 
     fn is_full(&self) -> bool {
@@ -320,6 +334,7 @@ impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
     {
         Coop::new().await;
+        let patience = Patience::up_to(self.max_wait);
         loop {
             match self.try_acquire_many(key, weight) {
                 Ok(()) => return Ok(()),
@@ -328,10 +343,10 @@ impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
             }
             // `None` if the key was removed in the meantime, in which case its bucket is full.
             if let Some(limiter) = self.awaited(key) {
-                return limiter.acquire_many(weight).await;
+                return Acquire::new(&limiter.core, weight, patience).await;
             }
             if self.is_full() {
-                return self.others.acquire_many(weight).await;
+                return Acquire::new(&self.others.core, weight, patience).await;
             }
         }
     }
@@ -506,7 +521,7 @@ impl<K: Hash + Eq, R: Runtime> Table<K, R> {
     fn sweep(&mut self, now: Instant) -> Removed<K, R> {
         let Self { quota, idle, awaited, .. } = self;
         let mut unused = Vec::new();
-        let is_unused = |_: &K, RateLimiter { core }: &mut RateLimiter<R>| {
+        let is_unused = |_: &K, RateLimiter { core, .. }: &mut RateLimiter<R>| {
             Arc::strong_count(core) == 1 && !core.lock().semaphore.supply.is_paused_or_in_debt(now)
         };
         for (key, limiter) in awaited.extract_if(is_unused) {
@@ -522,5 +537,5 @@ impl<K: Hash + Eq, R: Runtime> Table<K, R> {
     }
 }
 
-clone_fields! { [K, R: Runtime] KeyedRateLimiter[K, R] { rt, tables, keys, max_keys, others } }
+clone_fields! { [K, R: Runtime] KeyedRateLimiter[K, R] { rt, tables, keys, max_keys, max_wait, others } }
 debug_shows! { [K, R: Runtime] KeyedRateLimiter[K, R] { rate: rate(), burst: burst() } }

@@ -11,7 +11,7 @@ use super::metered::{Metered, Reservation, log_pause};
 use super::rate::Rate;
 use super::settings::RateSettings;
 use super::wait::{Acquire, Admit, Patience};
-use crate::config::ConfigError;
+use crate::config::{ConfigError, check_period};
 use crate::format::debug_shows;
 use crate::sync::{Supply, owns_all_handles};
 
@@ -53,6 +53,7 @@ use crate::sync::{Supply, owns_all_handles};
 #[derive(Clone)]
 pub struct RateLimiter<R: Runtime = DynRuntime> {
     pub(super) core: Arc<Core<TokenBucket, R>>,
+    pub(super) max_wait: Option<Duration>,
 }
 
 /// A snapshot of a [`RateLimiter`].
@@ -87,7 +88,23 @@ impl<R: Runtime> RateLimiter<R> {
     }
 
     pub(super) fn with_quota(rt: R, quota: Quota) -> Self {
-        Self { core: Core::new(rt, TokenBucket::new(quota)) }
+        Self { core: Core::new(rt, TokenBucket::new(quota)), max_wait: None }
+    }
+
+    /// Limits how long callers of this handle and its clones wait. A call whose tokens would arrive later fails
+    /// immediately with [`AcquireError::Elapsed`], which is retryable. Default: no limit.
+    ///
+    /// Set it if callers have a deadline, and leave enough of that for the call itself. Otherwise, an overload makes
+    /// the queue grow until every token goes to a call that has no time left. A [pause](Self::pause_until) counts as
+    /// waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `limit` is zero or more than 100 years.
+    pub fn max_wait(mut self, limit: Duration) -> Result<Self, ConfigError> {
+        check_period("max_wait", limit)?;
+        self.max_wait = Some(limit);
+        Ok(self)
     }
 
     /// Takes one token if it is available and nobody is waiting. See [`try_acquire_many`](Self::try_acquire_many).
@@ -123,8 +140,8 @@ impl<R: Runtime> RateLimiter<R> {
     ///
     /// # Errors
     ///
-    /// [`AcquireError::Elapsed`] if the token would arrive after the inherited [`Deadline`](crate::time::Deadline). If
-    /// that is clear from the start, the call fails immediately.
+    /// [`AcquireError::Elapsed`] if the token would arrive after the inherited [`Deadline`](crate::time::Deadline) or
+    /// [`max_wait`](Self::max_wait). If that is clear from the start, the call fails immediately.
     ///
     /// # Cancel safety
     ///
@@ -141,7 +158,7 @@ impl<R: Runtime> RateLimiter<R> {
     ///
     /// Also [`AcquireError::Weight`] if `weight` is zero or more than the burst.
     pub const fn acquire_many(&self, weight: u32) -> RateAcquire<'_, R> {
-        Acquire::new(&self.core, weight, Patience::ENDLESS)
+        Acquire::new(&self.core, weight, Patience::up_to(self.max_wait))
     }
 
     /// Refunds `weight` unused tokens.
@@ -164,7 +181,7 @@ impl<R: Runtime> RateLimiter<R> {
         let core = Arc::downgrade(&self.core);
         Ok(Reservation::new(estimate, move |cost| {
             if let Some(core) = core.upgrade() {
-                Self { core }.settle(estimate, cost);
+                Self { core, max_wait: None }.settle(estimate, cost);
             }
         }))
     }

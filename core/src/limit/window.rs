@@ -10,7 +10,7 @@ use super::metered::{Metered, Reservation, log_pause};
 use super::settings::WindowSettings;
 use super::wait::{Acquire, Admit, Patience};
 use super::window_count::WindowCount;
-use crate::config::{ConfigError, check};
+use crate::config::{ConfigError, check, check_period};
 use crate::format::debug_shows;
 use crate::sync::{Supply, owns_all_handles};
 
@@ -47,6 +47,7 @@ use crate::sync::{Supply, owns_all_handles};
 #[derive(Clone)]
 pub struct WindowLimiter<R: Runtime = DynRuntime> {
     core: Arc<WindowCore<R>>,
+    max_wait: Option<Duration>,
 }
 
 type WindowCore<R> = Core<WindowCount<R>, R>;
@@ -149,7 +150,18 @@ impl<R: Runtime> WindowLimiter<R> {
         };
         let settings = WindowSettings { limit, window, sliding, offset };
         settings.validate()?;
-        Ok(Self { core: Core::new(rt.clone(), WindowCount::new(rt, settings)) })
+        Ok(Self { core: Core::new(rt.clone(), WindowCount::new(rt, settings)), max_wait: None })
+    }
+
+    /// Limits how long callers of this handle wait. See [`RateLimiter::max_wait`](super::RateLimiter::max_wait). Default: no limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `limit` is zero or more than 100 years.
+    pub fn max_wait(mut self, limit: Duration) -> Result<Self, ConfigError> {
+        check_period("max_wait", limit)?;
+        self.max_wait = Some(limit);
+        Ok(self)
     }
 
     /// Admits a call if the window has room and nobody is waiting. See [`try_acquire_many`](Self::try_acquire_many).
@@ -186,7 +198,7 @@ impl<R: Runtime> WindowLimiter<R> {
     ///
     /// Also [`AcquireError::Weight`] if `weight` is zero or more than the limit.
     pub const fn acquire_many(&self, weight: u32) -> WindowAcquire<'_, R> {
-        Acquire::new(&self.core, weight, Patience::ENDLESS)
+        Acquire::new(&self.core, weight, Patience::up_to(self.max_wait))
     }
 
     /// Refunds an unused permit to the window that admitted it. This has no effect once that window has passed.

@@ -3,6 +3,8 @@
 use std::future::Future;
 use std::sync::{Arc, Weak};
 
+use mtaio_runtime::Ambient;
+
 use super::error::PolicyError;
 use super::listener::{Listener, PolicyEvent, notify};
 use super::plan::Plan;
@@ -23,6 +25,7 @@ use crate::limit::{AcquireError, Limiter, Outcome};
 /// | exceeded a timeout of an inner stage | [`Outcome::Overload`] |
 /// | failed | [`Outcome::Ignore`], or the result of the [`learning`](Self::learning) function |
 /// | succeeded or timed out after a wait for an inner limiter | [`Outcome::Ignore`], since its time includes the wait |
+/// | was cut off by the deadline | [`Outcome::Ignore`] or a dropped permit, and it can see that the deadline has passed |
 /// | was rejected by inner stages in all attempts | a refund |
 /// | returned a [stream](super::Policy::run_stream) | [`Outcome::Ignore`] at its end, or [`Outcome::Overload`] after an idle timeout |
 ///
@@ -150,8 +153,10 @@ where
                 },
             };
             // An inner stage may reject or queue the call, which says nothing about the service.
-            let mut progress = Progress::default();
-            let result = Observed::new(next.call(attempt), &mut progress).await;
+            let mut call = Running { permit: Some(permit), progress: Progress::default() };
+            let result = Observed::new(next.call(attempt), &mut call.progress).await;
+            let progress = call.progress;
+            let Some(permit) = call.permit.take() else { return result };
             // Handle `Ok` and `Err` separately, so that a success copies only the value rather than the whole `Result`.
             match result {
                 Ok(value) => {
@@ -168,7 +173,7 @@ where
                     // If the service was never called, refund the permit.
                     let is_unused = !progress.is_made && error.is_refused();
                     let outcome = (!is_unused).then(|| self.outcome(&error, progress));
-                    match (permit, outcome) {
+                    release(progress, || match (permit, outcome) {
                         (Permit::Call(permit), None) => self.limiter.refund(permit, self.weight),
                         (Permit::Call(permit), Some(outcome)) => {
                             self.limiter.complete(permit, outcome);
@@ -177,7 +182,7 @@ where
                         (Permit::Stream(stream), Some(outcome)) => {
                             stream.open.permit.complete(outcome);
                         }
-                    }
+                    });
                     Err(error)
                 }
             }
@@ -223,6 +228,30 @@ impl<P: Limiter, K, L: Listener> Limit<P, K, L> {
 enum Permit<P> {
     Call(P),
     Stream(Box<StreamPermit>),
+}
+
+/// An attempt in progress. It still has its permit if it is cancelled.
+struct Running<P> {
+    permit: Option<Permit<P>>,
+    progress: Progress,
+}
+
+impl<P> Drop for Running<P> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take() {
+            release(self.progress, || drop(permit));
+        }
+    }
+}
+
+/// Hides the deadline while the permit of an excused attempt is released, because a limiter would count it as cut off.
+fn release(progress: Progress, release: impl FnOnce()) {
+    if progress.is_excused {
+        Ambient::current().without_deadline().enter(release)
+    } else {
+        release()
+    }
 }
 
 /// A permit that outlasts its attempt, if that succeeds.

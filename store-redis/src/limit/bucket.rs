@@ -57,7 +57,7 @@ impl Bucket {
             Fallback::Admit => Fallback::Admit,
             Fallback::Refuse => Fallback::Refuse,
         };
-        let turn = ConcurrencyLimiter::new(rt, 1)?;
+        let turn = ConcurrencyLimiter::new(rt, 1)?.admit_late_calls();
         let tokens = Mutex::new(Tokens::new(terms));
         let (wanted, paused_until, unsent) = Default::default();
         Ok(Self { server, settings, fallback, turn, wanted, tokens, paused_until, unsent })

@@ -1,18 +1,19 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mtaio_core::ConfigError;
 use mtaio_core::cache::NodeError;
 use mtaio_core::keyed::InUse;
-use mtaio_core::limit::{AcquireError, Limiter, TryAcquireError, WeightError};
+use mtaio_core::limit::{AcquireError, Limiter, TryAcquireError, WeightError, with_max_wait};
 use mtaio_core::settings::{Change, Reload, ServiceSettings};
 use mtaio_core::time::until_deadline;
 use mtaio_runtime::Coop;
 
 use super::builder::SharedConcurrencyLimiterBuilder;
 use super::lease::{self, FirstWaiter, Lease, Waiter};
-use super::server::SharedLimitStats;
+use super::server::{SharedLimitStats, check_period};
 use crate::script::ScriptNode;
 
 /// A distributed semaphore that limits concurrency across all instances of a service.
@@ -53,6 +54,7 @@ use crate::script::ScriptNode;
 pub struct SharedConcurrencyLimiter {
     lease: Arc<Lease>,
     rejects: bool,
+    max_wait: Option<Duration>,
 }
 
 impl SharedConcurrencyLimiter {
@@ -69,7 +71,7 @@ impl SharedConcurrencyLimiter {
     }
 
     pub(super) fn new(lease: Lease) -> Self {
-        Self { lease: Arc::new(lease), rejects: false }
+        Self { lease: Arc::new(lease), rejects: false, max_wait: None }
     }
 
     /// Changes this instance's limit at run time.
@@ -100,11 +102,27 @@ impl SharedConcurrencyLimiter {
         self
     }
 
+    /// Limits how long callers of this handle wait, including the round trips to the server. After that, they get
+    /// [`AcquireError::Elapsed`], which is retryable. Default: no limit.
+    ///
+    /// Set it if callers have a deadline, and leave enough of that for the call itself. Otherwise, an overload makes
+    /// the queue grow until every permit goes to a call that has no time left.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `limit` isn't between 10 ms and a day.
+    pub fn max_wait(mut self, limit: Duration) -> Result<Self, ConfigError> {
+        check_period("max_wait", limit)?;
+        self.max_wait = Some(limit);
+        Ok(self)
+    }
+
     /// Waits for one permit.
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::Elapsed`] if the inherited [`Deadline`](mtaio_core::time::Deadline) passes.
+    /// - [`AcquireError::Elapsed`] if the inherited [`Deadline`](mtaio_core::time::Deadline) or
+    ///   [`max_wait`](Self::max_wait) passes.
     /// - [`AcquireError::Limited`] if no permit is free and this handle is
     ///   [`without_waiting`](Self::without_waiting).
     /// - [`AcquireError::Unavailable`] if the server is unreachable and the fallback is
@@ -127,6 +145,10 @@ impl SharedConcurrencyLimiter {
     ///
     /// The same as for [`acquire`](Self::acquire).
     pub async fn acquire_many(&self, weight: u32) -> Result<SharedPermit, AcquireError> {
+        with_max_wait(self.lease.server.runtime(), self.max_wait, self.take_permits(weight)).await
+    }
+
+    async fn take_permits(&self, weight: u32) -> Result<SharedPermit, AcquireError> {
         let (lease, rejects) = (&self.lease, self.rejects);
         WeightError::check(weight, lease.limit())?;
         Coop::new().await;

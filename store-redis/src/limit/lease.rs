@@ -141,7 +141,7 @@ impl Lease {
     pub(super) fn new(server: Server, settings: Settings) -> Result<Self, ConfigError> {
         let rt = server.runtime();
         let id = format!("{:016x}{:016x}", rt.entropy(), rt.entropy());
-        let turn = ConcurrencyLimiter::new(rt, 1)?;
+        let turn = ConcurrencyLimiter::new(rt, 1)?.admit_late_calls();
         let rank = rank(server.key());
         let (state, first, keeper) = Default::default();
         Ok(Self { server, settings, id, turn, rank, state, first, keeper })

@@ -8,7 +8,7 @@ use mtaio_core::keyed::{InUse, owns_all_handles};
 use mtaio_core::lease::RunToCompletion;
 use mtaio_core::limit::{
     AcquireError, Limiter, MAX_PAUSE, Metered, Rate, RateLimiter, RateSettings, Reservation,
-    TryAcquireError, WeightError,
+    TryAcquireError, WeightError, with_max_wait,
 };
 use mtaio_core::settings::{Change, Reload, ServiceSettings};
 use mtaio_core::time::until_deadline;
@@ -18,7 +18,7 @@ use mtaio_runtime::{Ambient, Coop, DynRuntime, Instant, Runtime};
 use super::agreement::Terms;
 use super::bucket::{AHEAD, Bucket, Demand, Granted, Settings, Waiter};
 use super::builder::{Fallback, SharedRateLimiterBuilder};
-use super::server::{Server, SharedLimitStats};
+use super::server::{Server, SharedLimitStats, check_period};
 use crate::log;
 use crate::script::ScriptNode;
 
@@ -84,6 +84,7 @@ use crate::script::ScriptNode;
 pub struct SharedRateLimiter {
     bucket: Arc<Bucket>,
     rejects: bool,
+    max_wait: Option<Duration>,
     /// Counts the clones. `bucket` can't, because calls to the server hold it too.
     handles: Arc<()>,
 }
@@ -111,7 +112,7 @@ impl SharedRateLimiter {
 
     pub(super) fn new(server: Server, settings: Settings) -> Result<Self, ConfigError> {
         let bucket = Arc::new(Bucket::new(server, settings)?);
-        Ok(Self { bucket, rejects: false, handles: Arc::default() })
+        Ok(Self { bucket, rejects: false, max_wait: None, handles: Arc::default() })
     }
 
     /// Returns a limiter with a separate bucket for `key`, such as a user, address or tenant.
@@ -125,7 +126,8 @@ impl SharedRateLimiter {
     /// [`ConfigError`] if `key` is longer than 256 bytes.
     pub fn for_key(&self, key: &str) -> Result<Self, ConfigError> {
         let server = self.bucket.server.for_key(key)?;
-        Ok(Self { rejects: self.rejects, ..Self::new(server, self.bucket.settings)? })
+        let limiter = Self::new(server, self.bucket.settings)?;
+        Ok(Self { rejects: self.rejects, max_wait: self.max_wait, ..limiter })
     }
 
     /// Changes this instance's rate and burst at run time, for all keys.
@@ -175,11 +177,27 @@ impl SharedRateLimiter {
         self
     }
 
+    /// Limits how long callers of this handle wait, including the round trips to the server. After that, they get
+    /// [`AcquireError::Elapsed`], which is retryable. Default: no limit.
+    ///
+    /// Set it if callers have a deadline, and leave enough of that for the call itself. Otherwise, an overload makes
+    /// the queue grow until every token goes to a call that has no time left.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if `limit` isn't between 10 ms and a day.
+    pub fn max_wait(mut self, limit: Duration) -> Result<Self, ConfigError> {
+        check_period("max_wait", limit)?;
+        self.max_wait = Some(limit);
+        Ok(self)
+    }
+
     /// Waits for one token.
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::Elapsed`] if the token is due after the inherited [`Deadline`](mtaio_core::time::Deadline).
+    /// - [`AcquireError::Elapsed`] if the token is due after the inherited [`Deadline`](mtaio_core::time::Deadline)
+    ///   or [`max_wait`](Self::max_wait).
     /// - [`AcquireError::Limited`] if there is no token and this handle is
     ///   [`without_waiting`](Self::without_waiting).
     /// - [`AcquireError::Unavailable`] if the server is unreachable and the fallback is [`Fallback::Refuse`].
@@ -255,6 +273,10 @@ impl SharedRateLimiter {
     }
 
     async fn admit(&self, weight: u32) -> Result<Source, AcquireError> {
+        with_max_wait(self.bucket.server.runtime(), self.max_wait, self.take_tokens(weight)).await
+    }
+
+    async fn take_tokens(&self, weight: u32) -> Result<Source, AcquireError> {
         // Yield periodically, because calls during an outage never wait.
         Coop::new().await;
         let server = &self.bucket.server;

@@ -88,6 +88,14 @@ fn settings_of_shared_limits() {
                 rate("a", 5).timeout(Duration::ZERO).build(&rt).err(),
                 "invalid `timeout`: 0ns, expected 10 ms to a day",
             ),
+            (
+                rate("a", 5).build(&rt).unwrap().max_wait(Duration::ZERO).err(),
+                "invalid `max_wait`: 0ns, expected 10 ms to a day",
+            ),
+            (
+                calls("a", 1).build(&rt).unwrap().max_wait(Duration::ZERO).err(),
+                "invalid `max_wait`: 0ns, expected 10 ms to a day",
+            ),
             (calls("a|b", 1).build(&rt).err(), "`name`: \"a|b\", expected 1 to 128 bytes"),
             (calls("a", 0).build(&rt).err(), "invalid `limit`: 0, expected 1 or more"),
             (calls("a", 1).ttl(Duration::MAX).build(&rt).err(), "expected 10 ms to a day"),

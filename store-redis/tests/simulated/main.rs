@@ -30,6 +30,7 @@ mod leases;
 mod limit_client;
 mod limit_concurrency;
 mod limit_metered;
+mod limit_overload;
 mod limit_rate;
 mod limit_utilization;
 mod live_page;

@@ -118,6 +118,11 @@ fn rates(rt: &Sim, table: &mut Table) {
     table.each("limit::KeyedRateLimiter::apply", "burst", [0_u32], SOME, |n| {
         keyed.apply(&settings(n))
     });
+    table.period("limit::RateLimiter::max_wait", "max_wait", |d| quick.clone().max_wait(d));
+    table.period("limit::KeyedRateLimiter::max_wait", "max_wait", |d| keyed.clone().max_wait(d));
+    table.period("limit::AdaptiveRateLimiter::max_wait", "max_wait", |d| {
+        AdaptiveRateLimiter::<String>::new(rt).max_wait(d)
+    });
     table.each("limit::RateSettings::build", "burst", [0_u32], SOME, |n| settings(n).build(rt));
     table.each("limit::RateSettings::build_keyed", "burst", [0_u32], SOME, |n| {
         settings(n).build_keyed::<u32, _>(rt)
@@ -127,6 +132,9 @@ fn rates(rt: &Sim, table: &mut Table) {
 fn windows(rt: &Sim, table: &mut Table) {
     let second = Duration::from_secs(1);
     for window in [Window::Fixed, Window::Sliding] {
+        table.period("limit::WindowLimiter::max_wait", "max_wait", |d| {
+            WindowLimiter::new(rt, window(second), 1)?.max_wait(d)
+        });
         table.period("limit::WindowLimiter::new", "window", |d| {
             WindowLimiter::new(rt, window(d), 1)
         });

@@ -12,6 +12,7 @@ mod all;
 mod ext;
 mod fixed;
 mod goodput;
+mod late_calls;
 mod resource;
 mod runtime_shutdown;
 mod yielding;

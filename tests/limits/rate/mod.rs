@@ -9,6 +9,7 @@ mod deadlines;
 mod exact;
 mod keyed;
 mod ledger;
+mod max_wait;
 mod metered;
 mod model;
 mod sliding;

@@ -140,7 +140,8 @@ impl Health {
             streak: 0,
             streak_grew_at: 0,
         });
-        let (standby, changes) = (ConcurrencyLimiter::with_runtime(&rt, 1)?, Signal::new());
+        let (standby, changes) =
+            (ConcurrencyLimiter::with_runtime(&rt, 1)?.admit_late_calls(), Signal::new());
         Ok(Self {
             id,
             name,
