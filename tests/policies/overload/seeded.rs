@@ -1,0 +1,144 @@
+//! Random policies recover from a random disturbance.
+
+use std::sync::Arc;
+
+use futures::{TryStreamExt, stream};
+use mtaio::limit::{
+    Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, Outcome, Rate, RateLimiter,
+    ResourceLimiter,
+};
+use mtaio::policy::{
+    Always, BreakerSettings, Endpoints, HedgeSettings, Limit, Policy, PolicySettings, RetrySettings,
+};
+use mtaio_sim::Sim;
+
+use crate::common::{is_soak, scaled};
+use crate::service::Unavailable;
+use crate::traffic::{Remote, Timeline, Traffic, pick};
+
+#[derive(Debug)]
+struct Case {
+    traffic: Traffic,
+    settings: PolicySettings,
+    limit: LimitKind,
+    call: CallKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum LimitKind {
+    Fixed,
+    Adaptive,
+    Resource,
+    /// A rate limit with `max_wait`, inside a fixed limit, as in the guide.
+    FixedAndRate,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum CallKind {
+    Plain,
+    Stream,
+    /// Two endpoints that lead to the same service.
+    Endpoints,
+}
+
+#[test]
+fn any_policy_recovers_from_any_passing_disturbance() {
+    let mut failures = Vec::new();
+    let seeds = if is_soak() { 1_000 } else { scaled(100) };
+    for seed in 0..seeds {
+        let verdict = Sim::run(seed, async |rt| {
+            let case = Case::draw(&rt);
+            let timeline = case.run(&rt).await;
+            case.traffic
+                .check(&timeline)
+                .map_err(|fault| format!("seed {seed}: {fault}, in {case:?}"))
+        });
+        failures.extend(verdict.err());
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+impl Case {
+    fn draw(rt: &Sim) -> Self {
+        let mut traffic = Traffic::draw(rt);
+        let mean = traffic.service.mean;
+        let hedge = HedgeSettings { after: 3 * mean, at_most: 2 };
+        let settings = PolicySettings {
+            deadline: Some(mean * pick(rt, &[12, 25])),
+            retry: pick(rt, &[None, Some(RetrySettings::default())]),
+            hedge: pick(rt, &[None, None, Some(hedge)]),
+            breaker: pick(rt, &[None, Some(BreakerSettings::default())]),
+            timeout: Some(mean * pick(rt, &[6, 10])),
+            ..PolicySettings::default()
+        };
+
+        let limits = [
+            LimitKind::Fixed,
+            LimitKind::Adaptive,
+            LimitKind::Adaptive,
+            LimitKind::Resource,
+            LimitKind::FixedAndRate,
+        ];
+        let call = pick(rt, &[CallKind::Plain, CallKind::Stream, CallKind::Endpoints]);
+        let limit = pick(rt, &limits);
+        if limit == LimitKind::Adaptive {
+            traffic.allow_for_regrowth();
+        }
+        Self { traffic, settings, limit, call }
+    }
+
+    async fn run(&self, rt: &Sim) -> Timeline {
+        let workers = self.traffic.service.workers;
+        let fixed = ConcurrencyLimiter::new(rt, workers).unwrap();
+        let rate = |times: f64| {
+            let rate = Rate::hertz(times * self.traffic.capacity()).unwrap();
+            RateLimiter::new(rt, rate, workers).unwrap()
+        };
+        let ample = rate(1_000.0);
+
+        match self.limit {
+            LimitKind::Fixed => self.send(rt, &fixed, &ample).await,
+            LimitKind::Adaptive => {
+                let adaptive = AdaptiveConcurrency::new(rt, Adaptation::new()).unwrap();
+                self.send(rt, &adaptive, &ample).await
+            }
+            LimitKind::Resource => {
+                self.send(rt, &ResourceLimiter::new(fixed, rate(0.9)), &ample).await
+            }
+            LimitKind::FixedAndRate => {
+                let rate = rate(0.9).max_wait(2 * self.traffic.service.mean).unwrap();
+                self.send(rt, &fixed, &rate).await
+            }
+        }
+    }
+
+    async fn send<P: Limiter + Clone>(&self, rt: &Sim, limit: &P, rate: &RateLimiter) -> Timeline {
+        let limit = Limit::new(limit).learning(|_: &Unavailable| Outcome::Overload);
+        let policy = Policy::builder(rt)
+            .settings_with(&self.settings, Always, |attempt| attempt.limit(limit).rate_limit(rate));
+        let policy = Arc::new(policy.unwrap().build().unwrap());
+        let endpoints = Endpoints::least_busy([(), ()]).build(rt).unwrap();
+
+        let call = |remote: Remote| {
+            let (policy, endpoints, kind) = (Arc::clone(&policy), endpoints.clone(), self.call);
+            async move {
+                match kind {
+                    CallKind::Plain => policy.run(async move |_| remote.call().await).await.is_ok(),
+                    CallKind::Stream => {
+                        let open = async move |_| {
+                            let first = remote.call().await?;
+                            Ok::<_, Unavailable>(stream::iter([Ok::<_, Unavailable>(first); 2]))
+                        };
+                        let Ok(items) = policy.run_stream(open).await else { return false };
+                        items.try_collect::<Vec<_>>().await.is_ok()
+                    }
+                    CallKind::Endpoints => {
+                        let attempt = move |_: Arc<()>, _| async move { remote.call().await };
+                        endpoints.run(&*policy, attempt).await.is_ok()
+                    }
+                }
+            }
+        };
+        self.traffic.run(rt, call).await
+    }
+}
