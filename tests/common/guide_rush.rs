@@ -24,7 +24,7 @@ pub(crate) const GUIDE_RUSH: Traffic = Traffic {
     seconds: 180,
 };
 
-/// What limits the total time of a call.
+/// The limit on the total time of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Patience {
     /// The `deadline` stage, as in the guide.

@@ -24,7 +24,7 @@ const AFTERMATH: usize = 30;
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
     pub(crate) service: Profile,
-    /// Whether the service completes a call that its caller has given up.
+    /// Whether the service completes a call that its caller has abandoned.
     pub(crate) finishes_abandoned: bool,
     /// The usual number of calls per second.
     pub(crate) rate: f64,
@@ -165,9 +165,13 @@ impl Traffic {
         let goodput = timeline.goodput(self.during.clone()) / self.capacity();
         let after = timeline.success_rate(self.seconds - AFTERMATH..self.seconds);
 
+        // A limiter takes a few seconds to notice a rush.
+        let is_long_rush =
+            matches!(self.disturbance, Disturbance::Rush(_)) && self.during.len() > 10;
+
         if before < 0.95 {
             Err(format!("only {before:.2} of the calls succeeded before the disturbance"))
-        } else if matches!(self.disturbance, Disturbance::Rush(_)) && goodput < 0.5 {
+        } else if is_long_rush && goodput < 0.5 {
             Err(format!("the goodput in the rush was only {goodput:.2} of the capacity"))
         } else if after < 0.95 {
             Err(format!("only {after:.2} of the calls succeeded after the recovery"))

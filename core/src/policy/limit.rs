@@ -248,9 +248,9 @@ impl<P> Drop for Running<P> {
 /// Hides the deadline while the permit of an excused attempt is released, because a limiter would count it as cut off.
 fn release(progress: Progress, release: impl FnOnce()) {
     if progress.is_excused {
-        Ambient::current().without_deadline().enter(release)
+        Ambient::current().without_deadline().enter(release);
     } else {
-        release()
+        release();
     }
 }
 

@@ -98,7 +98,7 @@ async fn an_empty_queue_forgets_the_margin<R: Runtime>(rt: R) {
     let limiter = single(&rt);
     assert!(overload(&rt, &limiter, 200).await.rejected > 0);
 
-    let held = limiter.acquire().await.unwrap();
+    let held = limiter.acquire().await.expect("the permit should be free");
     let late = async {
         let deadline = Deadline::after(&rt, ms(5));
         deadline.run(&rt, limiter.run(async {})).await

@@ -21,7 +21,11 @@ async fn assert_admits_three<T>(rt: &Sim, acquire: impl AsyncFn() -> Result<T, A
     let caller = async |_| acquire().await.map(drop);
     let results = Deadline::after(rt, ms(5_000)).run(rt, join_all((0..10).map(&caller))).await;
 
-    let errors: Vec<_> = results.unwrap().into_iter().filter_map(Result::err).collect();
+    let errors: Vec<_> = results
+        .expect("no caller should reach the deadline")
+        .into_iter()
+        .filter_map(Result::err)
+        .collect();
     assert_eq!(errors.len(), 7);
     assert!(rt.now() - start <= MAX_WAIT);
     for error in errors {
