@@ -42,6 +42,7 @@ pages! {
     #[doc = concat!("[plot]: ", include_str!("../docs/components/adaptive_limit.uri"))]
     components/limits "Limits"
     #[cfg(not(doctest))] components/shared_limits "Shared limits"
+    #[doc = concat!("[rush]: ", include_str!("../docs/components/rush.uri"))]
     components/policies "Policies"
     components/failover "Failover"
     #[cfg(not(doctest))] components/leases "Leases"
