@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, select};
+use futures_util::future::{BoxFuture, Either, select};
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt, TaskName};
 
 use super::error::BatcherError;
@@ -15,6 +15,7 @@ use crate::callback::Callback;
 use crate::config::{ConfigError, check, check_period};
 use crate::contain::{Contained, contain, discard};
 use crate::format::{clone_fields, debug_shows};
+use crate::limit::ConcurrencyLimiter;
 use crate::queue::Latch;
 use crate::sync::{Numbered, lock};
 use crate::time::timeout;
@@ -24,7 +25,8 @@ use crate::time::timeout;
 ///
 /// A batch is sent when it is full, or when its first caller has waited for
 /// [`max_delay`](BatcherBuilder::max_delay). The function gets the inputs in the order of the calls, and
-/// returns their results in the same order.
+/// returns their results in the same order. By default, any number of batches can run concurrently. If the function's
+/// backend takes only a few at a time, set [`concurrency`](BatcherBuilder::concurrency).
 ///
 /// The function runs in its own task, without any caller's deadline. Dropping a call withdraws its input, unless the
 /// batch has already been sent, and doesn't affect other calls. A batch without callers is not sent.
@@ -58,6 +60,9 @@ struct Shared<In, Out, E, R> {
     f: Box<Call<In, Out, E>>,
     max_size: usize,
     max_delay: Duration,
+    concurrency: Option<usize>,
+    /// Limits the calls of `f`, if `concurrency` is set.
+    calls: Option<ConcurrencyLimiter>,
     /// The batch that new callers join.
     open: Mutex<Option<Arc<Batch<In, Out, E>>>>,
     stats: Mutex<BatcherStats>,
@@ -68,6 +73,8 @@ struct Batch<In, Out, E> {
     callers: Mutex<Numbered<Caller<In, Out, E>>>,
     /// Opens when the batch should be sent early, before its delay expires.
     ready: Latch,
+    /// Opens when the last caller has left.
+    abandoned: Latch,
     /// Opens when the batch's task ends. Callers that have no result by then will never get one.
     done: Latch,
 }
@@ -127,6 +134,8 @@ where
             f: Box::new(move |inputs| Box::pin(f.clone().call(inputs))),
             max_size: 100,
             max_delay: Duration::from_millis(10),
+            concurrency: None,
+            calls: None,
             open: Mutex::default(),
             stats: Mutex::default(),
         })
@@ -159,8 +168,12 @@ where
         let mut open = lock(&self.0.open);
         let is_new = open.is_none();
         let batch = Arc::clone(open.get_or_insert_with(|| {
-            let callers = Mutex::new(Numbered::new());
-            Arc::new(Batch { callers, ready: Latch::new(1), done: Latch::new(1) })
+            Arc::new(Batch {
+                callers: Mutex::new(Numbered::new()),
+                ready: Latch::new(1),
+                abandoned: Latch::new(1),
+                done: Latch::new(1),
+            })
         }));
         let mut callers = lock(&batch.callers);
         let number = callers.insert(Caller { input: Some(input), result: None });
@@ -182,7 +195,8 @@ where
 }
 
 impl<In, Out, E, R: Runtime> Batcher<In, Out, E, R> {
-    /// Sends the current batch without waiting for more callers.
+    /// Sends the current batch without waiting for more callers. It still counts against the
+    /// [`concurrency`](BatcherBuilder::concurrency).
     pub fn flush(&self) {
         let open = lock(&self.0.open).take();
         if let Some(batch) = open {
@@ -202,12 +216,13 @@ impl<In, Out, E, R: Runtime> Batcher<In, Out, E, R> {
         stats.largest = stats.largest.max(inputs);
     }
 
-    /// Closes `batch` to new callers if `condition` holds. Returns whether this call closed it.
+    /// Closes `batch` to new callers if `condition` holds, and returns whether it does. Nobody joins in between.
     fn close(&self, batch: &Arc<Batch<In, Out, E>>, condition: impl FnOnce() -> bool) -> bool {
         let mut open = lock(&self.0.open);
-        let closed = open.take_if(|open| Arc::ptr_eq(open, batch) && condition());
+        let holds = condition();
+        let _closed = open.take_if(|open| holds && Arc::ptr_eq(open, batch));
         drop(open);
-        closed.is_some()
+        holds
     }
 }
 
@@ -223,14 +238,15 @@ impl<In, Out, E, R: Runtime> Drop for Place<In, Out, E, R> {
         let Self { batcher, batch, number } = self;
         let caller = lock(&batch.callers).remove(*number);
         drop(caller);
-        // If that was the last caller, end the batch's task now, which also cancels its timer.
+        // If that was the last caller, end the batch's wait now, for its timer or for a free call.
         if batcher.close(batch, || lock(&batch.callers).len() == 0) {
+            batch.abandoned.count_down();
             batch.ready.count_down();
         }
     }
 }
 
-/// Sends a batch when it is full or its delay is up.
+/// Sends a batch once it is full or due, and a call is free.
 struct Sender<In, Out, E, R: Runtime> {
     batcher: Batcher<In, Out, E, R>,
     batch: Arc<Batch<In, Out, E>>,
@@ -239,8 +255,18 @@ struct Sender<In, Out, E, R: Runtime> {
 impl<In, Out, E, R: Runtime> Sender<In, Out, E, R> {
     async fn run(self) {
         let Self { batcher, batch } = &self;
-        let Shared { rt, f, max_delay, .. } = &*batcher.0;
+        let Shared { rt, f, max_delay, calls, .. } = &*batcher.0;
         select(batch.ready.wait(), pin!(rt.sleep(*max_delay))).await;
+
+        // A batch that is only due stays open during this wait, so it keeps filling.
+        let _permit = match calls {
+            Some(calls) => match select(batch.abandoned.wait(), pin!(calls.acquire())).await {
+                Either::Right((Ok(permit), _)) => Some(permit),
+                Either::Right((Err(_), _)) | Either::Left(_) => return,
+            },
+            None => None,
+        };
+
         batcher.close(batch, || true);
         let (callers, inputs): (Vec<u64>, Vec<In>) = lock(&batch.callers)
             .iter_mut()
@@ -349,15 +375,35 @@ impl<In, Out, E, R: Runtime> BatcherBuilder<In, Out, E, R> {
         self
     }
 
+    /// Limits the concurrent calls of the batch function, from 1 to 1,000,000. Default: no limit.
+    ///
+    /// While all calls are busy, the next batch keeps filling past its [`max_delay`](Self::max_delay), so batches grow
+    /// with the load. Full batches wait for a free call. A limiter inside the function can't do that: it only sees
+    /// batches that have already been sent.
+    ///
+    /// The batcher holds the input of every waiting caller, and rejects none. To shed load, call it under a
+    /// [`ConcurrencyLimiter`] with `max_waiting`. The function must not call its own batcher, since it would wait for
+    /// itself, and needs a timeout if it can hang.
+    pub const fn concurrency(mut self, calls: usize) -> Self {
+        self.0.concurrency = Some(calls);
+        self
+    }
+
     /// Validates the settings and builds the batcher.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the size is not between 1 and 1,000,000, or if the delay is zero or more than 100 years.
-    pub fn build(self) -> Result<Batcher<In, Out, E, R>, ConfigError> {
+    /// [`ConfigError`] if the size or the concurrency is not between 1 and 1,000,000, or if the delay is zero or more
+    /// than 100 years.
+    pub fn build(mut self) -> Result<Batcher<In, Out, E, R>, ConfigError> {
         let Shared { max_size, max_delay, .. } = self.0;
         check((1..=1_000_000).contains(&max_size), "max_size", max_size, "1 to 1000000")?;
         check_period("max_delay", max_delay)?;
+
+        if let Some(calls) = self.0.concurrency {
+            check((1..=1_000_000).contains(&calls), "concurrency", calls, "1 to 1000000")?;
+            self.0.calls = Some(ConcurrencyLimiter::new(&self.0.rt, calls as u32)?);
+        }
         Ok(Batcher(Arc::new(self.0)))
     }
 }

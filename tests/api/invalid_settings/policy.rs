@@ -171,6 +171,10 @@ fn others(rt: &Sim, table: &mut Table) {
             bulk().max_size(n).build()
         });
     }
+    let of = "policy::BatcherBuilder::concurrency";
+    table.each(of, "concurrency", [0, 1_000_001, usize::MAX], CALLS, |n| {
+        bulk().concurrency(n).build()
+    });
     table.period("policy::BatcherBuilder::max_delay", "max_delay", |d| bulk().max_delay(d).build());
 }
 

@@ -10,6 +10,7 @@
 
 mod allocations;
 mod batcher;
+mod batcher_concurrency;
 mod composition;
 mod cost;
 mod events;
