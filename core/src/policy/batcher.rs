@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, select};
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt, TaskName};
 
 use super::error::BatcherError;
@@ -15,7 +15,6 @@ use crate::callback::Callback;
 use crate::config::{ConfigError, check, check_period};
 use crate::contain::{Contained, contain, discard};
 use crate::format::{clone_fields, debug_shows};
-use crate::limit::ConcurrencyLimiter;
 use crate::queue::Latch;
 use crate::sync::{Numbered, lock};
 use crate::time::timeout;
@@ -61,11 +60,18 @@ struct Shared<In, Out, E, R> {
     max_size: usize,
     max_delay: Duration,
     concurrency: Option<usize>,
-    /// Limits the calls of `f`, if `concurrency` is set.
-    calls: Option<ConcurrencyLimiter>,
+    calls: Mutex<Calls<In, Out, E>>,
     /// The batch that new callers join.
     open: Mutex<Option<Arc<Batch<In, Out, E>>>>,
     stats: Mutex<BatcherStats>,
+}
+
+/// Hands out the concurrent calls in the order that the batches were opened. Their tasks can't take
+/// care of that, since they may start in any order.
+struct Calls<In, Out, E> {
+    /// The number of batches that have a call. The open one may be among them: no other is behind it.
+    reserved: usize,
+    waiting: Numbered<Arc<Batch<In, Out, E>>>,
 }
 
 struct Batch<In, Out, E> {
@@ -73,8 +79,8 @@ struct Batch<In, Out, E> {
     callers: Mutex<Numbered<Caller<In, Out, E>>>,
     /// Opens when the batch should be sent early, before its delay expires.
     ready: Latch,
-    /// Opens when the last caller has left.
-    abandoned: Latch,
+    /// Opens when a batch that had to wait gets a call, or its last caller has left.
+    turn: Latch,
     /// Opens when the batch's task ends. Callers that have no result by then will never get one.
     done: Latch,
 }
@@ -135,7 +141,7 @@ where
             max_size: 100,
             max_delay: Duration::from_millis(10),
             concurrency: None,
-            calls: None,
+            calls: Mutex::new(Calls { reserved: 0, waiting: Numbered::new() }),
             open: Mutex::default(),
             stats: Mutex::default(),
         })
@@ -171,10 +177,11 @@ where
             Arc::new(Batch {
                 callers: Mutex::new(Numbered::new()),
                 ready: Latch::new(1),
-                abandoned: Latch::new(1),
+                turn: Latch::new(1),
                 done: Latch::new(1),
             })
         }));
+        let queued = is_new.then(|| self.reserve_call(&batch)).flatten();
         let mut callers = lock(&batch.callers);
         let number = callers.insert(Caller { input: Some(input), result: None });
         let is_full = callers.len() >= self.0.max_size;
@@ -187,7 +194,7 @@ where
             batch.ready.count_down();
         }
         if is_new {
-            let sender = Sender { batcher: self.clone(), batch: Arc::clone(&batch) };
+            let sender = Sender { batcher: self.clone(), batch: Arc::clone(&batch), queued };
             self.0.rt.spawn_detached(TaskName::new("mtaio batcher"), sender.run());
         }
         Place { batcher: self.clone(), batch, number }
@@ -216,6 +223,32 @@ impl<In, Out, E, R: Runtime> Batcher<In, Out, E, R> {
         stats.largest = stats.largest.max(inputs);
     }
 
+    /// Reserves a call for a new batch. If none is free, queues the batch and returns its number.
+    fn reserve_call(&self, batch: &Arc<Batch<In, Out, E>>) -> Option<u64> {
+        let mut calls = lock(&self.0.calls);
+        if Some(calls.reserved) == self.0.concurrency {
+            return Some(calls.waiting.insert(Arc::clone(batch)));
+        }
+        calls.reserved += 1;
+        None
+    }
+
+    /// Removes a batch from the queue, or passes its call on to the next one.
+    fn release_call(&self, queued: Option<u64>) {
+        let mut calls = lock(&self.0.calls);
+        if queued.and_then(|number| calls.waiting.remove(number)).is_some() {
+            return;
+        }
+
+        let first = calls.waiting.first().map(|(number, _)| number);
+        let Some(next) = first.and_then(|number| calls.waiting.remove(number)) else {
+            calls.reserved -= 1;
+            return;
+        };
+        drop(calls);
+        next.turn.count_down();
+    }
+
     /// Closes `batch` to new callers if `condition` holds, and returns whether it does. Nobody joins in between.
     fn close(&self, batch: &Arc<Batch<In, Out, E>>, condition: impl FnOnce() -> bool) -> bool {
         let mut open = lock(&self.0.open);
@@ -240,7 +273,7 @@ impl<In, Out, E, R: Runtime> Drop for Place<In, Out, E, R> {
         drop(caller);
         // If that was the last caller, end the batch's wait now, for its timer or for a free call.
         if batcher.close(batch, || lock(&batch.callers).len() == 0) {
-            batch.abandoned.count_down();
+            batch.turn.count_down();
             batch.ready.count_down();
         }
     }
@@ -250,22 +283,20 @@ impl<In, Out, E, R: Runtime> Drop for Place<In, Out, E, R> {
 struct Sender<In, Out, E, R: Runtime> {
     batcher: Batcher<In, Out, E, R>,
     batch: Arc<Batch<In, Out, E>>,
+    /// Its number in [`Calls::waiting`], if no call was free.
+    queued: Option<u64>,
 }
 
 impl<In, Out, E, R: Runtime> Sender<In, Out, E, R> {
     async fn run(self) {
-        let Self { batcher, batch } = &self;
-        let Shared { rt, f, max_delay, calls, .. } = &*batcher.0;
+        let Self { batcher, batch, queued } = &self;
+        let Shared { rt, f, max_delay, .. } = &*batcher.0;
         select(batch.ready.wait(), pin!(rt.sleep(*max_delay))).await;
 
         // A batch that is only due stays open during this wait, so it keeps filling.
-        let _permit = match calls {
-            Some(calls) => match select(batch.abandoned.wait(), pin!(calls.acquire())).await {
-                Either::Right((Ok(permit), _)) => Some(permit),
-                Either::Right((Err(_), _)) | Either::Left(_) => return,
-            },
-            None => None,
-        };
+        if queued.is_some() {
+            batch.turn.wait().await;
+        }
 
         batcher.close(batch, || true);
         let (callers, inputs): (Vec<u64>, Vec<In>) = lock(&batch.callers)
@@ -318,6 +349,7 @@ impl<In, Out, E, R: Runtime> Sender<In, Out, E, R> {
 impl<In, Out, E, R: Runtime> Drop for Sender<In, Out, E, R> {
     fn drop(&mut self) {
         self.batcher.close(&self.batch, || true);
+        self.batcher.release_call(self.queued);
         self.batch.done.count_down();
     }
 }
@@ -378,12 +410,12 @@ impl<In, Out, E, R: Runtime> BatcherBuilder<In, Out, E, R> {
     /// Limits the concurrent calls of the batch function, from 1 to 1,000,000. Default: no limit.
     ///
     /// While all calls are busy, the next batch keeps filling past its [`max_delay`](Self::max_delay), so batches grow
-    /// with the load. Full batches wait for a free call. A limiter inside the function can't do that: it only sees
-    /// batches that have already been sent.
+    /// with the load. A limiter inside the function can't do that: it only sees batches that have already been sent.
+    /// Full batches wait for a free call, oldest first. With a limit of 1, the function gets all inputs in order.
     ///
     /// The batcher holds the input of every waiting caller, and rejects none. To shed load, call it under a
-    /// [`ConcurrencyLimiter`] with `max_waiting`. The function must not call its own batcher, since it would wait for
-    /// itself, and needs a timeout if it can hang.
+    /// [`ConcurrencyLimiter`](crate::limit::ConcurrencyLimiter) with `max_waiting`. The function must not call its
+    /// own batcher, since it would wait for itself, and needs a timeout if it can hang.
     pub const fn concurrency(mut self, calls: usize) -> Self {
         self.0.concurrency = Some(calls);
         self
@@ -395,14 +427,13 @@ impl<In, Out, E, R: Runtime> BatcherBuilder<In, Out, E, R> {
     ///
     /// [`ConfigError`] if the size or the concurrency is not between 1 and 1,000,000, or if the delay is zero or more
     /// than 100 years.
-    pub fn build(mut self) -> Result<Batcher<In, Out, E, R>, ConfigError> {
+    pub fn build(self) -> Result<Batcher<In, Out, E, R>, ConfigError> {
         let Shared { max_size, max_delay, .. } = self.0;
         check((1..=1_000_000).contains(&max_size), "max_size", max_size, "1 to 1000000")?;
         check_period("max_delay", max_delay)?;
 
         if let Some(calls) = self.0.concurrency {
             check((1..=1_000_000).contains(&calls), "concurrency", calls, "1 to 1000000")?;
-            self.0.calls = Some(ConcurrencyLimiter::new(&self.0.rt, calls as u32)?);
         }
         Ok(Batcher(Arc::new(self.0)))
     }

@@ -75,7 +75,21 @@ async fn a_panic_frees_its_call<R: Runtime>(rt: R) {
     assert_eq!(next, Ok(1));
 }
 
-on_every_runtime!(calls_never_exceed_the_limit, a_panic_frees_its_call);
+async fn one_call_at_a_time_gets_the_inputs_in_order<R: Runtime>(rt: R) {
+    let (builder, calls) = echo(&rt, ms(1));
+    let batcher = builder.max_size(2).concurrency(1).build().unwrap();
+
+    // From inside a task, tokio starts the task that was spawned last before the others.
+    let callers = rt.spawn(join_all((0..8).map(|input| batcher.call(input))));
+    assert_eq!(callers.await.unwrap(), (0..8).map(Ok).collect::<Vec<_>>());
+    assert_eq!(calls.batches.lock().unwrap().concat(), (0..8).collect::<Vec<_>>());
+}
+
+on_every_runtime!(
+    calls_never_exceed_the_limit,
+    a_panic_frees_its_call,
+    one_call_at_a_time_gets_the_inputs_in_order,
+);
 
 async fn a_due_batch_keeps_filling_until_a_call_is_free<R: Runtime>(rt: R) {
     let (builder, calls) = echo(&rt, ms(100));
