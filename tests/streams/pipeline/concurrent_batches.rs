@@ -19,6 +19,7 @@ in_virtual_time!(
     too_many_keys_make_the_oldest_batch_leave_early,
     a_later_failure_keeps_the_results_of_earlier_calls,
     a_failure_ends_a_run_whose_source_is_idle,
+    the_source_outlives_the_last_call,
 );
 
 on_every_runtime!(seeds = 10; each_key_has_one_call_at_a_time_in_order, a_single_item_is_not_held);
@@ -167,6 +168,24 @@ async fn a_failure_ends_a_run_whose_source_is_idle<R: Runtime>(rt: R) {
 
     let report = import.run(&rt, stream::iter(0..3).chain(stream::pending())).await;
     assert_eq!((report.end, report.failed), (RunEnd::Failed, 3));
+}
+
+/// The source owns an `Arc`, which stands for a temporary folder that is deleted on drop.
+async fn the_source_outlives_the_last_call<R: Runtime>(rt: R) {
+    let folder = Arc::new(());
+    let path = Arc::downgrade(&folder);
+    let files = stream::iter(0..6).inspect(move |_| {
+        let _folder = &folder;
+    });
+    let clock = rt.clone();
+    let upload = async move |_: Vec<u64>| {
+        clock.sleep(ms(10)).await;
+        path.upgrade().map(drop).ok_or("the folder is gone")
+    };
+    let uploads = pipeline::<&str>().batch(Batch::size(4).concurrency(2), upload);
+
+    let report = uploads.build().expect("valid settings").run(&rt, files).await;
+    assert_eq!(report.delivered, 6, "{report:?}");
 }
 
 async fn a_single_item_is_not_held<R: Runtime>(rt: R) {

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use futures_util::stream;
-use mtaio::pipeline::{Emit, Parallel, RunEnd, Transform, pipeline};
+use mtaio::pipeline::{Batch, Emit, Parallel, RunEnd, Transform, pipeline};
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt};
 use mtaio_runtime::{Coop, TaskName};
 use mtaio_sim::Sim;
@@ -85,6 +85,37 @@ fn a_run_yields_after_128_items() {
     });
 }
 
+/// The stage polls its source and its calls again after they yield, so it has to yield by itself.
+#[test]
+fn concurrent_batches_that_never_wait_yield() {
+    Sim::run(0, |rt| async move {
+        for (operations, is_refused) in (0..4).flat_map(|n| [(n, false), (n, true)]) {
+            // Like a call that passes some limiters, and that an open breaker may then refuse.
+            let call = async move |_: Vec<u64>| {
+                for _ in 0..operations {
+                    Coop::new().await;
+                }
+                if is_refused { Err("refused".to_owned()) } else { Ok(()) }
+            };
+            let batches = pipeline::<String>().batch(Batch::size(1).concurrency(4), call);
+            let pipeline = batches.by_key(100, |n| n % 50).skip().build().unwrap();
+            let _open = pipeline.open(&rt).await.unwrap();
+
+            let taken = AtomicU64::new(0);
+            let source = stream::iter((0..20_000).map(|_| taken.fetch_add(1, Ordering::SeqCst)));
+            let mut run = pipeline.run(&rt, source).into_future();
+            for _ in 0..3 {
+                Coop::begin_task();
+                let wakes = Wakes::new();
+                let is_pending = poll_with(run.as_mut(), &wakes).is_pending();
+                let taken = taken.load(Ordering::SeqCst);
+                assert!(is_pending, "{operations} operations, refused: {is_refused}: took {taken}");
+                assert!(wakes.count() > 0, "the run should wake itself");
+            }
+        }
+    });
+}
+
 /// Emits many items for one.
 #[derive(Clone)]
 struct Flood;
@@ -155,6 +186,53 @@ fn every_call_that_waits_is_timed() {
                 assert_eq!((stage.taken, stage.given), (100, 100));
             }
         }
+    });
+}
+
+/// The first call often initializes something, such as a client or a regex.
+#[test]
+fn a_slow_first_poll_does_not_stand_for_the_fast_calls_after_it() {
+    Sim::run(0, |rt| async move {
+        let clock = Ticking::new(&rt, Duration::from_nanos(100));
+        let looks = Arc::clone(&clock.looks);
+        let parse = async move |n: u64| {
+            if n == 0 {
+                looks.fetch_add(6_000_000, Ordering::SeqCst); // Computes for 600 ms.
+            }
+            Ok::<_, String>(n)
+        };
+
+        let pipeline = pipeline::<String>().then(parse).build().unwrap();
+        let report = pipeline.run(&clock, stream::iter(0..60)).await;
+        let stage = &report.stages[0];
+        assert_eq!((stage.mean_latency.as_millis(), stage.longest_latency.as_millis()), (10, 600));
+    });
+}
+
+/// Takes a second per item, and no time to finish.
+#[derive(Clone)]
+struct Slow(Sim);
+
+impl Transform<u64> for Slow {
+    type Out = u64;
+    type Err = String;
+
+    async fn push(&mut self, _: u64, _: &mut Emit<u64>) -> Result<(), String> {
+        self.0.sleep(ms(1_000)).await;
+        Ok(())
+    }
+
+    async fn finish(&mut self, _: &mut Emit<u64>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[test]
+fn finishing_a_transform_does_not_lower_its_mean() {
+    Sim::run(0, |rt| async move {
+        let pipeline = pipeline::<String>().transform(Slow(rt.clone())).build().unwrap();
+        let report = pipeline.run(&rt, stream::iter(0..2)).await;
+        assert_eq!(report.stages[0].mean_latency, ms(1_000));
     });
 }
 

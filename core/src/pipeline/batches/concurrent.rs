@@ -23,6 +23,10 @@ type Outputs<'a, T> = VecDeque<Tracked<'a, T>>;
 /// The call for one batch.
 pub(super) type Call<'a, T> = BoxFuture<'a, Outputs<'a, T>>;
 
+/// The stage yields after this many rounds without a wait. It can't leave that to its source or its
+/// calls, because it polls them again whenever a call has started.
+const MAX_ROUNDS: u32 = 128;
+
 /// Creates a stream of the outputs of up to `limit` concurrent `call`s.
 pub(super) fn concurrently<'a, In, Out, E, W, K>(
     gather: &'a Gather<W, K>,
@@ -44,6 +48,7 @@ where
         limit,
         context,
         source: Some(source),
+        has_ended: false,
         call,
         filling: Filling::new(*batch, weight.max_weight(), key.max_keys(), K::IS_SET),
         timer: Timer::new(),
@@ -51,6 +56,7 @@ where
         running: Numbered::new(),
         finished: Numbered::new(),
         next_to_leave: 0,
+        rounds: 0,
     })
 }
 
@@ -58,8 +64,9 @@ struct Concurrent<'a, In, Out, E, W, K: Partition<In>, F> {
     gather: &'a Gather<W, K>,
     limit: usize,
     context: &'a RunContext<E>,
-    /// `None` once it has ended.
+    /// Kept until the last call has finished, because its items may refer to what it owns.
     source: Option<Items<'a, In>>,
+    has_ended: bool,
     call: F,
     filling: Filling<'a, In, K::Key>,
     timer: Timer<<DynRuntime as Runtime>::Sleep>,
@@ -70,6 +77,8 @@ struct Concurrent<'a, In, Out, E, W, K: Partition<In>, F> {
     /// as they started.
     finished: Numbered<Finished<'a, Out>>,
     next_to_leave: u64,
+    /// The rounds of `advance` since the stage last waited.
+    rounds: u32,
 }
 
 struct Running<K> {
@@ -103,7 +112,8 @@ where
 {
     /// Polls the calls, fills the batches and starts new calls, until all of them have to wait.
     fn advance(&mut self, cx: &mut Context<'_>) {
-        loop {
+        while self.rounds < MAX_ROUNDS {
+            self.rounds += 1;
             while let Poll::Ready(Some((number, outputs))) = self.calls.poll_next(cx) {
                 self.finish(number, outputs);
             }
@@ -118,16 +128,23 @@ where
                 continue;
             }
 
-            if let (Filled::NoRoom, Some(source)) = (filled, &mut self.source) {
+            if self.is_done() {
+                self.source = None;
+            }
+            if let (Filled::NoRoom, false, Some(source)) =
+                (filled, self.has_ended, &mut self.source)
+            {
                 source.as_mut().poll_progress(cx);
             }
             return;
         }
+        cx.waker().wake_by_ref();
     }
 
     fn fill(&mut self, cx: &mut Context<'_>) -> Filled {
         for _ in 0..CLOCK_INTERVAL {
-            let Some(source) = self.source.as_mut().filter(|_| self.filling.has_room()) else {
+            let has_room = !self.has_ended && self.filling.has_room();
+            let Some(source) = self.source.as_mut().filter(|_| has_room) else {
                 return Filled::NoRoom;
             };
             match source.as_mut().poll_next(cx) {
@@ -136,7 +153,7 @@ where
                         self.filling.add(arrival, &self.context.rt);
                     }
                 }
-                Poll::Ready(None) => self.source = None,
+                Poll::Ready(None) => self.has_ended = true,
                 Poll::Pending => return Filled::SourceIsPending,
             }
         }
@@ -154,7 +171,7 @@ where
         let rt = &self.context.rt;
         let timer = Pin::new(&mut self.timer);
         let has_passed = |due| rt.now() >= due || timer.poll_until(cx, rt, due).is_ready();
-        let chosen = self.filling.choose(self.source.is_none(), has_passed);
+        let chosen = self.filling.choose(self.has_ended, has_passed);
         let Some((key, items)) = chosen.and_then(|number| self.filling.seal(number, rt)) else {
             return false;
         };
@@ -197,6 +214,11 @@ where
         }
     }
 
+    /// Whether the last call has finished.
+    fn is_done(&self) -> bool {
+        self.has_ended && self.filling.is_empty() && self.running.len() == 0
+    }
+
     fn next_output(&mut self) -> Option<Tracked<'a, Out>> {
         self.remove_spent();
         self.finished.get_mut(self.next_to_leave)?.outputs.pop_front()
@@ -218,8 +240,11 @@ where
             this.next_output()
         });
 
-        let is_done = this.source.is_none() && this.filling.is_empty() && this.running.len() == 0;
-        if next.is_some() || is_done { Poll::Ready(next) } else { Poll::Pending }
+        if next.is_some() || this.is_done() {
+            return Poll::Ready(next);
+        }
+        this.rounds = 0;
+        Poll::Pending
     }
 }
 
@@ -230,6 +255,8 @@ where
     F: Fn(Vec<Tracked<'a, In>>) -> Call<'a, Out>,
 {
     fn poll_progress(self: Pin<&mut Self>, cx: &mut Context<'_>) {
-        self.get_mut().advance(cx);
+        let this = self.get_mut();
+        this.advance(cx);
+        this.rounds = 0;
     }
 }

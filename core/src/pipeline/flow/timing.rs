@@ -29,11 +29,15 @@ const NEVER: u64 = u64::MAX;
 #[derive(Default)]
 pub(crate) struct StageTimes {
     calls: Count,
+    /// The calls among them that had no item.
+    final_calls: Count,
     /// The value of `calls` at the next sample, and at the last one.
     next_sample: Count,
     last_sample: Count,
     /// The weighted sum of the sampled first polls.
     first_polls: Sum,
+    /// The last sample. It stands for the calls after it, since the mean may be that of a slow start.
+    last_sample_nanos: Count,
     /// The time that the calls that have ended took after their first poll.
     waits: Sum,
     longest_nanos: Count,
@@ -63,6 +67,13 @@ impl StageTimes {
         CallTimer { times: self, rt, state }
     }
 
+    /// Like [`start`](Self::start), for a call after the last item. It keeps the stage busy, but
+    /// doesn't dilute the mean.
+    pub(crate) fn start_final<'a>(&'a self, rt: &'a DynRuntime) -> CallTimer<'a> {
+        self.final_calls.add(1);
+        self.start(rt)
+    }
+
     pub(crate) fn turn_off(&self) {
         self.next_sample.set(NEVER);
     }
@@ -79,10 +90,11 @@ impl StageTimes {
     /// Returns the times of a stage that has been able to run `slots` calls at a time since `began`.
     pub(crate) fn read(&self, slots: usize, began: Instant, now: Instant) -> Times {
         let calls = self.calls.get();
-        let first_poll = self.first_polls.get() / self.last_sample.get().max(1) as f64;
+        let unsampled = (calls - self.last_sample.get()) as f64;
+        let first_polls = self.first_polls.get() + unsampled * self.last_sample_nanos.get() as f64;
         let mut times = Times {
-            calls,
-            busy: first_poll * calls as f64 + self.waits.get(),
+            calls: calls - self.final_calls.get(),
+            busy: first_polls + self.waits.get(),
             available: slots as f64 * nanos(now.saturating_duration_since(began)) as f64,
             longest: Duration::from_nanos(self.longest_nanos.get()),
             oldest: Duration::from_nanos(self.oldest_dropped_nanos.get()),
@@ -105,6 +117,7 @@ impl StageTimes {
         let weight = calls - self.last_sample.get();
         self.first_polls.add(weight as f64 * nanos(first_poll) as f64);
         self.last_sample.set(calls);
+        self.last_sample_nanos.set(nanos(first_poll));
         self.next_sample.set(calls + if first_poll > SLOW_POLL { 1 } else { SAMPLE_INTERVAL });
     }
 }

@@ -137,8 +137,8 @@ impl<T> TransformWorker<T> {
         }
 
         let at = Place { stage: self.index, position: counts.taken.get() };
-        counts.taken.add(next.is_some().into());
-        let mut timer = counts.times.start(&context.rt);
+        let rt = &context.rt;
+        let mut timer = if *is_finished { counts.times.start_final(rt) } else { counts.start(rt) };
         let (item, ticket) = next.map(|next| (next.value, next.ticket)).unzip();
         let mut out = Emit { items: VecDeque::new(), is_held: false };
         let calling = Contained::new(async {
