@@ -293,7 +293,8 @@ where
     ///
     /// Each call is a run of its own, so the limits of stages count per call: concurrent calls enter
     /// even a sequential stage concurrently. To process one item per key at a time, use
-    /// [`Parallel::across_calls`](super::Parallel::across_calls).
+    /// [`Parallel::across_calls`](super::Parallel::across_calls). Likewise, `batch_each` makes batches
+    /// of one. To combine concurrent calls, use a [`Batcher`](crate::policy::Batcher) inside `then`.
     ///
     /// If the pipeline can filter or skip items, the output is an `Option`, which is `None` for a filtered or skipped
     /// item.

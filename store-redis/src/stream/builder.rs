@@ -96,7 +96,7 @@ impl ConsumerBuilder {
     }
 
     /// Sets how many failed entries may await a retry. At this limit, the consumer leaves new entries in the stream.
-    /// Default: 10,000.
+    /// Raise it if one tenant's failures must not stop the others. Default: 10,000.
     #[doc(alias = "backpressure")]
     pub const fn max_retrying(mut self, entries: usize) -> Self {
         self.settings.max_retrying = entries;
