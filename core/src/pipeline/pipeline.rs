@@ -164,9 +164,9 @@ where
     ///
     /// A read from `source` that has begun continues while the stages are busy, so both can share a
     /// connection pool. If the run stops during a read, it drops the source immediately. Otherwise
-    /// it keeps the source at least until the first stage has finished its last item. If later
-    /// stages need something that the source owns, such as a temporary folder, keep it outside the
-    /// source or give each item an `Arc` of it.
+    /// it keeps the source at least until the first stage has finished its last item, or, for
+    /// `batch`, has collected it. If the stages need something that the source owns, such as a
+    /// temporary folder, keep it outside the source or give each item an `Arc` of it.
     ///
     /// Pass `&mut source` to keep the items that the run doesn't take. The run can't drop a borrowed
     /// source's read, though. If that holds something that a stage needs, such as the last pooled
