@@ -93,6 +93,13 @@ pub trait Limiter: Send + Sync + 'static {
         let _ = permit;
     }
 
+    /// Reports that the time for which the permit is held says nothing about the service, even if the deadline
+    /// cuts the call off.
+    #[doc(hidden)]
+    fn stop_timing(&self, permit: &Self::Permit<'_>) {
+        let _ = permit;
+    }
+
     /// Returns this limiter's position in the lock order used by [`acquire_all`](super::acquire_all). A permit may be
     /// held while waiting for a limiter of higher rank. With `None`, the default, it is never held during a wait.
     ///

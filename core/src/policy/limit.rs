@@ -24,7 +24,7 @@ use crate::limit::{AcquireError, Limiter, Outcome};
 /// | succeeded | [`Outcome::Success`] |
 /// | exceeded a timeout of an inner stage | [`Outcome::Overload`] |
 /// | failed | [`Outcome::Ignore`], or the result of the [`learning`](Self::learning) function |
-/// | succeeded or timed out after a wait for an inner limiter | [`Outcome::Ignore`], since its time includes the wait |
+/// | succeeded, timed out or was cut off after a wait for an inner limiter | [`Outcome::Ignore`], since its time includes the wait |
 /// | was cut off by the deadline | [`Outcome::Ignore`] or a dropped permit, and it can see that the deadline has passed |
 /// | was rejected by inner stages in all attempts | a refund |
 /// | returned a [stream](super::Policy::run_stream) | [`Outcome::Ignore`] at its end, or [`Outcome::Overload`] after an idle timeout |
@@ -153,10 +153,14 @@ where
                 },
             };
             // An inner stage may reject or queue the call, which says nothing about the service.
-            let mut call = Running { permit: Some(permit), progress: Progress::default() };
+            let mut call = Running {
+                limiter: &self.limiter,
+                permit: Some(permit),
+                progress: Progress::default(),
+            };
             let result = Observed::new(next.call(attempt), &mut call.progress).await;
             let progress = call.progress;
-            let Some(permit) = call.permit.take() else { return result };
+            let Some(permit) = call.take_permit() else { return result };
             // Handle `Ok` and `Err` separately, so that a success copies only the value rather than the whole `Result`.
             match result {
                 Ok(value) => {
@@ -231,22 +235,38 @@ enum Permit<P> {
 }
 
 /// An attempt in progress. It still has its permit if it is cancelled.
-struct Running<P> {
-    permit: Option<Permit<P>>,
+struct Running<'a, P: Limiter> {
+    limiter: &'a P,
+    permit: Option<Permit<P::Permit<'a>>>,
     progress: Progress,
 }
 
-impl<P> Drop for Running<P> {
+impl<'a, P: Limiter> Running<'a, P> {
+    #[inline]
+    fn take_permit(&mut self) -> Option<Permit<P::Permit<'a>>> {
+        let mut permit = self.permit.take()?;
+        // Successes after an inner wait are ignored, so cut-offs must be too.
+        if self.progress.has_waited {
+            match &mut permit {
+                Permit::Call(permit) => self.limiter.stop_timing(permit),
+                Permit::Stream(stream) => stream.open.permit.stop_timing(),
+            }
+        }
+        Some(permit)
+    }
+}
+
+impl<P: Limiter> Drop for Running<'_, P> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(permit) = self.permit.take() {
+        if let Some(permit) = self.take_permit() {
             release(self.progress, || drop(permit));
         }
     }
 }
 
 /// Hides the deadline while the permit of an excused attempt is released, because a limiter would count it as cut off.
-fn release(progress: Progress, release: impl FnOnce()) {
+pub(super) fn release(progress: Progress, release: impl FnOnce()) {
     if progress.is_excused {
         Ambient::current().without_deadline().enter(release);
     } else {

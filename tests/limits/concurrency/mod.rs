@@ -9,12 +9,14 @@
 
 mod adaptive_concurrency;
 mod all;
+mod cut_offs;
 mod ext;
 mod fixed;
 mod goodput;
 mod late_calls;
 mod resource;
 mod runtime_shutdown;
+mod weighted_dips;
 mod yielding;
 
 use mtaio::Runtime;

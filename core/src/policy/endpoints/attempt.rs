@@ -18,6 +18,7 @@ use crate::limit::Outcome;
 use crate::log;
 use crate::policy::context::CallContext;
 use crate::policy::error::PolicyError;
+use crate::policy::limit::release;
 use crate::policy::policy::Call;
 use crate::policy::progress::{Observed, Progress, Queued};
 use crate::policy::retry::Verdict;
@@ -200,7 +201,7 @@ impl<'a, V> Sending<'a, V> {
         if let Some(admission) = self.admission.take() {
             admission.report(report.evidence);
         }
-        self.permits.complete(report.outcome);
+        release(self.progress, || self.permits.complete(report.outcome));
     }
 }
 
@@ -210,6 +211,7 @@ impl<V> Drop for Sending<'_, V> {
         self.route.failed(&self.member.health);
         if self.progress.is_excused {
             admission.report(Evidence::None);
+            release(self.progress, || self.permits.complete(Outcome::Ignore));
         } else if self.is_stalled {
             admission.report(Evidence::Outage);
         } else if self.route.list.rt.now() >= self.fair_from {

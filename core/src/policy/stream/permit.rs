@@ -31,6 +31,7 @@ struct Mailbox {
 
 enum Command {
     Sample,
+    StopTiming,
     Complete(Outcome),
     Refund,
 }
@@ -59,6 +60,10 @@ impl LastingPermit {
     pub(in crate::policy) fn sample(&mut self) {
         self.is_sampled = true;
         self.send(Command::Sample);
+    }
+
+    pub(in crate::policy) fn stop_timing(&mut self) {
+        self.send(Command::StopTiming);
     }
 
     pub(in crate::policy) fn complete(mut self, outcome: Outcome) {
@@ -103,6 +108,7 @@ async fn keep<P: Limiter>(
     loop {
         match command().await {
             Command::Sample => limiter.sample(&permit),
+            Command::StopTiming => limiter.stop_timing(&permit),
             Command::Complete(outcome) => break limiter.complete(permit, outcome),
             Command::Refund => break limiter.refund(permit, weight),
         }
