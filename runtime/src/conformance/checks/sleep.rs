@@ -137,14 +137,14 @@ async fn ends_in_order<R: Runtime>(rt: R) -> Outcome {
 }
 
 async fn wakes_the_last_waker<R: Runtime>(rt: R) -> Outcome {
-    let (former, last) = (Wakes::new(), Wakes::new());
     let mut wait = ms(10);
-    let mut sleep = loop {
+    let (mut sleep, former, last) = loop {
+        let (former, last) = (Wakes::new(), Wakes::new());
         let deadline = rt.now() + wait;
         let mut sleep = Box::pin(rt.sleep_until(deadline));
         let pending = [&former, &last].map(|wakes| poll_with(sleep.as_mut(), wakes).is_pending());
         if pending == [true, true] && rt.now() < deadline - wait / 2 && former.count() == 0 {
-            break sleep;
+            break (sleep, former, last);
         }
         // On a busy machine the sleep may have ended before the second poll.
         wait *= 2;
