@@ -5,7 +5,7 @@ use std::env::consts::EXE_SUFFIX;
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{self, Command, Output, Stdio};
 use std::sync::LazyLock;
 
 use serde_json::Value;
@@ -51,11 +51,13 @@ impl Ran {
     }
 }
 
-/// A folder with input files, which are small tables by default.
+/// A folder with input files, which are small tables by default. It is removed at the end.
 pub struct Files(PathBuf);
 
 impl Files {
     pub fn new(name: &str) -> Self {
+        // Another process may run the same test.
+        let name = format!("{name}-{}", process::id());
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("flights").join(name);
         fs::create_dir_all(&folder).unwrap();
         Self(folder).with("planes.csv", PLANES.as_bytes()).with("airlines.csv", AIRLINES.as_bytes())
@@ -88,6 +90,12 @@ impl Files {
         let mut ran = run(files.into_iter().chain(arguments));
         ran.stderr = ran.stderr.replace(&self.path(""), "");
         ran
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

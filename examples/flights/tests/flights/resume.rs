@@ -134,7 +134,8 @@ fn a_long_journal_is_read_as_a_stream() {
     const ROWS: u64 = 20_000;
     let text: String =
         (0..ROWS).map(|row| FIRST.replace(":1,", &format!(":{row},")) + "\n").collect();
-    let file = Files::new("resume-memory").add("lines.jsonl", text.as_bytes());
+    let files = Files::new("resume-memory");
+    let file = files.add("lines.jsonl", text.as_bytes());
     let read = || Journal::resume(Path::new(&file)).map(drop).unwrap();
     let most = allocation_counter::measure(read).bytes_max;
     assert!(most < 40 * ROWS, "{most} bytes in memory for {ROWS} rows, {} in the file", text.len());
