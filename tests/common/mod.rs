@@ -49,13 +49,13 @@ use std::time::Duration;
 /// A time limit that no successful test reaches.
 pub const LONG: Duration = Duration::from_secs(10);
 
-/// Whether this is the long run of `.ci/soak`.
+/// Whether this is the long run of `.ci/run soak`.
 pub fn is_soak() -> bool {
     std::env::var_os("MTAIO_SOAK").is_some_and(|value| value == "1")
 }
 
 /// The number of seeds or rounds for a slow test: a fifth of `seeds`, or all of them with
-/// `MTAIO_ALL_SEEDS=1`, which `.ci/test` sets.
+/// `MTAIO_ALL_SEEDS=1`, which `.ci/run` sets.
 pub fn scaled(seeds: u64) -> u64 {
     let wants_all = std::env::var_os("MTAIO_ALL_SEEDS").is_some_and(|value| value == "1");
     if wants_all { seeds } else { seeds.div_ceil(5) }
@@ -99,7 +99,7 @@ macro_rules! on_every_type {
 /// Like [`on_every_runtime`], without simulations: for scenarios that don't work there, such as a thread
 /// that waits for the clock.
 ///
-/// By default it uses each runtime's usual configuration. `--cfg mtaio_all_hosts`, which `.ci/soak` sets, adds the others.
+/// By default it uses each runtime's usual configuration. `--cfg mtaio_all_hosts`, which `.ci/run soak` sets, adds the others.
 macro_rules! on_every_real_runtime {
     ($($scenario:ident),+ $(,)?) => {
         $crate::common::on_hosts! { 1; [$($scenario)+]

@@ -122,6 +122,6 @@ fn python() -> String {
     let python = env::var("MTAIO_PYTHON").unwrap_or_else(|_| "python3".into());
     let import = ["-c", "import prometheus_client.parser"];
     let has_it = Command::new(&python).args(import).output().is_ok_and(|out| out.status.success());
-    assert!(has_it, "{python} lacks the package prometheus-client: `.ci/test` installs it");
+    assert!(has_it, "{python} lacks the package prometheus-client: `.ci/run` installs it");
     python
 }
