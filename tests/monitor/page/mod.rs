@@ -4,6 +4,7 @@ mod browser;
 mod pictures;
 mod server;
 mod shop;
+mod stages;
 mod trouble;
 
 use std::fs;
@@ -68,6 +69,7 @@ fn the_page_works_in_a_browser() {
     let mut browser = Browser::start();
     it_shows_the_running_service(&mut browser);
     trouble::it_is_listed(&mut browser);
+    stages::the_bottleneck_and_its_oldest_call_are_shown(&mut browser);
     pictures::it_fits_phones_and_large_screens(&mut browser);
     pictures::names_have_room_beside_many_columns(&mut browser);
 }

@@ -113,12 +113,28 @@ function progressLeft(part) {
   return Number.isFinite(left) ? `${formatTime(left)} left` : 'running';
 }
 
+/** As in `RunReport::bottleneck`, a stage that is mostly idle is never the bottleneck. */
+const MIN_BOTTLENECK_SHARE = 0.5;
+
+/** Sets `isBottleneck` on the busiest stage of each pipeline. */
+function markBottlenecks(stages) {
+  const share = stage => stage.get('busy_ratio') ?? 0;
+  // A stage's kind is its pipeline's name, followed by its position.
+  for (const pipeline of Map.groupBy(stages, stage => stage.kind.replace(/ · \d+$/, '')).values()) {
+    const busiest = pipeline.reduce((one, other) => (share(one) > share(other) ? one : other));
+    for (const stage of pipeline) {
+      stage.isBottleneck = stage === busiest && share(stage) >= MIN_BOTTLENECK_SHARE;
+    }
+  }
+}
+
 /**
  * Each section has
  * - `columns`: a title and the text of a part. `wide` columns are left out on a small screen.
  * - `check`: what is wrong with a part, if its metrics come from outside. Other parts report their problems.
  * - `state`: the level and the name of a state, shown as a column of its own.
  * - `note`: a remark on all parts.
+ * - `compare`: marks some of the parts, before their rows are filled.
  * - `trend`: the value that is drawn over time; `levels` draws levels, and `most` is a fixed scale.
  */
 const SECTIONS = {
@@ -245,11 +261,14 @@ const SECTIONS = {
   },
   stages: {
     title: 'Pipeline stages',
+    compare: markBottlenecks,
     columns: [
-      ['Taken', count('taken_total')],
+      ['Taken', count('taken_total'), 'wide'],
       ['Errors', count('errors_total')],
-      ['Mean', duration('mean_seconds')],
+      ['Mean', duration('mean_seconds'), 'wide'],
       ['Longest', duration('longest_seconds'), 'wide'],
+      ['Oldest call', part => formatTime(part.get('oldest_call_seconds') || NaN)],
+      ['Busy', part => `${part.isBottleneck ? 'bottleneck · ' : ''}${formatShare(part.get('busy_ratio'))}`],
     ],
   },
   machine: { title: 'Machine' },

@@ -50,6 +50,7 @@ class Table {
   /** Shows the present values. `all` are the parts of this section. */
   render(all = this.all) {
     this.all = all;
+    this.compare?.(all);
     const found = all.filter(isFound);
     found.sort((one, other) => other.level - one.level || byName(one.text, other.text));
     const visible = found.slice(0, this.isWhole ? MANY_ROWS : FEW_ROWS);
