@@ -85,7 +85,7 @@ fn see(january: &January, explore: &Explore, schedule: u64, service: Service) ->
     let (report, outcome): (Report, _) = explore.run_reported(schedule, async |rt| {
         job.run(&rt, |it| told.push(format!("{:?} {it:?}", rt.now()))).await
     });
-    let Outcome { summary, news, metrics } = outcome.unwrap().unwrap();
+    let Outcome { summary, news, metrics, .. } = outcome.unwrap().unwrap();
     Seen {
         trace_hash: report.trace_hash(),
         polls: report.polls(),
