@@ -83,7 +83,7 @@ impl Page {
     /// A value for the `Content-Security-Policy` header of the page. It allows the page's own script and styles by
     /// their hashes, requests to the same origin, and nothing else.
     pub const CONTENT_SECURITY_POLICY: &'static str = "default-src 'none'; \
-        script-src 'sha256-mg3KsYziT32nngKxXXDiozWvY/HV2CKilpNJllnEopY='; \
+        script-src 'sha256-DT8gXFaf73FxSanztGlg+YogJ7k3JAP8J4NJTE/exqU='; \
         style-src 'sha256-ZVS/4ykqxADt7JLNCszl1hybHb693VlNzEmOJqZlDoU='; \
         img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
