@@ -71,6 +71,7 @@ pages! {
     reference/settings "Settings"
     reference/errors "Errors"
     reference/metrics "Metrics"
+    reference/logs "Logs"
     reference/features "Features"
     reference/benchmarks "Benchmarks"
 

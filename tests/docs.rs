@@ -64,8 +64,8 @@ fn every_metric_is_in_metrics_and_the_reverse() {
 }
 
 #[test]
-fn every_log_event_is_in_monitoring() {
-    let page = page("monitoring");
+fn every_log_event_is_in_logs() {
+    let page = page("logs");
     let sources = sources();
     let logs = sources.iter().filter(|source| source.contains("target: \"mtaio"));
     let texts: Vec<String> = logs.flat_map(|source| texts(source)).collect();
@@ -76,7 +76,7 @@ fn every_log_event_is_in_monitoring() {
     let expected: BTreeSet<String> = targets.chain(messages).collect();
     assert!(expected.len() > 40, "found only {expected:?}");
     let missing: Vec<_> = expected.iter().filter(|text| !page.contains(*text)).collect();
-    assert!(missing.is_empty(), "docs/components/monitoring.md: missing: {missing:#?}");
+    assert!(missing.is_empty(), "docs/reference/logs.md: missing: {missing:#?}");
 }
 
 #[test]
