@@ -7,6 +7,9 @@
 /// Pages link to each other as `[Title]` or `[text][Title#section]`. `.ci/guide_links` defines each
 /// label twice: as a file at the end of the page, and as a module in `guide_links.md`. Markdown
 /// uses the first definition, so the link works both in the repository and in rustdoc.
+///
+/// A link to an example has its path as the label, as in `[text][examples/ingestion.rs]`. rustdoc
+/// doesn't have those files, so there it leads to the index, which says where they are.
 macro_rules! pages {
     ($($(#[$only:meta])? $folder:ident/$page:ident $title:literal)+) => {
         $(
@@ -36,6 +39,7 @@ pages! {
     components/queues "Queues"
     components/events "Events"
     components/streams "Streams"
+    components/pipelines "Pipelines"
     components/caches "Caches"
     components/shared_caches "Shared caches"
     // rustdoc doesn't copy images, so it gets this one as a data URL.
@@ -46,6 +50,7 @@ pages! {
     components/policies "Policies"
     components/failover "Failover"
     #[cfg(not(doctest))] components/leases "Leases"
+    #[cfg(not(doctest))] components/redis "Redis"
     #[cfg(not(doctest))] components/redis_streams "Redis Streams"
     components/monitoring "Monitoring"
     components/supervision "Supervision"

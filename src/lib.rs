@@ -39,7 +39,7 @@
 //!
 //! The [tutorial](guide::getting_started) turns this into a service, and the [guide] has a page for
 //! each component. [Durable jobs](guide::jobs), [HTTP](guide::http), [PostgreSQL](guide::postgres)
-//! and [Redis](guide::shared_caches#redis-and-valkey) are in separate crates.
+//! and [Redis](guide::redis) are in separate crates.
 //!
 //! # Where `rt` comes from
 //!

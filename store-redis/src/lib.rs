@@ -114,6 +114,10 @@ pub use self::tls::Tls;
 struct Readme;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/components/redis.md")]
+struct RedisPage;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/components/shared_limits.md")]
 struct SharedLimits;
 

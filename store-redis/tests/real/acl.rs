@@ -55,7 +55,7 @@ async fn use_everything(on: &On, node: &mtaio_redis::RedisNode) -> Vec<String> {
 
 /// The ACL rules for the commands and categories that the guide lists.
 pub(crate) fn documented_permissions() -> String {
-    let page = include_str!("../../../docs/components/shared_limits.md");
+    let page = include_str!("../../../docs/components/redis.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("| Component | Commands"));
     let names = rows
         .take_while(|line| line.starts_with('|'))
