@@ -56,6 +56,7 @@ pages! {
     components/supervision "Supervision"
     components/shutdown "Shutdown"
 
+    #[doc = concat!("[job states]: ", include_str!("../docs/jobs/states.uri"))]
     #[cfg(not(doctest))] jobs/jobs "Jobs"
     #[cfg(not(doctest))] jobs/jobs_features "Job features"
     #[cfg(not(doctest))] jobs/jobs_schedules "Job schedules"

@@ -176,6 +176,18 @@ fn the_readme_has_the_ratios_of_benchmarks() {
 }
 
 #[test]
+fn runtimes_shows_the_runtime_trait() {
+    let declaration = |text: &str| -> Vec<String> {
+        let lines = text.lines().skip_while(|line| !line.starts_with("pub trait Runtime:"));
+        let code = lines.take_while(|line| *line != "}").filter(|line| !is_comment(line));
+        code.flat_map(str::split_whitespace).map(str::to_owned).collect()
+    };
+    let expected = declaration(&read(&root().join("runtime/src/runtime.rs")));
+    assert!(!expected.is_empty(), "runtime/src/runtime.rs should declare the trait");
+    assert_eq!(declaration(&page("runtimes")), expected, "docs/start/runtimes.md");
+}
+
+#[test]
 fn every_feature_is_in_features() {
     let page = page("features");
     for package in PACKAGES {
