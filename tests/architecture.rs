@@ -16,8 +16,9 @@ use source::{Token, exports, globs, paths, tokens};
 type Order = &'static [&'static [&'static str]];
 
 const CORE: Order = &[
+    &["causes"],
     &["retryable"],
-    &["callback", "causes", "config", "contain", "liveness"],
+    &["callback", "config", "contain", "liveness"],
     &["log", "sync", "format"],
     &["http", "time"],
     &["queue"],

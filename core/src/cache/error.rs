@@ -13,7 +13,7 @@ pub enum LoadError<E> {
     /// The load failed. All callers that waited for it share its error.
     ///
     /// The load's error can be any type, so it is not this error's `source()`. Use [`failure`](Self::failure) to get
-    /// it.
+    /// it, or `mtaio::error::FlattenErr` to pass it on as a source.
     Failed(Arc<E>),
     /// The caller's deadline passed before the load ended.
     Elapsed(Elapsed),

@@ -4,6 +4,7 @@ use std::fmt;
 use mtaio_runtime::Panic;
 
 use super::listener::ListenerId;
+use crate::causes::with_causes;
 use crate::retryable::Retryable;
 use crate::retryable::verdict::provide_verdict;
 
@@ -23,6 +24,10 @@ pub struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         let Self { listener, error, .. } = self;
         write!(f, "handler {listener} {error}")
     }
@@ -45,6 +50,10 @@ pub enum HandlerError {
 
 impl fmt::Display for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Failed(error) => write!(f, "failed: {error}"),
             Self::Panicked(panic) => write!(f, "panicked: {panic}"),

@@ -16,7 +16,10 @@ use super::stream::{ErrorWatch, Handover, OwnedStages};
 use crate::format::{clone_fields, debug_shows};
 use crate::sync::lock;
 
-/// A type-erased [`Policy`], suitable for a struct field. Returned by [`Policy::boxed`].
+/// A type-erased [`Policy`] for calls that return one type. Returned by [`Policy::boxed`].
+///
+/// Use it for a policy with a `fallback`, a `cache` or a key. For other policies, a
+/// [`DynPolicy`](super::DynPolicy) accepts calls of any type.
 ///
 /// `T` and `E` are the value and error types that calls return. `Q` is the key type, if the policy was boxed with
 /// [`Policy::boxed_for`] and is [run for](Policy::run_for) a key. Clones share the policy. Boxing costs one allocation
@@ -60,12 +63,12 @@ pub type BoxPolicy<T, E, Q = ()> = Policy<BoxStages<T, E, Q>>;
 pub type BoxRun<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// The stages of a [`BoxPolicy`].
-pub struct BoxStages<T, E, Q: ?Sized = ()>(Arc<dyn DynStages<T, E, Q>>);
+pub struct BoxStages<T, E, Q: ?Sized = ()>(Arc<dyn ErasedStages<T, E, Q>>);
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A dyn-compatible interface to a list of stages.
-trait DynStages<T, E, Q: ?Sized>: Send + Sync {
+trait ErasedStages<T, E, Q: ?Sized>: Send + Sync {
     fn call<'a>(
         &'a self,
         key: &'a Q,
@@ -92,7 +95,7 @@ type Start<'a, T, E> = dyn Fn(Attempt) -> BoxFuture<'a, Result<T, PolicyError<E>
 /// Stages that take a key at the position marked by `At`.
 struct Keyed<S, At>(S, PhantomData<fn() -> At>);
 
-impl<T, E, Q, S, At> DynStages<T, E, Q> for Keyed<S, At>
+impl<T, E, Q, S, At> ErasedStages<T, E, Q> for Keyed<S, At>
 where
     T: Send + 'static,
     E: Send + 'static,

@@ -68,6 +68,7 @@ mod breaker;
 mod builder;
 mod context;
 mod cost;
+mod dynamic;
 mod endpoints;
 mod error;
 mod fallback;
@@ -100,6 +101,7 @@ pub use self::breaker::{
 };
 pub use self::builder::Builder;
 pub use self::cost::{Cost, CostStage, KeyedCostStage, WithCost};
+pub use self::dynamic::{DynPolicy, DynStages};
 pub use self::endpoints::{
     EndpointBuilder, EndpointStats, Endpoints, EndpointsBuilder, EndpointsStats,
 };

@@ -19,7 +19,7 @@ use crate::config::ConfigError;
 ///
 /// Create one policy for each kind of call and share it, since it holds the state of its stages. Clones share limiters
 /// and breakers. The type `Policy<..>` spells out all of its stages. For a field or a parameter, call
-/// [`boxed`](Self::boxed), which returns a [`BoxPolicy<T, E>`](BoxPolicy).
+/// [`into_dyn`](Self::into_dyn), which returns a [`DynPolicy<E>`](super::DynPolicy).
 ///
 /// # Order of the stages
 ///
@@ -233,7 +233,8 @@ impl<S> Policy<S> {
         Plan::breaker_of(&self.stage)
     }
 
-    /// Erases the stage types, so that the policy is easy to store in a struct. See [`BoxPolicy`].
+    /// Erases the stage types like [`into_dyn`](Self::into_dyn), but for calls that all return a `T`, as
+    /// a `fallback` requires. See [`BoxPolicy`].
     pub fn boxed<T: Send + 'static, E: Send + 'static>(self) -> BoxPolicy<T, E>
     where
         S: Stage<T, E> + 'static,

@@ -226,7 +226,7 @@ pub(super) use decide_by_function;
 /// The stage list of an empty policy.
 ///
 /// If the compiler expects a `Policy<Bare>` or a `Policy` but finds one with stages, change the field or parameter to
-/// the [`BoxPolicy`](super::BoxPolicy) that `boxed()` returns.
+/// the [`DynPolicy`](super::DynPolicy) that `into_dyn()` returns.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bare;
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 use mtaio_runtime::JoinError;
 
 use self::verdict::{Verdict, provide_verdict, verdicts};
+use crate::causes::with_causes;
 
 /// An error that knows whether a retry of the same call may succeed.
 ///
@@ -160,6 +161,10 @@ impl RetryAfter {
 
 impl fmt::Display for RetryAfter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         self.cause.fmt(f)
     }
 }
@@ -219,6 +224,10 @@ impl GiveUp {
 
 impl fmt::Display for GiveUp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         self.0.fmt(f)
     }
 }

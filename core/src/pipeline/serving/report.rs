@@ -3,6 +3,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::source::Outcome;
+use crate::causes::with_causes;
 use crate::config::ConfigError;
 use crate::pipeline::error::PipelineError;
 use crate::pipeline::reports::report::{RunEnd, RunReport};
@@ -119,7 +120,11 @@ impl<E: fmt::Display> fmt::Display for ServeError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(error) => write!(f, "the pipeline can't serve a source: {error}"),
-            Self::Stage(error) => fmt::Display::fmt(error, f),
+            // It isn't the source, so only the message can show its causes.
+            Self::Stage(error) => write!(f, "{error:#}"),
+            Self::Source(error) if f.alternate() => {
+                write!(f, "the source failed: {}", with_causes(&**error))
+            }
             Self::Source(error) => write!(f, "the source failed: {error}"),
         }
     }

@@ -18,6 +18,9 @@ pub enum Verdict {
 impl Verdict {
     /// Returns the verdict that a [`Retryable`] error asks for. A [`retry_after`](Retryable::retry_after) of zero is
     /// ignored.
+    ///
+    /// `anyhow::Error` and `eyre::Report` aren't `Retryable`, but what they point to is, so write
+    /// `classify(|error: &anyhow::Error| Verdict::of(&**error))`.
     pub fn of<E: Retryable + ?Sized>(error: &E) -> Self {
         blame::note(error.is_service_at_fault(), || error.is_outage());
         match error.retry_after() {
