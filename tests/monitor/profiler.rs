@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::future::{pending, poll_fn, ready};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Barrier};
 use std::task::Poll;
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -276,6 +276,41 @@ fn waiting_busy_and_idle_times_are_distinguished() {
         assert_eq!((row.busy, row.idle), (nanos(605), nanos(6)));
         assert_eq!((row.longest_poll, row.longest), (nanos(500), nanos(500)));
         assert!(summary.to_string().contains("605.000ns"), "{summary}");
+    });
+}
+
+#[test]
+fn a_poll_that_is_stuck_counts_as_busy() {
+    const SECOND: Duration = Duration::from_secs(1);
+    by_hand(async |rt| {
+        let profiler = Profiler::with_runtime(&rt);
+        let row = || {
+            let row = profiler.summary().get("stuck").cloned().unwrap();
+            (row.polls, row.busy, row.idle, row.longest_poll)
+        };
+        let gate = Barrier::new(2);
+        let stuck = poll_fn(|_| {
+            gate.wait();
+            gate.wait();
+            Poll::<()>::Pending
+        });
+        let mut traced = pin!(profiler.span("stuck").trace(stuck));
+
+        for polls in 1..=2_u32 {
+            let (during, spans) = thread::scope(|scope| {
+                scope.spawn(|| poll_with(traced.as_mut(), &Wakes::new()));
+                gate.wait();
+                rt.pass(1_000_000_000);
+                let seen = (row(), profiler.spans());
+                gate.wait();
+                seen
+            });
+            let expected = (u64::from(polls), SECOND * polls, nanos(7) * (polls - 1), SECOND);
+            assert_eq!(during, expected);
+            assert_eq!(spans[0].busy, SECOND * polls);
+            assert_eq!(row(), expected, "the poll should not count again when it ends");
+            rt.pass(7);
+        }
     });
 }
 

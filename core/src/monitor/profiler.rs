@@ -6,7 +6,7 @@ use std::future::Future;
 use std::io;
 use std::num::NonZeroU64;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -27,6 +27,9 @@ use crate::sync::lock;
 ///
 /// The parent of a span is the one in which it was created, even across tasks and threads. Code in a task that was
 /// spawned within a span belongs to that span, even if the task itself is not traced.
+///
+/// A poll counts as busy time while it is still in progress, so another thread can see which future
+/// is blocking the runtime.
 ///
 /// # Examples
 ///
@@ -53,7 +56,7 @@ use crate::sync::lock;
 ///
 /// # Cost
 ///
-/// A running span takes about 250 bytes, and a finished one 120. The last 65,536 finished spans are
+/// A running span takes about 300 bytes, and a finished one 120. The last 65,536 finished spans are
 /// [kept](Self::keep_last). A poll of a traced future reads the clock twice. With a profiler that is [off](Self::off),
 /// futures are polled directly.
 ///
@@ -321,7 +324,7 @@ struct Store<R> {
 #[derive(Default)]
 struct Spans {
     begun: u64,
-    running: BTreeMap<SpanId, SpanRecord>,
+    running: BTreeMap<SpanId, (SpanRecord, Arc<PollStart>)>,
     /// The most recently finished spans.
     ended: VecDeque<SpanRecord>,
     capacity: usize,
@@ -343,6 +346,24 @@ struct Recording<R: Runtime> {
     id: SpanId,
     mark: NonZeroU64,
     logged: log::Span,
+    poll_start: Arc<PollStart>,
+}
+
+/// When a span's current poll began. It is atomic, so that a poll takes the lock only at its end.
+struct PollStart(AtomicU64);
+
+impl PollStart {
+    /// The value between polls.
+    const NONE: u64 = u64::MAX;
+
+    fn get(&self) -> Option<Instant> {
+        let nanos = self.0.load(Ordering::Relaxed);
+        (nanos != Self::NONE).then(|| Instant::from_nanos(nanos))
+    }
+
+    fn set(&self, start: Option<Instant>) {
+        self.0.store(start.map_or(Self::NONE, Instant::as_nanos), Ordering::Relaxed);
+    }
 }
 
 impl<R: Runtime> Store<R> {
@@ -362,9 +383,15 @@ impl Spans {
         self.dropped += surplus as u64;
     }
 
+    /// Returns the running spans up to `now`, including their polls in progress.
     fn running(&self, now: Instant) -> impl Iterator<Item = SpanRecord> {
-        let spans = self.running.values().cloned();
-        spans.map(move |span| SpanRecord { ended: now.max(span.begun), ..span })
+        self.running.values().map(move |(span, poll_start)| {
+            let mut span = SpanRecord { ended: now.max(span.ended), ..span.clone() };
+            if let Some(start) = poll_start.get() {
+                span.add_poll(now - start);
+            }
+            span
+        })
     }
 }
 
@@ -372,6 +399,7 @@ impl<R: Runtime> Created<R> {
     fn begin(self) -> Recording<R> {
         let Self { store, name, parent, at } = self;
         let logged = log::Span::profiled(&name);
+        let poll_start = Arc::new(PollStart(AtomicU64::new(PollStart::NONE)));
         let begun = store.rt.now();
         let mut spans = lock(&store.spans);
         spans.begun += 1;
@@ -390,9 +418,9 @@ impl<R: Runtime> Created<R> {
             busy: Duration::ZERO,
             longest_poll: Duration::ZERO,
         };
-        spans.running.insert(id, span);
+        spans.running.insert(id, (span, Arc::clone(&poll_start)));
         drop(spans);
-        Recording { store, id, mark, logged }
+        Recording { store, id, mark, logged, poll_start }
     }
 }
 
@@ -400,15 +428,16 @@ impl<R: Runtime> Recording<R> {
     /// Records a call of `f`. `is_end` decides from the result whether this was the final poll.
     fn poll<T>(&self, f: impl FnOnce() -> T, is_end: impl FnOnce(&T) -> bool) -> T {
         let begun = self.store.rt.now();
+        self.poll_start.set(Some(begun));
         let value = contain(|| {
             let _entered = self.logged.enter();
             Ambient::current().with_mark(Some(self.mark)).enter(f)
         });
         let ended = self.store.rt.now();
-        if let Some(span) = lock(&self.store.spans).running.get_mut(&self.id) {
-            span.polls += 1;
-            span.busy = span.busy.saturating_add(ended - begun);
-            span.longest_poll = span.longest_poll.max(ended - begun);
+        if let Some((span, poll_start)) = lock(&self.store.spans).running.get_mut(&self.id) {
+            // This happens under the lock, so that a reader counts the poll exactly once.
+            poll_start.set(None);
+            span.add_poll(ended - begun);
             span.ended = ended.max(span.begun);
             span.outcome = match &value {
                 Ok(value) if is_end(value) => Outcome::Completed,
@@ -424,7 +453,7 @@ impl<R: Runtime> Drop for Recording<R> {
     fn drop(&mut self) {
         let now = self.store.rt.now();
         let spans = &mut *lock(&self.store.spans);
-        let Some(mut span) = spans.running.remove(&self.id) else { return };
+        let Some((mut span, _)) = spans.running.remove(&self.id) else { return };
         if span.outcome == Outcome::Running {
             // The span of a dropped future ends now, not at its last poll.
             (span.outcome, span.ended) = (Outcome::Dropped, now.max(span.begun));

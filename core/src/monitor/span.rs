@@ -46,7 +46,7 @@ pub struct SpanRecord {
     pub ended: Instant,
     /// How the span ended.
     pub outcome: Outcome,
-    /// The number of polls.
+    /// The number of polls, including one in progress.
     pub polls: u64,
     /// The total time of the polls.
     pub busy: Duration,
@@ -63,6 +63,12 @@ impl SpanRecord {
     /// Returns the time between polls, when the span waited.
     pub fn idle(&self) -> Duration {
         self.took().saturating_sub(self.busy)
+    }
+
+    pub(super) fn add_poll(&mut self, took: Duration) {
+        self.polls += 1;
+        self.busy = self.busy.saturating_add(took);
+        self.longest_poll = self.longest_poll.max(took);
     }
 }
 
