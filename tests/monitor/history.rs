@@ -1,6 +1,10 @@
 //! The history of a monitor.
 
-use mtaio::monitor::Registry;
+use std::sync::Arc;
+
+use mtaio::keyed::PerKey;
+use mtaio::monitor::{Monitor, Page, Registry, Rule, Signal};
+use mtaio::policy::CircuitBreaker;
 use mtaio::{Runtime, RuntimeExt};
 
 use crate::common::grows_with_the_work;
@@ -15,7 +19,7 @@ fn the_history_is_bounded() {
         monitor.start();
         rt.sleep(SECOND / 2).await;
         let begun = rt.now() - SECOND / 2;
-        // Three series for two places. When `b` ends, its place is free once its values are dropped.
+        // Three series for two places. When `b` ends, `c` takes its place.
         for (look, of) in
             [&["a", "b", "c"][..], &["a", "b", "c"], &["a", "c"], &["a", "c"]].iter().enumerate()
         {
@@ -34,11 +38,11 @@ fn the_history_is_bounded() {
         };
         assert_eq!(
             (values("a"), values("b"), values("c")),
-            (vec![1.0, 2.0, 3.0], vec![1.0], vec![])
+            (vec![1.0, 2.0, 3.0], vec![], vec![2.0, 3.0])
         );
-        assert_eq!((monitor.stats().series, monitor.stats().refused), (2, 4));
+        assert_eq!((monitor.stats().series, monitor.stats().refused), (2, 2));
         rt.sleep(SECOND * 2).await;
-        assert_eq!((values("b"), values("c")), (vec![], vec![3.0]));
+        assert_eq!((values("b"), values("c")), (vec![], vec![3.0; 3]));
         assert_eq!(monitor.stats().series, 2);
 
         let between = |from: u32, to: u32| -> Vec<f64> {
@@ -55,6 +59,90 @@ fn the_history_is_bounded() {
         assert_eq!(monitor.history("level", ..begun), []);
         assert_eq!(monitor.history("unknown", ..), []);
         monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn keys_that_came_and_went_do_not_silence_a_new_label() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let errors = registry.counters("errors_total", "Errors.", ["status"]).unwrap();
+        let breakers = PerKey::builder(&rt).build(|rt, _| CircuitBreaker::builder(rt).build());
+        let breakers: PerKey<String, _> = breakers.unwrap();
+        registry.watch_per_key("hosts", &breakers, CircuitBreaker::stats).unwrap();
+        let rule = Rule::above("errors", Signal::increase("errors_total", SECOND * 60), 100.0);
+        let builder = Monitor::builder(&rt).registry(&registry).without_system();
+        let monitor = builder.interval(SECOND * 30).rule(rule).start().unwrap();
+        let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
+
+        for host in 0..550 {
+            breakers.get(&format!("host-{host}"));
+            rt.sleep(SECOND * 6).await;
+        }
+        assert_eq!(monitor.stats().series, 5_000, "the history should be full");
+
+        errors.with(["500"]).add(3_000);
+        rt.sleep(SECOND * 31).await;
+        assert_eq!(monitor.firing().iter().map(|it| it.value).collect::<Vec<_>>(), [3_000.0]);
+        assert_eq!((monitor.stats().episodes, monitor.stats().refused), (1, 0));
+        assert!(page.problems().is_empty());
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn only_as_many_ended_series_are_dropped_as_needed_and_the_longest_gone_first() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
+        let monitor = monitor(&rt, &registry).keep(10, 3).start().unwrap();
+        rt.sleep(SECOND / 2).await;
+
+        // The new series sorts first, so it is read before it is known that `d` is still there.
+        for reading in [&["b", "c", "d"][..], &["b", "d"], &["a", "d"]] {
+            for of in ["b", "c", "d"] {
+                levels.remove([of]);
+            }
+            for of in reading {
+                levels.with([of]).set(0.0);
+            }
+            rt.sleep(SECOND).await;
+        }
+        let series = monitor.history("level", ..);
+        let kept = series.iter().map(|it| (it.labels.get("of").unwrap(), it.points.len()));
+        assert_eq!(kept.collect::<Vec<_>>(), [("a", 1), ("b", 2), ("d", 3)]);
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn live_series_that_do_not_fit_are_one_problem() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
+        let monitor = Arc::new(monitor(&rt, &registry).keep(10, 2).start().unwrap());
+        let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
+        let problems = async || {
+            rt.sleep(SECOND * 2).await;
+            page.problems().iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+
+        ["a", "b", "c"].into_iter().for_each(|of| levels.with([of]).set(0.0));
+        let full = "monitor has no room for the history of all series: \
+            rules on rates ignore 1 of them, so raise `keep`";
+        assert_eq!(problems().await, [full]);
+        levels.remove(["a"]);
+        assert_eq!(problems().await, [""; 0]);
+
+        let weak = Arc::downgrade(&monitor);
+        let id = registry.watch("main", move || weak.upgrade().map(|it| it.stats())).unwrap();
+        assert_eq!(problems().await.len(), 1, "a watched monitor should not be listed twice");
+        registry.unregister(id);
+
+        levels.with(["a"]).set(0.0);
+        assert_eq!(problems().await, [full]);
+        drop(monitor);
+        assert_eq!(problems().await, [""; 0]);
     });
 }
 

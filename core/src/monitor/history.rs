@@ -1,11 +1,14 @@
 //! The recent values of each time series, in bounded memory.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use mtaio_runtime::Instant;
 
+use super::alert::Severity;
+use super::problem::Problem;
 use super::snapshot::{Labels, Sample, Snapshot, Value};
 
 /// The values of one time series, from [`Monitor::history`](super::Monitor::history).
@@ -39,6 +42,8 @@ pub(super) struct History {
     pub(super) series: BTreeMap<Arc<str>, BTreeMap<Labels, Values>>,
     /// The number of values that were dropped because there were too many series.
     pub(super) refused: u64,
+    /// The number of series of the latest reading that didn't fit.
+    pub(super) left_out: usize,
 }
 
 /// The values of a series, from its first reading to the monitor's latest one.
@@ -84,7 +89,6 @@ pub(super) fn number_of(value: &Value, part: &str) -> Option<f64> {
 impl History {
     /// Adds a reading, which must not be older than the previous one.
     pub(super) fn push(&mut self, at: Instant, metrics: &Snapshot, previous: Option<&Snapshot>) {
-        let mut free = self.max_series - self.len();
         for values in self.series.values_mut().flat_map(BTreeMap::values_mut) {
             if values.len() == values.capacity() {
                 // Double the capacity, but not beyond the retention limit.
@@ -92,29 +96,39 @@ impl History {
             }
             values.push_back(MISSING);
         }
+
+        let readings = self.times.len() + 1;
+        let record = |values: &mut Values, family, sample, value| {
+            values.pop_back();
+            let has_appeared = values.back().is_none_or(|before| is_missing(*before));
+            values.push_back(value);
+            if has_appeared && previous.is_some_and(|it| it.predates(family, sample)) {
+                imply_zeros(values, readings);
+            }
+        };
+
+        // New series come last, because only then is it clear which of the others have ended.
+        let mut new = Vec::new();
         for (family, part) in metrics.families.iter().flat_map(|it| PARTS.map(|part| (it, part))) {
-            let series = self.series.entry(format!("{}{part}", family.name).into()).or_default();
+            let name = Arc::<str>::from(format!("{}{part}", family.name));
+            let series = self.series.entry(Arc::clone(&name)).or_default();
             for sample @ Sample { labels, value, .. } in &family.samples {
                 let Some(value) = number_of(value, part) else { continue };
-                let values = match series.get_mut(labels) {
-                    Some(values) => values,
-                    None if free > 0 => {
-                        free -= 1;
-                        series.entry(labels.clone()).or_insert_with(|| [MISSING].into())
-                    }
-                    None => {
-                        self.refused += 1;
-                        continue;
-                    }
-                };
-                values.pop_back();
-                let has_appeared = values.back().is_none_or(|before| is_missing(*before));
-                values.push_back(value);
-                if has_appeared && previous.is_some_and(|it| it.predates(family, sample)) {
-                    imply_zeros(values, self.times.len() + 1);
+                match series.get_mut(labels) {
+                    Some(values) => record(values, family, sample, value),
+                    None => new.push((Arc::clone(&name), family, sample, value)),
                 }
             }
         }
+
+        let room = self.make_room(new.len());
+        self.left_out = new.len().saturating_sub(room);
+        self.refused += self.left_out as u64;
+        for (name, family, sample, value) in new.into_iter().take(room) {
+            let series = self.series.entry(name).or_default();
+            record(series.entry(sample.labels.clone()).or_default(), family, sample, value);
+        }
+
         self.times.push_back(at);
         if self.times.len() > self.max_points {
             self.times.pop_front();
@@ -126,6 +140,46 @@ impl History {
             });
             !series.is_empty()
         });
+    }
+
+    /// Drops series that are missing from the latest reading, longest gone first, until `wanted`
+    /// new ones fit. Returns how many fit.
+    fn make_room(&mut self, wanted: usize) -> usize {
+        let free = self.max_series - self.len();
+        if free >= wanted {
+            return free;
+        }
+
+        let mut ended = Vec::new();
+        for (name, series) in &self.series {
+            for (labels, values) in series {
+                let gap = values.iter().rev().take_while(|value| is_missing(**value)).count();
+                if gap > 0 {
+                    ended.push((Reverse(gap), Arc::clone(name), labels.clone()));
+                }
+            }
+        }
+        ended.sort_unstable();
+        ended.truncate(wanted - free);
+
+        for (_, name, labels) in &ended {
+            if let Some(series) = self.series.get_mut(name) {
+                series.remove(labels);
+            }
+        }
+        free + ended.len()
+    }
+
+    /// Returns the problem to list while live series don't fit.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        let count = Some(self.left_out).filter(|count| *count > 0)?;
+        let detail = format!("rules on rates ignore {count} of them, so raise `keep`");
+        Some(Problem {
+            labels: Labels::of([("name".into(), "monitor".into())]),
+            metric: "mtaio_monitor_refused_total".into(),
+            ..Problem::new(Severity::Warning, "has no room for the history of all series")
+                .detail(detail)
+        })
     }
 
     /// The series of a metric. Each one's last value is from the latest reading.

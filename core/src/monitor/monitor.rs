@@ -36,7 +36,8 @@ use crate::time::{MissedTick, interval};
 /// [`shutdown`](Self::shutdown) first. See `mtaio::guide::monitoring#alerts` for an example.
 ///
 /// The history takes 8 bytes per value. With the [defaults](MonitorBuilder::keep), it covers an hour and takes at most
-/// 14 MB. Values of series beyond the limit are dropped and counted.
+/// 14 MB. When it is full, series that have ended make room for new ones. If live series still don't fit, their values
+/// are dropped and counted, and the [live page](super::Page::monitor) lists a problem.
 ///
 /// Readings run on a blocking thread, because they read files and call collectors. A reading that takes longer than the
 /// interval delays the next one. A separate task emits the alerts one at a time, so a slow handler delays later alerts
@@ -439,6 +440,7 @@ impl<R: Runtime> Shared<R> {
             // This fails if the runtime has shut down, in which case there is no next tick either.
             let _ = self.rt.unblock(move || shared.take_reading()).await;
         }
+        lock(&self.tracker).own = None;
     }
 
     /// Reads the system and the registry, and evaluates the rules. It may block.
@@ -466,10 +468,12 @@ impl<R: Runtime> Shared<R> {
         history.push(at, metrics, before.as_ref().map(|before| &before.metrics));
         let context = Context { at, metrics, history, interval: self.interval };
         let alerts = evaluator.evaluate(&context, wall_clock);
+        let problem = history.problem();
         state.counts.looks += 1;
         let before = state.current.replace(Arc::clone(&reading));
         drop(state);
         drop(before);
+        lock(&self.tracker).own = problem;
         alerts.into_iter().for_each(|alert| self.raise(alert));
     }
 

@@ -20,6 +20,8 @@ pub(super) struct Tracker {
     known: HashMap<Id, Known, RandomKeys>,
     /// The result of the last reading.
     found: [Vec<Problem>; 2],
+    /// A problem of the monitor itself, which is listed even if nobody watches the monitor.
+    pub(super) own: Option<Problem>,
 }
 
 /// The metric, the labels and the text of a problem.
@@ -61,7 +63,13 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 impl Tracker {
     pub(super) fn new(created: Instant) -> Self {
-        Self { created, last: None, known: HashMap::default(), found: [Vec::new(), Vec::new()] }
+        Self {
+            created,
+            last: None,
+            known: HashMap::default(),
+            found: [Vec::new(), Vec::new()],
+            own: None,
+        }
     }
 
     /// Processes a reading that lasted from `began` until `now`. Returns the active problems, most urgent first, and
@@ -79,7 +87,9 @@ impl Tracker {
         let mut present = Vec::new();
         let mut past = Vec::new();
         let before = self.last.unwrap_or(self.created);
-        for (id, mut problem) in add_up(reported) {
+        // A monitor that is watched reports the problem itself.
+        let own = self.own.iter().filter(|own| reported.iter().all(|it| it.text != own.text));
+        for (id, mut problem) in add_up(reported.iter().chain(own)) {
             let is_first = self.last.is_none();
             let new = || Known::new(problem.measure, now, is_first);
             let known = self.known.entry(id).or_insert_with(new);
@@ -104,7 +114,7 @@ impl Tracker {
 }
 
 /// Merges duplicate problems by summing their values, since several components can have the same name.
-fn add_up(reported: &[Problem]) -> Vec<(Id, Problem)> {
+fn add_up<'a>(reported: impl Iterator<Item = &'a Problem>) -> Vec<(Id, Problem)> {
     let mut sums = Vec::<(Id, Problem)>::new();
     let mut places = HashMap::with_hasher(RandomKeys::default());
     for problem in reported {
