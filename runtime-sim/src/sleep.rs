@@ -43,6 +43,10 @@ impl Sleep for SimSleep {
         this.shared.move_timer(deadline, &mut this.key);
         this.deadline = deadline;
     }
+
+    fn is_orphaned(&self) -> bool {
+        self.shared.has_ended() || self.process.as_ref().is_some_and(|process| process.has_ended())
+    }
 }
 
 impl Future for SimSleep {

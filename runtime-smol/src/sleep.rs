@@ -57,6 +57,11 @@ impl Sleep for SmolSleep {
         self.deadline.set(deadline);
         self.wait_until(deadline);
     }
+
+    #[inline]
+    fn is_orphaned(&self) -> bool {
+        self.executor.is_gone()
+    }
 }
 
 impl Future for SmolSleep {

@@ -117,6 +117,10 @@ impl Sleep for CurrentSleep {
             timer.reset(deadline);
         }
     }
+
+    fn is_orphaned(&self) -> bool {
+        self.timer.as_ref().is_some_and(Sleep::is_orphaned)
+    }
 }
 
 impl Future for CurrentSleep {

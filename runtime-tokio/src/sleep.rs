@@ -41,6 +41,11 @@ impl Sleep for TokioSleep {
             timer.reset(Tokio::to_native(deadline));
         }
     }
+
+    #[inline]
+    fn is_orphaned(&self) -> bool {
+        self.timer.is_none()
+    }
 }
 
 impl Future for TokioSleep {

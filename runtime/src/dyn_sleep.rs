@@ -43,7 +43,7 @@ use crate::{Coop, DynRuntime, Instant, Runtime, Sleep};
 #[doc(alias = "timer")]
 #[must_use = "a sleep does nothing unless it is polled"]
 pub struct DynSleep {
-    /// Never locked: the mutex only makes the timer `Sync`.
+    /// The mutex only makes the timer `Sync`.
     timer: Mutex<Pin<Box<dyn Sleep>>>,
     deadline: Instant,
     has_completed: bool,
@@ -117,6 +117,10 @@ impl Future for DynSleep {
 impl Sleep for DynSleep {
     fn reset(self: Pin<&mut Self>, deadline: Instant) {
         Self::reset(self.get_mut(), deadline);
+    }
+
+    fn is_orphaned(&self) -> bool {
+        self.timer.lock().unwrap_or_else(PoisonError::into_inner).is_orphaned()
     }
 }
 

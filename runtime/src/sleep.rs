@@ -29,10 +29,23 @@ pub trait Sleep: Future<Output = ()> + Send + 'static {
     /// Poll the sleep again after moving the deadline to an earlier time, or the task may be woken
     /// only at the old deadline. For a later deadline no poll is needed.
     fn reset(self: Pin<&mut Self>, deadline: Instant);
+
+    /// Returns whether the timer will never fire because its runtime has shut down. Ask after a poll
+    /// that returned `Pending`. Default: `false`, for an adapter that can't tell.
+    ///
+    /// Policies use this to log a warning. They ask on every wait, so it must be cheap.
+    #[inline]
+    fn is_orphaned(&self) -> bool {
+        false
+    }
 }
 
 impl<S: Sleep + ?Sized> Sleep for Pin<Box<S>> {
     fn reset(self: Pin<&mut Self>, deadline: Instant) {
         self.get_mut().as_mut().reset(deadline);
+    }
+
+    fn is_orphaned(&self) -> bool {
+        (**self).is_orphaned()
     }
 }

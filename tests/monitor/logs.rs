@@ -29,6 +29,7 @@ use tracing::{Event, Metadata, Subscriber};
 use crate::common::ms;
 use crate::subscriber::set_subscriber;
 
+mod orphaned;
 mod unobserved;
 
 /// Keeps each event as a line: its level, the spans around it, its message and its fields.

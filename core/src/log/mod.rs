@@ -91,6 +91,8 @@ events! {
         debug!(target: "mtaio::policy", "a limiter or circuit breaker rejected a call");
     fn timed_out(limit: Duration) =>
         debug!(target: "mtaio::policy", ?limit, "error.type" = "timeout", "a call timed out");
+    fn timeout_orphaned() =>
+        warn!(target: "mtaio::policy", "a timeout can't fire because its runtime has shut down");
 
     fn load_shared() => debug!(target: "mtaio::cache", "a caller shared the load of another one");
     // No caller sees the error of a background refresh, so it is logged as a warning.

@@ -15,6 +15,7 @@ use super::timeout::{DeadlineStage, TimeoutStage};
 use crate::config::ConfigError;
 use crate::format::debug_shows;
 use crate::limit::Limiter;
+use crate::time::OrphanWarning;
 
 /// Builds a [`Policy`]. Add the stages from the outermost to the innermost, in the
 /// [order](Policy#order-of-the-stages) that `Policy` explains.
@@ -25,6 +26,8 @@ pub struct Builder<S = Bare, R = DynRuntime, L = ()> {
     pub(super) listener: L,
     /// The retry stage's budget, if there is one.
     pub(super) budget: Option<RetryBudget>,
+    /// Shared by all of the policy's timeouts.
+    pub(super) warning: OrphanWarning,
 }
 
 /// A builder with one more stage.
@@ -36,7 +39,7 @@ impl<R: Runtime> Builder<Bare, R> {
     /// When a breaker opens or closes, only [its own listener](super::BreakerConfig::listener) is called,
     /// since several policies may share the breaker.
     pub fn listener<L: Listener + Clone>(self, listener: L) -> Builder<Bare, R, L> {
-        Builder { stage: Bare, rt: self.rt, listener, budget: None }
+        Builder { stage: Bare, rt: self.rt, listener, budget: None, warning: self.warning }
     }
 }
 
@@ -49,7 +52,7 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// Limits the total time for all attempts, including backoff and waits for limiters. The called function inherits
     /// the [`Deadline`](crate::time::Deadline).
     pub fn deadline(self, limit: Duration) -> With<S, DeadlineStage<R, L>, R, L> {
-        let stage = DeadlineStage::new(&self.rt, limit, &self.listener);
+        let stage = DeadlineStage::new(&self.rt, limit, &self.listener, &self.warning);
         self.stage(stage)
     }
 
@@ -141,14 +144,14 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
 
     /// Limits how long the inner stages may take. Inside a retry, this is a per-attempt timeout.
     pub fn timeout(self, limit: Duration) -> With<S, TimeoutStage<R, L>, R, L> {
-        let stage = TimeoutStage::new(&self.rt, limit, &self.listener);
+        let stage = TimeoutStage::new(&self.rt, limit, &self.listener, &self.warning);
         self.stage(stage)
     }
 
     /// Adds a [`Stage`](super::Stage) of your own.
     pub fn stage<I>(self, stage: I) -> With<S, I, R, L> {
-        let Self { stage: outer, rt, listener, budget } = self;
-        Builder { stage: Around { outer, inner: stage }, rt, listener, budget }
+        let Self { stage: outer, rt, listener, budget, warning } = self;
+        Builder { stage: Around { outer, inner: stage }, rt, listener, budget, warning }
     }
 }
 

@@ -14,6 +14,7 @@ use super::settings::PolicySettings;
 use super::stage::{Around, Attempt, Bare, Next, Stage, Stageable};
 use crate::callback::Callback;
 use crate::config::ConfigError;
+use crate::time::OrphanWarning;
 
 /// A resilience pipeline: runs a call inside stages such as a retry, a circuit breaker and a timeout.
 ///
@@ -55,7 +56,8 @@ use crate::config::ConfigError;
 ///
 /// A policy uses the timers of its runtime. Once that runtime has shut down, a retry gives up with
 /// [`GaveUp::RuntimeGone`](super::GaveUp::RuntimeGone) instead of backing off, and timeouts and hedges never fire.
-/// Watch out for this if several `#[tokio::test]` functions share a policy in a `static`.
+/// The first timeout that has to wait logs a warning. Watch out for this if several
+/// `#[tokio::test]` functions share a policy in a `static`.
 ///
 /// The [module](super) has an example.
 #[doc(alias = "resilience pipeline")]
@@ -82,7 +84,8 @@ impl Policy {
 
     /// Like [`builder`](Self::builder), but the stages keep the runtime's concrete type, so timers are not boxed.
     pub fn with_runtime<R: Runtime>(rt: &R) -> Builder<Bare, R> {
-        Builder { stage: Bare, rt: rt.clone(), listener: (), budget: None }
+        let warning = OrphanWarning::default();
+        Builder { stage: Bare, rt: rt.clone(), listener: (), budget: None, warning }
     }
 }
 

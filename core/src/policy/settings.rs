@@ -25,7 +25,7 @@ use crate::config::ConfigError;
 use crate::format::data::{Value, sections, serde_by_setting, values};
 use crate::format::{Refusal, clone_fields, debug_shows};
 use crate::sync::lock;
-use crate::time::{Backoff, Jitter};
+use crate::time::{Backoff, Jitter, OrphanWarning};
 
 /// The settings of a whole [`Policy`](super::Policy), as plain data. The defaults suit calls to a remote
 /// service.
@@ -212,6 +212,7 @@ struct Parts<R: Runtime, C, L, I> {
     rt: R,
     classify: C,
     listener: L,
+    warning: OrphanWarning,
     budget: RetryBudget,
     breaker: CircuitBreaker<R>,
     inner: Arc<I>,
@@ -301,12 +302,14 @@ impl<S, R: Runtime, L: Listener + Clone + 'static> Builder<S, R, L> {
         let breaker = breaker.listener(self.listener.clone());
         let rt = self.rt.clone();
         let listener = self.listener.clone();
-        let inner = add(Builder { stage: Inner, rt, listener, budget: None });
+        let warning = self.warning.clone();
+        let inner = add(Builder { stage: Inner, rt, listener, budget: None, warning });
         let parts = Parts {
             inner: Arc::new(inner.stage),
             rt: self.rt.clone(),
             classify,
             listener: self.listener.clone(),
+            warning: self.warning.clone(),
             budget: RetryBudgetBuilder(settings.budget.unwrap_or_default()).build()?,
             breaker: CircuitBreaker::with_runtime(&self.rt, breaker)?,
         };
@@ -317,15 +320,16 @@ impl<S, R: Runtime, L: Listener + Clone + 'static> Builder<S, R, L> {
 
 impl<R: Runtime, C: Clone, L: Listener + Clone, I> Parts<R, C, L, I> {
     fn stages(&self, settings: &PolicySettings) -> Result<Arc<Stages<R, C, L, I>>, ConfigError> {
-        let Self { rt, classify, listener, budget, breaker, inner } = self;
+        let Self { rt, classify, listener, warning, budget, breaker, inner } = self;
         let budget = settings.budget.map(|_| budget);
         let (retry, hedge) = settings.repeats(classify.clone(), budget)?;
-        let deadline = settings.deadline.map(|time| DeadlineStage::new(rt, time, listener));
+        let deadline =
+            settings.deadline.map(|time| DeadlineStage::new(rt, time, listener, warning));
         let retry = retry.map(|retry| RetryStage::new(rt, retry, listener.clone()));
         let hedge = hedge.map(|hedge| HedgeStage { rt: rt.clone(), hedge });
         let breaker =
             settings.breaker.map(|_| BreakerStage::new(breaker, IsOutage(classify.clone()), ()));
-        let timeout = settings.timeout.map(|time| TimeoutStage::new(rt, time, listener));
+        let timeout = settings.timeout.map(|time| TimeoutStage::new(rt, time, listener, warning));
         let attempt = Around { outer: Arc::clone(inner), inner: timeout };
         let inner = Around { outer: breaker, inner: attempt };
         let inner = Around { outer: retry, inner: Around { outer: hedge, inner } };

@@ -9,7 +9,7 @@ use super::listener::{Listener, PolicyEvent, notify};
 use super::plan::Plan;
 use super::progress::{Observed, Progress};
 use super::stage::{Attempt, Next, Once, Stage, Stageable};
-use crate::time::{Deadline, Elapsed, timeout};
+use crate::time::{Deadline, Elapsed, OrphanWarning, timeout_with_warning};
 
 /// The stage added by [`Builder::timeout`](super::Builder::timeout).
 #[derive(Clone, Debug)]
@@ -17,14 +17,15 @@ pub struct TimeoutStage<R = DynRuntime, L = (), const IS_DEADLINE: bool = false>
     rt: R,
     limit: Duration,
     listener: L,
+    warning: OrphanWarning,
 }
 
 /// The stage added by [`Builder::deadline`](super::Builder::deadline).
 pub type DeadlineStage<R = DynRuntime, L = ()> = TimeoutStage<R, L, true>;
 
 impl<R: Runtime, L: Clone, const D: bool> TimeoutStage<R, L, D> {
-    pub(super) fn new(rt: &R, limit: Duration, listener: &L) -> Self {
-        Self { rt: rt.clone(), limit, listener: listener.clone() }
+    pub(super) fn new(rt: &R, limit: Duration, listener: &L, warning: &OrphanWarning) -> Self {
+        Self { rt: rt.clone(), limit, listener: listener.clone(), warning: warning.clone() }
     }
 }
 
@@ -41,7 +42,8 @@ impl<T, E, R: Runtime, L: Listener> Stage<T, E> for TimeoutStage<R, L> {
     async fn call<N: Next<T, E>>(&self, attempt: Attempt, next: N) -> Result<T, PolicyError<E>> {
         let mut progress = Progress::default();
         let inner = Observed::new(next.call(attempt), &mut progress);
-        let result = timeout(&self.rt, self.limit, inner).await;
+        let result =
+            timeout_with_warning(&self.rt, Some(self.limit), inner, Some(&self.warning)).await;
         result.unwrap_or_else(|elapsed| Err(timed_out(&self.listener, elapsed, progress)))
     }
 }
@@ -52,7 +54,7 @@ impl<T, E, R: Runtime, L: Listener> Stage<T, E> for DeadlineStage<R, L> {
         let mut progress = Progress::default();
         let inner = Observed::new(next.call(attempt), &mut progress);
         let deadline = Deadline::after(&self.rt, self.limit);
-        let result = deadline.run(&self.rt, inner).await;
+        let result = deadline.run_with_warning(&self.rt, inner, &self.warning).await;
         result.unwrap_or_else(|elapsed| Err(timed_out(&self.listener, elapsed, progress)))
     }
 }

@@ -8,7 +8,8 @@ use mtaio_runtime::{Ambient, Instant, Runtime};
 use pin_project_lite::pin_project;
 
 use super::error::Elapsed;
-use super::timeout::{Timeout, timeout};
+use super::orphan::OrphanWarning;
+use super::timeout::{Timeout, timeout_with_warning};
 
 /// The instant by which a piece of work, such as a request, must finish.
 ///
@@ -122,7 +123,17 @@ impl Deadline {
         R: Runtime,
         F: Future,
     {
-        WithDeadline::new(rt, Some(*self), future)
+        WithDeadline::new(rt, Some(*self), future, None)
+    }
+
+    /// Like [`run`](Self::run), but logs `warning` if it has to wait after the runtime has shut down.
+    pub(crate) fn run_with_warning<'a, R: Runtime, F: Future>(
+        self,
+        rt: &'a R,
+        future: F,
+        warning: &'a OrphanWarning,
+    ) -> WithDeadline<'a, F, R> {
+        WithDeadline::new(rt, Some(self), future, Some(warning))
     }
 }
 
@@ -159,7 +170,7 @@ where
     R: Runtime,
     F: Future,
 {
-    WithDeadline::new(rt, None, future)
+    WithDeadline::new(rt, None, future, None)
 }
 
 pin_project! {
@@ -174,11 +185,11 @@ pin_project! {
 }
 
 impl<'a, F, R: Runtime> WithDeadline<'a, F, R> {
-    fn new(rt: &'a R, own: Option<Deadline>, future: F) -> Self
+    fn new(rt: &'a R, own: Option<Deadline>, future: F, warning: Option<&'a OrphanWarning>) -> Self
     where
         F: Future,
     {
-        let mut timeout = timeout(rt, None, OptionFuture::from(Some(future)));
+        let mut timeout = timeout_with_warning(rt, None, OptionFuture::from(Some(future)), warning);
         timeout.began = own.and_then(|own| own.made);
         Self { timeout, own }
     }

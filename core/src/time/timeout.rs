@@ -11,6 +11,7 @@ use pin_project_lite::pin_project;
 
 use super::deadline::Deadline;
 use super::error::{Elapsed, WaitLimit};
+use super::orphan::OrphanWarning;
 use super::timer::Timer;
 use crate::config::{ConfigError, check_period};
 use crate::format::debug_shows;
@@ -51,10 +52,20 @@ where
     R: Runtime,
     F: Future,
 {
+    timeout_with_warning(rt, limit.into(), future, None)
+}
+
+/// Like [`timeout`], but logs `warning` if it has to wait after the runtime has shut down.
+#[inline]
+pub(crate) const fn timeout_with_warning<'a, R: Runtime, F>(
+    rt: &'a R,
+    limit: Option<Duration>,
+    future: F,
+    warning: Option<&'a OrphanWarning>,
+) -> Timeout<'a, F, R> {
     let timer = Timer::new();
     let coop = Coop::new();
-    let limit = limit.into();
-    Timeout { future, timer, began: None, limit, rt: Cow::Borrowed(rt), coop }
+    Timeout { future, timer, began: None, limit, rt: Cow::Borrowed(rt), coop, warning }
 }
 
 pin_project! {
@@ -72,14 +83,23 @@ pin_project! {
         // Borrowed, because cloning a runtime costs half as much as making a timer.
         rt: Cow<'a, R>,
         coop: Coop,
+        warning: Option<&'a OrphanWarning>,
     }
 }
 
 impl<'a, F, R: Runtime> Timeout<'a, F, R> {
     /// Returns the same future with its own runtime handle, so that it can be returned or spawned.
     pub fn into_owned(self) -> Timeout<'static, F, R> {
-        let Self { future, timer, began, limit, rt, coop } = self;
-        Timeout { future, timer, began, limit, rt: Cow::Owned(rt.into_owned()), coop }
+        let Self { future, timer, began, limit, rt, coop, .. } = self;
+        Timeout {
+            future,
+            timer,
+            began,
+            limit,
+            rt: Cow::Owned(rt.into_owned()),
+            coop,
+            warning: None,
+        }
     }
 
     /// Replaces the limit. Must be called before the first poll.
@@ -93,7 +113,7 @@ impl<F: Future, R: Runtime> Future for Timeout<'_, F, R> {
 
     #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.project();
+        let mut this = self.project();
         if let Poll::Ready(output) = this.future.poll(cx) {
             return Poll::Ready(Ok(output));
         }
@@ -104,7 +124,13 @@ impl<F: Future, R: Runtime> Future for Timeout<'_, F, R> {
         let began = *this.began.get_or_insert_with(|| rt.now());
         // Recomputed on each poll, because the deadline changes if the future moves to another task.
         let limit = WaitLimit::new(began, *this.limit);
-        ready!(this.timer.poll_until(cx, rt, limit.at.unwrap_or(Instant::MAX)));
+        if this.timer.as_mut().poll_until(cx, rt, limit.at.unwrap_or(Instant::MAX)).is_pending() {
+            if let Some(warning) = this.warning {
+                warning.check(&this.timer);
+            }
+            return Poll::Pending;
+        }
+
         // After the deadline every wait ends immediately, so a loop of them would never yield.
         ready!(this.coop.poll_proceed(cx));
         Poll::Ready(Err(limit.elapsed(rt.now())))

@@ -18,6 +18,11 @@ impl<T: Sleep> Timer<T> {
         Self { sleep: None, set_to: None }
     }
 
+    /// Returns whether the last poll found that the runtime has shut down.
+    pub(super) fn is_orphaned(&self) -> bool {
+        self.sleep.as_ref().is_some_and(Sleep::is_orphaned)
+    }
+
     /// Polls the timer, first setting it to fire at `due` if necessary.
     pub(crate) fn poll_until<R: Runtime<Sleep = T>>(
         self: Pin<&mut Self>,

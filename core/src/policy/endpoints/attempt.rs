@@ -25,7 +25,7 @@ use crate::policy::retry::Verdict;
 use crate::policy::stage::{Attempt, Next, Stage};
 use crate::policy::stream::Handover;
 use crate::retryable::{blame, stall};
-use crate::time::{Elapsed, timeout};
+use crate::time::{Elapsed, timeout_with_warning};
 
 /// The user's function and its endpoints, inside all stages of the policy.
 pub(super) struct Attempts<'a, V, S, U, F> {
@@ -68,7 +68,12 @@ where
             });
             let call = Observed::new(call, &mut sending.progress);
             let result = match route.list.settings.timeout {
-                Some(limit) => timeout(&route.list.rt, limit, call).await.unwrap_or_else(timed_out),
+                Some(limit) => {
+                    let warning = Some(&route.list.warning);
+                    timeout_with_warning(&route.list.rt, Some(limit), call, warning)
+                        .await
+                        .unwrap_or_else(timed_out)
+                }
                 None => call.await,
             };
             if let (Ok(_), Some(handover)) = (&result, stage.handover()) {

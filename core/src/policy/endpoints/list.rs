@@ -11,6 +11,7 @@ use super::health::{Health, Settings};
 use super::limits::EndpointBuilder;
 use crate::config::{ConfigError, check};
 use crate::sync::{Signal, lock};
+use crate::time::OrphanWarning;
 
 pub(super) type Configure<V> =
     dyn Fn(&V, EndpointBuilder) -> Result<EndpointBuilder, ConfigError> + Send + Sync;
@@ -20,6 +21,7 @@ pub(super) struct List<V> {
     pub(super) rt: DynRuntime,
     pub(super) order: Order,
     pub(super) settings: Settings,
+    pub(super) warning: OrphanWarning,
     configure: Box<Configure<V>>,
     /// Never empty once the endpoints are built.
     members: Mutex<Arc<[Member<V>]>>,
@@ -41,7 +43,17 @@ impl<V> List<V> {
         configure: Box<Configure<V>>,
     ) -> Self {
         let (members, next_id) = Default::default();
-        Self { rt, order, settings, configure, members, next_id, replacements: Signal::new() }
+        let warning = OrphanWarning::default();
+        Self {
+            rt,
+            order,
+            settings,
+            warning,
+            configure,
+            members,
+            next_id,
+            replacements: Signal::new(),
+        }
     }
 
     pub(super) fn members(&self) -> Arc<[Member<V>]> {

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker, ready};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
@@ -16,7 +16,7 @@ use crate::policy::error::PolicyError;
 use crate::policy::listener::{Listener, PolicyEvent, notify};
 use crate::policy::plan::Plan;
 use crate::policy::stage::{Around, Attempt, Next, Once, Stage, Stageable};
-use crate::time::{Elapsed, Timer, WaitLimit};
+use crate::time::{Elapsed, OrphanWarning, Timer, WaitLimit};
 
 impl<S, R: Runtime, L: Listener + Clone + 'static> Builder<S, R, L> {
     /// Limits how long a stream from [`run_stream`](crate::policy::Policy::run_stream) waits for each item after its
@@ -29,7 +29,8 @@ impl<S, R: Runtime, L: Listener + Clone + 'static> Builder<S, R, L> {
     #[doc(alias = "read timeout")]
     pub fn idle_timeout(self, limit: Duration) -> Builder<Around<S, IdleTimeoutStage>, R, L> {
         let (rt, listener) = (DynRuntime::new(&self.rt), Arc::new(self.listener.clone()));
-        self.stage(IdleTimeoutStage(IdleTimeout { rt, limit, listener: Some(listener) }))
+        let warning = Some(self.warning.clone());
+        self.stage(IdleTimeoutStage(IdleTimeout { rt, limit, listener: Some(listener), warning }))
     }
 }
 
@@ -64,12 +65,13 @@ pub(super) struct IdleTimeout {
     rt: DynRuntime,
     limit: Duration,
     listener: Option<Arc<dyn Listener>>,
+    warning: Option<OrphanWarning>,
 }
 
 impl IdleTimeout {
     /// Creates a timeout without a listener.
     pub(super) fn unheard(rt: &DynRuntime, limit: Duration) -> Self {
-        Self { rt: rt.clone(), limit, listener: None }
+        Self { rt: rt.clone(), limit, listener: None, warning: None }
     }
 }
 
@@ -138,7 +140,7 @@ impl IdleTimer {
 
     /// Begins a wait if there is none, and polls for its timeout.
     fn poll_elapsed(&mut self, cx: &mut Context<'_>, was_woken: bool) -> Poll<Elapsed> {
-        let IdleTimeout { rt, limit, listener } = &self.timeout;
+        let IdleTimeout { rt, limit, listener, warning } = &self.timeout;
         let now = rt.now();
         // A source makes no progress unless it is polled. If it asked for that in vain, the consumer is to blame.
         let was_neglected = |wait: &Wait| was_woken && now - wait.polled_at > *limit;
@@ -146,7 +148,14 @@ impl IdleTimer {
         self.wait = Some(Wait { began, polled_at: now });
         // The consumer's deadline is left out, since it says nothing about the source.
         let wait = WaitLimit::own(began, *limit);
-        ready!(Pin::new(&mut self.timer).poll_until(cx, rt, wait.at.unwrap_or(Instant::MAX)));
+        let due = wait.at.unwrap_or(Instant::MAX);
+        if Pin::new(&mut self.timer).poll_until(cx, rt, due).is_pending() {
+            if let Some(warning) = warning {
+                warning.check(&self.timer);
+            }
+            return Poll::Pending;
+        }
+
         notify(listener.as_deref().unwrap_or(&()), || PolicyEvent::TimedOut { limit: *limit });
         Poll::Ready(wait.elapsed(rt.now()).of_idle_stream())
     }

@@ -51,6 +51,7 @@ use super::stage::Stageable;
 use super::timeout::{DeadlineStage, TimeoutStage};
 use crate::config::ConfigError;
 use crate::limit::Limiter;
+use crate::time::OrphanWarning;
 
 /// Replaces the error of the service.
 pub fn fallback<A: Send + Sync>(fallback: Fallback<A>) -> PolicyLayer<Fallback<A>> {
@@ -66,7 +67,7 @@ pub fn deadline<R: Runtime>(
     rt: &R,
     limit: Duration,
 ) -> Result<PolicyLayer<DeadlineStage<R>>, ConfigError> {
-    checked(DeadlineStage::new(rt, limit, &()))
+    checked(DeadlineStage::new(rt, limit, &(), &OrphanWarning::default()))
 }
 
 /// Retries failed requests. The request must be `Clone`.
@@ -111,7 +112,7 @@ pub fn timeout<R: Runtime>(
     rt: &R,
     limit: Duration,
 ) -> Result<PolicyLayer<TimeoutStage<R>>, ConfigError> {
-    checked(TimeoutStage::new(rt, limit, &()))
+    checked(TimeoutStage::new(rt, limit, &(), &OrphanWarning::default()))
 }
 
 fn checked<S: Stageable>(stage: S) -> Result<PolicyLayer<S>, ConfigError> {
