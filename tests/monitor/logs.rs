@@ -440,6 +440,7 @@ fn an_outage_of_a_source_is_logged_once() {
 }
 
 #[test]
+#[expect(deprecated, reason = "`dead_letter` is what discards the result")]
 fn a_pipeline_warns_once_for_each_discarded_result() {
     let (lines, _) = logged(async |rt: Sim| {
         let work = pipeline::<String>()

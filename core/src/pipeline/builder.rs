@@ -448,6 +448,11 @@ impl<In, Out, E, First, S, N, A: Arity> Builder<In, Out, E, Chain<First, Worker<
 
     /// Like [`try_dead_letter`](Self::try_dead_letter), for a sink that can't fail. Its output is
     /// ignored; with the `tracing` feature, a warning is logged if that is a `Result`.
+    #[deprecated(
+        since = "0.1.0",
+        note = "use `try_dead_letter`, whose sink returns a `Result`: this one loses the item if its sink fails"
+    )]
+    #[doc(hidden)]
     pub fn dead_letter<F>(
         self,
         sink: F,

@@ -36,8 +36,9 @@ async fn each_item_has_its_own_result<R: Runtime>(rt: R) {
     let sent = Arc::clone(&letters);
     let sink = async move |letter: Letter<u32, String>| {
         sent.lock().expect("the lock should not be poisoned").push((letter.item, letter.error));
+        Ok::<_, String>(())
     };
-    let lettered = begin().dead_letter(sink).build().expect("valid settings");
+    let lettered = begin().try_dead_letter(sink).build().expect("valid settings");
     let (out, report) = lettered.run(&rt, stream::iter(2..4)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![4], 1));
     assert_eq!(

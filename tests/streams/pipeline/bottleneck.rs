@@ -84,7 +84,10 @@ async fn a_slow_sink_makes_its_stage_busy<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let refuse = pipeline::<String>()
         .then(async |_: u64| Err::<(), _>("refused".to_owned()))
-        .dead_letter(async move |_: Letter<u64, String>| clock.sleep(ms(30)).await);
+        .try_dead_letter(async move |_: Letter<u64, String>| {
+            clock.sleep(ms(30)).await;
+            Ok::<_, String>(())
+        });
 
     let report = refuse.build().expect("valid settings").run(&rt, stream::iter(0..5)).await;
     assert_eq!(report.bottleneck().expect("the stage should be busy").mean_latency, ms(30));

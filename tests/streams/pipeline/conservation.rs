@@ -122,6 +122,7 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
             let sink = async move |letter: Letter<Item, String>| {
                 assert!(letter.error.is_none_or(|error| error.ends_with("fails")));
                 letters.fetch_add(1, Ordering::SeqCst);
+                Ok::<_, String>(())
             };
             let begun = pipeline::<String>()
                 .then(moody(first, 3, NEVER))
@@ -135,7 +136,7 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
                     let pipeline =
                         begun
                             .map_async($parallel, moody(second, 6, 8))
-                            .dead_letter(sink)
+                            .try_dead_letter(sink)
                             .buffer(2)
                             .then(async move |item: Item| {
                                 if item.n == fails_at {

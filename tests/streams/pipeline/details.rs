@@ -207,9 +207,9 @@ fn a_call_that_panicked_is_dropped() {
         let stage = move |_: u32| Panicking(Arc::clone(&calls));
         let sink = move |letter: Letter<u32, String>| {
             assert_eq!(seen.load(Ordering::SeqCst), u64::from(letter.item) + 1);
-            ready(())
+            ready(Ok::<_, String>(()))
         };
-        let pipeline = pipeline::<String>().then(stage).dead_letter(sink).build().unwrap();
+        let pipeline = pipeline::<String>().then(stage).try_dead_letter(sink).build().unwrap();
         let report = pipeline.run(&rt, stream::iter(0..3)).await;
         assert_eq!((report.dead_lettered, gone.load(Ordering::SeqCst)), (3, 3));
     });

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::stream;
-use mtaio::pipeline::{Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
+use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -52,6 +52,7 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
     let sent = Arc::clone(&letters);
     let sink = async move |letter: Letter<u32, String>| {
         sent.lock().unwrap_or_else(PoisonError::into_inner).push((letter.item, letter.error));
+        Ok::<_, String>(())
     };
     let stage = async |n: u32| match n {
         1 => Err("one".to_owned()),
@@ -59,7 +60,7 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
         n => Ok(n),
     };
     let pipeline =
-        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
+        pipeline::<String>().then(stage).try_dead_letter(sink).build().expect("valid settings");
     let (out, report) = pipeline.run(&rt, stream::iter(0..4)).collect().await;
     assert_eq!((out, report.dead_lettered, report.end), (vec![0, 3], 2, RunEnd::Finished));
     let letters = letters.lock().unwrap_or_else(PoisonError::into_inner);
@@ -67,10 +68,10 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
 }
 
 async fn an_undeliverable_dead_letter_counts_as_failed<R: Runtime>(rt: R) {
-    let sink = async |_: Letter<u32, String>| panic!("the sink is full");
+    let sink = async |_: Letter<u32, String>| -> Result<(), String> { panic!("the sink is full") };
     let stage = async |_: u32| Err::<u32, _>("no".to_owned());
     let pipeline =
-        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
+        pipeline::<String>().then(stage).try_dead_letter(sink).build().expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_conserved(&report);
     assert_eq!((report.failed, report.end), (1, RunEnd::Failed));
@@ -205,5 +206,28 @@ fn a_key_that_panics_ends_the_run() {
         assert_conserved(&report);
         assert_eq!((report.unprocessed, report.stages[0].errors), (1, 1));
         assert_eq!(report.end, RunEnd::Failed);
+    });
+}
+
+#[test]
+#[expect(deprecated, reason = "existing programs still call it")]
+fn the_deprecated_dead_letter_takes_a_sink_without_a_result() {
+    Sim::run(0, |rt| async move {
+        let letters = super::Record::default();
+        let sent = letters.clone();
+        let sink = async move |letter: Letter<u32, &'static str>| sent.push(letter.item);
+        let reject = |rejected: u32, n: u32| if n == rejected { Err("rejected") } else { Ok(n) };
+        let pipeline = pipeline::<String>()
+            .then(async move |n: u32| reject(1, n))
+            .dead_letter(sink.clone())
+            .batch_each(Batch::size(4), async move |batch: Vec<u32>| {
+                batch.into_iter().map(|n| reject(2, n)).collect::<Vec<_>>()
+            })
+            .dead_letter(sink)
+            .build()
+            .unwrap();
+
+        let (out, report) = pipeline.run(&rt, stream::iter(0..4)).collect().await;
+        assert_eq!((out, report.dead_lettered, letters.all()), (vec![0, 3], 2, vec![1, 2]));
     });
 }

@@ -25,7 +25,7 @@ async fn an_item_gets_its_worst_outputs_outcome<R: Runtime>(rt: R) {
         .then(async |letter: u8| if letter == b's' { Err("skip") } else { Ok(letter) })
         .skip()
         .then(async |letter: u8| if letter == b'l' { Err("letter") } else { Ok(letter) })
-        .dead_letter(async |_: Letter<u8, &'static str>| {})
+        .try_dead_letter(async |_: Letter<u8, &'static str>| Ok::<_, String>(()))
         .then(async |letter: u8| if letter == b'x' { Err("fail") } else { Ok(letter) })
         .build()
         .expect("valid settings");
@@ -82,13 +82,13 @@ impl Transform<u64> for Chunks {
 
 async fn a_transform_keeps_its_counts_and_reports_lost_outputs<R: Runtime>(rt: R) {
     let embed = async |chunk: u64| if chunk == 0 { Ok(()) } else { Err("refused") };
-    let sink = async |_: Letter<u64, &'static str>| {};
+    let sink = async |_: Letter<u64, &'static str>| Ok::<_, String>(());
 
-    let old = pipeline::<String>().transform(Chunks).then(embed).dead_letter(sink);
+    let old = pipeline::<String>().transform(Chunks).then(embed).try_dead_letter(sink);
     let report = old.build().expect("valid settings").run(&rt, stream::iter(0..10)).await;
     assert_eq!((report.delivered, report.dead_lettered, report.lost_outputs), (10, 0, 990));
 
-    let new = pipeline::<String>().flat_map(|_: u64| 0..100).then(embed).dead_letter(sink);
+    let new = pipeline::<String>().flat_map(|_: u64| 0..100).then(embed).try_dead_letter(sink);
     let report = new.build().expect("valid settings").run(&rt, stream::iter(0..10)).await;
     assert_eq!((report.delivered, report.dead_lettered, report.lost_outputs), (0, 10, 990));
 }

@@ -89,10 +89,11 @@ async fn a_panic_in_a_calls_destructor_counts_as_a_panic<R: Runtime>(rt: R) {
     let sent = Arc::clone(&letters);
     let sink = async move |letter: Letter<u32, String>| {
         sent.lock().unwrap_or_else(PoisonError::into_inner).push((letter.item, letter.error));
+        Ok::<_, String>(())
     };
     let clings = |n: u32| Clingy::new(if n == 7 { Err("seven".to_owned()) } else { Ok(n) });
     let hands =
-        pipeline::<String>().then(clings).dead_letter(sink).build().expect("valid settings");
+        pipeline::<String>().then(clings).try_dead_letter(sink).build().expect("valid settings");
     let report = hands.run(&rt, stream::iter([1, 7])).await;
     assert_conserved(&report);
     assert_eq!((report.dead_lettered, report.end), (2, RunEnd::Finished));
@@ -123,12 +124,13 @@ async fn a_panic_before_the_first_poll_is_handled_like_any_other<R: Runtime>(rt:
     let sent = Arc::clone(&letters);
     let sink = async move |letter: Letter<u32, String>| {
         sent.lock().unwrap_or_else(PoisonError::into_inner).push(letter.item);
+        Ok::<_, String>(())
     };
-    let one = pipeline::<String>().then(hasty).dead_letter(sink.clone()).build();
+    let one = pipeline::<String>().then(hasty).try_dead_letter(sink.clone()).build();
     let (out, report) = one.expect("valid settings").run(&rt, stream::iter(0..9)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![0, 2, 3, 5, 6, 8], 3));
     let many =
-        pipeline::<String>().map_async(Parallel::ordered(3), hasty).dead_letter(sink).build();
+        pipeline::<String>().map_async(Parallel::ordered(3), hasty).try_dead_letter(sink).build();
     let (out, report) = many.expect("valid settings").run(&rt, stream::iter(0..9)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![0, 2, 3, 5, 6, 8], 3));
     let letters = letters.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,13 +160,14 @@ async fn an_item_that_can_not_be_cloned_has_failed<R: Runtime>(rt: R) {
     let counted = Arc::clone(&letters);
     let sink = async move |letter: Letter<Fragile, String>| {
         counted.fetch_add(u64::from(letter.item.0), Ordering::SeqCst);
+        Ok::<_, String>(())
     };
     let stage = async |item: Fragile| match item.0 {
         1 => Err("one".to_owned()),
         _ => Ok(item.0),
     };
     let pipeline =
-        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
+        pipeline::<String>().then(stage).try_dead_letter(sink).build().expect("valid settings");
     for (items, told) in [([0, 1, 2, 3], "fragile"), ([0, 1, 4, 3], "in pieces")] {
         let items = stream::iter(items).map(|n| Fragile(n, false));
         let (out, report) = pipeline.run(&rt, items).collect().await;
@@ -189,11 +192,11 @@ async fn a_sink_that_can_not_be_cloned_has_failed<R: Runtime>(rt: R) {
     let unique = Unique;
     let sink = move |_: Letter<u32, String>| {
         let _unique = &unique;
-        ready(())
+        ready(Ok::<_, String>(()))
     };
     let stage = async |_: u32| Err::<u32, _>("no".to_owned());
     let pipeline =
-        pipeline::<String>().then(stage).dead_letter(sink).build().expect("valid settings");
+        pipeline::<String>().then(stage).try_dead_letter(sink).build().expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_conserved(&report);
     assert_eq!((report.failed, report.end), (1, RunEnd::Failed));

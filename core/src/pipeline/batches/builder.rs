@@ -170,6 +170,11 @@ impl<In, Out, E, First, F, G, R, A: Arity>
 
     /// Like `try_dead_letter`, for a sink that can't fail. Its output is ignored; with the `tracing`
     /// feature, a warning is logged if that is a `Result`.
+    #[deprecated(
+        since = "0.1.0",
+        note = "use `try_dead_letter`, whose sink returns a `Result`: this one loses the item if its sink fails"
+    )]
+    #[doc(hidden)]
     pub fn dead_letter<S>(
         self,
         sink: S,

@@ -1,4 +1,4 @@
-//! Error handling for a stage: the types behind the builder's `fail`, `skip`, `dead_letter` and `retry` methods.
+//! Error handling for a stage: the types behind the builder's `fail`, `skip`, `try_dead_letter` and `retry` methods.
 
 use std::future::Future;
 
@@ -61,7 +61,8 @@ pub struct Fail;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Skip;
 
-/// Items that fail are passed to a function, with their errors.
+/// Items that fail are passed to a function whose output is ignored. New code gets a
+/// [`TryDeadLetter`](crate::pipeline::TryDeadLetter) instead.
 #[derive(Clone, Copy, Debug)]
 pub struct DeadLetter<F>(pub(crate) F);
 

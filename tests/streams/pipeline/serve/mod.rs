@@ -215,8 +215,9 @@ async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {
         .then(async |n: u64| if n == 2 { Err("two") } else { Ok(n) })
         .skip()
         .then(async |n: u64| if n == 3 { Err("three") } else { Ok(n) })
-        .dead_letter(async move |letter: Letter<u64, &'static str>| {
+        .try_dead_letter(async move |letter: Letter<u64, &'static str>| {
             sent.lock().expect("the lock should not be poisoned").push((letter.item, letter.error));
+            Ok::<_, String>(())
         })
         .map_async(Parallel::unordered(3), async move |n: u64| {
             let mut failed = seen.lock().expect("the lock should not be poisoned");
