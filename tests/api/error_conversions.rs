@@ -107,6 +107,7 @@ fn errors_with_an_inner_one() {
     kept(GatherError::<Infallible>::Unfinished { index: 1, error: unfinished() }, false);
     kept(PipelineError::Failed { stage: "parse".into(), error: inner() }, true);
     kept(PipelineError::<Error>::RuntimeGone, false);
+    kept(PipelineError::<Error>::ShutDown, false);
     kept(LoadError::Failed(Arc::new(inner())), true);
 }
 

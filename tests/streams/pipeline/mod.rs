@@ -22,6 +22,7 @@ mod panics;
 mod progress;
 mod serve;
 mod shared_pool;
+mod shutdown;
 mod source_end;
 mod transforms;
 mod workloads;

@@ -3,7 +3,7 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use async_lock::Semaphore;
 use futures_util::FutureExt;
@@ -56,16 +56,24 @@ pub(crate) struct Session<E> {
     errors: Arc<CloseErrors<E>>,
 }
 
+/// The task that closes the stages. Its output is `false` if the runtime has dropped it.
+pub(super) type Closing = Shared<BoxFuture<'static, bool>>;
+
 /// Errors from closing the stages. Errors that no caller has collected are passed to the listener on drop.
-struct CloseErrors<E> {
+pub(super) struct CloseErrors<E> {
     errors: Mutex<Vec<PipelineError<E>>>,
     listener: Arc<Mutex<Option<CloseListener<E>>>>,
 }
 
+impl<E> CloseErrors<E> {
+    pub(super) fn take(&self) -> Vec<PipelineError<E>> {
+        mem::take(&mut *lock(&self.errors))
+    }
+}
+
 impl<E> Drop for CloseErrors<E> {
     fn drop(&mut self) {
-        let errors = mem::take(&mut *lock(&self.errors));
-        for error in errors {
+        for error in self.take() {
             log::stage_not_closed(error.stage().unwrap_or_default());
             let listener = lock(&self.listener).clone();
             // The listener runs in a destructor, where a panic could abort the process.
@@ -190,12 +198,21 @@ impl<C: ?Sized, E> Drop for Running<C, E> {
 impl<E> Session<E> {
     /// Leaves the session. The last user waits until the stages are closed, and gets their errors.
     pub(crate) async fn leave(self: Arc<Self>) -> Vec<PipelineError<E>> {
-        let Some(last) = Arc::into_inner(self) else { return Vec::new() };
-        let Some(close) = lock(&last.close).take() else { return Vec::new() };
-        match to_end(&last.rt, "pipeline close", close).await {
-            Ok(()) => mem::take(&mut *lock(&last.errors.errors)),
-            Err(_) => vec![PipelineError::RuntimeGone],
-        }
+        let errors = Arc::clone(&self.errors);
+        let Some(closing) = self.start_leaving() else { return Vec::new() };
+        if closing.await { errors.take() } else { vec![PipelineError::RuntimeGone] }
+    }
+
+    /// Leaves the session without waiting. The last user starts closing the stages.
+    pub(super) fn start_leaving(self: Arc<Self>) -> Option<Closing> {
+        let last = Arc::into_inner(self)?;
+        let close = lock(&last.close).take()?;
+        let task = to_end(&last.rt, "pipeline close", close);
+        Some(task.map(|ended| ended.is_ok()).boxed().shared())
+    }
+
+    pub(super) fn errors(&self) -> Weak<CloseErrors<E>> {
+        Arc::downgrade(&self.errors)
     }
 }
 
@@ -208,13 +225,20 @@ impl<E> Drop for Session<E> {
     }
 }
 
-/// Runs `work` as a task, which continues if this future is dropped. The caller's deadline is not inherited.
-async fn to_end<T: Send + 'static>(
+/// Spawns `work` as a task, which continues if the returned future is dropped. The caller's deadline
+/// is not inherited.
+fn to_end<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     rt: &DynRuntime,
     name: &'static str,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Result<T, JoinError> {
+    work: F,
+) -> impl Future<Output = Result<T, JoinError>> + Send + use<T, F> {
     struct Detached<T: Send + 'static>(Option<Task<T>>);
+
+    impl<T: Send + 'static> Detached<T> {
+        fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, JoinError>> {
+            self.0.as_mut().map_or(Poll::Pending, |task| Pin::new(task).poll(cx))
+        }
+    }
 
     impl<T: Send + 'static> Drop for Detached<T> {
         fn drop(&mut self) {
@@ -224,5 +248,5 @@ async fn to_end<T: Send + 'static>(
 
     let spawn = || rt.spawn_named(name, work);
     let mut task = Detached(Some(Ambient::current().without_deadline().enter(spawn)));
-    poll_fn(|cx| task.0.as_mut().map_or(Poll::Pending, |task| Pin::new(task).poll(cx))).await
+    poll_fn(move |cx| task.poll(cx))
 }

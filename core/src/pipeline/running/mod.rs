@@ -1,5 +1,6 @@
 //! A run from start to end: setting up the stages, taking items, and stopping.
 
+pub(super) mod gate;
 pub(super) mod intake;
 pub(super) mod lifecycle;
 pub(super) mod run;

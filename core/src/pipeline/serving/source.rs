@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::causes::with_causes;
 use crate::contain::contain;
-use crate::pipeline::error::{PipelineError, REENTERED};
+use crate::pipeline::error::{PipelineError, REENTERED, SHUT_DOWN};
 use crate::retryable::verdict::Deferral;
 use crate::retryable::{GiveUp, Retryable};
 
@@ -231,6 +231,7 @@ impl Failure {
                 return Self::new(format!("`{stage}`: {REENTERED}"));
             }
             PipelineError::RuntimeGone => return Self::new("the runtime is gone"),
+            PipelineError::ShutDown => return Self::new(SHUT_DOWN),
         };
         // Formatting the error and its causes runs user code, which may panic.
         let described = contain(|| {
