@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 
-use mtaio_runtime::Coop;
+use mtaio_runtime::{Coop, Runtime, TaskName};
 use pin_project_lite::pin_project;
 
+use crate::log;
 use crate::sync::{Line, Numbered, Wakes, lock, poll_turn};
 
 /// Signals cancellation to its clones, to its child tokens, and to the tasks waiting for it.
@@ -16,7 +17,7 @@ use crate::sync::{Line, Numbered, Wakes, lock, poll_turn};
 /// Cancellation is cooperative: code stops only where it checks the token, with
 /// [`run_until_cancelled`](Self::run_until_cancelled) or with `token.cancelled().await` in a `select`.
 ///
-/// See `mtaio::guide::shutdown#signals` for how to cancel a token on a signal, on tokio and on smol.
+/// To cancel a token on Ctrl-C or `SIGTERM`, use [`cancel_on`](Self::cancel_on).
 ///
 /// # Examples
 ///
@@ -59,6 +60,10 @@ struct Links {
     node: Weak<Node>,
     parent: Option<u64>,
     children: BTreeSet<u64>,
+    /// Whether the node belongs to a [`cancel_on`](CancellationToken::cancel_on) task. Such a trigger
+    /// sits above the token that it cancels. It is itself cancelled when no token below it is left
+    /// to cancel, which ends the task.
+    is_trigger: bool,
 }
 
 impl CancellationToken {
@@ -87,9 +92,13 @@ impl CancellationToken {
     /// All of them are cancelled before the first waiter is woken.
     pub fn cancel(&self) {
         let nodes = lock(&self.node.tree);
+        if self.is_cancelled() {
+            return;
+        }
+
         // These nodes are dropped after unlocking, because dropping the last reference to a node takes the lock.
         let mut cancelled = Vec::new();
-        let mut left = vec![self.node.number];
+        let mut left = vec![with_triggers(&nodes, self.node.number)];
         while let Some(number) = left.pop() {
             let Links { node, children, .. } = &nodes[number];
             left.extend(children.iter());
@@ -102,6 +111,61 @@ impl CancellationToken {
         let mut wakes = Wakes::default();
         cancelled.iter().for_each(|node| lock(&node.waiters).end(&mut wakes));
         wakes.wake();
+    }
+
+    /// Cancels this token when `future` completes, for example on a shutdown signal.
+    ///
+    /// A background task polls the future, without the caller's deadline. The task ends early, and
+    /// drops the future, once the token is cancelled in another way, or once the token, its clones
+    /// and its descendants have all been dropped. It doesn't keep the runtime alive.
+    ///
+    /// If the future panics or the runtime shuts down, the token is cancelled too, so that nothing
+    /// waits forever. The future's output is discarded, with a `tracing` warning if it is a `Result`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::{CancellationToken, RuntimeExt};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let stop = CancellationToken::new();
+    /// // In a service: `stop.cancel_on(&rt, mtaio_tokio::shutdown_signal()?)`.
+    /// stop.cancel_on(&rt, rt.sleep(Duration::from_secs(60)));
+    /// stop.cancelled().await;
+    /// # });
+    /// ```
+    #[doc(alias = "ctrl_c")]
+    #[doc(alias = "SIGTERM")]
+    #[doc(alias = "cancel_after")]
+    pub fn cancel_on<R: Runtime, F: Future + Send + 'static>(&self, rt: &R, future: F) {
+        log::warn_if_result::<F::Output>("cancel_on", "handle the error inside the future");
+        let trigger = self.add_trigger();
+        let waiting = trigger.run_until_cancelled(future);
+
+        // Created outside the task, so that it also cancels if the task is never polled.
+        let guard = trigger.drop_guard();
+        rt.spawn_detached(TaskName::from("cancel_on"), async move {
+            let _guard = guard;
+            waiting.await;
+        });
+    }
+
+    /// Inserts a trigger between this token and its parent.
+    fn add_trigger(&self) -> Self {
+        let Node { tree, number, .. } = &*self.node;
+        let mut nodes = lock(tree);
+        let parent = nodes[*number].parent;
+        let node = Node::add(tree, &mut nodes, parent);
+        node.is_cancelled.store(self.is_cancelled(), Ordering::Release);
+
+        if let Some(parent) = parent {
+            nodes[parent].children.remove(number);
+        }
+        nodes[*number].parent = Some(node.number);
+        nodes[node.number].children.insert(*number);
+        nodes[node.number].is_trigger = true;
+        Self { node }
     }
 
     /// Returns whether the token is cancelled.
@@ -134,6 +198,15 @@ impl CancellationToken {
     }
 }
 
+/// Returns the root of the subtree that consists of `number` and the triggers that serve only it.
+fn with_triggers(nodes: &Tree, mut number: u64) -> u64 {
+    let serves_one = |parent: &u64| nodes[*parent].is_trigger && nodes[*parent].children.len() == 1;
+    while let Some(trigger) = nodes[number].parent.filter(serves_one) {
+        number = trigger;
+    }
+    number
+}
+
 impl Node {
     fn add(tree: &Arc<Mutex<Tree>>, nodes: &mut Tree, parent: Option<u64>) -> Arc<Self> {
         let number = nodes.insert(Links { parent, ..Links::default() });
@@ -159,10 +232,15 @@ impl Drop for Node {
         for child in children.iter() {
             nodes[*child].parent = parent;
         }
-        if let Some(parent) = parent {
-            let siblings = &mut nodes[parent].children;
-            siblings.remove(&self.number);
-            siblings.extend(children);
+        let Some(parent) = parent else { return };
+        let Links { node, children: siblings, is_trigger, .. } = &mut nodes[parent];
+        siblings.remove(&self.number);
+        siblings.extend(children);
+
+        let unused = (*is_trigger && siblings.is_empty()).then(|| node.upgrade()).flatten();
+        drop(nodes);
+        if let Some(node) = unused {
+            CancellationToken { node }.cancel();
         }
     }
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
+mod cancel_on;
 mod races;
 mod tree;
 mod waiting;

@@ -32,3 +32,28 @@ fn cancelling_reaches_a_token_whose_parent_is_being_dropped() {
         Ok(())
     });
 }
+
+#[test]
+fn cancel_on_reaches_a_child_whose_parent_is_being_dropped() {
+    check(async |rt| {
+        let token = CancellationToken::new();
+        token.cancel_on(&rt, async {});
+        let child = token.child();
+
+        race!(drop(token), child.cancelled().await);
+        Ok(())
+    });
+}
+
+/// A task that is left would be reported as a deadlock.
+#[test]
+fn the_tasks_of_cancel_on_end_when_their_tokens_are_cancelled_or_dropped() {
+    check(async |rt| {
+        let root = CancellationToken::new();
+        let child = root.child();
+        let wait = |token: CancellationToken| token.cancel_on(&rt, pending::<()>());
+
+        race!(wait(child.clone()), wait(root), child.cancel());
+        Ok(())
+    });
+}
