@@ -26,6 +26,7 @@ use super::listener::Priority;
 use super::registry::{CallMemory, Entry, Registry};
 use super::report::{Outcome, Report};
 use crate::contain::discard;
+use crate::log;
 use crate::sync::SlotSet;
 
 /// Calls the listeners of one event, one at a time or concurrently.
@@ -233,6 +234,9 @@ impl Future for Dispatch<'_> {
                 this.poll = Some(poll);
                 this.registry.hooks.before(&event.event);
                 this.report.other_types = memory.other_types;
+                if log::IS_ON && memory.is_mismatched {
+                    this.registry.hooks.on_mismatch(&event.event, memory.other_types);
+                }
                 if let Some(depth) = level.too_deep() {
                     this.refuse(&memory, depth);
                 }

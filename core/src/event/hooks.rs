@@ -19,12 +19,17 @@ pub(super) struct Hooks {
     pub(super) before: Option<Before>,
     pub(super) after: Option<After>,
     pub(super) on_error: Option<OnError>,
-    /// Failures by listener, for the log. `None` stands for all listeners beyond [`MAX_LISTENERS`].
-    failures: Mutex<BTreeMap<Option<ListenerId>, u64>>,
+    /// Failures by listener, for the log.
+    failures: Counts<ListenerId>,
+    /// Events of the wrong type by name, for the log.
+    mismatches: Counts<String>,
 }
 
-/// The maximum number of listeners whose failures are counted separately.
-const MAX_LISTENERS: usize = 100;
+/// Occurrences by key. `None` stands for all keys beyond [`MAX_KEYS`].
+type Counts<K> = Mutex<BTreeMap<Option<K>, u64>>;
+
+/// The maximum number of listeners or names that are counted separately.
+const MAX_KEYS: usize = 100;
 
 impl Hooks {
     pub(super) fn before(&self, event: &AnyEvent) {
@@ -37,22 +42,32 @@ impl Hooks {
 
     pub(super) fn on_error(&self, event: &AnyEvent, failure: &Failure) {
         call(&self.on_error, |hook| hook(event, failure));
-        if log::IS_ON && self.on_error.is_none() {
-            // An emitter has no clock, so the log is thinned out by count.
-            let count = self.count_failure(failure.listener);
-            if count.is_power_of_two() {
-                log::handler_failed(event.name(), failure, count);
-            }
+        if !log::IS_ON || self.on_error.is_some() {
+            return;
+        }
+        if let Some(count) = count_for_log(&self.failures, failure.listener) {
+            log::handler_failed(event.name(), failure, count);
         }
     }
 
-    fn count_failure(&self, listener: ListenerId) -> u64 {
-        let mut failures = lock(&self.failures);
-        let is_tracked = failures.len() < MAX_LISTENERS || failures.contains_key(&Some(listener));
-        let count = failures.entry(is_tracked.then_some(listener)).or_default();
-        *count += 1;
-        *count
+    /// Logs an event whose name has `listeners`, all of which expect another type.
+    #[cold]
+    pub(super) fn on_mismatch(&self, event: &AnyEvent, listeners: usize) {
+        if let Some(count) = count_for_log(&self.mismatches, event.name().to_owned()) {
+            log::event_mismatched(event.name(), listeners, count);
+        }
     }
+}
+
+/// Counts an occurrence, and returns the count whenever it has doubled. An emitter has no clock, so
+/// this is how its log is thinned out.
+fn count_for_log<K: Ord>(counts: &Counts<K>, key: K) -> Option<u64> {
+    let mut counts = lock(counts);
+    let key = Some(key);
+    let is_tracked = counts.len() < MAX_KEYS || counts.contains_key(&key);
+    let count = counts.entry(key.filter(|_| is_tracked)).or_default();
+    *count += 1;
+    count.is_power_of_two().then_some(*count)
 }
 
 fn call<F>(hook: &Option<F>, call: impl FnOnce(&F)) {

@@ -39,7 +39,8 @@
 //! # Limitations
 //!
 //! Events are matched by name and payload type, so a listener for `String` doesn't receive a `&str`.
-//! [`Report::other_types`] counts the listeners that were skipped for that reason.
+//! [`Report::other_types`] counts the listeners that were skipped for that reason. If that is all
+//! listeners for the name, the `tracing` feature logs a warning, at a bounded rate.
 //!
 //! Events stay within the process and are not persisted. An emit takes as long as its handlers: use a
 //! stream, a batch or a topic for slow work. Emitters don't retry handlers that fail.

@@ -111,6 +111,9 @@ pub(super) struct CallMemory {
     version: u64,
     /// The number of listeners for events of the same name with another type.
     pub(super) other_types: usize,
+    /// Whether all listeners for this name expect another type. Pattern listeners don't count, since
+    /// an audit log would hide the mistake.
+    pub(super) is_mismatched: bool,
     /// The listeners in call order, each with lazily allocated storage for its calls.
     pub(super) calls: Vec<(Arc<Entry>, Option<Box<Call>>)>,
 }
@@ -366,7 +369,8 @@ impl State {
         let first = (key.clone(), (Reverse(Priority::MAX), ListenerId(0)));
         let by_event = self.by_event.range(first..).take_while(|((other, _), _)| *other == key);
         let mut listeners: Vec<_> = by_event.map(|(_, entry)| Arc::clone(entry)).collect();
-        if !listeners.is_empty() {
+        let has_own_listeners = !listeners.is_empty();
+        if has_own_listeners {
             // Reserve the slot that `file` will store the memory in after this emit.
             self.prepared.entry(key.clone()).or_default();
         }
@@ -374,9 +378,10 @@ impl State {
         listeners.sort_by_key(|entry| entry.rank());
         let calls = listeners.into_iter().map(|entry| (entry, None)).collect();
         let types = self.by_name.get(&key.name).into_iter().flatten();
-        let other_types =
+        let other_types: usize =
             types.filter(|(payload, _)| *payload != key.payload).map(|(_, count)| count).sum();
-        Box::new(CallMemory { key, version: self.version, other_types, calls })
+        let is_mismatched = other_types > 0 && !has_own_listeners;
+        Box::new(CallMemory { key, version: self.version, other_types, is_mismatched, calls })
     }
 
     /// Caches an emit's memory for the next one. Returns any memory that can't be reused.

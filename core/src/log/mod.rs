@@ -115,6 +115,13 @@ events! {
         let error = with_causes(error);
         warn!(target: "mtaio::event", event, error, failures, "an event handler failed");
     };
+    fn event_mismatched(event: &str, listeners: usize, missed: u64) => warn!(
+        target: "mtaio::event",
+        event,
+        listeners,
+        missed,
+        "an event missed its listeners, which all expect another payload type"
+    );
 
     fn task_restarts(task: &TaskName, reason: &dyn Display, delay: Duration) => {
         let task = task.to_string();

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use mtaio::event::AnyEvent;
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, EventEmitter, RuntimeExt, TaskExecutor};
 use mtaio_sim::Sim;
@@ -76,4 +77,50 @@ fn a_discarded_result_is_pointed_out_once() {
     assert_eq!(lines.len(), 2, "{lines:#?}");
     assert!(lines[0].contains("its errors are discarded method=\"try_spawn_every\""));
     assert!(lines[1].contains("its errors are discarded method=\"run_until\""));
+}
+
+#[test]
+fn an_event_of_the_wrong_type_is_logged_at_a_bounded_rate() {
+    let (lines, _) = logged(async |_| {
+        // Neither the hook nor a listener for all events would notice the mistake.
+        let emitter = EventEmitter::builder().on_error(|_, _| {}).build();
+        emitter.all().on(async |_: &AnyEvent| {});
+        emitter.named::<String>("order").on(async |_: &String| {});
+        emitter.named::<u64>("refund").filter(|_| true).on(async |_: &u64| {});
+        for _ in 0..1_000 {
+            emitter.emit_named("order", "tea").await;
+        }
+        emitter.emit_named("refund", 4_u32).await;
+    });
+    let line = "WARN [] an event missed its listeners, which all expect another payload type";
+    assert_eq!(lines.len(), 11, "{lines:#?}");
+    assert_eq!(lines[9], format!("{line} event=\"order\" listeners=1 missed=512"));
+    assert_eq!(lines[10], format!("{line} event=\"refund\" listeners=1 missed=1"));
+}
+
+#[test]
+fn an_event_with_its_own_listener_or_with_none_is_not_logged() {
+    let (lines, _) = logged(async |_| {
+        let emitter = EventEmitter::new();
+        emitter.emit_named("order", 1_u32).await;
+        emitter.named::<String>("order").on(async |_: &String| {});
+        let own = emitter.named::<u32>("order").on(async |_: &u32| {});
+        assert_eq!(emitter.emit_named("order", 2_u32).await.other_types, 1);
+
+        own.off().await;
+        emitter.emit_named("order", 3_u32).await;
+    });
+    assert_eq!(lines.len(), 1, "only the last event should be logged: {lines:#?}");
+}
+
+#[test]
+fn many_names_of_the_wrong_type_do_not_flood_the_log() {
+    let (lines, _) = logged(async |_| {
+        let emitter = EventEmitter::new();
+        for n in 0..1_000 {
+            emitter.named::<String>(format!("order.{n}")).on(async |_: &String| {});
+            emitter.emit_named(format!("order.{n}"), "tea").await;
+        }
+    });
+    assert_eq!(lines.len(), 110, "100 names should be counted separately, and the rest together");
 }
