@@ -47,7 +47,7 @@ const HEADROOM_PERIOD: Duration = Duration::from_secs(60);
 /// use mtaio::Network;
 ///
 /// async fn run(rt: &impl Network, stop: &CancellationToken) -> anyhow::Result<()> {
-///     let server = Server::builder().max_streams(200).bind(rt, "0.0.0.0:8080")?;
+///     let server = Server::bounded_builder().bind(rt, "0.0.0.0:8080")?;
 ///     println!("listening on {}", server.local_addr());
 ///     server.serve(Router::new().route("/", get(async || "hello")), stop).await?;
 ///     Ok(())
@@ -66,7 +66,7 @@ impl Server {
     /// Starts listening on `address`, with the default settings.
     ///
     /// The default stream limit lets one HTTP/2 client use a lot of memory. Outside tests, prefer
-    /// [`builder`](Self::builder) with [`max_streams`](ServerBuilder::max_streams).
+    /// [`bounded_builder`](Self::bounded_builder).
     ///
     /// # Errors
     ///
@@ -75,7 +75,19 @@ impl Server {
         Self::builder().bind(rt, address)
     }
 
-    /// Returns a builder, to change limits and timeouts or to enable TLS.
+    /// Returns a builder that allows 200 concurrent requests per HTTP/2 connection, which bounds the
+    /// memory that one connection can hold. Start here for browsers and other untrusted clients.
+    ///
+    /// A gRPC client sends all of its calls over one connection. If it keeps many streams open,
+    /// raise [`max_streams`](ServerBuilder::max_streams).
+    pub const fn bounded_builder() -> ServerBuilder {
+        Self::builder().max_streams(200)
+    }
+
+    /// Returns a builder with the default settings.
+    ///
+    /// The default stream limit lets one HTTP/2 client use a lot of memory. Set
+    /// [`max_streams`](ServerBuilder::max_streams), or use [`bounded_builder`](Self::bounded_builder).
     pub const fn builder() -> ServerBuilder {
         ServerBuilder::new()
     }

@@ -24,7 +24,7 @@ use crate::http2::{Http2Settings, MIB};
 /// use mtaio::Network;
 ///
 /// fn bind(rt: &impl Network) -> Result<Server, BindError> {
-///     let builder = Server::builder().max_connections(500).max_streams(200);
+///     let builder = Server::bounded_builder().max_connections(500);
 ///     builder.drain_within(Duration::from_secs(5)).bind(rt, "0.0.0.0:8080")
 /// }
 /// ```
@@ -103,15 +103,16 @@ impl ServerBuilder {
         self
     }
 
-    /// Limits the concurrent requests on one HTTP/2 connection. Default: 10,000.
+    /// Limits the concurrent requests on one HTTP/2 connection. Default: 200 with
+    /// [`Server::bounded_builder`], and 10,000 otherwise.
     ///
     /// At the limit, a client's further calls wait until a stream ends. gRPC clients use one connection for all their
     /// calls, so allow for every long-lived stream that one of them keeps open.
     ///
-    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response, so with the default, one client
-    /// that requests 100 kB on every stream can make the server hold 1 GB. Set this on every server: 200 suits
-    /// browsers and other untrusted clients. If it isn't set, the server logs a warning the first time that one
-    /// connection's streams hold 64 MiB of unsent responses.
+    /// Each stream holds a handler, up to 64 KiB of headers and its unsent response, so with 10,000, one client
+    /// that requests 100 kB on every stream can make the server hold 1 GB. 200 suits browsers and other
+    /// untrusted clients. If neither this method nor `bounded_builder` has set the limit, the server logs a
+    /// warning the first time that one connection's streams hold 64 MiB of unsent responses.
     #[doc(alias = "max_concurrent_streams")]
     pub const fn max_streams(mut self, limit: u32) -> Self {
         self.max_streams = Some(limit);

@@ -101,9 +101,11 @@ async fn unread_responses(rt: &impl mtaio::Network, count: usize) -> anyhow::Res
 #[test]
 fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
     static BODY: [u8; 100_000] = [0; 100_000];
-    for (builder, expected, warns) in
-        [(Server::builder(), 10_000, true), (Server::builder().max_streams(1_000), 1_000, false)]
-    {
+    for (builder, expected, warns) in [
+        (Server::builder(), 10_000, true),
+        (Server::builder().max_streams(1_000), 1_000, false),
+        (Server::bounded_builder(), 200, false),
+    ] {
         simulate(1, async |net| {
             let warnings = Arc::new(Warnings::default());
             let _subscriber = set_subscriber(Arc::clone(&warnings));
