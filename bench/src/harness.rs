@@ -1,11 +1,10 @@
 //! Runs the sides of a benchmark alternately and compares them.
 
 use std::error::Error;
-use std::fmt;
 use std::future::Future;
 use std::hint::black_box;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
@@ -17,13 +16,11 @@ pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 /// Runs an operation that many times, and returns the nanoseconds that all of them took.
 pub(crate) type Side = Box<dyn FnMut(u64) -> Outcome<f64>>;
 
-/// How long a calibrated round takes, in nanoseconds.
-const ROUND: f64 = 15_000_000.0;
-
 pub(crate) struct Benchmark {
     pub(crate) name: String,
-    /// Operations per round; `None`: as many as take 15 ms.
+    /// Operations per round; `None`: as many as take `round`.
     operations: Option<u64>,
+    round: Duration,
     max_rounds: usize,
     ours: Side,
     peers: Vec<Peer>,
@@ -36,7 +33,7 @@ struct Peer {
 }
 
 /// The highest acceptable result.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
     /// The CPU time of all threads, as a multiple of the peer's. This is the cost that users pay for.
     Cpu(f64),
@@ -48,26 +45,35 @@ pub(crate) enum Target {
 
 /// Our results compared with one peer's.
 pub(crate) struct Row {
-    benchmark: String,
-    peer: &'static str,
-    ours: f64,
-    theirs: f64,
-    ratio: f64,
+    pub(crate) benchmark: String,
+    pub(crate) peer: &'static str,
+    /// Nanoseconds per operation.
+    pub(crate) ours: f64,
+    pub(crate) theirs: f64,
+    /// The ratio of wall-clock time.
+    pub(crate) wall: f64,
     /// The ratio of CPU time, summed over all threads.
-    cpu: f64,
-    target: Option<Target>,
-    pub(crate) is_met: Option<bool>,
+    pub(crate) cpu: f64,
+    pub(crate) cpu_quartiles: [f64; 2],
+    pub(crate) missed: Option<Target>,
 }
 
 impl Benchmark {
     pub(crate) fn new(name: impl Into<String>, ours: Side) -> Self {
         let name = name.into();
-        Self { name, operations: None, max_rounds: usize::MAX, ours, peers: Vec::new() }
+        let round = Duration::from_millis(15);
+        Self { name, operations: None, round, max_rounds: usize::MAX, ours, peers: Vec::new() }
     }
 
     /// Fixes the number of operations per round, for a side that does all of them together.
     pub(crate) fn operations(mut self, count: u64) -> Self {
         self.operations = Some(count);
+        self
+    }
+
+    /// Sets how long each side runs in a round. Default: 15 ms.
+    pub(crate) fn round(mut self, duration: Duration) -> Self {
+        self.round = duration;
         self
     }
 
@@ -100,7 +106,8 @@ impl Benchmark {
         sides.extend(self.peers.iter_mut().map(|peer| &mut peer.side));
         let mut counts = Vec::new();
         for side in &mut sides {
-            let count = self.operations.map_or_else(|| calibrate(side), Ok).map_err(named)?;
+            let count =
+                self.operations.map_or_else(|| calibrate(side, self.round), Ok).map_err(named)?;
             side(count).map_err(named)?;
             counts.push(count);
         }
@@ -110,35 +117,36 @@ impl Benchmark {
                 let at = (round + turn) % sides.len();
                 let before = cpu_nanos();
                 let nanos = sides[at](counts[at]).map_err(named)?;
-                cpu[at].push(cpu_nanos() - before);
+                cpu[at].push((cpu_nanos() - before) / counts[at] as f64);
                 samples[at].push(nanos / counts[at] as f64);
             }
         }
 
-        let ratio = |samples: &[Vec<f64>], count: &dyn Fn(usize) -> f64, peer: usize| {
+        let sorted_ratios = |samples: &[Vec<f64>], peer: usize| {
             let pairs = samples[0].iter().zip(&samples[peer]);
-            median(pairs.map(|(ours, theirs)| ours / count(0) / (theirs / count(peer))).collect())
+            let mut ratios = Vec::from_iter(pairs.map(|(ours, theirs)| ours / theirs));
+            ratios.sort_by(f64::total_cmp);
+            ratios
         };
-        let rows = self.peers.iter().enumerate().map(|(at, peer)| {
-            let (at, theirs) = (at + 1, &samples[at + 1]);
+        let rows = self.peers.iter().zip(1..).map(|(peer, at)| {
             let ours = median(samples[0].clone());
-            let cpu = ratio(&cpu, &|side| counts[side] as f64, at);
-            let ratio = ratio(&samples, &|_| 1.0, at);
-            let is_met = peer.target.map(|target| match target {
-                Target::Cpu(limit) => cpu <= limit,
-                Target::Wall(limit) => ratio <= limit,
-                Target::Nanos(limit) => ours <= limit,
+            let wall = median(sorted_ratios(&samples, at));
+            let ratios = sorted_ratios(&cpu, at);
+            let [low, cpu, high] = [1, 2, 3].map(|quarters| ratios[ratios.len() * quarters / 4]);
+            let missed = peer.target.filter(|target| match *target {
+                Target::Cpu(limit) => cpu > limit,
+                Target::Wall(limit) => wall > limit,
+                Target::Nanos(limit) => ours > limit,
             });
-            let (benchmark, theirs) = (self.name.clone(), median(theirs.clone()));
             Row {
-                benchmark,
+                benchmark: self.name.clone(),
                 peer: peer.name,
                 ours,
-                theirs,
-                ratio,
+                theirs: median(samples[at].clone()),
+                wall,
                 cpu,
-                target: peer.target,
-                is_met,
+                cpu_quartiles: [low, high],
+                missed,
             }
         });
         Ok(rows.collect())
@@ -146,39 +154,17 @@ impl Benchmark {
 }
 
 /// The number of operations that take about one round.
-fn calibrate(side: &mut Side) -> Outcome<u64> {
+fn calibrate(side: &mut Side, round: Duration) -> Outcome<u64> {
+    let round = round.as_nanos() as f64;
     let mut count = 16;
     loop {
         let nanos = side(count)?;
-        if nanos >= ROUND / 4.0 {
+        if nanos >= round / 4.0 {
             // This measurement may have been disturbed, for example by the teardown of another benchmark.
             let nanos = nanos.min(side(count)?).min(side(count)?);
-            return Ok(((ROUND / nanos * count as f64) as u64).max(1));
+            return Ok(((round / nanos * count as f64) as u64).max(1));
         }
         count *= 4;
-    }
-}
-
-impl fmt::Display for Row {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let target = match self.target {
-            None => String::new(),
-            Some(Target::Cpu(limit)) => format!("CPU ≤ {limit:.2}"),
-            Some(Target::Wall(limit)) => format!("wall ≤ {limit:.2}"),
-            Some(Target::Nanos(limit)) => format!("≤ {limit} ns"),
-        };
-        let met = self.is_met.map_or("", |is_met| if is_met { "yes" } else { "**no**" });
-        let Self { benchmark, peer, ours, theirs, ratio, cpu, .. } = self;
-        write!(f, "| {benchmark} | {} | {peer} | {} |", Nanos(*ours), Nanos(*theirs))?;
-        write!(f, " {ratio:.2} | {cpu:.2} | {target} | {met} |")
-    }
-}
-
-struct Nanos(f64);
-
-impl fmt::Display for Nanos {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0 < 100.0 { write!(f, "{:.1} ns", self.0) } else { write!(f, "{:.0} ns", self.0) }
     }
 }
 

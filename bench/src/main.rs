@@ -1,4 +1,4 @@
-//! Compares mtaio with its peers and prints a table in Markdown.
+//! Compares mtaio with its peers and prints tables in Markdown.
 //!
 //! `cargo bench -p mtaio-bench -- --help` lists the options. The sides of a benchmark alternate in each round, so that
 //! noise on the machine affects them all equally. Trust the ratios.
@@ -12,36 +12,34 @@ mod plain_load;
 mod redis_server;
 mod traces;
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lexopt::prelude::*;
 
-use crate::harness::Outcome;
+use crate::benchmarks::TABLES;
+use crate::harness::{Outcome, TokioHost};
 
 const HELP: &str = "\
 Compares mtaio with its peers.
 
 usage: mtaio-bench [OPTIONS] [NAME]
 
-  NAME          run only the benchmarks whose names contain NAME; implies --all
-  --all         also run the benchmarks of individual mechanisms: inserts, Redis, the simulated network
-  --quick       5 rounds instead of 31
+  NAME          run only this table (components, pipelines or threads), or else the
+                benchmarks whose names contain NAME
+  --quick       at most 5 rounds instead of 31
   --check       exit with code 1 if a target is missed
   --alone SIDE  run a single side of the first benchmark, `mtaio` or a peer by its name, for a profiler
   --times N     how many operations it does, 100000 by default
   --traces DIR  instead, print the hit ratios of caches for the traces in DIR:
                 little-endian u32 keys in files named *.u32.gz; if README.md there has
-                a table with the columns trace, entries and best, the distance to the best,
-                and the largest loss to the column default if there is one
+                a table with the columns trace, entries and best, also the gaps to the best
   --help        print this
 ";
 
 #[derive(Default)]
 struct Options {
     name: String,
-    all: bool,
     quick: bool,
     check: bool,
     alone: Option<String>,
@@ -69,7 +67,6 @@ fn run() -> Outcome<ExitCode> {
                 return Ok(ExitCode::SUCCESS);
             }
             Long("bench") => {} // Passed by `cargo bench`.
-            Long("all") => options.all = true,
             Long("quick") => options.quick = true,
             Long("check") => options.check = true,
             Long("alone") => options.alone = Some(parser.value()?.string()?),
@@ -84,28 +81,44 @@ fn run() -> Outcome<ExitCode> {
         return Ok(if options.check && !is_met { ExitCode::FAILURE } else { ExitCode::SUCCESS });
     }
 
-    let mut benchmarks = benchmarks::benchmarks(options.all || !options.name.is_empty())?;
-    benchmarks.retain(|benchmark| benchmark.name.contains(&options.name));
-    if benchmarks.is_empty() {
-        return Err(format!("no benchmark has `{}` in its name", options.name).into());
-    }
-    if let Some(side) = options.alone {
-        let peer = (side != "mtaio").then_some(&*side);
-        benchmarks[0].run_side(peer, options.times.unwrap_or(100_000))?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    println!("{}\n", measure::machine());
-    println!(
-        "| benchmark | mtaio | alternative | its time | wall ratio | CPU ratio | target | met |"
-    );
-    println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
-    let mut missed = 0;
-    for benchmark in benchmarks {
-        for row in benchmark.run(if options.quick { 5 } else { 31 })? {
-            println!("{row}");
-            std::io::stdout().flush()?;
-            missed += usize::from(row.is_met == Some(false));
+    compare(&options)
+}
+
+fn compare(options: &Options) -> Outcome<ExitCode> {
+    let hosts = TokioHost::both()?;
+    let is_table = TABLES.iter().any(|table| table.name == options.name);
+    let mut has_run = false;
+    let mut code = ExitCode::SUCCESS;
+    for table in TABLES.iter().filter(|table| !is_table || table.name == options.name) {
+        let mut benchmarks = (table.benchmarks)(&hosts)?;
+        benchmarks.retain(|benchmark| is_table || benchmark.name.contains(&options.name));
+        let Some(first) = benchmarks.first_mut() else { continue };
+        if let Some(side) = options.alone.as_deref() {
+            first.run_side((side != "mtaio").then_some(side), options.times.unwrap_or(100_000))?;
+            return Ok(ExitCode::SUCCESS);
         }
+
+        has_run = true;
+        println!("{}, on {}\n", table.name, measure::machine());
+        measure::print_header(table.columns);
+        for benchmark in benchmarks {
+            let rows = benchmark.run(if options.quick { 5 } else { 31 })?;
+            (table.print)(&rows);
+            for row in rows.iter().filter(|_| options.check) {
+                if let Some(target) = row.missed {
+                    eprintln!(
+                        "{} misses its target beside {}: {target:?}",
+                        row.benchmark, row.peer
+                    );
+                    code = ExitCode::FAILURE;
+                }
+            }
+        }
+        println!();
     }
-    Ok(if options.check && missed > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    if has_run {
+        Ok(code)
+    } else {
+        Err(format!("no benchmark has `{}` in its name", options.name).into())
+    }
 }

@@ -1,6 +1,4 @@
 //! A workload of jobs without ids, keys or groups.
-//!
-//! `bench/build_baseline` also compiles this file against older commits, so it must not use newer APIs.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};

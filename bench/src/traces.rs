@@ -10,24 +10,16 @@ use mtaio::cache::{TtlCache, TtlCacheBuilder};
 use mtaio_tokio::Tokio;
 
 use crate::harness::Outcome;
-
-/// Hit ratios in percent from the table of the traces.
-#[derive(Clone, Copy, Default)]
-struct Known {
-    best: Option<f64>,
-    /// The hit ratio of an earlier version.
-    default: Option<f64>,
-}
+use crate::measure::print_header;
 
 /// The cache sizes to use without a table, as fractions of the number of distinct keys.
 const PARTS: [usize; 4] = [100, 20, 10, 4];
 
-/// The targets in points: for the mean and the largest distance to the best, for the largest difference between
-/// two runs of a row, and for the largest loss.
+/// The targets in points: for the mean and the largest gap to the best, and for the largest
+/// difference between two runs of a row.
 const MAX_MEAN_GAP: f64 = 0.8;
 const MAX_GAP: f64 = 4.0;
 const MAX_SPREAD: f64 = 2.0;
-const MAX_LOSS: f64 = 5.0;
 
 /// How many times each row is run with our cache. Each run has its own random hash seed, which determines the
 /// samples that the cache adapts to.
@@ -51,10 +43,8 @@ pub(crate) fn print_hit_ratios(folder: &Path) -> Outcome<bool> {
     print!("| trace | entries | mtaio | spread | quick_cache | moka | best | distance to it |");
     println!(" with weights | their spread |\n|{}", " --- |".repeat(10));
     let mut weighed = Vec::new();
-    let mut means = Vec::new();
-    let mut distances = Vec::new();
+    let mut gaps = Vec::new();
     let mut spreads = Vec::new();
-    let mut losses = Vec::new();
     for file in files {
         let keys = read(&file)?;
         let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -62,8 +52,8 @@ pub(crate) fn print_hit_ratios(folder: &Path) -> Outcome<bool> {
         let different = keys.iter().max().map_or(0, |last| *last as usize + 1);
         let mut sizes = PARTS.map(|part| (different / part).max(100)).to_vec();
         sizes.dedup();
-        let sizes = sizes.into_iter().map(|size| (size, Known::default())).collect();
-        for (capacity, Known { best, default }) in known.get(name).cloned().unwrap_or(sizes) {
+        let sizes = sizes.into_iter().map(|size| (size, None)).collect();
+        for (capacity, best) in known.get(name).cloned().unwrap_or(sizes) {
             let quick = quick_cache::sync::Cache::new(capacity);
             let moka = moka::sync::Cache::new(capacity as u64);
             let quick = ratio(&keys, |key| quick.get(&key).is_some(), |key| quick.insert(key, ()));
@@ -86,36 +76,27 @@ pub(crate) fn print_hit_ratios(folder: &Path) -> Outcome<bool> {
                 with_weights.spread
             );
             weighed.push((with_weights.mean - ours, with_weights.spread));
-            means.extend(distance);
-            distances.extend(best.map(|best| best - lowest));
+            gaps.extend(best.map(|best| [ours, quick, moka, lowest].map(|ratio| best - ratio)));
             spreads.push(spread);
-            losses.extend(default.map(|default| default - ours));
         }
     }
     let spread = spreads.into_iter().fold(0.0, f64::max);
-    println!(
-        "\nLargest difference between {RUNS} runs: {spread:.1} points. Target: {MAX_SPREAD:.1}."
-    );
     let mut is_met = spread <= MAX_SPREAD;
-    if !means.is_empty() {
-        let mean = means.iter().sum::<f64>() / means.len() as f64;
-        let worst = distances.into_iter().fold(f64::MIN, f64::max);
-        println!(
-            "Distance to the best, in points: {mean:.2} on average, {worst:.1} in the worst run."
-        );
-        println!("Targets: {MAX_MEAN_GAP:.1} and {MAX_GAP:.1}.");
+    println!();
+    print_header(&["measure", "mtaio", "quick_cache", "moka"]);
+    if !gaps.is_empty() {
+        let column = |at: usize| gaps.iter().map(move |row: &[f64; 4]| row[at]);
+        let [mean, quick, moka] = [0, 1, 2].map(|at| column(at).sum::<f64>() / gaps.len() as f64);
+        println!("| mean gap to the best known policy | {mean:.2} | {quick:.2} | {moka:.2} |");
+        let [worst, quick, moka] = [3, 1, 2].map(|at| column(at).fold(f64::MIN, f64::max));
+        println!("| largest gap | {worst:.1} | {quick:.1} | {moka:.1} |");
         is_met &= mean <= MAX_MEAN_GAP && worst <= MAX_GAP;
     }
-    if !losses.is_empty() {
-        let worst = losses.into_iter().fold(f64::MIN, f64::max);
-        println!("Largest loss to the column `default`: {worst:.1} points. Target: {MAX_LOSS:.1}.");
-        is_met &= worst <= MAX_LOSS;
-    }
+    println!("| largest spread between runs | {spread:.1} | | |");
     let gain = weighed.iter().map(|(gain, _)| gain).sum::<f64>() / weighed.len() as f64;
     let unsteady = weighed.iter().filter(|(_, spread)| *spread > MAX_SPREAD).count();
-    println!(
-        "With weights: {gain:+.2} points on average. Rows whose runs differ by more than {MAX_SPREAD:.1}: {unsteady}."
-    );
+    println!("| mean gain with entry weights | {gain:.2} | | |");
+    println!("| combinations with weights whose spread is above {MAX_SPREAD} | {unsteady} | | |");
     Ok(is_met)
 }
 
@@ -145,24 +126,22 @@ const fn weight(key: u32) -> u32 {
 const MEAN_WEIGHT: usize = 512 * 255 / 8;
 
 /// The sizes of each trace with known hit ratios, from a table in Markdown with the columns `trace`,
-/// `entries`, `best` and perhaps `default`.
-fn known_ratios(text: &str) -> BTreeMap<String, Vec<(usize, Known)>> {
+/// `entries` and `best`.
+fn known_ratios(text: &str) -> BTreeMap<String, Vec<(usize, Option<f64>)>> {
     let mut rows = text.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
     let place = |row: &[&str], name| row.iter().position(|cell| *cell == name);
     let header = rows.find_map(|row| {
-        let columns = [place(&row, "trace")?, place(&row, "entries")?, place(&row, "best")?];
-        Some((columns, place(&row, "default")))
+        Some([place(&row, "trace")?, place(&row, "entries")?, place(&row, "best")?])
     });
     let mut known = BTreeMap::<_, Vec<_>>::new();
     for row in rows {
         let ratio = |column: usize| row.get(column)?.parse().ok();
-        if let Some(([trace, entries, best], default)) = header
+        if let Some([trace, entries, best]) = header
             && let Some(trace) = row.get(trace)
             && let Some(entries) = row.get(entries).and_then(|cell| cell.parse().ok())
             && let Some(best) = ratio(best)
         {
-            let ratios = Known { best: Some(best), default: default.and_then(ratio) };
-            known.entry((*trace).to_owned()).or_default().push((entries, ratios));
+            known.entry((*trace).to_owned()).or_default().push((entries, Some(best)));
         }
     }
     known

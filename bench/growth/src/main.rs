@@ -3,8 +3,6 @@
 //! ```text
 //! cargo run --profile bench -p mtaio-growth               # all, half a minute
 //! cargo run --profile bench -p mtaio-growth -- queue      # the parts with `queue` in their name
-//! cargo run --profile bench -p mtaio-growth --bin sleeping_tasks
-//! cargo run --profile bench -p mtaio-growth --bin file_jobs
 //! ```
 //!
 //! A component is filled with `n` items, used, and emptied. `ns` is the CPU time per item, `growth`

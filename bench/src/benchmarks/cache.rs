@@ -17,19 +17,15 @@ const INTEGER_TARGET: Target = Target::Cpu(1.15);
 const STRING_TARGET: Target = Target::Cpu(1.0);
 
 pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
-    let (rt, hits) = (&host.adapter, Load::hits());
+    let rt = &host.adapter;
+    let hits = Load::hits();
+    let popular = Load::popular();
     Ok(vec![
         requests(rt, "cache get, integer keys", &hits, |key| key, INTEGER_TARGET)?,
         requests(rt, "cache get, string keys", &hits, text, STRING_TARGET)?,
-        near_hits(host)?,
-    ])
-}
-
-pub(super) fn with_inserts(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
-    let (rt, popular) = (&host.adapter, Load::popular());
-    Ok(vec![
         requests(rt, "cache get and insert, integer keys", &popular, |key| key, INTEGER_TARGET)?,
         requests(rt, "cache get and insert, string keys", &popular, text, STRING_TARGET)?,
+        near_hits(host)?,
     ])
 }
 

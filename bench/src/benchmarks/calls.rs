@@ -10,15 +10,16 @@ use governor::Quota;
 use governor::clock::DefaultClock;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{Attempt, BreakerConfig, CircuitBreaker, Policy, Retry, Stage};
+use mtaio_tokio::Tokio;
 use tower::{BoxError, Service, ServiceBuilder, service_fn};
 
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
 
 /// A limit that is never reached, either as a rate or as a burst.
-const MANY: NonZeroU32 = NonZeroU32::new(1_000_000_000).unwrap();
-const PERMITS: u32 = 1_000;
+pub(super) const MANY: NonZeroU32 = NonZeroU32::new(1_000_000_000).unwrap();
+pub(super) const PERMITS: u32 = 1_000;
 const ATTEMPTS: u32 = 3;
-const LONG: Duration = Duration::from_secs(60);
+pub(super) const LONG: Duration = Duration::from_secs(60);
 
 pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
     let mut benchmarks = vec![rate_check(host)?];
@@ -39,38 +40,58 @@ fn rate_check(host: &TokioHost) -> Outcome<Benchmark> {
     ))
 }
 
-/// Retry, rate, concurrency and timeout, compared with the same tower layers. Tower has no circuit
-/// breaker.
-fn policies(host: &TokioHost) -> [Benchmark; 2] {
-    let ours = |has_breaker: bool| {
+#[derive(Clone, Copy)]
+enum Stages {
+    /// Retry, rate limit, concurrency limit and timeout, which tower has too.
+    Four,
+    /// Those, and a circuit breaker.
+    Five,
+    FiveBoxed,
+    FiveDyn,
+}
+
+fn policies(host: &TokioHost) -> [Benchmark; 4] {
+    let ours = |stages| {
         let rt = host.adapter.clone();
-        host.side(move |count| {
-            let rt = rt.clone();
-            async move {
-                let rate = Rate::per_second(MANY.get())?;
-                let rate = RateLimiter::with_runtime(&rt, rate, MANY.get())?;
-                let permits = ConcurrencyLimiter::with_runtime(&rt, PERMITS)?;
-                let retry = Retry::exponential(Duration::from_millis(100)).max_attempts(ATTEMPTS);
-                let policy = Policy::with_runtime(&rt).retry(retry.build()?);
-                if has_breaker {
-                    let breaker = CircuitBreaker::with_runtime(&rt, BreakerConfig::new())?;
-                    let policy = policy.breaker(&breaker).rate_limit(&rate);
-                    repeat(policy.concurrency_limit(&permits).timeout(LONG).build()?, count).await
-                } else {
-                    let policy = policy.rate_limit(&rate).concurrency_limit(&permits);
-                    repeat(policy.timeout(LONG).build()?, count).await
-                }
-            }
-        })
+        host.side(move |count| call_policy(rt.clone(), stages, count))
+    };
+    let erased = |name, stages| {
+        Benchmark::new(name, ours(stages)).peer("the plain policy", None, ours(Stages::Five))
     };
     [
-        Benchmark::new("policy of four stages", ours(false)).peer("tower", None, tower(host)),
-        Benchmark::new("policy of five stages", ours(true)).peer(
+        Benchmark::new("policy of four stages", ours(Stages::Four)).peer(
+            "tower",
+            None,
+            tower(host),
+        ),
+        Benchmark::new("policy of five stages", ours(Stages::Five)).peer(
             "tower without a breaker",
             Some(Target::Cpu(1.0)),
             tower(host),
         ),
+        erased("`BoxPolicy` of five stages", Stages::FiveBoxed),
+        erased("`DynPolicy` of five stages", Stages::FiveDyn),
     ]
+}
+
+async fn call_policy(rt: Tokio, stages: Stages, count: u64) -> Outcome {
+    let rate = RateLimiter::with_runtime(&rt, Rate::per_second(MANY.get())?, MANY.get())?;
+    let permits = ConcurrencyLimiter::with_runtime(&rt, PERMITS)?;
+    let breaker = CircuitBreaker::with_runtime(&rt, BreakerConfig::new())?;
+    let retry = || {
+        let retry = Retry::exponential(Duration::from_millis(100)).max_attempts(ATTEMPTS).build();
+        retry.map(|retry| Policy::with_runtime(&rt).retry(retry))
+    };
+    let four = retry()?.rate_limit(&rate).concurrency_limit(&permits).timeout(LONG).build()?;
+    let five = retry()?.breaker(&breaker).rate_limit(&rate).concurrency_limit(&permits);
+    let five = five.timeout(LONG).build()?;
+
+    match stages {
+        Stages::Four => repeat(four, count).await,
+        Stages::Five => repeat(five, count).await,
+        Stages::FiveBoxed => repeat(five.boxed::<u64, fmt::Error>(), count).await,
+        Stages::FiveDyn => repeat(five.into_dyn::<fmt::Error>(), count).await,
+    }
 }
 
 async fn repeat<S: Stage<u64, fmt::Error>>(policy: Policy<S>, count: u64) -> Outcome {
@@ -80,7 +101,7 @@ async fn repeat<S: Stage<u64, fmt::Error>>(policy: Policy<S>, count: u64) -> Out
     Ok(())
 }
 
-fn answer() -> Ready<Result<u64, fmt::Error>> {
+pub(super) fn answer() -> Ready<Result<u64, fmt::Error>> {
     ready(Ok(black_box(1)))
 }
 

@@ -17,11 +17,12 @@ use crate::redis_server::RedisServer;
 const JOBS: u64 = 5_000;
 
 pub(super) fn benchmark(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {
-    let benchmark = Benchmark::new("job on Redis", ours(host, server)?).operations(JOBS);
+    let benchmark =
+        Benchmark::new("job on Redis", ours(host, server)?).operations(JOBS).max_rounds(7);
     let without_locks = theirs(host, server, false)?;
     let benchmark =
         benchmark.peer("apalis-redis without locks", Some(Target::Wall(1.0)), without_locks);
-    Ok(benchmark.peer("apalis-redis", None, theirs(host, server, true)?))
+    Ok(benchmark.peer("apalis-redis with locks, its default", None, theirs(host, server, true)?))
 }
 
 fn ours(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Side> {

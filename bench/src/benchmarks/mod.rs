@@ -1,31 +1,84 @@
-//! The benchmarks, in the order they appear in the table.
+//! The benchmarks, in the order of their tables.
 
 mod cache;
 mod calls;
 mod event;
 mod flagship;
 mod jobs;
+mod pipelines;
 mod queue;
 mod redis;
-mod simulated;
 mod tasks;
+mod threads;
 
-use crate::harness::{Benchmark, Outcome, TokioHost};
+use crate::harness::{Benchmark, Outcome, Row, TokioHost};
+use crate::measure::Number;
 
-/// Returns the benchmarks that check the performance targets. If `others` is set, the benchmarks of individual
-/// mechanisms follow them.
-pub(crate) fn benchmarks(others: bool) -> Outcome<Vec<Benchmark>> {
-    let hosts = TokioHost::both()?;
-    let mut benchmarks = tasks::benchmarks(&hosts);
+/// A table of `docs/reference/benchmarks.md`.
+pub(crate) struct Table {
+    pub(crate) name: &'static str,
+    pub(crate) columns: &'static [&'static str],
+    pub(crate) benchmarks: fn(&[TokioHost; 2]) -> Outcome<Vec<Benchmark>>,
+    /// Prints the results of one benchmark.
+    pub(crate) print: fn(&[Row]),
+}
+
+pub(crate) const TABLES: [Table; 3] = [
+    Table {
+        name: "components",
+        columns: &[
+            "benchmark",
+            "mtaio",
+            "alternative",
+            "its time",
+            "wall ratio",
+            "CPU ratio",
+            "middle half",
+        ],
+        benchmarks: components,
+        print: print_each_peer,
+    },
+    Table {
+        name: "pipelines",
+        columns: &["work", "mtaio", "futures", "tasks and channels", "pumps", "par-stream"],
+        benchmarks: pipelines::benchmarks,
+        print: print_peers_side_by_side,
+    },
+    Table {
+        name: "threads",
+        columns: &["operation", "one thread", "two threads", "speedup"],
+        benchmarks: threads::benchmarks,
+        print: print_speedup,
+    },
+];
+
+fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
+    let mut benchmarks = tasks::benchmarks(hosts);
     benchmarks.extend(cache::benchmarks(&hosts[0])?);
     benchmarks.extend(calls::benchmarks(&hosts[0])?);
     benchmarks.push(event::benchmark(&hosts[0]));
-    benchmarks.extend(queue::benchmarks(&hosts));
-    benchmarks.extend(flagship::benchmarks(&hosts));
-    if others {
-        benchmarks.extend(cache::with_inserts(&hosts[0])?);
-        benchmarks.extend(redis::benchmarks(&hosts[0])?);
-        benchmarks.push(simulated::benchmark(&hosts[0]));
-    }
+    benchmarks.extend(queue::benchmarks(hosts));
+    benchmarks.extend(flagship::benchmarks(hosts));
+    benchmarks.extend(redis::benchmarks(&hosts[0])?);
     Ok(benchmarks)
+}
+
+fn print_each_peer(rows: &[Row]) {
+    for Row { benchmark, peer, ours, theirs, wall, cpu, cpu_quartiles: [low, high], .. } in rows {
+        print!("| {benchmark} | {} ns | {peer} | {} ns |", Number(*ours), Number(*theirs));
+        println!(" {wall:.2} | {cpu:.2} | {low:.2} to {high:.2} |");
+    }
+}
+
+fn print_peers_side_by_side(rows: &[Row]) {
+    let Some(Row { benchmark, ours, .. }) = rows.first() else { return };
+    let ratios = rows.iter().map(|row| format!("{}; {}", Number(row.wall), Number(row.cpu)));
+    println!("| {benchmark} | {} ns | {} |", Number(*ours), Vec::from_iter(ratios).join(" | "));
+}
+
+fn print_speedup(rows: &[Row]) {
+    for Row { benchmark, ours: two, theirs: one, wall, .. } in rows {
+        let [one, two] = [one, two].map(|nanos| Number(1e3 / nanos));
+        println!("| {benchmark} | {one} | {two} | {:.2} |", 1.0 / wall);
+    }
 }

@@ -59,7 +59,7 @@ fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
         }
     });
     let benchmark = Benchmark::new("shared rate check", ours);
-    Ok(benchmark.peer("`EVALSHA` by redis", Some(Target::Wall(1.1)), theirs))
+    Ok(benchmark.peer("`EVALSHA` with `redis`", Some(Target::Wall(1.1)), theirs))
 }
 
 fn cache_call(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {
@@ -88,7 +88,7 @@ fn cache_call(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
         }
     });
     let benchmark = Benchmark::new("shared cache call", ours);
-    Ok(benchmark.peer("`GET` by redis", Some(Target::Wall(1.15)), theirs))
+    Ok(benchmark.peer("`GET` with `redis`", Some(Target::Wall(1.15)), theirs))
 }
 
 fn connect(host: &TokioHost, server: &RedisServer) -> Outcome<MultiplexedConnection> {

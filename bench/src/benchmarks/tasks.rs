@@ -18,6 +18,7 @@ pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Vec<Benchmark> {
     let mut benchmarks: Vec<_> = hosts.iter().map(spawn_and_join).collect();
     benchmarks.push(spawn_and_join_on_smol());
     benchmarks.extend(hosts.iter().map(timeout_that_waits));
+    benchmarks.extend(hosts.iter().map(sleeping_tasks));
     benchmarks
 }
 
@@ -87,4 +88,32 @@ fn timeout_that_waits(host: &TokioHost) -> Benchmark {
     });
     let name = format!("timeout that waits, {}", host.name);
     Benchmark::new(name, ours).peer("tokio::time::timeout", Some(Target::Cpu(1.2)), theirs)
+}
+
+/// The naps differ, so that timers with many deadlines are pending concurrently.
+fn sleeping_tasks(host: &TokioHost) -> Benchmark {
+    let nap = |task| Duration::from_millis(5 + task % 50);
+    let rt = host.adapter.clone();
+    let ours = host.side(move |count| {
+        let rt = rt.clone();
+        async move {
+            let tasks = Vec::from_iter((0..count).map(|task| {
+                let inner = rt.clone();
+                rt.spawn(async move { inner.sleep(nap(task)).await })
+            }));
+            for task in tasks {
+                task.await?;
+            }
+            Ok(())
+        }
+    });
+    let theirs = host.side(move |count| async move {
+        let spawn = |task| tokio::spawn(async move { tokio::time::sleep(nap(task)).await });
+        for task in Vec::from_iter((0..count).map(spawn)) {
+            task.await?;
+        }
+        Ok(())
+    });
+    let name = format!("one of 100,000 sleeping tasks, {}", host.name);
+    Benchmark::new(name, ours).operations(100_000).max_rounds(9).peer("tokio", None, theirs)
 }

@@ -38,11 +38,11 @@ fn benchmark(host: &TokioHost) -> Benchmark {
             complete(&summary, &paper.read().alerts)
         }
     });
-    Benchmark::new(format!("flagship, per row, {}", host.name), ours)
+    Benchmark::new(format!("`flights`, per row, {}", host.name), ours)
         .operations(ROWS)
-        .max_rounds(15)
-        .peer("the same by hand", Some(Target::Cpu(1.4)), by_hand(host, true))
-        .peer("by hand without guards", None, by_hand(host, false))
+        .max_rounds(7)
+        .peer("hand-written", Some(Target::Cpu(1.4)), by_hand(host, true))
+        .peer("hand-written, no safeguards", None, by_hand(host, false))
 }
 
 fn by_hand(host: &TokioHost, has_guards: bool) -> Side {

@@ -9,7 +9,8 @@ use graphile_worker::{
 use sqlx::{PgPool, PgTransaction};
 
 use crate::Outcome;
-use crate::kinds::{Handler, Instance, Kind, Via, WORKERS, for_each_kind, pool};
+use crate::kinds::{Handler, Instance, Kind, Via, for_each_kind, pool};
+use crate::trial::{Load, Trial};
 
 impl<const N: usize> TaskHandler for Kind<N> {
     const IDENTIFIER: &str = Self::LABEL;
@@ -22,33 +23,33 @@ impl<const N: usize> TaskHandler for Kind<N> {
 
 pub(crate) struct Graphile {
     pool: PgPool,
-    kinds: usize,
+    trial: Trial,
     utils: WorkerUtils,
 }
 
 impl Instance for Graphile {
     const WAYS: &[Via] = &[Via::Push, Via::Transaction];
 
-    async fn open(url: &str, kinds: usize) -> Outcome<Self> {
+    async fn open(url: &str, trial: Trial) -> Outcome<Self> {
         let pool = pool(url)?;
         let utils = WorkerUtils::new(pool.clone(), "graphile_worker");
         utils.migrate().await?;
-        Ok(Self { pool, kinds, utils })
+        Ok(Self { pool, trial, utils })
     }
 
     async fn start(&self, handler: Handler) -> Outcome {
-        let has_backlog = handler.duration.is_zero();
         let mut options = WorkerOptions::default()
-            .concurrency(WORKERS)
+            .concurrency(self.trial.workers)
             .complete_job_batch_delay(Duration::from_millis(5))
             .listen_os_shutdown_signals(false)
             .add_extension(handler)
             .pg_pool(self.pool.clone());
         // A local queue speeds up a backlog, but costs the server more under a light load.
-        if has_backlog {
-            options = options.local_queue(LocalQueueConfig::default().with_size(WORKERS));
+        if self.trial.load == Load::Backlog {
+            options =
+                options.local_queue(LocalQueueConfig::default().with_size(self.trial.workers));
         }
-        for_each_kind!(N < self.kinds, options = options.define_job::<Kind<N>>());
+        for_each_kind!(N < self.trial.kinds, options = options.define_job::<Kind<N>>());
         let worker = options.init().await?;
         tokio::spawn(async move { worker.run().await });
         Ok(())

@@ -8,9 +8,7 @@ use sqlx::{PgPool, PgTransaction};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::Outcome;
-
-/// The workers of each instance.
-pub(crate) const WORKERS: usize = 16;
+use crate::trial::Trial;
 
 pub(crate) const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
 
@@ -27,7 +25,7 @@ pub(crate) trait Instance: Sized {
     const WAYS: &[Via];
 
     /// Connects, and creates the tables unless they exist.
-    async fn open(url: &str, kinds: usize) -> Outcome<Self>;
+    async fn open(url: &str, trial: Trial) -> Outcome<Self>;
 
     /// Spawns workers, which run until the process ends.
     async fn start(&self, handler: Handler) -> Outcome;
@@ -86,6 +84,7 @@ pub(crate) use for_each_kind;
 /// The handler of all kinds.
 #[derive(Clone, Debug)]
 pub(crate) struct Handler {
+    /// The mean. Jobs take from half of it to one and a half times.
     pub(crate) duration: Duration,
     /// Gets the number of each job that has run, and when it started.
     pub(crate) done: UnboundedSender<(usize, Instant)>,
@@ -95,7 +94,8 @@ impl Handler {
     pub(crate) async fn run(self, number: usize) -> Outcome {
         let started = Instant::now();
         if !self.duration.is_zero() {
-            tokio::time::sleep(self.duration).await;
+            tokio::time::sleep(self.duration.mul_f64(0.5 + (number * 37 % 101) as f64 / 100.0))
+                .await;
         }
         Ok(self.done.send((number, started))?)
     }

@@ -1,10 +1,10 @@
 //! Measures what several instances with many kinds of jobs cost their server.
 //!
-//! `docs/reference/benchmarks.md` describes the method. `bench/build_fleet` also compiles this
-//! program against an older commit, so it must not use newer APIs.
+//! `docs/reference/benchmarks.md` describes the method.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
+mod counted;
 mod graphile;
 mod kinds;
 #[path = "../../measure.rs"]
@@ -23,7 +23,6 @@ mod table;
 mod trial;
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use lexopt::prelude::*;
@@ -33,12 +32,11 @@ use crate::trial::{Load, Queue, Sample, Trial};
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const HELP: &str = "\
-usage: fleet [OPTIONS] small|large|idle|backlog
+usage: fleet [OPTIONS] small|large|idle|backlog|keyed
 
-  --baseline PROGRAM  also run this build of an older commit: see bench/build_fleet
-  --only TEXT         run only the queues whose names contain this
-  --rounds N          default: 5
-  --seconds N         how long a round lasts, except for a backlog; default: 30";
+  --only TEXT  run only the queues whose names contain this
+  --rounds N   default: 5
+  --seconds N  how long a round lasts, except for a backlog; default: 30";
 
 const QUEUES: [(&str, Queue); 4] = [
     ("mtaio on PostgreSQL", Queue::Postgres),
@@ -48,7 +46,6 @@ const QUEUES: [(&str, Queue); 4] = [
 ];
 
 fn main() -> Outcome {
-    let mut baseline = None;
     let mut only = String::new();
     let mut rounds = 5;
     let mut seconds = 30;
@@ -56,7 +53,6 @@ fn main() -> Outcome {
     let mut parser = lexopt::Parser::from_env();
     while let Some(argument) = parser.next()? {
         match argument {
-            Long("baseline") => baseline = Some(PathBuf::from(parser.value()?)),
             Long("only") => only = parser.value()?.string()?,
             Long("rounds") => rounds = parser.value()?.parse()?,
             Long("seconds") => seconds = parser.value()?.parse()?,
@@ -65,40 +61,59 @@ fn main() -> Outcome {
             _ => exit_with_help(),
         }
     }
-    let (instances, kinds, load) = match &*shape {
+
+    let small = Trial {
+        queue: Queue::Postgres,
+        instances: 3,
+        kinds: 14,
+        workers: 16,
+        load: Load::Steady,
+        job_millis: 20,
+        is_keyed: false,
+        seconds,
+    };
+    let backlog = |job_millis, workers| Trial { load: Load::Backlog, job_millis, workers, ..small };
+    let trials = match &*shape {
         _ if rounds == 0 || seconds == 0 => exit_with_help(),
-        "small" => (3, 14, Load::Steady),
-        "large" => (10, 30, Load::Steady),
-        "idle" => (3, 14, Load::Idle),
-        "backlog" => (3, 14, Load::Backlog),
+        "small" => vec![small],
+        "large" => vec![Trial { instances: 10, kinds: 30, ..small }],
+        "idle" => vec![Trial { load: Load::Idle, ..small }],
+        "backlog" => vec![backlog(0, 16), backlog(0, 64), backlog(20, 16), backlog(20, 64)],
+        "keyed" => vec![Trial { is_keyed: true, ..backlog(0, 16) }],
         _ => exit_with_help(),
     };
 
-    let mut columns = Vec::new();
-    for (name, queue) in QUEUES.into_iter().filter(|(name, _)| name.contains(&only)) {
-        let trial = Trial { queue, instances, kinds, load, seconds };
-        columns.push((name.to_owned(), std::env::current_exe()?, trial));
-        if let (Some(program), Queue::Postgres | Queue::Redis) = (&baseline, queue) {
-            columns.push((format!("{name}, baseline"), program.clone(), trial));
+    let (names, queues): (Vec<_>, Vec<_>) =
+        QUEUES.into_iter().filter(|(name, _)| name.contains(&only)).unzip();
+    println!("{shape}, on {}\n", measure::machine());
+    table::header(trials[0].load, &names);
+    for trial in trials {
+        table::rows(trial, &alternate(trial, &queues, rounds)?);
+    }
+    Ok(())
+}
+
+/// Runs `trial` on each queue in turn, and returns the samples of each.
+fn alternate(trial: Trial, queues: &[Queue], rounds: usize) -> Outcome<Vec<Vec<Sample>>> {
+    let mut columns = Vec::from_iter(queues.iter().map(|_| Vec::new()));
+    for _ in 0..rounds {
+        let mut idle = Vec::new();
+        for (&queue, samples) in queues.iter().zip(&mut columns) {
+            if trial.is_keyed && matches!(queue, Queue::River | Queue::Graphile) {
+                continue;
+            }
+            let child = spawn(Trial { queue, ..trial })?;
+            match trial.load {
+                // Idle fleets don't disturb each other.
+                Load::Idle => idle.push((child, samples)),
+                _ => samples.push(finish(child)?),
+            }
+        }
+        for (child, samples) in idle {
+            samples.push(finish(child)?);
         }
     }
-
-    let mut samples = Vec::new();
-    for _ in 0..rounds {
-        let children = columns.iter().map(|(_, program, trial)| spawn(program, trial));
-        let round: Outcome<Vec<Sample>> = match load {
-            // Idle fleets don't disturb each other.
-            Load::Idle => {
-                Vec::from_iter(children).into_iter().map(|child| finish(child?)).collect()
-            }
-            _ => children.map(|child| finish(child?)).collect(),
-        };
-        samples.push(round?);
-    }
-
-    println!("{shape}: {instances} instances, {kinds} kinds, on {}\n", measure::machine());
-    table::print(load, &Vec::from_iter(columns.into_iter().map(|(name, ..)| name)), &samples);
-    Ok(())
+    Ok(columns)
 }
 
 fn exit_with_help() -> ! {
@@ -106,8 +121,9 @@ fn exit_with_help() -> ! {
     std::process::exit(2)
 }
 
-fn spawn(program: &Path, trial: &Trial) -> Outcome<Child> {
-    let trial = serde_json::to_string(trial)?;
+fn spawn(trial: Trial) -> Outcome<Child> {
+    let program = std::env::current_exe()?;
+    let trial = serde_json::to_string(&trial)?;
     Ok(Command::new(program).args(["--trial", &trial]).stdout(Stdio::piped()).spawn()?)
 }
 

@@ -11,32 +11,30 @@ use tokio::net::TcpStream;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
 use crate::Outcome;
-use crate::kinds::{Handler, Instance, Kind, TRACEPARENT, Via, WORKERS, for_each_kind, pool};
+use crate::counted::Counted;
+use crate::kinds::{Handler, Instance, Kind, TRACEPARENT, Via, for_each_kind, pool};
 use crate::postgres_server::postgres_jobs;
+use crate::trial::Trial;
 
 impl<const N: usize> JobKind for Kind<N> {
     const NAME: &str = Self::LABEL;
-
-    fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
-        push.key(self.key()).group(self.group()).header("traceparent", TRACEPARENT)
-    }
 }
 
 pub(crate) struct OnPostgres {
     store: PostgresJobs,
-    jobs: Jobs<Handler>,
+    kinds: Kinds,
 }
 
 impl Instance for OnPostgres {
     const WAYS: &[Via] = &[Via::Push, Via::Transaction, Via::Sql];
 
-    async fn open(url: &str, kinds: usize) -> Outcome<Self> {
+    async fn open(url: &str, trial: Trial) -> Outcome<Self> {
         let store = postgres_jobs(pool(url)?).await?;
-        Ok(Self { jobs: register(store.clone(), kinds)?, store })
+        Ok(Self { kinds: Kinds::register(store.clone(), trial)?, store })
     }
 
     async fn start(&self, handler: Handler) -> Outcome {
-        tokio::spawn(self.jobs.workers(WORKERS, handler).into_future());
+        self.kinds.start(handler);
         Ok(())
     }
 
@@ -46,30 +44,30 @@ impl Instance for OnPostgres {
         tx: Option<&mut PgTransaction<'_>>,
     ) -> Outcome {
         match tx {
-            Some(tx) => _ = self.store.push_in(&mut **tx, self.jobs.push(&job)).await?,
-            None => _ = self.jobs.push(&job).await?,
+            Some(tx) => _ = self.store.push_in(&mut **tx, self.kinds.push(&job)).await?,
+            None => _ = self.kinds.push(&job).await?,
         }
         Ok(())
     }
 }
 
-pub(crate) struct OnRedis(Jobs<Handler>);
+pub(crate) struct OnRedis(Kinds);
 
 impl Instance for OnRedis {
     const WAYS: &[Via] = &[Via::Push];
 
-    async fn open(url: &str, kinds: usize) -> Outcome<Self> {
+    async fn open(url: &str, trial: Trial) -> Outcome<Self> {
         let connect = async |to: Address| {
             let stream = TcpStream::connect((to.host(), to.port())).await?;
             stream.set_nodelay(true)?;
             Ok(stream.compat())
         };
         let node = RedisNode::builder(url.parse()?).build(&Tokio::current()?, connect)?;
-        Ok(Self(register(RedisJobs::new(&node), kinds)?))
+        Ok(Self(Kinds::register(RedisJobs::new(&node), trial)?))
     }
 
     async fn start(&self, handler: Handler) -> Outcome {
-        tokio::spawn(self.0.workers(WORKERS, handler).into_future());
+        self.0.start(handler);
         Ok(())
     }
 
@@ -83,10 +81,30 @@ impl Instance for OnRedis {
     }
 }
 
-fn register(store: impl JobStore, kinds: usize) -> Outcome<Jobs<Handler>> {
-    let mut jobs = Jobs::builder(&Tokio::current()?, store);
-    for_each_kind!(N < kinds, jobs = jobs.register(handle::<N>));
-    Ok(jobs.build()?)
+/// What both servers have in common.
+struct Kinds {
+    jobs: Jobs<Handler>,
+    trial: Trial,
+}
+
+impl Kinds {
+    fn register(store: impl JobStore, trial: Trial) -> Outcome<Self> {
+        let mut jobs = Jobs::builder(&Tokio::current()?, Counted(store));
+        for_each_kind!(N < trial.kinds, jobs = jobs.register(handle::<N>));
+        Ok(Self { jobs: jobs.build()?, trial })
+    }
+
+    fn start(&self, handler: Handler) {
+        tokio::spawn(self.jobs.workers(self.trial.workers, handler).into_future());
+    }
+
+    fn push<'a, const N: usize>(&'a self, job: &'a Kind<N>) -> Push<'a, Kind<N>> {
+        let push = self.jobs.push(job);
+        if !self.trial.is_keyed {
+            return push;
+        }
+        push.key(job.key()).group(job.group()).header("traceparent", TRACEPARENT)
+    }
 }
 
 async fn handle<const N: usize>(job: Job<Kind<N>>, handler: Handler) -> Outcome {

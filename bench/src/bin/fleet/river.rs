@@ -7,7 +7,8 @@ use riverqueue::{
 use sqlx::{PgPool, PgTransaction};
 
 use crate::Outcome;
-use crate::kinds::{Handler, Instance, Kind, Via, WORKERS, for_each_kind, pool};
+use crate::kinds::{Handler, Instance, Kind, Via, for_each_kind, pool};
+use crate::trial::Trial;
 
 impl<const N: usize> JobArgs for Kind<N> {
     const KIND: &str = Self::LABEL;
@@ -15,7 +16,7 @@ impl<const N: usize> JobArgs for Kind<N> {
 
 pub(crate) struct River {
     pool: PgPool,
-    kinds: usize,
+    trial: Trial,
     /// It only inserts.
     client: Client,
 }
@@ -23,20 +24,20 @@ pub(crate) struct River {
 impl Instance for River {
     const WAYS: &[Via] = &[Via::Push, Via::Transaction];
 
-    async fn open(url: &str, kinds: usize) -> Outcome<Self> {
+    async fn open(url: &str, trial: Trial) -> Outcome<Self> {
         let pool = pool(url)?;
         PostgresMigrator::new(pool.clone()).migrate_up().await?;
         let client = Client::builder(pool.clone()).fetch_cooldown(FETCH_COOLDOWN_MIN).build()?;
-        Ok(Self { pool, kinds, client })
+        Ok(Self { pool, trial, client })
     }
 
     async fn start(&self, handler: Handler) -> Outcome {
         let mut workers = Workers::new();
-        for_each_kind!(N < self.kinds, register::<N>(&mut workers, handler.clone())?);
+        for_each_kind!(N < self.trial.kinds, register::<N>(&mut workers, handler.clone())?);
         let client = Client::builder(self.pool.clone())
             .fetch_cooldown(FETCH_COOLDOWN_MIN)
             .workers(workers)
-            .queue("default", QueueConfig::new(WORKERS))
+            .queue("default", QueueConfig::new(self.trial.workers))
             .build()?;
         client.start()?.detach();
         Ok(())

@@ -1,47 +1,71 @@
-//! Prints the results in Markdown.
+//! Prints the results as rows of `docs/reference/benchmarks.md`.
 
 use crate::kinds::Via;
-use crate::measure::median;
-use crate::trial::{Load, Sample};
+use crate::measure::{Number, median, print_header};
+use crate::trial::{Load, Sample, Trial};
 
-/// Each round has one sample per name.
-pub(crate) fn print(load: Load, names: &[String], rounds: &[Vec<Sample>]) {
-    println!("| measure | {} |\n|{}", names.join(" | "), " --- |".repeat(names.len() + 1));
-    let row = |measure: &str, cell: &dyn Fn(Vec<&Sample>) -> String| {
-        let cells = (0..names.len()).map(|i| cell(rounds.iter().map(|round| &round[i]).collect()));
-        println!("| {measure} | {} |", Vec::from_iter(cells).join(" | "));
+pub(crate) fn header(load: Load, queues: &[&str]) {
+    let first: &[&str] =
+        if load == Load::Backlog { &["jobs", "workers", "measure"] } else { &["measure"] };
+    print_header(&[first, queues].concat());
+}
+
+/// `columns` has the samples of each queue. Those that `trial` doesn't apply to have none.
+pub(crate) fn rows(trial: Trial, columns: &[Vec<Sample>]) {
+    let row = |label: &str, cell: &dyn Fn(&[Sample]) -> Option<String>| {
+        let cells = columns.iter().map(|samples| cell(samples).map(|text| text + " "));
+        println!(
+            "| {label} | {}|",
+            Vec::from_iter(cells.map(Option::unwrap_or_default)).join("| ")
+        );
     };
-    let medians = |measure: &str, digits: usize, value: fn(&Sample) -> f64| {
-        row(measure, &|samples| {
-            format!("{:.digits$}", median(samples.into_iter().map(value).collect()))
+    let medians = |label: &str, value: fn(&Sample) -> f64| {
+        row(label, &|samples| {
+            let values = Vec::from_iter(samples.iter().map(value));
+            values.iter().any(|value| *value > 0.0).then(|| Number(median(values)).to_string())
         });
     };
+    let cpu_per_job = |sample: &Sample| sample.cpu_millis / sample.jobs;
 
-    if load == Load::Idle {
-        return medians("server CPU per second, ms", 1, |sample| {
-            sample.cpu_millis / sample.seconds
-        });
-    }
-    medians("server CPU per job, ms", 2, |sample| sample.cpu_millis / sample.jobs);
-    if load == Load::Backlog {
-        return medians("jobs per second", 0, |sample| sample.jobs / sample.seconds);
-    }
-    for (name, via) in
-        [("push", Via::Push), ("push_in", Via::Transaction), ("mtaio.push", Via::Sql)]
-    {
-        row(&format!("pickup after `{name}`, ms: median; p99"), &|samples| pickup(&samples, via));
+    match trial.load {
+        Load::Idle => {
+            medians("CPU per second while idle, ms", |sample| sample.cpu_millis / sample.seconds);
+        }
+        Load::Backlog => {
+            let jobs = match trial {
+                Trial { is_keyed: true, .. } => "empty, with keys and groups".to_owned(),
+                Trial { job_millis: 0, .. } => "empty".to_owned(),
+                Trial { job_millis, .. } => format!("{job_millis} ms"),
+            };
+            let label = format!("{jobs} | {} | jobs per second", trial.workers);
+            medians(&label, |sample| sample.jobs / sample.seconds);
+            medians("| | CPU per job, ms", cpu_per_job);
+            medians("| | takes per job", |sample| sample.takes / sample.jobs);
+        }
+        Load::Steady => {
+            let Trial { instances, kinds, .. } = trial;
+            let fleet = format!("{instances} instances and {kinds} kinds");
+            medians(&format!("CPU per job with {fleet}, ms"), cpu_per_job);
+            for (label, via) in [
+                ("pickup after `push`, ms: median; 95th percentile", Via::Push),
+                ("after committing `push_in`", Via::Transaction),
+                ("after `mtaio.push`", Via::Sql),
+            ] {
+                row(label, &|samples| pickup(samples, via));
+            }
+        }
     }
 }
 
-fn pickup(samples: &[&Sample], wanted: Via) -> String {
+fn pickup(samples: &[Sample], wanted: Via) -> Option<String> {
     let pickups = samples.iter().flat_map(|sample| &sample.pickups);
     let mut millis =
         Vec::from_iter(pickups.filter(|(via, _)| *via == wanted).map(|(_, millis)| *millis));
     if millis.is_empty() {
-        return String::new();
+        return None;
     }
 
     millis.sort_by(f64::total_cmp);
     let percentile = |percent: usize| millis[(millis.len() * percent).div_ceil(100) - 1];
-    format!("{:.1}; {:.0}", percentile(50), percentile(99))
+    Some(format!("{:.1}; {:.1}", percentile(50), percentile(95)))
 }

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
 use crate::Outcome;
+use crate::counted::takes;
 use crate::graphile::Graphile;
 use crate::kinds::{Handler, Instance, Kind, Via, pool};
 use crate::ours::{OnPostgres, OnRedis};
@@ -22,8 +23,6 @@ use crate::river::River;
 use crate::system::cpu_seconds_with_children;
 
 const JOBS_PER_SECOND: usize = 10;
-const JOB_DURATION: Duration = Duration::from_millis(20);
-const BACKLOG: usize = 3_000;
 
 /// The warm-up lets each connection plan its statements.
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -39,7 +38,12 @@ pub(crate) struct Trial {
     pub(crate) queue: Queue,
     pub(crate) instances: usize,
     pub(crate) kinds: usize,
+    /// Of each instance.
+    pub(crate) workers: usize,
     pub(crate) load: Load,
+    pub(crate) job_millis: u64,
+    /// Whether mtaio's jobs have a key, a group and a header.
+    pub(crate) is_keyed: bool,
     pub(crate) seconds: usize,
 }
 
@@ -63,6 +67,8 @@ pub(crate) struct Sample {
     pub(crate) jobs: f64,
     pub(crate) seconds: f64,
     pub(crate) cpu_millis: f64,
+    /// Zero for the alternatives.
+    pub(crate) takes: f64,
     /// In milliseconds.
     pub(crate) pickups: Vec<(Via, f64)>,
 }
@@ -95,16 +101,18 @@ impl Trial {
         let (sender, done) = unbounded_channel();
         let mut fleet = Fleet { instances: Vec::new(), pool, done };
         for _ in 0..self.instances {
-            fleet.instances.push(I::open(url, self.kinds).await?);
+            fleet.instances.push(I::open(url, self).await?);
         }
 
         let first = WARM_UP_JOBS_PER_INSTANCE * self.instances;
+        let backlog = if self.workers > 16 { 6_000 } else { 3_000 };
+        let handler = Handler { duration: Duration::from_millis(self.job_millis), done: sender };
         if self.load == Load::Backlog {
-            fleet.fill().await?;
-            fleet.start(Handler { duration: Duration::ZERO, done: sender }).await?;
+            fleet.fill(backlog).await?;
+            fleet.start(handler).await?;
             fleet.starts(first).await?;
         } else {
-            fleet.start(Handler { duration: JOB_DURATION, done: sender }).await?;
+            fleet.start(handler).await?;
             fleet.run(0..first, WARM_UP).await?;
         }
         if self.load == Load::Idle {
@@ -112,17 +120,19 @@ impl Trial {
         }
 
         let cpu_before = cpu_seconds()?;
+        let takes_before = takes();
         let began = Instant::now();
         let (jobs, pickups) = if self.load == Load::Backlog {
             let already_done = fleet.done.len();
-            (fleet.starts(BACKLOG - first).await?.len() - already_done, Vec::new())
+            (fleet.starts(backlog - first).await?.len() - already_done, Vec::new())
         } else {
             let jobs = if self.load == Load::Idle { 0 } else { JOBS_PER_SECOND * self.seconds };
             (jobs, fleet.run(first..first + jobs, Duration::from_secs(self.seconds as u64)).await?)
         };
         let seconds = began.elapsed().as_secs_f64();
+        let takes = (takes() - takes_before) as f64;
         let cpu_millis = (cpu_seconds()? - cpu_before) * 1e3;
-        Ok(Sample { jobs: jobs as f64, seconds, cpu_millis, pickups })
+        Ok(Sample { jobs: jobs as f64, seconds, cpu_millis, takes, pickups })
     }
 }
 
@@ -139,9 +149,9 @@ impl<I: Instance> Fleet<I> {
         Ok(())
     }
 
-    async fn fill(&self) -> Outcome {
+    async fn fill(&self, jobs: usize) -> Outcome {
         let push = async |number| self.push(number, Via::Push).await.map(drop);
-        stream::iter(0..BACKLOG).map(Ok).try_for_each_concurrent(256, push).await?;
+        stream::iter(0..jobs).map(Ok).try_for_each_concurrent(256, push).await?;
         if let Some(pool) = &self.pool {
             sqlx::raw_sql("analyze").execute(pool).await?;
         }
@@ -201,11 +211,9 @@ impl<I: Instance> Fleet<I> {
                 tx.commit().await?;
             }
             Via::Sql => {
-                sqlx::query("select mtaio.push($1, $2::jsonb, key => $3, group_name => $4)")
+                sqlx::query("select mtaio.push($1, $2::jsonb)")
                     .bind(Kind::<N>::LABEL)
                     .bind(serde_json::to_string(&job)?)
-                    .bind(job.key())
-                    .bind(job.group())
                     .execute(pool?)
                     .await?;
             }

@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures::future::try_join_all;
 use mtaio::CancellationToken;
 use mtaio_jobs::Job;
 
@@ -31,40 +30,31 @@ pub(crate) fn cpu_micros(costs: &[Cost]) -> Vec<f64> {
 #[derive(Clone, Copy)]
 pub(crate) enum Shape<'a> {
     Plain,
-    OneKey,
     /// The jobs go to these groups in turn.
     Groups(&'a [String]),
 }
 
-/// Pushes `count` jobs with `push_all`, and returns `count`.
-pub(crate) async fn fill(queue: &Queue, count: u64, shape: Shape<'_>) -> Outcome<u64> {
+/// Pushes `count` jobs with `push_all`.
+pub(crate) async fn fill(queue: &Queue, count: u64, shape: Shape<'_>) -> Outcome {
     let payload = payload(0);
     let pushes = (0..count as usize).map(|job| match shape {
         Shape::Plain => queue.push(&payload),
-        Shape::OneKey => queue.push(&payload).key("key"),
         Shape::Groups(groups) => queue.push(&payload).group(&*groups[job % groups.len()]),
     });
     queue.push_all(pushes).await?;
-    Ok(count)
+    Ok(())
 }
 
-/// Runs at least `count` jobs on these instances, until their outcomes are stored. Returns how many ran.
-pub(crate) async fn run(instances: &[Queue], workers: usize, count: u64) -> Outcome<u64> {
-    let countdown = Countdown::new(count);
-    let runs = instances.iter().map(async |queue| {
-        let run = queue.run(workers, async |_: Job<String>| {
-            countdown.tick();
-            Outcome::Ok(())
-        });
-        Outcome::Ok(run.until(&countdown.done).await.into_result()?.succeeded)
-    });
-    Ok(try_join_all(runs).await?.into_iter().sum())
-}
-
-/// Pushes and runs `count` jobs, which leaves the queue's backlog about as large as it was.
+/// Pushes and runs `count` jobs, which leaves the queue's backlog about as large as it was. Returns
+/// how many ran, once their outcomes are stored.
 pub(crate) async fn cycle(queue: &Queue, count: u64, shape: Shape<'_>) -> Outcome<u64> {
     fill(queue, count, shape).await?;
-    run(std::slice::from_ref(queue), WORKERS, count).await
+    let countdown = Countdown::new(count);
+    let run = queue.run(WORKERS, async |_: Job<String>| {
+        countdown.tick();
+        Outcome::Ok(())
+    });
+    Ok(run.until(&countdown.done).await.into_result()?.succeeded)
 }
 
 /// Cancels a token after a number of jobs.

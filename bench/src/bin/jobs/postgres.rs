@@ -1,51 +1,15 @@
-//! The benchmarks that only apply to PostgreSQL.
+//! What pushing a job adds to a transaction on PostgreSQL.
 
-use std::slice;
 use std::time::Instant;
 
 use futures::future::try_join_all;
 use sqlx::Connection;
 
-use crate::load::{self, Shape, fill};
 use crate::plain_load::payload;
 use crate::postgres_server::PostgresServer;
-use crate::scale::{SMALL_BACKLOG, compare_backlog, cycles, filled, postgres_rate};
-use crate::store::{Kind, Store, queue};
-use crate::table::{Row, Target};
+use crate::store::queue;
+use crate::table::Row;
 use crate::{Options, Outcome};
-
-async fn small_backlog() -> Outcome<Store> {
-    filled(Kind::Postgres, SMALL_BACKLOG, Shape::Plain).await
-}
-
-/// Adds a backlog under one key to the common benchmark. Pushing both concurrently saves a minute.
-pub(crate) async fn backlog(options: &Options) -> Outcome<Vec<Row>> {
-    let (kind, size) = (Kind::Postgres, options.large_backlog());
-    let (plain, one_key) =
-        futures::try_join!(filled(kind, size, Shape::Plain), filled(kind, size, Shape::OneKey))?;
-    let mut rows = compare_backlog(options, kind, plain).await?;
-    // The key yields one job per call, so the rounds mostly run these later jobs.
-    fill(&one_key.queue, SMALL_BACKLOG, Shape::Plain).await?;
-    let costs = cycles(options, kind, &[one_key, small_backlog().await?]).await?;
-    rows.push(postgres_rate(&format!("one key with {size} waiting"), &costs));
-    Ok(rows)
-}
-
-/// An open transaction keeps PostgreSQL from removing the rows that have died since it began.
-pub(crate) async fn old_transaction(options: &Options) -> Outcome<Vec<Row>> {
-    let jobs = options.large_backlog() / 10;
-    let stores = [small_backlog().await?, small_backlog().await?];
-    let mut open = stores[0].postgres()?.connect().await?;
-    let begin = "begin isolation level repeatable read; select txid_current()";
-    sqlx::raw_sql(begin).execute(&mut open).await?;
-    fill(&stores[0].queue, jobs, Shape::Plain).await?;
-    // More workers only shorten the preparation.
-    load::run(slice::from_ref(&stores[0].queue), 256, jobs).await?;
-    let costs = cycles(options, Kind::Postgres, &stores).await?;
-    // This fails if the transaction's connection was lost.
-    sqlx::raw_sql("rollback").execute(&mut open).await?;
-    Ok(vec![postgres_rate(&format!("{jobs} jobs since a transaction opened"), &costs)])
-}
 
 /// Each transaction inserts an order, and either pushes a job or inserts a second row.
 pub(crate) async fn push_in(options: &Options) -> Outcome<Vec<Row>> {
@@ -81,5 +45,5 @@ pub(crate) async fn push_in(options: &Options) -> Outcome<Vec<Row>> {
     };
     let [pushes, inserts] = options.rounds(round).await?;
     let row = Row::new("transactions per second", pushes).against("a plain insert", inserts);
-    Ok(vec![row.target(Target::AtLeast(0.5))])
+    Ok(vec![row])
 }

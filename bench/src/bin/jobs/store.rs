@@ -84,13 +84,6 @@ impl Store {
         Ok(Self { queue: queue(store)?, backend })
     }
 
-    pub(crate) fn postgres(&self) -> Outcome<&PostgresServer> {
-        match &self.backend {
-            Backend::Postgres(server) => Ok(server),
-            _ => Err("the store is not on PostgreSQL".into()),
-        }
-    }
-
     /// Measures work that returns its number of jobs. The CPU time includes the server's.
     pub(crate) async fn measure(&self, work: impl Future<Output = Outcome<u64>>) -> Outcome<Cost> {
         let server_before = self.server_cpu()?;
@@ -112,10 +105,10 @@ impl Store {
 
 /// Builds a queue with the default settings, except that it has room for the large backlogs.
 pub(crate) fn queue(store: impl JobStore) -> Outcome<Queue> {
-    let builder = JobQueue::builder("load").max_jobs(2_000_000).max_dead(2_000_000);
+    let builder = JobQueue::builder("load").max_jobs(2_000_000);
     Ok(builder.build(&Tokio::current()?, store)?)
 }
 
-pub(crate) fn start_redis() -> Outcome<RedisServer> {
+fn start_redis() -> Outcome<RedisServer> {
     Ok(RedisServer::start()?.ok_or("redis-server is not installed")?)
 }

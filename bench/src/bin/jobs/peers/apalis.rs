@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use apalis::layers::WorkerBuilderExt;
-use apalis::prelude::{TaskBuilder, TaskSink, WorkerBuilder, WorkerContext};
-use apalis_postgres::{Config, PostgresStorage, queries};
-use sqlx::{PgPool, PgTransaction};
+use apalis::prelude::{TaskSink, WorkerBuilder, WorkerContext};
+use apalis_postgres::{Config, PostgresStorage};
+use sqlx::PgPool;
 
 use super::{Held, Peer, Work, count};
 use crate::Outcome;
@@ -32,11 +32,6 @@ impl Peer for Apalis {
 
     async fn push(&self, payloads: Vec<String>) -> Outcome {
         Ok(self.storage(payloads.len()).push_bulk(payloads).await.map_err(|e| e.to_string())?)
-    }
-
-    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome {
-        let task = TaskBuilder::new(serde_json::to_vec(&payload)?).build();
-        Ok(queries::push_tasks(&mut **tx, QUEUE, vec![task]).await?)
     }
 
     async fn run(&self, held: usize, work: &Arc<Work>) -> Outcome {

@@ -8,7 +8,7 @@ use graphile_worker::{
     WorkerUtils,
 };
 use serde::{Deserialize, Serialize};
-use sqlx::{PgPool, PgTransaction};
+use sqlx::PgPool;
 
 use super::{Held, Peer, Work, count};
 use crate::Outcome;
@@ -43,11 +43,6 @@ impl Peer for Graphile {
         let spec = JobSpec::default();
         let jobs: Vec<_> = payloads.into_iter().map(|payload| (Load(payload), &spec)).collect();
         self.utils.add_jobs(&jobs).await?;
-        Ok(())
-    }
-
-    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome {
-        self.utils.clone().with_executor(tx).add_job(Load(payload), JobSpec::default()).await?;
         Ok(())
     }
 

@@ -10,7 +10,7 @@ mod work;
 
 use std::sync::Arc;
 
-use sqlx::{PgPool, PgTransaction};
+use sqlx::PgPool;
 
 use self::work::Work;
 use crate::Outcome;
@@ -37,8 +37,6 @@ trait Peer: Sized {
 
     /// Pushes in bulk.
     async fn push(&self, payloads: Vec<String>) -> Outcome;
-
-    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome;
 
     /// Starts workers that hold about `held` jobs. Returns once the work is done and its outcomes are stored.
     async fn run(&self, held: usize, work: &Arc<Work>) -> Outcome;

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use mtaio_jobs::Job;
-use mtaio_postgres::PostgresJobs;
-use sqlx::{PgPool, PgTransaction};
+use sqlx::PgPool;
 
 use super::{Peer, Work};
 use crate::Outcome;
@@ -12,7 +11,6 @@ use crate::postgres_server::postgres_jobs;
 use crate::store::{Queue, queue};
 
 pub(super) struct Mtaio {
-    store: PostgresJobs,
     queue: Queue,
 }
 
@@ -20,17 +18,11 @@ impl Peer for Mtaio {
     const NAME: &str = "mtaio";
 
     async fn open(pool: PgPool) -> Outcome<Self> {
-        let store = postgres_jobs(pool).await?;
-        Ok(Self { queue: queue(store.clone())?, store })
+        Ok(Self { queue: queue(postgres_jobs(pool).await?)? })
     }
 
     async fn push(&self, payloads: Vec<String>) -> Outcome {
         self.queue.push_all(payloads.iter().map(|payload| self.queue.push(payload))).await?;
-        Ok(())
-    }
-
-    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome {
-        self.store.push_in(&mut **tx, self.queue.push(&payload)).await?;
         Ok(())
     }
 

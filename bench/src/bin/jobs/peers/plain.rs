@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sqlx::{PgPool, PgTransaction};
+use sqlx::PgPool;
 
 use super::{Peer, Work, count};
 use crate::Outcome;
@@ -35,11 +35,6 @@ impl Peer for Plain {
 
     async fn push(&self, payloads: Vec<String>) -> Outcome {
         sqlx::query(PUSH).bind(payloads).execute(&self.0).await?;
-        Ok(())
-    }
-
-    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome {
-        sqlx::query(PUSH).bind([payload]).execute(&mut **tx).await?;
         Ok(())
     }
 

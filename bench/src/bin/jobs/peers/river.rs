@@ -7,7 +7,7 @@ use riverqueue::{
     Client, FETCH_COOLDOWN_MIN, Job, JobArgs, QueueConfig, WorkContext, WorkOutcome, Workers,
 };
 use serde::{Deserialize, Serialize};
-use sqlx::{PgPool, PgTransaction};
+use sqlx::PgPool;
 
 use super::{Peer, Work, count};
 use crate::Outcome;
@@ -37,11 +37,6 @@ impl Peer for River {
         self.client
             .insert_many::<Load, _>(payloads.into_iter().map(|payload| Load { payload }))
             .await?;
-        Ok(())
-    }
-
-    async fn push_in(&self, tx: &mut PgTransaction<'_>, payload: String) -> Outcome {
-        self.client.insert(Load { payload }).tx(tx).await?;
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! The handler that every queue runs.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::Outcome;
 use crate::load::Countdown;
@@ -9,23 +9,19 @@ use crate::load::Countdown;
 /// Records when each job starts. A job's payload is its number.
 #[derive(Debug)]
 pub(crate) struct Work {
-    duration: Duration,
     starts: Vec<OnceLock<Instant>>,
     countdown: Countdown,
 }
 
 impl Work {
-    pub(crate) fn new(jobs: u64, duration: Duration) -> Arc<Self> {
+    pub(crate) fn new(jobs: u64) -> Arc<Self> {
         let starts = (0..jobs).map(|_| OnceLock::new()).collect();
-        Arc::new(Self { duration, starts, countdown: Countdown::new(jobs) })
+        Arc::new(Self { starts, countdown: Countdown::new(jobs) })
     }
 
     pub(super) async fn perform(&self, payload: &str) -> Outcome {
         let start = self.starts.get(payload.parse::<usize>()?).ok_or("unknown job")?;
         start.set(Instant::now()).map_err(|_| "the job ran twice")?;
-        if !self.duration.is_zero() {
-            tokio::time::sleep(self.duration).await;
-        }
         self.countdown.tick();
         Ok(())
     }

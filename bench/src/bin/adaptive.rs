@@ -1,28 +1,32 @@
 //! Compares concurrency limits in front of a real PostgreSQL with a small pool.
 //!
-//! `cargo run -p mtaio-growth --features postgres --bin adaptive_postgres` prints a table in
-//! Markdown. `docs/reference/benchmarks.md` describes the method.
+//! It prints a table in Markdown. `docs/reference/benchmarks.md` describes the method.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
-#[allow(dead_code, clippy::expect_used, reason = "shared with the tests of mtaio-postgres")]
-#[path = "../../../../store-postgres/tests/postgres/server/cluster.rs"]
-mod cluster;
+#[path = "../postgres_server.rs"]
+#[expect(dead_code, reason = "other programs use the rest")]
+mod postgres_server;
+#[path = "../system.rs"]
+mod system;
 
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::tokio_postgres::NoTls;
-use deadpool_postgres::{Manager, Pool};
-use futures_util::future::try_join_all;
+use futures::FutureExt;
+use futures::future::try_join_all;
 use mtaio::Runtime;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, LimiterExt};
 use mtaio_tokio::Tokio;
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
 use tower::{BoxError, ServiceExt, service_fn};
 use tower_resilience_adaptive::{AdaptiveService, Aimd, ConcurrencyAlgorithm, Gradient2, Vegas};
 
+use crate::postgres_server::PostgresServer;
+
 type Outcome<T = ()> = Result<T, BoxError>;
 
-const CONNECTIONS: usize = 16;
+const CONNECTIONS: u32 = 16;
 const CALLERS: usize = 100;
 const WARMUP: Duration = Duration::from_secs(15);
 const MEASURED: Duration = Duration::from_secs(45);
@@ -40,37 +44,49 @@ const REPORT: &str = "SELECT sum(balance), pg_sleep(0.1 + 0.2 * random()) FROM a
     WHERE id BETWEEN $1 AND $1 + 500";
 
 fn main() -> Outcome {
-    let server = cluster::Server::start();
-    server.sql(TABLE);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(compare(&server.url()))
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(compare())
 }
 
-async fn compare(url: &str) -> Outcome {
+/// Each limit has its own pool, and queries mostly sleep, so all limits can run concurrently.
+async fn compare() -> Outcome {
+    let server = PostgresServer::start(&["max_connections=200", "fsync=off"]).await?;
+    server.execute(TABLE).await?;
     let rt = Tokio::current()?;
-    let pool = Pool::builder(Manager::new(url.parse()?, NoTls)).max_size(CONNECTIONS).build()?;
-    let database = Database { rt: rt.clone(), pool };
-
-    println!("| limit | queries per second | mean latency | p99 |\n| --- | --- | --- | --- |");
-    measure("none", async || database.query().await).await?;
-    for limit in [CONNECTIONS, CONNECTIONS + 2] {
-        let fixed = ConcurrencyLimiter::new(&rt, limit as u32)?;
-        database.ours(&format!("fixed at {limit}"), fixed).await?;
-    }
+    let database = || Database::new(&rt, &server.url);
+    let unlimited = database()?;
+    let fixed = |limit| {
+        let limiter = ConcurrencyLimiter::new(&rt, limit)?;
+        Outcome::Ok(database()?.ours(format!("fixed at {limit}"), limiter))
+    };
     let adaptive = AdaptiveConcurrency::new(&rt, Adaptation::new())?;
-    database.ours("`AdaptiveConcurrency`", adaptive).await?;
-    database.theirs("tower-resilience, AIMD", Aimd::builder().build()?).await?;
-    database.theirs("tower-resilience, Vegas", Vegas::builder().build()?).await?;
-    database.theirs("tower-resilience, Gradient2", Gradient2::builder().build()?).await
+
+    let rows = try_join_all([
+        measure("none", async || unlimited.query().await).boxed_local(),
+        fixed(CONNECTIONS)?.boxed_local(),
+        fixed(CONNECTIONS + 2)?.boxed_local(),
+        database()?.ours("`AdaptiveConcurrency`".to_owned(), adaptive).boxed_local(),
+        database()?.theirs("AIMD", Aimd::builder().build()?).boxed_local(),
+        database()?.theirs("Vegas", Vegas::builder().build()?).boxed_local(),
+        database()?.theirs("Gradient2", Gradient2::builder().build()?).boxed_local(),
+    ])
+    .await?;
+    println!("| limit | queries per second | mean latency | p99 |\n| --- | --- | --- | --- |");
+    println!("{}", rows.join("\n"));
+    Ok(())
 }
 
 #[derive(Clone)]
 struct Database {
     rt: Tokio,
-    pool: Pool,
+    pool: PgPool,
 }
 
 impl Database {
+    fn new(rt: &Tokio, url: &str) -> Outcome<Self> {
+        let options = PgPoolOptions::new().max_connections(CONNECTIONS).test_before_acquire(false);
+        Ok(Self { rt: rt.clone(), pool: options.connect_lazy(url)? })
+    }
+
     /// Runs a random query, and returns its latency, including the wait for a connection.
     async fn query(&self) -> Outcome<Duration> {
         let sql = match self.rt.entropy() % 100 {
@@ -81,19 +97,22 @@ impl Database {
         let id = (self.rt.entropy() % 10_000) as i32;
 
         let begun = Instant::now();
-        let client = self.pool.get().await?;
-        client.execute(&client.prepare_cached(sql).await?, &[&id]).await?;
+        sqlx::query(sql).bind(id).execute(&self.pool).await?;
         Ok(begun.elapsed())
     }
 
-    async fn ours(&self, name: &str, limiter: impl Limiter) -> Outcome {
-        measure(name, async || limiter.run(self.query()).await?).await
+    async fn ours(self, name: String, limiter: impl Limiter) -> Outcome<String> {
+        measure(&name, async || limiter.run(self.query()).await?).await
     }
 
-    async fn theirs(&self, name: &str, algorithm: impl ConcurrencyAlgorithm + 'static) -> Outcome {
+    async fn theirs(
+        self,
+        name: &str,
+        algorithm: impl ConcurrencyAlgorithm + 'static,
+    ) -> Outcome<String> {
         let query = service_fn(|database: Self| async move { database.query().await });
         let service = AdaptiveService::new(query, algorithm.into());
-        measure(name, async || {
+        measure(&format!("tower-resilience, {name}"), async || {
             let result = service.clone().oneshot(self.clone()).await;
             result.map_err(|error| error.to_string().into())
         })
@@ -101,7 +120,8 @@ impl Database {
     }
 }
 
-async fn measure(name: &str, call: impl AsyncFn() -> Outcome<Duration>) -> Outcome {
+/// Returns a row of the table.
+async fn measure(name: &str, call: impl AsyncFn() -> Outcome<Duration>) -> Outcome<String> {
     let start = Instant::now() + WARMUP;
     let measured = start..start + MEASURED;
     let caller = async || -> Outcome<Vec<Duration>> {
@@ -121,6 +141,5 @@ async fn measure(name: &str, call: impl AsyncFn() -> Outcome<Duration>) -> Outco
     let p99 = latencies.get(count * 99 / 100).ok_or("no query finished")?.as_millis();
     let mean = (latencies.iter().sum::<Duration>() / count as u32).as_millis();
     let rate = count as f64 / MEASURED.as_secs_f64();
-    println!("| {name} | {rate:.0} | {mean} ms | {p99} ms |");
-    Ok(())
+    Ok(format!("| {name} | {rate:.0} | {mean} ms | {p99} ms |"))
 }

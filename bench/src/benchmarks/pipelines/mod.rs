@@ -1,0 +1,109 @@
+//! The same work as a pipeline, and with four alternatives. Each side collects its results.
+
+mod ours;
+mod with_futures;
+mod with_par_stream;
+mod with_pumps;
+mod with_tasks;
+
+use std::hint::black_box;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use crate::harness::{Benchmark, Outcome, Side, TokioHost};
+
+const CONCURRENCY: usize = 64;
+const BATCH: usize = 100;
+const LOOKAHEAD: usize = 4_096;
+
+#[derive(Clone, Copy)]
+enum Work {
+    /// Three stages of [`increment`].
+    Trivial,
+    /// Concurrent calls of [`wait_once`], in any order.
+    Concurrent,
+    /// Batches for [`sum`].
+    Batches,
+    /// Concurrent calls of [`long_tail`], in order. `held` limits the calls and the results that
+    /// wait for an earlier one, together.
+    Ordered { held: usize },
+}
+
+pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
+    let mut all = Vec::new();
+    for host in hosts {
+        let ordered = |name, held, items| {
+            compare(host, name, Work::Ordered { held }).operations(items).max_rounds(5)
+        };
+        all.extend([
+            compare(host, "three trivial stages", Work::Trivial),
+            compare(host, "64 concurrent calls", Work::Concurrent),
+            compare(host, "batches of 100", Work::Batches),
+            ordered("ordered long tail", CONCURRENCY, 1_000),
+            ordered("ordered long tail with lookahead", LOOKAHEAD, 10_000),
+        ]);
+    }
+    Ok(all)
+}
+
+fn compare(host: &TokioHost, name: &str, work: Work) -> Benchmark {
+    let rt = host.adapter.clone();
+    let ours = checked(host, work, move |work, items| ours::run(rt.clone(), work, items));
+    Benchmark::new(format!("{name}, {}", host.name), ours)
+        .peer("futures", None, checked(host, work, with_futures::run))
+        .peer("tasks and channels", None, checked(host, work, with_tasks::run))
+        .peer("pumps", None, checked(host, work, with_pumps::run))
+        .peer("par-stream", None, checked(host, work, with_par_stream::run))
+}
+
+/// Runs the work on the numbers from 0 to `items`, and fails unless the results are right.
+fn checked<F>(host: &TokioHost, work: Work, run: impl Fn(Work, u64) -> F + 'static) -> Side
+where
+    F: Future<Output = Outcome<Vec<u64>>> + Send + 'static,
+{
+    host.side(move |items| {
+        let run = run(work, items);
+        async move {
+            let results = run.await?;
+            let inputs: u64 = (0..items).sum();
+            let is_right = match work {
+                Work::Trivial => results.into_iter().eq(3..items + 3),
+                Work::Concurrent => results.into_iter().sum::<u64>() == inputs,
+                Work::Batches => {
+                    results.len() as u64 == items.div_ceil(BATCH as u64)
+                        && results.into_iter().sum::<u64>() == inputs
+                }
+                Work::Ordered { .. } => results.into_iter().eq(0..items),
+            };
+            if is_right { Ok(()) } else { Err("a side returned the wrong results".into()) }
+        }
+    })
+}
+
+async fn increment(item: u64) -> u64 {
+    black_box(item) + 1
+}
+
+async fn wait_once(item: u64) -> u64 {
+    tokio::task::yield_now().await;
+    item
+}
+
+async fn sum(batch: Vec<u64>) -> u64 {
+    black_box(batch).into_iter().sum()
+}
+
+async fn long_tail(item: u64) -> u64 {
+    let millis = if item % 100 == 0 { 40 } else { 1 };
+    tokio::time::sleep(Duration::from_millis(millis)).await;
+    item
+}
+
+/// For alternatives that have a single limit for calls and results. It holds the calls to
+/// [`CONCURRENCY`], if that limit doesn't.
+async fn limited_long_tail(item: u64, held: usize) -> u64 {
+    static CALLS: Semaphore = Semaphore::const_new(CONCURRENCY);
+    let _permit = if held > CONCURRENCY { CALLS.acquire().await.ok() } else { None };
+    long_tail(item).await
+}
