@@ -5,34 +5,36 @@
 //! This program caches the prices of a flaky supplier, with retries and a timeout for each attempt:
 //!
 //! ```
-//! use std::{io, time::Duration};
+//! use std::time::Duration;
 //! use mtaio::TtlCache;
+//! use mtaio::error::FlattenErr;
 //! use mtaio::policy::{Policy, Retry};
 //!
 //! #[tokio::main]
 //! async fn main() -> anyhow::Result<()> {
 //!     let rt = mtaio_tokio::Tokio::current()?;
-//!     let prices = TtlCache::<String, u32>::builder(10_000).build(&rt)?;
+//!     let prices = TtlCache::<String, u32>::new(&rt, 10_000)?;
 //!     let supplier = Policy::builder(&rt)
-//!         .retry(Retry::builder().build()?)
+//!         .retry(Retry::default())
 //!         .timeout(Duration::from_secs(1))
 //!         .build()?;
 //!
 //!     for item in ["tea", "coffee", "tea"] {
 //!         let load = || supplier.run(|_attempt| fetch_price(item));
-//!         println!("{item} costs {} EUR", prices.get_or_load(item, load).await?);
+//!         let price = prices.get_or_load(item, load).await.flatten_err()?;
+//!         println!("{item} costs {price} EUR");
 //!     }
 //!     Ok(())
 //! }
 //!
-//! async fn fetch_price(item: &str) -> io::Result<u32> {
+//! async fn fetch_price(item: &str) -> anyhow::Result<u32> {
 //!     println!("fetching the price of {item}");
 //!     Ok(4) // Your HTTP or database call.
 //! }
 //! ```
 //!
 //! ```sh
-//! cargo add --path ../mtaio
+//! cargo add --path ../mtaio --features tracing
 //! cargo add --path ../mtaio/runtime-tokio # Or runtime-smol.
 //! cargo add anyhow tokio --features tokio/full
 //! ```
@@ -75,7 +77,7 @@
 //! | [`event`] | [`EventEmitter`], and [`Topics`](event::Topics) for publish and subscribe |
 //! | [`observable`] | [`Observable`](observable::Observable) and [`ObservableMap`](observable::ObservableMap): values that can be watched |
 //! | [`monitor`] | [`Registry`](monitor::Registry) for metrics, [`Monitor`](monitor::Monitor) for alerts, [`Profiler`](monitor::Profiler) for spans |
-//! | [`retryable`], [`config`], [`error`](mod@error), [`callback`] | used by all modules: [`Retryable`], [`ConfigError`], [`Error`], [`with_causes`], and the `Callback` trait for async closures |
+//! | [`retryable`], [`config`], [`error`](mod@error), [`callback`] | used by all modules: [`Retryable`], [`ConfigError`], [`Error`], [`FlattenErr`](error::FlattenErr), [`with_causes`], and the `Callback` trait for async closures |
 //!
 //! # Building and stopping
 //!
@@ -84,7 +86,8 @@
 //!
 //! # Cargo features
 //!
-//! No feature is enabled by default, and none selects a runtime. See the [list of features](guide::features).
+//! No feature is enabled by default, and none selects a runtime. Enable `tracing` and install a
+//! subscriber, or failures in the background go unlogged. See the [list of features](guide::features).
 //!
 //! # Guarantees
 //!
