@@ -11,9 +11,9 @@
 /// A link to an example has its path as the label, as in `[text][examples/ingestion.rs]`. rustdoc
 /// doesn't have those files, so there it leads to the index, which says where they are.
 macro_rules! pages {
-    ($($(#[$only:meta])? $folder:ident/$page:ident $title:literal)+) => {
+    ($($(#[$attribute:meta])* $folder:ident/$page:ident $title:literal)+) => {
         $(
-            $(#[$only])?
+            $(#[$attribute])*
             #[doc = include_str!("guide_links.md")]
             #[doc = include_str!(
                 concat!("../docs/", stringify!($folder), "/", stringify!($page), ".md")
@@ -46,6 +46,7 @@ pages! {
     #[doc = concat!("[plot]: ", include_str!("../docs/components/adaptive_limit.uri"))]
     components/limits "Limits"
     #[cfg(not(doctest))] components/shared_limits "Shared limits"
+    #[doc = concat!("[call]: ", include_str!("../docs/components/policy_call.uri"))]
     #[doc = concat!("[rush]: ", include_str!("../docs/components/rush.uri"))]
     components/policies "Policies"
     components/failover "Failover"
