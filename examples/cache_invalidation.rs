@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use mtaio::cache::Invalidate;
+use mtaio::error::FlattenErr;
 use mtaio::event::Event;
 use mtaio::{EventEmitter, Runtime, TtlCache};
 
@@ -34,8 +35,9 @@ async fn query_price(database: &Database, product: &str) -> io::Result<u32> {
 }
 
 async fn show_prices(cache: &TtlCache<String, u32>, database: &Database) -> anyhow::Result<()> {
-    let coffee = cache.get_or_load("coffee", || query_price(database, "coffee")).await?;
-    let tea = cache.get_or_load("tea", || query_price(database, "tea")).await?;
+    let coffee =
+        cache.get_or_load("coffee", || query_price(database, "coffee")).await.flatten_err()?;
+    let tea = cache.get_or_load("tea", || query_price(database, "tea")).await.flatten_err()?;
     println!("  coffee costs ${coffee}, tea costs ${tea}");
     Ok(())
 }
@@ -43,7 +45,7 @@ async fn show_prices(cache: &TtlCache<String, u32>, database: &Database) -> anyh
 async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     let mut database = Database::from([("coffee", 12), ("tea", 8)]);
     let emitter = EventEmitter::new();
-    let cache = Arc::new(TtlCache::<String, u32>::builder(1_000).build(&rt)?);
+    let cache = Arc::new(TtlCache::<String, u32>::new(&rt, 1_000)?);
     // This also keeps a load that is in flight from caching an outdated price.
     cache.invalidate_on(&emitter, |change: &PricesChanged| match change {
         PricesChanged::Products(products) => Invalidate::keys(products),

@@ -10,7 +10,8 @@ mod common;
 use std::sync::Arc;
 
 use anyhow::Context;
-use mtaio::pipeline::{PipelineError, pipeline};
+use mtaio::error::FlattenErr;
+use mtaio::pipeline::pipeline;
 use mtaio::{EventEmitter, Runtime, with_causes};
 
 #[derive(Clone)]
@@ -34,8 +35,8 @@ async fn enrich((user_id, kind): (u32, &'static str)) -> anyhow::Result<Processe
 }
 
 async fn run(rt: impl Runtime) -> anyhow::Result<()> {
-    let actions = pipeline::<anyhow::Error>().then(validate).then(enrich).build()?;
-    let actions = Arc::new(actions.open(&rt).await.map_err(PipelineError::into_std)?);
+    let actions = pipeline::<anyhow::Error>().then(validate).then(enrich);
+    let actions = Arc::new(actions.open(&rt).await?);
 
     let emitter = EventEmitter::builder()
         .on_error(|event, failure| println!("  {} {}", event.name(), with_causes(&failure.error)))
@@ -43,8 +44,9 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
 
     // A handler that captured the emitter itself would create a reference cycle.
     let results = emitter.downgrade();
+    let handler = Arc::clone(&actions);
     emitter.named::<UserAction>("user_action").on(async move |action: &UserAction| {
-        let processed = actions.process(action.clone()).await.map_err(PipelineError::into_std)?;
+        let processed = handler.process(action.clone()).await.flatten_err()?;
         results.emit_named("processed_action", processed).await;
         anyhow::Ok(())
     });
@@ -56,7 +58,7 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
         println!("received a {kind}");
         emitter.emit_named("user_action", UserAction { user_id, kind }).await;
     }
-    Ok(())
+    actions.shutdown().await.flatten_err()
 }
 
 fn main() -> anyhow::Result<()> {

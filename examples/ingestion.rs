@@ -15,8 +15,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use futures::stream;
+use mtaio::error::FlattenErr;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::pipeline::{Batch, PipelineError, pipeline};
+use mtaio::pipeline::{Batch, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{DynRuntime, RuntimeExt};
 
@@ -52,11 +53,11 @@ async fn run(rt: DynRuntime) -> Result<()> {
     // The time limit stands in for Ctrl-C, for which you would write `.until(&stop)`.
     let run = ingestion.run(&rt, stream::iter(database.missing_files()));
     let run = run.within(Duration::from_millis(100)).drain_within(Duration::from_secs(30));
-    let report = run.await.into_result().map_err(PipelineError::into_std)?;
+    let report = run.await.into_result().flatten_err()?;
     println!("stopped after {} files", report.delivered);
 
     let run = ingestion.run(&rt, stream::iter(database.missing_files()));
-    let report = run.await.into_result().map_err(PipelineError::into_std)?;
+    let report = run.await.into_result().flatten_err()?;
     println!("resumed with {} files\n{}", report.delivered, report.stage_table());
     println!("stored {} rows", database.rows().len());
     Ok(())

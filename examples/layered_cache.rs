@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use mtaio::Runtime;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
+use mtaio::error::FlattenErr;
 
 type Users = LayeredCache<u32, String>;
 
@@ -43,7 +44,7 @@ async fn query_database(id: u32) -> io::Result<Option<String>> {
 }
 
 async fn show_user(instance: &str, users: &Users, id: u32) -> anyhow::Result<()> {
-    let name = users.get_or_load(&id, move || query_database(id)).await?;
+    let name = users.get_or_load(&id, move || query_database(id)).await.flatten_err()?;
     println!("instance {instance} reads user {id}: {}", name.as_deref().unwrap_or("not found"));
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{BoxPolicy, Cost, Endpoints, Policy, PolicyError, PolicyStream, Retry};
+use mtaio::policy::{Cost, DynPolicy, Endpoints, Policy, PolicyError, Retry};
 use mtaio::{Retryable, Runtime};
 
 // Short, so that the example ends quickly.
@@ -23,7 +23,7 @@ const MAX_OUTPUT_TOKENS: u32 = 500;
 
 struct Client {
     providers: Endpoints<Provider>,
-    policy: BoxPolicy<PolicyStream<'static, Chunk, ApiError>, ApiError>,
+    policy: DynPolicy<ApiError>,
 }
 
 impl Client {
@@ -41,7 +41,7 @@ impl Client {
             .build(rt)?;
         let retry = Retry::builder().only_retryable().build()?;
         let policy = Policy::builder(rt).deadline(Duration::from_secs(60)).retry(retry);
-        Ok(Self { providers, policy: policy.idle_timeout(IDLE_TIMEOUT).build()?.boxed() })
+        Ok(Self { providers, policy: policy.idle_timeout(IDLE_TIMEOUT).build()?.into_dyn() })
     }
 
     /// Fails over until the first chunk. After that, an error ends the call, since its text may

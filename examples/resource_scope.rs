@@ -11,6 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::Context;
+use mtaio::error::FlattenErr;
 use mtaio::scope::AsyncClose;
 use mtaio::{ResourceScope, Runtime};
 
@@ -52,8 +53,8 @@ async fn import_order(rt: &impl Runtime, quantity: &str) -> anyhow::Result<()> {
         anyhow::Ok(())
     });
 
-    // The outer error is the scope's, such as a failure to close. The inner one is the import's.
-    outcome.await.into_value()?
+    // The import's error, or else the scope's, such as a failure to close.
+    outcome.await.into_result().flatten_err()
 }
 
 async fn run(rt: impl Runtime) -> anyhow::Result<()> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mtaio::cache::LoadError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::{PolicyCounts, Registry};
-use mtaio::policy::{BoxPolicy, CircuitBreaker, Policy, PolicyError, Retry};
+use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt, TtlCache};
 
 use super::faults::{Fault, Faults};
@@ -38,8 +38,7 @@ pub type LookupError = LoadError<PolicyError<Fault>>;
 /// A client of the service. It also caches "not found" results.
 pub struct Lookups<R> {
     service: Arc<Service<R>>,
-    aircraft: BoxPolicy<Option<Aircraft>, Fault>,
-    airlines: BoxPolicy<Option<String>, Fault>,
+    policy: DynPolicy<Fault>,
     counts: PolicyCounts,
     breaker: CircuitBreaker,
     rate: RateLimiter,
@@ -80,8 +79,7 @@ impl<R: Runtime> Lookups<R> {
         let service = Arc::new(Service { rt: rt.clone(), tables, faults });
         Ok(Self {
             service,
-            aircraft: policy.clone().boxed(),
-            airlines: policy.boxed(),
+            policy: policy.into_dyn(),
             counts,
             breaker,
             rate,
@@ -113,14 +111,14 @@ impl<R: Runtime> Lookups<R> {
     /// The aircraft with this tail number, if it is known.
     pub async fn aircraft(&self, tailnum: &str) -> Result<Option<Aircraft>, LookupError> {
         let service = &self.service;
-        let ask = || self.aircraft.run(async move |_| service.aircraft(tailnum).await);
+        let ask = || self.policy.run(async move |_| service.aircraft(tailnum).await);
         self.known_aircraft.get_or_load(tailnum, ask).await
     }
 
     /// The name of the airline with this code, if it is known.
     pub async fn airline(&self, carrier: &str) -> Result<Option<String>, LookupError> {
         let service = &self.service;
-        let ask = || self.airlines.run(async move |_| service.airline(carrier).await);
+        let ask = || self.policy.run(async move |_| service.airline(carrier).await);
         self.known_airlines.get_or_load(carrier, ask).await
     }
 

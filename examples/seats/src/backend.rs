@@ -5,7 +5,7 @@ use mtaio::cache::{CacheStats, Invalidate, LoadError};
 use mtaio::event::Event;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::{PolicyCounts, Registry};
-use mtaio::policy::{BoxPolicy, CircuitBreaker, Policy, PolicyError, Retry};
+use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, EventEmitter, Runtime, TtlCache};
 
 use crate::store::{Fault, Store};
@@ -34,7 +34,7 @@ pub type BackendError = LoadError<PolicyError<Fault>>;
 pub struct Backend {
     store: Store,
     cache: Arc<TtlCache<String, Option<u32>>>,
-    policy: BoxPolicy<Option<u32>, Fault>,
+    policy: DynPolicy<Fault>,
     calls: ConcurrencyLimiter,
     breaker: CircuitBreaker,
     counts: PolicyCounts,
@@ -90,7 +90,7 @@ impl Backend {
             .breaker(&breaker)
             .timeout(Duration::from_millis(100))
             .build()?;
-        let (store, policy, emitter) = (store.clone(), policy.boxed(), emitter.clone());
+        let (store, policy, emitter) = (store.clone(), policy.into_dyn(), emitter.clone());
         Ok(Self { store, cache, policy, calls, breaker, counts, emitter })
     }
 

@@ -22,14 +22,17 @@ const CLOSE: Duration = Duration::from_secs(10);
 ///
 /// If an option is invalid, the port is taken, the self-test fails, the server ends early, or the
 /// shutdown has to cancel requests.
-pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn Error>> {
+pub async fn run(
+    rt: &impl Network,
+    signal: impl Future + Send + 'static,
+) -> Result<(), Box<dyn Error>> {
     let (args, stop) = (Args::read()?, CancellationToken::new());
 
     // The scope closes resources in reverse order.
     let scope = ResourceScope::new(rt).close_within(CLOSE)?;
     let outcome = scope.run(async |scope| {
         let service = Service::open(rt, scope)?;
-        let server = Server::builder().max_streams(200).bind(rt, args.address())?;
+        let server = Server::bounded_builder().bind(rt, args.address())?;
         let address = server.local_addr();
         println!("serving on {address}");
         let (tasks, closing) = (Supervisor::new(rt, &stop), CancellationToken::new());
@@ -42,8 +45,8 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
 
         if args.serve.is_some() {
             // A second signal ends the process at any time.
-            stop.run_until_cancelled(signal).await;
-            stop.cancel(); // `/ready` returns 503 from now on.
+            stop.cancel_on(rt, signal);
+            stop.cancelled().await; // `/ready` returns 503 from now on.
             rt.sleep(args.pause).await;
         } else {
             drop(signal); // Ctrl-C ends the self-test.

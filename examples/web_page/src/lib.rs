@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use mtaio_core::TtlCache;
-use mtaio_core::policy::{BoxPolicy, Policy, Retry};
+use mtaio_core::policy::{DynPolicy, Policy, Retry};
 use mtaio_web::{Exception, Web, local};
 use wasm_bindgen::prelude::*;
 
@@ -30,7 +30,7 @@ async fn ask(currency: &str) -> Result<f64, Exception> {
 #[wasm_bindgen]
 pub struct Rates {
     cache: TtlCache<String, f64>,
-    calls: BoxPolicy<f64, Exception>,
+    calls: DynPolicy<Exception>,
 }
 
 #[wasm_bindgen]
@@ -48,7 +48,7 @@ impl Rates {
                 .retry(retry)
                 .timeout(Duration::from_secs(1))
                 .build()?
-                .boxed(),
+                .into_dyn(),
         })
     }
 

@@ -8,6 +8,7 @@
 //!
 //! The admin page is at `http://localhost:8080/admin`. README.md explains how to run several replicas.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ use webhooks::{AnyError, Service, Webhooks};
 const SETTINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/webhooks.toml");
 
 fn main() -> Result<(), AnyError> {
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
+
     let (mut path, mut runtime) = (PathBuf::from(SETTINGS), "tokio".to_owned());
     let mut parser = Parser::from_env();
     while let Some(arg) = parser.next()? {
@@ -54,8 +57,7 @@ async fn run(
 
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(rt, &stop);
-    let server = Server::builder()
-        .max_streams(200)
+    let server = Server::bounded_builder()
         .drain_within(Duration::from_secs(10))
         .bind(rt, &service.listen)?;
     tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
