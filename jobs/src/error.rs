@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio_core::time::Elapsed;
-use mtaio_core::{ConfigError, Deferral, Retryable};
+use mtaio_core::{ConfigError, Deferral, Retryable, with_causes};
 use thiserror::Error;
 
 use crate::store::{JobState, StoreError};
@@ -104,6 +104,10 @@ pub enum JobError {
 
 impl fmt::Display for JobError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Step { name, .. } => write!(f, "the step {name:?} failed"),
             Self::Invalid(error) => error.fmt(f),

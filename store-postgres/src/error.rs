@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use mtaio_core::{Retryable, provide_verdict};
+use mtaio_core::{Retryable, provide_verdict, with_causes};
 use mtaio_jobs::store::StoreError;
 
 use crate::driver::DriverError;
@@ -117,6 +117,10 @@ fn version_in(message: &str) -> Option<u32> {
 
 impl fmt::Display for PostgresError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::NotMigrated { schema } => write!(
                 f,

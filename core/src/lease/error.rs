@@ -3,6 +3,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::cache::NodeError;
+use crate::causes::with_causes;
 use crate::retryable::Retryable;
 use crate::retryable::verdict::provide_verdict;
 
@@ -19,6 +20,10 @@ pub enum LeaseError {
 
 impl fmt::Display for LeaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Lost => f.write_str("lease lost"),
             Self::Server(_) => f.write_str("lease unavailable"),

@@ -8,6 +8,7 @@ use super::read::{read, read_settled};
 use super::{Reload, Rest, ServiceSettings, WithRest};
 use crate::cache::TtlCacheBuilder;
 use crate::cache::settings::SIZE_NEEDS;
+use crate::causes::with_causes;
 use crate::config::ConfigError;
 use crate::format::{debug_shows, read_file};
 use crate::log;
@@ -81,6 +82,10 @@ pub struct SettingsFileError {
 
 impl fmt::Display for SettingsFileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         let Self { path, source } = self;
         write!(f, "settings file `{}`: {}", path.display(), source.to_string().trim_end())
     }

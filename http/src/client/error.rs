@@ -87,10 +87,15 @@ impl<E: fmt::Display> fmt::Display for ClientError<E> {
             None => f.write_str("the request failed")?,
         }
         match self.sent_once {
-            _ if self.policy.is_refused() => Ok(()),
-            Some(_) if self.is_unsent => f.write_str(" (no host has received the request)"),
-            Some(reason) => write!(f, " (not retried: {reason})"),
-            None => Ok(()),
+            _ if self.policy.is_refused() => {}
+            Some(_) if self.is_unsent => f.write_str(" (no host has received the request)")?,
+            Some(reason) => write!(f, " (not retried: {reason})")?,
+            None => {}
+        }
+        match &self.error {
+            _ if !f.alternate() => Ok(()),
+            Some(error) => write!(f, ": {error:#}"),
+            None => write!(f, ": {:#}", self.policy),
         }
     }
 }

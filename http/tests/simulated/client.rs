@@ -247,6 +247,7 @@ fn an_error_does_not_print_its_source() {
                 ClientLayer::new(&rt).unwrap().layer(server).send(request).await.unwrap_err();
             let source = error.source().unwrap().to_string();
             assert!(!error.to_string().contains(&source), "{error}");
+            assert_eq!(format!("{error:#}"), format!("{error}: {source}"));
         }
     });
 }

@@ -3,7 +3,7 @@ use std::fmt;
 
 use hyper_util::client::legacy;
 use mtaio_core::http::{Failure, Undelivered, provide_unrepeatable};
-use mtaio_core::{Retryable, provide_verdict};
+use mtaio_core::{Retryable, provide_verdict, with_causes};
 use thiserror::Error;
 
 use super::origin::Origin;
@@ -138,6 +138,10 @@ fn is_bad_certificate(_: &(dyn StdError + 'static)) -> bool {
 
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         self.0.fmt(f)
     }
 }

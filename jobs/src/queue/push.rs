@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
 use mtaio_core::cache::CodecError;
-use mtaio_core::{ConfigError, Retryable, provide_verdict};
+use mtaio_core::{ConfigError, Retryable, provide_verdict, with_causes};
 use mtaio_runtime::Runtime;
 
 use super::Shared;
@@ -361,6 +361,10 @@ impl PushError {
 
 impl fmt::Display for PushError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Invalid(error) => error.fmt(f),
             Self::Encode(error) => write!(f, "can't encode the job: {error}"),

@@ -131,6 +131,10 @@ impl StoreError {
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Full { what, found, limit } => {
                 write!(f, "the queue is full: {found} {what}, expected fewer than {limit}")

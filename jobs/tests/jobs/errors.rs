@@ -6,11 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use mtaio::limit::TryAcquireError;
+use mtaio::cache::LoadError;
+use mtaio::error::FlattenErr;
+use mtaio::limit::{AcquireError, TryAcquireError};
 use mtaio::pipeline::pipeline;
+use mtaio::policy::PolicyError;
 use mtaio::{CancellationToken, ConfigError, Retryable};
 use mtaio_jobs::store::StoreError;
-use mtaio_jobs::{GiveUp, Job, JobQueue, MemoryStore, PushError, RetryAfter};
+use mtaio_jobs::{GiveUp, Job, JobError, JobQueue, MemoryStore, PushError, RetryAfter};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -90,6 +93,47 @@ fn give_up_and_retry_after_work_through_every_wrapping() {
             assert_eq!(retry_delay(in_pipeline, limited), Some(MINUTE), "{case}");
         }
     }
+}
+
+macro_rules! flattened {
+    ($error:expr) => {
+        BoxError::from(Err::<(), _>($error).flatten_err().unwrap_err())
+    };
+}
+
+#[test]
+fn give_up_and_retry_after_survive_flatten_err() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    let wrappers: [fn(BoxError) -> BoxError; 5] = [
+        |error| flattened!(PolicyError::Failed(error)),
+        |error| flattened!(PolicyError::Failed(anyhow::Error::from_boxed(error))),
+        |error| flattened!(LoadError::Failed(Arc::new(error))),
+        |error| flattened!(LoadError::Failed(Arc::new(anyhow::Error::from_boxed(error)))),
+        |error| flattened!(LoadError::Failed(Arc::new(PolicyError::Failed(error)))),
+    ];
+    for (case, wrap) in wrappers.into_iter().enumerate() {
+        let ordinary = move || wrap("down".into());
+        assert_eq!(retry_delay(false, ordinary), Some(Duration::from_secs(1)), "{case}");
+        let give_up = move || wrap(GiveUp::new("no such user").into());
+        assert_eq!(retry_delay(false, give_up), None, "{case}");
+        let busy = move || wrap(RetryAfter::new(MINUTE, "busy").into());
+        assert_eq!(retry_delay(false, busy), Some(MINUTE), "{case}");
+    }
+
+    let limited = AcquireError::Limited { retry_after: Some(MINUTE) };
+    let rejected = move || flattened!(PolicyError::<BoxError>::Limited(limited));
+    assert_eq!(retry_delay(false, rejected), Some(MINUTE));
+}
+
+#[test]
+fn the_alternate_format_reaches_the_root_cause() {
+    let cause = anyhow!("connection refused").context("no connection");
+    let error = Arc::new(StoreError::unavailable(cause));
+    assert_eq!(error.to_string(), "job store unavailable");
+    assert_eq!(
+        format!("{:#}", JobError::Store(error)),
+        "job store unavailable: no connection: connection refused"
+    );
 }
 
 #[test]

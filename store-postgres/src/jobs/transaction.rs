@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::pin::Pin;
 
-use mtaio_core::{ConfigError, Retryable, provide_verdict};
+use mtaio_core::{ConfigError, Retryable, provide_verdict, with_causes};
 use mtaio_jobs::store::{End, Ended, NewJob, QueueInfo, StoreError};
 use mtaio_jobs::{Job, JobExt, JobQueue, Push, PushAllError, PushError, transactional};
 use serde::Deserialize;
@@ -252,6 +252,10 @@ pub enum FinishError {
 
 impl fmt::Display for FinishError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         f.write_str(match self {
             Self::Lost => "can't finish the job: this attempt no longer holds it",
             Self::Postgres(_) | Self::Invalid(_) => "can't finish the job in the transaction",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio_core::cache::NodeError;
-use mtaio_core::{Retryable, provide_verdict};
+use mtaio_core::{Retryable, provide_verdict, with_causes};
 
 use crate::reply::CLUSTER_REMEDY;
 
@@ -24,6 +24,10 @@ pub enum StreamError {
 
 impl fmt::Display for StreamError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Lost { entry } => write!(f, "entry {entry} was lost to another consumer"),
             Self::Server(_) => f.write_str("stream unavailable"),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cache::codec::EnvelopeError;
 use crate::cache::node::NodeError;
+use crate::causes::with_causes;
 use crate::policy::PolicyError;
 use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
@@ -44,6 +45,10 @@ pub enum DistributedError {
 
 impl fmt::Display for DistributedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Quorum(error) => write!(f, "{error}"),
             Self::Decode { key, source } => {
@@ -99,6 +104,10 @@ pub struct ReplicaError {
 
 impl fmt::Display for ReplicaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         let Self { node, reason, .. } = self;
         write!(f, "`{node}`: {reason}")
     }
@@ -123,6 +132,10 @@ pub enum ReplicaFailure {
 
 impl fmt::Display for ReplicaFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Node(error) => write!(f, "{error}"),
             Self::Value(error) => write!(f, "{error}"),
@@ -201,6 +214,10 @@ impl ReplicaError {
 
 impl fmt::Display for QuorumError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         let Self { operation, key, done, needed, failures } = self;
         f.write_str(operation)?;
         if let Some(key) = key {

@@ -30,7 +30,8 @@ pub enum LayeredError<E = Infallible> {
 impl<E: fmt::Display> fmt::Display for LayeredError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Remote(error) => write!(f, "{error}"),
+            // Neither is the source, so only the message can show its causes.
+            Self::Remote(error) => write!(f, "{error:#}"),
             Self::Failed(error) => write!(f, "the value could not be loaded: {error:#}"),
             Self::Elapsed(elapsed) => write!(f, "the value was not loaded in time: {elapsed}"),
         }

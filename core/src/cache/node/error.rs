@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mtaio_runtime::Panic;
 
+use crate::causes::with_causes;
 use crate::retryable::Retryable;
 use crate::time::Elapsed;
 
@@ -51,6 +52,10 @@ pub enum NodeError {
 
 impl fmt::Display for NodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
         match self {
             Self::Elapsed(elapsed) => write!(f, "the node did not answer: {elapsed}"),
             Self::Unavailable { source, .. } => write!(f, "node unreachable: {source}"),
