@@ -7,6 +7,7 @@ mod deprecated;
 mod error_conversions;
 mod from_python;
 mod invalid_settings;
+mod own_errors;
 mod paths;
 mod spawnable;
 mod spawnable_lifetimes;

@@ -63,3 +63,12 @@ fn a_boxed_policy_allocates_once_per_call_and_attempt() {
         assert_eq!(allocations, 200);
     });
 }
+
+#[test]
+fn a_dyn_policy_allocates_no_more_than_a_boxed_one() {
+    Sim::run(0, async |rt| {
+        let policy = Policy::builder(&rt).retry(Retry::default()).timeout(LONG).build().unwrap();
+        let policy = policy.into_dyn();
+        assert_eq!(in_the_steady_state(|| policy.run(async |_| Ok(1))), 200);
+    });
+}

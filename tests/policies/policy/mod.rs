@@ -13,6 +13,7 @@ mod batcher;
 mod batcher_concurrency;
 mod composition;
 mod cost;
+mod dynamic;
 mod events;
 mod fallback;
 mod hedge;

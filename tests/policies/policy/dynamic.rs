@@ -1,0 +1,150 @@
+//! One `DynPolicy` serves calls of any type.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use futures::{StreamExt, future, stream};
+use mtaio::limit::ConcurrencyLimiter;
+use mtaio::policy::{
+    Again, Always, Attempt, DynPolicy, Hedge, Next, Policy, PolicyError, PolicySettings, Retry,
+    Stage, Stageable,
+};
+use mtaio::time::timeout;
+use mtaio::{Runtime, RuntimeExt};
+use mtaio_sim::Sim;
+
+use super::Count;
+use crate::common::{LONG, in_virtual_time, ms};
+
+type Error = PolicyError<&'static str>;
+
+struct Client {
+    policy: DynPolicy<&'static str>,
+}
+
+impl Client {
+    /// The first attempt fails.
+    async fn get<T: FromStr + Send>(&self, body: &str) -> Result<T, Error> {
+        let call = async |attempt: Attempt| match attempt.number() {
+            1 => Err("busy"),
+            _ => body.parse().map_err(|_| "invalid"),
+        };
+        self.policy.run(call).await
+    }
+
+    async fn first_word<'a>(&self, body: &'a str) -> Result<&'a str, Error> {
+        self.policy.run(async |_| body.split(' ').next().ok_or("empty")).await
+    }
+}
+
+async fn calls_may_return_any_type_and_borrow<R: Runtime>(rt: R) {
+    let policy = Policy::builder(&rt).retry(Retry::default()).timeout(LONG).build().unwrap();
+    let client = Client { policy: policy.into_dyn() };
+
+    // Spawning shows that the futures are `Send`.
+    let calls = rt.spawn(async move {
+        let body = String::from("42 EUR");
+        assert_eq!(client.get::<u32>(&body[..2]).await, Ok(42));
+        assert_eq!(client.get::<String>(&body).await.unwrap(), body);
+        assert_eq!(client.first_word(&body).await, Ok("42"));
+
+        let not_sync = client.policy.run(async |_| Ok(Cell::new(1))).await;
+        assert_eq!(not_sync.unwrap().get(), 1);
+
+        let error = client.get::<u32>(&body).await.unwrap_err();
+        assert_eq!((error.attempts(), error.failed()), (3, Some(&"invalid")));
+
+        let once = client.policy.run_once(async |_| Err::<(), _>("busy")).await;
+        assert_eq!(once.unwrap_err().attempts(), 1);
+    });
+    calls.await.unwrap();
+}
+
+async fn a_hedge_returns_the_faster_value_and_drops_the_other<R: Runtime>(rt: R) {
+    let policy = Policy::builder(&rt).hedge(Hedge::after(ms(10)).unwrap()).build().unwrap();
+    let policy: DynPolicy<&str> = policy.into_dyn();
+    let (rt, alive) = (&rt, &Arc::new(()));
+    let calls = &Count::default();
+
+    let call = move |_| async move {
+        let value = (calls.up(), Arc::clone(alive));
+        rt.sleep(if value.0 == 1 { LONG } else { ms(5) }).await;
+        Ok(value)
+    };
+    let (number, _alive) = policy.run(call).await.unwrap();
+    assert_eq!((number, Arc::strong_count(alive)), (2, 2));
+}
+
+async fn a_cancelled_call_releases_its_permit<R: Runtime>(rt: R) {
+    let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
+    let policy = Policy::builder(&rt).retry(Retry::default()).concurrency_limit(&limiter);
+    let policy: DynPolicy<&str> = policy.build().unwrap().into_dyn();
+
+    let hung = policy.run(async |_| pending::<Result<u8, _>>().await);
+    let queued = policy.run(async |_| Ok("never"));
+    assert!(timeout(&rt, ms(5), future::join(hung, queued)).await.is_err());
+
+    let next = timeout(&rt, ms(5), policy.run(async |_| Ok("next"))).await;
+    assert_eq!(next.unwrap(), Ok("next"));
+}
+
+async fn a_stream_keeps_its_permit<R: Runtime>(rt: R) {
+    let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
+    let policy = Policy::builder(&rt).concurrency_limit(&limiter).build().unwrap();
+    let policy: DynPolicy<&str> = policy.into_dyn();
+    let call = || timeout(&rt, ms(5), policy.run(async |_| Ok(())));
+
+    let items = policy.run_stream(async |_| Ok(stream::iter([Ok(1), Ok(2)]))).await.unwrap();
+    assert!(!matches!(call().await, Ok(Ok(()))), "the stream should hold the permit");
+
+    assert_eq!(items.collect::<Vec<_>>().await, [Ok(1), Ok(2)]);
+    assert_eq!(call().await.unwrap(), Ok(()));
+}
+
+in_virtual_time! {
+    seeds = 10;
+    calls_may_return_any_type_and_borrow,
+    a_hedge_returns_the_faster_value_and_drops_the_other,
+    a_cancelled_call_releases_its_permit,
+    a_stream_keeps_its_permit,
+}
+
+/// Makes three calls, and returns the result of the second.
+struct Second;
+
+impl Stageable for Second {
+    type Calls = Again;
+}
+
+impl<T: Send, E: Send> Stage<T, E> for Second {
+    async fn call<N: Next<T, E>>(&self, attempt: Attempt, next: N) -> Result<T, PolicyError<E>> {
+        next.clone().call(attempt).await?;
+        let second = next.clone().call(attempt).await;
+        next.call(attempt).await?;
+        second
+    }
+}
+
+#[test]
+fn a_custom_stage_chooses_among_several_values() {
+    Sim::run(0, async |rt| {
+        let policy: DynPolicy<&str> =
+            Policy::builder(&rt).stage(Second).build().unwrap().into_dyn();
+        let calls = Count::default();
+        assert_eq!(policy.run(async |_| Ok(calls.up())).await, Ok(2));
+    });
+}
+
+#[test]
+fn settings_and_the_breaker_stay_within_reach() {
+    Sim::run(0, async |rt| {
+        let settings = PolicySettings::default();
+        let policy = Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
+        let policy: DynPolicy<&str> = policy.into_dyn();
+
+        policy.clone().apply(&settings).unwrap();
+        assert!(policy.breaker_stats().is_some());
+    });
+}
