@@ -37,7 +37,8 @@ impl Verdict {
     message = "`{Self}` can't decide whether to retry after `{E}`",
     label = "does not take `{E}`",
     note = "`only_retryable()` needs an error that implements `mtaio::Retryable`",
-    note = "`classify(..)` takes a function `|error: &{E}| -> Verdict`"
+    note = "`classify(..)` takes a function `|error: &{E}| -> Verdict`",
+    note = "with anyhow or eyre, write `classify(|error: &{E}| Verdict::of(&**error))`"
 )]
 pub trait Classify<E> {
     /// Decides whether to retry after `error`.
