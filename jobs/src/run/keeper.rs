@@ -9,6 +9,7 @@ use futures_util::future::{Either, join3, select};
 use mtaio_core::time::timeout;
 use mtaio_runtime::{Instant, Runtime};
 
+use super::gather::Gather;
 use super::link::Link;
 use super::pool::Member;
 use super::report::RunReport;
@@ -49,6 +50,8 @@ pub(super) struct Keeper {
     /// When the backoff after a failed take ends.
     retry_at: Instant,
     consecutive_failures: u32,
+    /// Only used in a pool.
+    gather: Gather,
 }
 
 /// When the keeper stops taking jobs by itself.
@@ -100,6 +103,7 @@ impl Keeper {
             version: 0,
             retry_at: now,
             consecutive_failures: 0,
+            gather: Gather::new(now),
         }
     }
 
@@ -160,6 +164,12 @@ impl Keeper {
             let poll_at = if is_watching { self.poll_at } else { Instant::MAX };
             let wake_at = if is_backing_off { self.retry_at } else { poll_at };
             select(pin!(self.wait(wake_at, is_watching)), pin!(member.wait_for_grant())).await;
+            return;
+        }
+
+        let delay = is_open.then(|| self.gather.delay(limit, &self.roster.leases, now));
+        if let Some(until) = delay.flatten() {
+            self.wait(until, false).await;
         } else if let Err(error) = self.take(limit).await {
             self.poll_at = now;
             self.back_off(error);
@@ -206,7 +216,12 @@ impl Keeper {
         self.poll_at = queue.info.rt.now().saturating_add(next_due);
         let is_done = self.is_done(&taken, limit);
         match self.link.member.as_ref().zip(round) {
-            Some((member, round)) => member.took(&taken, is_done.then_some(round)),
+            Some((member, round)) => {
+                let has_backlog =
+                    next_due.is_zero() && taken.counts.waiting >= member.pool.size() as u64;
+                self.gather.took(sent_at, queue.info.rt.now(), has_backlog);
+                member.took(&taken, is_done.then_some(round));
+            }
             None if is_done => self.link.jobs.close(),
             None => {}
         }

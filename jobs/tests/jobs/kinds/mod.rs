@@ -1,6 +1,7 @@
 //! `Jobs`: many kinds of job on one pool of workers.
 
 mod application;
+mod backlog;
 mod monitoring;
 mod pool;
 mod schedules;
@@ -139,17 +140,24 @@ fn eight_kinds(rt: &impl Runtime, store: impl JobStore) -> JobsBuilder<App> {
 
 /// Pushes `count` jobs of one of the eight kinds.
 async fn push(jobs: &Jobs<App>, kind: usize, work: Work, count: usize) {
-    async fn push_all(jobs: &Jobs<App>, job: impl JobKind, count: usize) {
-        jobs.push_all((0..count).map(|_| jobs.push(&job))).await.unwrap();
+    push_each(jobs, kind, vec![work; count]).await;
+}
+
+/// Pushes a job of one of the eight kinds for each item of `works`.
+async fn push_each(jobs: &Jobs<App>, kind: usize, works: impl IntoIterator<Item = Work>) {
+    async fn push_all<const N: usize>(jobs: &Jobs<App>, works: Vec<Work>) {
+        let all: Vec<_> = works.into_iter().map(K::<N>).collect();
+        jobs.push_all(all.iter().map(|job| jobs.push(job))).await.unwrap();
     }
+    let works = works.into_iter().collect();
     match kind {
-        0 => push_all(jobs, K::<0>(work), count).await,
-        1 => push_all(jobs, K::<1>(work), count).await,
-        2 => push_all(jobs, K::<2>(work), count).await,
-        3 => push_all(jobs, K::<3>(work), count).await,
-        4 => push_all(jobs, K::<4>(work), count).await,
-        5 => push_all(jobs, K::<5>(work), count).await,
-        HIGH => push_all(jobs, K::<HIGH>(work), count).await,
-        _ => push_all(jobs, K::<LOW>(work), count).await,
+        0 => push_all::<0>(jobs, works).await,
+        1 => push_all::<1>(jobs, works).await,
+        2 => push_all::<2>(jobs, works).await,
+        3 => push_all::<3>(jobs, works).await,
+        4 => push_all::<4>(jobs, works).await,
+        5 => push_all::<5>(jobs, works).await,
+        HIGH => push_all::<HIGH>(jobs, works).await,
+        _ => push_all::<LOW>(jobs, works).await,
     }
 }
