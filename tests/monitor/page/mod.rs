@@ -1,6 +1,8 @@
 //! The live page in a real browser, and its data.
 
+mod attention;
 mod browser;
+mod panels;
 mod pictures;
 mod server;
 mod shop;
@@ -62,6 +64,15 @@ fn service(rt: &impl Runtime) -> Service {
     Service { registry, cache, breaker, monitor, page }
 }
 
+/// Opens a page from a file, and waits until it has been rendered without errors.
+fn open_saved(browser: &mut Browser, name: &str, html: &str) {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.html"));
+    fs::write(&file, html).unwrap();
+    browser.open(&format!("file://{}", file.display()));
+    browser.wait_for_text("#status", "As of");
+    assert_eq!(browser.take_errors(), [""; 0]);
+}
+
 /// One browser for all, as it takes seconds to start.
 #[test]
 #[ignore = "needs Chromium"]
@@ -69,6 +80,11 @@ fn the_page_works_in_a_browser() {
     let mut browser = Browser::start();
     it_shows_the_running_service(&mut browser);
     trouble::it_is_listed(&mut browser);
+    attention::symptoms_are_grouped_and_the_worst_come_first(&mut browser);
+    panels::emitters_and_near_caches_are_shown(&mut browser);
+    panels::no_built_in_metric_is_among_the_others(&mut browser);
+    panels::job_latencies_are_not_requests(&mut browser);
+    panels::the_share_of_time_blocked_is_shown(&mut browser);
     stages::the_bottleneck_and_its_oldest_call_are_shown(&mut browser);
     pictures::it_fits_phones_and_large_screens(&mut browser);
     pictures::names_have_room_beside_many_columns(&mut browser);

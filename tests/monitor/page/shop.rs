@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::{
-    Counter, Histogram, HistogramOptions, Labelled, Monitor, Page, PolicyCounts, Profiler,
-    Registry, Rule, Severity, Signal,
+    Counter, Cpu, Histogram, HistogramOptions, Labelled, Memory, Monitor, Page, PolicyCounts,
+    Process, Profiler, Registry, Rule, Severity, Signal, System, SystemSource,
 };
 use mtaio::observable::Observable;
 use mtaio::policy::{Attempt, BoxPolicy, BreakerConfig, CircuitBreaker, Policy, Retry};
@@ -55,6 +55,7 @@ pub async fn page(rt: Sim, size: Size) -> Result<String, ConfigError> {
     let open = Signal::value("mtaio_breaker_state").having("state", "open");
     let monitor = Monitor::builder(&rt)
         .registry(&registry)
+        .system(machine())
         .rule(
             Rule::above("backend_down", open, 0.5)
                 .keep_for(MINUTE)
@@ -125,6 +126,20 @@ pub async fn page(rt: Sim, size: Size) -> Result<String, ConfigError> {
     drop((clients, users, import, tasks));
     monitor.shutdown().await;
     Ok(html)
+}
+
+/// A machine with a steady load, so that screenshots don't depend on the real one.
+fn machine() -> impl SystemSource {
+    let mut cpu = Cpu { cores: 4, ..Cpu::default() };
+    move || {
+        cpu.busy += ms(230);
+        cpu.idle += ms(770);
+        let mut system = System::default();
+        system.cpu = Ok(cpu);
+        system.memory = Ok(Memory { total: 8 << 30, available: 5 << 30, ..Memory::default() });
+        system.process = Ok(Process { resident: 68 << 20, ..Process::default() });
+        system
+    }
 }
 
 impl Backend {

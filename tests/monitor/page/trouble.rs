@@ -1,7 +1,5 @@
 //! A service in which everything goes wrong at the same time, and then recovers.
 
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +19,9 @@ use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, RuntimeExt, TaskExecutor, TtlCache};
 use mtaio_sim::Sim;
 
+use super::attention::entries;
 use super::browser::Browser;
+use super::open_saved;
 use crate::common::ms;
 
 /// The expected problems: a component's names, and what is wrong with it.
@@ -211,24 +211,21 @@ fn a_problem_is_listed_until_it_ends() {
 /// The same in a browser.
 pub fn it_is_listed(browser: &mut Browser) {
     let seen = Sim::run(0, run);
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let mut open = |name: &str, html: &str| {
-        let file = folder.join(name);
-        fs::write(&file, html).unwrap();
-        browser.open(&format!("file://{}", file.display()));
-        browser.wait_for("document.querySelectorAll('section.breakers tbody tr').length > 0");
-        browser.text("#attention")
-    };
-    assert!(open("healthy.html", &seen.healthy_html).contains("Nothing at the moment"));
-    let text = open("trouble.html", &seen.html);
-    // The name of the group comes after the text.
-    let groups = ["customers ", "background ", "sessions redis-2"];
-    assert!(text.contains("/cart 40 % of the requests fail"), "{text}");
-    for trouble in TROUBLES {
-        let group = groups.iter().find(|group| trouble.starts_with(**group));
-        let words = group.and_then(|_| trouble.split_once(' ')).map_or(trouble, |(_, rest)| rest);
-        assert!(text.contains(words), "{words} is missing in\n{text}");
+    open_saved(browser, "healthy", &seen.healthy_html);
+    assert!(browser.text("#attention").contains("Nothing at the moment"));
+    // A task that has not started yet is not down.
+    let trend = browser.evaluate("document.querySelector('.tasks .trend').ariaLabel");
+    assert_eq!(trend, "in trouble for 0 % of the time");
+
+    open_saved(browser, "trouble", &seen.html);
+    let entries = entries(browser);
+    for trouble in TROUBLES.into_iter().chain(["/cart 40 % of the requests fail"]) {
+        let (name, symptom) = trouble.split_once(' ').unwrap();
+        let own: Vec<_> = entries.iter().filter(|entry| entry.0 == name).collect();
+        let is_listed = matches!(own[..], [(_, texts)] if texts.iter().any(|text| text == symptom));
+        assert!(is_listed, "expected one entry with `{trouble}` in {entries:#?}");
     }
+    let text = browser.text("#attention");
     assert!(
         text.contains("a price is too high") && !text.contains("Nothing at the moment"),
         "{text}"

@@ -17,7 +17,7 @@ const [alertList, traceList] = ['alerts', 'spans'].map((id, index) => {
 const timeOf = (date, seconds) => clock.format(new Date(date.getTime() + 1000 * seconds));
 
 function renderAlerts(alerts, date) {
-  const text = ({ name, labels }) => [name, ...Object.values(labels)].join(' ').toLowerCase();
+  const text = ({ name, labels }) => [name, ...Object.values(labels)].map(show).join(' ').toLowerCase();
   const found = alerts.filter(alert => isFound({ text: text(alert) }));
   const items = found.slice(0, FEW_ROWS).map(alert => {
     const { state, severity, labels, value, since, at } = alert;

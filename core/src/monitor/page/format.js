@@ -139,7 +139,8 @@ function drawBlocks(paths, points) {
     if (!(level in shapes)) continue;
     while (points[index + 1]?.[1] === level) index++;
     const end = Number(points[index + 1]?.[0] ?? 100);
-    shapes[level] += `M${x} 20V${[17, 10, 1][level]}H${end}V20Z`;
+    // A level that has only just begun is visible too.
+    shapes[level] += `M${Math.min(x, end - 1)} 20V${[17, 10, 1][level]}H${end}V20Z`;
     all += end - x;
     if (level === BAD) bad += end - x;
   }

@@ -27,15 +27,18 @@ function warn(text) {
 }
 
 function render() {
-  const troubles = renderParts(data);
+  const symptoms = findSymptoms(data);
+  const components = toComponents(symptoms);
+  renderAttention(components);
+  renderParts(symptoms);
   const now = new Date(data.at * 1000);
   renderAlerts(data.alerts, now);
   renderSpans(data.spans);
-  const worst = troubles.filter(trouble => trouble.level === BAD);
+  const worst = components.filter(({ level }) => level === BAD);
   const title = show(data.title);
   document.title = worst.length ? `(${worst.length}) ${title}` : title;
   const fresh = worst.filter(({ name }) => !troublesBefore.has(name));
-  if (fresh.length) announce(`${fresh[0].section}: ${fresh[0].name} ${fresh[0].text}`);
+  if (fresh.length) announce(`${fresh[0].name} ${phrase(fresh[0].symptoms[0])}`);
   troublesBefore = new Set(worst.map(({ name }) => name));
 }
 

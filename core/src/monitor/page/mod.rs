@@ -55,27 +55,45 @@ const AFTER: &str = concat!(
     "</script>\n<script>\n",
     include_str!("readings.js"),
     include_str!("format.js"),
+    include_str!("places.js"),
     include_str!("sections.js"),
     include_str!("tables.js"),
+    include_str!("attention.js"),
     include_str!("events.js"),
     include_str!("main.js"),
     "</script>\n</body>\n</html>\n"
 );
 
 /// The metrics whose history is plotted, in addition to the counts of all duration histograms.
-const TRENDS: [&str; 13] = [
+const TRENDS: [&str; 29] = [
     "mtaio_adaptive_rate_waiting",
+    "mtaio_batch_listener_waiting",
     "mtaio_breaker_state",
+    "mtaio_broadcast_waiting",
+    "mtaio_bulk_inputs_total",
     "mtaio_cache_hits_total",
     "mtaio_cache_misses_total",
     "mtaio_concurrency_limit_waiting",
+    "mtaio_emitter_emitted_total",
     "mtaio_executor_live",
+    "mtaio_fault_node_faults_total",
+    "mtaio_lease_held",
+    "mtaio_map_taken_total",
+    "mtaio_near_cache_invalidations_total",
+    "mtaio_observable_sets_total",
     "mtaio_policy_attempts_total",
     "mtaio_progress_done",
     "mtaio_queue_items",
     "mtaio_rate_limit_waiting",
+    "mtaio_retry_budget_saved",
     "mtaio_runtime_max_lag_seconds",
+    "mtaio_server_connections",
+    "mtaio_subscriber_waiting",
+    "mtaio_supervisor_errors_total",
+    "mtaio_supervisor_panics_total",
     "mtaio_supervisor_running",
+    "mtaio_timeouts_elapsed_total",
+    "mtaio_topics_published_total",
     "mtaio_window_limit_waiting",
 ];
 
@@ -83,8 +101,8 @@ impl Page {
     /// A value for the `Content-Security-Policy` header of the page. It allows the page's own script and styles by
     /// their hashes, requests to the same origin, and nothing else.
     pub const CONTENT_SECURITY_POLICY: &'static str = "default-src 'none'; \
-        script-src 'sha256-DT8gXFaf73FxSanztGlg+YogJ7k3JAP8J4NJTE/exqU='; \
-        style-src 'sha256-ZVS/4ykqxADt7JLNCszl1hybHb693VlNzEmOJqZlDoU='; \
+        script-src 'sha256-JF2Vnd9pCM6MSPHpgbFnIYNYTM/5ZT1QPCOiMYHq3TA='; \
+        style-src 'sha256-n7xSwFJuj9yjP2QqqGAPc5/kSrmhSRAsi8z5YWKKG+8='; \
         img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
     /// Creates a page with this title for the metrics of a registry.
@@ -150,7 +168,7 @@ impl Page {
     }
 
     /// Returns what needs attention now, most urgent first. The page lists these problems together with the firing
-    /// alerts.
+    /// alerts, grouped by component name.
     ///
     /// It reads the registry, which costs as much as a scrape.
     #[doc(alias = "health")]

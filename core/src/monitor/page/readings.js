@@ -51,6 +51,7 @@ class Part {
       values.set('is_by_status', 1);
     }
     values.set('is_recent', value.recent ? 1 : 0);
+    for (const key of ['count', 'sum', 'max']) values.set(`recent_${key}`, toNumber(recent[key] ?? 0));
     for (const [percent, quantile] of Object.entries(recent.percentiles ?? {})) {
       // Of several series, the slowest counts.
       const slowest = Math.max(values.get(`p${percent}`) ?? 0, toNumber(quantile) || 0);

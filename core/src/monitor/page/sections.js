@@ -1,66 +1,18 @@
-// The sections of the page: which metrics they take, and what they show of a part.
-
-/**
- * A pattern for metrics, their section, the labels that tell its parts apart, and the kind of the
- * parts. The last label is the name of a part.
- */
-const PLACES = [
-  [/^http_server_(requests_total)$/, 'requests', ['route'], 'HTTP'],
-  [/^http_server_request_seconds$/, 'requests', ['route'], 'HTTP'],
-  [/^mtaio_breaker_(.+)$/, 'breakers', ['name']],
-  [/^mtaio_rate_limit_(.+)$/, 'limits', ['name'], 'rate'],
-  [/^mtaio_window_limit_(.+)$/, 'limits', ['name'], 'calls per window'],
-  [/^mtaio_(?:concurrency_limit|adaptive_concurrency)_(.+)$/, 'limits', ['name'], 'concurrency'],
-  [/^mtaio_adaptive_rate_(.+)$/, 'limits', ['name'], 'adaptive rate'],
-  [/^mtaio_keyed_limit_(.+)$/, 'limits', ['name'], 'rate for each key'],
-  [/^mtaio_cache_(.+)$/, 'caches', ['name']],
-  [/^mtaio_supervisor_(.+)$/, 'tasks', ['name', 'task']],
-  [/^mtaio_queue_(.+)$/, 'queues', ['name']],
-  [/^mtaio_executor_(.+)$/, 'executors', ['name']],
-  [/^mtaio_runtime_(.+)$/, 'runtimes', ['name']],
-  [/^mtaio_policy_(.+)$/, 'policies', ['name']],
-  [/^mtaio_progress_(.+)$/, 'progress', ['name']],
-  [/^mtaio_pipeline_stage_(.+)$/, 'stages', ['name', 'position', 'stage']],
-  [/^mtaio_pipeline_(.+)$/, 'pipelines', ['name']],
-  [/^((?:system|process)_.+)$/, 'machine', []],
-];
-
-/** The metrics of the sections that the server describes, each with the id of its section. */
-const described = new Map();
-
-/** Where a series belongs. What has no section of its own is shown among the other metrics. */
-function place(metric, type, labels) {
-  const isHistogram = type === 'histogram' || type === 'summary';
-  if (described.has(metric)) {
-    const { name, key, ...others } = labels;
-    const known = [name, ...Object.values(others), key].filter(label => label !== undefined).map(show);
-    return { section: described.get(metric), name: known.pop() ?? '', kind: known.join(' · '), id: metric };
-  }
-  if (metric === 'http_server_request_duration_seconds') {
-    // By the conventions of OpenTelemetry, each status is a series.
-    const { http_route: route, http_response_status_code: status, error_type: error } = labels;
-    const end = status || (error === 'cancelled' ? 'dropped' : 'error');
-    return { section: 'requests', kind: 'HTTP', name: show(route ?? ''), id: `requests_total ${end}` };
-  }
-  for (const [pattern, section, ownNames, kind = ''] of PLACES) {
-    const match = pattern.exec(metric);
-    if (!match) continue;
-    // A part of a `PerKey` has the label `key`.
-    const names = 'key' in labels ? [...ownNames, 'key'] : ownNames;
-    const others = Object.keys(labels).filter(label => !names.includes(label));
-    const id = [match[1], ...others.map(label => labels[label])].join(' ');
-    const known = names.map(label => show(labels[label] ?? ''));
-    const name = known.pop() ?? '';
-    return { section, kind: [...known, kind].filter(Boolean).join(' · '), name, id };
-  }
-  const kind = Object.entries(labels).map(([label, value]) => `${label}=${show(value)}`).join(', ');
-  const section = isHistogram && metric.endsWith('_seconds') ? 'requests' : 'metrics';
-  return { section, kind, name: metric, id: type === 'counter' ? 'total' : 'value' };
-}
+// The sections of the page, and what they show of a part.
 
 const count = id => part => formatCount(part.get(id));
 const rate = id => part => formatRate(part.rate(id));
 const duration = id => part => formatTime(part.get(id));
+const countOf = (id, total) => part => `${formatCount(part.get(id))} of ${formatCount(part.get(total))}`;
+
+/** Trends: a gauge, and a counter's rate since the previous reading. */
+const valueTrend = id => part => part.get(id);
+const rateTrend = id => part => part.rate(id, 2);
+
+function latencyNote(parts) {
+  const isRecent = parts.every(part => part.get('is_recent'));
+  return `latencies ${isRecent ? 'of the last minute' : 'since the start'}`;
+}
 
 const FAILED = /^requests_total .*(5..|error)$/;
 const REQUESTS = /^requests_total /;
@@ -107,6 +59,32 @@ function hitRatio(part) {
   return part.get('hits_total') / (part.get('hits_total') + part.get('misses_total'));
 }
 
+/** As in `lag.rs`, in seconds: how long the probe sleeps, and the longest that its sliding window gets. */
+const PROBE_PERIOD = 0.05;
+const MAX_LAG_WINDOW = 70;
+
+/** Timers fire up to this late even on an idle runtime, in seconds. */
+const TIMER_RESOLUTION = 0.002;
+
+/**
+ * The share of the last minute in which a runtime was blocked. The probe either sleeps or is late,
+ * so this follows from the sum of its lags. Percentiles would hide a stall, which is one sample.
+ */
+function blockedShare(part) {
+  const [samples, sum, max] = ['recent_count', 'recent_sum', 'recent_max'].map(id => part.get(id));
+  // A stall in progress is in the gauge, but not yet in the histogram.
+  const stall = part.get('max_lag_seconds') > max ? part.get('max_lag_seconds') : 0;
+  const elapsed = Math.min(samples * PROBE_PERIOD + sum + stall, MAX_LAG_WINDOW);
+  const asleep = samples * (PROBE_PERIOD + Math.min(part.get('p50') ?? 0, TIMER_RESOLUTION));
+  // Anything finer than a percent is noise.
+  return Math.round(100 * Math.max(1 - asleep / elapsed, 0)) / 100;
+}
+
+function leaseState(part) {
+  if (part.get('reachable') === 0) return [BAD, 'unreachable'];
+  return [FINE, part.get('held') === 1 ? 'held' : 'not held'];
+}
+
 function progressLeft(part) {
   if (part.get('finished')) return 'finished';
   const left = (part.get('expected') - part.get('done')) / part.rate('done');
@@ -143,7 +121,7 @@ const SECTIONS = {
     check: part => {
       const share = errorShare(part);
       if (!(share > 0)) return null;
-      return { level: share >= 0.05 ? BAD : NOTABLE, text: `${formatShare(share)} of the requests fail` };
+      return { severity: share >= 0.05 ? 'critical' : 'warning', text: `${formatShare(share)} of the requests fail` };
     },
     columns: [
       ['Rate', rate('count')],
@@ -151,11 +129,8 @@ const SECTIONS = {
       ['p95', duration('p95'), 'wide'],
       ['p99', duration('p99')],
     ],
-    note: parts => {
-      const isRecent = parts.every(part => part.get('is_recent'));
-      return `latencies ${isRecent ? 'of the last minute' : 'since the start'}`;
-    },
-    trend: part => part.rate('count', 2),
+    note: latencyNote,
+    trend: rateTrend('count'),
   },
   policies: {
     title: 'Retries and timeouts',
@@ -165,7 +140,33 @@ const SECTIONS = {
       ['Timeouts', rate('timed_out_total'), 'wide'],
       ['Rejected', rate('limited_total'), 'wide'],
     ],
-    trend: part => part.rate('attempts_total', 2),
+    trend: rateTrend('attempts_total'),
+  },
+  budgets: {
+    title: 'Retry budgets',
+    columns: [
+      ['Available', count('saved')],
+      ['Granted', rate('granted_total'), 'wide'],
+      ['Denied', rate('refused_total')],
+    ],
+    trend: valueTrend('saved'),
+  },
+  timeouts: {
+    title: 'Timeouts',
+    columns: [
+      ['Calls', rate('run_total')],
+      ['Timeouts', rate('elapsed_total')],
+    ],
+    trend: rateTrend('elapsed_total'),
+  },
+  batchers: {
+    title: 'Batchers',
+    columns: [
+      ['Inputs', rate('inputs_total')],
+      ['Batches', rate('batches_total')],
+      ['Largest', count('largest'), 'wide'],
+    ],
+    trend: rateTrend('inputs_total'),
   },
   caches: {
     title: 'Caches',
@@ -178,6 +179,95 @@ const SECTIONS = {
     trend: hitRatio,
     most: 1,
   },
+  'near-caches': {
+    title: 'Near caches',
+    columns: [
+      ['Invalidations', rate('invalidations_total')],
+      ['Not cached', rate('unkept_total'), 'wide'],
+      ['Disconnects', count('losses_total')],
+    ],
+    trend: rateTrend('invalidations_total'),
+  },
+  faults: {
+    title: 'Injected faults',
+    columns: [
+      ['Calls', rate('calls_total')],
+      ['Faults', rate('faults_total')],
+    ],
+    trend: rateTrend('faults_total'),
+  },
+  servers: {
+    title: 'Servers',
+    columns: [
+      ['Connections', countOf('connections', 'max_connections')],
+      ['Busy', count('busy_connections')],
+      ['Accepted', rate('accepted_total'), 'wide'],
+    ],
+    trend: valueTrend('connections'),
+  },
+  emitters: {
+    title: 'Event emitters',
+    columns: [
+      ['Emitted', rate('emitted_total')],
+      ['Handled', rate('handled_total'), 'wide'],
+      ['Failed', count('failed_total')],
+      ['Listeners', count('listeners'), 'wide'],
+    ],
+    trend: rateTrend('emitted_total'),
+  },
+  topics: {
+    title: 'Topics',
+    columns: [
+      ['Published', rate('published_total')],
+      ['Subscribers', count('subscribers')],
+      ['Retained', count('retained'), 'wide'],
+    ],
+    trend: rateTrend('published_total'),
+  },
+  subscribers: {
+    title: 'Subscribers',
+    columns: [
+      ['Buffered', count('waiting')],
+      ['Dropped', count(/^(missed|dropped)_total$/)],
+    ],
+    trend: valueTrend('waiting'),
+  },
+  observables: {
+    title: 'Observables',
+    columns: [
+      ['Updates', rate('sets_total')],
+      ['Watchers', count(/^(watches|changes)$/)],
+    ],
+    trend: rateTrend('sets_total'),
+  },
+  maps: {
+    title: 'Concurrent maps',
+    columns: [
+      ['Items', rate('taken_total')],
+      ['In flight', count('in_flight')],
+      ['Ready', count('ready'), 'wide'],
+      ['Waiting', count('waiting'), 'wide'],
+    ],
+    trend: rateTrend('taken_total'),
+  },
+  leases: {
+    title: 'Leases',
+    state: leaseState,
+    columns: [
+      ['Acquired', count('taken_total'), 'wide'],
+      ['Lost', count('lost_total')],
+    ],
+    trend: valueTrend('held'),
+  },
+  'job-latencies': {
+    title: 'Jobs waiting and running',
+    note: latencyNote,
+    columns: [
+      ['p50', duration('p50')],
+      ['p95', duration('p95'), 'wide'],
+      ['p99', duration('p99')],
+    ],
+  },
   progress: {
     title: 'Progress',
     columns: [
@@ -188,15 +278,14 @@ const SECTIONS = {
       }, 'wide'],
       ['Time', progressLeft],
     ],
-    trend: part => part.get('done'),
+    trend: valueTrend('done'),
   },
   breakers: {
     title: 'Circuit breakers',
     state: breakerState,
     columns: [
-      ['Failures', part => {
-        return `${formatCount(part.get('window_failures'))} of ${formatCount(part.get('window_calls'))}`;
-      }, 'wide'],
+      // An open breaker's window is empty.
+      ['Failures', part => (part.get('window_calls') ? countOf('window_failures', 'window_calls')(part) : NONE), 'wide'],
       ['Rejected', rate('refused_total')],
       ['Opened', part => `${formatCount(part.get('opened_total'))}×`, 'wide'],
     ],
@@ -206,7 +295,7 @@ const SECTIONS = {
   limits: {
     title: 'Limits',
     columns: [['In use', limitInUse], ['Waiting', count('waiting')]],
-    trend: part => part.get('waiting'),
+    trend: valueTrend('waiting'),
   },
   tasks: {
     title: 'Supervised tasks',
@@ -216,7 +305,7 @@ const SECTIONS = {
       ['Errors', count('errors_total'), 'wide'],
       ['Panics', count('panics_total'), 'wide'],
     ],
-    trend: part => (part.get('running') === 1 ? FINE : BAD),
+    trend: part => taskState(part)[0],
     levels: true,
   },
   queues: {
@@ -226,7 +315,7 @@ const SECTIONS = {
       ['In work', count('in_work'), 'wide'],
       ['Dropped', count('dropped_total')],
     ],
-    trend: part => part.get('items'),
+    trend: valueTrend('items'),
   },
   executors: {
     title: 'Task groups',
@@ -236,17 +325,16 @@ const SECTIONS = {
       ['Errors', count('errors_total'), 'wide'],
       ['Panics', count('panics_total'), 'wide'],
     ],
-    trend: part => part.get('live'),
+    trend: valueTrend('live'),
   },
   runtimes: {
     title: 'Runtime lag',
     columns: [
-      ['p50', duration('p50'), 'wide'],
-      ['p99', duration('p99')],
-      ['Max', duration('max_lag_seconds')],
+      ['Time blocked', part => formatShare(blockedShare(part))],
+      ['Longest lag', duration('max_lag_seconds')],
     ],
     note: () => 'over the last minute',
-    trend: part => part.get('max_lag_seconds'),
+    trend: valueTrend('max_lag_seconds'),
   },
   pipelines: {
     title: 'Pipelines',
@@ -271,6 +359,30 @@ const SECTIONS = {
       ['Busy', part => `${part.isBottleneck ? 'bottleneck · ' : ''}${formatShare(part.get('busy_ratio'))}`],
     ],
   },
+  registries: {
+    title: 'Registries',
+    columns: [
+      ['Series', count('series')],
+      ['Collectors', count('collectors')],
+      ['Overflowed', count('overflowed_total'), 'wide'],
+    ],
+  },
+  monitors: {
+    title: 'Monitors',
+    columns: [
+      ['Firing', count('firing')],
+      ['Fired', count('episodes_total'), 'wide'],
+      ['Series', count('series')],
+    ],
+  },
+  profilers: {
+    title: 'Profilers',
+    columns: [
+      ['Running', count('running')],
+      ['Retained', count('kept')],
+      ['Evicted', count('dropped_total'), 'wide'],
+    ],
+  },
   machine: { title: 'Machine' },
   metrics: {
     title: 'Other metrics',
@@ -288,8 +400,14 @@ const SECTIONS = {
 
 /** The sections by their place: the two columns, and the full width below them. */
 const LAYOUT = [
-  ['progress', 'requests', 'policies', 'caches', 'runtimes'],
-  ['breakers', 'limits', 'tasks', 'queues', 'executors'],
+  [
+    'progress', 'requests', 'servers', 'policies', 'budgets', 'timeouts', 'caches', 'near-caches', 'emitters',
+    'topics', 'subscribers', 'observables', 'runtimes',
+  ],
+  [
+    'breakers', 'limits', 'leases', 'tasks', 'queues', 'executors', 'job-latencies', 'batchers', 'maps',
+    'faults', 'profilers', 'monitors', 'registries',
+  ],
 ];
 const BELOW = ['pipelines', 'stages', 'metrics'];
 

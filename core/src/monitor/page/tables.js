@@ -2,7 +2,6 @@
 
 const FEW_ROWS = 8;
 const MANY_ROWS = 1_000;
-const MANY_TROUBLES = 16;
 
 const byName = new Intl.Collator('en', { numeric: true }).compare;
 
@@ -79,7 +78,7 @@ class Table {
   }
 
   createRow(part) {
-    const title = create('div', 'part', create('b', '', part.name), ' ', create('small', '', part.kind));
+    const title = create('div', 'part', create('b', '', part.name || NONE), ' ', create('small', '', part.kind));
     const name = create('th', 'name', title);
     name.scope = 'row';
     name.title = `${part.name} ${part.kind}`;
@@ -125,75 +124,6 @@ function shorterColumn() {
   return left.children.length < right.children.length ? left : right;
 }
 
-/** The entries of the list. They stay where they are, so that a button keeps its focus. */
-const entries = [];
-
-function createEntry() {
-  const [icon, name, reason, detail] = ['span', 'b', 'span', 'small'].map(tag => create(tag));
-  const button = create('button', '', icon, name, ' ', reason, ' ', detail);
-  button.type = 'button';
-  return { icon, name, reason, detail, button, root: create('li', '', button) };
-}
-
-const SEVERITIES = { info: NOTABLE, warning: NOTABLE, critical: BAD };
-
-/** A problem that a part has reported. `isOver` is one whose events have ended, which a saved page shows too. */
-function toTrouble({ severity, metric, labels, text, detail, since, events, total }, isOver) {
-  // Metrics without a section of their own have no row for the part.
-  const own = place(metric, '', labels);
-  const { section, kind, name } = own.section !== 'metrics' ? own
-    : { section: 'metrics', kind: '', name: Object.values(labels).map(show).join(' · ') };
-  const age = since > -1 ? '' : formatAge(-since);
-  const amount = detail ?? (events === null ? '' : formatCount(isOver ? total : events));
-  const period = isOver ? 'in all' : age && `${events === null || detail ? 'for' : 'in'} ${age}`;
-  return {
-    level: isOver ? NOTABLE : SEVERITIES[severity],
-    part: parts.get(keyOf(section, kind, name)),
-    id: section,
-    section: section === 'metrics' ? '' : SECTIONS[section].title,
-    kind,
-    name,
-    text: amount ? `${text}: ${show(amount)}` : text,
-    period,
-  };
-}
-
-/** A trouble. A click finds everything with the same name. */
-const toEntry = ({ level, section, kind, name, text, period }) => ({
-  level,
-  name,
-  reason: text,
-  detail: [period, section, kind].filter(Boolean).join(' · '),
-  open: () => find(name),
-});
-
-/** All troubles of a section: their number and the first of them. A click shows the section. */
-function toSummary([section, troubles]) {
-  const first = troubles.slice(0, 2).map(({ name, text }) => `${name} ${text}`);
-  const [{ level, id }] = troubles;
-  const open = () => document.querySelector(`.${id}`)?.scrollIntoView();
-  return { level, name: `${section}: ${troubles.length}`, reason: '', detail: `${first.join(', ')}, …`, open };
-}
-
-/** Lists what needs attention. If that is much, sections with many troubles have one entry for all. */
-function renderAttention(troubles) {
-  const sections = [...Map.groupBy(troubles, ({ section }) => section)];
-  const isLong = troubles.length > MANY_TROUBLES;
-  const texts = sections.flatMap(([section, all]) =>
-    (isLong && all.length > 3 ? [toSummary([section, all])] : all.map(toEntry)));
-  texts.sort((one, other) => other.level - one.level);
-  texts.forEach(({ level, open, ...words }, index) => {
-    const entry = entries[index] ??= createEntry();
-    if (entry.level !== level) entry.icon.replaceChildren(createIcon(level));
-    entry.level = level;
-    for (const [key, text] of Object.entries(words)) setText(entry[key], text);
-    entry.button.onclick = open;
-    if (!entry.root.isConnected) document.querySelector('#attention ul').append(entry.root);
-  });
-  entries.splice(texts.length).forEach(entry => entry.root.remove());
-  document.querySelector('#attention .rest').hidden = texts.length > 0;
-}
-
 function renderTiles() {
   const machine = [...parts.values()].find(part => part.section === 'machine');
   const routes = [...parts.values()].filter(part => part.section === 'requests');
@@ -201,11 +131,13 @@ function renderTiles() {
   const sum = (parts, id) => parts.reduce((sum, part) => sum + (part.rate(id) || 0), 0);
   const requests = http.length ? http : routes;
   const memory = ['system_memory_bytes', 'system_memory_available_bytes'].map(id => machine?.get(id));
-  const lags = [...parts.values()].filter(part => part.section === 'runtimes').map(part => part.get('max_lag_seconds'));
+  const runtimes = [...parts.values()].filter(part => part.section === 'runtimes');
   const tiles = [
     ['Requests', requests.length ? formatRate(sum(requests, 'count')) : NONE],
     ['Errors', http.length ? formatShare(sum(http, FAILED) / sum(http, REQUESTS)) : NONE],
-    ['Runtime lag', lags.length ? formatTime(Math.max(...lags)) : NONE],
+    ['In flight', formatCount(machine?.get(/^http_server_/))],
+    ['Time blocked', formatShare(Math.max(...runtimes.map(blockedShare)))],
+    ['Runtime lag', formatTime(Math.max(...runtimes.map(part => part.get('max_lag_seconds'))))],
     ['CPU', formatShare(machine?.get('system_cpu_usage_ratio'))],
     ['Memory in use', formatShare(1 - memory[1] / memory[0])],
     ['Process memory', formatSize(machine?.get('process_resident_memory_bytes'))],
@@ -216,40 +148,13 @@ function renderTiles() {
   }));
 }
 
-function findTroubles({ alerts, problems, past_problems: past }) {
-  const firing = alerts.filter(alert => alert.state === 'firing').map(alert => ({
-    level: SEVERITIES[alert.severity],
-    id: 'alerts',
-    section: 'Alerts',
-    kind: Object.values(alert.labels).map(show).join(' · '),
-    name: show(alert.name),
-    text: show(alert.message),
-    period: `for ${formatAge(-alert.since)}`,
-  }));
-  const failing = [...parts.values()].flatMap(part => {
-    const { check, title } = SECTIONS[part.section];
-    const { section: id, kind, name } = part;
-    return check?.(part) ? [{ ...check(part), part, id, section: title, kind, name }] : [];
-  });
-  const over = isLive ? [] : past;
-  return [
-    ...firing,
-    ...failing,
-    ...problems.map(problem => toTrouble(problem, false)),
-    ...over.map(problem => toTrouble(problem, true)),
-  ];
-}
-
-function renderParts(data) {
-  const troubles = findTroubles(data);
+function renderParts(symptoms) {
   for (const part of parts.values()) Object.assign(part, { level: FINE, reason: '' });
-  for (const { part, level, text } of troubles) {
+  for (const { part, level, text } of symptoms) {
     if (!part) continue;
     part.level = Math.max(part.level, level);
-    part.reason += part.reason ? `, ${text}` : text;
+    part.reason += part.reason ? `; ${text}` : text;
   }
-  troubles.sort((one, other) => other.level - one.level);
-  renderAttention(troubles);
   renderTiles();
   for (const table of tables) {
     table.render([...parts.values()].filter(part => part.section === table.id));
@@ -257,5 +162,4 @@ function renderParts(data) {
   for (const column of columns.children) {
     column.hidden = [...column.children].every(section => section.hidden);
   }
-  return troubles;
 }
