@@ -64,6 +64,7 @@ pages! {
     #[cfg(not(doctest))] jobs/durable_steps "Durable steps"
     #[cfg(not(doctest))] jobs/jobs_recipes "Job recipes"
     #[cfg(not(doctest))] jobs/postgres "PostgreSQL"
+    #[doc = concat!("[admin page]: ", include_str!("../docs/jobs/admin_page.uri"))]
     #[cfg(not(doctest))] jobs/jobs_admin "Job admin"
     #[cfg(not(doctest))] jobs/jobs_operations "Job operations"
 
