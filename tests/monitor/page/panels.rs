@@ -136,7 +136,6 @@ pub(super) fn job_latencies_are_not_requests(browser: &mut Browser) {
 }
 
 /// Saves the page of a runtime that alternately runs and is blocked, for these numbers of seconds.
-#[expect(clippy::disallowed_methods, reason = "a stall is a jump of tokio's paused clock")]
 fn page_of_a_runtime(phases: &[u32]) -> String {
     let mut threads = tokio::runtime::Builder::new_current_thread();
     threads.enable_all().start_paused(true).build().unwrap().block_on(async {
