@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, stream};
+use mtaio::error::FlattenErr;
 use mtaio::pipeline::{Batch, BoxOpened, BoxPipeline, PipelineError, Stage, pipeline};
 use mtaio::policy::Batcher;
+use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;
-use mtaio::{EventEmitter, ResourceScope, Retryable, Runtime, RuntimeExt};
+use mtaio::{CancellationToken, EventEmitter, ResourceScope, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 use super::Record;
@@ -34,7 +36,7 @@ struct Writer<R> {
     buffered: Record<u64>,
     /// The rows of each flush.
     flushed: Record<Vec<u64>>,
-    /// What `on_close_error` has received.
+    /// The errors that `on_close_error` has received.
     reported: Record<String>,
 }
 
@@ -62,6 +64,7 @@ impl<R: Runtime> Stage<u64> for Writer<R> {
     }
 }
 
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Rows = BoxOpened<u64, u64, String>;
 
 impl<R: Runtime> Writer<R> {
@@ -261,19 +264,22 @@ async fn random_calls_and_shutdowns_follow_the_model<R: Runtime>(rt: R) {
 async fn a_guard_that_a_handler_holds_flushes_every_time<R: Runtime>(rt: R) {
     for _ in 0..20 {
         let writer = Writer::new(&rt, Flush::Succeeds);
-        let rows = writer.open().await;
+        let rows = pipeline::<BoxError>().then(writer.clone()).open(&rt).await;
+        let rows = Arc::new(rows.expect("`open` should succeed"));
         let events = EventEmitter::new();
         let handler = Arc::clone(&rows);
-        events
-            .named("order")
-            .on(async move |row: &u64| text(handler.process(*row).await).map(drop));
+        events.named("order").on(async move |row: &u64| {
+            handler.process(*row).await.flatten_err()?;
+            Ok::<_, BoxError>(())
+        });
         for row in [1_u64, 2] {
             assert!(events.emit_named("order", row).await.is_ok());
         }
 
-        assert_eq!(text(rows.shutdown().await), Ok(()));
+        rows.shutdown().await.flatten_err().expect("the flush should succeed");
         assert_eq!(writer.flushed.all(), [[1, 2]]);
-        assert_eq!(events.emit_named("order", 3_u64).await.failures.len(), 1);
+        let late = events.emit_named("order", 3_u64).await;
+        assert!(mtaio::with_causes(&late.failures[0].error).contains("was shut down"), "{late:?}");
     }
 }
 
@@ -498,6 +504,32 @@ async fn a_scope_flushes_a_guard_that_is_still_shared<R: Runtime>(rt: R) {
     let error = scope.close().await.expect_err("the flush should fail");
     assert!(mtaio::with_causes(&error).contains(DISK_FULL), "{error}");
     assert_eq!(writer.flushed.all(), [[1]]);
+}
+
+/// The guide's order: the supervisor stops the callers, and then the guard is shut down.
+#[test]
+fn a_supervised_service_flushes_what_its_tasks_have_written() {
+    Sim::run(0, |rt| async move {
+        let writer = Writer::new(&rt, Flush::Succeeds);
+        let rows = Arc::new(pipeline::<BoxError>().then(writer.clone()).open(&rt).await?);
+        let stop = CancellationToken::new();
+        stop.cancel_on(&rt, rt.sleep(ms(12)));
+
+        let tasks = Supervisor::new(&rt, &stop);
+        let (shared, stopping) = (Arc::clone(&rows), stop.clone());
+        tasks.try_spawn_once("writer", async move {
+            for row in (0..).take_while(|_| !stopping.is_cancelled()) {
+                shared.process(row).await.flatten_err()?;
+            }
+            Ok::<_, BoxError>(())
+        });
+
+        let ended = tasks.run_until(stop.cancelled(), ms(100)).await;
+        rows.shutdown().await.flatten_err()?;
+        assert_eq!(writer.flushed.all(), [[0, 1, 2]]);
+        Ok::<_, BoxError>(ended?)
+    })
+    .unwrap();
 }
 
 #[test]
