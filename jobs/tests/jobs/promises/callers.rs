@@ -1,6 +1,7 @@
 //! The application's requests and its operator. Their calls are made one at a time, so their order is known.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +14,10 @@ use mtaio_sim::net::Host;
 
 use super::app::{App, MAX_PRIORITY_WAIT};
 use super::generator::{Action, Dice, GROUPS, Mode, Options, Task, Token, ms, secs};
-use super::history::{Attempt, Call, JobLog, Span};
+use super::history::{Attempt, Call, End, JobLog, Span};
+use super::hooks::{self, TOKEN_HEADER};
 use super::kinds::{KINDS, Other};
-use super::requests::{Request, Scope, Verb};
+use super::requests::{END_SNOOZE, Request, Scope, Verb};
 
 const CALLS: usize = 60;
 
@@ -29,6 +31,7 @@ enum Choice {
     Push(String, Options),
     Send(&'static str, Request),
     Look(String, Options),
+    LookAtAll(&'static str),
     Wait(String, Options),
 }
 
@@ -52,7 +55,8 @@ impl Caller {
             (*kind, queue.build(host, Arc::clone(&store)).unwrap())
         });
         let queues = queues.collect();
-        let jobs = Jobs::builder(host, store).declare::<Task>().declare::<Other>().build().unwrap();
+        let jobs = Jobs::builder(host, store).before_push(hooks::before_push);
+        let jobs = jobs.declare::<Task>().declare::<Other>().build().unwrap();
         let (app, host) = (app.clone(), host.clone());
         Self { app, host, queues, jobs, dice, pushes: 0, paused: Vec::new(), waits: Vec::new() }
     }
@@ -78,6 +82,7 @@ impl Caller {
                 }
                 Choice::Send(kind, request) => self.call(kind, request).await,
                 Choice::Look(id, options) => drop(self.look(options.kind, &id).await),
+                Choice::LookAtAll(kind) => drop(self.look_at_all(kind).await),
                 Choice::Wait(id, options) => self.wait(options.kind, id).await,
             }
         }
@@ -103,6 +108,9 @@ impl Caller {
         if let Some(scope) = self.paused.pop_if(|_| self.dice.percent(30)) {
             return Choice::Send(scope.kind, Request::Resume(scope));
         }
+        if let Some((kind, id)) = self.snoozing_job().filter(|_| self.dice.percent(30)) {
+            return Choice::Send(kind, Request::One(END_SNOOZE, id));
+        }
         let roll = self.dice.below(100);
         let target = self.target((70..77).contains(&roll)).filter(|_| roll >= 28);
         let Some((id, old)) = target else {
@@ -122,11 +130,21 @@ impl Caller {
                 Request::Pause(scope)
             }
             70..77 => Request::One(dice.pick(&[Verb::Retry, Verb::Restart, Verb::Cancel]), id),
-            77..85 => Request::One(Verb::RunNow(None), id),
+            77..83 => Request::One(Verb::RunNow(None), id),
+            83..85 => Request::One(END_SNOOZE, id),
             85..92 => bulk_action(dice, old.kind),
+            92..95 => return Choice::LookAtAll(old.kind),
             _ => return Choice::Look(id, old),
         };
         Choice::Send(old.kind, request)
+    }
+
+    fn snoozing_job(&self) -> Option<(&'static str, String)> {
+        let (now, history) = (self.app.now().time, self.app.history());
+        let snoozes = |last: &Attempt| matches!(last.end, End::Snoozed(delay) if now < last.span.ended.time + delay);
+        let mut pushed = history.jobs.values().filter(|job| job.around_push.is_some());
+        let job = pushed.find(|job| job.attempts.last().is_some_and(snoozes))?;
+        Some((job.options.kind, job.id.clone()))
     }
 
     /// Picks a job to act on. It prefers one that has died, or else one that is running or has just run.
@@ -151,12 +169,13 @@ impl Caller {
         let at = self.app.log(Some(&id), format!("push {task:?} with {options:?}"));
         let log = JobLog::new(id.clone(), task.clone(), options, at);
         self.app.history().jobs.insert(task.token, log);
+        let token = task.token;
         let receipt = match self.app.settings().mode {
             Mode::Jobs if options.kind == KINDS[0] => {
-                send(self.jobs.push(&task), &id, options).await
+                send(self.jobs.push(&task), token, &id, options).await
             }
-            Mode::Jobs => send(self.jobs.push(&Other(task.clone())), &id, options).await,
-            _ => send(self.queues[options.kind].push(&task), &id, options).await,
+            Mode::Jobs => send(self.jobs.push(&Other(task.clone())), token, &id, options).await,
+            _ => send(self.queues[options.kind].push(&task), token, &id, options).await,
         };
         let at = self.app.log(Some(&id), format!("  {receipt:?}"));
         let mut history = self.app.history();
@@ -182,6 +201,24 @@ impl Caller {
         let span = Span { began, ended: self.app.log(Some(id), describe("status", &status)) };
         self.app.history().statuses.push((span, status.clone()));
         status
+    }
+
+    /// Reads the statuses of all jobs of a kind in one call, behind an id that no job has.
+    async fn look_at_all(&self, kind: &str) -> Vec<JobStatus> {
+        let id_in_kind = |job: &JobLog| (job.options.kind == kind).then(|| job.id.clone());
+        let known: BTreeSet<_> = self.app.history().jobs.values().filter_map(id_in_kind).collect();
+        let ids: Vec<_> = once("unknown").chain(known.iter().map(String::as_str)).collect();
+
+        let began = self.app.now();
+        let mut statuses = self.queues[kind].statuses(&ids).await.unwrap();
+        assert_eq!(statuses.iter().map(|status| &status.id).collect::<Vec<_>>(), ids);
+        assert_eq!(statuses.remove(0).state, JobState::Unknown);
+
+        for status in &statuses {
+            let ended = self.app.log(Some(&status.id), describe("statuses", status));
+            self.app.history().statuses.push((Span { began, ended }, status.clone()));
+        }
+        statuses
     }
 
     /// Starts a wait. Sometimes it then cancels the job, through a clone of the waiter's queue.
@@ -222,13 +259,10 @@ impl Caller {
     }
 
     pub(super) async fn read_final_states(&self) {
-        let kind_and_id = |job: &JobLog| (job.options.kind, job.id.clone());
-        let ids: BTreeSet<_> = self.app.history().jobs.values().map(kind_and_id).collect();
-        for (kind, id) in ids {
-            let status = self.look(kind, &id).await;
-            self.app.history().final_states.insert(id, status);
-        }
-        for queue in self.queues.values() {
+        for (kind, queue) in &self.queues {
+            for status in self.look_at_all(kind).await {
+                self.app.history().final_states.insert(status.id.clone(), status);
+            }
             let dead = queue.list(JobState::Dead).await.unwrap().jobs;
             self.app.history().dead.extend(dead.into_iter().map(|job| job.id));
         }
@@ -253,7 +287,13 @@ fn bulk_action(dice: &mut Dice, kind: &'static str) -> Request {
     }
 }
 
-async fn send<T: Sync + 'static>(push: Push<'_, T>, id: &str, options: Options) -> PushReceipt {
+async fn send<T: Sync + 'static>(
+    push: Push<'_, T>,
+    token: Token,
+    id: &str,
+    options: Options,
+) -> PushReceipt {
+    let push = push.header(TOKEN_HEADER, format!("{token:?}"));
     let mut push = push.id(id).priority(options.priority).delay(options.delay);
     push = options.key.into_iter().fold(push, Push::key);
     push = options.group.into_iter().fold(push, Push::group);

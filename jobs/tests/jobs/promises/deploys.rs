@@ -16,6 +16,7 @@ use super::app::App;
 use super::generator::{CRON, Dice, Mode, Task, Token, ms, secs};
 use super::handler::{Context, handle};
 use super::history::{Exit, Report};
+use super::hooks;
 use super::kinds::{KINDS, Other};
 
 pub(super) const PROCESSES: usize = 2;
@@ -142,7 +143,10 @@ impl Service {
     }
 
     async fn run_jobs(&self) -> RunReport {
+        let app = self.app.clone();
         let jobs = Jobs::builder(&self.host, Arc::clone(&self.store))
+            .before_push(hooks::before_push)
+            .around_attempt(move |attempt| hooks::around_attempt(app, attempt))
             .defaults(|queue| self.app.configure(queue))
             .register(handle::<Task>)
             .register(handle::<Other>)

@@ -38,6 +38,8 @@ pub(super) struct History {
     pub(super) calls: Vec<Call>,
     pub(super) statuses: Vec<(Span, JobStatus)>,
     pub(super) waits: Vec<(Span, JobStatus)>,
+    /// The calls of `around_attempt`, in order.
+    pub(super) wrappers: Vec<Wrapper>,
     /// By the number of the process.
     pub(super) exits: BTreeMap<usize, Exit>,
     /// The status of each id once all workers have stopped.
@@ -110,6 +112,18 @@ pub(super) enum End {
     Dropped,
 }
 
+/// A call of `around_attempt`.
+#[derive(Clone, Debug)]
+pub(super) struct Wrapper {
+    pub(super) at: At,
+    pub(super) id: String,
+    pub(super) group: Option<String>,
+    /// The header that `before_push` has set.
+    pub(super) trace: Option<String>,
+    /// Whether the handler has returned `Ok`, if it has returned.
+    pub(super) is_ok: Option<bool>,
+}
+
 /// A call of `on_dead`.
 #[derive(Clone, Debug)]
 pub(super) struct Hook {
@@ -150,6 +164,7 @@ impl History {
             calls: Vec::new(),
             statuses: Vec::new(),
             waits: Vec::new(),
+            wrappers: Vec::new(),
             exits: BTreeMap::new(),
             final_states: BTreeMap::new(),
             dead: Vec::new(),

@@ -11,6 +11,7 @@
 //! | something that a caller does | `requests::Request`, and `Caller::choose` |
 //! | a promise | a function in `checks`, and a row in `checks::PROMISES` |
 //! | something that affects `on_cancel` | `undo`, which has its own scenario |
+//! | a race that this scenario seldom hits | `edges`, which aims at it |
 //!
 //! A failure prints the broken promise, the history of the jobs concerned, and the seed.
 
@@ -18,9 +19,11 @@ mod app;
 mod callers;
 mod checks;
 mod deploys;
+mod edges;
 mod generator;
 mod handler;
 mod history;
+mod hooks;
 mod kinds;
 mod requests;
 mod undo;
@@ -68,13 +71,16 @@ pub(crate) fn check(seeds: u64, open: &dyn Fn(&Sim, &Net) -> Connect) {
         let checked = history.and_then(|history| checks::run(&history, &mut coverage));
 
         // Each of these runs has dozens of jobs, so half of the seeds are enough.
-        let undone = explore.run_seed(seed, async |sim| {
+        let aimed = explore.run_seed(seed, async |sim| {
+            let net = Net::new(&sim);
+            let connect = open(&sim, &net);
             if seed % 2 == 0 {
-                let net = Net::new(&sim);
-                undo::scenario(Dice::new(seed), &net, &open(&sim, &net)).await;
+                undo::scenario(Dice::new(seed), &net, &connect).await;
+            } else {
+                edges::scenario(Dice::new(seed), &net, &connect).await;
             }
         });
-        if let Err(report) = checked.and(undone.map_err(|failure| failure.to_string())) {
+        if let Err(report) = checked.and(aimed.map_err(|failure| failure.to_string())) {
             panic!("seed {seed} fails: {report}\nto replay it, set MTAIO_SIM_SEED={seed}");
         }
     }

@@ -22,9 +22,11 @@ pub(super) enum Verb {
     RemoveDead,
     Retry,
     Restart,
-    /// In bulk, it has a reason.
+    /// In bulk, it has a reason. For one job, the only reason is that of `end_snooze`.
     RunNow(Option<DelayReason>),
 }
+
+pub(super) const END_SNOOZE: Verb = Verb::RunNow(Some(DelayReason::Snoozed));
 
 /// A queue, or one of its groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,7 @@ impl Request {
             Self::One(Verb::Remove | Verb::RemoveDead, id) => queue.remove(id).await,
             Self::One(Verb::Retry, id) => queue.retry(id).await,
             Self::One(Verb::Restart, id) => queue.restart(id).await,
+            Self::One(END_SNOOZE, id) => queue.end_snooze(id).await,
             Self::One(Verb::RunNow(_), id) => queue.run_now(id).await,
             Self::Many(verb, scope, state) => Ok(in_bulk(queue, *verb, *scope, *state).await? > 0),
             Self::Pause(Scope { group: Some(group), .. }) => queue.group(group).pause().await,

@@ -14,6 +14,7 @@ macro_rules! require {
 
 mod cancellation;
 mod facts;
+mod hooks;
 mod order;
 mod outcomes;
 mod repair;
@@ -59,6 +60,7 @@ const PROMISES: &[(&str, Check)] = &[
     ("a job that has ended doesn't run again", outcomes::ends_are_final),
     ("a job only dies for a reason", outcomes::deaths_have_a_reason),
     ("on_dead agrees with the stored state", outcomes::hooks_agree),
+    ("around_attempt wraps each attempt, and sees its headers", hooks::wrap_each_attempt),
     ("a schedule only displaces a run that has failed", schedules::runs_are_not_lost),
     ("displaced runs don't pile up", schedules::displaced_runs_are_removed),
     ("every job ends in exactly one visible way", outcomes::every_job_ends),
@@ -68,6 +70,8 @@ const PROMISES: &[(&str, Check)] = &[
     ("a wait returns the final state promptly", status::waits_return),
     ("a cancellation wakes local waiters immediately", status::local_waits_return_immediately),
     ("run_now ends the delay", repair::run_now_ends_the_delay),
+    ("end_snooze ends a snooze", repair::end_snooze_ends_a_snooze),
+    ("end_snooze ends nothing else", repair::end_snooze_ends_nothing_else),
     ("an expired job doesn't start", repair::expired_jobs_do_not_start),
     ("dead jobs are removed as configured", repair::retention_holds),
 ];

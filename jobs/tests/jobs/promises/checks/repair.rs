@@ -1,15 +1,15 @@
-//! `run_now`, expiry and the retention of dead jobs. That they keep order, caps and steps is left to the other checks.
+//! `run_now`, `end_snooze`, expiry and the retention of dead jobs. That they keep order, caps and steps is left to the other checks.
 
 use std::time::Duration;
 
-use mtaio_jobs::JobState;
+use mtaio_jobs::{DelayReason, JobState};
 
 use super::Verdict;
 use super::facts::SLACK;
 use crate::promises::generator::Retention;
-use crate::promises::history::History;
+use crate::promises::history::{Attempt, Call, End, History};
 use crate::promises::kinds::KINDS;
-use crate::promises::requests::Verb;
+use crate::promises::requests::{END_SNOOZE, Request, Verb};
 
 pub(super) fn run_now_ends_the_delay(history: &History, cases: &mut u64) -> Verdict {
     for (job, attempt) in history.attempts().filter(|(_, run)| history.is_confirmed(run)) {
@@ -34,6 +34,47 @@ pub(super) fn run_now_ends_the_delay(history: &History, cases: &mut u64) -> Verd
                 attempt.notes.last().map(|note| &note.1) == next.notes.last().map(|note| &note.1);
             let may_go_on = history.may_be_stopped(job, next.span.ended.time);
             require!(cases, !is_same || may_go_on, [job.id], "it sleeps on after {at:?}");
+        }
+    }
+    Ok(())
+}
+
+/// The calls of `end_snooze`, each with its id and the attempts that had begun when it returned, in order.
+fn end_snooze_calls(history: &History) -> Vec<(&Call, &String, Vec<&Attempt>)> {
+    let calls = history.calls.iter().filter_map(|call| {
+        let Request::One(END_SNOOZE, id) = &call.request else { return None };
+        let attempts = history.with_id(id).into_iter().flat_map(|job| &job.attempts);
+        let mut attempts: Vec<_> =
+            attempts.filter(|run| run.span.began < call.span.ended).collect();
+        attempts.sort_by_key(|attempt| attempt.span.began);
+        Some((call, id, attempts))
+    });
+    calls.collect()
+}
+
+pub(super) fn end_snooze_ends_a_snooze(history: &History, cases: &mut u64) -> Verdict {
+    for (Call { span, .. }, id, _) in end_snooze_calls(history) {
+        // The caller reads the status after each call.
+        let next = history.statuses.iter().find(|(read, _)| read.began > span.ended);
+        let (read, status) = next.unwrap();
+        let mut attempts = history.with_id(id).into_iter().flat_map(|job| &job.attempts);
+        let may_snooze_later = attempts.any(|run| {
+            run.span.began < read.ended && span.began.time <= run.span.ended.time + SLACK
+        });
+        if !may_snooze_later {
+            let (snoozes, at) = (status.delay_reason == Some(DelayReason::Snoozed), span.ended);
+            require!(cases, !snoozes, [id], "it still snoozes after {at:?}");
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn end_snooze_ends_nothing_else(history: &History, cases: &mut u64) -> Verdict {
+    for (Call { span, has_effect, .. }, id, attempts) in end_snooze_calls(history) {
+        if *has_effect {
+            let last = attempts.iter().rposition(|run| run.span.began < span.began).unwrap_or(0);
+            let snoozed = attempts[last..].iter().any(|run| matches!(run.end, End::Snoozed(_)));
+            require!(cases, snoozed, [id], "it had not snoozed at {:?}", span.ended);
         }
     }
     Ok(())
