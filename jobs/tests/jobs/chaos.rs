@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mtaio_jobs::MemoryStore;
+use mtaio_jobs::{FileStore, MemoryDisk, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Faults, Sim};
@@ -123,6 +123,14 @@ fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
 fn the_promises_hold() {
     crate::promises::check(crate::common::scaled(40), &|_, _| {
         let store = MemoryStore::with_sync_time(Duration::from_millis(3));
+        Box::new(move |_| Arc::new(store.clone()))
+    });
+}
+
+#[test]
+fn the_promises_hold_on_a_file() {
+    crate::promises::check(crate::common::scaled(10), &|_, _| {
+        let store = FileStore::open_on(&MemoryDisk::new()).unwrap();
         Box::new(move |_| Arc::new(store.clone()))
     });
 }
