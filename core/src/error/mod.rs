@@ -137,6 +137,12 @@ impl fmt::Display for Error {
 
 impl error::Error for Error {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
+        // Its verdict is the first one in the chain anyway. Looking that up here would take
+        // exponential time where these errors nest, as they do when cache loads call each other.
+        if let Self::Other(error) = self {
+            return error.source();
+        }
+
         let error: &dyn error::Error = any_of!(self);
         forward_verdict(self, error)
     }

@@ -1,5 +1,6 @@
 //! What `flatten_err` returns for the caller's errors, and for the components' own failures.
 
+use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -128,6 +129,35 @@ fn give_up_and_retry_after_keep_their_meaning() {
         assert_eq!(calls, 3);
         assert!(!GiveUp::is_in(&*error));
     });
+}
+
+#[test]
+fn loads_that_call_each_other_return_an_error_that_is_cheap_to_inspect() {
+    #[derive(Debug)]
+    struct Root(AtomicU32, RetryAfter);
+
+    impl fmt::Display for Root {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("no parent")
+        }
+    }
+
+    impl std::error::Error for Root {
+        fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+            assert!(self.0.fetch_add(1, Ordering::Relaxed) < 100, "the chain is walked too often");
+            Some(&self.1)
+        }
+    }
+
+    let mut error =
+        anyhow::Error::new(Root(AtomicU32::new(0), RetryAfter::new(SECOND, "status 429")));
+    for _ in 0..50 {
+        error = Err::<(), _>(LoadError::Failed(Arc::new(error))).flatten_err().unwrap_err().into();
+    }
+
+    assert!(format!("{error:#}").ends_with("could not be loaded: no parent: status 429"));
+    assert_eq!(Verdict::of(&*error), Verdict::After(SECOND));
+    assert!(!GiveUp::is_in(&*error));
 }
 
 #[test]
