@@ -343,6 +343,17 @@ fn the_resources_of_a_scope_are_logged() {
 }
 
 #[test]
+fn a_close_error_is_logged_with_its_root_cause() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let scope = ResourceScope::new(&rt);
+        let flush = async |()| Err(anyhow::anyhow!("disk full").context("can't flush"));
+        drop(scope.add_with("file", (), flush));
+        scope.close().await.unwrap_err();
+    });
+    assert!(lines[0].ends_with("error=\"can't flush: disk full\""), "{lines:?}");
+}
+
+#[test]
 fn shared_and_failed_loads_are_logged() {
     let (lines, _) = logged(async |rt: Sim| {
         let cache = TtlCache::<u32, u32>::new(&rt, 10).unwrap();

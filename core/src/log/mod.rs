@@ -106,7 +106,7 @@ events! {
     fn resource_closed(resource: &str, failure: Option<&dyn Display>) => match failure {
         None => debug!(target: "mtaio::scope", resource, "a resource was closed"),
         Some(failure) => {
-            let error = failure.to_string();
+            let error = format!("{failure:#}");
             warn!(target: "mtaio::scope", resource, error, "a resource failed to close");
         }
     };
