@@ -13,7 +13,7 @@ use crate::retryable::{Retryable, retryable_as};
 /// The result of [`Pipeline::serve`](crate::pipeline::Pipeline::serve). `taken` is the sum of `finished`, `given_up`,
 /// `retried`, `given_back` and `lost`.
 #[derive(Debug)]
-#[must_use = "it may hold the error that ended the run: call `into_result`"]
+#[must_use = "it may hold the error that ended the run: write `let _ = report.into_result()?;`"]
 #[non_exhaustive]
 pub struct ServeReport<E> {
     /// Why the run ended.
@@ -89,7 +89,8 @@ impl<E> ServeReport<E> {
         StageTable(&self.stages)
     }
 
-    /// Returns an `Err` if the run had an error.
+    /// Returns an `Err` if the run had an error, and otherwise the report. If you don't need that,
+    /// write `let _ = report.into_result()?;`.
     ///
     /// # Errors
     ///
