@@ -185,7 +185,7 @@ fn report(totals: &Totals, metrics: &mut Collection) {
     for (outcome, severity, text) in [
         (2, Severity::Warning, "skips items after errors"),
         (3, Severity::Warning, "has dead letters"),
-        (5, Severity::Warning, "drops items at its end"),
+        (5, Severity::Warning, "drops unfinished items"),
     ] {
         let problem = Problem::counted(severity, text, totals.items[outcome]);
         metrics.problem(problem.stays_while(last_items[outcome] > 0));

@@ -14,7 +14,7 @@ use mtaio::policy::{
     Attempt, BatcherError, BreakerError, DynPolicy, Policy, PolicyError, Retry, Verdict,
 };
 use mtaio::time::CascadeError;
-use mtaio::{Error, GiveUp, RetryAfter, Retryable, Runtime, TtlCache};
+use mtaio::{Error, GiveUp, RetryAfter, Retryable, Runtime, TaskExecutor, TtlCache};
 use mtaio_sim::Sim;
 
 use super::{NotFound, ShopError, is_not_found, not_found};
@@ -72,6 +72,21 @@ fn a_timeout_stays_a_retryable_timeout() {
 
         let shared = LoadError::Failed(Arc::new(policy.run(hang).await.unwrap_err()));
         assert!(Err::<(), _>(shared).flatten_err().unwrap_err().is_retryable());
+    });
+}
+
+#[test]
+fn an_executors_single_task_has_one_error() {
+    Sim::run(0, async |rt| {
+        let executor = TaskExecutor::new(&rt);
+        let run = |result: Result<u32, ShopError>| executor.run(async { result });
+
+        assert_eq!(run(Ok(7)).await.flatten_err().unwrap(), 7);
+        assert!(matches!(run(Err(missing())).await.flatten_err(), Err(ShopError::NotFound(_))));
+
+        let cancelled: Result<Result<u32, ShopError>, _> = Err(RunError::Cancelled);
+        let error = cancelled.flatten_err().unwrap_err();
+        assert!(matches!(error, ShopError::Mtaio(Error::Run(RunError::Cancelled))), "{error:?}");
     });
 }
 
