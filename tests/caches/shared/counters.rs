@@ -48,6 +48,30 @@ fn concurrent_readers_count_each_invalidation_once() {
 }
 
 #[test]
+fn each_lookup_is_one_hit_or_one_miss() {
+    Sim::run(0, |rt| async move {
+        let (invalidator, invalidations) = Invalidations::channel(10).unwrap();
+        let shared = over(&three(&rt, ms(0)), 1).build(&rt).unwrap();
+        let cache = LayeredCache::builder(&shared).invalidations(invalidations).build().unwrap();
+        let hits_and_misses = || (cache.stats().local.hits, cache.stats().local.misses);
+
+        cache.get(&0).await.unwrap();
+        assert_eq!(hits_and_misses(), (0, 1));
+        for _ in 0..2 {
+            cache.get_or_load(&0, async || Ok::<_, ()>(Some(7))).await.unwrap();
+        }
+        assert_eq!(hits_and_misses(), (1, 2));
+        let load = async |_| Ok::<_, ()>([(1, 7), (2, 7)]);
+        cache.get_or_load_many(&[0, 1, 2], load).await.unwrap();
+        assert_eq!(hits_and_misses(), (2, 4));
+
+        invalidator.lost();
+        assert_eq!(cache.get(&0).await.ok(), Some(Some(7)));
+        assert_eq!(hits_and_misses(), (2, 5), "a value that is revalidated should be a miss");
+    });
+}
+
+#[test]
 fn a_stale_reply_is_no_load_and_a_failure_only_if_the_loader_ran() {
     Sim::run(0, |rt| async move {
         let shared = over(&three(&rt, ms(0)), 1).default_ttl(TTL).build(&rt).unwrap();

@@ -179,7 +179,7 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
 
     /// Starts a new epoch. If the nodes are unreachable, older values may still be served for a while after `lost_at`.
     ///
-    /// In-flight loads continue and stay coalesced, because each failed reconnection counts as another loss, and a load
+    /// In-flight loads continue and stay coalesced, because each failed reconnection starts another epoch, and a load
     /// may take longer than the interval between two of them.
     fn start_epoch(&self, lost_at: Instant) {
         // Do this first, since the new epoch expires the values.

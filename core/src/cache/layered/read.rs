@@ -102,7 +102,7 @@ where
         if let Some(value) = self.0.near(key) {
             return Ok(value);
         }
-        let found = self.0.local.get_or_load_many([key], |_| self.0.read(key)).await;
+        let found = self.0.local.load_many([key], |_| self.0.read(key), false).await;
         let found = found.map_err(LayeredError::of)?.swap_remove(0);
         Ok(found.and_then(|near| near.value))
     }
@@ -224,12 +224,15 @@ where
     #[inline]
     pub(super) fn near_with<T>(&self, key: &K, read: impl FnOnce(&Near<V>) -> T) -> Option<T> {
         self.settle();
-        let (value, epoch) = self.local.read(key, |near| (read(near), near.epoch))?;
-        if epoch != self.epoch() {
+        let mut is_outdated = false;
+        let value = self.local.try_read(key, |near| {
+            is_outdated = near.epoch != self.epoch();
+            (!is_outdated).then(|| read(near))
+        });
+        if is_outdated {
             self.expire(key, |_| {});
-            return None;
         }
-        Some(value)
+        value
     }
 
     /// Reads a key from the nodes. Returns nothing if they have no value, since the origin may have one.
@@ -335,7 +338,7 @@ where
                 return Ok(found.into_iter().map(Option::flatten).collect());
             }
             let wanted = missing.iter().map(|at| &keys[*at]);
-            let filled = self.local.get_or_load_many(wanted, |keys| self.fill(keys, &load)).await;
+            let filled = self.local.load_many(wanted, |keys| self.fill(keys, &load), false).await;
             // A key stays unresolved if this call joined a `get`, which only queries the nodes.
             for (at, near) in missing.into_iter().zip(filled.map_err(LayeredError::of)?) {
                 found[at] = near.map(|near| near.value);
