@@ -94,7 +94,7 @@ impl<R: Runtime> Driver<R> {
                 Err(ConnectionError::Slow { address, limit }.into())
             })?;
         // Changes made before this point were not reported, so clear the near caches before reading any reply.
-        tracking.revalidate();
+        tracking.connected();
         let (reader, writer) = stream.split();
         let (read, write) = (self.read(reader, decoder), self.write(writer));
         let (watch, watch_role) = (self.watch(), self.watch_role(role));

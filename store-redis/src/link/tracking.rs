@@ -22,6 +22,7 @@ pub(crate) struct Tracking {
     key_prefix_len: usize,
     /// Whether the current or last server reports changes.
     is_reported: AtomicBool,
+    is_connected: AtomicBool,
     /// The list is copy-on-write, because a listener may add another listener while it is being called.
     listeners: Mutex<Arc<[Invalidator]>>,
 }
@@ -40,7 +41,14 @@ impl Tracking {
             }
         }
         let (is_on, is_reported) = (!prefixes.is_empty(), AtomicBool::new(false));
-        Ok(Self { is_on, key_prefix_len, is_reported, listeners: Mutex::new(Arc::from([])) })
+        let is_connected = AtomicBool::new(false);
+        Ok(Self {
+            is_on,
+            key_prefix_len,
+            is_reported,
+            is_connected,
+            listeners: Mutex::new(Arc::from([])),
+        })
     }
 
     pub(crate) const fn is_on(&self) -> bool {
@@ -77,10 +85,18 @@ impl Tracking {
         self.listeners().iter().for_each(Invalidator::revalidate);
     }
 
-    /// Reports that the connection was lost.
+    /// Reports a new connection. Changes from before it may have been missed.
+    pub(super) fn connected(&self) {
+        self.is_connected.store(true, Ordering::Relaxed);
+        self.revalidate();
+    }
+
+    /// Reports that the connection was lost, or couldn't be opened. Only the former counts as a loss.
     pub(super) fn lost(&self) {
-        for listener in &*self.listeners() {
-            listener.lost();
+        if self.is_connected.swap(false, Ordering::Relaxed) {
+            self.listeners().iter().for_each(Invalidator::lost);
+        } else {
+            self.revalidate();
         }
     }
 

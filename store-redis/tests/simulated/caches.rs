@@ -220,8 +220,11 @@ fn only_a_lost_connection_is_a_problem() {
             assert_eq!(cache.stats().losses, 0);
 
             net.host("redis").crash();
-            cache.get(&2).await.unwrap_err();
-            assert!(cache.stats().losses > 0);
+            for _ in 0..5 {
+                cache.get(&2).await.unwrap_err();
+                rt.sleep(ms(2_000)).await;
+            }
+            assert_eq!(cache.stats().losses, 1, "failed reconnections should not count");
             assert!(page.problems().iter().any(|problem| problem.to_string().contains("lost")));
         });
     }
