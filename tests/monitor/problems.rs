@@ -240,7 +240,9 @@ fn a_cache_node_is_listed_while_it_gets_no_calls() {
         let is_down = |page: &Page| texts(page).iter().any(|it| it.ends_with("doesn't answer"));
         assert!(is_down(&page));
         assert_eq!(cache.stats().unreachable, 1);
-        rt.sleep(MINUTE).await;
+        rt.sleep(SECOND * 59).await;
+        assert!(is_down(&page), "a node should stay listed between rare calls");
+        rt.sleep(SECOND).await;
         assert!(!is_down(&page), "an idle node should not be listed as down");
         assert_eq!(cache.stats().unreachable, 0);
     });

@@ -126,6 +126,8 @@ pub struct NodeStats<'a> {
     pub breaker: BreakerStats,
     /// The calls in flight and waiting.
     pub calls: ConcurrencyStats,
+    /// Whether its breaker opened in the last minute, and no call has tested the node since.
+    pub(crate) has_just_failed: bool,
 }
 
 pub(super) struct Core<K, V, R: Runtime> {
@@ -335,6 +337,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
             name: &member.name,
             breaker: member.breaker.stats(),
             calls: member.permits.stats(),
+            has_just_failed: member.breaker.has_opened_within(Duration::from_secs(60)),
         });
         stats.collect()
     }

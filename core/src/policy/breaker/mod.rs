@@ -10,6 +10,7 @@ mod window;
 use std::borrow::Cow;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime};
 
@@ -244,6 +245,11 @@ impl<R: Runtime> CircuitBreaker<R> {
     /// Returns the state and the counts of the breaker.
     pub fn stats(&self) -> BreakerStats {
         self.0.stats()
+    }
+
+    /// Returns whether the breaker opened less than `period` ago, and has admitted no call since.
+    pub(crate) fn has_opened_within(&self, period: Duration) -> bool {
+        self.0.has_opened_within(period)
     }
 
     /// An ID that is unique to this breaker and shared by its clones.

@@ -352,6 +352,13 @@ impl<R: Runtime> Shared<R> {
         BreakerStats { state, is_rejecting, calls, failures, slow, refused, opened }
     }
 
+    pub(super) fn has_opened_within(&self, period: Duration) -> bool {
+        let now = self.rt.now();
+        let machine = lock(&self.machine);
+        let open_for = machine.settings.open_for;
+        machine.open_until.is_some_and(|until| now + open_for < until + period)
+    }
+
     /// Publishes the summary for the lock-free fast path, then unlocks the machine.
     fn publish_and_unlock(&self, machine: MutexGuard<'_, Machine>) {
         self.summary.store(machine.summary().0, Ordering::Release);
