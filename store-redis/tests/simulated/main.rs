@@ -39,6 +39,8 @@ mod log;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/marked.rs"]
 mod marked;
+#[cfg(all(feature = "jobs", feature = "streams"))]
+mod monitored;
 #[cfg(feature = "jobs")]
 #[path = "../../../jobs/tests/jobs/operated.rs"]
 mod operated;
