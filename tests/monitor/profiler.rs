@@ -315,6 +315,23 @@ fn a_poll_that_is_stuck_counts_as_busy() {
 }
 
 #[test]
+fn busy_time_never_goes_down() {
+    by_hand(async |rt| {
+        let profiler = Profiler::with_runtime(&rt);
+        let times = || profiler.summary().get("work").map(|row| (row.busy, row.longest));
+        // A thread that waited for the lock brings an older time than the one that got there first.
+        let seen = profiler.span("work").run(|| {
+            [10, 8, 7].map(|now| {
+                rt.set(Instant::from_nanos(now));
+                times()
+            })
+        });
+        assert_eq!(seen, [Some((nanos(10), nanos(10))); 3]);
+        assert_eq!(times(), Some((nanos(10), nanos(10))));
+    });
+}
+
+#[test]
 fn dropped_and_panicked_spans_are_distinguished() {
     by_hand(async |rt| {
         let profiler = Profiler::with_runtime(&rt);

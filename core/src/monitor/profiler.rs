@@ -155,9 +155,9 @@ impl<R: Runtime> Profiler<R> {
     pub(super) fn last_spans(&self, max: usize) -> Vec<SpanRecord> {
         let Some(store) = &self.0 else { return Vec::new() };
         let now = store.rt.now();
-        let spans = lock(&store.spans);
-        let ended = spans.ended.iter().rev().take(max).cloned();
-        let mut records: Vec<_> = ended.chain(spans.running(now).take(max)).collect();
+        let mut spans = lock(&store.spans);
+        let mut records: Vec<_> = spans.ended.iter().rev().take(max).cloned().collect();
+        records.extend(spans.running(now).take(max));
         drop(spans);
         records.sort_unstable_by_key(|span| span.id);
         records
@@ -167,7 +167,7 @@ impl<R: Runtime> Profiler<R> {
     pub fn summary(&self) -> Summary {
         let Some(store) = &self.0 else { return Summary::default() };
         let now = store.rt.now();
-        let spans = lock(&store.spans);
+        let mut spans = lock(&store.spans);
         let names = spans.names.clone();
         let running = spans.running(now).collect::<Vec<_>>();
         drop(spans);
@@ -324,12 +324,21 @@ struct Store<R> {
 #[derive(Default)]
 struct Spans {
     begun: u64,
-    running: BTreeMap<SpanId, (SpanRecord, Arc<PollStart>)>,
+    running: BTreeMap<SpanId, RunningSpan>,
     /// The most recently finished spans.
     ended: VecDeque<SpanRecord>,
     capacity: usize,
     dropped: u64,
     names: BTreeMap<String, NameSummary>,
+}
+
+struct RunningSpan {
+    /// The span as of its last finished poll.
+    record: SpanRecord,
+    poll_start: Arc<PollStart>,
+    /// How much of the current poll has been reported. Threads read the clock before they take the
+    /// lock, so without this lower bound, the busy time could go down.
+    reported: Duration,
 }
 
 /// A span before its first poll.
@@ -384,11 +393,13 @@ impl Spans {
     }
 
     /// Returns the running spans up to `now`, including their polls in progress.
-    fn running(&self, now: Instant) -> impl Iterator<Item = SpanRecord> {
-        self.running.values().map(move |(span, poll_start)| {
-            let mut span = SpanRecord { ended: now.max(span.ended), ..span.clone() };
+    fn running(&mut self, now: Instant) -> impl Iterator<Item = SpanRecord> {
+        self.running.values_mut().map(move |RunningSpan { record, poll_start, reported }| {
+            let mut span = SpanRecord { ended: now.max(record.ended), ..record.clone() };
             if let Some(start) = poll_start.get() {
-                span.add_poll(now - start);
+                *reported = (now - start).max(*reported);
+                span.add_poll(*reported);
+                span.ended = span.ended.max(start + *reported);
             }
             span
         })
@@ -405,7 +416,7 @@ impl<R: Runtime> Created<R> {
         spans.begun += 1;
         let id = SpanId(spans.begun);
         let mark = NonZeroU64::new(store.base + id.0).unwrap_or(NonZeroU64::MIN);
-        let span = SpanRecord {
+        let record = SpanRecord {
             id,
             mark,
             parent,
@@ -418,7 +429,9 @@ impl<R: Runtime> Created<R> {
             busy: Duration::ZERO,
             longest_poll: Duration::ZERO,
         };
-        spans.running.insert(id, (span, Arc::clone(&poll_start)));
+        let span =
+            RunningSpan { record, poll_start: Arc::clone(&poll_start), reported: Duration::ZERO };
+        spans.running.insert(id, span);
         drop(spans);
         Recording { store, id, mark, logged, poll_start }
     }
@@ -434,11 +447,13 @@ impl<R: Runtime> Recording<R> {
             Ambient::current().with_mark(Some(self.mark)).enter(f)
         });
         let ended = self.store.rt.now();
-        if let Some((span, poll_start)) = lock(&self.store.spans).running.get_mut(&self.id) {
+        if let Some(running) = lock(&self.store.spans).running.get_mut(&self.id) {
+            let RunningSpan { record: span, poll_start, reported } = running;
             // This happens under the lock, so that a reader counts the poll exactly once.
             poll_start.set(None);
-            span.add_poll(ended - begun);
-            span.ended = ended.max(span.begun);
+            let took = (ended - begun).max(std::mem::take(reported));
+            span.add_poll(took);
+            span.ended = (begun + took).max(span.begun);
             span.outcome = match &value {
                 Ok(value) if is_end(value) => Outcome::Completed,
                 Ok(_) => Outcome::Running,
@@ -453,7 +468,9 @@ impl<R: Runtime> Drop for Recording<R> {
     fn drop(&mut self) {
         let now = self.store.rt.now();
         let spans = &mut *lock(&self.store.spans);
-        let Some((mut span, _)) = spans.running.remove(&self.id) else { return };
+        let Some(RunningSpan { record: mut span, .. }) = spans.running.remove(&self.id) else {
+            return;
+        };
         if span.outcome == Outcome::Running {
             // The span of a dropped future ends now, not at its last poll.
             (span.outcome, span.ended) = (Outcome::Dropped, now.max(span.begun));
