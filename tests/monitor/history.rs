@@ -1,9 +1,10 @@
 //! The history of a monitor.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mtaio::keyed::PerKey;
-use mtaio::monitor::{Monitor, Page, Registry, Rule, Signal};
+use mtaio::monitor::{Collection, Monitor, Page, Registry, Rule, Signal};
 use mtaio::policy::CircuitBreaker;
 use mtaio::{Runtime, RuntimeExt};
 
@@ -111,6 +112,84 @@ fn only_as_many_ended_series_are_dropped_as_needed_and_the_longest_gone_first() 
         let series = monitor.history("level", ..);
         let kept = series.iter().map(|it| (it.labels.get("of").unwrap(), it.points.len()));
         assert_eq!(kept.collect::<Vec<_>>(), [("a", 1), ("b", 2), ("d", 3)]);
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn a_collector_that_fails_once_does_not_lose_its_alert_to_a_refused_series() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let is_failing = Arc::new(AtomicBool::new(false));
+        let (fails, clock, start) = (Arc::clone(&is_failing), rt.clone(), rt.now());
+        let collector = move |metrics: &mut Collection| {
+            assert!(!fails.load(Ordering::Relaxed), "the collector fails");
+            metrics.counter("errors_total", "Errors.", &[], (clock.now() - start).as_secs());
+        };
+        registry.register(collector).unwrap();
+        let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
+        let rule = Rule::above("errors", Signal::rate("errors_total", SECOND * 5), 0.5);
+        let monitor = monitor(&rt, &registry).keep(20, 1).rule(rule).start().unwrap();
+        rt.sleep(SECOND / 2).await;
+        levels.with(["a"]).set(0.0);
+
+        for fails in [false, false, true, false, false, false] {
+            is_failing.store(fails, Ordering::Relaxed);
+            rt.sleep(SECOND).await;
+            assert_eq!((monitor.firing().len(), monitor.stats().episodes), (1, 1));
+        }
+
+        // A series that stays away gives up its place once the rule no longer reads it.
+        is_failing.store(true, Ordering::Relaxed);
+        rt.sleep(SECOND * 8).await;
+        assert_eq!((monitor.firing().len(), monitor.history("level", ..).len()), (0, 1));
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn an_ended_series_with_a_pending_alert_is_dropped_last() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let errors = registry.counters("errors_total", "Errors.", ["of"]).unwrap();
+        let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
+        let rule = Rule::above("errors", Signal::increase("errors_total", SECOND * 10).sum(), 1.0);
+        let rule = rule.for_at_least(SECOND * 5);
+        let monitor = monitor(&rt, &registry).keep(20, 3).rule(rule).start().unwrap();
+        rt.sleep(SECOND / 2).await;
+        errors.with(["a"]).add(100);
+        rt.sleep(SECOND).await;
+        errors.remove(["a"]);
+
+        for key in ["a", "b", "c", "d", "e", "f"] {
+            levels.with([key]).set(0.0);
+            rt.sleep(SECOND).await;
+            levels.remove([key]);
+        }
+        assert_eq!(monitor.firing().iter().map(|it| it.value).collect::<Vec<_>>(), [100.0]);
+
+        // It still makes way for series that have just appeared.
+        ["x", "y", "z"].into_iter().for_each(|of| levels.with([of]).set(0.0));
+        rt.sleep(SECOND).await;
+        assert_eq!((monitor.history("level", ..).len(), monitor.stats().refused), (3, 0));
+        assert_eq!(monitor.firing().len(), 0);
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
+fn the_last_place_goes_to_a_series_that_a_rule_reads() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let replies = registry.counters("replies_total", "Replies.", ["status"]).unwrap();
+        let errors = Signal::increase("replies_total", SECOND * 5).having("status", "500");
+        let rule = Rule::above("errors", errors, 1.0);
+        let monitor = monitor(&rt, &registry).keep(20, 1).rule(rule).start().unwrap();
+        rt.sleep(SECOND / 2).await;
+
+        ["200", "500"].into_iter().for_each(|status| replies.with([status]).add(100));
+        rt.sleep(SECOND).await;
+        assert_eq!(monitor.firing().iter().map(|it| it.value).collect::<Vec<_>>(), [100.0]);
         monitor.shutdown().await;
     });
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use mtaio_runtime::Instant;
 
+use super::history::Lookback;
 use super::signal::{Context, Signal};
 use super::snapshot::{ByLabels, Escaped, Labels, Pair, check_labels};
 use crate::config::{ConfigError, MAX_DURATION, check};
@@ -156,6 +157,11 @@ impl Evaluator {
             check(is_new, "rule", format!("{:?}, twice", rule.name), "each name once")?;
         }
         Ok(())
+    }
+
+    /// Returns what the rules read from the history of a monitor with this `interval`.
+    pub(super) fn lookbacks(&self, interval: Duration) -> Vec<Lookback> {
+        self.rules.iter().flat_map(|(rule, _)| rule.signal.lookbacks(interval)).collect()
     }
 
     /// Evaluates all rules. The alerts are ordered by rule, then by labels.

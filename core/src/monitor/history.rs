@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mtaio_runtime::Instant;
 
 use super::alert::Severity;
 use super::problem::Problem;
-use super::snapshot::{Labels, Sample, Snapshot, Value};
+use super::snapshot::{Family, Labels, Sample, Snapshot, Value};
 
 /// The values of one time series, from [`Monitor::history`](super::Monitor::history).
 #[doc(alias = "time series")]
@@ -44,6 +45,15 @@ pub(super) struct History {
     pub(super) refused: u64,
     /// The number of series of the latest reading that didn't fit.
     pub(super) left_out: usize,
+    /// The series that rules read from the history.
+    pub(super) lookbacks: Vec<Lookback>,
+}
+
+/// How far back a rule reads the series of a metric that have certain labels.
+pub(super) struct Lookback {
+    pub(super) name: Arc<str>,
+    pub(super) labels: Labels,
+    pub(super) period: Duration,
 }
 
 /// The values of a series, from its first reading to the monitor's latest one.
@@ -86,6 +96,11 @@ pub(super) fn number_of(value: &Value, part: &str) -> Option<f64> {
     }
 }
 
+/// Returns whether a series has all labels of a `selector`.
+pub(super) fn selects(selector: &Labels, series: &Labels) -> bool {
+    selector.iter().all(|(name, value)| series.get(name) == Some(value))
+}
+
 impl History {
     /// Adds a reading, which must not be older than the previous one.
     pub(super) fn push(&mut self, at: Instant, metrics: &Snapshot, previous: Option<&Snapshot>) {
@@ -121,7 +136,19 @@ impl History {
             }
         }
 
-        let room = self.make_room(new.len());
+        let mut room = self.max_series - self.len();
+        if room < new.len() {
+            let was_refused = |family: &Family, sample: &Sample| {
+                let known = previous.and_then(|it| it.family(&family.name));
+                known.is_some_and(|it| it.find(|it| it.labels.cmp(&sample.labels)).is_some())
+            };
+            let appeared = new.iter().filter(|(_, family, sample, _)| !was_refused(family, sample));
+            room += self.drop_ended(at, new.len() - room, appeared.count().saturating_sub(room));
+            // If not all of them fit, those that a rule reads go first.
+            new.sort_by_cached_key(|(name, family, sample, _)| {
+                (self.lookback(name, &sample.labels).is_none(), was_refused(family, sample))
+            });
+        }
         self.left_out = new.len().saturating_sub(room);
         self.refused += self.left_out as u64;
         for (name, family, sample, value) in new.into_iter().take(room) {
@@ -142,32 +169,41 @@ impl History {
         });
     }
 
-    /// Drops series that are missing from the latest reading, longest gone first, until `wanted`
-    /// new ones fit. Returns how many fit.
-    fn make_room(&mut self, wanted: usize) -> usize {
-        let free = self.max_series - self.len();
-        if free >= wanted {
-            return free;
-        }
-
+    /// Drops up to `wanted` series that are missing from the reading at `at`, longest gone first.
+    /// Returns how many it dropped.
+    ///
+    /// Series that a rule still reads go last, and only to reach `urgent`. They may be missing just
+    /// because their collector failed once, and losing their place would silence the rule.
+    fn drop_ended(&mut self, at: Instant, wanted: usize, urgent: usize) -> usize {
         let mut ended = Vec::new();
         for (name, series) in &self.series {
             for (labels, values) in series {
                 let gap = values.iter().rev().take_while(|value| is_missing(**value)).count();
-                if gap > 0 {
-                    ended.push((Reverse(gap), Arc::clone(name), labels.clone()));
-                }
+                // The times don't include `at` yet.
+                let Some(&seen) = gap.checked_sub(1).and_then(|n| self.times.iter().nth_back(n))
+                else {
+                    continue;
+                };
+                let is_read = self.lookback(name, labels).is_some_and(|period| at - seen <= period);
+                ended.push((is_read, Reverse(gap), Arc::clone(name), labels.clone()));
             }
         }
         ended.sort_unstable();
-        ended.truncate(wanted - free);
+        let unread = ended.partition_point(|(is_read, ..)| !is_read);
+        ended.truncate(unread.min(wanted).max(urgent));
 
-        for (_, name, labels) in &ended {
+        for (_, _, name, labels) in &ended {
             if let Some(series) = self.series.get_mut(name) {
                 series.remove(labels);
             }
         }
-        free + ended.len()
+        ended.len()
+    }
+
+    /// Returns how far back the rules read a series, if any does.
+    fn lookback(&self, name: &str, labels: &Labels) -> Option<Duration> {
+        let reads = |it: &&Lookback| *it.name == *name && selects(&it.labels, labels);
+        self.lookbacks.iter().filter(reads).map(|it| it.period).max()
     }
 
     /// Returns the problem to list while live series don't fit.

@@ -36,8 +36,9 @@ use crate::time::{MissedTick, interval};
 /// [`shutdown`](Self::shutdown) first. See `mtaio::guide::monitoring#alerts` for an example.
 ///
 /// The history takes 8 bytes per value. With the [defaults](MonitorBuilder::keep), it covers an hour and takes at most
-/// 14 MB. When it is full, series that have ended make room for new ones. If live series still don't fit, their values
-/// are dropped and counted, and the [live page](super::Page::monitor) lists a problem.
+/// 14 MB. When it is full, series that have ended make room for new ones, starting with those that no rule reads. If
+/// live series still don't fit, their values are dropped and counted, and the [live page](super::Page::monitor) lists a
+/// problem.
 ///
 /// Readings run on a blocking thread, because they read files and call collectors. A reading that takes longer than the
 /// interval delays the next one. A separate task emits the alerts one at a time, so a slow handler delays later alerts
@@ -383,13 +384,14 @@ impl<R: Runtime> MonitorBuilder<R> {
     ///   its alerts more often than the monitor reads,
     /// - the window of a rule is shorter than the interval or longer than the history.
     pub fn build(self) -> Result<Monitor<R>, ConfigError> {
-        let Self { rt, registry, emitter, handlers, interval, state } = self;
+        let Self { rt, registry, emitter, handlers, interval, mut state } = self;
         check_period("interval", interval)?;
         let History { max_points, max_series, .. } = state.history;
         for (field, count) in [("points", max_points), ("series", max_series)] {
             check((1..=1 << 24).contains(&count), field, count, "1 to 16777216")?;
         }
         state.evaluator.check(interval, interval.saturating_mul(max_points as u32 - 1))?;
+        state.history.lookbacks = state.evaluator.lookbacks(interval);
         handlers.into_iter().for_each(|subscribe| subscribe(&emitter));
         let outbox = Arc::new(Outbox::new()?);
         let state = Arc::new(Mutex::new(state));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mtaio_runtime::Instant;
 
-use super::history::{History, PARTS, Point, number_of};
+use super::history::{History, Lookback, PARTS, Point, number_of, selects};
 use super::snapshot::{ByLabels, Labels, Snapshot, Value, check_series};
 use crate::config::ConfigError;
 
@@ -152,6 +152,21 @@ impl Signal {
         }
     }
 
+    /// Returns what this signal reads from the history of a monitor with this `interval`.
+    pub(super) fn lookbacks(&self, interval: Duration) -> Vec<Lookback> {
+        match &self.0 {
+            Expr::Metric(name, labels, Measure::Rate(window) | Measure::Increase(window)) => {
+                let period = lookback(*window, interval);
+                vec![Lookback { name: Arc::clone(name), labels: labels.clone(), period }]
+            }
+            Expr::Metric(..) => Vec::new(),
+            Expr::Sum(of) => of.lookbacks(interval),
+            Expr::Ratio(one, other) => {
+                [one, other].into_iter().flat_map(|it| it.lookbacks(interval)).collect()
+            }
+        }
+    }
+
     /// `from_zero` counts a new series as zero for the time before it existed.
     pub(super) fn evaluate(&self, context: &Context<'_>, from_zero: bool) -> Values {
         match &self.0 {
@@ -191,7 +206,7 @@ impl Measure {
         context: &Context<'_>,
         from_zero: bool,
     ) -> Values {
-        let selects = |of: &Labels| labels.iter().all(|(name, value)| of.get(name) == Some(value));
+        let selects = |of: &Labels| selects(labels, of);
         let now = |family: &str, number_of: &dyn Fn(&Value) -> Option<f64>| {
             let samples = context.metrics.family(family).into_iter().flat_map(|it| &it.samples);
             let selected = samples.filter(|sample| selects(&sample.labels));
@@ -199,7 +214,7 @@ impl Measure {
             values.collect::<Values>()
         };
         let growth = |window, value: fn(f64, Duration) -> f64| {
-            let from = context.at - window - context.interval * 2;
+            let from = context.at - lookback(window, context.interval);
             let series = context.history.since(name, from, from_zero);
             let selected = series.filter(|(labels, _)| selects(labels));
             let grown = selected.filter_map(|(labels, points)| {
@@ -224,6 +239,11 @@ impl Measure {
             Self::Increase(window) => growth(window, |grown, _| grown),
         }
     }
+}
+
+/// Returns how far back a rate over `window` looks for its first value.
+fn lookback(window: Duration, interval: Duration) -> Duration {
+    window + interval * 2
 }
 
 /// Returns a counter's increase since the last point at or before `from`, and the time span of that increase.
