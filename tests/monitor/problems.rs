@@ -9,7 +9,7 @@ use mtaio::cache::{DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::monitor::{Collection, Monitor, Page, Problem, Registry, Severity};
 use mtaio::policy::{BreakerConfig, BreakerState, CircuitBreaker};
 use mtaio::supervisor::{Restart, Supervisor};
-use mtaio::time::Backoff;
+use mtaio::time::{Backoff, Deadline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -245,6 +245,34 @@ fn a_cache_node_is_listed_while_it_gets_no_calls() {
         rt.sleep(SECOND).await;
         assert!(!is_down(&page), "an idle node should not be listed as down");
         assert_eq!(cache.stats().unreachable, 0);
+    });
+}
+
+#[test]
+fn a_silent_cache_node_is_listed_although_deadlines_keep_its_breaker_closed() {
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        let page = Page::new(&rt, "shop", &registry);
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
+        let node = FaultNode::new(&rt, node, NodeFaults::new()).unwrap();
+        let cache = DistributedCache::<u32, u32>::builder().node("redis-1", node.clone());
+        let cache = cache.build(&rt).unwrap();
+        let watched = cache.clone();
+        registry.watch("sessions", move || watched.clone()).unwrap();
+        let is_down = || texts(&page).iter().any(|it| it.ends_with("doesn't answer"));
+
+        node.set_link(Link::Silent);
+        for key in 0..20 {
+            let read = Deadline::after(&rt, SECOND / 10).run(&rt, cache.get(&key)).await;
+            assert!(!matches!(read, Ok(Ok(_))));
+            rt.sleep(SECOND / 2).await;
+        }
+        assert_eq!((cache.stats().unreachable, cache.node_stats()[0].breaker.opened), (1, 0));
+        assert!(is_down());
+
+        node.set_link(Link::Up);
+        rt.sleep(SECOND * 5).await;
+        assert!(!is_down());
     });
 }
 

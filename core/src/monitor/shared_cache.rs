@@ -91,7 +91,7 @@ fn report_shared(stats: &DistributedStats, metrics: &mut Collection) {
 impl Stats for NodeStats<'_> {
     fn tell(&self, metrics: &mut Collection) {
         // With few calls, the breaker of a dead node is ready for a probe most of the time.
-        let is_reachable = !self.breaker.is_rejecting && !self.has_just_failed;
+        let is_reachable = !(self.breaker.is_rejecting || self.has_just_failed || self.is_silent);
         metrics.section(&NODES, |metrics| {
             let name = "mtaio_cache_node_reachable";
             let help = "1 if the node responds.";

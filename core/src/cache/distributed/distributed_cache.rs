@@ -128,6 +128,8 @@ pub struct NodeStats<'a> {
     pub calls: ConcurrencyStats,
     /// Whether its breaker opened in the last minute, and no call has tested the node since.
     pub(crate) has_just_failed: bool,
+    /// Whether it is bypassed for not responding. Under short deadlines, its breaker stays closed.
+    pub(crate) is_silent: bool,
 }
 
 pub(super) struct Core<K, V, R: Runtime> {
@@ -338,6 +340,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
             breaker: member.breaker.stats(),
             calls: member.permits.stats(),
             has_just_failed: member.breaker.has_opened_within(Duration::from_secs(60)),
+            is_silent: member.silence.is_silent(),
         });
         stats.collect()
     }
