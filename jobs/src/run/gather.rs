@@ -35,6 +35,8 @@ const TIMER_SLACK: Duration = Duration::from_millis(2);
 pub(super) struct Gather {
     /// How long a job may run and still be waited for. It is zero unless the last take left a backlog.
     patience: Duration,
+    /// How long the last take lasted.
+    take_time: Duration,
     wait: Option<Wait>,
     /// The time lost to waits that timed out, less the time saved by the others.
     debt: Duration,
@@ -49,12 +51,23 @@ struct Wait {
 
 impl Gather {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { patience: Duration::ZERO, wait: None, debt: Duration::ZERO, debt_updated_at: now }
+        Self {
+            patience: Duration::ZERO,
+            take_time: Duration::MAX,
+            wait: None,
+            debt: Duration::ZERO,
+            debt_updated_at: now,
+        }
     }
 
     /// Records a take, which has just returned.
     pub(super) fn took(&mut self, sent_at: Instant, now: Instant, has_backlog: bool) {
-        self.patience = if has_backlog { (now - sent_at).min(MAX_WAIT) } else { Duration::ZERO };
+        // One slow take says little about the next, which is the one that a wait saves.
+        let take_time = now - sent_at;
+        let expected = take_time.min(self.take_time);
+        self.take_time = take_time;
+        self.patience = if has_backlog { expected.min(MAX_WAIT) } else { Duration::ZERO };
+
         self.debt = self.debt.saturating_sub((now - self.debt_updated_at) / EXPIRY_DIVISOR);
         self.debt_updated_at = now;
     }

@@ -72,12 +72,14 @@ struct Server {
     take_time: Duration,
     /// How much shorter or longer a take may be, as a fraction.
     jitter: f64,
+    /// Whether every fifth take is as slow as a distant server's.
+    has_spikes: bool,
     takes: Arc<AtomicUsize>,
 }
 
 impl Server {
     fn new(sim: &Sim, take_time: Duration) -> Self {
-        Self { sim: sim.clone(), take_time, jitter: 0.33, takes: Arc::default() }
+        Self { sim: sim.clone(), take_time, jitter: 0.33, has_spikes: false, takes: Arc::default() }
     }
 
     fn steady(sim: &Sim, take_time: Duration) -> Self {
@@ -109,7 +111,9 @@ impl Hook for Server {
             return next;
         }
         let number = self.takes.fetch_add(1, Ordering::Relaxed);
-        let time = self.take_time.mul_f64(1.0 + self.jitter * (2.0 * spread(number) - 1.0));
+        let is_spike = self.has_spikes && number % 5 == 4;
+        let take_time = if is_spike { DISTANT } else { self.take_time };
+        let time = take_time.mul_f64(1.0 + self.jitter * (2.0 * spread(number) - 1.0));
         Box::pin(async move {
             self.sim.sleep(time).await;
             next.await
@@ -245,6 +249,29 @@ fn gathering_slows_no_backlog_by_a_tenth() {
         });
         compared.unwrap();
     }
+}
+
+#[test]
+fn one_slow_take_does_not_delay_the_next() {
+    async fn measure(sim: &Sim, gathers: bool) -> Duration {
+        let server = Server { has_spikes: true, ..Server::steady(sim, REDIS) };
+        let jobs = server.builder(gathers).build().unwrap();
+        push_each(&jobs, 0, (0..120).map(|index| Work(DISTANT.mul_f64(spread(index)), None))).await;
+
+        let app = App::new(sim);
+        let began = sim.now();
+        let _workers = sim.spawn(jobs.workers(4, app.clone()).only::<K<0>>().into_future());
+        wait_for_starts(sim, &app, 100).await;
+
+        let (_, last_start) = app.log().starts[99];
+        last_start - began
+    }
+
+    explore(scaled(2), async |sim| {
+        let baseline = measure(&sim, false).await;
+        let gathered = measure(&sim, true).await;
+        assert!(gathered < baseline * 21 / 20, "{gathered:?}, not {baseline:?}");
+    });
 }
 
 #[test]
