@@ -1,6 +1,7 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -29,6 +30,8 @@ struct Holding {
     ttl: Duration,
     /// Nobody else can hold the lease before this local time.
     valid_until: Mutex<Instant>,
+    /// Whether work was cancelled because the lease had expired, before the renewer noticed.
+    has_expired: AtomicBool,
     /// Cancelled when the lease is lost.
     lost: CancellationToken,
     /// Cancelled when the lease is released.
@@ -61,6 +64,7 @@ impl HeldLease {
             fence,
             ttl,
             valid_until: Mutex::new(sent.saturating_add(trusted(ttl))),
+            has_expired: AtomicBool::new(false),
             lost: CancellationToken::new(),
             released: CancellationToken::new(),
             ended,
@@ -107,6 +111,7 @@ impl HeldLease {
         poll_fn(|cx| {
             // Check the clock too: after a stall, the lease may have expired before the token is cancelled.
             if !self.is_valid() || lost.as_mut().poll(cx).is_ready() {
+                self.0.has_expired.fetch_or(!self.0.lost.is_cancelled(), Ordering::Relaxed);
                 return Poll::Ready(Err(LeaseError::Lost));
             }
             work.as_mut().poll(cx).map(Ok)
@@ -153,6 +158,9 @@ impl Renewer {
         loop {
             let delay = due.saturating_duration_since(rt.now());
             if timeout(rt, delay, released.cancelled()).await.is_ok() {
+                if self.0.has_expired.load(Ordering::Relaxed) {
+                    self.report_loss();
+                }
                 // If this fails, the lease simply expires.
                 self.0.counts.record(client, &client.release(holder, *fence).await);
                 return;
@@ -170,13 +178,14 @@ impl Renewer {
                 }
                 // Keep retrying while the lease is valid.
                 Ok(Err(_)) if rt.now() < *lock(valid_until) => due = rt.now() + *ttl / 20,
-                _ => {
-                    self.0.counts.lose();
-                    client.warn(LeaseWarning::Lost);
-                    return;
-                }
+                _ => return self.report_loss(),
             }
         }
+    }
+
+    fn report_loss(&self) {
+        self.0.counts.lose();
+        self.0.client.warn(LeaseWarning::Lost);
     }
 }
 

@@ -29,6 +29,26 @@ fn lease(rt: &impl Runtime, client: &Client) -> Lease {
 }
 
 #[test]
+fn a_loss_is_counted_even_if_the_holder_notices_it_first() {
+    Sim::run(0, |rt| async move {
+        let renewer = Process::new(Net::new(&rt).host("a"));
+        let lease = lease(&renewer, &Client::new(&rt));
+        let work = async |_| {
+            renewer.freeze();
+            rt.sleep(TTL * 2).await;
+        };
+        let thaw = async {
+            rt.sleep(TTL * 3).await;
+            renewer.thaw();
+        };
+
+        let (result, ()) = join(lease.run(work), thaw).await;
+        assert!(matches!(result, Err(LeaseError::Lost)), "{result:?}");
+        assert_eq!(lease.stats().lost, 1);
+    });
+}
+
+#[test]
 fn only_one_holder_works_at_a_time() {
     survive_cancellation(|rt| async move {
         let (client, inside) = (Client::new(&rt), Arc::new(AtomicU32::new(0)));
