@@ -159,34 +159,20 @@ where
                 progress: Progress::default(),
             };
             let result = Observed::new(next.call(attempt), &mut call.progress).await;
-            let progress = call.progress;
-            let Some(permit) = call.take_permit() else { return result };
             // Handle `Ok` and `Err` separately, so that a success copies only the value rather than the whole `Result`.
             match result {
                 Ok(value) => {
                     // An adaptive limiter would mistake time spent waiting for an inner limiter for a slow service.
-                    let has_waited = progress.has_waited;
-                    let outcome = if has_waited { Outcome::Ignore } else { Outcome::Success };
-                    match permit {
-                        Permit::Call(permit) => self.limiter.complete(permit, outcome),
-                        Permit::Stream(permit) => permit.hand_over(outcome),
-                    }
+                    let has_waited = call.progress.has_waited;
+                    call.complete(if has_waited { Outcome::Ignore } else { Outcome::Success });
                     Ok(value)
                 }
                 Err(error) => {
+                    let progress = call.progress;
                     // If the service was never called, refund the permit.
                     let is_unused = !progress.is_made && error.is_refused();
                     let outcome = (!is_unused).then(|| self.outcome(&error, progress));
-                    release(progress, || match (permit, outcome) {
-                        (Permit::Call(permit), None) => self.limiter.refund(permit, self.weight),
-                        (Permit::Call(permit), Some(outcome)) => {
-                            self.limiter.complete(permit, outcome);
-                        }
-                        (Permit::Stream(stream), None) => stream.open.permit.refund(),
-                        (Permit::Stream(stream), Some(outcome)) => {
-                            stream.open.permit.complete(outcome);
-                        }
-                    });
+                    call.fail(outcome, self.weight);
                     Err(error)
                 }
             }
@@ -244,23 +230,48 @@ struct Running<'a, P: Limiter> {
 impl<'a, P: Limiter> Running<'a, P> {
     #[inline]
     fn take_permit(&mut self) -> Option<Permit<P::Permit<'a>>> {
-        let mut permit = self.permit.take()?;
         // Successes after an inner wait are ignored, so cut-offs must be too.
         if self.progress.has_waited {
-            match &mut permit {
+            match self.permit.as_mut()? {
                 Permit::Call(permit) => self.limiter.stop_timing(permit),
                 Permit::Stream(stream) => stream.open.permit.stop_timing(),
             }
         }
-        Some(permit)
+        self.permit.take()
+    }
+
+    #[inline]
+    fn complete(&mut self, outcome: Outcome) {
+        match self.take_permit() {
+            Some(Permit::Call(permit)) => self.limiter.complete(permit, outcome),
+            Some(Permit::Stream(permit)) => permit.hand_over(outcome),
+            None => {}
+        }
+    }
+
+    /// Without an `outcome`, it refunds the permit.
+    fn fail(&mut self, outcome: Option<Outcome>, weight: u32) {
+        let Some(permit) = self.take_permit() else { return };
+        release(self.progress, || match (permit, outcome) {
+            (Permit::Call(permit), None) => self.limiter.refund(permit, weight),
+            (Permit::Call(permit), Some(outcome)) => self.limiter.complete(permit, outcome),
+            (Permit::Stream(stream), None) => stream.open.permit.refund(),
+            (Permit::Stream(stream), Some(outcome)) => stream.open.permit.complete(outcome),
+        });
+    }
+
+    #[cold]
+    fn cancel(&mut self) {
+        let permit = self.take_permit();
+        release(self.progress, || drop(permit));
     }
 }
 
 impl<P: Limiter> Drop for Running<'_, P> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(permit) = self.take_permit() {
-            release(self.progress, || drop(permit));
+        if self.permit.is_some() {
+            self.cancel();
         }
     }
 }
