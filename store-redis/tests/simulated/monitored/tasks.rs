@@ -163,7 +163,7 @@ pub(super) async fn import(service: &Service) {
         service.round().await;
         let fails = service.has(Outage::HandlersFail);
         let rows = stream::iter([false, fails, false]);
-        let rows = rows.progress(1, |now| _ = progress.set(Some(now))).unwrap();
+        let rows = rows.progress(1, |now| progress.set(Some(now))).unwrap();
         let _ = import.run(rt, rows).await;
 
         let stored = 3 - u32::from(fails);
