@@ -12,10 +12,16 @@ function ask({ question, details, consequence, answer, canSpread }) {
   byId('accept').disabled = false;
   byId('spread').value = '0';
   byId('spread').parentElement.hidden = !canSpread;
-  dialog.returnValue = '';
   dialog.showModal();
   return new Promise(resolve => {
-    dialog.onclose = () => resolve(dialog.returnValue === 'accept');
+    for (const id of ['accept', 'decline']) {
+      byId(id).onclick = () => {
+        dialog.close();
+        resolve(id === 'accept');
+      };
+    }
+    // For Escape. This event comes late, so it may belong to the previous question.
+    dialog.onclose = () => dialog.open || resolve(false);
   });
 }
 

@@ -146,7 +146,6 @@ function refresh() {
 onSearch('find-job', find => ({ find }));
 onSearch('find-group', group => listOf(null, group));
 onSearch('find-error', error => ({ error, error_pattern: null, after: null }));
-for (const id of ['accept', 'decline']) byId(id).addEventListener('click', () => byId('confirmation').close(id));
 document.addEventListener('click', ({ target }) => {
   const data = target.closest('[data-target]')?.dataset;
   if (data?.action) perform(data.action, JSON.parse(data.target));
