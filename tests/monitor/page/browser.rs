@@ -14,6 +14,10 @@ use serde_json::{Value as Json, json};
 
 use crate::common::LONG;
 
+/// A busy machine is slow to start a browser, and the admin page refreshes some figures only every
+/// 10 s.
+const PATIENCE: Duration = LONG.saturating_mul(6);
+
 /// A browser with one tab, which is closed when this is dropped.
 pub struct Browser {
     process: Child,
@@ -57,6 +61,8 @@ impl Browser {
         let mut command = Command::new("sh");
         command.args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#, program]);
         command.args(OPTIONS).arg(format!("--user-data-dir={}", profile.display()));
+        // Without this, a page that has not been painted yet loses keys and clicks.
+        command.arg("--allow-pre-commit-input");
         if is_root() {
             command.arg("--no-sandbox");
         }
@@ -94,7 +100,7 @@ impl Browser {
         }
         write!(self.commands, "{message}\0").expect("the browser should be running");
         loop {
-            let reply = self.replies.recv_timeout(LONG);
+            let reply = self.replies.recv_timeout(PATIENCE);
             let mut reply = reply.unwrap_or_else(|error| panic!("no reply to {method}: {error}"));
             if reply["id"] == self.calls {
                 assert!(reply["error"].is_null(), "{method}: {reply}");
@@ -146,12 +152,17 @@ impl Browser {
     /// Waits until a condition is true.
     #[track_caller]
     pub fn wait_for(&mut self, condition: &str) {
-        // The admin page refreshes some figures only every 10 s.
-        let end = Instant::now() + 6 * LONG;
-        while self.evaluate(condition) != true {
+        self.repeat_until(condition, |browser| browser.evaluate(condition) == true);
+    }
+
+    /// Repeats `attempt` until it returns true. `goal` is for the message if it never does.
+    #[track_caller]
+    pub fn repeat_until(&mut self, goal: &str, mut attempt: impl FnMut(&mut Self) -> bool) {
+        let end = Instant::now() + PATIENCE;
+        while !attempt(self) {
             if Instant::now() > end {
                 let text = self.text("body");
-                panic!("`{condition}` stays false\n{:#?}\n{text}", self.errors);
+                panic!("`{goal}` stays false\n{:#?}\n{text}", self.errors);
             }
             sleep(Duration::from_millis(20));
         }

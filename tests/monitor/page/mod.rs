@@ -10,7 +10,6 @@ mod stages;
 mod trouble;
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::sleep;
@@ -101,7 +100,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     (0..4_321).for_each(|key| first.cache.insert(key, key));
     let requests = first.registry.counter("orders_total", "Orders.").unwrap();
     requests.add(5_000);
-    let server = Server::start(SocketAddr::from(([127, 0, 0, 1], 0)), first.page.clone());
+    let server = Server::start(&first.page);
     browser.open(&format!("http://{}/live", server.address()));
 
     // The values of the service, which change.
@@ -139,7 +138,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
         )
     };
     browser.evaluate(&hide(true));
-    sleep(ms(100));
+    browser.wait_for("!isAsking");
     let before = server.requests();
     sleep(ms(200));
     assert_eq!(server.requests(), before);
@@ -149,14 +148,13 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     assert_eq!(browser.take_errors(), [""; 0]);
 
     // The server is gone, and comes back with counters that start again.
-    let address = server.address();
-    drop(server);
+    server.serve(None);
     browser.wait_for_text("#notice", "The server does not reply");
     assert!(browser.text(".caches").contains("4,323"), "the last values should stay visible");
     let second = service(&rt);
     let requests = second.registry.counter("orders_total", "Orders.").unwrap();
     requests.add(7);
-    let server = Server::start(address, second.page.clone());
+    server.serve(Some(&second.page));
     browser.wait_for_text("#status", "restarted at");
     browser.wait_for("document.getElementById('notice').hidden");
     let rate = browser.text(".metrics tbody td:nth-last-child(2)");

@@ -2,36 +2,49 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{JoinHandle, spawn};
+use std::sync::{Arc, Mutex};
+use std::thread::spawn;
 
 use mtaio::monitor::Page;
 
-/// Serves a page at `/live`, until it is dropped.
+/// Serves a page at `/live` on a free port, until it is dropped.
 pub struct Server {
     address: SocketAddr,
-    is_over: Arc<AtomicBool>,
-    requests: Arc<AtomicU64>,
-    thread: Option<JoinHandle<()>>,
+    state: Arc<State>,
+}
+
+#[derive(Default)]
+struct State {
+    page: Mutex<Option<Page>>,
+    requests: AtomicU64,
+    is_over: AtomicBool,
 }
 
 impl Server {
-    pub fn start(address: SocketAddr, page: Page) -> Self {
-        let listener = TcpListener::bind(address).unwrap();
-        let address = listener.local_addr().unwrap();
-        let (is_over, requests) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (over, count) = (Arc::clone(&is_over), Arc::clone(&requests));
-        let thread = spawn(move || {
-            for stream in listener.incoming() {
-                if over.load(Ordering::Relaxed) {
+    pub fn start(page: &Page) -> Self {
+        let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+        let server = Self { address: listener.local_addr().unwrap(), state: Arc::default() };
+        server.serve(Some(page));
+
+        let state = Arc::clone(&server.state);
+        spawn(move || {
+            while let Ok((stream, _)) = listener.accept() {
+                if state.is_over.load(Ordering::Relaxed) {
                     return;
                 }
-                count.fetch_add(1, Ordering::Relaxed);
-                let _ = stream.and_then(|stream| answer(&stream, &page));
+                // A browser may open a connection and never use it, which must not block the others.
+                let state = Arc::clone(&state);
+                spawn(move || answer(&stream, &state));
             }
         });
-        Self { address, is_over, requests, thread: Some(thread) }
+        server
+    }
+
+    /// Without a page, the server closes connections without a reply. It keeps its port, which
+    /// another process could take otherwise.
+    pub fn serve(&self, page: Option<&Page>) {
+        *self.state.page.lock().unwrap() = page.cloned();
     }
 
     pub const fn address(&self) -> SocketAddr {
@@ -39,14 +52,17 @@ impl Server {
     }
 
     pub fn requests(&self) -> u64 {
-        self.requests.load(Ordering::Relaxed)
+        self.state.requests.load(Ordering::Relaxed)
     }
 }
 
-fn answer(mut stream: &TcpStream, page: &Page) -> io::Result<()> {
+fn answer(mut stream: &TcpStream, state: &State) -> io::Result<()> {
     let mut lines = BufReader::new(stream).lines();
-    let first = lines.next().transpose()?.unwrap_or_default();
+    let Some(first) = lines.next().transpose()? else { return Ok(()) };
     lines.take_while(|line| line.as_ref().is_ok_and(|line| !line.is_empty())).for_each(drop);
+    state.requests.fetch_add(1, Ordering::Relaxed);
+
+    let Some(page) = state.page.lock().unwrap().clone() else { return Ok(()) };
     let (status, kind, body) = match first.split(' ').nth(1) {
         Some("/live") => ("200 OK", "text/html; charset=utf-8", page.html()),
         Some("/live.json") => ("200 OK", "application/json", page.json()),
@@ -60,11 +76,9 @@ fn answer(mut stream: &TcpStream, page: &Page) -> io::Result<()> {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.serve(None);
+        self.state.is_over.store(true, Ordering::Relaxed);
         // Wakes the thread, which waits for a connection.
         let _ = TcpStream::connect(self.address);
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
     }
 }
