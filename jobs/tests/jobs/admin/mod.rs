@@ -6,12 +6,14 @@ mod audit;
 #[path = "../../../../tests/monitor/page/browser.rs"]
 #[allow(unreachable_pub, reason = "it is shared with the tests of the live page")]
 mod browser;
+mod input;
 mod load;
 mod outage;
 mod overview;
 mod page;
 mod providers;
 mod queries;
+mod questions;
 mod refusals;
 mod repair;
 mod requests;

@@ -4,10 +4,10 @@ use mtaio::time::Backoff;
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Schedule};
 use mtaio_smol::Smol;
-use serde_json::json;
 use smol::block_on;
 
 use super::browser::Browser;
+use super::input::point_and_click;
 use super::page::{assert_fits, count, leave, resize};
 use super::server::serve;
 use super::{HOUR, queue};
@@ -53,20 +53,6 @@ async fn open_shop() -> Shop {
     let admin = quiet.fold(Admin::builder(), |admin, queue| admin.queue(&queue));
     let admin = admin.queue(&webhooks).queue(&mails).allow_actions().build().unwrap();
     Shop { admin, mails, webhooks, _digest: digest.start().unwrap() }
-}
-
-/// Clicks with the mouse, so the element has to be on the screen without scrolling, and not covered.
-pub(super) fn point_and_click(browser: &mut Browser, selector: &str, text: &str) {
-    let element = format!(
-        "[...document.querySelectorAll({selector:?})].find(element => element.textContent.includes({text:?}))"
-    );
-    browser.wait_for(&format!("{element}?.checkVisibility() === true"));
-    let center = "(({ x, y, width, height }) => [x + width / 2, y + height / 2])";
-    let point = browser.evaluate(&format!("{center}({element}.getBoundingClientRect())"));
-    for kind in ["mousePressed", "mouseReleased"] {
-        let event = json!({ "type": kind, "x": point[0], "y": point[1], "button": "left", "clickCount": 1 });
-        browser.call("Input.dispatchMouseEvent", event);
-    }
 }
 
 pub(super) fn an_outage_is_repaired(browser: &mut Browser) {
@@ -120,7 +106,7 @@ fn backoffs_are_ended(browser: &mut Browser, shop: &Shop) {
         assert_fits(browser, name);
     }
     point_and_click(browser, "#job button", "Run now");
-    browser.wait_for_text("#job dl", "waiting");
+    browser.wait_for("document.querySelector('#job dd')?.textContent === 'waiting'");
 
     point_and_click(browser, "#errors button", "Run all 39 now");
     browser.wait_for_text("dialog", "Run 39 delayed jobs in webhooks?");

@@ -12,10 +12,11 @@ use serde_json::json;
 use smol::block_on;
 
 use super::browser::Browser;
+use super::input::{click, find_job};
 use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::basic_queue;
-use super::{HOUR, ODD_NAMES, admin_of, encode, providers, queue, shop};
+use super::{HOUR, ODD_NAMES, admin_of, encode, providers, questions, queue, shop};
 use crate::common::is_soak;
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";
@@ -31,6 +32,7 @@ fn the_page_works_in_a_browser() {
     markup_stays_text(&mut browser);
     any_job_can_be_opened_and_retried(&mut browser);
     harmful_actions_are_confirmed(&mut browser);
+    questions::each_gets_its_own_answer(&mut browser);
     a_read_only_page_has_pages_and_no_buttons(&mut browser);
     it_fits_phones_and_large_screens(&mut browser);
     an_outage_is_repaired(&mut browser);
@@ -41,24 +43,12 @@ fn the_page_works_in_a_browser() {
 pub(super) fn resize(browser: &mut Browser, width: u32, height: u32) {
     let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", size);
+    browser.wait_for(&format!("innerWidth === {width} && innerHeight === {height}"));
 }
 
 /// Leaves a page before its server stops, so that it logs no failed requests.
 pub(super) fn leave(browser: &mut Browser) {
     browser.open("about:blank");
-}
-
-fn click(browser: &mut Browser, selector: &str) {
-    let element = format!("document.querySelector({selector:?})");
-    browser.wait_for(&format!("{element}?.checkVisibility() === true"));
-    browser.evaluate(&format!("{element}.click()"));
-}
-
-pub(super) fn find_job(browser: &mut Browser, id: &str) {
-    browser.evaluate("document.querySelector('#find-job').focus()");
-    browser.evaluate("document.activeElement.select()");
-    browser.call("Input.insertText", json!({ "text": id }));
-    browser.call("Input.dispatchKeyEvent", json!({ "type": "keyDown", "key": "Enter" }));
 }
 
 pub(super) fn count(browser: &mut Browser, selector: &str) -> u64 {
@@ -181,6 +171,7 @@ fn a_read_only_page_has_pages_and_no_buttons(browser: &mut Browser) {
     );
 
     // A refresh keeps the focus.
+    browser.wait_for_text("#queues tbody a", "mails");
     browser.evaluate("document.querySelector('#queues tbody a').focus()");
     push(61);
     browser.wait_for_text("#queues tbody", "61");

@@ -9,8 +9,8 @@ use smol::block_on;
 use super::admin_of;
 use super::application::{self, FAILING, Providers};
 use super::browser::Browser;
-use super::outage::point_and_click;
-use super::page::{assert_fits, count, find_job, leave, resize};
+use super::input::{find_job, point_and_click};
+use super::page::{assert_fits, count, leave, resize};
 use super::refusals::dead_compensation;
 use super::server::serve;
 

@@ -17,9 +17,15 @@ pub(super) fn serve(admin: Admin) -> (String, smol::Task<()>) {
         smol::block_on(TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0)))).unwrap();
     let url = format!("http://{}/ops/jobs", listener.local_addr().unwrap());
     let task = smol::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            smol::spawn(respond(stream, admin.clone())).detach();
-        }
+        // Connections end with the server, or one that the browser opened early could still get a
+        // response.
+        let connections = smol::Executor::new();
+        let accept = async {
+            while let Ok((stream, _)) = listener.accept().await {
+                connections.spawn(respond(stream, admin.clone())).detach();
+            }
+        };
+        connections.run(accept).await;
     });
     (url, task)
 }
