@@ -2,6 +2,9 @@
 
 const POST = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: '{}' };
 
+/** The second click of a double click may land on a button that the first one has brought under the pointer. */
+const isRepeatedClick = event => event.detail > 1;
+
 /** Asks before an action. The question names its target, since rows can move under the pointer. */
 function ask({ question, details, consequence, answer, canSpread }) {
   const dialog = byId('confirmation');
@@ -15,7 +18,8 @@ function ask({ question, details, consequence, answer, canSpread }) {
   dialog.showModal();
   return new Promise(resolve => {
     for (const id of ['accept', 'decline']) {
-      byId(id).onclick = () => {
+      byId(id).onclick = event => {
+        if (isRepeatedClick(event)) return;
         dialog.close();
         resolve(id === 'accept');
       };
@@ -54,6 +58,8 @@ async function performInBulk(name, { queue, filters }) {
   if (error) return report('bad', `Failed to count the jobs: ${printable(error)}`);
   if (data.count === 0 && !data.truncated) return report('notable', 'No job matches.');
   update(byId('outcome'));
+  // The operator has started another action during the count, and may be about to confirm that one.
+  if (byId('confirmation').open) return;
   const count = `${data.truncated ? 'at least ' : ''}${plural(data.count, `${filters.state} job`)}`;
   const isAccepted = await ask({
     question: [`${text} ${count} in `, label(queue), '?'],

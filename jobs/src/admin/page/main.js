@@ -146,8 +146,9 @@ function refresh() {
 onSearch('find-job', find => ({ find }));
 onSearch('find-group', group => listOf(null, group));
 onSearch('find-error', error => ({ error, error_pattern: null, after: null }));
-document.addEventListener('click', ({ target }) => {
-  const data = target.closest('[data-target]')?.dataset;
+document.addEventListener('click', event => {
+  if (isRepeatedClick(event)) return;
+  const data = event.target.closest('[data-target]')?.dataset;
   if (data?.action) perform(data.action, JSON.parse(data.target));
   if (data?.repair) repair(JSON.parse(data.target));
   if (data?.bulk) performInBulk(data.bulk, JSON.parse(data.target));

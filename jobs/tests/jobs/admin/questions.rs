@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use smol::block_on;
 
 use super::browser::Browser;
-use super::input::{click, press_enter, press_escape};
+use super::input::{click, click_in_series, point_and_click, press_enter, press_escape};
 use super::page::leave;
 use super::server::serve;
 use super::{admin_of, queue};
@@ -37,6 +37,8 @@ pub(super) fn each_gets_its_own_answer(browser: &mut Browser) {
 
     a_late_close_event_does_not_answer_the_next_question(browser);
     only_the_accept_button_confirms(browser);
+    a_double_click_is_one_click(browser);
+    a_slow_count_does_not_replace_a_question(browser);
     leave(browser);
 }
 
@@ -90,4 +92,30 @@ fn only_the_accept_button_confirms(browser: &mut Browser) {
     browser.evaluate("document.querySelector('#accept').focus()");
     press_enter(browser);
     assert_eq!(take_actions(browser), json!(["cancel"]));
+}
+
+/// The first click opens or closes the dialog, so the second can land on another button.
+fn a_double_click_is_one_click(browser: &mut Browser) {
+    point_and_click(browser, CANCEL, "Cancel");
+    click_in_series(browser, "#accept", "Cancel", 2);
+    assert_eq!(browser.evaluate("actions"), json!([]));
+
+    point_and_click(browser, "#accept", "Cancel");
+    click_in_series(browser, PAUSE, "Pause", 2);
+    assert_eq!(take_actions(browser), json!(["cancel"]));
+    assert_eq!(browser.evaluate("document.querySelector('dialog').open"), false);
+}
+
+fn a_slow_count_does_not_replace_a_question(browser: &mut Browser) {
+    browser.wait_for_text("#jobs [data-bulk=cancel]", "Cancel all");
+    // Both clicks are in one task, so the count arrives while the second one's question is open.
+    browser.evaluate(&format!(
+        "document.querySelector('#jobs [data-bulk=cancel]').click();
+         document.querySelector({PAUSE:?}).click()"
+    ));
+    browser.wait_for("document.querySelector('#outcome').textContent !== 'Counting…'");
+
+    assert_eq!(browser.text("#question"), "Pause the queue mails?");
+    click(browser, "#accept");
+    assert_eq!(take_actions(browser), json!(["pause"]));
 }
