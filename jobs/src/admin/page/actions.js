@@ -71,7 +71,7 @@ async function performInBulk(name, { queue, filters }) {
   if (!isAccepted) return;
   const started = await request(`${root}/bulk/${name}?${toQuery({ ...filters, spread_over: byId('spread').value })}`, POST);
   if (started.error) report('bad', `Failed to start the action: ${printable(started.error)}`);
-  else rememberBulk(queue, started.data.bulk);
+  else rememberBulk(queue, started.data.bulk, started.sentAt);
   load(() => true);
   byId('bulk').scrollIntoView({ block: 'nearest' });
 }
@@ -79,10 +79,11 @@ async function performInBulk(name, { queue, filters }) {
 /** The latest bulk action on each queue. Behind a load balancer, only some of the replies know about it. */
 const bulkActions = new Map();
 
-function rememberBulk(queue, bulk) {
+function rememberBulk(queue, bulk, sentAt) {
   if (!bulk) return;
-  const startedAt = performance.now() / 1000 - bulk.started_ago;
+  // The server measured its age at some time between the request and the reply.
+  const [earliestStart, latestStart] = [sentAt, performance.now()].map(time => time / 1000 - bulk.started_ago);
   const known = bulkActions.get(queue);
-  // The allowance is for the latency of the replies.
-  if (!known || startedAt > known.startedAt - 2) bulkActions.set(queue, { ...bulk, startedAt });
+  // The allowance is for rounding and clock drift.
+  if (!known || latestStart > known.earliestStart - 2) bulkActions.set(queue, { ...bulk, earliestStart });
 }

@@ -142,8 +142,8 @@ async function repair({ pattern }) {
   const start = async queue => {
     const patterns = errors.filter(error => queuesOf([error]).includes(queue)).map(error => ['error_pattern', error.pattern]);
     const query = new URLSearchParams([...patterns, ['spread_over', byId('spread').value]]);
-    const { data, error } = await request(`${pathOf({ queue: queue.name, kind: 'bulk action' })}/repair?${query}`, POST);
-    rememberBulk(queue.name, data?.bulk);
+    const { data, error, sentAt } = await request(`${pathOf({ queue: queue.name, kind: 'bulk action' })}/repair?${query}`, POST);
+    rememberBulk(queue.name, data?.bulk, sentAt);
     return error && ['Failed to retry the jobs in ', label(queue.name), `: ${printable(error)}. `];
   };
   if (errors.length === 0) return;

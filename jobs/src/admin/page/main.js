@@ -14,13 +14,14 @@ const GROUPS_SHOWN = 10;
 /** The service may be mounted anywhere, and its page opened with or without a trailing slash. */
 const base = location.origin + location.pathname.replace(/\/+$/, '');
 
-/** Resolves to `{ data }` or `{ error }`. */
+/** Resolves to `{ data, sentAt }` or `{ error }`. */
 async function request(path, options) {
+  const sentAt = performance.now();
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   const response = await fetch(base + path, { signal, ...options }).catch(() => null);
   if (!response) return { error: 'the server does not respond' };
   const data = await response.json().catch(() => null);
-  if (response.ok && data) return { data };
+  if (response.ok && data) return { data, sentAt };
   return { error: typeof data?.error === 'string' ? data.error : `unexpected response with status ${response.status}` };
 }
 
@@ -70,7 +71,7 @@ function load(isStale = () => false) {
       if (replies[part] !== pending) return;
       replies[part] = { ...reply, path, loadedAt: performance.now() };
       if (part === 'found' && reply.data) onFound(reply.data);
-      const hasBulkEnded = part === 'overview' && reply.data && onOverview(reply.data);
+      const hasBulkEnded = part === 'overview' && reply.data && onOverview(reply);
       load((_, other) => hasBulkEnded && other !== 'overview');
     });
   }
@@ -83,10 +84,10 @@ function onFound({ jobs, unsearched }) {
 }
 
 /** Returns whether a bulk action on the open queue has just ended. */
-function onOverview({ queues }) {
+function onOverview({ data: { queues }, sentAt }) {
   const isRunning = () => bulkActions.get(view.queue)?.state === 'running';
   const wasRunning = isRunning();
-  for (const { name, bulk } of queues) rememberBulk(name, bulk);
+  for (const { name, bulk } of queues) rememberBulk(name, bulk, sentAt);
   updatedAt = new Date();
   return wasRunning && !isRunning();
 }

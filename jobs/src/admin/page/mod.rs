@@ -5,7 +5,7 @@ use serde_json::json;
 /// Allows the page's own script and styles by their hashes, requests to the same origin, and nothing else. Trusted Types
 /// make it an error to assign markup to an element. After an edit, a test prints the new hashes.
 pub(super) const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; \
-    script-src 'sha256-Si1vfjcYiIVM2g8vc5uuAnrSWgr5KeDGNZWmfuixRTo='; \
+    script-src 'sha256-eewjt5kkLwpbOHRXLGiYKLz7iUCWoJC1D0k18wTp0P0='; \
     style-src 'sha256-/BEWMix08hEEzYoCe5PAmqDS1UZHzDBjY7uhmO2m37g='; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";

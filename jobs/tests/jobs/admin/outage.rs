@@ -92,6 +92,25 @@ fn only_the_mails_are_retried_in_two_clicks(browser: &mut Browser, shop: &Shop) 
     assert_eq!((counts.waiting, counts.dead, bugs), (4_960, 40, 40));
 }
 
+/// Holds back the next reply with the overview for 3 s, and waits until the page has it.
+fn delay_one_overview(browser: &mut Browser) {
+    browser.evaluate(
+        "{
+            const send = fetch;
+            window.fetch = async (url, options) => {
+                if (!url.endsWith('/overview')) return send(url, options);
+                window.fetch = send;
+                const response = await send(url, options);
+                const data = await response.json();
+                await new Promise(resolve => setTimeout(resolve, 3000));
+                window.isDelivered = true;
+                return { ok: response.ok, json: async () => data };
+            };
+        }",
+    );
+    browser.wait_for("window.isDelivered");
+}
+
 fn backoffs_are_ended(browser: &mut Browser, shop: &Shop) {
     browser.wait_for("document.querySelectorAll('#errors tbody tr').length === 2");
     point_and_click(browser, "#queues a", "Show all 33");
@@ -114,6 +133,8 @@ fn backoffs_are_ended(browser: &mut Browser, shop: &Shop) {
     point_and_click(browser, "dialog button", "Run");
     browser.wait_for_text("#bulk", "Ending the delay of 39 jobs in webhooks: 1 done");
     assert_fits(browser, "backoff_progress");
+    // A late reply makes the action seem newer than all later replies say.
+    delay_one_overview(browser);
     point_and_click(browser, "#bulk button", "Stop");
     browser.wait_for_text("#bulk", "Then the action was stopped.");
     assert_eq!(block_on(shop.webhooks.counts()).unwrap().waiting, 2);
