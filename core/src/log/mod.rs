@@ -161,9 +161,9 @@ events! {
         warn!(target: "mtaio::executor", finished, cancelled, stuck, "{message}");
     };
 
-    // Only logged when a stage is closed in the background. A caller that awaits the close receives the errors instead.
+    // Only logged for an error that no caller receives.
     fn stage_not_closed(stage: &str) =>
-        warn!(target: "mtaio::pipeline", stage, "a stage failed to close in the background");
+        warn!(target: "mtaio::pipeline", stage, "a stage failed to close");
     fn source_failed(doing: &str, error: &(dyn Error + 'static)) => {
         let error = with_causes(error);
         warn!(target: "mtaio::pipeline", error, "a source failed to {doing}");

@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 
 use super::context::RunContext;
 use super::stream::{Items, progress, steps};
-use crate::pipeline::error::PipelineError;
+use crate::pipeline::error::{PipelineError, log_close_errors};
 
 /// A part of a pipeline: one stage or several in a row.
 ///
@@ -195,7 +195,9 @@ where
             let result = self.last.setup().await;
             if result.is_err() {
                 // The setup error matters more than any errors from closing.
-                self.first.close(&mut Vec::new()).await;
+                let mut errors = Vec::new();
+                self.first.close(&mut errors).await;
+                log_close_errors(&errors);
             }
             result
         })

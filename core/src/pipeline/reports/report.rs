@@ -3,7 +3,7 @@ use std::fmt::Display;
 use mtaio_runtime::{Instant, Runtime};
 
 use super::stage::{StageReport, StageTable, bottleneck};
-use crate::pipeline::error::PipelineError;
+use crate::pipeline::error::{PipelineError, log_close_errors};
 use crate::pipeline::flow::context::{End, RunContext};
 use crate::pipeline::flow::link::StageOutline;
 
@@ -127,12 +127,16 @@ impl<E> RunReport<E> {
     ///
     /// # Errors
     ///
-    /// The error that ended the run, or the first error of a stage that failed to close.
+    /// The error that ended the run, or the first error of a stage that failed to close. The
+    /// `tracing` feature logs the other stages that failed to close.
     pub fn into_result(mut self) -> Result<Self, PipelineError<E>> {
-        match self.error.take() {
-            Some(error) => Err(error),
-            None if self.close_errors.is_empty() => Ok(self),
-            None => Err(self.close_errors.swap_remove(0)),
-        }
+        let error = match self.error.take() {
+            Some(error) => error,
+            None if self.close_errors.is_empty() => return Ok(self),
+            None => self.close_errors.remove(0),
+        };
+
+        log_close_errors(&self.close_errors);
+        Err(error)
     }
 }

@@ -126,8 +126,7 @@ impl<'a, E> Waiter<'a, E> {
         if !is_closed {
             return Err(PipelineError::RuntimeGone);
         }
-        let errors = self.errors.as_deref().map(CloseErrors::take).unwrap_or_default();
-        errors.into_iter().next().map_or(Ok(()), Err)
+        self.errors.as_deref().and_then(CloseErrors::take_first).map_or(Ok(()), Err)
     }
 
     /// Returns `true` at most once per gate, and only for the oldest waiter.

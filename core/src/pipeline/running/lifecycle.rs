@@ -29,7 +29,7 @@ pub(crate) struct Lifecycle<C: ?Sized, E> {
     entrance: Mutex<Entrance<E>>,
     /// A single permit, held from the start of setup until the stages are closed.
     in_use: Arc<Semaphore>,
-    /// Receives close errors when no caller is waiting for them.
+    /// Receives the close errors that no caller gets.
     pub(crate) on_close_error: Arc<Mutex<Option<CloseListener<E>>>>,
     pub(crate) meter: Meter,
     pub(crate) link: C,
@@ -69,19 +69,32 @@ impl<E> CloseErrors<E> {
     pub(super) fn take(&self) -> Vec<PipelineError<E>> {
         mem::take(&mut *lock(&self.errors))
     }
-}
 
-impl<E> Drop for CloseErrors<E> {
-    fn drop(&mut self) {
-        for error in self.take() {
+    /// Returns the first error, and reports the others.
+    pub(super) fn take_first(&self) -> Option<PipelineError<E>> {
+        let mut errors = self.take().into_iter();
+        let first = errors.next();
+        self.report(errors);
+        first
+    }
+
+    /// Logs errors that no caller gets, and passes them to the listener.
+    fn report(&self, errors: impl IntoIterator<Item = PipelineError<E>>) {
+        for error in errors {
             log::stage_not_closed(error.stage().unwrap_or_default());
             let listener = lock(&self.listener).clone();
-            // The listener runs in a destructor, where a panic could abort the process.
+            // The listener may run in a destructor, where a panic could abort the process.
             discard(contain(|| match listener {
                 Some(listener) => listener(error),
                 None => drop(error),
             }));
         }
+    }
+}
+
+impl<E> Drop for CloseErrors<E> {
+    fn drop(&mut self) {
+        self.report(self.take());
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::source::Outcome;
 use crate::causes::with_causes;
 use crate::config::ConfigError;
-use crate::pipeline::error::PipelineError;
+use crate::pipeline::error::{PipelineError, log_close_errors};
 use crate::pipeline::reports::report::{RunEnd, RunReport};
 use crate::pipeline::reports::stage::{StageReport, StageTable, bottleneck};
 use crate::retryable::{Retryable, retryable_as};
@@ -94,13 +94,17 @@ impl<E> ServeReport<E> {
     ///
     /// # Errors
     ///
-    /// The error that ended the run, or the first error of a stage that failed to close.
+    /// The error that ended the run, or the first error of a stage that failed to close. The
+    /// `tracing` feature logs the other stages that failed to close.
     pub fn into_result(mut self) -> Result<Self, ServeError<E>> {
-        match self.error.take() {
-            Some(error) => Err(error),
-            None if self.close_errors.is_empty() => Ok(self),
-            None => Err(ServeError::Stage(self.close_errors.swap_remove(0))),
-        }
+        let error = match self.error.take() {
+            Some(error) => error,
+            None if self.close_errors.is_empty() => return Ok(self),
+            None => ServeError::Stage(self.close_errors.remove(0)),
+        };
+
+        log_close_errors(&self.close_errors);
+        Err(error)
     }
 }
 

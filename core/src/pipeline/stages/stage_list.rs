@@ -5,6 +5,7 @@ use mtaio_runtime::Panic;
 
 use super::stage::Stage;
 use crate::contain::{Contained, discard};
+use crate::log;
 
 /// A list of stages that is assembled at run time, and used as a single [`Stage`]. All of them take and
 /// return a `T`.
@@ -40,6 +41,7 @@ trait Erased<T, E>: Send + Sync {
     fn process(&self, item: T) -> BoxFuture<'_, Result<T, E>>;
     fn setup(&self) -> BoxFuture<'_, Result<(), E>>;
     fn close(&self) -> BoxFuture<'_, Result<(), E>>;
+    fn name(&self) -> &str;
 }
 
 impl<T, E, S> Erased<T, E> for S
@@ -57,6 +59,10 @@ where
 
     fn close(&self) -> BoxFuture<'_, Result<(), E>> {
         Box::pin(async move { Stage::close(self).await.map_err(Into::into) })
+    }
+
+    fn name(&self) -> &str {
+        Stage::name(self)
     }
 }
 
@@ -83,6 +89,13 @@ impl<T: Send + 'static, E> StageList<T, E> {
     pub fn is_empty(&self) -> bool {
         self.stages.is_empty()
     }
+
+    fn log_failures(&self, failures: impl IntoIterator<Item = Failure<E>>) {
+        for (index, failure) in failures {
+            discard(failure);
+            log::stage_not_closed(self.stages[index].name());
+        }
+    }
 }
 
 impl<T: Send + 'static, E: Send> Stage<T> for StageList<T, E> {
@@ -102,7 +115,7 @@ impl<T: Send + 'static, E: Send> Stage<T> for StageList<T, E> {
             let result = Contained::new(async { stage.setup().await }).await;
             if !matches!(result, Ok(Ok(()))) {
                 // The setup error matters more than any errors from closing.
-                discard(close_all(&self.stages[..set_up]).await);
+                self.log_failures(close_all(&self.stages[..set_up]).await);
             }
             result.unwrap_or_else(|panic| panic.resume())?;
         }
@@ -110,22 +123,25 @@ impl<T: Send + 'static, E: Send> Stage<T> for StageList<T, E> {
     }
 
     async fn close(&self) -> Result<(), E> {
-        close_all(&self.stages).await.unwrap_or_else(|panic| panic.resume())
+        let mut failures = close_all(&self.stages).await.into_iter();
+        let Some((_, first)) = failures.next() else { return Ok(()) };
+
+        self.log_failures(failures);
+        Err(first.unwrap_or_else(|panic| panic.resume()))
     }
 }
 
-/// Closes all stages in reverse order. Returns the first failure.
-async fn close_all<T, E>(stages: &[Box<dyn Erased<T, E>>]) -> Result<Result<(), E>, Panic> {
-    let mut first = Ok(Ok(()));
-    for stage in stages.iter().rev() {
+/// The index of a stage that failed to close, and its error or panic.
+type Failure<E> = (usize, Result<E, Panic>);
+
+/// Closes all stages in reverse order.
+async fn close_all<T, E>(stages: &[Box<dyn Erased<T, E>>]) -> Vec<Failure<E>> {
+    let mut failures = Vec::new();
+    for (index, stage) in stages.iter().enumerate().rev() {
         let closed = Contained::new(async { stage.close().await }).await;
-        if matches!(first, Ok(Ok(()))) {
-            first = closed;
-        } else {
-            discard(closed);
-        }
+        failures.extend(closed.map(Result::err).transpose().map(|failure| (index, failure)));
     }
-    first
+    failures
 }
 
 impl<T: Send + 'static, E> Default for StageList<T, E> {

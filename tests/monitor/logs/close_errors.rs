@@ -1,0 +1,132 @@
+//! A stage that fails to close is logged, unless its error is returned.
+
+use std::sync::mpsc::channel;
+
+use futures::stream;
+use mtaio::pipeline::{Outcome, Source, Stage, StageList, pipeline};
+
+use super::{Down, logged};
+
+/// A stage that never closes cleanly. Its name says what else fails.
+struct Unclosable(&'static str);
+
+impl Stage<u32> for Unclosable {
+    type Out = u32;
+    type Err = &'static str;
+
+    async fn setup(&self) -> Result<(), &'static str> {
+        if self.0 == "no setup" { Err("refused") } else { Ok(()) }
+    }
+
+    async fn process(&self, item: u32) -> Result<u32, &'static str> {
+        if self.0 == "no items" { Err("malformed") } else { Ok(item) }
+    }
+
+    async fn close(&self) -> Result<(), &'static str> {
+        Err("disk full")
+    }
+
+    fn name(&self) -> &str {
+        self.0
+    }
+}
+
+struct Empty;
+
+impl Source for Empty {
+    type Item = u32;
+    type Receipt = ();
+    type Error = Down;
+
+    async fn take(&self) -> Result<Option<(u32, ())>, Down> {
+        Ok(None)
+    }
+
+    async fn settle(&self, (): &(), _: &Outcome) -> Result<(), Down> {
+        Ok(())
+    }
+}
+
+fn warning(stage: &str) -> String {
+    format!("WARN [] a stage failed to close stage={stage:?}")
+}
+
+#[test]
+fn shutdown_and_close_return_one_error_and_report_the_others() {
+    for is_shared in [true, false] {
+        let (lines, _) = logged(async |rt| {
+            let (report, reported) = channel();
+            let rows = pipeline::<&str>().then(Unclosable("a")).then(Unclosable("b"));
+            let rows = rows.then(Unclosable("c")).build().unwrap();
+            let rows = rows.on_close_error(move |error| report.send(error.to_string()).unwrap());
+            let rows = rows.open(&rt).await.unwrap();
+
+            let closed = if is_shared { rows.shutdown().await } else { rows.close().await };
+
+            assert_eq!(closed.unwrap_err().to_string(), "`c`: disk full");
+            let reported: Vec<_> = reported.try_iter().collect();
+            assert_eq!(reported, ["`b`: disk full", "`a`: disk full"]);
+        });
+        assert_eq!(lines, [warning("b"), warning("a")]);
+    }
+}
+
+#[test]
+fn a_failed_setup_logs_the_stages_that_it_could_not_close() {
+    let (lines, _) = logged(async |rt| {
+        let rows = pipeline::<&str>().then(Unclosable("a")).then(Unclosable("b"));
+        let rows = rows.then(Unclosable("no setup")).build().unwrap();
+        assert_eq!(rows.open(&rt).await.unwrap_err().to_string(), "`no setup`: refused");
+    });
+    assert_eq!(lines, [warning("b"), warning("a")]);
+}
+
+#[test]
+fn a_report_logs_nothing_until_its_errors_are_dropped_for_a_result() {
+    let rows = || pipeline::<&str>().then(Unclosable("a")).then(Unclosable("no items"));
+
+    let (lines, _) = logged(async |rt| {
+        let report = rows().build().unwrap().run(&rt, stream::empty()).await;
+        assert_eq!(report.close_errors.len(), 2);
+    });
+    assert_eq!(lines, [""; 0]);
+
+    let (lines, _) = logged(async |rt| {
+        let report = rows().build().unwrap().run(&rt, stream::empty()).await;
+        assert_eq!(report.into_result().unwrap_err().to_string(), "`no items`: disk full");
+    });
+    assert_eq!(lines, [warning("a")]);
+
+    let (lines, _) = logged(async |rt| {
+        let report = rows().build().unwrap().run(&rt, stream::iter([1])).await;
+        assert_eq!(report.into_result().unwrap_err().to_string(), "`no items`: malformed");
+    });
+    assert_eq!(lines, [warning("no items"), warning("a")]);
+
+    let (lines, _) = logged(async |rt| {
+        let report = rows().build().unwrap().serve(&rt, &Empty).await;
+        assert!(report.into_result().unwrap_err().to_string().ends_with("`no items`: disk full"));
+    });
+    assert_eq!(lines, [warning("a")]);
+}
+
+#[test]
+fn a_stage_list_logs_the_errors_that_it_does_not_return() {
+    let list = |names: [&'static str; 3]| {
+        let mut list = StageList::<u32, &str>::new();
+        for name in names {
+            list.push(Unclosable(name));
+        }
+        list
+    };
+
+    let (lines, _) = logged(async |_| {
+        assert_eq!(list(["a", "b", "c"]).close().await, Err("disk full"));
+    });
+    assert_eq!(lines, [warning("b"), warning("a")]);
+
+    let (lines, _) = logged(async |_| {
+        assert_eq!(list(["a", "b", "no setup"]).setup().await, Err("refused"));
+    });
+    assert_eq!(lines, [warning("b"), warning("a")]);
+}
