@@ -22,6 +22,7 @@ use anyhow::{Result, bail};
 use lexopt::{Arg, Parser, ValueExt};
 use mtaio::DynNetwork;
 use mtaio::cache::{CacheNode, DistributedCache, Invalidations, LayeredCache, MemoryNode};
+use mtaio::error::FlattenErr;
 use mtaio_redis::{Endpoint, RedisNode};
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
@@ -71,7 +72,7 @@ impl Instance {
             node.ping().await?;
         }
 
-        let name = self.users.get_or_load(&id, move || query_database(id)).await?;
+        let name = self.users.get_or_load(&id, move || query_database(id)).await.flatten_err()?;
         let name = name.as_deref().unwrap_or("not found");
         println!("instance {} reads user {id}: {name}", self.name);
         Ok(())
