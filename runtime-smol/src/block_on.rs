@@ -14,7 +14,8 @@ use crate::Smol;
 /// examples and tests.
 ///
 /// `main` starts with an empty [`Ambient`](mtaio_runtime::Ambient) context. Tasks that are still
-/// running when it ends are dropped. Blocking functions are not waited for.
+/// running when it ends are dropped, so a task that blocks its thread delays the return. Blocking
+/// functions are not waited for.
 ///
 /// # Errors
 ///
