@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use lexopt::{Arg, Parser, ValueExt};
+use mtaio::cache::CacheNode;
 use mtaio::lease::{Lease, Once};
 use mtaio::supervisor::Supervisor;
 use mtaio::{Accept, CancellationToken, DynNetwork, Network, RuntimeExt};
@@ -40,8 +41,10 @@ struct Instance {
 }
 
 impl Instance {
-    fn start(rt: &DynNetwork, name: &'static str, server: &Endpoint) -> Result<Self> {
+    async fn start(rt: &DynNetwork, name: &'static str, server: &Endpoint) -> Result<Self> {
         let node = RedisNode::builder(server.clone()).timeout(TIMEOUT).connect(rt)?;
+        node.ping().await?; // Without a server, the election would wait forever.
+
         let stop = CancellationToken::new();
         let elected = CancellationToken::new();
 
@@ -84,11 +87,11 @@ impl Instance {
 async fn run(rt: DynNetwork, server: Option<Endpoint>) -> Result<()> {
     let server = server.map_or_else(|| start_simulated_redis(&rt), Ok)?;
 
-    let a = Instance::start(&rt, "A", &server)?;
+    let a = Instance::start(&rt, "A", &server).await?;
     a.elected.cancelled().await;
     a.send_report("2026-12-24").await?; // A real server remembers this claim for a day.
 
-    let b = Instance::start(&rt, "B", &server)?;
+    let b = Instance::start(&rt, "B", &server).await?;
     b.send_report("2026-12-24").await?;
 
     println!("\ninstance A shuts down");
