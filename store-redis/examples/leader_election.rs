@@ -6,7 +6,8 @@
 //! ```
 //!
 //! `--runtime` is `tokio`, `smol` or `sim`. Without a URL, and always in the simulator, a simulated
-//! Redis stands in for the server.
+//! Redis stands in for the server. A real server remembers the claim for a day, so if you run this
+//! again, both instances skip the report.
 
 #[cfg(test)]
 #[path = "../../examples/tests/output/mod.rs"]
@@ -51,7 +52,7 @@ impl Instance {
         let send_invoices = {
             let stop = stop.clone();
             let elected = elected.clone();
-            // Send the fencing token with every write, so that a former leader's are rejected.
+            // Have your database check the fencing token, to reject a former leader's writes.
             async move |_fence: u64| {
                 println!("instance {name} leads, and sends invoices");
                 elected.cancel();
@@ -89,7 +90,7 @@ async fn run(rt: DynNetwork, server: Option<Endpoint>) -> Result<()> {
 
     let a = Instance::start(&rt, "A", &server).await?;
     a.elected.cancelled().await;
-    a.send_report("2026-12-24").await?; // A real server remembers this claim for a day.
+    a.send_report("2026-12-24").await?;
 
     let b = Instance::start(&rt, "B", &server).await?;
     b.send_report("2026-12-24").await?;
