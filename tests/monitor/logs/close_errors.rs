@@ -1,11 +1,17 @@
 //! A stage that fails to close is logged, unless its error is returned.
 
+use std::future::pending;
 use std::sync::mpsc::channel;
 
 use futures::stream;
+use mtaio::RuntimeExt;
+use mtaio::monitor::Registry;
 use mtaio::pipeline::{Outcome, Source, Stage, StageList, pipeline};
+use mtaio::time::timeout;
+use mtaio_sim::net::Net;
 
 use super::{Down, logged};
+use crate::common::ms;
 
 /// A stage that never closes cleanly. Its name says what else fails.
 struct Unclosable(&'static str);
@@ -23,7 +29,7 @@ impl Stage<u32> for Unclosable {
     }
 
     async fn close(&self) -> Result<(), &'static str> {
-        Err("disk full")
+        if self.0 == "hangs" { pending().await } else { Err("disk full") }
     }
 
     fn name(&self) -> &str {
@@ -72,11 +78,16 @@ fn shutdown_and_close_return_one_error_and_report_the_others() {
 }
 
 #[test]
-fn a_failed_setup_logs_the_stages_that_it_could_not_close() {
+fn a_failed_setup_reports_the_stages_that_it_could_not_close() {
     let (lines, _) = logged(async |rt| {
+        let (report, reported) = channel();
         let rows = pipeline::<&str>().then(Unclosable("a")).then(Unclosable("b"));
         let rows = rows.then(Unclosable("no setup")).build().unwrap();
+        let rows = rows.on_close_error(move |error| report.send(error.to_string()).unwrap());
+
         assert_eq!(rows.open(&rt).await.unwrap_err().to_string(), "`no setup`: refused");
+        let reported: Vec<_> = reported.try_iter().collect();
+        assert_eq!(reported, ["`b`: disk full", "`a`: disk full"]);
     });
     assert_eq!(lines, [warning("b"), warning("a")]);
 }
@@ -129,4 +140,48 @@ fn a_stage_list_logs_the_errors_that_it_does_not_return() {
         assert_eq!(list(["a", "b", "no setup"]).setup().await, Err("refused"));
     });
     assert_eq!(lines, [warning("b"), warning("a")]);
+}
+
+#[test]
+fn a_stage_that_hangs_does_not_hide_an_earlier_error() {
+    let (lines, _) = logged(async |rt| {
+        let rows = pipeline::<&str>().then(Unclosable("hangs")).then(Unclosable("a"));
+        let host = Net::new(&rt).host("app");
+        let rows = rows.build().unwrap().open(&host).await.unwrap();
+        timeout(&rt, ms(10), rows.shutdown()).await.unwrap_err();
+        host.crash(); // Drops its tasks, as a runtime does when it shuts down.
+    });
+    assert_eq!(lines, [warning("a")]);
+
+    let (lines, _) = logged(async |rt| {
+        let mut list = StageList::<u32, &str>::new();
+        list.push(Unclosable("hangs"));
+        list.push(Unclosable("a"));
+        timeout(&rt, ms(10), list.close()).await.unwrap_err();
+    });
+    assert_eq!(lines, [warning("a")]);
+}
+
+#[test]
+fn each_error_is_counted_once_however_the_pipeline_is_closed() {
+    logged(async |rt| {
+        let rows = pipeline::<&str>().then(Unclosable("a")).then(Unclosable("b")).build().unwrap();
+        let registry = Registry::new();
+        registry.watch_pipeline("rows", &rows).unwrap();
+        let assert_counted = |count: u32| {
+            let expected = format!("mtaio_pipeline_close_errors_total{{name=\"rows\"}} {count}\n");
+            let metrics = registry.render();
+            assert!(metrics.contains(&expected), "expected {expected} in {metrics}");
+        };
+
+        rows.open(&rt).await.unwrap().shutdown().await.unwrap_err();
+        assert_counted(2);
+
+        drop(rows.open(&rt).await.unwrap());
+        rt.sleep(ms(1)).await;
+        assert_counted(4);
+
+        assert_eq!(rows.run(&rt, stream::empty()).await.close_errors.len(), 2);
+        assert_counted(6);
+    });
 }

@@ -5,7 +5,10 @@ use futures_util::future::BoxFuture;
 
 use super::context::RunContext;
 use super::stream::{Items, progress, steps};
-use crate::pipeline::error::{PipelineError, log_close_errors};
+use crate::pipeline::error::PipelineError;
+
+/// Receives the error of each stage that fails to close, before the next stage is closed.
+pub(crate) type CloseSink<'a, E> = dyn Fn(PipelineError<E>) + Sync + 'a;
 
 /// A part of a pipeline: one stage or several in a row.
 ///
@@ -48,16 +51,22 @@ pub trait Link<In: Send, E: Send>: Send + Sync {
 
     /// Sets up all stages in order. If one fails, those before it are closed again.
     #[doc(hidden)]
-    fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
+    fn setup<'a>(
+        &'a self,
+        _failed: &'a CloseSink<'a, E>,
+    ) -> BoxFuture<'a, Result<(), PipelineError<E>>>
     where
         E: 'a,
     {
         Box::pin(ready(Ok(())))
     }
 
-    /// Closes all stages in reverse order, and adds their errors to `_errors`.
+    /// Closes all stages in reverse order, and passes their errors to `_failed`.
     #[doc(hidden)]
-    fn close<'a>(&'a self, _errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
+    fn close<'a>(&'a self, _failed: &'a CloseSink<'a, E>) -> BoxFuture<'a, ()>
+    where
+        E: 'a,
+    {
         Box::pin(ready(()))
     }
 
@@ -186,27 +195,31 @@ where
         }
     }
 
-    fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
+    fn setup<'a>(
+        &'a self,
+        failed: &'a CloseSink<'a, E>,
+    ) -> BoxFuture<'a, Result<(), PipelineError<E>>>
     where
         E: 'a,
     {
-        Box::pin(async {
-            self.first.setup().await?;
-            let result = self.last.setup().await;
+        Box::pin(async move {
+            self.first.setup(failed).await?;
+            let result = self.last.setup(failed).await;
             if result.is_err() {
                 // The setup error matters more than any errors from closing.
-                let mut errors = Vec::new();
-                self.first.close(&mut errors).await;
-                log_close_errors(&errors);
+                self.first.close(failed).await;
             }
             result
         })
     }
 
-    fn close<'a>(&'a self, errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
-        Box::pin(async {
-            self.last.close(errors).await;
-            self.first.close(errors).await;
+    fn close<'a>(&'a self, failed: &'a CloseSink<'a, E>) -> BoxFuture<'a, ()>
+    where
+        E: 'a,
+    {
+        Box::pin(async move {
+            self.last.close(failed).await;
+            self.first.close(failed).await;
         })
     }
 

@@ -78,6 +78,12 @@ impl Meter {
         Arc::clone(totals)
     }
 
+    pub(crate) fn count_close_error(&self) {
+        if let Some(totals) = self.totals.get() {
+            lock(totals).close_errors += 1;
+        }
+    }
+
     /// Returns a guard that counts a run. It must outlive the run's items.
     pub(crate) fn run<'a, E>(&'a self, context: &'a RunContext<E>) -> RunMeter<'a> {
         RunMeter {
@@ -86,7 +92,6 @@ impl Meter {
             began: self.is_timed.then(|| context.rt.now()),
             publisher: None,
             end: RunEnd::Cancelled,
-            close_errors: 0,
         }
     }
 
@@ -124,7 +129,6 @@ pub(crate) struct RunMeter<'a> {
     pub(crate) began: Option<Instant>,
     publisher: Option<Box<Publisher<'a>>>,
     end: RunEnd,
-    close_errors: usize,
 }
 
 impl<'a> RunMeter<'a> {
@@ -133,9 +137,8 @@ impl<'a> RunMeter<'a> {
         Observed { work, run: self }
     }
 
-    pub(crate) fn end(mut self, end: RunEnd, close_errors: usize) {
+    pub(crate) fn end(mut self, end: RunEnd) {
         self.end = end;
-        self.close_errors = close_errors;
     }
 
     /// Returns the publisher if the pipeline is watched, which can begin in the middle of a run.
@@ -156,7 +159,6 @@ impl Drop for RunMeter<'_> {
 
         let mut totals = lock(totals);
         totals.runs[self.end as usize] += 1;
-        totals.close_errors += self.close_errors as u64;
         totals.last = (Some(self.end), ENDS.map(|end| self.counters.items.ended(end)));
         totals.last_lost_outputs = self.counters.items.lost_outputs.get();
     }

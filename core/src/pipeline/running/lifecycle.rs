@@ -175,16 +175,21 @@ impl<C: ?Sized, E> Lifecycle<C, E> {
         let own_rt = rt.clone();
         let work = async move {
             let lifecycle = Arc::clone(&running.0);
-            let in_use = lifecycle.in_use.acquire_arc().await;
-            lifecycle.link.setup().await?;
-            let closing = Arc::clone(&lifecycle);
             let listener = Arc::clone(&lifecycle.on_close_error);
             let errors = Arc::new(CloseErrors { errors: Mutex::default(), listener });
+            let closing = Arc::clone(&lifecycle);
+            let counted = Arc::clone(&lifecycle);
             let kept = Arc::clone(&errors);
+            // Store each error immediately, so that it is reported even if the next stage hangs.
+            let failed = move |error: PipelineError<E>| {
+                counted.meter.count_close_error();
+                lock(&kept.errors).push(error);
+            };
+
+            let in_use = lifecycle.in_use.acquire_arc().await;
+            lifecycle.link.setup(&failed).await?;
             let close = async move {
-                let mut errors = Vec::new();
-                closing.link.close(&mut errors).await;
-                *lock(&kept.errors) = errors;
+                closing.link.close(&failed).await;
                 drop(in_use);
             };
             let close = Mutex::new(Some(close.boxed()));

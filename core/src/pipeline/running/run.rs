@@ -232,7 +232,7 @@ where
             Ok(session) => session,
             Err(error) => {
                 context.fail(error);
-                lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
+                lifecycle.meter.run(&context).end(RunEnd::Failed);
                 return RunReport::new(&context, &lifecycle.stages, None);
             }
         };
@@ -247,7 +247,7 @@ where
 
         let mut report = RunReport::new(&context, &lifecycle.stages, meter.began);
         report.close_errors = session.leave().await;
-        meter.end(report.end, report.close_errors.len());
+        meter.end(report.end);
         report
     }
 

@@ -107,7 +107,7 @@ where
         let context = context;
         let failed = |error| {
             context.stop(RunEnd::Failed);
-            lifecycle.meter.run(&context).end(RunEnd::Failed, 0);
+            lifecycle.meter.run(&context).end(RunEnd::Failed);
             let report = RunReport::new(&context, &lifecycle.stages, None);
             ServeReport::new(report, Outcomes::default(), Some(error))
         };
@@ -137,7 +137,7 @@ where
         let report = RunReport::new(&context, &lifecycle.stages, meter.began);
         let mut report = ServeReport::new(report, outcomes, error);
         report.close_errors = session.leave().await;
-        meter.end(report.end, report.close_errors.len());
+        meter.end(report.end);
         report
     }
 }

@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::fmt;
 
 use futures_util::future::BoxFuture;
@@ -9,6 +10,9 @@ use crate::log;
 
 /// A list of stages that is assembled at run time, and used as a single [`Stage`]. All of them take and
 /// return a `T`.
+///
+/// If several of them fail to close, the list returns only the first error. The `tracing` feature
+/// logs the names of the others.
 ///
 /// # Examples
 ///
@@ -89,13 +93,6 @@ impl<T: Send + 'static, E> StageList<T, E> {
     pub fn is_empty(&self) -> bool {
         self.stages.is_empty()
     }
-
-    fn log_failures(&self, failures: impl IntoIterator<Item = Failure<E>>) {
-        for (index, failure) in failures {
-            discard(failure);
-            log::stage_not_closed(self.stages[index].name());
-        }
-    }
 }
 
 impl<T: Send + 'static, E: Send> Stage<T> for StageList<T, E> {
@@ -115,7 +112,7 @@ impl<T: Send + 'static, E: Send> Stage<T> for StageList<T, E> {
             let result = Contained::new(async { stage.setup().await }).await;
             if !matches!(result, Ok(Ok(()))) {
                 // The setup error matters more than any errors from closing.
-                self.log_failures(close_all(&self.stages[..set_up]).await);
+                drop(close_all(&self.stages[..set_up]).await);
             }
             result.unwrap_or_else(|panic| panic.resume())?;
         }
@@ -123,23 +120,35 @@ impl<T: Send + 'static, E: Send> Stage<T> for StageList<T, E> {
     }
 
     async fn close(&self) -> Result<(), E> {
-        let mut failures = close_all(&self.stages).await.into_iter();
-        let Some((_, first)) = failures.next() else { return Ok(()) };
-
-        self.log_failures(failures);
+        let first = close_all(&self.stages).await.failed.pop_front();
+        let Some((_, first)) = first else { return Ok(()) };
         Err(first.unwrap_or_else(|panic| panic.resume()))
     }
 }
 
-/// The index of a stage that failed to close, and its error or panic.
-type Failure<E> = (usize, Result<E, Panic>);
+/// The stages that failed to close. Those that remain are logged on drop.
+struct Failures<'a, T, E> {
+    stages: &'a [Box<dyn Erased<T, E>>],
+    /// The index of each stage, and its error or panic.
+    failed: VecDeque<(usize, Result<E, Panic>)>,
+}
+
+impl<T, E> Drop for Failures<'_, T, E> {
+    fn drop(&mut self) {
+        for (index, failure) in self.failed.drain(..) {
+            discard(failure);
+            log::stage_not_closed(self.stages[index].name());
+        }
+    }
+}
 
 /// Closes all stages in reverse order.
-async fn close_all<T, E>(stages: &[Box<dyn Erased<T, E>>]) -> Vec<Failure<E>> {
-    let mut failures = Vec::new();
+async fn close_all<T, E>(stages: &[Box<dyn Erased<T, E>>]) -> Failures<'_, T, E> {
+    let mut failures = Failures { stages, failed: VecDeque::new() };
     for (index, stage) in stages.iter().enumerate().rev() {
         let closed = Contained::new(async { stage.close().await }).await;
-        failures.extend(closed.map(Result::err).transpose().map(|failure| (index, failure)));
+        let failure = closed.map(Result::err).transpose();
+        failures.failed.extend(failure.map(|failure| (index, failure)));
     }
     failures
 }

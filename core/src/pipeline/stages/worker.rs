@@ -14,7 +14,7 @@ use crate::contain::{Contained, contain, discard};
 use crate::pipeline::error::{Fault, PipelineError};
 use crate::pipeline::flow::context::{Place, RunContext, Tracked};
 use crate::pipeline::flow::dispose::{clear, dispose};
-use crate::pipeline::flow::link::{Link, Named, Outline};
+use crate::pipeline::flow::link::{CloseSink, Link, Named, Outline};
 use crate::pipeline::flow::stream::{ItemStream, Items};
 
 /// A [`Stage`] as a link in a pipeline, with its error handling and its concurrency: [`OneByOne`] or
@@ -189,15 +189,18 @@ where
         self.pace.connect(source, work, stage)
     }
 
-    fn setup<'a>(&'a self) -> BoxFuture<'a, Result<(), PipelineError<E>>>
+    fn setup<'a>(&'a self, _: &'a CloseSink<'a, E>) -> BoxFuture<'a, Result<(), PipelineError<E>>>
     where
         E: 'a,
     {
         set_up(self.name(), Box::pin(async { self.stage.setup().await.map_err(Into::into) }))
     }
 
-    fn close<'a>(&'a self, errors: &'a mut Vec<PipelineError<E>>) -> BoxFuture<'a, ()> {
-        close(self.name(), Box::pin(async { self.stage.close().await.map_err(Into::into) }), errors)
+    fn close<'a>(&'a self, failed: &'a CloseSink<'a, E>) -> BoxFuture<'a, ()>
+    where
+        E: 'a,
+    {
+        close(self.name(), Box::pin(async { self.stage.close().await.map_err(Into::into) }), failed)
     }
 
     fn outline(&self, outline: &mut Outline) {
@@ -222,12 +225,12 @@ fn set_up<'a, E: Send + 'a>(
 }
 
 /// Like [`set_up`], for closing a stage.
-fn close<'a, E: Send>(
+fn close<'a, E: Send + 'a>(
     name: &'a str,
     close: BoxFuture<'a, Result<(), E>>,
-    errors: &'a mut Vec<PipelineError<E>>,
+    failed: &'a CloseSink<'a, E>,
 ) -> BoxFuture<'a, ()> {
-    Box::pin(async move { errors.extend(named(name, close).await.err()) })
+    Box::pin(async move { named(name, close).await.unwrap_or_else(failed) })
 }
 
 async fn named<E>(stage: &str, work: BoxFuture<'_, Result<(), E>>) -> Result<(), PipelineError<E>> {
