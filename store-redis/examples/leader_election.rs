@@ -73,6 +73,7 @@ impl Instance {
 
     async fn send_report(&self, day: &str) -> Result<()> {
         match self.reports.claim(day).await? {
+            // If sending fails, `release` the claim, or nobody can try again until it expires.
             Some(_claim) => println!("instance {} sends the report for {day}", self.name),
             None => println!("instance {} skips the report for {day}", self.name),
         }
