@@ -33,6 +33,7 @@ impl Stage<u32> for Unclosable {
     }
 
     fn name(&self) -> &str {
+        assert_ne!(self.0, "no name");
         self.0
     }
 }
@@ -140,6 +141,18 @@ fn a_stage_list_logs_the_errors_that_it_does_not_return() {
         assert_eq!(list(["a", "b", "no setup"]).setup().await, Err("refused"));
     });
     assert_eq!(lines, [warning("b"), warning("a")]);
+}
+
+#[test]
+fn a_name_that_panics_does_not_hide_the_other_errors_of_a_list() {
+    let (lines, _) = logged(async |_| {
+        let mut list = StageList::<u32, &str>::new();
+        for name in ["a", "no name", "c"] {
+            list.push(Unclosable(name));
+        }
+        assert_eq!(list.close().await, Err("disk full"));
+    });
+    assert_eq!(lines, [warning(""), warning("a")]);
 }
 
 #[test]

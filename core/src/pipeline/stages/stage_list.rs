@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use mtaio_runtime::Panic;
 
 use super::stage::Stage;
-use crate::contain::{Contained, discard};
+use crate::contain::{Contained, contain, discard};
 use crate::log;
 
 /// A list of stages that is assembled at run time, and used as a single [`Stage`]. All of them take and
@@ -137,7 +137,9 @@ impl<T, E> Drop for Failures<'_, T, E> {
     fn drop(&mut self) {
         for (index, failure) in self.failed.drain(..) {
             discard(failure);
-            log::stage_not_closed(self.stages[index].name());
+            // `name` is user code, and a panic in a destructor could abort the process.
+            let name = contain(|| self.stages[index].name()).map_err(discard);
+            log::stage_not_closed(name.unwrap_or_default());
         }
     }
 }
