@@ -355,6 +355,25 @@ fn a_close_error_is_logged_with_its_root_cause() {
 }
 
 #[test]
+fn a_retried_error_is_logged_with_its_root_cause() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let bill = async |attempt: Attempt| match attempt.number() {
+            1 => Err(anyhow::anyhow!("connection reset").context("can't bill")),
+            _ => Ok(()),
+        };
+        let retry = Retry::constant(ms(10)).log_errors().build().unwrap();
+        retry.run(&rt, bill).await.unwrap();
+
+        let policy = Policy::builder(&rt).retry(retry).build().unwrap();
+        policy.run(bill).await.unwrap();
+    });
+    assert_eq!(lines.len(), 2, "{lines:?}");
+    for line in lines {
+        assert!(line.contains("error=\"can't bill: connection reset\""), "{line}");
+    }
+}
+
+#[test]
 fn shared_and_failed_loads_are_logged() {
     let (lines, _) = logged(async |rt: Sim| {
         let cache = TtlCache::<u32, u32>::new(&rt, 10).unwrap();

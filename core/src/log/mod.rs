@@ -62,7 +62,7 @@ events! {
         endpoint,
         attempt,
         ?delay,
-        error = text.map(|text| text.to_string()).as_deref(),
+        error = text.map(|text| format!("{text:#}")).as_deref(),
         "error.type" = kind,
         "an attempt failed and will be retried"
     );
