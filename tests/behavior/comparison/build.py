@@ -1,0 +1,75 @@
+"""Builds today's programs against the libraries of any commit."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+PACKAGE = Path(__file__).resolve().parent.parent
+ROOT = PACKAGE.parent.parent
+MANIFEST = """\
+[package]
+name = "behavior"
+edition = "2024"
+
+[workspace]
+
+[lints.rust]
+deprecated = "allow"
+
+[profile.dev]
+debug = false
+incremental = false
+
+[dependencies]
+"""
+
+
+def output(*command, cwd=ROOT, **options):
+    result = subprocess.run(command, cwd=cwd, stdout=subprocess.PIPE, **options)
+    if result.returncode != 0:
+        sys.exit(f"error: `{' '.join(map(str, command))}` failed")
+    return result.stdout
+
+
+def build(commit):
+    """Returns the binary for a commit, or for the working tree if it is `None`. The path of a binary is returned as it is."""
+    if commit and Path(commit).is_file():
+        return Path(commit).resolve()
+
+    metadata = json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))
+    target = Path(metadata["target_directory"]) / "behavior"
+    name = output("git", "rev-parse", "--short=8", f"{commit}^{{commit}}").decode().strip() if commit else "tree"
+    libraries = unpack(name, target / f"{name}-source") if commit else ROOT
+
+    package = target / name
+    shutil.rmtree(package, ignore_errors=True)
+    shutil.copytree(PACKAGE / "src", package / "src")
+    shutil.copy(libraries / "Cargo.lock", package)
+    ours = next(member for member in metadata["packages"] if member["name"] == "mtaio-behavior")
+    (package / "Cargo.toml").write_text(MANIFEST + "".join(requirement(each, libraries) for each in ours["dependencies"]))
+
+    # One target directory for all commits, so that third-party crates are built once.
+    output("cargo", "build", "--quiet", "--target-dir", target / "build", cwd=package)
+    return shutil.copy(target / "build" / "debug" / "behavior", package)
+
+
+def unpack(commit, folder):
+    if not (folder / "Cargo.lock").exists():
+        partial = folder.with_suffix(".partial")
+        partial.mkdir(parents=True, exist_ok=True)
+        output("tar", "-x", cwd=partial, input=output("git", "archive", commit))
+        shutil.rmtree(folder, ignore_errors=True)
+        partial.rename(folder)
+    return folder
+
+
+def requirement(dependency, libraries):
+    """A dependency's line in the manifest. Our own crates come from the folder `libraries`."""
+    keys = {"default-features": dependency["uses_default_features"], "features": dependency["features"]}
+    if "path" in dependency:
+        keys["path"] = str(libraries / Path(dependency["path"]).relative_to(ROOT))
+    else:
+        keys["version"] = dependency["req"]
+    return f"{dependency['name']} = {{ {', '.join(f'{key} = {json.dumps(value)}' for key, value in keys.items())} }}\n"

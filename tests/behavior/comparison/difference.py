@@ -1,0 +1,130 @@
+"""Grades and shrinks the difference between a program's two histories."""
+
+import difflib
+from collections import Counter, namedtuple
+
+# The gravest first. README.md explains them.
+GRADES = ["worse", "events", "sequence", "times", "field", "ties"]
+MAX_LOSS = 0.1
+
+Line = namedtuple("Line", "time kind detail")
+# The kind is that of the first line that differs.
+Symptom = namedtuple("Symptom", "grade kind")
+
+
+class Difference:
+    def __init__(self, sides, program):
+        self.sides = sides
+        self.program = program
+        old, new = sides.run(program)
+        self.choices = set(old[0].split() + new[0].split())
+        # A choice matches with or without its value.
+        self.traits = self.choices | names(self.choices)
+
+        self.old = parse(old)
+        if old == new:
+            self.new, self.loss, self.symptoms = self.old, 0, set()
+            return
+
+        # A field that was added to a struct changes no program.
+        known = {line.kind for line in self.old}
+        self.new = [line for line in parse(new) if not is_field(line) or line.kind in known]
+        self.loss = loss([(self.old, self.new)])
+        if self.loss > MAX_LOSS:
+            # Feedback loops amplify any change, for better or worse. So a loss has to recur with other luck.
+            self.loss = loss([map(parse, sides.run(f"{program} luck={luck}")) for luck in (1, 2, 3)])
+        self.symptoms = self.find_symptoms()
+
+    def find_symptoms(self):
+        old = [line for line in self.old if not is_field(line)]
+        new = [line for line in self.new if not is_field(line)]
+        if changed := surplus(old, new, untimed):
+            return {Symptom("worse" if self.loss > MAX_LOSS else "events", changed[0])}
+        if changed := surplus(old, new, tuple):
+            is_in_order = list(map(untimed, old)) == list(map(untimed, new))
+            return {Symptom("times" if is_in_order else "sequence", changed[0])}
+
+        # Fields count only if the events are the same, and each counts by itself, so that none hides another.
+        before = fields(self.old)
+        after = fields(self.new)
+        symptoms = {Symptom("field", kind) for kind in before if before[kind] != after.get(kind)}
+        swapped = [ours.kind for ours, theirs in zip(old, new) if ours != theirs]
+        return symptoms | {Symptom("ties", kind) for kind in swapped[:1]}
+
+    def shrunk(self, symptom, is_wanted):
+        """Makes one choice after another plain, as long as the symptom stays and `is_wanted` accepts the result."""
+        best = self
+        for name in sorted(names(self.choices)):
+            plainer = Difference(self.sides, f"{best.program} {name}")
+            if symptom in plainer.symptoms and plainer.loss >= best.loss / 2 and is_wanted(plainer):
+                best = plainer
+        return best
+
+    def diff(self, keeps=lambda line: True, context=10**6):
+        old = [" ".join(line) for line in self.old if keeps(line)]
+        new = [" ".join(line) for line in self.new if keeps(line)]
+        return list(difflib.unified_diff(old, new, n=context, lineterm=""))[3:] or old
+
+    def excerpt(self, symptom):
+        """The first few lines that only one side has, and the changes in successes."""
+        if symptom.grade == "field":
+            lines = self.diff(lambda line: line.kind == symptom.kind, context=0)
+        else:
+            lines = self.diff(lambda line: not is_field(line) and line.kind != "successes", context=0)
+        for sign in "-+":
+            yield from [line for line in lines if line[0] == sign][:3]
+
+        before = successes(self.old)
+        after = successes(self.new)
+        for what in before | after:
+            if before[what] != after[what]:
+                yield f"successes of {what}: {before[what]}, now {after[what]}"
+
+
+def parse(output):
+    return [Line(*line.split(" ", 2)) for line in output[1:]]
+
+
+def names(choices):
+    return {choice.split("=")[0] for choice in choices}
+
+
+def untimed(line):
+    return line.kind, line.detail
+
+
+def is_field(line):
+    return line.kind.startswith(".")
+
+
+def fields(history):
+    """The lines of each field, in order. A field in a list, such as a stage's, has several."""
+    lines = {}
+    for line in filter(is_field, history):
+        lines.setdefault(line.kind, []).append(line)
+    return lines
+
+
+def successes(history):
+    counts = (line.detail.rsplit(" ", 1) for line in history if line.kind == "successes")
+    return Counter({what: int(count) for what, count in counts})
+
+
+def loss(pairs):
+    """The largest share of some kind of successes that is lost in every pair of histories."""
+    counts = [(successes(old), successes(new)) for old, new in pairs]
+    lost = (min(1 - after[what] / before[what] if before[what] else 0 for before, after in counts) for what in counts[0][0])
+    return max([0, *lost])
+
+
+def surplus(old, new, view):
+    """The kinds of the lines that only one history has, the earliest first: `-kind` if it is the old one, else `+kind`."""
+    found = []
+    for sign, ours, theirs in ("-", old, new), ("+", new, old):
+        left = Counter(map(view, theirs))
+        for position, line in enumerate(ours):
+            left[view(line)] -= 1
+            if left[view(line)] < 0:
+                time = float("inf" if line.time == "-" else line.time)
+                found.append((time, position, sign == "+", sign + line.kind))
+    return [kind for *_, kind in sorted(found)]

@@ -1,0 +1,37 @@
+"""Runs a program in the old binary and in the new one. `src/main.rs` describes the protocol."""
+
+import signal
+import subprocess
+import sys
+
+# A real deadlock blocks the thread, so the simulator can't report it.
+MAX_SECONDS = 600
+
+
+class Sides:
+    def __init__(self, old, new):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8", "bufsize": 1}
+        self.processes = [subprocess.Popen([binary], **pipes) for binary in (old, new)]
+
+        old_families, new_families = (process.stdout.readline().split() for process in self.processes)
+        if not old_families or old_families != new_families:
+            sys.exit(f"error: the binaries have the families {old_families} and {new_families}, expected the same")
+        self.seeds = {name: int(seeds) for name, seeds in (family.split("=") for family in old_families)}
+
+    def run(self, program):
+        """Returns the lines that each side prints: its choices, and then its history."""
+        for process in self.processes:
+            print(program, file=process.stdin)
+        return [read(process, program) for process in self.processes]
+
+
+def read(process, program):
+    signal.signal(signal.SIGALRM, lambda *_: process.kill())
+    signal.alarm(MAX_SECONDS)
+    lines = [process.stdout.readline()]
+    while (line := process.stdout.readline()) != "\n":
+        if not line:
+            sys.exit(f"error: `{program}` crashed or hung in {process.args[0]}")
+        lines.append(line[:-1])
+    signal.alarm(0)
+    return lines

@@ -1,0 +1,73 @@
+//! Concurrent reads, loads and writes of a few keys.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use mtaio::{RuntimeExt, TtlCache};
+
+use crate::world::{Error, World, ms};
+
+type Cache = Arc<TtlCache<u64, u64>>;
+
+pub(crate) async fn run(w: World) -> Result<(), Error> {
+    let cache = cache(&w)?;
+    join_all((0..w.number("operations", "10 40")).map(|id| operate(&w, &cache, id))).await;
+    w.fields("cache", &cache.stats());
+    Ok(())
+}
+
+fn cache(w: &World) -> Result<Cache, Error> {
+    let listener = w.clone();
+    let mut cache = TtlCache::<u64, u64>::builder(w.number("capacity", "100 4"))
+        .default_ttl(w.time("ttl", "none 500 500"))
+        .time_to_idle(w.time("idle", "none none 300"))
+        .on_removed(move |key, value, cause| {
+            listener.log("removed", format_args!("{key} {value} {cause:?}"));
+        });
+    if w.flag("jitter") {
+        cache = cache.ttl_jitter(0.3);
+    }
+    if w.flag("load_patience") {
+        cache = cache.load_patience(ms(400));
+    }
+
+    let cache = match w.choose("stale", "never ahead revalidate on_error soft") {
+        "ahead" => cache.refresh_ahead(0.5),
+        "revalidate" => cache.stale_while_revalidate(ms(1_000)),
+        "on_error" => cache.stale_on_error(ms(5_000)),
+        "soft" => cache.stale_on_error(ms(5_000)).soft_timeout(ms(50)),
+        _ => cache,
+    };
+    Ok(Arc::new(cache.build(w)?))
+}
+
+async fn operate(w: &World, cache: &Cache, id: u64) {
+    w.sleep(ms(100 * id) + w.about(ms(100), id)).await;
+
+    let key = w.draw(("key", id)) % w.number::<u64>("keys", "2 8");
+    match w.draw(("operation", id)) % 8 {
+        0 if w.flag("writes") => cache.insert(key, id),
+        1 if w.flag("writes") => w.log("remove", format_args!("{id} {:?}", cache.remove(&key))),
+        2 => w.log("get", format_args!("{id} {:?}", cache.get(&key))),
+        _ => read(w, cache, key, id).await,
+    }
+}
+
+async fn read(w: &World, cache: &Cache, key: u64, id: u64) {
+    let origin = w.clone();
+    let load = async move || origin.call("origin", id).await;
+    let read = if w.flag("refresh") {
+        cache.get_or_refresh(&key, load).boxed()
+    } else {
+        cache.get_or_load(&key, load).boxed()
+    };
+
+    let patience = ms(w.number("patience", "60000 60000 300"));
+    match w.give_up_after(patience, AssertUnwindSafe(read).catch_unwind()).await {
+        Some(Ok(result)) => w.outcome("read", id, &result),
+        Some(Err(_)) => w.log("read", format_args!("{id} panicked")),
+        None => w.log("read", format_args!("{id} left")),
+    }
+}

@@ -1,0 +1,30 @@
+//! A family is a program whose shape and settings are choices.
+
+mod cache;
+mod event;
+mod executor;
+mod load;
+mod monitor;
+mod pipeline;
+mod policy;
+mod rate;
+
+use crate::world::Program;
+
+pub(crate) struct Family {
+    pub(crate) name: &'static str,
+    /// How many of its programs the gate compares.
+    pub(crate) seeds: u32,
+    pub(crate) run: Program,
+}
+
+pub(crate) const FAMILIES: &[Family] = &[
+    Family { name: "cache", seeds: 300, run: |w| Box::pin(cache::run(w)) },
+    Family { name: "event", seeds: 100, run: |w| Box::pin(event::run(w)) },
+    Family { name: "executor", seeds: 300, run: |w| Box::pin(executor::run(w)) },
+    Family { name: "load", seeds: 300, run: |w| Box::pin(load::run(w)) },
+    Family { name: "monitor", seeds: 100, run: |w| Box::pin(monitor::run(w)) },
+    Family { name: "pipeline", seeds: 4_000, run: |w| Box::pin(pipeline::run(w)) },
+    Family { name: "policy", seeds: 500, run: |w| Box::pin(policy::run(w)) },
+    Family { name: "rate", seeds: 200, run: |w| Box::pin(rate::run(w)) },
+];
