@@ -8,8 +8,10 @@
 //! Nothing here asserts. `compare` builds this package against two commits, so use only the API of
 //! the older one.
 
+mod caller;
 mod choices;
 mod families;
+mod health;
 mod history;
 mod service;
 mod world;

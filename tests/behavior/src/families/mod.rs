@@ -1,13 +1,19 @@
 //! A family is a program whose shape and settings are choices.
 
 mod cache;
+mod endpoints;
 mod event;
 mod executor;
+mod jobs;
 mod load;
 mod monitor;
+mod per_key;
 mod pipeline;
 mod policy;
 mod rate;
+mod shared_cache;
+mod stream;
+mod supervisor;
 
 use crate::world::Program;
 
@@ -20,11 +26,17 @@ pub(crate) struct Family {
 
 pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "cache", seeds: 300, run: |w| Box::pin(cache::run(w)) },
+    Family { name: "endpoints", seeds: 400, run: |w| Box::pin(endpoints::run(w)) },
     Family { name: "event", seeds: 100, run: |w| Box::pin(event::run(w)) },
     Family { name: "executor", seeds: 300, run: |w| Box::pin(executor::run(w)) },
+    Family { name: "jobs", seeds: 200, run: |w| Box::pin(jobs::run(w)) },
     Family { name: "load", seeds: 300, run: |w| Box::pin(load::run(w)) },
     Family { name: "monitor", seeds: 100, run: |w| Box::pin(monitor::run(w)) },
+    Family { name: "per_key", seeds: 300, run: |w| Box::pin(per_key::run(w)) },
     Family { name: "pipeline", seeds: 4_000, run: |w| Box::pin(pipeline::run(w)) },
     Family { name: "policy", seeds: 500, run: |w| Box::pin(policy::run(w)) },
     Family { name: "rate", seeds: 200, run: |w| Box::pin(rate::run(w)) },
+    Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::run(w)) },
+    Family { name: "stream", seeds: 2_000, run: |w| Box::pin(stream::run(w)) },
+    Family { name: "supervisor", seeds: 1_000, run: |w| Box::pin(supervisor::run(w)) },
 ];
