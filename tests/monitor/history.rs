@@ -195,11 +195,37 @@ fn the_last_place_goes_to_a_series_that_a_rule_reads() {
 }
 
 #[test]
-fn live_series_that_do_not_fit_are_one_problem() {
+fn a_full_history_is_healthy_if_no_rule_misses_a_series() {
+    sim(|rt| async move {
+        let registry = Registry::with_max_series(10_000).unwrap();
+        let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
+        (0..5_400).for_each(|of| levels.with([of.to_string().as_str()]).set(0.0));
+
+        let fitting = Signal::increase("level", SECOND * 5).having("of", "999");
+        for signal in [None, Some(Signal::value("level")), Some(fitting)] {
+            let mut monitor =
+                Monitor::builder(&rt).registry(&registry).without_system().interval(SECOND);
+            if let Some(signal) = signal {
+                monitor = monitor.rule(Rule::above("rising", signal, 1.0));
+            }
+            let monitor = monitor.start().unwrap();
+            let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
+            rt.sleep(SECOND * 2).await;
+
+            assert!(monitor.stats().refused >= 400, "the history should be full");
+            assert_eq!(page.problems().len(), 0);
+            monitor.shutdown().await;
+        }
+    });
+}
+
+#[test]
+fn series_that_a_rule_misses_are_one_problem() {
     sim(|rt| async move {
         let registry = Registry::new();
         let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
-        let monitor = Arc::new(monitor(&rt, &registry).keep(10, 2).start().unwrap());
+        let rule = Rule::above("rising", Signal::increase("level", SECOND), 1.0);
+        let monitor = Arc::new(monitor(&rt, &registry).keep(10, 2).rule(rule).start().unwrap());
         let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
         let problems = async || {
             rt.sleep(SECOND * 2).await;
@@ -211,14 +237,15 @@ fn live_series_that_do_not_fit_are_one_problem() {
             rules on rates ignore 1 of them, so raise `keep`";
         assert_eq!(problems().await, [full]);
         levels.remove(["a"]);
+        rt.sleep(SECOND * 4).await; // The rule still reads its last values.
         assert_eq!(problems().await, [""; 0]);
 
+        levels.with(["a"]).set(0.0);
         let weak = Arc::downgrade(&monitor);
         let id = registry.watch("main", move || weak.upgrade().map(|it| it.stats())).unwrap();
         assert_eq!(problems().await.len(), 1, "a watched monitor should not be listed twice");
         registry.unregister(id);
 
-        levels.with(["a"]).set(0.0);
         assert_eq!(problems().await, [full]);
         drop(monitor);
         assert_eq!(problems().await, [""; 0]);
