@@ -13,6 +13,7 @@ mod common;
 
 mod alerts;
 mod allocations;
+mod cache_nodes;
 mod cgroups;
 mod collectors;
 mod exposition;
