@@ -1,4 +1,4 @@
-//! What an operator sees of a program.
+//! A health check that reads `problems()`.
 
 use mtaio::Runtime;
 use mtaio::monitor::{Page, Registry};

@@ -1,7 +1,7 @@
 //! Two instances that share a few keys over cache nodes, some of which have an outage.
 
 use futures_util::FutureExt;
-use futures_util::future::join3;
+use futures_util::future::join4;
 use mtaio::RuntimeExt;
 use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, Link, MemoryNode, NodeFaults};
 use mtaio::limit::ConcurrencyLimiter;
@@ -14,7 +14,7 @@ use crate::{caller, health};
 type Node = FaultNode<MemoryNode>;
 
 pub(crate) async fn run(w: World) -> Result<(), Error> {
-    let servers = (0..w.number("nodes", "1 1 2 3 3")).map(|_: u32| MemoryNode::new(&w, 1 << 20));
+    let servers = (0..w.number("nodes", "1 2 3")).map(|_: u32| MemoryNode::new(&w, 1 << 20));
     let servers = servers.collect::<Result<Vec<_>, _>>()?;
     let first = Instance::start(&w, &servers, "first")?;
     // Entropy depends on the time, and each instance needs its own writer id.
@@ -25,16 +25,18 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
     let watched = instances[0].cache.clone();
     registry.watch("users", move || watched.clone())?;
 
-    let operations = w.number("operations", "10 30");
+    let operations = w.number("operations", "10 20");
     let gap = ms(w.number("gap_ms", "200 40 800"));
     let operate = |id| instances[w.draw(("instance", id)) as usize % 2].operate(id).boxed_local();
     let callers = caller::send(&w, operations, gap, &operate);
-    join3(callers, outage(&w, &instances), health::check(&w, &registry)).await;
+    let updates = instances[0].update_hot_key();
+    let (injected, ..) =
+        join4(outage(&w, &instances), callers, updates, health::check(&w, &registry)).await;
 
     for instance in &instances {
         w.fields("cache", &instance.cache.stats());
     }
-    Ok(())
+    injected
 }
 
 struct Instance {
@@ -58,7 +60,7 @@ impl Instance {
     }
 
     async fn operate(&self, id: u64) -> Result<String, Error> {
-        let key = self.w.draw(("key", id)) % self.w.number::<u64>("keys", "2 5");
+        let key = self.w.draw(("key", id)) % self.w.number::<u64>("keys", "2 1 5");
         let is_write = self.w.draw(("write", id)) % 100 < self.w.number("write_percent", "0 15 40");
 
         if is_write {
@@ -79,6 +81,16 @@ impl Instance {
             "many" => self.cache.get_or_load_many(&[key, key + 1], load_many).await?,
             _ => vec![self.cache.remote().get(&key).await?],
         })
+    }
+
+    /// Rewrites one key so often that its writes overlap with loads, repairs and replays.
+    async fn update_hot_key(&self) {
+        if self.w.flag("hot_key") {
+            for value in 100..120 {
+                self.w.sleep(self.w.about(ms(200), ("update", value))).await;
+                self.w.outcome("updated", value, &self.cache.insert(&0, &value).await);
+            }
+        }
     }
 
     async fn write(&self, key: u64, id: u64) -> Result<(), Error> {
@@ -145,19 +157,23 @@ fn tag_of(key: u64) -> &'static str {
     if key == 0 { "admins" } else { "members" }
 }
 
-async fn outage(w: &World, instances: &[Instance]) {
-    let link = match w.choose("outage", "none down silent") {
-        "down" => Link::Down,
-        "silent" => Link::Silent,
-        _ => return,
-    };
+async fn outage(w: &World, instances: &[Instance]) -> Result<(), Error> {
+    let flaky = NodeFaults::new().latency(ms(100), ms(280)).errors(0.3);
     let count = if w.flag("all_nodes") { usize::MAX } else { 1 };
     let nodes = || instances.iter().flat_map(|instance| instance.nodes.iter().take(count));
 
     w.sleep(w.about(ms(700), "outage")).await;
-    nodes().for_each(|node| node.set_link(link));
+    match w.choose("outage", "none down silent flaky") {
+        "down" => nodes().for_each(|node| node.set_link(Link::Down)),
+        "silent" => nodes().for_each(|node| node.set_link(Link::Silent)),
+        // These nodes never recover, so they miss writes even while earlier ones are replayed.
+        "flaky" => return Ok(nodes().try_for_each(|node| node.set_faults(flaky))?),
+        _ => return Ok(()),
+    }
+
     w.sleep(ms(w.number("down_ms", "2000 10000"))).await;
     nodes().for_each(|node| node.set_link(Link::Up));
+    Ok(())
 }
 
 /// The database behind the cache, and the limiter that protects it.

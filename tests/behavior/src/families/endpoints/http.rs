@@ -1,4 +1,4 @@
-//! `ClientLayer` and `mtaio-hyper` on the simulated network, where the first host has an outage.
+//! `ClientLayer` and `mtaio-hyper` on the simulated network, where hosts crash or go silent.
 
 use std::panic::AssertUnwindSafe;
 use std::task::{Context, Poll};
@@ -48,7 +48,7 @@ pub(super) async fn run(w: &World, hosts: &[&'static str]) -> Result<(), Error> 
 
 fn layer(w: &World, hosts: &[&str]) -> Result<ClientLayer, Error> {
     let mut settings = PolicySettings::default();
-    if let Some(timeout) = w.time("request_timeout", "none none 2000") {
+    if let Some(timeout) = w.time("request_timeout", "none none none 2000") {
         settings.timeout = Some(timeout);
     }
     if w.flag("no_retry") {
@@ -69,7 +69,7 @@ fn layer(w: &World, hosts: &[&str]) -> Result<ClientLayer, Error> {
 
 fn client(w: &World, host: &Host) -> Result<Client, Error> {
     let mut builder = Client::builder();
-    if let Some(timeout) = w.time("connect_timeout", "none none 1500") {
+    if let Some(timeout) = w.time("connect_timeout", "none none none 1500") {
         builder = builder.connect_timeout(timeout);
     }
     Ok(builder.build(host)?)
@@ -92,17 +92,18 @@ async fn request(w: &World, client: &ClientService<Client>, id: u64) -> Result<S
 }
 
 async fn outage(w: &World, net: &Net, stop: &CancellationToken) -> Result<(), Error> {
-    let kind = w.choose("outage", "none crash shutdown switched_off switched_off");
+    let kind = w.choose("outage", "none crash shutdown switched_off switched_off two_off two_off");
     if kind == "none" {
         return Ok(());
     }
 
     let host = net.host(HOSTS[0]);
-    w.sleep(w.about(ms(w.number("outage_after", "1 1000")), "outage")).await;
+    w.sleep(w.about(ms(w.number("outage_after", "1 1 1000")), "outage")).await;
     match kind {
         "crash" => host.crash(),
         "shutdown" => stop.cancel(),
-        _ => net.partition([CLIENT], [host.name()]),
+        "switched_off" => net.partition([CLIENT], [host.name()]),
+        _ => net.partition([CLIENT], [host.name(), net.host(HOSTS[1]).name()]),
     }
 
     w.sleep(ms(w.number("down_ms", "20000 3000"))).await;

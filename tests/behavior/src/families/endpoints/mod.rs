@@ -12,7 +12,7 @@ use crate::world::{Error, World, ms};
 const HOSTS: [&str; 3] = ["eu", "us", "asia"];
 
 pub(crate) async fn run(w: World) -> Result<(), Error> {
-    let hosts = &HOSTS[..w.number("hosts", "2 2 3 3 1")];
+    let hosts = &HOSTS[..w.number("hosts", "2 3 3 3 1")];
     if w.flag("http") { http::run(&w, hosts).await } else { direct::run(&w, hosts).await }
 }
 

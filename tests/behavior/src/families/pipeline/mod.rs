@@ -12,7 +12,7 @@ use mtaio::policy::Retry;
 
 use self::stages::{Bulk, Pairs, Step};
 use crate::service::Fault;
-use crate::world::{Error, World};
+use crate::world::{Error, World, ms};
 
 const SHAPES: &str = "then ordered unordered by_key batch_each batch_each \
     batch keyed_batch two_batches transform flat_map flat_map_transform";
@@ -92,7 +92,9 @@ fn many_to_many(w: &World, shape: &str) -> Result<Stages<Many>, Error> {
         }
         "keyed_batch" => {
             let max_keys = w.number("max_keys", "3 2");
-            begin.batch(batch(w), Bulk(first)).by_key(max_keys, key).skip().build()?.boxed()
+            let limits = if w.flag("short_within") { batch(w).within(ms(60)) } else { batch(w) };
+            let key = if w.choose("keys", "even skewed") == "even" { key } else { skewed_key };
+            begin.batch(limits, Bulk(first)).by_key(max_keys, key).skip().build()?.boxed()
         }
         "two_batches" => {
             let rows = begin.batch(batch(w), Bulk(first)).flat_map(split);
@@ -126,6 +128,11 @@ fn batch(w: &World) -> Batch {
 
 fn key(item: &u64) -> u64 {
     item % 3
+}
+
+/// One key fills its batches, while the other keys' batches become overdue.
+fn skewed_key(item: &u64) -> u64 {
+    if item % 4 == 1 { key(item) } else { 0 }
 }
 
 /// Turns an item into zero to three others.

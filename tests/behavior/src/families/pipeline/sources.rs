@@ -8,12 +8,16 @@ use futures_util::stream::{BoxStream, unfold};
 use mtaio::pipeline::{Outcome, Source};
 use mtaio::{Instant, Runtime, RuntimeExt};
 
+use super::SHAPES;
 use crate::history::Guard;
 use crate::service::Fault;
 use crate::world::World;
 
 pub(super) fn items(w: &World) -> u64 {
-    w.number("items", "4 4 12")
+    match w.choose("stage", SHAPES) {
+        "keyed_batch" => w.number("items", "4 12 30 30"), // Several batches for each key.
+        _ => w.number("items", "4 4 12"),
+    }
 }
 
 pub(super) fn stream(w: &World) -> BoxStream<'static, u64> {
