@@ -68,7 +68,11 @@ fn one_to_one(w: &World, shape: &str) -> Result<Stages<Maybe>, Error> {
             let parallel = Parallel::unordered(limit(w));
             begin.filter(keep).then(first).map_async(parallel, second).build()?.boxed()
         }
-        "by_key" => begin.map_async(Parallel::by_key(limit(w), key), first).skip().build()?.boxed(),
+        "by_key" => {
+            // Waiting items of different keys are dropped in hash order, which receipts would show.
+            let key = if w.flag("serve") { one_busy_key } else { key };
+            begin.map_async(Parallel::by_key(limit(w), key), first).skip().build()?.boxed()
+        }
         _ => {
             let service = w.clone();
             let each = async move |items: Vec<u64>| {
@@ -133,6 +137,10 @@ fn key(item: &u64) -> u64 {
 /// One key fills its batches, while the other keys' batches become overdue.
 fn skewed_key(item: &u64) -> u64 {
     if item % 4 == 1 { key(item) } else { 0 }
+}
+
+fn one_busy_key(item: &u64) -> u64 {
+    if item % 2 == 1 { *item } else { 0 }
 }
 
 /// Turns an item into zero to three others.
