@@ -4,6 +4,7 @@ pub(super) mod batch;
 mod builder;
 pub(super) mod call;
 mod concurrent;
+mod due;
 pub(super) mod each;
 mod filling;
 pub(super) mod limits;

@@ -6,9 +6,10 @@ use std::hash::Hash;
 use std::pin::pin;
 use std::task::Poll;
 
-use mtaio_runtime::{DynRuntime, Instant, RandomKeys, Runtime};
+use mtaio_runtime::{DynRuntime, RandomKeys, Runtime};
 
 use super::batch::{Batch, CLOCK_INTERVAL, Gather};
+use super::due::Due;
 use super::limits::{Partition, Weigh};
 use crate::contain::contain;
 use crate::pipeline::error::PipelineError;
@@ -34,7 +35,7 @@ struct Open<'a, T, K> {
     key: K,
     items: Vec<Tracked<'a, T>>,
     weight: usize,
-    due: Option<Instant>,
+    due: Option<Due>,
 }
 
 /// An item with its key and weight.
@@ -43,7 +44,7 @@ pub(super) struct Arrival<'a, T, K> {
     pub(super) key: K,
     pub(super) weight: usize,
     /// When a carried item should leave.
-    due: Option<Instant>,
+    due: Option<Due>,
 }
 
 impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
@@ -63,7 +64,7 @@ impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
         let mut timer = pin!(Timer::new());
         loop {
             // Overdue batches go first, so that a busy key can't starve the others.
-            if self.next_due().is_some_and(|due| rt.now() >= due) {
+            if self.next_due().is_some_and(|due| rt.now() >= due.at) {
                 return self.close_oldest();
             }
             if let Some(complete) = self.carried.take().and_then(|item| self.add(item, rt)) {
@@ -73,9 +74,10 @@ impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
             for _ in 0..CLOCK_INTERVAL {
                 let due = self.next_due();
                 let next = poll_fn(|cx| match (source.as_mut().poll_next(cx), due) {
-                    (Poll::Pending, Some(due)) => {
-                        timer.as_mut().poll_until(cx, rt, due).map(|()| None)
-                    }
+                    (Poll::Pending, Some(due)) => timer
+                        .as_mut()
+                        .poll_until(cx, rt, due.when_idle(context.drain()))
+                        .map(|()| None),
                     (next, _) => next,
                 });
                 let Some(item) = next.await else { return self.close_oldest() };
@@ -116,7 +118,7 @@ impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
         // If a slow call has used up a carried item's time, its timer restarts. Otherwise, every
         // second batch for a slow endpoint would consist of that one item.
         let Arrival { item, key, weight, due } = arrival;
-        let due = due.filter(|due| *due > rt.now()).or_else(|| self.due_from_now(rt));
+        let due = due.filter(|due| due.at > rt.now()).or_else(|| self.due_from_now(rt));
         let number = self.batches.insert(Open { key: key.clone(), items: vec![item], weight, due });
         self.numbers.insert(key, number);
         None
@@ -126,11 +128,11 @@ impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
         self.carried = Some(Arrival { due: self.due_from_now(rt), ..arrival });
     }
 
-    fn due_from_now(&self, rt: &DynRuntime) -> Option<Instant> {
-        self.limits.within.map(|within| rt.now() + within)
+    fn due_from_now(&self, rt: &DynRuntime) -> Option<Due> {
+        Due::from_now(self.limits.within, rt)
     }
 
-    fn next_due(&self) -> Option<Instant> {
+    fn next_due(&self) -> Option<Due> {
         self.batches.first()?.1.due
     }
 
