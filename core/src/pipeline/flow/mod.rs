@@ -6,3 +6,4 @@ pub(super) mod follow;
 pub(super) mod link;
 pub(super) mod stream;
 pub(super) mod timing;
+mod watch;
