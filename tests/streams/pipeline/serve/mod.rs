@@ -1,5 +1,6 @@
 //! Work sources that pipelines serve: every item is settled as its source requires, and none is lost.
 
+mod batch_leases;
 mod bulk;
 mod fan_out;
 mod finite;
