@@ -77,8 +77,16 @@ pub(super) fn emitters_and_near_caches_are_shown(browser: &mut Browser) {
 }
 
 /// These components describe their own `Section`.
-const DESCRIBED: [&str; 7] =
-    ["cache_node_", "endpoint_", "jobs_", "redis_", "shared_cache_", "shared_limit_", "stream_"];
+const DESCRIBED: [&str; 8] = [
+    "broker_",
+    "cache_node_",
+    "endpoint_",
+    "jobs_",
+    "redis_",
+    "shared_cache_",
+    "shared_limit_",
+    "stream_",
+];
 
 /// The names in the first column of the reference's tables.
 fn documented_metrics() -> impl Iterator<Item = &'static str> {

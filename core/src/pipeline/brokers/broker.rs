@@ -1,0 +1,102 @@
+use std::error::Error;
+use std::future::Future;
+use std::time::Duration;
+
+use crate::pipeline::serving::source::Failure;
+
+/// A client of a message broker that acknowledges messages one by one, such as NATS JetStream,
+/// RabbitMQ or SQS.
+///
+/// Pass it to [`BrokerSource`](crate::pipeline::BrokerSource), which has an example.
+#[doc(alias = "NATS", alias = "JetStream", alias = "RabbitMQ", alias = "AMQP", alias = "SQS")]
+pub trait Broker: Send + Sync + 'static {
+    /// One delivery of a message, with whatever [`reply`](Self::reply) needs to identify it. The
+    /// pipeline receives it in an `Arc`.
+    type Message: Send + Sync + 'static;
+
+    /// Your client's error, `anyhow::Error` or a boxed error.
+    ///
+    /// An error counts as an outage, and the call is retried with a backoff of 0.1 to 10 s. The
+    /// exception is a [`GiveUp`](crate::GiveUp), however it is wrapped. A panic counts as one too.
+    type Error: Into<Box<dyn Error + Send + Sync>>;
+
+    /// Fetches up to `max` messages. It is called when the pipeline has room, and calls never
+    /// overlap.
+    ///
+    /// It may wait indefinitely. It may also return no messages, and is then called again, at most
+    /// every 100 ms.
+    ///
+    /// Leases are renewed only once this method has returned. So don't wait for a full batch, and
+    /// don't let the client prefetch messages that have a lease.
+    ///
+    /// # Errors
+    ///
+    /// A [`GiveUp`](crate::GiveUp) ends the run.
+    ///
+    /// # Cancel safety
+    ///
+    /// When a run stops, a pending fetch continues in the background, and its messages are
+    /// released. It is dropped after 1 s, or with the source. The broker has to redeliver what it
+    /// had received by then, as it does after a crash.
+    fn fetch(
+        &self,
+        max: usize,
+    ) -> impl Future<Output = Result<Vec<Self::Message>, Self::Error>> + Send;
+
+    /// Returns how often the message has been delivered, starting at 1.
+    ///
+    /// The number must grow with each [`Reply::Retry`]. Unless it also grows with a redelivery
+    /// after a crash, a message that crashes the process is never set aside.
+    fn attempt(&self, message: &Self::Message) -> u32;
+
+    /// Sends a reply, and waits for the broker's confirmation if there is one.
+    ///
+    /// It is called for many messages concurrently, but calls for one message never overlap.
+    ///
+    /// # Errors
+    ///
+    /// After a [`GiveUp`](crate::GiveUp), the message counts as lost and gets no further reply.
+    /// Return one if the message is no longer yours, for example because its channel has closed.
+    ///
+    /// After other errors, an outcome is retried until the lease expires, for up to 30 s. Then the
+    /// message counts as lost, and is released unless its lease has expired.
+    ///
+    /// # Cancel safety
+    ///
+    /// The future is dropped after 10 s, and a renewal after a third of the lease if that is
+    /// shorter. It is also dropped if the lease expires or the run ends. So a reply that has
+    /// arrived may be sent again, or be followed by a release.
+    fn reply(
+        &self,
+        message: &Self::Message,
+        reply: Reply<'_>,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+}
+
+/// What a [`Broker`] has to do with a message.
+///
+/// The enum is exhaustive, since a broker can't safely ignore any reply.
+#[derive(Clone, Copy, Debug)]
+pub enum Reply<'a> {
+    /// The message was processed. Remove it.
+    ///
+    /// This is the only reply that is still sent after the lease has expired.
+    #[doc(alias = "ack")]
+    Done,
+    /// The message is still in progress. Restart its
+    /// [lease](crate::pipeline::BrokerSourceBuilder::lease).
+    ///
+    /// It is never sent without a lease, nor after any other reply.
+    #[doc(alias = "heartbeat")]
+    Working,
+    /// The attempt failed. Redeliver the message after this delay.
+    #[doc(alias = "nack")]
+    Retry(Duration),
+    /// The message failed permanently. Store it as a dead letter, and then remove it.
+    #[doc(alias = "dead letter")]
+    Dead(&'a Failure),
+    /// The message was not processed. Redeliver it immediately, if possible without counting the
+    /// attempt.
+    #[doc(alias = "requeue")]
+    Release,
+}
