@@ -59,7 +59,8 @@ pub trait Broker: Send + Sync + 'static {
     /// Return one if the message is no longer yours, for example because its channel has closed.
     ///
     /// After other errors, an outcome is retried until the lease expires, for up to 30 s. Then the
-    /// message counts as lost, and is released unless its lease has expired.
+    /// message counts as lost, and is released unless its lease has expired. Without a lease, that
+    /// release is retried in the background for 30 minutes, for up to 4,096 messages at a time.
     ///
     /// # Cancel safety
     ///

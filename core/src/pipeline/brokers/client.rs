@@ -31,6 +31,10 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// there has to be a limit even without a lease.
 const MAX_REPLY_TIME: Duration = Duration::from_secs(30);
 
+/// How long, and for how many lost messages at a time, a release is retried.
+const MAX_RELEASE_TIME: Duration = Duration::from_secs(30 * 60);
+const MAX_LATE_RELEASES: usize = 4096;
+
 /// What a source shares with its receipts and its background tasks.
 pub(super) struct Client<B: Broker> {
     pub(super) rt: DynRuntime,
@@ -39,6 +43,7 @@ pub(super) struct Client<B: Broker> {
     pub(super) recorder: Recorder,
     /// Kept here so that renewals continue until the last receipt is gone.
     pub(super) renewal_task: OnceLock<Task<()>>,
+    late_releases: Arc<Semaphore>,
     deliveries: Mutex<Numbered<Arc<Delivery<B::Message>>>>,
 }
 
@@ -68,6 +73,7 @@ impl<B: Broker> Client<B> {
             settings,
             recorder: Recorder::default(),
             renewal_task: OnceLock::new(),
+            late_releases: Arc::new(Semaphore::new(MAX_LATE_RELEASES)),
             deliveries: Mutex::default(),
         }
     }
@@ -179,21 +185,41 @@ impl<B: Broker> Client<B> {
 
         let last_reply = match loss {
             Loss::Rejected => return,
-            // Without a lease, the broker would wait for a reply forever.
             _ if !is_expired => Reply::Release,
             // Work that blocks its thread for longer than the lease would be redelivered forever.
             _ if is_done => Reply::Done,
             // Any other reply would interfere with the consumer that has the message now.
             _ => return,
         };
-        let client = Arc::clone(self);
-        let delivery = Arc::clone(delivery);
-        let send = async move {
-            let _turn = delivery.turn.acquire().await;
-            // `reply` has recorded the error, and the message already counts as lost.
-            let _ = client.reply(&delivery.message, last_reply, REPLY_TIMEOUT).await;
-        };
+        let send = Arc::clone(self).reply_after_loss(Arc::clone(delivery), last_reply);
         self.spawn("broker reply", send).detach();
+    }
+
+    /// With a lease, one try is enough. Without one, the broker would keep waiting for a reply, so
+    /// this retries through the outage, unless the source is dropped.
+    async fn reply_after_loss(
+        mut self: Arc<Self>,
+        delivery: Arc<Delivery<B::Message>>,
+        reply: Reply<'static>,
+    ) {
+        let _turn = delivery.turn.acquire().await;
+        let permit = self.late_releases.try_acquire_arc();
+        let may_retry = self.settings.lease.is_none() && permit.is_some();
+        let deadline = self.rt.now().saturating_add(MAX_RELEASE_TIME);
+        let mut next_delay = OUTAGE_BACKOFF.first();
+
+        while let Err(error) = self.reply(&delivery.message, reply, REPLY_TIMEOUT).await {
+            if !may_retry || GiveUp::is_in(&*error) || self.rt.now() >= deadline {
+                return;
+            }
+
+            let backoff = self.rt.sleep(OUTAGE_BACKOFF.next_delay(&self.rt, &mut next_delay));
+            let client = Arc::downgrade(&self);
+            drop(self);
+            backoff.await;
+            let Some(client) = client.upgrade() else { return };
+            self = client;
+        }
     }
 
     /// Returns `false` if the delivery had ended already.
