@@ -42,6 +42,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("cache::TtlCacheBuilder::weigher", "nothing weighs 1"),
     ("pipeline::Link::capacity", "internal"),
     ("pipeline::Order::connect_calls", "internal"),
+    ("pipeline::Broker::fetch", "the pipeline passes the room that it has"),
     ("pipeline::Source::take_batch", "the pipeline passes the room that it has"),
     ("event::EventEmitter::emit_after", "no time is at once"),
     ("event::Priority::new", "an order"),

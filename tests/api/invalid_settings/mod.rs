@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may fail")]
 
 mod any_number;
+mod broker;
 mod cache;
 mod complete;
 mod endpoints;
@@ -30,6 +31,7 @@ use table::Table;
 fn table() -> Table {
     Sim::run(0, |rt| async move {
         let mut table = Table::default();
+        broker::refuse(&rt, &mut table);
         cache::refuse(&rt, &mut table);
         endpoints::refuse(&rt, &mut table);
         event::refuse(&rt, &mut table);

@@ -9,6 +9,7 @@ mod batch_limits;
 mod batch_retry;
 mod bottleneck;
 mod boxed;
+mod brokers;
 mod concurrent_batches;
 mod conservation;
 mod details;
