@@ -74,7 +74,7 @@ pub trait Broker: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
-/// What a [`Broker`] has to do with a message.
+/// The action that a [`Broker`] has to take for a message.
 ///
 /// The enum is exhaustive, since a broker can't safely ignore any reply.
 #[derive(Clone, Copy, Debug)]

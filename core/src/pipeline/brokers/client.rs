@@ -35,7 +35,7 @@ const MAX_REPLY_TIME: Duration = Duration::from_secs(30);
 const MAX_RELEASE_TIME: Duration = Duration::from_secs(30 * 60);
 const MAX_LATE_RELEASES: usize = 4096;
 
-/// What a source shares with its receipts and its background tasks.
+/// The state that a source shares with its receipts and its background tasks.
 pub(super) struct Client<B: Broker> {
     pub(super) rt: DynRuntime,
     pub(super) broker: B,
