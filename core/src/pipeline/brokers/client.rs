@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::future::Future;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_lock::Semaphore;
@@ -42,7 +42,7 @@ pub(super) struct Client<B: Broker> {
     pub(super) settings: Settings,
     pub(super) recorder: Recorder,
     /// Kept here so that renewals continue until the last receipt is gone.
-    pub(super) renewal_task: OnceLock<Task<()>>,
+    pub(super) renewal_task: Mutex<Option<Task<()>>>,
     late_releases: Arc<Semaphore>,
     deliveries: Mutex<Numbered<Arc<Delivery<B::Message>>>>,
 }
@@ -72,7 +72,7 @@ impl<B: Broker> Client<B> {
             broker,
             settings,
             recorder: Recorder::default(),
-            renewal_task: OnceLock::new(),
+            renewal_task: Mutex::new(None),
             late_releases: Arc::new(Semaphore::new(MAX_LATE_RELEASES)),
             deliveries: Mutex::default(),
         }

@@ -15,14 +15,24 @@ use super::broker::{Broker, Reply};
 use super::client::{Client, Loss, REPLY_TIMEOUT};
 use super::delivery::Delivery;
 use crate::retryable::GiveUp;
+use crate::sync::lock;
+
+/// Starts the task unless it is running. Each fetch checks this, because a source may be built
+/// outside a runtime, or outlive one. The caller must have the turn to fetch.
+pub(super) fn ensure_renewals<B: Broker>(client: &Arc<Client<B>>) {
+    let Some(lease) = client.settings.lease else { return };
+
+    let task = lock(&client.renewal_task).take();
+    let task = task.filter(|task| !task.is_finished()).unwrap_or_else(|| {
+        let renew = renew_leases(client.rt.clone(), Arc::downgrade(client), lease);
+        client.spawn("broker renewals", renew)
+    });
+    *lock(&client.renewal_task) = Some(task);
+}
 
 /// Checks all deliveries eight times per lease. A renewal is due after a quarter of the lease and
 /// times out after another third, so even one that hangs is retried before the expiry.
-pub(super) async fn renew_leases<B: Broker>(
-    rt: DynRuntime,
-    client: Weak<Client<B>>,
-    lease: Duration,
-) {
+async fn renew_leases<B: Broker>(rt: DynRuntime, client: Weak<Client<B>>, lease: Duration) {
     let limit = REPLY_TIMEOUT.min(lease / 3);
     let mut renewals = FuturesUnordered::new();
 

@@ -1,10 +1,11 @@
 //! Renewals and expired leases.
 
 use futures::FutureExt;
-use mtaio::RuntimeExt;
 use mtaio::pipeline::{Failure, Outcome, Source};
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_runtime::DynRuntime;
 use mtaio_sim::{Explore, Sim};
+use mtaio_tokio::CurrentTokio;
 
 use super::fake::{Call, Fake, Fault};
 use super::{LEASE, QUICK, secs, serve_all};
@@ -58,6 +59,26 @@ fn one_task_renews_all_leases() {
         }
     });
     assert!(explored.tasks() <= 2 * explored.runs(), "{explored:?}");
+}
+
+#[test]
+fn a_source_may_be_built_outside_a_runtime_and_outlive_one() {
+    let rt = DynRuntime::new(&CurrentTokio);
+    let source = Fake::new(&rt, 2, Some(ms(400))).builder().max_attempts(1_000).build(&rt).unwrap();
+
+    for _ in 0..2 {
+        let tokio = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        tokio.block_on(async {
+            let before = source.stats().renewals;
+            let deadline = rt.now() + secs(30);
+            // A stalled thread can miss a lease, so this takes as many as it needs.
+            while source.stats().renewals == before {
+                assert!(rt.now() < deadline, "no lease is renewed");
+                let _taken = source.take().await.unwrap();
+                rt.sleep(ms(250)).await;
+            }
+        });
+    }
 }
 
 async fn a_renewal_that_hangs_is_retried_in_time(rt: DynRuntime) {
