@@ -62,6 +62,11 @@ pub trait Broker: Send + Sync + 'static {
     /// message counts as lost, and is released unless its lease has expired. Without a lease, that
     /// release is retried in the background for 30 minutes, for up to 4,096 messages at a time.
     ///
+    /// Two exceptions keep failed messages from starving the others. A [`Reply::Dead`] that has
+    /// failed for 30 s is replaced by a [`Reply::Retry`]. And with a lease, at most 512 outcomes
+    /// other than [`Reply::Done`] are retried at a time; the rest count as lost, and return when
+    /// their leases expire.
+    ///
     /// # Cancel safety
     ///
     /// The future is dropped after 10 s, and a renewal after a third of the lease if that is

@@ -31,6 +31,10 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// there has to be a limit even without a lease.
 const MAX_REPLY_TIME: Duration = Duration::from_secs(30);
 
+/// How many leased messages may retry an outcome other than `Done`. Brokers redeliver old messages
+/// first, so they would starve all others if they could fill a run's 1,024 pending outcomes.
+const MAX_FAILING_REPLIES: usize = 512;
+
 /// How long, and for how many lost messages at a time, a release is retried.
 const MAX_RELEASE_TIME: Duration = Duration::from_secs(30 * 60);
 const MAX_LATE_RELEASES: usize = 4096;
@@ -43,6 +47,7 @@ pub(super) struct Client<B: Broker> {
     pub(super) recorder: Recorder,
     /// Kept here so that renewals continue until the last receipt is gone.
     pub(super) renewal_task: Mutex<Option<Task<()>>>,
+    failing_replies: Semaphore,
     late_releases: Arc<Semaphore>,
     deliveries: Mutex<Numbered<Arc<Delivery<B::Message>>>>,
 }
@@ -53,6 +58,7 @@ pub(super) enum Loss {
     Expired,
     Rejected,
     Unconfirmed,
+    Shed,
 }
 
 impl Loss {
@@ -61,6 +67,7 @@ impl Loss {
             Self::Expired => "its lease expired",
             Self::Rejected => "a reply failed permanently",
             Self::Unconfirmed => "its reply kept failing",
+            Self::Shed => "too many replies are failing",
         }
     }
 }
@@ -73,6 +80,7 @@ impl<B: Broker> Client<B> {
             settings,
             recorder: Recorder::default(),
             renewal_task: Mutex::new(None),
+            failing_replies: Semaphore::new(MAX_FAILING_REPLIES),
             late_releases: Arc::new(Semaphore::new(MAX_LATE_RELEASES)),
             deliveries: Mutex::default(),
         }
@@ -133,7 +141,8 @@ impl<B: Broker> Client<B> {
     pub(super) async fn conclude(
         self: &Arc<Self>,
         delivery: &Arc<Delivery<B::Message>>,
-        reply: Reply<'_>,
+        mut reply: Reply<'_>,
+        attempt: u32,
     ) {
         delivery.status.advance(Phase::Replying { is_done: matches!(reply, Reply::Done) });
         let _turn = delivery.turn.acquire().await;
@@ -141,7 +150,16 @@ impl<B: Broker> Client<B> {
             return;
         }
 
-        if let Err(loss) = self.reply_with_retries(delivery, reply).await {
+        let mut result = self.reply_with_retries(delivery, reply).await;
+        if matches!((reply, result), (Reply::Dead(_), Err(Loss::Unconfirmed)))
+            && !delivery.status.is_lost(&self.rt)
+        {
+            // After a release, it would immediately take a healthy message's place again.
+            reply = Reply::Retry(self.settings.delay(&self.rt, attempt));
+            result = self.try_outcome(delivery, reply).await;
+        }
+
+        if let Err(loss) = result {
             self.lose(delivery, loss);
         } else if self.end(delivery, Phase::Replied) {
             self.recorder.replied(reply);
@@ -155,12 +173,17 @@ impl<B: Broker> Client<B> {
     ) -> Result<(), Loss> {
         let deadline = self.rt.now().saturating_add(MAX_REPLY_TIME);
         let mut next_delay = OUTAGE_BACKOFF.first();
+        // While acknowledgements fail, fetching more would only make more duplicates.
+        let may_shed = self.settings.lease.is_some() && !matches!(reply, Reply::Done);
+        let mut permit = None;
 
         while !delivery.status.is_lost(&self.rt) {
-            match self.reply(&delivery.message, reply, REPLY_TIMEOUT).await {
-                Ok(()) => return Ok(()),
-                Err(error) if GiveUp::is_in(&*error) => return Err(Loss::Rejected),
-                Err(_) => {}
+            match self.try_outcome(delivery, reply).await {
+                Err(Loss::Unconfirmed) => {}
+                result => return result,
+            }
+            if may_shed && permit.is_none() {
+                permit = Some(self.failing_replies.try_acquire().ok_or(Loss::Shed)?);
             }
 
             let delay = OUTAGE_BACKOFF.next_delay(&self.rt, &mut next_delay);
@@ -171,6 +194,18 @@ impl<B: Broker> Client<B> {
             self.rt.sleep_until(now.saturating_add(delay).min(deadline)).await;
         }
         Err(Loss::Expired)
+    }
+
+    async fn try_outcome(
+        &self,
+        delivery: &Delivery<B::Message>,
+        reply: Reply<'_>,
+    ) -> Result<(), Loss> {
+        match self.reply(&delivery.message, reply, REPLY_TIMEOUT).await {
+            Ok(()) => Ok(()),
+            Err(error) if GiveUp::is_in(&*error) => Err(Loss::Rejected),
+            Err(_) => Err(Loss::Unconfirmed),
+        }
     }
 
     /// Ends a delivery as lost, unless it has ended already.
@@ -184,7 +219,7 @@ impl<B: Broker> Client<B> {
         delivery.status.announce_loss();
 
         let last_reply = match loss {
-            Loss::Rejected => return,
+            Loss::Rejected | Loss::Shed => return,
             _ if !is_expired => Reply::Release,
             // Work that blocks its thread for longer than the lease would be redelivered forever.
             _ if is_done => Reply::Done,

@@ -32,7 +32,8 @@ impl<B: Broker> Drop for BrokerReceipt<B> {
 
         let client = Arc::clone(&self.client);
         let delivery = Arc::clone(&self.delivery);
-        let send = async move { client.conclude(&delivery, reply).await };
+        let attempt = self.attempt;
+        let send = async move { client.conclude(&delivery, reply, attempt).await };
         self.client.spawn("broker reply", send).detach();
     }
 }

@@ -50,7 +50,7 @@ impl Settings {
         })
     }
 
-    fn delay(&self, rt: &DynRuntime, attempt: u32) -> Duration {
+    pub(super) fn delay(&self, rt: &DynRuntime, attempt: u32) -> Duration {
         // The backoff reaches its maximum within 100 attempts.
         let index = attempt.clamp(1, 100) as usize - 1;
         self.backoff.checked_delays(rt).nth(index).unwrap_or_default()

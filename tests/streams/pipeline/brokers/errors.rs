@@ -1,11 +1,11 @@
 //! Outages, permanent errors and empty polls.
 
-use mtaio::CancellationToken;
 use mtaio::pipeline::{RunEnd, ServeError};
+use mtaio::{CancellationToken, GiveUp};
 use mtaio_runtime::DynRuntime;
 
 use super::fake::{Call, Fake, Fault};
-use super::{LEASE, QUICK, secs, serve, serve_all, serve_until};
+use super::{LEASE, QUICK, Work, secs, serve, serve_all, serve_until};
 use crate::common::{in_virtual_time, ms};
 
 in_virtual_time! { seeds = 1;
@@ -15,6 +15,8 @@ in_virtual_time! { seeds = 1;
     a_permanent_reply_error_loses_only_its_message,
     empty_fetches_neither_spin_nor_end_the_run,
     replies_that_never_succeed_do_not_block_the_intake,
+    failing_dead_letters_do_not_delay_other_messages,
+    a_dead_letter_that_keeps_failing_returns_after_a_backoff,
 }
 
 async fn a_run_outlasts_an_outage(rt: DynRuntime) {
@@ -84,5 +86,41 @@ async fn replies_that_never_succeed_do_not_block_the_intake(rt: DynRuntime) {
 
         assert_eq!(fake.state().entries[0].deliveries[0].replies.last(), Some(&Call::Release));
         assert_eq!(source.stats().finished, 0);
+    }
+}
+
+const MALFORMED: Work = |message| match message.id {
+    0..1_100 => (ms(1), Err(GiveUp::new("malformed").into())),
+    _ => (ms(1), Ok(())),
+};
+
+async fn failing_dead_letters_do_not_delay_other_messages(rt: DynRuntime) {
+    for crashes in [0, 13] {
+        let fake = Fake::new(&rt, 1_101, Some(secs(20))).faults(|call, _, time| {
+            (call == Call::Dead && time < secs(10)).then_some(Fault::Error)
+        });
+        (0..1_100).for_each(|id| fake.crashed(id, crashes));
+        let source = fake.source();
+        let _ = serve_until(&fake, &source, MALFORMED, &|| fake.elapsed() > secs(5)).await;
+        assert_eq!((source.stats().fetched, source.stats().finished), (1_101, 1));
+
+        let _ = serve_all(&fake, &source, MALFORMED).await;
+        assert_eq!(source.stats().dead, 1_100);
+    }
+}
+
+async fn a_dead_letter_that_keeps_failing_returns_after_a_backoff(rt: DynRuntime) {
+    for lease in [None, Some(secs(300))] {
+        let fake = Fake::new(&rt, 1, lease).faults(|call, _, time| {
+            (call == Call::Dead && time < secs(70)).then_some(Fault::Error)
+        });
+        let _ = serve_all(&fake, &fake.source(), MALFORMED).await;
+
+        let mut outcomes = fake.outcomes(0);
+        outcomes.dedup();
+        assert_eq!(
+            outcomes,
+            [Call::Dead, Call::Retry(ms(50)), Call::Dead, Call::Retry(ms(100)), Call::Dead]
+        );
     }
 }
