@@ -59,6 +59,7 @@ pub(super) enum Loss {
     Rejected,
     Unconfirmed,
     Shed,
+    RuntimeGone,
 }
 
 impl Loss {
@@ -68,6 +69,7 @@ impl Loss {
             Self::Rejected => "a reply failed permanently",
             Self::Unconfirmed => "its reply kept failing",
             Self::Shed => "too many replies are failing",
+            Self::RuntimeGone => "there was no runtime to send its reply",
         }
     }
 }
@@ -219,7 +221,7 @@ impl<B: Broker> Client<B> {
         delivery.status.announce_loss();
 
         let last_reply = match loss {
-            Loss::Rejected | Loss::Shed => return,
+            Loss::Rejected | Loss::Shed | Loss::RuntimeGone => return,
             _ if !is_expired => Reply::Release,
             // Work that blocks its thread for longer than the lease would be redelivered forever.
             _ if is_done => Reply::Done,

@@ -32,9 +32,27 @@ impl<B: Broker> Drop for BrokerReceipt<B> {
 
         let client = Arc::clone(&self.client);
         let delivery = Arc::clone(&self.delivery);
-        let attempt = self.attempt;
-        let send = async move { client.conclude(&delivery, reply, attempt).await };
+        let send = Orphan { client, delivery }.conclude(reply, self.attempt);
         self.client.spawn("broker reply", send).detach();
+    }
+}
+
+/// A delivery whose receipt was dropped. If its task is dropped too, it has to end as lost, or its
+/// lease would be renewed forever.
+struct Orphan<B: Broker> {
+    client: Arc<Client<B>>,
+    delivery: Arc<Delivery<B::Message>>,
+}
+
+impl<B: Broker> Orphan<B> {
+    async fn conclude(self, reply: Reply<'static>, attempt: u32) {
+        self.client.conclude(&self.delivery, reply, attempt).await;
+    }
+}
+
+impl<B: Broker> Drop for Orphan<B> {
+    fn drop(&mut self) {
+        self.client.lose(&self.delivery, Loss::RuntimeGone);
     }
 }
 

@@ -78,6 +78,9 @@ fn a_source_may_be_built_outside_a_runtime_and_outlive_one() {
                 rt.sleep(ms(250)).await;
             }
         });
+
+        drop(tokio);
+        assert_eq!(source.stats().in_flight, 0, "the last release had no time to run");
     }
 }
 
