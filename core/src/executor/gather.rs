@@ -80,7 +80,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> Gather<I, L> {
 impl<I, L, T, E> IntoFuture for Gather<I, L>
 where
     // For plain values, use `gather.values().await`. For every result, use `gather.settle().await`.
-    I: Iterator<Item: Future<Output = Result<T, E>>>,
+    for<'any> I: Iterator<Item: Future<Output = Result<T, E>>>,
     L: Launch<I::Item>,
 {
     type Output = Result<Vec<T>, GatherError<E>>;
@@ -100,7 +100,11 @@ where
 #[must_use = "nothing runs before it is awaited"]
 pub struct Values<I, L>(Gather<I, L>);
 
-impl<I: Iterator<Item: Future>, L: Launch<I::Item>> IntoFuture for Values<I, L> {
+impl<I, L> IntoFuture for Values<I, L>
+where
+    for<'any> I: Iterator<Item: Future>,
+    L: Launch<I::Item>,
+{
     type Output = Result<Vec<OutputOf<I>>, GatherError<Infallible>>;
     type IntoFuture =
         Gathering<I, L, Collect<OutputOf<I>, OutputOf<I>, GatherError<Infallible>, Self::Output>>;
@@ -117,7 +121,11 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> IntoFuture for Values<I, L> 
 #[must_use = "nothing runs before it is awaited"]
 pub struct Settle<I, L>(Gather<I, L>);
 
-impl<I: Iterator<Item: Future>, L: Launch<I::Item>> IntoFuture for Settle<I, L> {
+impl<I, L> IntoFuture for Settle<I, L>
+where
+    for<'any> I: Iterator<Item: Future>,
+    L: Launch<I::Item>,
+{
     type Output = Vec<Result<OutputOf<I>, RunError>>;
     type IntoFuture = Gathering<
         I,
@@ -194,7 +202,7 @@ const MAX_STARTS: usize = 1024;
 
 impl<I, L, T, V, E, O> Future for Gathering<I, L, Collect<T, V, E, O>>
 where
-    I: Iterator<Item: Future<Output = T>>,
+    for<'any> I: Iterator<Item: Future<Output = T>>,
     L: Launch<I::Item>,
 {
     type Output = O;
