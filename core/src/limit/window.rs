@@ -107,6 +107,9 @@ impl WindowLimiter {
     /// goes back by less than half a window, or by less than a second, the limiter waits for it to catch up, so a small
     /// correction never starts a window twice.
     ///
+    /// Pausing tokio's clock doesn't affect the wall clock, so a window still lasts its real length.
+    /// To test the start of the next one, use the simulator.
+    ///
     /// A [`Window::Sliding`] has no fixed start, so it ignores the wall clock and `offset`.
     ///
     /// # Errors
