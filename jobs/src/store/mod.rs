@@ -212,6 +212,23 @@ pub trait JobStore: Send + Sync + 'static {
         unsupported(Feature::Control)
     }
 
+    /// Like [`find`](Self::find), but returns only once the states that it has read are as durable as
+    /// a confirmed write. [`JobQueue::wait`](crate::JobQueue::wait) reads a job's final state with it.
+    ///
+    /// The default calls `find`. Override it if a write can be visible before it is durable, as on
+    /// PostgreSQL. Read and confirm in one request: after a failover, a separate confirmation could
+    /// succeed on a server that never had those states.
+    ///
+    /// **A wrapper must forward this method**, or `wait` can report a state that a failover undoes.
+    fn find_durable<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+        self.find(queue, ids, detail)
+    }
+
     /// Lists up to `limit` jobs (1 to 1,000), from the start or `after` the [end of the previous page](RecordPage::next). It
     /// belongs to [`Feature::Control`].
     ///
@@ -349,6 +366,15 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
         detail: Detail,
     ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
         (**self).find(queue, ids, detail)
+    }
+
+    fn find_durable<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+        (**self).find_durable(queue, ids, detail)
     }
 
     fn list<'a>(

@@ -29,6 +29,11 @@ pub(crate) trait Hook: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns how long a durable read waits for a standby.
+    fn replication_delay(&self) -> Option<Duration> {
+        None
+    }
+
     /// Wraps every call except `wait`. The call reaches the store only if `next` is polled.
     fn around<'a, T: Send + 'a>(
         &'a self,
@@ -214,6 +219,23 @@ impl<H: Hook> JobStore for Proxy<H> {
     ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
         self.call_if(Feature::Control, Call::Find, queue, move || {
             self.store.find(queue, ids, detail)
+        })
+    }
+
+    fn find_durable<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+        self.call_if(Feature::Control, Call::Find, queue, move || {
+            Box::pin(async move {
+                let records = self.store.find_durable(queue, ids, detail).await;
+                if let Some(delay) = self.hook.replication_delay() {
+                    queue.rt().sleep(delay).await;
+                }
+                records
+            })
         })
     }
 

@@ -64,6 +64,7 @@ impl<S: JobStore> JobStore for Counted<S> {
         remove(ids: Vec<String>) -> usize;
         counts() -> Counts;
         find(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;
+        find_durable(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;
         list(filter: Filter, after: Option<String>, limit: usize) -> RecordPage;
         control(command: Command) -> usize;
         groups(query: GroupQuery) -> Vec<GroupStatus>;

@@ -26,6 +26,7 @@ mod simulated;
 mod sql;
 mod stress;
 mod version_4;
+mod waiting;
 mod wakeups;
 
 use std::time::Duration;
