@@ -1,5 +1,7 @@
 //! Exports for `run.mjs` and `worker.mjs`: the conformance suite on [`Web`], and checks that need JavaScript.
 
+pub mod shared;
+
 use std::convert::Infallible;
 use std::error::Error;
 use std::sync::LazyLock;

@@ -4,6 +4,13 @@ import module from "./tests_bg.wasm";
 
 tests.initSync({ module });
 
+// Lets requests overlap however slowly they arrive. It polls, so that no request wakes another.
+let requests = 0;
+globalThis.untilRequests = async (count) => {
+  do await new Promise((resolve) => setTimeout(resolve, 5));
+  while (requests < count);
+};
+
 const scenarios = {
   // As on Cloudflare, the clock then only advances to the time for which a timer was set. A local workerd lets it run.
   freeze() {
@@ -28,6 +35,11 @@ const scenarios = {
   },
   sleep: (count, millis) => tests.sleep_in_tasks(count, millis),
   yield: () => tests.yield_until_a_sleep_ends(),
+  load: async (key, value, count) => (await tests.shared_load(key, value, count)) ?? null,
+  loadThenSleep: tests.shared_load_then_sleep,
+  retry: tests.shared_retry,
+  slot: tests.shared_slot,
+  quota: tests.shared_quota,
   // Starts each sleep from another timer callback, so that they can't share a timer from the start.
   async scattered(count, millis) {
     const sleeps = [];
@@ -45,6 +57,7 @@ const scenarios = {
 
 export default {
   async fetch(request) {
+    requests++;
     const [name, ...numbers] = new URL(request.url).pathname.slice(1).split("/");
     return Response.json(await scenarios[name](...numbers.map(Number)));
   },

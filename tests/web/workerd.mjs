@@ -69,3 +69,32 @@ scenario("a request that ends takes no other request's timer with it", async (ca
   const calls = [300, 10, 200, 20, 100].flatMap((millis) => [call(`sleep/50/${millis}`), call("abandon/5")]);
   assert.deepEqual(await Promise.all(calls), Array(5).fill([50, true]).flat());
 });
+
+// Sends five requests concurrently. `path` gets their numbers, from 1.
+const overlap = (call, path) => Promise.all([1, 2, 3, 4, 5].map((number) => call(path(number))));
+
+scenario("requests share a load, and its failure", async (call) => {
+  assert.deepEqual(await overlap(call, () => "load/1/0/5"), Array(5).fill(null));
+
+  const values = await overlap(call, (number) => `load/1/${number}/10`);
+  assert.ok(values[0] > 0);
+  assert.deepEqual(values, Array(5).fill(values[0]));
+  assert.equal(await call("load/1/9/0"), values[0]);
+  assert.equal(await call("load/2/9/0"), 9);
+});
+
+scenario("a request that awaits a load through a promise outlives the loading request", async (call) => {
+  assert.deepEqual(await overlap(call, (number) => `loadThenSleep/1/7/5/${number * 100}`), Array(5).fill(7));
+});
+
+scenario("requests share a policy with retries and a timeout", async (call) => {
+  assert.deepEqual(await overlap(call, () => "retry"), Array(5).fill(3));
+  assert.equal(await call("retry"), 3);
+});
+
+scenario("requests share limiters that never queue", async (call) => {
+  const admitted = async (path) => (await overlap(call, () => path)).filter(Boolean).length;
+  assert.equal(await admitted("slot/5"), 2);
+  assert.equal(await admitted("slot/10"), 2);
+  assert.equal(await admitted("quota"), 3);
+});
