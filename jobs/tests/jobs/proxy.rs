@@ -29,9 +29,9 @@ pub(crate) trait Hook: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns how long a durable read waits for a standby.
-    fn replication_delay(&self) -> Option<Duration> {
-        None
+    /// Returns how long a durable read waits for a standby, or an error if that is unreachable.
+    fn replication_delay(&self) -> Result<Option<Duration>, StoreError> {
+        Ok(None)
     }
 
     /// Wraps every call except `wait`. The call reaches the store only if `next` is polled.
@@ -231,7 +231,7 @@ impl<H: Hook> JobStore for Proxy<H> {
         self.call_if(Feature::Control, Call::Find, queue, move || {
             Box::pin(async move {
                 let records = self.store.find_durable(queue, ids, detail).await;
-                if let Some(delay) = self.hook.replication_delay() {
+                if let Some(delay) = self.hook.replication_delay()? {
                     queue.rt().sleep(delay).await;
                 }
                 records

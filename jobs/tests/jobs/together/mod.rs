@@ -66,6 +66,7 @@ macro_rules! run_together {
             sharing::reads_and_commands_do_not_evict_results
             sharing::waiters_share_their_polls
             sharing::a_slow_standby_does_not_slow_down_the_polls
+            sharing::a_missing_standby_fails_only_the_waiters_of_ended_jobs
             sharing::a_local_outcome_wakes_its_waiter
             sharing::a_bulk_removal_wakes_its_waiters
             sharing::every_waiter_gets_the_store_error
