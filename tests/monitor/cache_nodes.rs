@@ -97,3 +97,26 @@ fn probes_end_after_a_minute_or_with_their_cache() {
         });
     }
 }
+
+#[test]
+fn a_node_is_not_probed_until_its_health_is_read() {
+    Sim::run(0, async |rt| {
+        let memory = MemoryNode::new(&rt, 1 << 20).unwrap();
+        let node = FaultNode::new(&rt, memory, NodeFaults::new()).unwrap();
+        let cache = DistributedCache::<u32, u32>::builder().node("0", node.clone());
+        let cache = cache.build(&rt).unwrap();
+        node.set_link(Link::Down);
+        for key in 0..10 {
+            cache.get(&key).await.unwrap_err();
+        }
+
+        let before = node.stats().calls;
+        rt.sleep(SECOND * 10).await;
+        assert_eq!(node.stats().calls, before);
+
+        node.set_link(Link::Up);
+        assert_eq!(cache.node_stats()[0].breaker.opened, 1);
+        rt.sleep(SECOND * 10).await;
+        assert_eq!(node.stats().calls, before + 1);
+    });
+}
