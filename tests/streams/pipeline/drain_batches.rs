@@ -22,6 +22,8 @@ in_virtual_time!(
     the_items_ahead_of_a_failure_are_committed,
     a_batch_without_a_time_limit_never_leaves_early,
     a_stage_with_a_backlog_makes_no_extra_calls,
+    a_drain_that_makes_progress_needs_no_extra_call,
+    a_batch_leaves_even_if_items_arrive_until_the_drain_expires,
 );
 
 fn live(rows: u64) -> impl Stream<Item = u64> {
@@ -173,4 +175,39 @@ async fn a_stage_with_a_backlog_makes_no_extra_calls<R: Runtime>(rt: R) {
         let report = import.run(&rt, live(1)).within(ms(1)).drain_within(ms(115)).await;
         assert_eq!((report.delivered, calls.all().len()), (1, 11));
     }
+}
+
+/// Drains for 300 ms while a row arrives every 20 ms. Returns the sizes of the batches that each
+/// kind of stage has written.
+async fn drain_a_trickle<R: Runtime>(rt: &R, rows: u64, sink_millis: u64) -> Vec<Vec<usize>> {
+    let import = |batch| {
+        let clock = rt.clone();
+        let look_up = async move |row: u64| {
+            clock.sleep(ms(20 * (row + 1))).await;
+            Ok::<_, String>(row)
+        };
+        pipeline::<String>()
+            .map_async(Parallel::unordered(32), look_up)
+            .batch(batch, sink(rt, sink_millis, &Calls::default()))
+    };
+
+    let mut sizes = Vec::new();
+    for import in [
+        import(BATCH).build().map(Pipeline::boxed),
+        import(BATCH.concurrency(1)).build().map(Pipeline::boxed),
+        import(BATCH).max_weight(99, |_| 1).build().map(Pipeline::boxed),
+    ] {
+        let import = import.expect("valid settings");
+        let run = import.run(rt, live(rows)).within(ms(1)).drain_within(ms(300));
+        sizes.push(run.collect().await.0.iter().map(Vec::len).collect());
+    }
+    sizes
+}
+
+async fn a_drain_that_makes_progress_needs_no_extra_call<R: Runtime>(rt: R) {
+    assert_eq!(drain_a_trickle(&rt, 9, 100).await, [[9]; 3]);
+}
+
+async fn a_batch_leaves_even_if_items_arrive_until_the_drain_expires<R: Runtime>(rt: R) {
+    assert_eq!(drain_a_trickle(&rt, 30, 25).await, [[13]; 3]);
 }

@@ -9,7 +9,7 @@ use std::task::Poll;
 use mtaio_runtime::{DynRuntime, RandomKeys, Runtime};
 
 use super::batch::{Batch, CLOCK_INTERVAL, Gather};
-use super::due::Due;
+use super::due::{Due, LastArrival};
 use super::limits::{Partition, Weigh};
 use crate::contain::contain;
 use crate::pipeline::error::PipelineError;
@@ -29,6 +29,7 @@ pub(super) struct OpenBatches<'a, T, K> {
     numbers: HashMap<K, u64, RandomKeys>,
     /// An item that pushed a batch out, and that opens the next one.
     carried: Option<Arrival<'a, T, K>>,
+    last_arrival: LastArrival,
 }
 
 struct Open<'a, T, K> {
@@ -50,7 +51,15 @@ pub(super) struct Arrival<'a, T, K> {
 impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
     pub(super) fn new(limits: Batch, max_weight: usize, max_keys: usize) -> Self {
         let batches = Numbered::new();
-        Self { limits, max_weight, max_keys, batches, numbers: HashMap::default(), carried: None }
+        Self {
+            limits,
+            max_weight,
+            max_keys,
+            batches,
+            numbers: HashMap::default(),
+            carried: None,
+            last_arrival: LastArrival::NONE,
+        }
     }
 
     /// Takes items until a batch is complete. Returns `None` after the last batch.
@@ -73,14 +82,16 @@ impl<'a, T, K: Hash + Eq + Clone> OpenBatches<'a, T, K> {
 
             for _ in 0..CLOCK_INTERVAL {
                 let due = self.next_due();
+                let last_arrival = self.last_arrival;
                 let next = poll_fn(|cx| match (source.as_mut().poll_next(cx), due) {
-                    (Poll::Pending, Some(due)) => timer
-                        .as_mut()
-                        .poll_until(cx, rt, due.when_idle(context.drain()))
-                        .map(|()| None),
+                    (Poll::Pending, Some(due)) => {
+                        let at = due.when_idle(context.drain(), last_arrival);
+                        timer.as_mut().poll_until(cx, rt, at).map(|()| None)
+                    }
                     (next, _) => next,
                 });
                 let Some(item) = next.await else { return self.close_oldest() };
+                self.last_arrival.record(context);
 
                 let arrival = Arrival::new(item, gather, context);
                 if let Some(complete) = arrival.and_then(|item| self.add(item, rt)) {
