@@ -1,0 +1,109 @@
+//! A `nats-server` on a free port of 127.0.0.1.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+use async_nats::ConnectOptions;
+use async_nats::jetstream::stream::LastRawMessageErrorKind::NoMessageFound;
+use async_nats::jetstream::{self, Context};
+
+use crate::harness::process::{Folder, Process, free_ports};
+use crate::harness::scenarios::{Queue, Restart};
+
+pub(crate) struct Server {
+    process: Option<Process>,
+    folder: Folder,
+    port: u16,
+}
+
+impl Server {
+    pub(crate) fn new() -> Self {
+        let [port] = free_ports();
+        let mut server = Self { process: None, folder: Folder::new(), port };
+        server.start();
+        server
+    }
+
+    pub(crate) fn stream(&self, lease_secs: u32) -> Stream {
+        Stream { url: format!("nats://127.0.0.1:{}", self.port), lease_secs }
+    }
+}
+
+impl Restart for Server {
+    fn stop(&mut self, signal: &str) {
+        self.process.take().unwrap().stop(signal);
+    }
+
+    fn start(&mut self) {
+        let mut command = Command::new("nats-server");
+        command.args(["--jetstream", "--addr", "127.0.0.1", "--port", &self.port.to_string()]);
+        command.arg("--store_dir").arg(self.folder.join("data"));
+        self.process.insert(Process::spawn(&mut command)).wait_for_output("Server is ready");
+    }
+}
+
+pub(crate) struct Stream {
+    url: String,
+    lease_secs: u32,
+}
+
+impl Stream {
+    fn with_client<T>(&self, call: impl AsyncFnOnce(Context) -> Result<T>) -> T {
+        let timeout = Duration::from_secs(120);
+        let options =
+            ConnectOptions::new().connection_timeout(timeout).request_timeout(Some(timeout));
+        let result = mtaio_tokio::block_on(async |_| {
+            let mut jetstream = jetstream::new(options.connect(&self.url).await?);
+            jetstream.set_timeout(timeout);
+            call(jetstream).await
+        });
+        result.unwrap().unwrap()
+    }
+}
+
+impl Queue for Stream {
+    fn consumer(&self) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_nats-consumer"));
+        command.arg(&self.url).env("LEASE_SECS", self.lease_secs.to_string());
+        command
+    }
+
+    fn publish(&self, bodies: Vec<String>) {
+        self.with_client(async |jetstream| {
+            let mut acks = Vec::new();
+            for body in bodies {
+                acks.push(jetstream.publish("orders.new", body.into()).await?);
+            }
+            for ack in acks {
+                ack.await?;
+            }
+            Ok(())
+        });
+    }
+
+    fn backlog(&self) -> u64 {
+        self.with_client(async |jetstream| {
+            let info = jetstream.get_stream("orders").await?.consumer_info("pricing").await?;
+            Ok(info.num_pending + info.num_ack_pending as u64)
+        })
+    }
+
+    fn take_dead_letters(&self) -> Vec<(String, String)> {
+        self.with_client(async |jetstream| {
+            let stream = jetstream.get_stream("orders").await?;
+            let mut letters = Vec::new();
+            loop {
+                let letter = match stream.get_last_raw_message_by_subject("orders.dead").await {
+                    Err(error) if error.kind() == NoMessageFound => return Ok(letters),
+                    letter => letter?,
+                };
+                stream.delete_message(letter.sequence).await?;
+
+                let error =
+                    letter.headers.get("error").map(ToString::to_string).unwrap_or_default();
+                letters.push((String::from_utf8(letter.payload.into())?, error));
+            }
+        })
+    }
+}
