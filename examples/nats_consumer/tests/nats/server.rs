@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use async_nats::ConnectOptions;
-use async_nats::jetstream::stream::LastRawMessageErrorKind::NoMessageFound;
+use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{self, Context};
+use futures_util::TryStreamExt;
 
 use crate::harness::process::{Folder, Process, free_ports};
 use crate::harness::scenarios::{Queue, Restart};
@@ -92,18 +93,22 @@ impl Queue for Stream {
     fn take_dead_letters(&self) -> Vec<(String, String)> {
         self.with_client(async |jetstream| {
             let stream = jetstream.get_stream("orders").await?;
-            let mut letters = Vec::new();
-            loop {
-                let letter = match stream.get_last_raw_message_by_subject("orders.dead").await {
-                    Err(error) if error.kind() == NoMessageFound => return Ok(letters),
-                    letter => letter?,
-                };
-                stream.delete_message(letter.sequence).await?;
+            let config = pull::Config {
+                durable_name: Some("dead".into()),
+                filter_subject: "orders.dead".into(),
+                ..Default::default()
+            };
+            let consumer = stream.get_or_create_consumer("dead", config).await?;
+            let mut batch = consumer.fetch().messages().await?;
 
-                let error =
-                    letter.headers.get("error").map(ToString::to_string).unwrap_or_default();
-                letters.push((String::from_utf8(letter.payload.into())?, error));
+            let mut letters = Vec::new();
+            while let Some(letter) = batch.try_next().await.unwrap() {
+                letter.double_ack().await.unwrap();
+                let error = letter.headers.as_ref().and_then(|headers| headers.get("error"));
+                let error = error.map(ToString::to_string).unwrap_or_default();
+                letters.push((String::from_utf8(letter.payload.to_vec())?, error));
             }
+            Ok(letters)
         })
     }
 }
