@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{array, env, thread};
 
-/// Only a failing test waits this long.
-const TIMEOUT: Duration = Duration::from_secs(240);
+/// RabbitMQ can take minutes to start on an overloaded machine.
+const TIMEOUT: Duration = Duration::from_secs(480);
 
 /// A child process, which is killed on drop. A failing test prints the end of its output.
 pub(crate) struct Process {
