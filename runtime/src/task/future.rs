@@ -47,7 +47,7 @@ impl<F: Future> Future for TaskFuture<F> {
         let this = self.as_mut().project();
         let Some(shared) = this.shared else { return Poll::Ready(()) };
         if !shared.is_aborted() {
-            let polled = shared.inherited.enter(|| poll_to_result(this.future, cx));
+            let polled = shared.inherited.enter_task(|| poll_to_result(this.future, cx));
             if let Some(result) = polled {
                 // The user's future has been dropped by now, so code that observes the end of the task can rely on
                 // everything it owned being gone.
