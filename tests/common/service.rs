@@ -66,10 +66,12 @@ impl Service {
     pub(crate) fn new(rt: &Sim, profile: Profile) -> Self {
         let rate = Rate::hertz(f64::from(profile.workers) / profile.mean.as_secs_f64());
         let quota = RateLimiter::with_runtime(rt, rate.expect("valid rate"), profile.workers);
+        let workers = ConcurrencyLimiter::with_runtime(rt, profile.workers);
         Self {
             rt: rt.clone(),
             profile: Arc::new(Mutex::new(profile)),
-            workers: ConcurrencyLimiter::with_runtime(rt, profile.workers).expect("valid capacity"),
+            // The service must not protect itself, or it would hide a collapse.
+            workers: workers.expect("valid capacity").admit_late_calls(),
             quota: quota.expect("valid burst"),
         }
     }

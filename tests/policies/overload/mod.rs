@@ -4,5 +4,11 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod caches;
+mod differential;
+mod endpoints;
+mod outliving;
+mod pauses;
 mod scenarios;
+mod scores;
 mod seeded;

@@ -11,7 +11,8 @@ use mtaio::policy::{BoxPolicy, CircuitBreaker, Hedge, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::{ms, scaled};
+use super::scores::measure;
+use crate::common::ms;
 use crate::guide_rush::{GUIDE_RUSH, Patience, guide_rush};
 use crate::service::Shape::{Misses, Tail};
 use crate::service::{Profile, Service, Unavailable};
@@ -31,29 +32,6 @@ const RUSH: Traffic = Traffic {
     during: 30..150,
     seconds: 270,
 };
-
-/// The scores of one measurement, for all seeds, in ascending order.
-struct Scores(Vec<f64>);
-
-impl Scores {
-    fn median(&self) -> f64 {
-        self.0[self.0.len() / 2]
-    }
-}
-
-fn measure<const N: usize>(
-    names: [&str; N],
-    scenario: impl AsyncFn(Sim) -> [f64; N],
-) -> [Scores; N] {
-    let runs: Vec<_> = (0..scaled(11)).map(|seed| Sim::run(seed, |rt| scenario(rt))).collect();
-    std::array::from_fn(|index| {
-        let mut scores = Scores(runs.iter().map(|run| run[index]).collect());
-        scores.0.sort_by(f64::total_cmp);
-        let (min, max) = (scores.0[0], scores.0[runs.len() - 1]);
-        println!("{}: median {:.3}, from {min:.3} to {max:.3}", names[index], scores.median());
-        scores
-    })
-}
 
 async fn send(rt: &Sim, traffic: &Traffic, policy: Calls) -> Timeline {
     let policy = Arc::new(policy);
@@ -95,7 +73,7 @@ fn a_fixed_limit_keeps_the_goodput_in_a_rush() {
 
 #[test]
 fn an_adaptive_limit_keeps_most_of_the_goodput_in_a_rush() {
-    assert_survives_a_rush("adaptive", 0.75, |rt| limited(rt, &adaptive(rt)));
+    assert_survives_a_rush("adaptive", 0.85, |rt| limited(rt, &adaptive(rt)));
 }
 
 #[test]
@@ -190,6 +168,31 @@ fn an_adaptive_limit_falls_if_the_deadline_cuts_off_every_call() {
         [send(&rt, &traffic, policy.build().unwrap().boxed()).await.goodput(50..140)]
     });
     assert!(goodput.median() >= 38.0);
+}
+
+#[test]
+fn routes_that_hang_do_not_throttle_the_healthy_ones() {
+    let service = Profile::new(UNLIMITED, 100, Tail(2.0));
+    let traffic = Traffic { service, rate: 1.5, during: 0..0, seconds: 150, ..RUSH };
+    let [lost] = measure(["partial outage: healthy calls lost"], async |rt| {
+        let limiter = adaptive(&rt).max_waiting(0);
+        let policy = Policy::builder(&rt).deadline(ms(1_000)).concurrency_limit(&limiter);
+        let policy = Arc::<Calls>::new(policy.build().unwrap().boxed());
+        let hanging = Traffic {
+            rate: 9.0 * traffic.rate,
+            disturbance: Hang,
+            during: 30..150,
+            ..traffic.clone()
+        };
+
+        let call = |remote: Remote| {
+            let policy = Arc::clone(&policy);
+            async move { policy.run(async move |_| remote.call().await).await.is_ok() }
+        };
+        let (healthy, _) = futures::join!(traffic.run(&rt, call), hanging.run(&rt, call));
+        [1.0 - healthy.success_rate(30..150)]
+    });
+    assert!(lost.median() <= 0.1);
 }
 
 #[test]

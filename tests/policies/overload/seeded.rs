@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use futures::{TryStreamExt, stream};
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt, stream};
 use mtaio::limit::{
     Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, Outcome, Rate, RateLimiter,
     ResourceLimiter,
@@ -10,11 +11,16 @@ use mtaio::limit::{
 use mtaio::policy::{
     Always, BreakerSettings, Endpoints, HedgeSettings, Limit, Policy, PolicySettings, RetrySettings,
 };
+use mtaio::time::Deadline;
+use mtaio::{Runtime, TtlCache};
 use mtaio_sim::Sim;
 
 use crate::common::{is_soak, scaled};
 use crate::service::Unavailable;
 use crate::traffic::{Remote, Timeline, Traffic, pick};
+
+/// Cases from which it is hard to recover.
+const HARD_SEEDS: [u64; 5] = [1_035, 220, 442, 528, 577];
 
 #[derive(Debug)]
 struct Case {
@@ -22,6 +28,8 @@ struct Case {
     settings: PolicySettings,
     limit: LimitKind,
     call: CallKind,
+    /// Whether each call is the load of a new key, whose caller has the deadline.
+    is_cached: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -37,7 +45,7 @@ enum LimitKind {
 enum CallKind {
     Plain,
     Stream,
-    /// Two endpoints that lead to the same service.
+    /// Two endpoints that lead to the same service, each with a limit of half its workers.
     Endpoints,
 }
 
@@ -45,9 +53,9 @@ enum CallKind {
 fn any_policy_recovers_from_any_passing_disturbance() {
     let mut failures = Vec::new();
     let seeds = if is_soak() { 1_000 } else { scaled(100) };
-    for seed in 0..seeds {
+    for seed in (0..seeds).chain(HARD_SEEDS.into_iter().take(scaled(5) as usize)) {
         let verdict = Sim::run(seed, async |rt| {
-            let case = Case::draw(&rt);
+            let case = Case::draw(&rt, seed % 5 == 4);
             let timeline = case.run(&rt).await;
             case.traffic
                 .check(&timeline)
@@ -59,7 +67,7 @@ fn any_policy_recovers_from_any_passing_disturbance() {
 }
 
 impl Case {
-    fn draw(rt: &Sim) -> Self {
+    fn draw(rt: &Sim, is_cached: bool) -> Self {
         let mut traffic = Traffic::draw(rt);
         let mean = traffic.service.mean;
         let hedge = HedgeSettings { after: 3 * mean, at_most: 2 };
@@ -84,7 +92,7 @@ impl Case {
         if limit == LimitKind::Adaptive {
             traffic.allow_for_regrowth();
         }
-        Self { traffic, settings, limit, call }
+        Self { traffic, settings, limit, call, is_cached }
     }
 
     async fn run(&self, rt: &Sim) -> Timeline {
@@ -114,10 +122,17 @@ impl Case {
 
     async fn send<P: Limiter + Clone>(&self, rt: &Sim, limit: &P, rate: &RateLimiter) -> Timeline {
         let limit = Limit::new(limit).learning(|_: &Unavailable| Outcome::Overload);
+        let mut settings = self.settings.clone();
+        let callers_deadline = settings.deadline.take_if(|_| self.is_cached);
         let policy = Policy::builder(rt)
-            .settings_with(&self.settings, Always, |attempt| attempt.limit(limit).rate_limit(rate));
+            .settings_with(&settings, Always, |attempt| attempt.limit(limit).rate_limit(rate));
         let policy = Arc::new(policy.unwrap().build().unwrap());
-        let endpoints = Endpoints::least_busy([(), ()]).build(rt).unwrap();
+        let permits = self.traffic.service.workers / 2;
+        let endpoints = Endpoints::least_busy([(), ()]).configure(move |(), endpoint| {
+            let limit = ConcurrencyLimiter::new(endpoint.runtime(), permits)?;
+            Ok(endpoint.concurrency_limit(&limit))
+        });
+        let endpoints = endpoints.build(rt).unwrap();
 
         let call = |remote: Remote| {
             let (policy, endpoints, kind) = (Arc::clone(&policy), endpoints.clone(), self.call);
@@ -139,6 +154,18 @@ impl Case {
                 }
             }
         };
-        self.traffic.run(rt, call).await
+        let Some(time) = callers_deadline else { return self.traffic.run(rt, call).await };
+
+        let cache = Arc::new(TtlCache::<u64, bool>::new(rt, 16).unwrap());
+        let cached_call = |remote| {
+            let (rt, cache) = (rt.clone(), Arc::clone(&cache));
+            let call: BoxFuture<'_, bool> = Box::pin(call(remote));
+            async move {
+                let key = rt.entropy();
+                let load = cache.get_or_load(&key, || call.map(Ok::<_, Unavailable>));
+                matches!(Deadline::after(&rt, time).run(&rt, load).await, Ok(Ok(true)))
+            }
+        };
+        self.traffic.run(rt, cached_call).await
     }
 }

@@ -1,0 +1,83 @@
+//! Calls that hold their permit past their deadline.
+
+use futures::channel::oneshot;
+use mtaio::limit::{ConcurrencyLimiter, LimiterExt};
+use mtaio::time::Deadline;
+use mtaio::{Ambient, Runtime, RuntimeExt};
+use mtaio_sim::Sim;
+
+use super::scores::measure_seeds;
+use crate::common::ms;
+use crate::service::{Profile, Shape, callers};
+use crate::traffic::{Disturbance, Traffic, random};
+
+/// Only the arrivals matter, since these calls do their own work.
+const fn arrivals(rate: f64, seconds: usize) -> Traffic {
+    let service = Profile::new(1, 1, Shape::Tail(1.0));
+    Traffic {
+        service,
+        finishes_abandoned: false,
+        rate,
+        disturbance: Disturbance::Hang,
+        during: 0..0,
+        seconds,
+    }
+}
+
+/// Six loops keep the queue filled, and requests spawn tasks that nobody waits for.
+async fn lost_tasks(rt: &Sim, limiter: ConcurrencyLimiter) -> f64 {
+    let (clock, shared) = (rt.clone(), limiter.clone());
+    let _loops = callers(rt, 6, move || async move {
+        let _permit = shared.acquire().await.unwrap();
+        clock.sleep(ms(700).mul_f64(0.5 + random(&clock))).await;
+    });
+
+    let request = |_| {
+        let (clock, limiter) = (rt.clone(), limiter.clone());
+        let work = async move { limiter.run(async { clock.sleep(ms(700)).await }).await };
+        let task = Ambient::empty().with_deadline(rt.now() + ms(1_000)).enter(|| rt.spawn(work));
+        async { task.await.unwrap().is_ok() }
+    };
+    1.0 - arrivals(1.0, 600).run(rt, request).await.success_rate(0..600)
+}
+
+#[test]
+fn tasks_that_outlive_their_inherited_deadline_are_not_rejected() {
+    let names = ["outliving tasks: lost", "outliving tasks: lost with admit_late_calls"];
+    let [lost, _] = measure_seeds(5, names, async |rt| {
+        let limiter = || ConcurrencyLimiter::new(&rt, 4).unwrap();
+        [lost_tasks(&rt, limiter()).await, lost_tasks(&rt, limiter().admit_late_calls()).await]
+    });
+    assert!(lost.median() <= 0.1);
+}
+
+#[test]
+fn blocking_calls_that_end_after_their_deadline_count_as_cut_off() {
+    let [served] = measure_seeds(5, ["blocking calls at twice the capacity: served"], async |rt| {
+        let limiter = ConcurrencyLimiter::new(&rt, 2).unwrap();
+        let request = |_| {
+            let (rt, limiter) = (rt.clone(), limiter.clone());
+            async move {
+                let call = blocking_call(&rt, &limiter);
+                Deadline::after(&rt, ms(1_000)).run(&rt, call).await == Ok(true)
+            }
+        };
+        [arrivals(40.0, 40).run(&rt, request).await.success_rate(0..40)]
+    });
+    assert!(served.median() >= 0.3);
+}
+
+/// Releases its permit inside `unblock` after 100 ms, even if it is cancelled. A blocking function
+/// takes no virtual time, so a detached task spends that time first.
+async fn blocking_call(rt: &Sim, limiter: &ConcurrencyLimiter) -> bool {
+    let Ok(permit) = limiter.acquire_owned().await else { return false };
+    let (done, result) = oneshot::channel();
+    let clock = rt.clone();
+    let work = async move {
+        clock.sleep(ms(100)).await;
+        clock.unblock(move || drop(permit)).await.unwrap();
+        let _unwanted = done.send(());
+    };
+    rt.spawn(work).detach();
+    result.await.is_ok()
+}
