@@ -127,8 +127,13 @@ impl Case {
         let policy = Policy::builder(rt)
             .settings_with(&settings, Always, |attempt| attempt.limit(limit).rate_limit(rate));
         let policy = Arc::new(policy.unwrap().build().unwrap());
+        let has_limits = matches!(self.call, CallKind::Endpoints);
         let permits = self.traffic.service.workers / 2;
         let endpoints = Endpoints::least_busy([(), ()]).configure(move |(), endpoint| {
+            // A limiter draws a random number, so an unused one would change the other cases.
+            if !has_limits {
+                return Ok(endpoint);
+            }
             let limit = ConcurrencyLimiter::new(endpoint.runtime(), permits)?;
             Ok(endpoint.concurrency_limit(&limit))
         });
