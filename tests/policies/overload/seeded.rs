@@ -20,7 +20,7 @@ use crate::service::Unavailable;
 use crate::traffic::{Remote, Timeline, Traffic, pick};
 
 /// Cases from which it is hard to recover.
-const HARD_SEEDS: [u64; 5] = [1_035, 220, 442, 528, 577];
+const HARD_SEEDS: [u64; 6] = [480, 1_035, 220, 442, 528, 577];
 
 #[derive(Debug)]
 struct Case {
@@ -53,7 +53,7 @@ enum CallKind {
 fn any_policy_recovers_from_any_passing_disturbance() {
     let mut failures = Vec::new();
     let seeds = if is_soak() { 1_000 } else { scaled(100) };
-    for seed in (0..seeds).chain(HARD_SEEDS.into_iter().take(scaled(5) as usize)) {
+    for seed in (0..seeds).chain(HARD_SEEDS.into_iter().take(scaled(6) as usize)) {
         let verdict = Sim::run(seed, async |rt| {
             let case = Case::draw(&rt, seed % 5 == 4);
             let timeline = case.run(&rt).await;
