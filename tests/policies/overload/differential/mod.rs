@@ -40,25 +40,40 @@ fn rejecting_late_calls_rarely_harms_a_class() {
     assert!(harmed <= seeds.div_ceil(50), "at most 2% of the scenarios should harm a class");
 }
 
-#[test]
-fn users_that_share_a_limit_with_a_backfill_recover_from_a_hang() {
+/// Users, who are the first class, share a limit with a backfill, and the service hangs once.
+fn backfill(seed: u64) -> Scenario {
     let users = Class { mean: 0.2, deadline: Some(2.0), arrivals: Arrivals::Open(2.0) };
     let backfill = Class { deadline: Some(10.0), arrivals: Arrivals::Looping(24), ..users };
+    Scenario {
+        seed,
+        limit: 8,
+        workers: 8,
+        classes: vec![users, backfill],
+        sigma: 0.3,
+        quick: 0.0,
+        lost: 0.02,
+        finishes_abandoned: false,
+        disturbance: Disturbance::Hang,
+        during: 120.0..150.0,
+        aftermath: 400.0,
+        pauses: false,
+    }
+}
+
+#[test]
+fn lost_replies_do_not_make_users_late_while_another_class_keeps_collapsing() {
+    let hurried = Class { mean: 0.6, deadline: Some(1.0), arrivals: Arrivals::Open(2.0) };
+    let mut scenario = backfill(0);
+    scenario.classes.push(hurried);
+
+    let users = run(&scenario, Mode::RejectLateCalls)[0][Phase::After as usize];
+    assert!(users.success_rate() >= 0.8, "{users:?}");
+}
+
+#[test]
+fn users_that_share_a_limit_with_a_backfill_recover_from_a_hang() {
     for seed in 0..scaled(5) {
-        let scenario = Scenario {
-            seed,
-            limit: 8,
-            workers: 8,
-            classes: vec![users, backfill],
-            sigma: 0.3,
-            quick: 0.0,
-            lost: 0.02,
-            finishes_abandoned: false,
-            disturbance: Disturbance::Hang,
-            during: 120.0..150.0,
-            aftermath: 400.0,
-            pauses: false,
-        };
+        let scenario = backfill(seed);
         let served = |mode| run(&scenario, mode)[0][Phase::After as usize].success_rate();
         let protected = served(Mode::RejectLateCalls);
         let plain = served(Mode::AdmitLateCalls);
