@@ -29,6 +29,8 @@ def parse(text, upgrading):
         patterns = []
         for line in paragraph.splitlines():
             if match := re.fullmatch(r"(who|row|cost of): (.+)", line):
+                if match[1] in keys:
+                    raise ValueError(f"got a second `{match[1]}:` in one paragraph, expected an empty line before `{line}`")
                 keys[match[1]] = match[2]
             elif line.strip() and not line.startswith("#"):
                 patterns.append(line)

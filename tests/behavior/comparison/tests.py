@@ -60,6 +60,7 @@ class Tests(unittest.TestCase):
         for text, message in [
             (HEADER + "\npipeline times -drop", "`who:`"),
             (HEADER + "pipeline events|worse -drop", "`cost of:`"),
+            (HEADER + HEADER + "pipeline times -drop", "a second `who:`"),
             (HEADER + "pipeline slower -drop", "expected FAMILY GRADE KIND"),
             (HEADER.replace("later", "earlier") + "pipeline times -drop", "0 rows of UPGRADING.md"),
         ]:
