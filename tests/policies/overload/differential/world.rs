@@ -49,7 +49,7 @@ pub(super) fn run(scenario: &Scenario, mode: Mode) -> Tally {
             let mut dice = Dice::new(scenario.seed, 1 + index as u64);
             match class.arrivals {
                 Arrivals::Open(rate) => {
-                    tasks.push(rt.spawn(Arc::clone(&world).call_at_random(index, rate, dice)))
+                    tasks.push(rt.spawn(Arc::clone(&world).call_at_random(index, rate, dice)));
                 }
                 Arrivals::Looping(count) => {
                     for _ in 0..count {
