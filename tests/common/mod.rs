@@ -55,7 +55,7 @@ pub fn is_soak() -> bool {
 }
 
 /// The number of seeds or rounds for a slow test: a fifth of `seeds`, or all of them with
-/// `MTAIO_ALL_SEEDS=1`, which `.ci/run` sets.
+/// `MTAIO_ALL_SEEDS=1`, which `.ci/run test-more` sets.
 pub fn scaled(seeds: u64) -> u64 {
     let wants_all = std::env::var_os("MTAIO_ALL_SEEDS").is_some_and(|value| value == "1");
     if wants_all { seeds } else { seeds.div_ceil(5) }
