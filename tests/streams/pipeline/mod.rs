@@ -7,6 +7,7 @@ mod arity;
 mod batch_each;
 mod batch_limits;
 mod batch_retry;
+mod blocking;
 mod bottleneck;
 mod boxed;
 mod brokers;

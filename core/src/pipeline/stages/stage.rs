@@ -1,5 +1,7 @@
+use std::any::type_name;
 use std::future::Future;
 
+use super::blocking::Blocking;
 use crate::callback::Callback;
 
 /// A step of a [`Pipeline`](crate::pipeline::Pipeline) that turns one item into another.
@@ -83,9 +85,16 @@ where
     }
 }
 
-/// The name of a type without its path. Closures are named by the function that contains them.
+/// The name of a type without its path. Closures are named by the function that contains them,
+/// and a [`Blocking`] by the function that it calls.
 pub(crate) fn short_name<T: ?Sized>() -> &'static str {
-    let full = std::any::type_name::<T>();
+    shorten(type_name::<T>())
+}
+
+fn shorten(full: &str) -> &str {
+    let blocking = type_name::<Blocking<()>>().trim_end_matches("()>");
+    let full = full.strip_prefix(blocking).and_then(|f| f.strip_suffix('>')).unwrap_or(full);
+
     let plain = full.split('<').next().unwrap_or(full);
     let plain = plain.trim_end_matches("::{{closure}}");
     plain.rsplit("::").next().unwrap_or(plain)
