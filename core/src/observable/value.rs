@@ -252,7 +252,7 @@ impl<T> fmt::Debug for Conflict<T> {
 /// the same time, the last change wins. If the function panics, the value stays as it was.
 ///
 /// A derived value becomes final when all of its sources are final, or when its last clone is
-/// dropped.
+/// dropped. A watch from [`into_watch`](Self::into_watch) counts as a clone.
 ///
 /// # Examples
 ///
@@ -325,9 +325,27 @@ impl<U: Send + Sync + 'static> Derived<U> {
         (*self.latest()).clone()
     }
 
-    /// Subscribes to the newest value, from now on. The watch does not keep the derived value alive.
+    /// Subscribes to the newest value, from now on. The watch does not keep the derived value
+    /// alive, unlike [`into_watch`](Self::into_watch).
     pub fn watch(&self) -> Watch<U> {
         Watch::new(&self.shared)
+    }
+
+    /// Subscribes to the newest value, from now on, and keeps it up to date until the watch and
+    /// its clones are dropped. The watch ends once all sources are final.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::observable::Observable;
+    ///
+    /// let celsius = Observable::new(20);
+    /// let mut is_freezing = celsius.map(|celsius| *celsius <= 0).into_watch();
+    /// celsius.set(-5);
+    /// assert!(*is_freezing.latest());
+    /// ```
+    pub fn into_watch(self) -> Watch<U> {
+        self.watch().with_updater(self.updater)
     }
 
     /// Subscribes to every change, from now on, with room for `capacity` unread changes.

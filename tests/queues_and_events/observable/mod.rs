@@ -8,6 +8,7 @@
     reason = "a test may fail, and is no library"
 )]
 
+mod into_watch;
 mod many_subscribers;
 
 use std::cmp::Ordering;
