@@ -32,7 +32,7 @@ impl PriceClient {
         Ok(Self { file, policy: policy.into_dyn(), limiter })
     }
 
-    /// Call this every few seconds, or on SIGHUP. It does blocking I/O.
+    /// Call this on SIGHUP. It does blocking I/O. For periodic checks, use `reload_every` instead.
     fn reload(&self) -> anyhow::Result<bool> {
         Ok(self.file.reload(&[("prices", &self.policy), ("prices", &self.limiter)])?)
     }

@@ -11,6 +11,7 @@
 mod allocations;
 mod batcher;
 mod batcher_concurrency;
+mod blocking_model;
 mod composition;
 mod cost;
 mod dynamic;
@@ -26,6 +27,7 @@ mod once;
 mod panics;
 mod queues;
 mod rejected_retries;
+mod reload_every;
 mod reported_outcomes;
 mod runtime_shutdown;
 #[cfg(feature = "serde")]

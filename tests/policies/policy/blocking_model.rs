@@ -1,0 +1,75 @@
+//! The guide's recipe for a blocking model, on real threads with a clock that the test advances.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
+
+use futures::FutureExt;
+use mtaio::error::FlattenErr;
+use mtaio::policy::Batcher;
+use mtaio::time::{Elapsed, timeout};
+use mtaio::{Runtime, TaskExecutor};
+use mtaio_tokio::Tokio;
+
+use crate::common::{Gate, ms};
+
+fn model(
+    rt: impl Runtime,
+    infer: impl Fn(Vec<String>) -> Vec<anyhow::Result<usize>> + Clone + Send + Sync + 'static,
+) -> anyhow::Result<Batcher<String, usize, anyhow::Error>> {
+    let gpu = TaskExecutor::new(&rt).limit(1)?;
+    let batcher = Batcher::builder(&rt.clone(), async move |texts: Vec<String>| {
+        let callers = 0..texts.len();
+        match timeout(&rt, Duration::from_secs(30), gpu.run_blocking(move || infer(texts))).await {
+            Ok(Ok(results)) => results,
+            Ok(Err(error)) => callers.map(|_| Err(anyhow::anyhow!("{error}"))).collect(),
+            Err(elapsed) => callers.map(|_| Err(elapsed.into())).collect(),
+        }
+    });
+    Ok(batcher.concurrency(1).build()?)
+}
+
+/// A paused clock doesn't advance by itself during a blocking call.
+async fn advance_until<F: Future + Unpin>(mut call: F) -> F::Output {
+    loop {
+        if let Some(output) = (&mut call).now_or_never() {
+            return output;
+        }
+        tokio::time::advance(ms(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_overlaps_one_that_has_timed_out() {
+    let events = Arc::new(Mutex::new(Vec::new()));
+    let begun = Gate::default();
+    let (release, released) = mpsc::channel::<()>();
+    let infer = {
+        let events = Arc::clone(&events);
+        let begun = begun.clone();
+        let released = Arc::new(Mutex::new(released));
+        move |texts: Vec<String>| {
+            events.lock().unwrap().push(format!("begin {}", texts[0]));
+            begun.open();
+            released.lock().unwrap().recv().unwrap_err();
+            events.lock().unwrap().push(format!("end {}", texts[0]));
+            texts.iter().map(|text| Ok(text.len())).collect()
+        }
+    };
+    let model = model(Tokio::current().unwrap(), infer).unwrap();
+    let call = |text: &str| {
+        let model = model.clone();
+        let text = text.to_owned();
+        tokio::spawn(async move { model.call(text).await.flatten_err() })
+    };
+
+    let slow = call("slow");
+    begun.passed().await;
+    assert!(advance_until(slow).await.unwrap().unwrap_err().is::<Elapsed>());
+    assert!(advance_until(call("queued")).await.unwrap().unwrap_err().is::<Elapsed>());
+
+    drop(release);
+    assert_eq!(call("tea").await.unwrap().unwrap(), 3);
+    assert_eq!(*events.lock().unwrap(), ["begin slow", "end slow", "begin tea", "end tea"]);
+}
