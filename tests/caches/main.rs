@@ -5,4 +5,5 @@ mod common;
 
 mod codec;
 mod in_process;
+mod max_refreshes;
 mod shared;

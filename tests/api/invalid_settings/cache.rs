@@ -77,6 +77,9 @@ fn in_process(rt: &Sim, table: &mut Table) {
     table.period("cache::TtlCacheBuilder::load_patience", "load_patience", |d| {
         cache().load_patience(d).build(rt)
     });
+    table.each("cache::TtlCacheBuilder::max_refreshes", "max_refreshes", [0], "1 or more", |n| {
+        cache().max_refreshes(n).build(rt)
+    });
     table.each("cache::TtlCacheBuilder::ttl_jitter", "ttl_jitter", NO_PARTS, "0 to 1", |part| {
         cache().ttl_jitter(part).build(rt)
     });
@@ -335,6 +338,13 @@ fn layered(rt: &Sim, table: &mut Table) {
         ends,
         allowed,
         |part| built(near().refresh_ahead(part)),
+    );
+    table.each(
+        "cache::LayeredCacheBuilder::max_refreshes",
+        "max_refreshes",
+        [0],
+        "1 or more",
+        |n| built(near().max_refreshes(n)),
     );
     let keep = "keep_near_while_unreachable";
     table.period("cache::LayeredCacheBuilder::keep_near_while_unreachable", keep, |d| {
