@@ -28,6 +28,7 @@ mod progress;
 mod serve;
 mod shared_pool;
 mod shutdown;
+mod slow_tenant;
 mod source_end;
 mod stalling;
 mod transforms;

@@ -110,7 +110,7 @@ fn a_stuck_tenant_does_not_delay_the_others() {
     });
 }
 
-/// The guide's recipe. Without the breaker, the retries outlast the time that a batch takes to fill.
+/// Without the breaker, the retries outlast the time that a batch takes to fill.
 #[test]
 fn a_breaker_per_tenant_isolates_a_stuck_tenant_until_it_recovers() {
     Sim::run(0, |rt| async move {
