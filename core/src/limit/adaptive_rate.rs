@@ -1,6 +1,7 @@
 use std::borrow::Borrow;
 use std::hash::Hash;
 use std::mem;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,9 +14,10 @@ use super::rate::Rate;
 use super::rate_limiter::RateLimiter;
 use super::settings::AdaptiveRateSettings;
 use super::shared_budget::SharedBudget;
-use super::wait::with_max_wait;
+use super::wait::with_max_wait_or_warn;
 use crate::config::{ConfigError, check, check_period};
 use crate::format::{clone_fields, debug_shows};
+use crate::log::MaxWaitWarning;
 use crate::sync::{KeyedState, Shrink, lock};
 
 /// A [`RateLimiter`] per resource, whose rate follows the load that the resource reports.
@@ -54,6 +56,7 @@ pub struct AdaptiveRateLimiter<K = String, R: Runtime = DynRuntime> {
     /// `None` if each resource has its own budget.
     budget: Option<Arc<SharedBudget<R>>>,
     max_wait: Option<Duration>,
+    warning: MaxWaitWarning,
 }
 
 /// How an [`AdaptiveRateLimiter`] changes a rate when a load is reported.
@@ -119,7 +122,13 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     fn with_settings(rt: R, settings: AdaptiveRateSettings) -> Self {
         let known = HashMap::with_hasher(KeyedState::new(&rt));
         let resources = Resources { settings, known, part: 1.0, uses: 0 };
-        Self { rt, resources: Arc::new(Mutex::new(resources)), budget: None, max_wait: None }
+        Self {
+            rt,
+            resources: Arc::new(Mutex::new(resources)),
+            budget: None,
+            max_wait: None,
+            warning: MaxWaitWarning::default(),
+        }
     }
 
     fn set(self, set: impl FnOnce(&mut AdaptiveRateSettings)) -> Result<Self, ConfigError> {
@@ -263,7 +272,9 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         let resource = self.resource(id);
         match &self.budget {
             Some(budget) => {
-                with_max_wait(&self.rt, self.max_wait, budget.acquire(&self.rt, &resource)).await
+                let wait = pin!(budget.acquire(&self.rt, &resource));
+                with_max_wait_or_warn(&self.rt, self.max_wait, &self.warning, "adaptive", wait)
+                    .await
             }
             None => resource.acquire().await,
         }
@@ -316,7 +327,8 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
         resources.uses += 1;
         let rate = resources.settings.initial;
         let last_use = resources.uses;
-        let limiter = RateLimiter::with_quota(rt, resources.settings.quota(rate, resources.part));
+        let quota = resources.settings.quota(rate, resources.part);
+        let limiter = self.warning.share(|| RateLimiter::with_quota(rt, quota));
         resources.known.insert(id, Resource { limiter: limiter.clone(), rate, last_use });
         limiter
     }
@@ -399,7 +411,7 @@ impl<K, R: Runtime> AdaptiveRateLimiter<K, R> {
     }
 }
 
-clone_fields! { [K, R: Runtime] AdaptiveRateLimiter[K, R] { rt, resources, budget, max_wait } }
+clone_fields! { [K, R: Runtime] AdaptiveRateLimiter[K, R] { rt, resources, budget, max_wait, warning } }
 debug_shows! { [K, R: Runtime] AdaptiveRateLimiter[K, R] { stats: stats() } }
 
 impl<K: Hash + Eq, R: Runtime> Resources<K, R> {

@@ -388,9 +388,7 @@ impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
     /// Like [`awaited`](Self::awaited), but adds the key if it is unknown.
     fn limiter_of(&self, key: K) -> RateLimiter<R> {
         // Runtimes and keys are user code, so they are cloned and dropped without the lock.
-        let rt = self.rt.clone();
-        let quota = self.tables.lock(0).quota;
-        let new = RateLimiter::with_quota(rt, quota);
+        let new = self.new_limiter();
         let mut table = self.table(&key);
         if let Some(limiter) = table.awaited.get(&key) {
             return limiter.clone();
@@ -409,6 +407,11 @@ impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
         new
     }
 
+    fn new_limiter(&self) -> RateLimiter<R> {
+        let quota = self.tables.lock(0).quota;
+        self.others.core.warning.share(|| RateLimiter::with_quota(self.rt.clone(), quota))
+    }
+
     fn sweep(&self, table: &mut Table<K, R>, now: Instant) -> Removed<K, R> {
         let removed = table.sweep(now);
         self.keys.fetch_sub(removed.0.len(), Ordering::Relaxed);
@@ -422,7 +425,7 @@ impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
         Q: Hash + Eq + ?Sized,
     {
         // A runtime is user code, so it is cloned and dropped without the lock.
-        let new = RateLimiter::with_quota(self.rt.clone(), self.tables.lock(0).quota);
+        let new = self.new_limiter();
         let mut table = self.table(key);
         if let Some((key, tat)) = table.idle.remove_entry(key) {
             new.core.lock().semaphore.supply = TokenBucket::at(table.quota, tat);

@@ -316,4 +316,8 @@ impl<C, R> Admit<C, R> for TokenBucket {
     type Permit = ();
 
     fn admit(_core: C, (): (), _weight: u32) {}
+
+    fn describe(&self) -> String {
+        format!("{}, burst {}", self.quota.rate, self.quota.burst)
+    }
 }

@@ -1,6 +1,7 @@
 //! The warnings about mistakes that compile.
 
 use std::fmt::Debug;
+use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -103,6 +104,44 @@ fn a_handler_that_ends_in_unblock_is_warned_of_the_missing_question_mark() {
             .build()?;
         let run = jobs.queue::<Mail>()?.run(1, async |_: Job<Mail>| sim.unblock(render).await);
         run.until_idle().await.into_result()?;
+        Ok(())
+    });
+}
+
+#[test]
+fn hung_jobs_without_a_timeout_get_one_warning_after_ten_leases() {
+    let warning = r#"`timeout` for its kind or queue queue="mail" job="a" running_for=300s"#;
+    assert_warns(&[warning], async |sim| {
+        let hang = async |_: Job<Mail>, ()| pending::<Result<()>>().await;
+        let jobs = Jobs::builder(&sim, MemoryStore::new()).register(hang).build()?;
+        for id in ["a", "b"] {
+            jobs.push(&Mail::Plain).id(id).await?;
+        }
+
+        let _workers = sim.spawn(jobs.workers(2, ()).into_future());
+        sim.sleep(secs(700)).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn short_jobs_and_jobs_with_a_timeout_are_not_reported_as_hung() {
+    assert_warns(&[], async |sim| {
+        let builder = || JobQueue::builder("mail").lease(secs(3));
+        let plain = builder().build(&sim, MemoryStore::new())?;
+        plain.push(&29).await?;
+        plain.push(&29).await?;
+        plain.push(&50).timeout(secs(60)).await?;
+        let limited = builder().timeout(secs(60)).build(&sim, MemoryStore::new())?;
+        limited.push(&50).await?;
+
+        for (queue, jobs) in [(plain, 3), (limited, 1)] {
+            let run = queue.run(1, async |job: Job<u64>| {
+                sim.sleep(secs(*job)).await;
+                anyhow::Ok(())
+            });
+            assert_eq!(run.until_empty().await.succeeded, jobs);
+        }
         Ok(())
     });
 }
