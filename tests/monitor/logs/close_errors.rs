@@ -198,3 +198,53 @@ fn each_error_is_counted_once_however_the_pipeline_is_closed() {
         assert_counted(6);
     });
 }
+
+/// A stage whose close error has a cause, unless it panics.
+struct Upload(&'static str);
+
+impl Stage<u32> for Upload {
+    type Out = u32;
+    type Err = anyhow::Error;
+
+    async fn process(&self, item: u32) -> anyhow::Result<u32> {
+        Ok(item)
+    }
+
+    async fn close(&self) -> anyhow::Result<()> {
+        assert!(self.0 != "panics", "a bug");
+        Err(anyhow::anyhow!("disk full").context("can't flush"))
+    }
+
+    fn name(&self) -> &str {
+        self.0
+    }
+}
+
+#[test]
+fn log_close_errors_logs_each_root_cause_once() {
+    for ending in ["shutdown", "drop", "run", "serve"] {
+        let (lines, _) = logged(async |rt| {
+            let rows = pipeline::<anyhow::Error>().then(Upload("a")).then(Upload("b"));
+            let rows = rows.build().unwrap().log_close_errors();
+            match ending {
+                "shutdown" => assert!(rows.open(&rt).await.unwrap().shutdown().await.is_err()),
+                "drop" => drop(rows.open(&rt).await.unwrap()),
+                "run" => assert!(rows.run(&rt, stream::empty()).await.into_result().is_err()),
+                _ => assert!(rows.serve(&rt, &Empty).await.into_result().is_err()),
+            }
+            rt.sleep(ms(1)).await;
+        });
+        let expected =
+            ["b", "a"].map(|stage| warning(stage) + r#" error="can't flush: disk full""#);
+        assert_eq!(lines, expected, "after {ending}");
+    }
+}
+
+#[test]
+fn a_panic_while_closing_is_logged_with_its_message() {
+    let (lines, _) = logged(async |rt| {
+        let rows = pipeline::<anyhow::Error>().then(Upload("panics")).then(Upload("b"));
+        rows.build().unwrap().open(&rt).await.unwrap().shutdown().await.unwrap_err();
+    });
+    assert_eq!(lines, [warning("panics") + r#" error="it panicked: a bug""#]);
+}

@@ -136,10 +136,11 @@ struct Failures<'a, T, E> {
 impl<T, E> Drop for Failures<'_, T, E> {
     fn drop(&mut self) {
         for (index, failure) in self.failed.drain(..) {
+            let text = failure.as_ref().err().map(|panic| format!("it panicked: {panic}"));
             discard(failure);
             // `name` is user code, and a panic in a destructor could abort the process.
             let name = contain(|| self.stages[index].name()).map_err(discard);
-            log::stage_not_closed(name.unwrap_or_default());
+            log::stage_not_closed(name.unwrap_or_default(), text.as_deref());
         }
     }
 }
