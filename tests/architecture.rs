@@ -20,7 +20,7 @@ const CORE: Order = &[
     &["retryable"],
     &["callback", "config", "contain", "liveness"],
     &["log", "sync", "format"],
-    &["http", "time"],
+    &["error_reason", "http", "time"],
     &["queue"],
     &["scope", "executor", "event", "observable", "stream", "limit", "keyed"],
     &["policy", "supervisor"],

@@ -1,9 +1,10 @@
-use std::io;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use mtaio_core::cache::NodeError;
-use thiserror::Error;
+use mtaio_core::error_reason::Reason;
 
 use crate::resp::Garbage;
 
@@ -11,11 +12,10 @@ use crate::resp::Garbage;
 /// [`NodeError::Unavailable`](mtaio_core::cache::NodeError::Unavailable).
 ///
 /// All calls that were in flight get the same error.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ConnectionError {
     /// The connector failed.
-    #[error("no connection to {address}")]
     Connect {
         /// The server's address.
         address: String,
@@ -23,15 +23,13 @@ pub enum ConnectionError {
         source: Arc<io::Error>,
     },
     /// The [`RedisBuilder::login`](crate::RedisBuilder::login) callback failed.
-    #[error("failed to get credentials for {address}")]
     Login {
         /// The server's address.
         address: String,
         /// The callback's error.
-        source: Arc<dyn std::error::Error + Send + Sync>,
+        source: Arc<dyn Error + Send + Sync>,
     },
     /// Connecting or the handshake took too long. Check the address and `connect_timeout`.
-    #[error("no connection to {address} within {limit:?}")]
     Slow {
         /// The server's address.
         address: String,
@@ -39,33 +37,57 @@ pub enum ConnectionError {
         limit: Duration,
     },
     /// The server accepts commands but sends no replies.
-    #[error("no reply within {limit:?}")]
     Silent {
         /// The timeout.
         limit: Duration,
     },
     /// The server closed the connection.
-    #[error("the server closed the connection")]
     Closed,
     /// Reading or writing failed.
-    #[error("the connection broke: {0}")]
     Broken(Arc<io::Error>),
     /// The server is not ready: it is starting, has too many clients, or has lost its primary.
-    #[error("the server is not ready: {0}")]
     NotReady(Arc<str>),
     /// The server rejected the connection: the password is wrong, a permission is missing, or the
     /// server is too old. Callers get `NodeError::Refused`.
-    #[error("the server rejected the connection: {0}")]
     Refused(Arc<str>),
     /// The server sent data that is not a reply. Callers get `NodeError::Protocol`.
-    #[error("invalid reply: {0}")]
     Garbage(Arc<str>),
     /// The connector or its stream panicked.
-    #[error("the connector panicked: {0}")]
     Panicked(Arc<str>),
     /// The connection's runtime has shut down.
-    #[error("the connection's runtime has shut down")]
     Gone,
+}
+
+impl fmt::Display for ConnectionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connect { address, .. } => write!(f, "no connection to {address}"),
+            Self::Login { address, .. } => write!(f, "failed to get credentials for {address}"),
+            Self::Slow { address, limit } => {
+                write!(f, "no connection to {address} within {limit:?}")
+            }
+            Self::Silent { limit } => write!(f, "no reply within {limit:?}"),
+            Self::Closed => f.write_str("the server closed the connection"),
+            Self::Broken(error) => write!(f, "the connection broke: {error}"),
+            Self::NotReady(text) => write!(f, "the server is not ready: {text}"),
+            Self::Refused(text) => write!(f, "the server rejected the connection: {text}"),
+            Self::Garbage(text) => write!(f, "invalid reply: {text}"),
+            Self::Panicked(text) => write!(f, "the connector panicked: {text}"),
+            Self::Gone => f.write_str("the connection's runtime has shut down"),
+        }
+    }
+}
+
+impl Error for ConnectionError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Connect { source, .. } => Some(source),
+            Self::Login { source, .. } => Some(source),
+            Self::Slow { .. } | Self::Silent { .. } => Reason::provide(Some(Reason::Timeout), None),
+            Self::Broken(error) => Reason::provide(Reason::find(error), None),
+            _ => None,
+        }
+    }
 }
 
 impl ConnectionError {

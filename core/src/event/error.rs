@@ -6,7 +6,7 @@ use mtaio_runtime::Panic;
 use super::listener::ListenerId;
 use crate::causes::with_causes;
 use crate::retryable::Retryable;
-use crate::retryable::verdict::provide_verdict;
+use crate::retryable::verdict::{Reason, provide_verdict};
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -140,7 +140,8 @@ impl<T> fmt::Display for PublishError<T> {
 
 impl<T> Error for PublishError<T> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        provide_verdict(self, None)
+        let reason = matches!(self, Self::Full(_)).then_some(Reason::Rejection);
+        Reason::provide(reason, provide_verdict(self, None))
     }
 }
 

@@ -2,17 +2,41 @@
 //!
 //! Stages ask [`Next`](super::Next) for it. For an ordinary call it is empty at compile time, so it costs nothing.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::cost::CallCost;
+use crate::log;
+use crate::sync::lock;
 
-/// The cost and the route of a call, if it has them.
+/// The cost, the route and the failure text of a call, if it has them.
 #[derive(Clone, Default)]
 #[allow(unnameable_types, reason = "internal: only hidden methods use it")]
 pub struct CallContext {
     pub(super) cost: Option<CallCost>,
     pub(super) route: Option<Arc<dyn Reroute>>,
+    pub(super) failure_text: Option<FailureText>,
+}
+
+/// The text that a retry logs for a call's latest failure, if its error has no room for its cause.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct FailureText(Arc<Mutex<Option<String>>>);
+
+impl FailureText {
+    /// Returns an empty text, or `None` without the `tracing` feature.
+    pub fn if_logged() -> Option<Self> {
+        log::IS_ON.then(|| Self(Arc::default()))
+    }
+
+    /// Describes the attempt that has just ended. With `None`, its error is logged as usual.
+    pub fn set(&self, text: Option<String>) {
+        *lock(&self.0) = text;
+    }
+
+    pub(super) fn take(&self) -> Option<String> {
+        lock(&self.0).take()
+    }
 }
 
 /// A call that chooses among [`Endpoints`](super::Endpoints), as its retry sees it.

@@ -2,7 +2,7 @@ use std::error::Error;
 use std::fmt;
 
 use crate::retryable::Retryable;
-use crate::retryable::verdict::provide_verdict;
+use crate::retryable::verdict::{Reason, provide_verdict};
 
 /// An item could not be put into a queue. The error contains the item.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,8 @@ impl<T> fmt::Display for PutError<T> {
 
 impl<T> Error for PutError<T> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        provide_verdict(self, None)
+        let reason = self.is_full().then_some(Reason::Rejection);
+        Reason::provide(reason, provide_verdict(self, None))
     }
 }
 

@@ -13,6 +13,7 @@ use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task};
 use super::replicas::Replicas;
 use crate::cache::node::NodeError;
 use crate::contain::Contained;
+use crate::retryable::verdict::Reason;
 use crate::sync::lock;
 use crate::time::{Elapsed, timeout};
 
@@ -99,7 +100,10 @@ impl<R: Runtime> Replicas<R> {
     pub(super) fn check_silence(&self, node: usize) -> Result<(), NodeError> {
         let mut state = lock(&self.members[node].silence.0);
         match state.status {
-            Status::Silent => Err(NodeError::unavailable("it has stopped responding")),
+            Status::Silent => {
+                let cause = Reason::attach(Some(Reason::Timeout), "it has stopped responding");
+                Err(NodeError::unavailable(cause))
+            }
             Status::Abandoned(waited) if !state.is_probing => {
                 state.status = Status::Probed;
                 state.is_probing = true;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use super::holds::{Ending, Hold, Holds};
 use super::idle::{IdleTimeout, IdleTimer};
 use crate::format::debug_shows;
-use crate::policy::context::CallContext;
+use crate::policy::context::{CallContext, FailureText};
 use crate::policy::error::PolicyError;
 use crate::policy::plan::Plan;
 use crate::policy::policy::Policy;
@@ -71,16 +71,26 @@ impl<S> Policy<S> {
         &'a self,
         handover: Option<&'a Handover>,
     ) -> Policy<HandingOver<'a, &'a S>> {
-        Policy { stage: HandingOver { inner: &self.stage, handover } }
+        Policy { stage: HandingOver { inner: &self.stage, handover, failure_text: None } }
     }
 }
 
-/// Adds a [`Handover`] to the stages of a policy, or to the call inside them.
+impl<'a, S> Policy<HandingOver<'a, S>> {
+    /// Lets the call describe its failures to the policy's retry.
+    #[doc(hidden)]
+    pub const fn with_failure_text(mut self, text: Option<&'a FailureText>) -> Self {
+        self.stage.failure_text = text;
+        self
+    }
+}
+
+/// Adds a [`Handover`] and a [`FailureText`] to the stages of a policy, or to the call inside them.
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct HandingOver<'a, I> {
     inner: I,
     handover: Option<&'a Handover>,
+    failure_text: Option<&'a FailureText>,
 }
 
 impl<S: Stageable> Stageable for HandingOver<'_, &S> {
@@ -97,7 +107,8 @@ impl<T, E, S: Stage<T, E>> Stage<T, E> for HandingOver<'_, &S> {
         attempt: Attempt,
         next: N,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send {
-        self.inner.call(attempt, HandingOver { inner: next, handover: self.handover })
+        let Self { inner, handover, failure_text } = *self;
+        inner.call(attempt, HandingOver { inner: next, handover, failure_text })
     }
 
     fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
@@ -119,7 +130,7 @@ impl<T, E, N: Next<T, E>> Next<T, E> for HandingOver<'_, N> {
     }
 
     fn call_context(&self) -> CallContext {
-        self.inner.call_context()
+        CallContext { failure_text: self.failure_text.cloned(), ..self.inner.call_context() }
     }
 
     fn handover(&self) -> Option<&Handover> {
