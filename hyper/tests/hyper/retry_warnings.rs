@@ -71,3 +71,21 @@ fn other_clients_report_it_if_their_error_type_is_known() {
     assert_eq!(retry(ClientLayer::log_errors::<Unsent>, |error| error), expected);
     assert_eq!(retry(|layer| layer, |error| error), ["no response", expected[1]]);
 }
+
+#[test]
+fn a_root_cause_is_one_short_line_without_urls() {
+    let logged = |error: fn(Unsent) -> io::Error| retry(|layer| layer, error).remove(0);
+
+    assert_eq!(
+        logged(|_| io::Error::other("get http://user:secret@api")),
+        "no response: get [URL]"
+    );
+    assert_eq!(
+        logged(|_| io::Error::other("GET /a?key=secret\nfailed")),
+        "no response: GET [URL] failed"
+    );
+    assert_eq!(
+        logged(|_| io::Error::other("é".repeat(9_000))),
+        format!("no response: {}...", "é".repeat(256))
+    );
+}
