@@ -3,13 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use std::error::Error;
-use std::sync::{Arc, Barrier, Mutex};
+use std::sync::{Arc, Barrier, Mutex, mpsc};
 
-use futures::stream;
+use futures::{future, stream};
 use mtaio::pipeline::{Batch, Blocking, Parallel, PipelineError, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{CancellationToken, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_tokio::Tokio;
 
 use crate::common::{Gate, Host, TokioCurrentThread, block_on, ms, on_every_runtime};
 
@@ -80,15 +81,46 @@ async fn a_run_can_be_spawned_if_its_types_have_lifetimes<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn items_are_still_processed_once_its_runtime_has_shut_down() {
+fn items_stay_unprocessed_once_its_runtime_has_shut_down() {
     let gone = TokioCurrentThread::run(async |rt| DynRuntime::new(&rt));
-    let built = pipeline::<String>().then(Blocking::new(&gone, sum)).build().unwrap();
+    let built = pipeline::<String>().then(Blocking::new(&gone, sum)).skip().build().unwrap();
 
-    let (sums, report) = Sim::run(0, async move |rt| {
-        built.run(&rt, stream::iter([vec![1, 2], vec![4]])).collect().await
+    let report = Sim::run(0, async move |rt| {
+        let stop = CancellationToken::new();
+        let run = built.run(&rt, stream::iter([vec![1, 2]])).until(&stop).drain_within(ms(1));
+        let stopping = async {
+            rt.sleep(ms(10)).await;
+            stop.cancel();
+        };
+        future::join(run.into_future(), stopping).await.0
     });
-    assert_eq!(sums, [3, 4]);
+    assert_eq!((report.unprocessed, report.skipped), (1, 0));
     assert!(report.error.is_none());
+}
+
+#[test]
+fn no_call_begins_on_a_worker_that_is_shutting_down() {
+    let tokio = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_time()
+        .build()
+        .unwrap();
+    let (called, calls) = mpsc::channel();
+    let shutdown = Arc::new(Barrier::new(2));
+    let during_poll = Arc::clone(&shutdown);
+    tokio.spawn(async move {
+        let rt = Tokio::current().unwrap();
+        let stage = Blocking::new(&rt, move |n: u32| called.send(n));
+        let built = pipeline::<anyhow::Error>().then(stage).build().unwrap();
+        during_poll.wait();
+        during_poll.wait();
+        built.run(&rt, stream::iter(0..10)).await
+    });
+
+    shutdown.wait();
+    tokio.shutdown_background();
+    shutdown.wait();
+    assert_eq!(calls.iter().count(), 0);
 }
 
 mod threads {
