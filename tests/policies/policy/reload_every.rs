@@ -20,6 +20,7 @@ in_virtual_time!(
     a_running_policy_gets_its_new_timeout,
     failures_are_reported_and_the_checks_continue_until_dropped,
     mistakes_are_rejected_immediately,
+    a_change_that_was_reloaded_before_it_started_is_applied,
 );
 on_every_real_runtime!(no_reload_hides_a_change_from_another);
 
@@ -139,4 +140,19 @@ async fn no_reload_hides_a_change_from_another<R: Runtime>(rt: R) {
         .await;
     assert!(service.file.reload(&[("api", &*manual)]).unwrap());
     assert!(is_reloaded(&manual));
+}
+
+async fn a_change_that_was_reloaded_before_it_started_is_applied<R: Runtime>(rt: R) {
+    let service = Service::new(&rate("10/s"));
+    // The second change restores the contents that the file was opened with.
+    for changed in ["20/s", "10/s"] {
+        let limiter = service.limiter(&rt);
+        service.write(&rate(changed));
+        assert!(service.file.reload(&[]).unwrap());
+
+        let _task =
+            service.file.reload_every(&rt, PERIOD, &[("api", limiter.clone())], drop).unwrap();
+        rt.sleep(PERIOD + ms(100)).await;
+        assert_eq!(limiter.rate().to_string(), changed);
+    }
 }
