@@ -24,16 +24,18 @@ struct Line {
     tenant: u64,
     arrival: Instant,
     hangs: bool,
+    fails_until: Instant,
     rt: Sim,
     /// The tenant, arrival and delay of each line that was written.
     written: Record<(u64, Instant, Duration)>,
 }
 
 async fn post(lines: &[Line]) -> anyhow::Result<()> {
-    let Line { hangs, rt, written, .. } = &lines[0];
+    let Line { hangs, fails_until, rt, written, .. } = &lines[0];
     if *hangs {
         return pending().await;
     }
+    anyhow::ensure!(rt.now() >= *fails_until, "connection refused");
 
     rt.sleep(ms(50)).await;
     for line in lines {
@@ -51,7 +53,14 @@ fn healthy_delays(down: u64, tenant_of: fn(u64) -> u64) -> (Duration, Duration) 
             let tenant = tenant_of(n);
             let arrival = start + ms(5 * n);
             let hangs = tenant < down && arrival < start + OUTAGE;
-            let line = Line { tenant, arrival, hangs, rt: rt.clone(), written: written.clone() };
+            let line = Line {
+                tenant,
+                arrival,
+                hangs,
+                fails_until: start,
+                rt: rt.clone(),
+                written: written.clone(),
+            };
             async move {
                 line.rt.sleep_until(arrival).await;
                 line
@@ -86,8 +95,23 @@ fn a_busy_tenant_that_is_down_delays_the_others_only_until_its_breaker_opens() {
     for down in [1, 10] {
         let (median, longest) =
             healthy_delays(down, |n| if n % 10 == 0 { n / 10 % 100 } else { 0 });
-        assert!(median < ms(1_000) && longest < ms(16_000));
+        assert!(median < ms(1_000) && longest < ms(20_000));
     }
+}
+
+#[test]
+fn a_brief_outage_loses_no_lines() {
+    Sim::run(0, |rt| async move {
+        let lines = stream::iter(0..100).map(|tenant| Line {
+            tenant,
+            arrival: rt.now(),
+            hangs: false,
+            fails_until: rt.now() + ms(3_000),
+            rt: rt.clone(),
+            written: Record(Arc::default()),
+        });
+        assert_eq!(ship(&rt, lines).await.expect("the run should succeed"), 0);
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 async fn ship(rt: &impl Runtime, lines: impl Stream<Item = Line> + Send) -> anyhow::Result<u64> {
     let policies: PerKey<u64, DynPolicy<anyhow::Error>> = PerKey::builder(rt).build(|rt, _| {
         let breaker = CircuitBreaker::builder(rt).window(3).failure_rate(1.0).open_for(Duration::from_secs(60)).probes(1);
-        let policy = Policy::builder(rt).retry(Retry::default()).breaker(&breaker.build()?);
+        let policy = Policy::builder(rt).retry(Retry::constant(Duration::from_secs(2)).build()?).breaker(&breaker.build()?);
         Ok(policy.timeout(Duration::from_secs(5)).build()?.into_dyn())
     })?;
     let write = async move |lines: Vec<Line>| policies.get(&lines[0].tenant).run(|_| post(&lines)).await.flatten_err();
