@@ -83,6 +83,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("limit::Reservation::settle", "any cost: the debt saturates"),
     ("limit::WindowLimiter::reserve", "a weight"),
     ("limit::with_max_wait", "a limit that its caller has checked"),
+    ("limit::with_max_wait_or_warn", "as `with_max_wait`"),
     ("limit::WeightError::check", "what it checks"),
     ("limit::WeightError::new", "what it tells"),
     ("limit::WindowLimiter::acquire_many", "a weight"),

@@ -55,6 +55,9 @@ fn settings(rt: &Sim, table: &mut Table) {
     let any_file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let file =
         SettingsFile::open(any_file, |_| Ok::<_, String>(ServiceSettings::default())).unwrap();
+    table.period("settings::SettingsFile::reload_every", "period", |period| {
+        file.reload_every(rt, period, &[], drop)
+    });
     for (of, section, refused) in [
         ("settings::ServiceSettings::policy", "policies", none.policy("x").map(drop)),
         ("settings::ServiceSettings::rate_limit", "rate_limits", none.rate_limit("x").map(drop)),
