@@ -9,7 +9,7 @@ use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Sim};
 
-use crate::common::{Census, in_virtual_time, ms, on_every_runtime};
+use crate::common::{Census, Repeatable, in_virtual_time, ms, on_every_runtime};
 
 const KEYS: u32 = 20;
 const OLD: u32 = 1;
@@ -117,7 +117,7 @@ fn misses_are_not_limited() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refresh_that_fails_or_panics_stops_counting() {
-    let rt = mtaio_tokio::Tokio::current().unwrap();
+    let rt = Repeatable::new(mtaio_tokio::Tokio::current().unwrap());
     for cache in both(&rt, 2) {
         cache.fill(&rt).await;
         cache.read(0, async { Err(()) }).await;

@@ -14,7 +14,7 @@ use mtaio_tokio::Tokio;
 use smol::{Executor, channel};
 use tokio::runtime::Builder;
 
-use super::watched;
+use super::{Repeatable, watched};
 
 /// Owns a runtime.
 pub trait Host: 'static {
@@ -83,12 +83,12 @@ impl Host for TokioMultiThread {
 pub struct TokioPaused;
 
 impl Host for TokioPaused {
-    type Rt = Tokio;
+    type Rt = Repeatable<Tokio>;
 
     const IS_REAL_TIME: bool = false;
 
-    fn run<F: Future>(body: impl FnOnce(Tokio) -> F) -> F::Output {
-        on_tokio(Builder::new_current_thread().start_paused(true), body)
+    fn run<F: Future>(body: impl FnOnce(Self::Rt) -> F) -> F::Output {
+        on_tokio(Builder::new_current_thread().start_paused(true), |rt| body(Repeatable::new(rt)))
     }
 }
 

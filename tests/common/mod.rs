@@ -30,6 +30,7 @@
 mod growth;
 mod hosts;
 mod probes;
+mod repeatable;
 mod survival;
 mod watch;
 mod yielding;
@@ -40,6 +41,7 @@ pub use hosts::{
     TokioPaused, is_real_time,
 };
 pub use probes::{Bomb, Gate, Held, Wakes, block_on, eventually, poll_once, poll_with};
+pub use repeatable::Repeatable;
 pub use survival::{Alive, Census, FAULTS, WORKER, done_or_dropped, ms, survives};
 pub use watch::watched;
 pub use yielding::lets_others_run;

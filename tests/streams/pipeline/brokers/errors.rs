@@ -105,7 +105,9 @@ async fn failing_dead_letters_do_not_delay_other_messages(rt: DynRuntime) {
         assert_eq!((source.stats().fetched, source.stats().finished), (1_101, 1));
 
         let _ = serve_all(&fake, &source, MALFORMED).await;
-        assert_eq!(source.stats().dead, 1_100);
+        // The stats can miss one whose confirmation the first run's drain timeout cut off.
+        let dead = fake.state().entries.iter().filter(|it| it.dead_letter.is_some()).count();
+        assert_eq!(dead, 1_100);
     }
 }
 
