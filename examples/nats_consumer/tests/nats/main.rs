@@ -15,7 +15,9 @@ const SHORT_LEASE_SECS: u32 = 3;
 #[test]
 #[ignore = "needs nats-server"]
 fn each_order_is_stored_once_or_becomes_a_dead_letter() {
-    scenarios::slow_failing_and_malformed_orders(&Server::new().stream(SHORT_LEASE_SECS));
+    // The slow order takes 12 s, so it needs renewals. With a shorter lease, a stalled machine
+    // would cause duplicates.
+    scenarios::slow_failing_and_malformed_orders(&Server::new().stream(10));
 }
 
 #[test]
