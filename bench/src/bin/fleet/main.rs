@@ -38,11 +38,13 @@ usage: fleet [OPTIONS] small|large|idle|backlog|keyed
   --rounds N   default: 5
   --seconds N  how long a round lasts, except for a backlog; default: 30";
 
-const QUEUES: [(&str, Queue); 4] = [
+const QUEUES: [(&str, Queue); 6] = [
     ("mtaio on PostgreSQL", Queue::Postgres),
+    ("mtaio on PostgreSQL, batched", Queue::BatchedPostgres),
     ("riverqueue", Queue::River),
     ("graphile_worker", Queue::Graphile),
     ("mtaio on Redis", Queue::Redis),
+    ("mtaio on Redis, batched", Queue::BatchedRedis),
 ];
 
 fn main() -> Outcome {
@@ -83,8 +85,9 @@ fn main() -> Outcome {
         _ => exit_with_help(),
     };
 
+    let applies = |queue: Queue| trials[0].load == Load::Backlog || !queue.batches_calls();
     let (names, queues): (Vec<_>, Vec<_>) =
-        QUEUES.into_iter().filter(|(name, _)| name.contains(&only)).unzip();
+        QUEUES.into_iter().filter(|(name, queue)| name.contains(&only) && applies(*queue)).unzip();
     println!("{shape}, on {}\n", measure::machine());
     table::header(trials[0].load, &names);
     for trial in trials {

@@ -95,7 +95,11 @@ impl Kinds {
     }
 
     fn start(&self, handler: Handler) {
-        tokio::spawn(self.jobs.workers(self.trial.workers, handler).into_future());
+        let mut workers = self.jobs.workers(self.trial.workers, handler);
+        if self.trial.queue.batches_calls() {
+            workers = workers.batch_calls();
+        }
+        tokio::spawn(workers.into_future());
     }
 
     fn push<'a, const N: usize>(&'a self, job: &'a Kind<N>) -> Push<'a, Kind<N>> {

@@ -50,9 +50,17 @@ pub(crate) struct Trial {
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) enum Queue {
     Postgres,
+    BatchedPostgres,
     Redis,
+    BatchedRedis,
     River,
     Graphile,
+}
+
+impl Queue {
+    pub(crate) const fn batches_calls(self) -> bool {
+        matches!(self, Self::BatchedPostgres | Self::BatchedRedis)
+    }
 }
 
 #[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
@@ -76,10 +84,10 @@ pub(crate) struct Sample {
 impl Trial {
     pub(crate) async fn run(self) -> Outcome<Sample> {
         match self.queue {
-            Queue::Postgres => self.on_postgres::<OnPostgres>().await,
+            Queue::Postgres | Queue::BatchedPostgres => self.on_postgres::<OnPostgres>().await,
             Queue::River => self.on_postgres::<River>().await,
             Queue::Graphile => self.on_postgres::<Graphile>().await,
-            Queue::Redis => {
+            Queue::Redis | Queue::BatchedRedis => {
                 let server = RedisServer::start()?.ok_or("redis-server is not installed")?;
                 let cpu = || cpu_seconds_with_children(server.process.id());
                 self.measure::<OnRedis>(&server.url(), None, &cpu).await
