@@ -14,9 +14,10 @@ use futures_util::future::join;
 use mtaio::lease::Lease;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_jobs::{Job, JobQueue};
-use mtaio_postgres::{PostgresJobs, PostgresNode};
+use mtaio_postgres::{PostgresJobs, PostgresNode, Schema};
 use mtaio_tokio::Tokio;
 
+use crate::leftovers::Leftovers;
 use crate::process::Process;
 use crate::server::{Server, deadpool, listener};
 
@@ -58,7 +59,9 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
         new.works_beside(&mut old).await;
         assert!(new.leader.try_acquire().await?.is_none(), "the old process lost its lease");
         assert_eq!(server.sql(ROUTINES), old_routines);
+        let leftovers = Leftovers::create(&server, Schema::default());
         migrate(&new, &mut old).await?;
+        leftovers.assert_whole();
         new.works_beside(&mut old).await;
         anyhow::Ok(())
     };

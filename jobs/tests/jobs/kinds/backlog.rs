@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use mtaio::CancellationToken;
 use mtaio_jobs::store::{QueueInfo, StoreFuture};
-use mtaio_jobs::{Jobs, JobsBuilder, MemoryStore};
+use mtaio_jobs::{Jobs, JobsBuilder, MemoryStore, Workers};
 use mtaio_runtime::{Instant, Runtime, RuntimeExt, TaskName};
 use mtaio_sim::{Explore, Sim, SimSleep};
 
@@ -15,14 +15,14 @@ use crate::common::scaled;
 use crate::proxy::{Call, Hook, Proxy};
 
 const MICROSECOND: Duration = Duration::from_micros(1);
-const MILLISECOND: Duration = Duration::from_millis(1);
+pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// How long a take lasts.
-const POSTGRES: Duration = Duration::from_millis(3);
+pub(super) const POSTGRES: Duration = Duration::from_millis(3);
 const REDIS: Duration = Duration::from_micros(300);
-const DISTANT: Duration = Duration::from_millis(20);
+pub(super) const DISTANT: Duration = Duration::from_millis(20);
 
-const HANGS: Work = Work(Duration::ZERO, Some(Fault::Hangs));
+pub(super) const HANGS: Work = Work(Duration::ZERO, Some(Fault::Hangs));
 
 /// The runtime of a pool. Its timers are rounded up to the next millisecond, like tokio's.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl Runtime for Coarse {
 
 /// Delays and counts takes. It is never overloaded, so saving a call doesn't speed up the others.
 #[derive(Clone)]
-struct Server {
+pub(super) struct Server {
     sim: Sim,
     take_time: Duration,
     /// How much shorter or longer a take may be, as a fraction.
@@ -78,11 +78,11 @@ struct Server {
 }
 
 impl Server {
-    fn new(sim: &Sim, take_time: Duration) -> Self {
+    pub(super) fn new(sim: &Sim, take_time: Duration) -> Self {
         Self { sim: sim.clone(), take_time, jitter: 0.33, has_spikes: false, takes: Arc::default() }
     }
 
-    fn steady(sim: &Sim, take_time: Duration) -> Self {
+    pub(super) fn steady(sim: &Sim, take_time: Duration) -> Self {
         Self { jitter: 0.0, ..Self::new(sim, take_time) }
     }
 
@@ -90,12 +90,12 @@ impl Server {
         self.takes.load(Ordering::Relaxed)
     }
 
-    fn builder(&self, gathers: bool) -> JobsBuilder<App> {
+    pub(super) fn builder(&self, gathers: bool) -> JobsBuilder<App> {
         let rt = Coarse { sim: self.sim.clone(), stopped_at: (!gathers).then(|| self.sim.now()) };
         eight_kinds(&rt, Proxy::with_hook(MemoryStore::new(), self.clone()))
     }
 
-    fn jobs(&self) -> Jobs<App> {
+    pub(super) fn jobs(&self) -> Jobs<App> {
         self.builder(true).build().unwrap()
     }
 }
@@ -122,13 +122,13 @@ impl Hook for Server {
 }
 
 /// Returns a number from 0 to 1. Unlike random ones, even a few in a row cover the range evenly.
-fn spread(index: usize) -> f64 {
+pub(super) fn spread(index: usize) -> f64 {
     (index as f64 * 0.618_033_988_75).fract()
 }
 
 /// How long the jobs of a backlog take.
 #[derive(Clone, Copy, Debug)]
-enum Lengths {
+pub(super) enum Lengths {
     Empty,
     /// The median in milliseconds. One job in ten takes over three times as long, and one in a hundred ten times.
     LongTailed(u32),
@@ -155,21 +155,35 @@ impl Lengths {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Shape {
-    take_time: Duration,
-    workers: usize,
-    kinds: usize,
-    lengths: Lengths,
+pub(super) struct Shape {
+    pub(super) take_time: Duration,
+    pub(super) workers: usize,
+    pub(super) kinds: usize,
+    pub(super) lengths: Lengths,
 }
 
-struct Measured {
-    time: Duration,
-    takes_per_job: f64,
+pub(super) struct Measured {
+    pub(super) time: Duration,
+    pub(super) takes_per_job: f64,
 }
 
 impl Shape {
     /// Measures how long it takes to start `count` jobs of a backlog that doesn't run out.
-    async fn measure(self, sim: &Sim, count: usize, gathers: bool) -> Measured {
+    pub(super) async fn measure(self, sim: &Sim, count: usize, gathers: bool) -> Measured {
+        self.measure_with(sim, count, gathers, |workers| workers).await
+    }
+
+    pub(super) async fn measure_batched(self, sim: &Sim, count: usize) -> Measured {
+        self.measure_with(sim, count, true, Workers::batch_calls).await
+    }
+
+    async fn measure_with(
+        self,
+        sim: &Sim,
+        count: usize,
+        gathers: bool,
+        configure: fn(Workers<App>) -> Workers<App>,
+    ) -> Measured {
         let server = Server::new(sim, self.take_time);
         let jobs = server.builder(gathers).build().unwrap();
         let per_kind = count.min(count * 3 / 2 / self.kinds) + 2 * self.workers;
@@ -179,7 +193,7 @@ impl Shape {
 
         let app = App::new(sim);
         let began = sim.now();
-        let _workers = sim.spawn(jobs.workers(self.workers, app.clone()).into_future());
+        let _workers = sim.spawn(configure(jobs.workers(self.workers, app.clone())).into_future());
         wait_for_starts(sim, &app, count).await;
 
         let starts = &app.log().starts;
@@ -190,7 +204,7 @@ impl Shape {
     }
 }
 
-async fn wait_for_starts(sim: &Sim, app: &App, count: usize) {
+pub(super) async fn wait_for_starts(sim: &Sim, app: &App, count: usize) {
     let began = sim.now();
     while app.log().starts.len() < count {
         let elapsed = sim.now() - began;
@@ -199,7 +213,7 @@ async fn wait_for_starts(sim: &Sim, app: &App, count: usize) {
     }
 }
 
-fn explore(seeds: u64, scenario: impl AsyncFn(Sim)) {
+pub(super) fn explore(seeds: u64, scenario: impl AsyncFn(Sim)) {
     Sim::explore(Explore::new().seeds(0..seeds).allow_leaks(), |sim| scenario(sim));
 }
 
@@ -218,7 +232,7 @@ fn a_batch_of_empty_jobs_needs_one_take() {
     });
 }
 
-fn shapes() -> Vec<Shape> {
+pub(super) fn shapes() -> Vec<Shape> {
     use Lengths::{Empty, HangingKind, LongTailed, Stragglers};
 
     let mut shapes = Vec::new();

@@ -2,6 +2,7 @@
 
 mod application;
 mod backlog;
+mod batching;
 mod monitoring;
 mod pool;
 mod schedules;

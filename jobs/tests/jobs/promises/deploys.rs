@@ -158,6 +158,9 @@ impl Service {
             info_of(jobs.queue().unwrap(), &Other(EMPTY)),
         ];
         let mut workers = jobs.workers(self.app.settings().workers, self.context(queues));
+        if self.app.settings().batches_calls() {
+            workers = workers.batch_calls();
+        }
         if let Some(schedule) =
             self.configure_schedule(jobs.schedule(CRON, self.make_runs()).unwrap())
         {

@@ -118,6 +118,11 @@ impl Settings {
         }
     }
 
+    /// Half of the pools batch their calls.
+    pub(super) const fn batches_calls(&self) -> bool {
+        self.runs % 2 == 0
+    }
+
     pub(super) fn kinds(&self) -> &'static [&'static str] {
         if self.mode == Mode::Jobs { &KINDS } else { &KINDS[..1] }
     }

@@ -14,6 +14,7 @@ mod handovers;
 mod inbox;
 mod kinds;
 mod limits;
+mod matrix;
 mod older_versions;
 mod operations;
 mod push_all_in;
@@ -40,7 +41,7 @@ use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 use sqlx::PgPool;
 
-use crate::migrations::version_4_sql;
+use crate::migrations::{Migration, version_4_sql};
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A time that even an overloaded machine does not need.
@@ -77,8 +78,12 @@ impl<'a> Setup<'a> {
 
     /// Uses the oldest schema that this release runs on.
     fn version_4() -> Self {
+        Self::migrated_by(version_4_sql)
+    }
+
+    fn migrated_by(migration: Migration) -> Self {
         let schema = unique_schema();
-        Server::shared().sql(&version_4_sql(&schema));
+        Server::shared().sql(&migration(&schema));
         Self::of(Server::shared(), schema)
     }
 

@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use super::ms;
-use crate::migrations::version_4_sql;
+use crate::migrations::{Migration, version_4_sql};
 use crate::server::{Server, unique_schema};
 
-const SEEDS: u64 = 4;
+pub(super) const SEEDS: u64 = 4;
 
 /// The clock ticks on each read, since a real one doesn't stand still either.
 const INSTALL_CLOCK: &str = "
@@ -49,11 +49,15 @@ struct Shared {
 impl Lockstep {
     /// Puts an existing schema on the simulator's clock.
     pub(super) fn install(sim: &Sim, server: &Server, schema: &Schema) -> Self {
+        Self::install_via(sim, server, schema, &server.url())
+    }
+
+    fn install_via(sim: &Sim, server: &Server, schema: &Schema, url: &str) -> Self {
         let qualify = |sql: &str| sql.replace("mtaio.", &format!("{}.", schema.name()));
         server.sql(&qualify(INSTALL_CLOCK));
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let tokio = tokio.expect("the runtime should start");
-        let connected = tokio.block_on(tokio_postgres::connect(&server.url(), NoTls));
+        let connected = tokio.block_on(tokio_postgres::connect(url, NoTls));
         let (session, mut connection) = connected.expect("should connect");
         let received = Arc::<Mutex<Vec<String>>>::default();
         let payloads = Arc::clone(&received);
@@ -135,20 +139,20 @@ impl Connection for Lockstep {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_promises_hold() {
-    check_promises(SEEDS, Schema::migration_sql);
+    check_promises(SEEDS, Schema::migration_sql, &Server::shared().url());
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_promises_hold_on_version_4() {
-    check_promises(1, version_4_sql);
+    check_promises(1, version_4_sql, &Server::shared().url());
 }
 
-fn check_promises(seeds: u64, migration: fn(&Schema) -> String) {
+pub(super) fn check_promises(seeds: u64, migration: Migration, url: &str) {
     crate::promises::check(seeds, &|sim, _| {
         let schema = unique_schema();
         Server::shared().sql(&migration(&schema));
-        let pool = Lockstep::install(sim, Server::shared(), &schema);
+        let pool = Lockstep::install_via(sim, Server::shared(), &schema, url);
         Box::new(move |host| {
             let mut builder = PostgresJobs::builder(pool.clone()).schema(schema.clone());
             if host.entropy() % 2 == 0 {

@@ -89,6 +89,8 @@ async fn wait_flushes_once_jobs_have_ended_and_needs_no_grant_on_tables() -> any
         queue.push_all(ids.iter().map(|id| queue.push(&1).id(id))).await?;
         run_all(&queue).await?;
         queue.push(&1).id("unfinished").await?;
+        // The first lookup writes the rows that the shortcuts have left unwritten.
+        assert_eq!(queue.status("unfinished").await?.state, JobState::Waiting);
 
         setup.sql(
             "create or replace function mtaio._flush() returns void language sql security definer

@@ -174,7 +174,7 @@ fn program(name: &str) -> PathBuf {
 }
 
 /// A command that runs as `nobody` if we are root, since PostgreSQL refuses to run as root.
-fn unprivileged(program: &Path) -> Command {
+pub(super) fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(std::env::temp_dir());
     #[cfg(unix)]

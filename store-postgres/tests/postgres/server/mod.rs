@@ -1,6 +1,7 @@
 //! Servers, schemas and connection pools for the tests.
 
 mod cluster;
+mod pgbouncer;
 
 use mtaio_postgres::Schema;
 use mtaio_postgres::driver::Listener;
@@ -9,6 +10,7 @@ use sqlx::postgres::PgPoolOptions;
 
 pub(crate) use self::cluster::Server;
 use self::cluster::unique_name;
+pub(crate) use self::pgbouncer::PgBouncer;
 
 /// A schema that no other test uses. It doesn't exist yet.
 pub(crate) fn unique_schema() -> Schema {

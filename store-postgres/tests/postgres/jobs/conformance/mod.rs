@@ -11,26 +11,46 @@ use mtaio_tokio::Tokio;
 
 use self::clock::TestClock;
 use super::{ms, soak, store};
-use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
+use crate::migrations::Migration;
+use crate::server::{PgBouncer, Server, deadpool, sqlx_pool, unique_schema};
 
-const READ_COMMITTED: &str = "read%5C%20committed";
+pub(super) const READ_COMMITTED: &str = "read%5C%20committed";
 const REPEATABLE_READ: &str = "repeatable%5C%20read";
-const SERIALIZABLE: &str = "serializable";
+pub(super) const SERIALIZABLE: &str = "serializable";
 
 /// The number of random steps on each new queue. Long runs build up more state. Short ones check delays more strictly,
 /// because the model allows any delay once the suite has made its wall clock jump.
 const RUNS: [u32; 9] = [40, 40, 40, 40, 40, 100, 100, 200, 400];
 
-/// Returns a migrated schema, and a URL whose sessions are named after it.
-fn migrated(isolation: &str) -> (Schema, String) {
-    let (server, schema) = (Server::shared(), unique_schema());
-    server.sql(&schema.migration_sql());
-    let url = format!(
-        "{}?application_name={}&options=-cdefault_transaction_isolation%3D{isolation}",
-        server.url(),
-        schema.name()
-    );
-    (schema, url)
+/// How a store reaches the server.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    /// With this default isolation level.
+    Direct(&'static str),
+    PgBouncer,
+}
+
+impl Route {
+    /// Returns a URL whose sessions are named after the schema, and the pooler that serves it.
+    fn open(self, schema: &Schema) -> (String, Option<PgBouncer>) {
+        let name = format!("application_name={}", schema.name());
+        match self {
+            Self::Direct(isolation) => {
+                let options = format!("options=-cdefault_transaction_isolation%3D{isolation}");
+                (format!("{}?{name}&{options}", Server::shared().url()), None)
+            }
+            Self::PgBouncer => {
+                let pooler = PgBouncer::start(Server::shared());
+                (format!("{}?{name}", pooler.url()), Some(pooler))
+            }
+        }
+    }
+}
+
+fn migrated(migration: Migration) -> Schema {
+    let schema = unique_schema();
+    Server::shared().sql(&migration(&schema));
+    schema
 }
 
 async fn execute(pool: &impl Pool, sql: &str, params: &[Param<'_>]) {
@@ -38,8 +58,15 @@ async fn execute(pool: &impl Pool, sql: &str, params: &[Param<'_>]) {
     connection.query(sql, params).await.expect("`query` should succeed");
 }
 
-async fn matches_the_model<P: Pool>(rt: impl Runtime, isolation: &str, pool: fn(&str) -> P) {
-    let (server, (schema, url)) = (Server::shared(), migrated(isolation));
+pub(super) async fn matches_the_model<P: Pool>(
+    rt: impl Runtime,
+    migration: Migration,
+    route: Route,
+    pool: fn(&str) -> P,
+) {
+    let server = Server::shared();
+    let schema = migrated(migration);
+    let (mut url, mut pooler) = route.open(&schema);
     let clock = TestClock::install(&rt, server, &schema, pool(&server.url()));
     let admin = pool(&server.url());
     let end_sessions = format!(
@@ -50,7 +77,9 @@ async fn matches_the_model<P: Pool>(rt: impl Runtime, isolation: &str, pool: fn(
     // A crash during a call ends the store's sessions, wherever they are. Between calls, it would only cost time.
     let mut open = async || {
         if clock.take_interruption() {
+            drop(pooler.take());
             execute(&admin, &end_sessions, &[]).await;
+            (url, pooler) = route.open(&schema);
             current = store(&rt, &schema, pool(&url));
         }
         current.clone()
@@ -60,7 +89,7 @@ async fn matches_the_model<P: Pool>(rt: impl Runtime, isolation: &str, pool: fn(
     }
 }
 
-fn tokio() -> Tokio {
+pub(super) fn tokio() -> Tokio {
     Tokio::current().expect("should run on tokio")
 }
 
@@ -68,7 +97,13 @@ fn tokio() -> Tokio {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn rules() {
-    let (rt, (schema, url)) = (tokio(), migrated(SERIALIZABLE));
+    check_rules(Schema::migration_sql, Route::Direct(SERIALIZABLE)).await;
+}
+
+pub(super) async fn check_rules(migration: Migration, route: Route) {
+    let rt = tokio();
+    let schema = migrated(migration);
+    let (url, _pooler) = route.open(&schema);
     let store = store(&rt, &schema, deadpool(&url, 4));
     Suite::new(&rt).times(ms(600), ms(100)).check_rules(store).await;
 }
@@ -76,17 +111,22 @@ async fn rules() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn random_calls_with_tokio_postgres() {
-    matches_the_model(tokio(), READ_COMMITTED, |url| deadpool(url, 1)).await;
+    let route = Route::Direct(READ_COMMITTED);
+    matches_the_model(tokio(), Schema::migration_sql, route, |url| deadpool(url, 1)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn random_calls_with_sqlx_on_tokio() {
-    matches_the_model(tokio(), REPEATABLE_READ, |url| sqlx_pool(url, 1)).await;
+    let route = Route::Direct(REPEATABLE_READ);
+    matches_the_model(tokio(), Schema::migration_sql, route, |url| sqlx_pool(url, 1)).await;
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn random_calls_with_sqlx_on_smol() {
-    smol::block_on(matches_the_model(Smol::global(), SERIALIZABLE, |url| sqlx_pool(url, 1)));
+    let route = Route::Direct(SERIALIZABLE);
+    smol::block_on(matches_the_model(Smol::global(), Schema::migration_sql, route, |url| {
+        sqlx_pool(url, 1)
+    }));
 }

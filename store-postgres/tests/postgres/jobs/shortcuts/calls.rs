@@ -103,6 +103,8 @@ impl Calls {
             let jobs = self.jobs();
             let ids = Value::from_iter(jobs.iter().map(|job| job["id"].clone()));
             json!({ "op": "push", "ids": ids, "jobs": jobs })
+        } else if self.below(10) == 0 {
+            json!({ "op": "counts" })
         } else {
             self.take()
         }

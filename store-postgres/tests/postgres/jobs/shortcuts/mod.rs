@@ -1,6 +1,6 @@
 //! The shortcuts of `sql/routines/jobs/shortcuts.sql` have the effect of the general path.
 //!
-//! The same random calls go to two schemas, one of which has no shortcuts. No call merely reads, because that would write
+//! The same random calls go to two schemas, one of which has no shortcuts. The only read is `counts`: others would write
 //! the rows that a shortcut has left unwritten, and so hide its mistakes.
 
 mod calls;
@@ -16,12 +16,14 @@ use self::calls::{Call, Calls};
 use super::{Setup, soak};
 use crate::server::{Server, deadpool, unique_schema};
 
-const SEEDS: u64 = calls::ODDITIES;
+pub(super) const SEEDS: u64 = calls::ODDITIES;
 const STEPS: u32 = 50;
 
 const NO_SHORTCUTS: &str = "
     create or replace function mtaio._take_plain(q mtaio.queue_state, stored mtaio.queue_state, request jsonb)
     returns bytea language sql as 'select null::bytea';
+    create or replace function mtaio._is_empty_take(q mtaio.queue_state, request jsonb)
+    returns boolean language sql as 'select false';
     create or replace function mtaio._push_plain(inout q mtaio.queue_state, pushes mtaio.new_job[], out is_stored boolean)
     language sql as 'select q, false'";
 
@@ -32,6 +34,8 @@ const FAULTS: &[(&str, &str)] = &[
         "g.first_ready[normal] := q.plain_first_ready;",
         "g.first_ready[normal] := q.plain_first_ready + 1;",
     ),
+    ("then q.clock + 1 else q.plain_first_ready", "then q.clock + 2 else q.plain_first_ready"),
+    ("'wants_overruled' and not", "'wants_overruled' or not"),
     ("ctid), since = q.now where", "ctid) where"),
     ("q.first_lease := least(q.first_lease, q.now + q.lease);\nq.waiting", "q.waiting"),
     (
@@ -151,8 +155,12 @@ fn difference(path: &str, found: &Value, expected: &Value) -> Option<String> {
 }
 
 /// Returns the first difference between the paths.
-async fn compare(fault: Option<(&str, &str)>, seeds: u64) -> anyhow::Result<Option<String>> {
-    let mut client = deadpool(&Server::shared().url(), 1).get().await?;
+pub(super) async fn compare(
+    url: &str,
+    fault: Option<(&str, &str)>,
+    seeds: u64,
+) -> anyhow::Result<Option<String>> {
+    let mut client = deadpool(url, 1).get().await?;
     let (mut short, mut general) = (Path::new(fault, ""), Path::new(None, NO_SHORTCUTS));
     for seed in 0..seeds {
         let mut calls = Calls::new(seed);
@@ -177,7 +185,7 @@ async fn compare(fault: Option<(&str, &str)>, seeds: u64) -> anyhow::Result<Opti
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn random_calls_have_the_same_effect_with_and_without_shortcuts() -> anyhow::Result<()> {
-    assert_eq!(compare(None, SEEDS * u64::from(soak())).await?, None);
+    assert_eq!(compare(&Server::shared().url(), None, SEEDS * u64::from(soak())).await?, None);
     Ok(())
 }
 
@@ -185,7 +193,7 @@ async fn random_calls_have_the_same_effect_with_and_without_shortcuts() -> anyho
 #[ignore = "needs PostgreSQL"]
 async fn the_comparison_finds_a_fault_in_each_shortcut() -> anyhow::Result<()> {
     for &fault in FAULTS {
-        let difference = compare(Some(fault), SEEDS).await?;
+        let difference = compare(&Server::shared().url(), Some(fault), SEEDS).await?;
         println!("{fault:?}: {difference:?}");
         assert!(difference.is_some(), "{fault:?}");
     }
@@ -212,5 +220,28 @@ async fn a_lease_expires_after_many_plain_takes() -> anyhow::Result<()> {
     );
     let jobs = store.take(info, Vec::new(), 50).await?.jobs;
     assert_eq!(jobs.iter().filter(|job| job.was_interrupted && job.attempt == 2).count(), 40);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn plain_pushes_empty_takes_and_counts_leave_the_rows_unwritten() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let queue = setup.queue();
+    let info = transactional::settings_in(&queue, &setup.store)?;
+    queue.push(&1).await?;
+    for jobs in [1, 0] {
+        assert_eq!(setup.store.take(info, Vec::new(), 1).await?.jobs.len(), jobs);
+    }
+
+    queue.push(&2).await?;
+    setup.sql("select mtaio.push('jobs', '3')");
+    let counts = queue.counts().await?;
+    assert_eq!((counts.running, counts.waiting), (1, 2));
+    assert_eq!(setup.rows("job where state = 'running'"), 0);
+
+    queue.push(&4).group("g").await?;
+    assert_eq!(setup.rows("job where state = 'running'"), 1);
+    assert_eq!(super::run_all(&queue).await?, [4, 2, 3]);
     Ok(())
 }

@@ -66,7 +66,7 @@ async fn begin_commit(
 }
 
 /// An instance that runs the queue `jobs`.
-struct Workers<'a> {
+pub(super) struct Workers<'a> {
     setup: &'a Setup<'a>,
     clock: Clock,
     done: Arc<AtomicU32>,
@@ -74,7 +74,10 @@ struct Workers<'a> {
 }
 
 impl<'a> Workers<'a> {
-    fn start(setup: &'a Setup<'a>, store: PostgresJobsBuilder<impl Pool>) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        setup: &'a Setup<'a>,
+        store: PostgresJobsBuilder<impl Pool>,
+    ) -> anyhow::Result<Self> {
         let clock = Clock::new(&setup.rt);
         let store = store.schema(setup.schema.clone()).timeout(PATIENCE * 100);
         Self::run(setup, store.poll_interval(POLL_INTERVAL).build(&clock)?, clock)
@@ -132,7 +135,10 @@ impl<'a> Workers<'a> {
 }
 
 /// Also checks that a lost connection is replaced, and that the last one is closed with the store.
-async fn every_kind_of_push_wakes(setup: &Setup<'_>, workers: Workers<'_>) -> anyhow::Result<()> {
+pub(super) async fn every_kind_of_push_wakes(
+    setup: &Setup<'_>,
+    workers: Workers<'_>,
+) -> anyhow::Result<()> {
     let queue = setup.queue();
     workers.go_idle().await;
     queue.push(&1).await?;

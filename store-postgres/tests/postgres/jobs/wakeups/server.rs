@@ -177,3 +177,34 @@ async fn wakeups_are_armed_unless_a_poll_could_miss_a_silent_commit() -> anyhow:
     assert_eq!(setup.sql(&format!("begin isolation level repeatable read; {is_armed}")), "false");
     Ok(())
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_take_arms_wakeups_and_counts_the_silent_commits_once_they_have_ended()
+-> anyhow::Result<()> {
+    let setup = Setup::new();
+    let take = r#"mtaio._run_call(4, '{"op": "take", "queue": "jobs", "settings": {"lease": 3600000000, "max_jobs": 9},
+        "outcomes": [], "limit": 9, "wants_overruled": true, "rearms": true}')"#;
+    // Returns the count, and whether the take has written anything.
+    let rearm = || {
+        setup.sql(&format!(
+        "select convert_from({take}, 'UTF8')::json->'silent_commits', pg_current_xact_id_if_assigned() is not null"
+    ))
+    };
+
+    request_wakeup(&setup).await?;
+    setup.execute("select mtaio.push('jobs', '1')").await?;
+    assert_eq!(rearm(), "0|t");
+    assert!(setup.is_wakeup_requested().await);
+    assert_eq!(rearm(), "0|f", "the take that loses the race should write nothing");
+
+    setup.execute("select mtaio.push('other', '1')").await?;
+    assert_eq!(rearm(), "null|f", "an empty take should leave the request to a poll");
+
+    let silent = begin_commit(&setup, "other").await?;
+    setup.execute("select mtaio.push('jobs', '2')").await?;
+    assert_eq!(rearm(), "null|t");
+    silent.commit().await?;
+    assert_eq!(rearm(), "1|f");
+    Ok(())
+}
