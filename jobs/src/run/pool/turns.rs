@@ -38,6 +38,12 @@ const MAX_DELAY: Duration = Duration::from_millis(25);
 const MAX_EXCESS_OF_SHARE: f64 = 0.6;
 const MAX_EXCESS_OF_POOL: f64 = 0.125;
 
+/// A turn collects at most this fraction of the workers, since they idle until its call.
+const MAX_IDLE: f64 = 1.0 / 3.0;
+
+/// With fewer members, calls are large anyway, and turns would only keep them from overlapping.
+const MIN_RIVALS: usize = 3;
+
 /// Decides how long a keeper delays its next call.
 #[derive(Default)]
 pub(in crate::run) struct TurnTimer {
@@ -185,29 +191,43 @@ impl State {
     /// ratio. One whose jobs may be hanging gets only its share.
     fn has_room(&self, index: usize) -> bool {
         let share = &self.shares[index];
-        let largest = self.backlogs().map(Share::weight).fold(0.0, f64::max);
-        let max_excess = MAX_EXCESS_OF_POOL * self.size as f64 / self.fair_share(largest);
+        let capacity = self.capacity();
+        let largest = self.rivals().map(Share::weight).fold(0.0, f64::max);
+        let max_excess = MAX_EXCESS_OF_POOL * capacity / self.fair_share(largest);
         let excess = if share.pace.is_moving { max_excess.min(MAX_EXCESS_OF_SHARE) } else { 0.0 };
         let limit = (self.fair_share(share.weight()) * (1.0 + excess)) as usize;
 
-        self.backlogs().count() > 1 && share.is_asking() && share.running + share.granted < limit
+        self.has_turns()
+            && share.is_asking()
+            && share.running + share.granted < limit
+            && share.granted < (capacity * MAX_IDLE) as usize
     }
 
     /// Returns whether a turn that can't have the free workers should wait for others.
     fn expects_workers(&self, holder: usize) -> bool {
         let share = &self.shares[holder];
-        let has_quick_jobs = self.backlogs().any(|other| other.pace.is_quick && other.running > 0);
+        let has_quick_jobs = self.rivals().any(|rival| rival.running > 0);
         let is_short = share.granted < self.fair_share(share.weight()) as usize;
         !share.pace.is_calling && (has_quick_jobs || is_short)
     }
 
-    fn backlogs(&self) -> impl Iterator<Item = &Share> {
-        self.shares.iter().filter(|share| share.pace.has_backlog)
+    fn has_turns(&self) -> bool {
+        self.rivals().count() >= MIN_RIVALS
     }
 
-    /// Returns how many workers are due to a backlog with this weight.
+    /// Returns the members that take turns.
+    fn rivals(&self) -> impl Iterator<Item = &Share> {
+        self.shares.iter().filter(|share| share.pace.takes_turns())
+    }
+
+    /// Returns how many workers the rivals share. The others may be held by slow jobs.
+    fn capacity(&self) -> f64 {
+        (self.free + self.rivals().map(|rival| rival.running + rival.granted).sum::<usize>()) as f64
+    }
+
+    /// Returns how many workers are due to a rival with this weight.
     fn fair_share(&self, weight: f64) -> f64 {
-        self.size as f64 * weight / self.backlogs().map(Share::weight).sum::<f64>()
+        self.capacity() * weight / self.rivals().map(Share::weight).sum::<f64>()
     }
 }
 

@@ -166,3 +166,33 @@ fn each_job_succeeds_once_despite_failures_caps_and_a_shutdown() {
         assert!(app.log().peak <= workers);
     });
 }
+
+#[test]
+fn batching_keeps_the_pace_of_few_kinds_and_beside_slow_jobs() {
+    async fn measure(sim: &Sim, kinds: &[usize], slow_jobs: usize, batches: bool) -> Duration {
+        let jobs = Server::new(sim, POSTGRES).jobs();
+        push(&jobs, 5, work(20), slow_jobs).await;
+        let app = App::new(sim);
+        let workers = jobs.workers(16, app.clone());
+        let workers = if batches { workers.batch_calls() } else { workers };
+        let _workers = sim.spawn(workers.into_future());
+        sim.sleep(DISTANT).await;
+
+        for &kind in kinds {
+            push(&jobs, kind, work(0), 200).await;
+        }
+        let began = sim.now();
+        wait_for_starts(sim, &app, 200).await;
+        sim.now() - began
+    }
+
+    let pools: [(&[usize], _); 4] =
+        [(&[0, 1], 0), (&[0, HIGH], 0), (&[0, 1, 2], 0), (&[0, 1, 2], 10)];
+    for (kinds, slow_jobs) in pools {
+        explore(scaled(2), async |sim| {
+            let plain = measure(&sim, kinds, slow_jobs, false).await;
+            let batched = measure(&sim, kinds, slow_jobs, true).await;
+            assert!(batched < plain * 11 / 10, "{kinds:?}: {batched:?}, not {plain:?}");
+        });
+    }
+}
