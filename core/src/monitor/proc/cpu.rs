@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::parse::CpuSet;
-use crate::monitor::system::Cpu;
+use crate::monitor::collecting::system::Cpu;
 
 /// The busy and idle time so far.
 #[derive(Debug, Default)]

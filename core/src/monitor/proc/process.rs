@@ -4,10 +4,10 @@ use std::fs;
 use std::sync::atomic::Ordering;
 
 use super::{Proc, parse};
-use crate::monitor::collection::Collection;
-use crate::monitor::collector::Collector;
-use crate::monitor::stats::Stats;
-use crate::monitor::system::Process;
+use crate::monitor::collecting::collection::Collection;
+use crate::monitor::collecting::collector::Collector;
+use crate::monitor::collecting::stats::Stats;
+use crate::monitor::collecting::system::Process;
 
 /// Linux's error number for "too many open files".
 const EMFILE: i32 = 24;

@@ -1,0 +1,9 @@
+//! The registry and its metrics, their snapshots, and the formats that they are exported in.
+
+pub(super) mod distribution;
+pub(super) mod export;
+pub(super) mod histogram;
+pub(super) mod metric;
+pub(super) mod origin;
+pub(super) mod registry;
+pub(super) mod snapshot;
