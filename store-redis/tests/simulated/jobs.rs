@@ -30,8 +30,8 @@ use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Faults, Sim};
 
 use crate::common::ms;
-use crate::instance::Instance;
-use crate::witness::{Witness, below, millis, push, push_all, work};
+use crate::support::instance::Instance;
+use crate::support::witness::{Witness, below, millis, push, push_all, work};
 
 /// `MTAIO_SIM_SEEDS=5` makes it a thousand, which takes a few minutes in a debug build.
 const SEEDS: u64 = 50;
@@ -115,7 +115,7 @@ fn it_follows_the_rules_for_stores() {
     });
 }
 
-crate::scenarios::run_scenarios!(|sim| RedisJobs::new(&World::new(sim).client()));
+crate::support::scenarios::run_scenarios!(|sim| RedisJobs::new(&World::new(sim).client()));
 crate::together::run_together!(|sim| RedisJobs::new(&World::new(sim).client()));
 
 #[test]
@@ -171,7 +171,7 @@ fn many_leases_are_renewed_in_one_round_trip() {
     Sim::run(0, |sim| async move {
         let world = World::new(&sim);
         world.net.set_all_links(Link::new().latency(ms(30)));
-        let store = crate::proxy::Proxy::new(RedisJobs::new(&world.client()));
+        let store = crate::support::proxy::Proxy::new(RedisJobs::new(&world.client()));
         let queue = JobQueue::<u32>::builder("jobs").build(&sim, store.clone()).unwrap();
         join_all((0..500).map(|_| async { queue.push(&0).await.unwrap() })).await;
         let run = queue.run(500, async |_| std::future::pending::<Result<(), String>>().await);

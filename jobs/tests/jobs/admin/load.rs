@@ -14,7 +14,7 @@ use mtaio_sim::Sim;
 
 use super::application::{self, Kind, Providers, Work};
 use super::{HOUR, admin_of, each, get, give_up_on_all, post};
-use crate::proxy::{Call, Hook, Proxy};
+use crate::support::proxy::{Call, Hook, Proxy};
 
 const LATENCY: Duration = Duration::from_millis(4);
 

@@ -15,7 +15,7 @@ use super::{
     HOUR, admin_of, changed, each, encode, error, get, give_up_on_all, parse, post, queue, send,
     try_get,
 };
-use crate::proxy::{Call, Hook, Proxy};
+use crate::support::proxy::{Call, Hook, Proxy};
 
 const SECOND: Duration = Duration::from_secs(1);
 

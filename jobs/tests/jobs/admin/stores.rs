@@ -10,8 +10,8 @@ use mtaio_sim::Sim;
 use serde_json::json;
 
 use super::{admin_of, changed, error, get, give_up_on_all, post, queue, try_get};
-use crate::custom::Custom;
-use crate::proxy::{Call, Hook, Proxy};
+use crate::contract::custom::Custom;
+use crate::support::proxy::{Call, Hook, Proxy};
 
 /// A queue whose store implements only the required methods.
 pub(super) fn basic_queue(rt: &impl Runtime) -> JobQueue<String> {

@@ -12,7 +12,7 @@ use mtaio_sim::{Explore, Sim, SimSleep};
 
 use super::{App, Fault, HIGH, K, LOW, Work, eight_kinds, push, push_each, work};
 use crate::common::scaled;
-use crate::proxy::{Call, Hook, Proxy};
+use crate::support::proxy::{Call, Hook, Proxy};
 
 const MICROSECOND: Duration = Duration::from_micros(1);
 const MILLISECOND: Duration = Duration::from_millis(1);

@@ -14,11 +14,11 @@ use mtaio_sim::Sim;
 use tower_service::Service;
 
 use super::{App, Fault, HIGH, K, Work, eight_kinds, handle, push, work};
-use crate::proxy::{Call, Hook, Proxy};
-use crate::simulated::secs;
-use crate::spans::Spans;
-use crate::stores::{Notes, stores};
+use crate::running::spans::Spans;
 use crate::subscriber::set_subscriber;
+use crate::support::proxy::{Call, Hook, Proxy};
+use crate::support::simulated::secs;
+use crate::support::stores::{Notes, stores};
 
 async fn send(admin: &Admin, request: http::request::Builder) -> String {
     let request = request.header("content-type", "application/json").body(()).unwrap();

@@ -12,10 +12,10 @@ use mtaio_sim::{Explore, Sim};
 
 use super::{App, Fault, HIGH, K, LOW, Work, eight_kinds, handle, push, work};
 use crate::common::on_every_real_runtime;
-use crate::instance::Instance;
-use crate::proxy::Proxy;
-use crate::simulated::secs;
-use crate::stores::stores;
+use crate::support::instance::Instance;
+use crate::support::proxy::Proxy;
+use crate::support::simulated::secs;
+use crate::support::stores::stores;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 

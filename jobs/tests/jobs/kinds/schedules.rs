@@ -9,9 +9,9 @@ use mtaio_sim::Sim;
 use serde::{Deserialize, Serialize};
 
 use super::{App, K, eight_kinds, push, work};
-use crate::clock::{Clock, day};
-use crate::proxy::Proxy;
-use crate::simulated::secs;
+use crate::support::clock::{Clock, day};
+use crate::support::proxy::Proxy;
+use crate::support::simulated::secs;
 
 #[derive(Serialize, Deserialize)]
 struct Report;

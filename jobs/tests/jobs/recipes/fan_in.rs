@@ -6,7 +6,7 @@ use mtaio_sim::net::Host;
 
 use super::{simulate, up_to};
 use crate::common::scaled;
-use crate::simulated::secs;
+use crate::support::simulated::secs;
 
 include!("fan_in_recipe.rs");
 

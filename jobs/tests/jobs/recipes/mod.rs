@@ -12,8 +12,8 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_sim::net::{Host, Net};
 
-use crate::proxy::Proxy;
-use crate::stores::builder;
+use crate::support::proxy::Proxy;
+use crate::support::stores::builder;
 
 fn up_to(rt: &impl Runtime, millis: u64) -> Duration {
     Duration::from_millis(rt.entropy() % millis)

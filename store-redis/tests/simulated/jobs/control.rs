@@ -10,9 +10,9 @@ use mtaio_sim::{Explore, Faults, Sim};
 
 use super::World;
 use crate::common::ms;
-use crate::instance::Instance;
-use crate::operated::{Audit, builder};
-use crate::witness::{below, millis};
+use crate::support::instance::Instance;
+use crate::support::operated::{Audit, builder};
+use crate::support::witness::{below, millis};
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
 

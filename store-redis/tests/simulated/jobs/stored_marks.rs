@@ -5,7 +5,7 @@ use mtaio_sim::Sim;
 use mtaio_sim::redis::Reply;
 
 use super::World;
-use crate::marked::expect_marks;
+use crate::support::marked::expect_marks;
 
 /// One command per line, with `|` after each argument. Never regenerate it.
 const COMMANDS: &str = include_str!("marks.txt");

@@ -1,0 +1,4 @@
+//! Schedules and their overlap policies.
+
+mod overlap;
+mod schedules;

@@ -1,0 +1,6 @@
+//! Durable steps, undoing them, and the crash test.
+
+mod crash_test;
+mod steps;
+mod undo;
+mod undo_edges;

@@ -1,0 +1,12 @@
+//! A queue's API: pushing, inspecting and controlling jobs.
+
+mod bulk;
+mod bulk_races;
+mod call_sites;
+mod control;
+mod deprecated;
+mod limits;
+mod payloads;
+mod pushes;
+mod rejected;
+mod retention;

@@ -1,0 +1,161 @@
+//! The warnings about mistakes that compile.
+
+use std::fmt::Debug;
+use std::future::pending;
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use anyhow::Result;
+use mtaio_jobs::{Job, JobKind, JobQueue, Jobs, MemoryStore, Push};
+use mtaio_runtime::RuntimeExt;
+use mtaio_sim::Sim;
+use serde::{Deserialize, Serialize};
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use crate::subscriber::set_subscriber;
+use crate::support::simulated::secs;
+use crate::support::stores::Notes;
+
+struct Warnings(Notes);
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target() == "mtaio::jobs" && *metadata.level() == Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut text = String::new();
+        event
+            .record(&mut |field: &Field, value: &dyn Debug| text += &format!(" {field}={value:?}"));
+        self.0.add(text);
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+}
+
+/// Checks that `test` logs one warning for each of these endings, and no other.
+fn assert_warns(endings: &[&str], test: impl AsyncFnOnce(Sim) -> Result<()>) {
+    let notes = Notes::default();
+    let _guard = set_subscriber(Warnings(notes.clone()));
+    Sim::run(0, async |sim| test(sim).await).unwrap();
+    let found = notes.all();
+    assert_eq!(found.len(), endings.len(), "{found:?}");
+    assert!(found.iter().zip(endings).all(|(text, ending)| text.ends_with(ending)), "{found:?}");
+}
+
+#[derive(Serialize, Deserialize)]
+enum Mail {
+    Plain,
+}
+
+impl JobKind for Mail {
+    const NAME: &str = "mail";
+}
+
+/// `prepare` may have side effects, or read a task-local that only some callers set.
+#[test]
+fn a_push_on_a_kinds_queue_never_calls_prepare() {
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+
+    #[derive(Serialize, Deserialize)]
+    struct Sharded;
+
+    impl JobKind for Sharded {
+        const NAME: &str = "sharded";
+
+        fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+            push.key(CALLS.fetch_add(1, Ordering::Relaxed) % 2)
+        }
+    }
+
+    assert_warns(&[], async |sim| {
+        let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Sharded>().build()?;
+        jobs.queue()?.push(&Sharded).await?;
+        let _schedule = jobs.queue()?.schedule("* * * * *", "s", |_| Sharded).start()?;
+        sim.sleep(secs(61)).await;
+        assert_eq!(CALLS.load(Ordering::Relaxed), 0);
+
+        jobs.push(&Sharded).await?;
+        assert_eq!(CALLS.load(Ordering::Relaxed), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_handler_that_ends_in_unblock_is_warned_of_the_missing_question_mark() {
+    assert_warns(&[r#"add the missing `?` queue="mail""#; 2], async |sim| {
+        let render = || Err::<(), _>(io::Error::other("no template"));
+        let builder = || Jobs::builder(&sim, MemoryStore::new());
+        builder()
+            .register(async move |_: Job<Mail>, rt: Sim| anyhow::Ok(rt.unblock(render).await??))
+            .build()?;
+
+        let jobs = builder()
+            .register(async move |_: Job<Mail>, rt: Sim| rt.unblock(render).await)
+            .build()?;
+        let run = jobs.queue::<Mail>()?.run(1, async |_: Job<Mail>| sim.unblock(render).await);
+        run.until_idle().await.into_result()?;
+        Ok(())
+    });
+}
+
+#[test]
+fn hung_jobs_without_a_timeout_get_one_warning_after_ten_leases() {
+    let warning = r#"`timeout` for its kind or queue queue="mail" job="a" running_for=300s"#;
+    assert_warns(&[warning], async |sim| {
+        let hang = async |_: Job<Mail>, ()| pending::<Result<()>>().await;
+        let jobs = Jobs::builder(&sim, MemoryStore::new()).register(hang).build()?;
+        for id in ["a", "b"] {
+            jobs.push(&Mail::Plain).id(id).await?;
+        }
+
+        let _workers = sim.spawn(jobs.workers(2, ()).into_future());
+        sim.sleep(secs(700)).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn short_jobs_and_jobs_with_a_timeout_are_not_reported_as_hung() {
+    assert_warns(&[], async |sim| {
+        let builder = || JobQueue::builder("mail").lease(secs(3));
+        let plain = builder().build(&sim, MemoryStore::new())?;
+        plain.push(&29).await?;
+        plain.push(&29).await?;
+        plain.push(&50).timeout(secs(60)).await?;
+        let limited = builder().timeout(secs(60)).build(&sim, MemoryStore::new())?;
+        limited.push(&50).await?;
+
+        for (queue, jobs) in [(plain, 3), (limited, 1)] {
+            let run = queue.run(1, async |job: Job<u64>| {
+                sim.sleep(secs(*job)).await;
+                anyhow::Ok(())
+            });
+            assert_eq!(run.until_empty().await.succeeded, jobs);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn an_orphaned_queue_with_parentheses_is_not_taken_for_an_internal_one() {
+    assert_warns(&[r#"queue="mail (eu)" jobs=1"#], async |sim| {
+        let store = MemoryStore::new();
+        JobQueue::builder("mail (eu)").build(&sim, store.clone())?.push(&0).await?;
+        let jobs =
+            Jobs::builder(&sim, store).register(async |_: Job<Mail>, ()| anyhow::Ok(())).build()?;
+        let schedule = jobs.schedule("* * * * *", |_| Mail::Plain)?;
+        let _workers = sim.spawn(jobs.workers(1, ()).schedule(schedule).into_future());
+        sim.sleep(secs(130)).await;
+        Ok(())
+    });
+}
