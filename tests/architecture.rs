@@ -16,7 +16,7 @@ use source::{Token, exports, globs, paths, tokens};
 type Order = &'static [&'static [&'static str]];
 
 const CORE: Order = &[
-    &["causes"],
+    &["causes", "macros"],
     &["retryable"],
     &["callback", "config", "contain", "liveness"],
     &["log", "sync", "format"],

@@ -7,7 +7,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 use super::error::LoadError;
 use super::ttl_cache::TtlCache;
 use crate::callback::Callback;
-use crate::format::{clone_fields, debug_shows};
+use crate::macros::{clone_fields, debug_shows};
 use crate::sync::KeyedState;
 
 /// Caches the results of the function `f`. `key` returns the cache key for an argument.

@@ -6,7 +6,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::caller::Caller;
 use super::ttl_cache::TtlCache;
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::sync::KeyedState;
 
 impl<K: Hash + Eq + Clone, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {

@@ -8,7 +8,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::error::LoadError;
 use super::ttl_cache::TtlCache;
-use crate::format::{clone_fields, debug_shows};
+use crate::macros::{clone_fields, debug_shows};
 use crate::policy::{
     Around, Attempt, Builder, KeyStage, Listener, Next, Once, Plan, PolicyError, Stageable,
 };

@@ -6,7 +6,7 @@ use super::event::AnyEvent;
 use super::hooks::Hooks;
 use super::registry::Registry;
 use super::report::Report;
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 /// Settings of an [`EventEmitter`].
 #[must_use = "builders do nothing until `build`"]

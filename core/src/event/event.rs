@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 /// A type whose values are events with a fixed name.
 ///

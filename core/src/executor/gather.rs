@@ -8,7 +8,7 @@ use mtaio_runtime::Coop;
 
 use super::error::{GatherError, Rejection, RunError};
 use super::launch::{InFlight, Launch, Limited};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::sync::{Acquire, Permit};
 
 /// A set of futures whose results are collected when you await it.

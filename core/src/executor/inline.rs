@@ -7,7 +7,7 @@ use super::launch::InPlace;
 use super::map::Calls;
 use super::run::Run;
 use crate::callback::Callback;
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 /// A [`TaskExecutor`](super::TaskExecutor) that polls futures in place instead of spawning tasks.
 ///

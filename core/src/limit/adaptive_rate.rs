@@ -16,8 +16,8 @@ use super::settings::AdaptiveRateSettings;
 use super::shared_budget::SharedBudget;
 use super::wait::with_max_wait_or_warn;
 use crate::config::{ConfigError, check, check_period};
-use crate::format::{clone_fields, debug_shows};
 use crate::log::MaxWaitWarning;
+use crate::macros::{clone_fields, debug_shows};
 use crate::sync::{KeyedState, Shrink, lock};
 
 /// A [`RateLimiter`] per resource, whose rate follows the load that the resource reports.

@@ -17,7 +17,7 @@ use super::rate_limiter::RateLimiter;
 use super::settings::RateSettings;
 use super::wait::{Acquire, Patience};
 use crate::config::{ConfigError, check_period};
-use crate::format::{clone_fields, debug_shows};
+use crate::macros::{clone_fields, debug_shows};
 use crate::sync::{KeyedState, Shards, Supply, lock, owns_all_handles};
 
 /// A [`RateLimiter`] per key: per client, address or tenant, all with the same rate

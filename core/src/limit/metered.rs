@@ -8,8 +8,8 @@ use mtaio_runtime::Instant;
 use super::error::AcquireError;
 use super::limiter::Limiter;
 use crate::config::{ConfigError, check};
-use crate::format::debug_shows;
 use crate::log;
+use crate::macros::debug_shows;
 
 /// The maximum length of a limiter's pause: one hour. Longer pauses are capped.
 pub const MAX_PAUSE: Duration = Duration::from_secs(60 * 60);

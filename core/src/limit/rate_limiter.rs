@@ -12,7 +12,7 @@ use super::rate::Rate;
 use super::settings::RateSettings;
 use super::wait::{Acquire, Admit, Patience};
 use crate::config::{ConfigError, check_period};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::sync::{Supply, owns_all_handles};
 
 /// A token bucket that limits the rate of calls.

@@ -11,7 +11,7 @@ use super::settings::WindowSettings;
 use super::wait::{Acquire, Admit, Patience};
 use super::window_count::WindowCount;
 use crate::config::{ConfigError, check, check_period};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::sync::{Supply, owns_all_handles};
 
 /// Limits the number of calls in each window of time, as in "100 calls per hour": a fixed-window or

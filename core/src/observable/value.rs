@@ -8,7 +8,7 @@ use super::changes::{Changes, Watch};
 use super::state::{Owner, Shared, Update, Value};
 use crate::config::ConfigError;
 use crate::contain::{contain, discard};
-use crate::format::{clone_fields, debug_shows};
+use crate::macros::{clone_fields, debug_shows};
 use crate::retryable::Retryable;
 use crate::retryable::verdict::provide_verdict;
 

@@ -13,7 +13,7 @@ use super::policy::Policy;
 use super::retry::Verdict;
 use super::stage::{Again, Attempt, Bare, Next, Stage, Stageable};
 use super::stream::{ErrorWatch, Handover, OwnedStages};
-use crate::format::{clone_fields, debug_shows};
+use crate::macros::{clone_fields, debug_shows};
 use crate::sync::lock;
 
 /// A type-erased [`Policy`] for calls that return one type. Returned by [`Policy::boxed`].

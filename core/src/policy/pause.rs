@@ -12,8 +12,8 @@ use super::plan::Plan;
 use super::retry::{Classify, OnlyRetryable, Verdict};
 use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
 use super::stream::ErrorWatch;
-use crate::format::debug_shows;
 use crate::limit::Metered;
+use crate::macros::debug_shows;
 use crate::sync::owns_all_handles;
 
 impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {

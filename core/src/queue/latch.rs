@@ -1,7 +1,7 @@
 use std::future::Future;
 use std::sync::Mutex;
 
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::sync::{Line, Waiter, lock, update};
 
 /// A countdown latch, which opens permanently when its count reaches 0.

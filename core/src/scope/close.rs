@@ -10,7 +10,7 @@ use mtaio_runtime::{Ambient, Coop, DynRuntime, Runtime};
 use super::error::{CloseError, CloseFailure};
 use super::resources::{Closing, Key, Resources};
 use crate::contain::{discard, poll_to_end};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::time::timeout;
 
 /// The future returned by [`Scoped::close`](super::Scoped::close) and [`Scoped::replace`](super::Scoped::replace),

@@ -1,7 +1,7 @@
 use std::sync::{Arc, Mutex};
 
 use super::ServiceSettings;
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::sync::lock;
 
 /// mtaio's settings and your own, read from the same file.

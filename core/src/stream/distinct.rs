@@ -9,7 +9,7 @@ use mtaio_runtime::{Coop, RandomKeys};
 use pin_project_lite::pin_project;
 
 use crate::config::{ConfigError, check};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 pin_project! {
     /// The stream returned by [`StreamExt::distinct`](super::StreamExt::distinct) and

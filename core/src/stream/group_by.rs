@@ -12,7 +12,7 @@ use mtaio_runtime::{Coop, RandomKeys};
 use pin_project_lite::pin_project;
 
 use crate::config::{ConfigError, check};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::queue::{Queue, TryGetError};
 use crate::sync::Shrink;
 

@@ -6,7 +6,7 @@ use futures_util::stream::{Fuse, FusedStream, StreamExt as _};
 use pin_project_lite::pin_project;
 
 use crate::config::{ConfigError, check};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 /// The progress of a stream. See [`StreamExt::progress`](super::StreamExt::progress).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

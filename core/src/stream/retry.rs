@@ -8,8 +8,8 @@ use mtaio_runtime::{Ambient, Instant, Runtime};
 use pin_project_lite::pin_project;
 
 use crate::config::{ConfigError, check, check_period};
-use crate::format::debug_shows;
 use crate::liveness::has_ended;
+use crate::macros::debug_shows;
 use crate::time::{Backoff, Delays, Pause};
 
 /// Creates a stream that reconnects after an error, waiting according to `backoff`. See [`RetryStream`].

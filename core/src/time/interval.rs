@@ -9,7 +9,7 @@ use mtaio_runtime::{Coop, DynRuntime, Instant, Runtime};
 
 use super::timer::Timer;
 use crate::config::{ConfigError, check_period};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 /// Creates an [`Interval`] that ticks immediately, and then every `period`.
 ///

@@ -7,7 +7,7 @@ use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 use super::cache_node::{CacheNode, NodeFuture, NodeWrite, pass_calls};
 use super::error::NodeError;
 use crate::config::{ConfigError, MAX_DURATION, check};
-use crate::format::{clone_fields, debug_shows};
+use crate::macros::{clone_fields, debug_shows};
 use crate::sync::lock;
 use crate::time::random_up_to;
 

@@ -7,7 +7,7 @@ use mtaio_runtime::{DynRuntime, Panic};
 
 use super::each::BatchFunction;
 use crate::contain::{Contained, discard};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::pipeline::error::Fault;
 use crate::policy::{Classify, Listener, RetryEach};
 

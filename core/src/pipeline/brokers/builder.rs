@@ -6,7 +6,7 @@ use super::broker::Broker;
 use super::settings::Settings;
 use super::source::BrokerSource;
 use crate::config::{ConfigError, MAX_DURATION, check};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::time::{Backoff, Jitter};
 
 /// Builds a [`BrokerSource`].

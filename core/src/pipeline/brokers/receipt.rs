@@ -3,7 +3,7 @@ use std::sync::Arc;
 use super::broker::{Broker, Reply};
 use super::client::{Client, Loss};
 use super::delivery::{Delivery, Phase};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 
 /// The [receipt](crate::pipeline::Source::Receipt) for a message from a
 /// [`BrokerSource`](crate::pipeline::BrokerSource).

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::window::{BUCKETS, Tally};
 use crate::config::{ConfigError, check, check_period};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::policy::listener::Listener;
 
 /// The settings of a [`CircuitBreaker`](super::CircuitBreaker), with a listener. The defaults match

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use super::holds::{Ending, Hold, Holds};
 use super::idle::{IdleTimeout, IdleTimer};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::policy::context::{CallContext, FailureText};
 use crate::policy::error::PolicyError;
 use crate::policy::plan::Plan;

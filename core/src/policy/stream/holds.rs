@@ -7,7 +7,7 @@ use std::time::Duration;
 use mtaio_runtime::DynRuntime;
 
 use super::idle::{IdleTimeout, IdleTimer};
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::policy::error::PolicyError;
 
 /// How a stream ended.

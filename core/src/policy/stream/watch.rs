@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::format::debug_shows;
+use crate::macros::debug_shows;
 use crate::policy::retry::{Classify, Verdict};
 
 /// Stands in for the stages of a policy once it has returned a stream, which doesn't borrow it.
