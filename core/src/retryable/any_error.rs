@@ -4,16 +4,16 @@ use std::error::Error;
 use std::time::Duration;
 
 use super::blame::Excuse;
-use super::verdict::{Verdict, verdicts};
+use super::verdict::{ErrorVerdict, verdicts};
 use super::{Retryable, blame, retryable_as};
 
 /// Returns the first verdict that `error` or one of its sources provides.
-fn verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
+fn verdict(error: &(dyn Error + 'static)) -> Option<ErrorVerdict> {
     verdicts(error).next()
 }
 
 /// Like [`verdict`], for the methods that decide whether a call counts against its service.
-fn noted_verdict(error: &(dyn Error + 'static)) -> Option<Verdict> {
+fn noted_verdict(error: &(dyn Error + 'static)) -> Option<ErrorVerdict> {
     verdict(error).inspect(|verdict| blame::note(verdict.is_service_at_fault, || verdict.is_outage))
 }
 
