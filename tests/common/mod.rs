@@ -28,6 +28,7 @@
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 mod growth;
+mod hooked;
 mod hosts;
 mod probes;
 mod repeatable;
@@ -36,6 +37,7 @@ mod watch;
 mod yielding;
 
 pub use growth::grows_with_the_work;
+pub use hooked::{Hooked, Hooks};
 pub use hosts::{
     Dyn, Host, Scenario, Sim, SmolGlobal, SmolOwn, TokioCurrentThread, TokioMultiThread,
     TokioPaused, is_real_time,

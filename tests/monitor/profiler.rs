@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
 use std::task::Poll;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use mtaio::monitor::{Outcome, Profiler, SpanRecord};
-use mtaio::{DynRuntime, Instant, Runtime, RuntimeExt, Task, TaskName};
+use mtaio::{DynRuntime, Instant, Runtime, RuntimeExt, Task};
 use mtaio_sim::Sim;
 
-use crate::common::{Wakes, block_on, is_soak, on_every_runtime, poll_with};
+use crate::common::{Hooked, Hooks, Wakes, block_on, is_soak, on_every_runtime, poll_with};
 
 /// The parents of all spans, by name. Names must be unique.
 fn parents(spans: &[SpanRecord]) -> BTreeMap<String, Option<String>> {
@@ -185,50 +185,32 @@ fn a_span_is_kept_across_threads() {
 }
 
 /// A runtime whose clock is advanced by hand.
+pub(crate) type ByHand = Hooked<DynRuntime, ManualClock>;
+
 #[derive(Clone)]
-pub(crate) struct ByHand(DynRuntime, Arc<AtomicU64>);
+pub(crate) struct ManualClock(Arc<AtomicU64>);
 
 impl ByHand {
     fn pass(&self, nanos: u64) {
-        self.1.fetch_add(nanos, Ordering::SeqCst);
+        self.hooks.0.fetch_add(nanos, Ordering::SeqCst);
     }
 
     /// The time may go back.
     pub(crate) fn set(&self, now: Instant) {
-        self.1.store(now.as_nanos(), Ordering::SeqCst);
+        self.hooks.0.store(now.as_nanos(), Ordering::SeqCst);
     }
 }
 
-impl Runtime for ByHand {
-    type Sleep = <DynRuntime as Runtime>::Sleep;
-
-    fn now(&self) -> Instant {
-        Instant::from_nanos(self.1.load(Ordering::SeqCst))
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.0.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.0.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
-        self.0.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F: Future<Output = ()> + Send + 'static>(&self, name: TaskName, future: F) {
-        self.0.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.0.spawn_blocking(job);
+impl Hooks for ManualClock {
+    fn now(&self, _: &impl Runtime) -> Instant {
+        Instant::from_nanos(self.0.load(Ordering::SeqCst))
     }
 }
 
 pub(crate) fn by_hand(test: impl AsyncFn(ByHand)) {
-    Sim::run(0, async |rt| test(ByHand(DynRuntime::new(&rt), Arc::default())).await);
+    Sim::run(0, async |rt| {
+        test(ByHand { rt: DynRuntime::new(&rt), hooks: ManualClock(Arc::default()) }).await;
+    });
 }
 
 const fn nanos(nanos: u64) -> Duration {

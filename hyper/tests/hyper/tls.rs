@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::SystemTime;
 
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -18,10 +17,11 @@ use mtaio_hyper::rustls::server::WebPkiClientVerifier;
 use mtaio_hyper::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use mtaio_hyper::tls::{PeerCertificates, client_config, server_config};
 use mtaio_hyper::{Client, Server};
-use mtaio_runtime::{DynNetwork, DynRuntime, Instant, Network, TaskName};
+use mtaio_runtime::{DynNetwork, Network};
 use rcgen::{Certificate, CertificateParams, KeyPair, PKCS_ED25519};
 
 use crate::common::*;
+use crate::hooked::{Hooked, Hooks};
 
 /// A self-signed certificate.
 pub(crate) struct Identity {
@@ -115,35 +115,15 @@ async fn the_default_client_rejects_a_self_signed_certificate(
 on_tokio_and_smol!(the_default_client_rejects_a_self_signed_certificate);
 
 /// Counts blocking jobs.
+type Counting = Hooked<DynNetwork, CountJobs>;
+
 #[derive(Clone)]
-struct Counting(DynNetwork, Arc<AtomicUsize>);
+struct CountJobs(Arc<AtomicUsize>);
 
-impl Runtime for Counting {
-    type Sleep = <DynRuntime as Runtime>::Sleep;
-
-    fn now(&self) -> Instant {
-        self.0.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.0.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.0.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
-        self.0.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F: Future<Output = ()> + Send + 'static>(&self, name: TaskName, future: F) {
-        self.0.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.spawn_blocking(job);
+impl Hooks for CountJobs {
+    fn spawn_blocking(&self, rt: &impl Runtime, job: Box<dyn FnOnce() + Send>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        rt.spawn_blocking(job);
     }
 }
 
@@ -152,11 +132,11 @@ impl Network for Counting {
     type Listener = mtaio::DynListener;
 
     async fn dial(&self, host: &str, port: u16) -> io::Result<Self::Stream> {
-        self.0.dial(host, port).await
+        self.rt.dial(host, port).await
     }
 
     fn bind(&self, address: SocketAddr) -> io::Result<Self::Listener> {
-        self.0.bind(address)
+        self.rt.bind(address)
     }
 }
 
@@ -166,14 +146,15 @@ fn concurrent_first_requests_read_the_system_roots_once() {
         // All connections are established at the same instant.
         net.set_all_links(mtaio_sim::net::Link::new());
         let _api = Running::simulated(&net, "api", Server::builder(), hello());
-        let rt = Counting(DynNetwork::new(&net.host("client")), Arc::default());
+        let rt =
+            Counting { rt: DynNetwork::new(&net.host("client")), hooks: CountJobs(Arc::default()) };
         let client = Client::new(&rt);
         let calls = (0..25).map(|_| client.send(request(Version::HTTP_11, "https://api:80/")));
         let errors: Vec<_> = join_all(calls).await.into_iter().filter_map(Result::err).collect();
         assert_eq!(errors.len(), 25);
         // A failed read is retried.
         let has_roots = !with_causes(&errors[0]).contains("no root certificates");
-        let reads = rt.1.load(Ordering::Relaxed);
+        let reads = rt.hooks.0.load(Ordering::Relaxed);
         assert!(reads == 1 || !has_roots, "{reads}");
         Ok(())
     });

@@ -10,6 +10,8 @@
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 pub mod cluster;
+#[path = "../../../tests/common/hooked.rs"]
+mod hooked;
 pub mod hosts;
 pub mod limits;
 pub mod network;
@@ -17,6 +19,8 @@ pub mod node_contract;
 pub mod server;
 
 use std::time::Duration;
+
+pub use hooked::{Hooked, Hooks};
 
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

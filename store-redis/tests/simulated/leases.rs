@@ -247,7 +247,7 @@ struct Service {
 impl Service {
     fn start(&self, name: &str) -> Process {
         let process = Process::new(self.net.host(name).restart());
-        let host = process.host.clone();
+        let host = process.rt.clone();
         let connect = async move |to: Address| host.connect(&to.to_string()).await;
         let builder = RedisNode::builder(Endpoint::new("redis", 6379));
         let builder = builder.timeout(ms(200)).connect_timeout(ms(200));
@@ -347,7 +347,7 @@ fn the_last_leader_keeps_working_under_faults() {
         let (steps, leaders) = service.ledger(|ledger| (ledger.steps, ledger.leaders.len()));
         assert!(steps > before + 80, "a leader should keep working");
         counted.fetch_add(leaders as u32 - 1, Ordering::Relaxed);
-        processes.iter().for_each(|process| process.host.crash());
+        processes.iter().for_each(|process| process.rt.crash());
     });
     let changes = changes.load(Ordering::Relaxed);
     println!("{changes} changes of the leader");

@@ -102,7 +102,7 @@ impl World {
     /// Starts an instance, replacing the previous one with this name.
     fn start(&self, who: usize) -> Process {
         let process = Process::new(self.net.host(NAMES[who]).restart());
-        let node = node(&process, &process.host);
+        let node = node(&process, &process.rt);
         let orders = orders(&node).build(&process).unwrap();
         let (own, world) = (process.clone(), self.clone());
         let instance = self.with(|ledger| {
@@ -212,7 +212,7 @@ fn every_entry_is_processed_under_faults() {
             let more = ledger.starts - ledger.done.len() as u64;
             taken_over.fetch_add(more, Ordering::Relaxed);
         });
-        processes.iter().for_each(|process| process.host.crash());
+        processes.iter().for_each(|process| process.rt.crash());
     });
     let [repeated, taken_over] = [repeated, taken_over].map(|count| count.load(Ordering::Relaxed));
     println!("{taken_over} more starts than entries, {repeated} entries done again");

@@ -1,49 +1,23 @@
 //! Clock skew: a write is newer than what its writer has read or written before, whatever the clocks show.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use mtaio::Runtime;
 use mtaio::cache::Link;
-use mtaio::{Instant, Runtime, TaskName};
 use mtaio_sim::Sim;
 
-use crate::common::ms;
+use crate::common::{Hooked, Hooks, ms};
 use crate::shared::{over, three};
 
-/// A runtime whose wall clock is ahead by some seconds.
+/// A wall clock that is ahead by some seconds.
 #[derive(Clone)]
-struct Ahead(Sim, Arc<AtomicU64>);
+struct Ahead(Arc<AtomicU64>);
 
-impl Runtime for Ahead {
-    type Sleep = <Sim as Runtime>::Sleep;
-
-    fn now(&self) -> Instant {
-        self.0.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.0.wall_clock() + Duration::from_secs(self.1.load(Ordering::Relaxed))
-    }
-
-    fn entropy(&self) -> u64 {
-        self.0.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
-        self.0.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.0.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.0.spawn_blocking(job);
+impl Hooks for Ahead {
+    fn wall_clock(&self, rt: &impl Runtime) -> SystemTime {
+        rt.wall_clock() + Duration::from_secs(self.0.load(Ordering::Relaxed))
     }
 }
 
@@ -69,7 +43,7 @@ fn a_write_is_newer_than_any_version_its_writer_has_seen() {
         ] {
             let nodes = three(&rt, ms(0));
             let skew = Arc::new(AtomicU64::new(seconds));
-            let ahead = Ahead(rt.clone(), Arc::clone(&skew));
+            let ahead = Hooked { rt: rt.clone(), hooks: Ahead(Arc::clone(&skew)) };
             let ahead = over(&nodes, 3).build_with_runtime(&ahead).unwrap();
             let cache = over(&nodes, 3).build_with_runtime(&rt).unwrap();
             ahead.insert(&1, &1).await.unwrap();

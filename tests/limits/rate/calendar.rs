@@ -5,63 +5,39 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use mtaio::limit::{Window, WindowLimiter};
-use mtaio::{Instant, Retryable, Runtime, RuntimeExt, TaskName};
+use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Sim};
 
-use crate::common::{WORKER, done_or_dropped, on_every_runtime};
+use crate::common::{Hooked, Hooks, WORKER, done_or_dropped, on_every_runtime};
 use crate::rate::{at, ms};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A simulation whose wall clock can be set. It begins at midnight UTC.
+type Set = Hooked<Sim, Offset>;
+
 #[derive(Clone)]
-struct Set {
-    rt: Sim,
+struct Offset {
     /// How far it is ahead, in milliseconds.
     ahead: Arc<AtomicI64>,
 }
 
 impl Set {
     fn new(rt: &Sim) -> Self {
-        Self { rt: rt.clone(), ahead: Arc::default() }
+        Self { rt: rt.clone(), hooks: Offset { ahead: Arc::default() } }
     }
 
     fn move_by(&self, millis: i64) {
-        self.ahead.fetch_add(millis, Ordering::SeqCst);
+        self.hooks.ahead.fetch_add(millis, Ordering::SeqCst);
     }
 }
 
-impl Runtime for Set {
-    type Sleep = <Sim as Runtime>::Sleep;
-
-    fn now(&self) -> Instant {
-        self.rt.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
+impl Hooks for Offset {
+    fn wall_clock(&self, rt: &impl Runtime) -> SystemTime {
         let ahead = self.ahead.load(Ordering::SeqCst);
         let by = ms(ahead.unsigned_abs());
-        if ahead < 0 { self.rt.wall_clock() - by } else { self.rt.wall_clock() + by }
-    }
-
-    fn entropy(&self) -> u64 {
-        self.rt.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
-        self.rt.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.rt.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.rt.spawn_blocking(job);
+        if ahead < 0 { rt.wall_clock() - by } else { rt.wall_clock() + by }
     }
 }
 

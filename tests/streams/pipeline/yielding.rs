@@ -1,67 +1,43 @@
 //! How long a run keeps the thread, and how the time of a stage is measured.
 
-use std::future::{Future, IntoFuture as _};
+use std::future::IntoFuture as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::stream;
 use mtaio::pipeline::{Batch, Emit, Parallel, RunEnd, Transform, pipeline};
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt};
-use mtaio_runtime::{Coop, TaskName};
+use mtaio_runtime::Coop;
 use mtaio_sim::Sim;
 
-use crate::common::{Wakes, ms, poll_with};
+use crate::common::{Hooked, Hooks, Wakes, ms, poll_with};
 use crate::pipeline::assert_conserved;
 
 /// The simulator with a clock that advances whenever it is read.
+pub type Ticking = Hooked<Sim, TickOnRead>;
+
 #[derive(Clone)]
-pub struct Ticking {
-    sim: Sim,
+pub struct TickOnRead {
     step: Duration,
     looks: Arc<AtomicU64>,
 }
 
 impl Ticking {
     pub fn new(sim: &Sim, step: Duration) -> Self {
-        Self { sim: sim.clone(), step, looks: Arc::default() }
+        Self { rt: sim.clone(), hooks: TickOnRead { step, looks: Arc::default() } }
     }
 
     fn looks(&self) -> u64 {
-        self.looks.load(Ordering::SeqCst)
+        self.hooks.looks.load(Ordering::SeqCst)
     }
 }
 
-impl Runtime for Ticking {
-    type Sleep = <Sim as Runtime>::Sleep;
-
-    fn now(&self) -> Instant {
+impl Hooks for TickOnRead {
+    fn now(&self, _: &impl Runtime) -> Instant {
         let looks = self.looks.fetch_add(1, Ordering::SeqCst);
         Instant::ZERO + self.step * u32::try_from(looks).expect("the number should fit")
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.sim.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.sim.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
-        self.sim.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.sim.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.sim.spawn_blocking(job);
     }
 }
 
@@ -194,7 +170,7 @@ fn every_call_that_waits_is_timed() {
 fn a_slow_first_poll_does_not_stand_for_the_fast_calls_after_it() {
     Sim::run(0, |rt| async move {
         let clock = Ticking::new(&rt, Duration::from_nanos(100));
-        let looks = Arc::clone(&clock.looks);
+        let looks = Arc::clone(&clock.hooks.looks);
         let parse = async move |n: u64| {
             if n == 0 {
                 looks.fetch_add(6_000_000, Ordering::SeqCst); // Computes for 600 ms.

@@ -2,11 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::SystemTime;
 
-use mtaio_runtime::{AbortHandle, Instant, JoinError, Runtime, RuntimeExt, TaskName};
+use mtaio_runtime::{AbortHandle, JoinError, Runtime, RuntimeExt};
 
-use crate::common::{Bomb, Held, eventually, on_every_runtime};
+use crate::common::{Bomb, Held, Hooked, Hooks, eventually, on_every_runtime};
 
 on_every_runtime!(
     a_job_aborted_before_its_start_does_not_run,
@@ -19,15 +18,16 @@ on_every_runtime!(
 type Job = Box<dyn FnOnce() + Send>;
 
 /// A runtime that starts blocking jobs only when [`start`](Self::start) is called.
+type Busy<R> = Hooked<R, HoldJobs>;
+
 #[derive(Clone)]
-struct Busy<R> {
-    rt: R,
+struct HoldJobs {
     waiting: Arc<Mutex<Vec<Job>>>,
 }
 
 impl<R: Runtime> Busy<R> {
     fn new(rt: &R) -> Self {
-        Self { rt: rt.clone(), waiting: Arc::default() }
+        Self { rt: rt.clone(), hooks: HoldJobs { waiting: Arc::default() } }
     }
 
     fn start(&self) {
@@ -37,37 +37,12 @@ impl<R: Runtime> Busy<R> {
     }
 
     fn take(&self) -> Vec<Job> {
-        std::mem::take(&mut self.waiting.lock().expect("the lock should not be poisoned"))
+        std::mem::take(&mut self.hooks.waiting.lock().expect("the lock should not be poisoned"))
     }
 }
 
-impl<R: Runtime> Runtime for Busy<R> {
-    type Sleep = R::Sleep;
-
-    fn now(&self) -> Instant {
-        self.rt.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.rt.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.rt.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> R::Sleep {
-        self.rt.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.rt.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Job) {
+impl Hooks for HoldJobs {
+    fn spawn_blocking(&self, _: &impl Runtime, job: Job) {
         self.waiting.lock().expect("the lock should not be poisoned").push(job);
     }
 }

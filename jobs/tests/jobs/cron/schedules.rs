@@ -186,7 +186,7 @@ fn a_full_queue_and_a_store_out_of_reach_delay_the_job() {
         run_calls(&queue, 1, 1, async |_| Ok(())).await;
         assert_eq!(ran(&rt, &queue, "often", MINUTE).await, ["01-01T00:10"]);
 
-        instance.cut_off.set(rt.now() + 10 * MINUTE);
+        instance.hooks.cut_off.set(rt.now() + 10 * MINUTE);
         rt.sleep(9 * MINUTE).await;
         assert_eq!(ran(&rt, &queue, "often", 5 * MINUTE).await, ["01-01T00:20"]);
     });

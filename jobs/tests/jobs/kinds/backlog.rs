@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use mtaio::CancellationToken;
 use mtaio_jobs::store::{QueueInfo, StoreFuture};
 use mtaio_jobs::{Jobs, JobsBuilder, MemoryStore};
-use mtaio_runtime::{Instant, Runtime, RuntimeExt, TaskName};
-use mtaio_sim::{Explore, Sim, SimSleep};
+use mtaio_runtime::{Instant, Runtime, RuntimeExt};
+use mtaio_sim::{Explore, Sim};
 
 use super::{App, Fault, HIGH, K, LOW, Work, eight_kinds, push, push_each, work};
-use crate::common::scaled;
+use crate::common::{Hooked, Hooks, scaled};
 use crate::support::proxy::{Call, Hook, Proxy};
 
 const MICROSECOND: Duration = Duration::from_micros(1);
@@ -24,44 +24,22 @@ const DISTANT: Duration = Duration::from_millis(20);
 
 const HANGS: Work = Work(Duration::ZERO, Some(Fault::Hangs));
 
-/// The runtime of a pool. Its timers are rounded up to the next millisecond, like tokio's.
+/// The clock of a pool. Its timers are rounded up to the next millisecond, like tokio's.
 #[derive(Clone)]
 struct Coarse {
-    sim: Sim,
     /// With a stopped clock, calls seem to take no time, so the pool never delays one. That is the baseline.
     stopped_at: Option<Instant>,
 }
 
-impl Runtime for Coarse {
-    type Sleep = SimSleep;
-
-    fn now(&self) -> Instant {
-        self.stopped_at.unwrap_or_else(|| self.sim.now())
+impl Hooks for Coarse {
+    fn now(&self, rt: &impl Runtime) -> Instant {
+        self.stopped_at.unwrap_or_else(|| rt.now())
     }
 
-    fn wall_clock(&self) -> SystemTime {
-        self.sim.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.sim.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> SimSleep {
-        let nanos = deadline.saturating_add(self.sim.now() - self.now()).as_nanos();
+    fn sleep_until<R: Runtime>(&self, rt: &R, deadline: Instant) -> R::Sleep {
+        let nanos = deadline.saturating_add(rt.now() - self.now(rt)).as_nanos();
         let tick = nanos.checked_next_multiple_of(1_000_000);
-        self.sim.sleep_until(tick.map_or(Instant::MAX, Instant::from_nanos))
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.sim.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.sim.spawn_blocking(job);
+        rt.sleep_until(tick.map_or(Instant::MAX, Instant::from_nanos))
     }
 }
 
@@ -91,7 +69,8 @@ impl Server {
     }
 
     fn builder(&self, gathers: bool) -> JobsBuilder<App> {
-        let rt = Coarse { sim: self.sim.clone(), stopped_at: (!gathers).then(|| self.sim.now()) };
+        let hooks = Coarse { stopped_at: (!gathers).then(|| self.sim.now()) };
+        let rt = Hooked { rt: self.sim.clone(), hooks };
         eight_kinds(&rt, Proxy::with_hook(MemoryStore::new(), self.clone()))
     }
 

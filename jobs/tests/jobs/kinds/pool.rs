@@ -71,7 +71,7 @@ fn the_pool_is_never_exceeded_and_no_worker_leaks() {
                     instance = instance.crash();
                     apps.push(start(&instance));
                 }
-                1 => instance.cut_off.set(sim.now() + MILLISECOND * random(4_000) as u32),
+                1 => instance.hooks.cut_off.set(sim.now() + MILLISECOND * random(4_000) as u32),
                 2 => store.crash(),
                 _ => {}
             }

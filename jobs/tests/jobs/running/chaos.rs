@@ -49,7 +49,7 @@ async fn scenario(sim: Sim, struck: &AtomicU64) {
                 instances[number] = instances[number].crash();
                 start(number, &instances[number], &store, &witness);
             }
-            1 => instances[number].cut_off.set(sim.now() + millis(&sim, 3_000)),
+            1 => instances[number].hooks.cut_off.set(sim.now() + millis(&sim, 3_000)),
             _ => store.crash(),
         }
     }
@@ -99,7 +99,7 @@ async fn operated_scenario(sim: Sim, struck: &AtomicU64) {
         has_struck |= audit.has_running_jobs();
         match below(&sim, 3) {
             0 => *instance = start(instance.crash()),
-            1 => instance.cut_off.set(sim.now() + millis(&sim, 3_000)),
+            1 => instance.hooks.cut_off.set(sim.now() + millis(&sim, 3_000)),
             _ => store.crash(),
         }
     }

@@ -1,13 +1,15 @@
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use mtaio_runtime::{Instant, Runtime, TaskName};
+use mtaio_runtime::{Instant, Runtime};
+
+use crate::common::{Hooked, Hooks};
 
 /// A runtime with its own wall clock, like each instance of a service.
+pub(crate) type Clock<R> = Hooked<R, WallClock>;
+
 #[derive(Clone)]
-pub(crate) struct Clock<R> {
-    rt: R,
+pub(crate) struct WallClock {
     /// The time that the clock was set to, the instant at which it was set, and its speed.
     set: Arc<Mutex<(SystemTime, Instant, u32)>>,
 }
@@ -19,50 +21,25 @@ pub(crate) fn day(number: u64, seconds: u64) -> SystemTime {
 
 impl<R: Runtime> Clock<R> {
     pub(crate) fn new(rt: &R, time: SystemTime) -> Self {
-        Self { rt: rt.clone(), set: Arc::new(Mutex::new((time, rt.now(), 1))) }
+        Self { rt: rt.clone(), hooks: WallClock { set: Arc::new(Mutex::new((time, rt.now(), 1))) } }
     }
 
     pub(crate) fn set(&self, time: SystemTime) {
-        let mut set = self.set.lock().unwrap();
+        let mut set = self.hooks.set.lock().unwrap();
         (set.0, set.1) = (time, self.rt.now());
     }
 
     /// Makes the clock run `factor` times as fast from now on.
     pub(crate) fn fast(self, factor: u32) -> Self {
         self.set(self.wall_clock());
-        self.set.lock().unwrap().2 = factor;
+        self.hooks.set.lock().unwrap().2 = factor;
         self
     }
 }
 
-impl<R: Runtime> Runtime for Clock<R> {
-    type Sleep = R::Sleep;
-
-    fn now(&self) -> Instant {
-        self.rt.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
+impl Hooks for WallClock {
+    fn wall_clock(&self, rt: &impl Runtime) -> SystemTime {
         let (time, at, factor) = *self.set.lock().unwrap();
-        time + (self.rt.now() - at) * factor
-    }
-
-    fn entropy(&self) -> u64 {
-        self.rt.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> R::Sleep {
-        self.rt.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.rt.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.rt.spawn_blocking(job);
+        time + (rt.now() - at) * factor
     }
 }

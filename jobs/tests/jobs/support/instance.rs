@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::ready;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
 use mtaio_runtime::{Instant, Runtime, RuntimeExt, TaskName};
@@ -13,12 +13,14 @@ use mtaio_sim::net::Host;
 use mtaio_sim::{Sim, SimSleep};
 
 use super::proxy::{Call, Hook};
+use crate::common::{Hooked, Hooks};
 
 /// A simulated process. As a [`Runtime`], it polls no task while it is frozen.
+pub(crate) type Instance = Hooked<Host, Outages>;
+
 #[derive(Clone)]
-pub(crate) struct Instance {
+pub(crate) struct Outages {
     pub(crate) sim: Sim,
-    host: Host,
     frozen: Until,
     pub(crate) cut_off: Until,
 }
@@ -39,49 +41,39 @@ impl Until {
 
 impl Instance {
     pub(crate) fn new(sim: &Sim, host: Host) -> Self {
-        Self { sim: sim.clone(), host, frozen: Until::default(), cut_off: Until::default() }
+        Self {
+            rt: host,
+            hooks: Outages {
+                sim: sim.clone(),
+                frozen: Until::default(),
+                cut_off: Until::default(),
+            },
+        }
     }
 
     pub(crate) fn crash(&self) -> Self {
-        Self::new(&self.sim, self.host.restart())
+        Self::new(&self.hooks.sim, self.rt.restart())
     }
 
     /// Freezes the process in the middle of a poll, for `time`. The poll then continues with `rest`.
     pub(crate) async fn freeze(&self, time: Duration, rest: impl FnOnce() + Send + 'static) {
-        let end = self.sim.now() + time;
-        self.frozen.set(end);
-        let sim = self.sim.clone();
-        self.sim
+        let end = self.hooks.sim.now() + time;
+        self.hooks.frozen.set(end);
+        let sim = self.hooks.sim.clone();
+        self.hooks
+            .sim
             .spawn(async move {
                 sim.sleep_until(end).await;
                 rest();
             })
             .detach();
         // Like the process's other tasks, this one resumes when the freeze ends.
-        self.sim.sleep_until(end).await;
+        self.hooks.sim.sleep_until(end).await;
     }
 }
 
-impl Runtime for Instance {
-    type Sleep = SimSleep;
-
-    fn now(&self) -> Instant {
-        self.host.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.host.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.host.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> SimSleep {
-        self.host.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
+impl Hooks for Outages {
+    fn spawn_detached<F>(&self, rt: &impl Runtime, name: TaskName, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -95,11 +87,7 @@ impl Runtime for Instance {
             }
             future.as_mut().poll(cx)
         });
-        self.host.spawn_detached(name, task);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.host.spawn_blocking(job);
+        rt.spawn_detached(name, task);
     }
 }
 
@@ -112,7 +100,7 @@ impl Hook for Instance {
         next: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
         Box::pin(async move {
-            let Self { sim, cut_off, .. } = self;
+            let Outages { sim, cut_off, .. } = &self.hooks;
             let is_cut_off = || sim.now() < cut_off.end();
             let reaches = !is_cut_off() || sim.entropy() % 2 == 0;
             let result = if reaches { Some(next.await) } else { None };

@@ -88,7 +88,7 @@ impl Audit {
     /// Starts two workers on an instance.
     pub(crate) fn work(&self, instance: &Instance, queue: JobQueue<u32>) {
         let (audit, rt) = (self.clone(), instance.clone());
-        let handle = async move |job| audit.handle(job, &rt.sim).await;
+        let handle = async move |job| audit.handle(job, &rt.hooks.sim).await;
         instance.spawn(async move { queue.run(2, handle).await }).detach();
     }
 

@@ -164,7 +164,7 @@ pub(crate) fn work(number: usize, instance: &Instance, queue: JobQueue<String>, 
                 let (key, fence) = (job.key().unwrap().to_owned(), job.fence());
                 let _running = witness.start(number, &key, fence);
                 let value: u32 = job.parse().unwrap();
-                let sim = &instance.sim;
+                let sim = &instance.hooks.sim;
                 // Some take longer than the lease.
                 instance.sleep(millis(sim, if below(sim, 4) == 0 { 3_000 } else { 300 })).await;
                 if below(sim, 12) == 0 {

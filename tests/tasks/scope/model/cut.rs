@@ -3,9 +3,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::SystemTime;
 
-use mtaio::{Instant, Runtime, TaskName};
+use mtaio::{Runtime, TaskName};
+
+use crate::common::{Hooked, Hooks};
 
 /// Polls a future some times, then drops it.
 pub struct Cut<F> {
@@ -42,53 +43,32 @@ impl<F: Future> Future for Cut<F> {
 }
 
 /// A runtime that drops each task after a few polls, like a runtime that is shutting down.
+pub type Cutting<R> = Hooked<R, CutTasks>;
+
 #[derive(Clone)]
-pub struct Cutting<R> {
-    rt: R,
+pub struct CutTasks {
     polls: usize,
     has_cut: Arc<AtomicBool>,
 }
 
 impl<R: Runtime> Cutting<R> {
     pub fn new(rt: &R, polls: usize) -> Self {
-        Self { rt: rt.clone(), polls, has_cut: Arc::default() }
+        Self { rt: rt.clone(), hooks: CutTasks { polls, has_cut: Arc::default() } }
     }
 
     /// Whether a task was dropped early.
     pub fn has_cut(&self) -> bool {
-        self.has_cut.load(Ordering::SeqCst)
+        self.hooks.has_cut.load(Ordering::SeqCst)
     }
 }
 
-impl<R: Runtime> Runtime for Cutting<R> {
-    type Sleep = R::Sleep;
-
-    fn now(&self) -> Instant {
-        self.rt.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.rt.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.rt.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> R::Sleep {
-        self.rt.sleep_until(deadline)
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
+impl Hooks for CutTasks {
+    fn spawn_detached<F>(&self, rt: &impl Runtime, name: TaskName, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let mut cut = Cut::new(future, self.polls);
         cut.has_cut = Arc::clone(&self.has_cut);
-        self.rt.spawn_detached(name, async move { cut.await.unwrap_or_default() });
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.rt.spawn_blocking(job);
+        rt.spawn_detached(name, async move { cut.await.unwrap_or_default() });
     }
 }
