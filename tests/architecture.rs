@@ -1,5 +1,5 @@
 //! Checks the rules of ARCHITECTURE.md for the source tree: the order of imports, the length of files,
-//! and exports by name.
+//! the list of thread-locals, and exports by name.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -129,6 +129,59 @@ fn dependencies_are_explained() {
             assert!(explained, "{package}/Cargo.toml: `{name}` is missing in ARCHITECTURE.md");
         }
     }
+}
+
+#[test]
+fn thread_locals_are_listed() {
+    let architecture = read(&workspace().join("ARCHITECTURE.md"));
+    let (_, section) = architecture.split_once("\n## Thread-locals\n").unwrap();
+    for folder in ["core/src", "runtime/src"] {
+        let root = workspace().join(folder);
+        let (_, table) = section.split_once(&format!("| file of `{folder}`")).unwrap();
+        let mut listed = Vec::new();
+        for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
+            let cells: Vec<&str> = row.split('|').collect();
+            let file = PathBuf::from(cells[1].trim_matches([' ', '`']));
+            let names = cells[2].split('`').skip(1).step_by(2);
+            listed.extend(names.map(|name| (file.clone(), name.to_owned())));
+        }
+
+        let mut declared = Vec::new();
+        for file in rust_files(&root) {
+            let within = file.strip_prefix(&root).unwrap();
+            if !within.starts_with("conformance") {
+                let names = thread_locals(&read(&file));
+                declared.extend(names.into_iter().map(|name| (within.to_owned(), name)));
+            }
+        }
+
+        let missing: Vec<_> = declared.iter().filter(|one| !listed.contains(one)).collect();
+        let outdated: Vec<_> = listed.iter().filter(|one| !declared.contains(one)).collect();
+        assert!(
+            missing.is_empty() && outdated.is_empty(),
+            "ARCHITECTURE.md, thread-locals of {folder}: missing: {missing:?}, outdated: {outdated:?}"
+        );
+    }
+}
+
+/// The names of the statics in all `thread_local!` blocks of `source`.
+fn thread_locals(source: &str) -> Vec<String> {
+    let found = tokens(source);
+    let words: Vec<&str> = found.iter().map(|token| token.text.as_str()).collect();
+    let mut names = Vec::new();
+    for block in words.split(|word| *word == "thread_local").skip(1) {
+        let mut depth = 0;
+        for next in block.windows(3) {
+            match next {
+                ["static", name, ":"] => names.push((*name).to_owned()),
+                ["{" | "(" | "[", ..] => depth += 1,
+                ["}" | ")" | "]", ..] if depth == 1 => break,
+                ["}" | ")" | "]", ..] => depth -= 1,
+                _ => {}
+            }
+        }
+    }
+    names
 }
 
 #[test]
@@ -340,6 +393,16 @@ mod checker {
             "pub mod time;\npub(crate) mod misc;\nmod queue { }",
             "`misc` has no place",
         );
+    }
+
+    #[test]
+    fn finds_every_thread_local_and_no_other_static() {
+        let source = "
+            thread_local! { static A: &'static str = const { NAME }; pub static B: u8 = f(); }
+            static GLOBAL: u8 = 0; // thread_local!(static COMMENT: u8 = 0);
+            fn f() { std::thread_local!(static C: [u8; 1] = [0]); }
+        ";
+        assert_eq!(thread_locals(source), ["A", "B", "C"]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use futures_util::future::pending;
 use futures_util::{FutureExt, stream};
-use http::Request;
+use http::{Method, Request};
 use mtaio::Retryable;
 use mtaio::policy::{CircuitBreaker, OnlyRetryable, Policy, PolicyError, PolicySettings};
 use mtaio::time::{Deadline, Elapsed};
@@ -25,9 +25,11 @@ type BoxError = Box<dyn Error + Send + Sync>;
 type Predicate = fn(&BoxError) -> bool;
 
 #[derive(Clone, Copy, Debug)]
-enum End {
+pub(crate) enum End {
     Timeout,
     Deadline,
+    /// The layer's own deadline ends its last attempt.
+    LayerDeadline,
     FailedBody,
 }
 
@@ -38,21 +40,34 @@ enum Counted {
     Neither,
 }
 
-/// Sends a `POST` to a host that never responds.
 async fn lost_post(net: &Net, end: End) -> ClientError<RequestError> {
+    failed_request(net, Method::POST, end).await
+}
+
+/// Sends a request to a host that never responds.
+pub(crate) async fn failed_request(
+    net: &Net,
+    method: Method,
+    end: End,
+) -> ClientError<RequestError> {
     let hung = Router::new().fallback(async |_: Bytes| pending::<()>().await);
     let _api = Running::simulated(net, "api", Server::builder(), hung);
     let host = net.host("client");
-    let client = ClientLayer::new(&host).unwrap().streaming().wrap(Client::new(&host));
+    let mut settings = PolicySettings::default();
+    if matches!(end, End::Timeout) {
+        settings.deadline = Some(secs(50)); // Enough for all attempts.
+    }
+    let client =
+        ClientLayer::with_settings(&host, &settings).unwrap().streaming().wrap(Client::new(&host));
     let body = match end {
         End::FailedBody => {
             Body::from_stream(stream::iter([Ok("a"), Err(io::Error::other("gone"))]))
         }
-        End::Timeout | End::Deadline => Body::empty(),
+        End::Timeout | End::Deadline | End::LayerDeadline => Body::empty(),
     };
     let deadline = Deadline::after(&host, secs(if matches!(end, End::Deadline) { 1 } else { 60 }));
-    let post = client.send(Request::post("http://api/").body(body).unwrap());
-    deadline.run(&host, post).await.unwrap().unwrap_err()
+    let request = Request::builder().method(method).uri("http://api/").body(body).unwrap();
+    deadline.run(&host, client.send(request)).await.unwrap().unwrap_err()
 }
 
 fn counted(breaker: &CircuitBreaker) -> Counted {
