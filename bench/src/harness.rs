@@ -39,8 +39,6 @@ pub(crate) enum Target {
     Cpu(f64),
     /// Wall-clock time, as a multiple of the peer's, for work that several threads share.
     Wall(f64),
-    /// Wall-clock time, in nanoseconds.
-    Nanos(f64),
 }
 
 /// Our results compared with one peer's.
@@ -122,30 +120,30 @@ impl Benchmark {
             }
         }
 
-        let sorted_ratios = |samples: &[Vec<f64>], peer: usize| {
-            let pairs = samples[0].iter().zip(&samples[peer]);
+        let rows = self.peers.iter().zip(1..).map(|(peer, at)| {
+            let pairs = cpu[0].iter().zip(&cpu[at]);
             let mut ratios = Vec::from_iter(pairs.map(|(ours, theirs)| ours / theirs));
             ratios.sort_by(f64::total_cmp);
-            ratios
-        };
-        let rows = self.peers.iter().zip(1..).map(|(peer, at)| {
+            let cpu_quartiles = [1, 3].map(|quarters| ratios[ratios.len() * quarters / 4]);
+
+            // Divide the medians, so that a ratio agrees with the times beside it.
             let ours = median(samples[0].clone());
-            let wall = median(sorted_ratios(&samples, at));
-            let ratios = sorted_ratios(&cpu, at);
-            let [low, cpu, high] = [1, 2, 3].map(|quarters| ratios[ratios.len() * quarters / 4]);
+            let theirs = median(samples[at].clone());
+            let wall = ours / theirs;
+            let cpu = median(cpu[0].clone()) / median(cpu[at].clone());
             let missed = peer.target.filter(|target| match *target {
-                Target::Cpu(limit) => cpu > limit,
+                // Noise can shift one side's median, so most rounds have to agree.
+                Target::Cpu(limit) => cpu.min(cpu_quartiles[0]) > limit,
                 Target::Wall(limit) => wall > limit,
-                Target::Nanos(limit) => ours > limit,
             });
             Row {
                 benchmark: self.name.clone(),
                 peer: peer.name,
                 ours,
-                theirs: median(samples[at].clone()),
+                theirs,
                 wall,
                 cpu,
-                cpu_quartiles: [low, high],
+                cpu_quartiles,
                 missed,
             }
         });

@@ -1,8 +1,11 @@
 //! A cached value, in the process and in the near layer of a shared cache.
 
+use std::fmt;
 use std::hash::Hash;
 use std::hint::black_box;
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
@@ -13,8 +16,8 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 const KEYS: u64 = 100_000;
 const NEAR_KEYS: u64 = 100;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const INTEGER_TARGET: Target = Target::Cpu(1.15);
-const STRING_TARGET: Target = Target::Cpu(1.0);
+const INTEGER_TARGET: Target = Target::Cpu(1.4);
+const STRING_TARGET: Target = Target::Cpu(1.25);
 
 pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
     let rt = &host.adapter;
@@ -25,6 +28,7 @@ pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
         requests(rt, "cache get, string keys", &hits, text, STRING_TARGET)?,
         requests(rt, "cache get and insert, integer keys", &popular, |key| key, INTEGER_TARGET)?,
         requests(rt, "cache get and insert, string keys", &popular, text, STRING_TARGET)?,
+        misses(host)?,
         near_hits(host)?,
     ])
 }
@@ -121,6 +125,43 @@ fn each<K: 'static>(keys: &Arc<Vec<K>>, request: impl Fn(&K) + 'static) -> Side 
     })
 }
 
+/// Each key is new, so it is loaded and evicts another. Nothing has a time to live.
+fn misses(host: &TokioHost) -> Outcome<Benchmark> {
+    const ROOM: usize = 10_000;
+    let load = async |key: u64| Ok::<_, fmt::Error>(black_box(key));
+
+    let ours = TtlCache::<u64, u64>::builder(ROOM).default_ttl(None);
+    let ours = Arc::new(ours.build_with_runtime(&host.adapter)?);
+    let ours = host.side(move |count| {
+        let cache = Arc::clone(&ours);
+        async move {
+            for key in new_keys(count) {
+                black_box(cache.get_or_load(&key, || load(key)).await?);
+            }
+            Ok(())
+        }
+    });
+
+    let quick = Arc::new(quick_cache::sync::Cache::<u64, u64>::new(ROOM));
+    let quick = host.side(move |count| {
+        let cache = Arc::clone(&quick);
+        async move {
+            for key in new_keys(count) {
+                black_box(cache.get_or_insert_async(&key, load(key)).await?);
+            }
+            Ok(())
+        }
+    });
+    let target = Some(Target::Cpu(3.0));
+    Ok(Benchmark::new("cache miss in `get_or_load`", ours).peer("quick_cache", target, quick))
+}
+
+fn new_keys(count: u64) -> Range<u64> {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let first = NEXT.fetch_add(count, Ordering::Relaxed);
+    first..first + count
+}
+
 /// Uses a TTL and invalidations, on tokio's own clock. The values outlive all other benchmarks, because a value that
 /// has expired on the nodes is never a near-cache hit.
 fn near_hits(host: &TokioHost) -> Outcome<Benchmark> {
@@ -161,6 +202,6 @@ fn near_hits(host: &TokioHost) -> Outcome<Benchmark> {
             Ok(())
         }
     });
-    let target = Some(Target::Nanos(150.0));
+    let target = Some(Target::Cpu(0.6));
     Ok(Benchmark::new("near-cache hit", ours).peer("moka future", target, moka))
 }

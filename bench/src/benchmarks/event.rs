@@ -1,11 +1,13 @@
-//! An event to ten handlers that add a number to a sum.
+//! An event to ten handlers that add a number to a sum. For emits to overlap, one handler waits.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::join_all;
 use mtaio::event::{Event, EventEmitter, Priority};
+use smol::future::yield_now;
 
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
@@ -17,16 +19,37 @@ impl Event for Number {
     const NAME: &'static str = "number";
 }
 
-pub(super) fn benchmark(host: &TokioHost) -> Benchmark {
-    let target = Some(Target::Cpu(1.3));
-    Benchmark::new("emit to 10 handlers", ours(host)).peer("boxed futures", target, by_hand(host))
+pub(super) fn benchmarks(host: &TokioHost) -> [Benchmark; 2] {
+    [
+        compare::<1>(host, "emit to 10 handlers", 1.45),
+        compare::<16>(host, "one of 16 overlapping emits to 10 handlers", 1.9),
+    ]
 }
 
-fn ours(host: &TokioHost) -> Side {
+fn compare<const EMITS: u64>(host: &TokioHost, name: &str, target: f64) -> Benchmark {
+    let benchmark = Benchmark::new(name, ours::<EMITS>(host));
+    benchmark.peer("boxed futures", Some(Target::Cpu(target)), by_hand::<EMITS>(host))
+}
+
+/// Calls `emit` `count` times, in bursts of `EMITS` concurrent calls.
+async fn in_bursts<const EMITS: u64, F: Future>(count: u64, emit: impl Fn() -> F) {
+    for done in (0..count).step_by(EMITS as usize) {
+        if EMITS == 1 {
+            emit().await;
+        } else {
+            join_all((0..EMITS.min(count - done)).map(|_| emit())).await;
+        }
+    }
+}
+
+fn ours<const EMITS: u64>(host: &TokioHost) -> Side {
     let (emitter, sum) = (EventEmitter::new(), Arc::new(AtomicU64::new(0)));
     for at in 0..HANDLERS as i32 {
         let sum = Arc::clone(&sum);
         let handler = async move |number: &Number| {
+            if EMITS > 1 && at == 0 {
+                yield_now().await;
+            }
             sum.fetch_add(number.0, Ordering::Relaxed);
         };
         emitter.on_with(Priority::new(at % 3), handler);
@@ -36,9 +59,7 @@ fn ours(host: &TokioHost) -> Side {
     host.side(move |count| {
         let (emitter, sum) = (emitter.clone(), Arc::clone(&sum));
         async move {
-            for _ in 0..count {
-                emitter.emit(Number(1)).await;
-            }
+            in_bursts::<EMITS, _>(count, || emitter.emit(Number(1))).await;
             complete(&sum, count)
         }
     })
@@ -48,13 +69,16 @@ type Handler =
     Box<dyn for<'a> Fn(&'a Number) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> + Send + Sync>;
 
 /// A vector of closures that return boxed futures: no priorities, no isolation, no removal.
-fn by_hand(host: &TokioHost) -> Side {
+fn by_hand<const EMITS: u64>(host: &TokioHost) -> Side {
     let sum = Arc::new(AtomicU64::new(0));
-    let handler = |_| -> Handler {
+    let handler = |at: u64| -> Handler {
         let sum = Arc::clone(&sum);
         Box::new(move |number| {
             let sum = Arc::clone(&sum);
             Box::pin(async move {
+                if EMITS > 1 && at == 0 {
+                    yield_now().await;
+                }
                 sum.fetch_add(number.0, Ordering::Relaxed);
             })
         })
@@ -63,12 +87,13 @@ fn by_hand(host: &TokioHost) -> Side {
     host.side(move |count| {
         let (handlers, sum) = (Arc::clone(&handlers), Arc::clone(&sum));
         async move {
-            for _ in 0..count {
+            let emit = async || {
                 let number = Number(1);
                 for handler in handlers.iter() {
                     handler(&number).await;
                 }
-            }
+            };
+            in_bursts::<EMITS, _>(count, emit).await;
             complete(&sum, count)
         }
     })

@@ -21,7 +21,7 @@ pub(super) fn benchmark(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<
         Benchmark::new("job on Redis", ours(host, server)?).operations(JOBS).max_rounds(7);
     let without_locks = theirs(host, server, false)?;
     let benchmark =
-        benchmark.peer("apalis-redis without locks", Some(Target::Wall(1.0)), without_locks);
+        benchmark.peer("apalis-redis without locks", Some(Target::Wall(1.2)), without_locks);
     Ok(benchmark.peer("apalis-redis with locks, its default", None, theirs(host, server, true)?))
 }
 

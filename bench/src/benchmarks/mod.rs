@@ -5,9 +5,11 @@ mod calls;
 mod event;
 mod flagship;
 mod jobs;
+mod metrics;
 mod pipelines;
 mod queue;
 mod redis;
+mod streams;
 mod tasks;
 mod threads;
 
@@ -56,7 +58,9 @@ fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
     let mut benchmarks = tasks::benchmarks(hosts);
     benchmarks.extend(cache::benchmarks(&hosts[0])?);
     benchmarks.extend(calls::benchmarks(&hosts[0])?);
-    benchmarks.push(event::benchmark(&hosts[0]));
+    benchmarks.extend(metrics::benchmarks(&hosts[0])?);
+    benchmarks.extend(event::benchmarks(&hosts[0]));
+    benchmarks.extend(streams::benchmarks(&hosts[0]));
     benchmarks.extend(queue::benchmarks(hosts));
     benchmarks.extend(flagship::benchmarks(hosts));
     benchmarks.extend(redis::benchmarks(&hosts[0])?);

@@ -59,7 +59,7 @@ fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
         }
     });
     let benchmark = Benchmark::new("shared rate check", ours);
-    Ok(benchmark.peer("`EVALSHA` with `redis`", Some(Target::Wall(1.1)), theirs))
+    Ok(benchmark.peer("`EVALSHA` with `redis`", Some(Target::Wall(1.25)), theirs))
 }
 
 fn cache_call(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {

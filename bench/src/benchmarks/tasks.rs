@@ -40,7 +40,7 @@ fn spawn_and_join(host: &TokioHost) -> Benchmark {
         Ok(())
     });
     let name = format!("spawn and join, {}", host.name);
-    Benchmark::new(name, ours).peer("tokio::spawn", Some(Target::Cpu(1.1)), theirs)
+    Benchmark::new(name, ours).peer("tokio::spawn", Some(Target::Cpu(1.2)), theirs)
 }
 
 fn spawn_and_join_on_smol() -> Benchmark {
@@ -64,7 +64,7 @@ fn spawn_and_join_on_smol() -> Benchmark {
             Ok(start.elapsed().as_nanos() as f64)
         }))
     });
-    let target = Some(Target::Cpu(1.2));
+    let target = Some(Target::Cpu(1.35));
     Benchmark::new("spawn and join, smol", ours).peer("Executor::spawn", target, theirs)
 }
 

@@ -10,7 +10,9 @@ use mtaio::cache::TtlCache;
 use mtaio::event::{Event, EventEmitter};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::Registry;
-use mtaio::policy::{Attempt, BreakerConfig, CircuitBreaker, Endpoints, Policy, Retry};
+use mtaio::policy::{
+    Attempt, BreakerConfig, CircuitBreaker, Endpoints, Policy, Retry, RetryBudget,
+};
 
 use super::calls::{LONG, MANY, PERMITS, answer};
 use crate::harness::{Benchmark, Outcome, Side, TokioHost};
@@ -29,8 +31,9 @@ impl Event for Number {
 pub(super) fn benchmarks([_, host]: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
     let mut all = vec![nothing_shared(host)];
     all.extend(cache_hits(host)?);
-    all.extend([policy(host)?, endpoints(host)?, emit(host)]);
+    all.extend([policy(host)?, budget(host)?, timed_breaker(host)?, endpoints(host)?, emit(host)]);
     all.extend(counters(host)?);
+    all.push(histogram(host)?);
     Ok(all)
 }
 
@@ -77,6 +80,24 @@ fn policy(host: &TokioHost) -> Outcome<Benchmark> {
     }))
 }
 
+fn budget(host: &TokioHost) -> Outcome<Benchmark> {
+    let budget = RetryBudget::builder(0.2).build()?;
+    Ok(compare(host, "deposit in a retry budget", async move |_| {
+        budget.deposit();
+        Ok(())
+    }))
+}
+
+fn timed_breaker(host: &TokioHost) -> Outcome<Benchmark> {
+    let rt = &host.adapter;
+    let breaker = CircuitBreaker::builder(rt).time_window(LONG).build()?;
+    let policy = Policy::with_runtime(rt).breaker(&breaker).build()?;
+    Ok(compare(host, "breaker with a time window", async move |_| {
+        black_box(policy.run(|_: Attempt| answer()).await?);
+        Ok(())
+    }))
+}
+
 fn endpoints(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let endpoints = Endpoints::least_busy(["a", "b", "c"]).build(rt)?;
@@ -112,6 +133,14 @@ fn counters(host: &TokioHost) -> Outcome<[Benchmark; 2]> {
             Ok(())
         }),
     ])
+}
+
+fn histogram(host: &TokioHost) -> Outcome<Benchmark> {
+    let seconds = Registry::new().histogram("seconds", "Latency.")?;
+    Ok(compare(host, "histogram", async move |call| {
+        seconds.record((call * 7_919 % 1_000) as f64 / 1e3);
+        Ok(())
+    }))
 }
 
 /// `operation` gets the number of the call. The threads get different numbers.

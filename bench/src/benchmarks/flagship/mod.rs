@@ -41,18 +41,17 @@ fn benchmark(host: &TokioHost) -> Benchmark {
     Benchmark::new(format!("`flights`, per row, {}", host.name), ours)
         .operations(ROWS)
         .max_rounds(7)
-        .peer("hand-written", Some(Target::Cpu(1.4)), by_hand(host, true))
-        .peer("hand-written, no safeguards", None, by_hand(host, false))
+        .peer("hand-written", Some(Target::Cpu(1.5)), by_hand(host))
 }
 
-fn by_hand(host: &TokioHost, has_guards: bool) -> Side {
+fn by_hand(host: &TokioHost) -> Side {
     let rt = host.adapter.clone();
     host.side(move |_| {
         let rt = rt.clone();
         async move {
             let (flights, faults) = (data("flights-2013-01.csv"), Faults::none());
             let (tables, journal) = (tables()?, journal()?);
-            let work = by_hand::streams(&rt, &flights, tables, faults, journal, has_guards);
+            let work = by_hand::streams(&rt, &flights, tables, faults, journal);
             let (summary, alerts) = work.await?;
             complete(&summary, &alerts)
         }

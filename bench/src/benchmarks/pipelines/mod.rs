@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use crate::harness::{Benchmark, Outcome, Side, TokioHost};
+use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
-const CONCURRENCY: usize = 64;
+pub(super) const CONCURRENCY: usize = 64;
 const BATCH: usize = 100;
 const LOOKAHEAD: usize = 4_096;
 
@@ -50,9 +50,15 @@ pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
 fn compare(host: &TokioHost, name: &str, work: Work) -> Benchmark {
     let rt = host.adapter.clone();
     let ours = checked(host, work, move |work, items| ours::run(rt.clone(), work, items));
+    // On several threads, the alternatives vary too much for a target.
+    let (futures, tasks) = match (host.name, work) {
+        ("current_thread", Work::Trivial | Work::Batches) => (None, Some(Target::Cpu(0.5))),
+        ("current_thread", Work::Concurrent) => (Some(Target::Cpu(2.5)), None),
+        _ => (None, None),
+    };
     Benchmark::new(format!("{name}, {}", host.name), ours)
-        .peer("futures", None, checked(host, work, with_futures::run))
-        .peer("tasks and channels", None, checked(host, work, with_tasks::run))
+        .peer("futures", futures, checked(host, work, with_futures::run))
+        .peer("tasks and channels", tasks, checked(host, work, with_tasks::run))
         .peer("pumps", None, checked(host, work, with_pumps::run))
         .peer("par-stream", None, checked(host, work, with_par_stream::run))
 }
@@ -85,7 +91,7 @@ async fn increment(item: u64) -> u64 {
     black_box(item) + 1
 }
 
-async fn wait_once(item: u64) -> u64 {
+pub(super) async fn wait_once(item: u64) -> u64 {
     tokio::task::yield_now().await;
     item
 }
