@@ -27,6 +27,17 @@ fn updating_a_metric_allocates_nothing() {
     assert_eq!(measure(use_them).count_total, 0);
 }
 
+#[test]
+fn looking_up_several_labels_allocates_nothing() {
+    let replies = Registry::new().counters("a_total", "A.", ["y", "x"]).unwrap();
+    let series = [["ab", ""], ["a", "b"], ["b", "a"], ["", "ab"]];
+    let count_all = || series.iter().for_each(|values| replies.with(*values).inc());
+
+    count_all();
+    assert_eq!(measure(count_all).count_total, 0);
+    assert_eq!(series.map(|values| replies.with(values).get()), [2; 4]);
+}
+
 /// The documentation of [`Histogram`] has these figures.
 #[test]
 fn a_histogram_takes_no_more_memory_than_documented() {
