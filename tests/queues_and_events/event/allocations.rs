@@ -1,9 +1,10 @@
 //! A repeated emit allocates its event, and nothing for its handlers.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 
 use allocation_counter::measure;
 use mtaio::event::{AnyEvent, EventEmitter};
@@ -90,5 +91,80 @@ fn a_handler_is_dropped_with_its_listener_right_after_an_emit() {
     (0..2).for_each(|_| now(emitter.emit(Number(1)), &wakes));
     assert!(!was_dropped());
     now(listener.off(), &wakes);
+    assert!(was_dropped());
+}
+
+async fn wait_once(_: &Number) {
+    let mut polls = [Poll::Pending].into_iter();
+    poll_fn(|_| polls.next().unwrap_or(Poll::Ready(()))).await;
+}
+
+/// An emitter whose emits wait in the first of `listeners` handlers.
+fn waiting_emitter(listeners: usize) -> EventEmitter {
+    let emitter = EventEmitter::new();
+    emitter.on(wait_once);
+    for _ in 1..listeners {
+        emitter.on(async |_: &Number| {});
+    }
+    emitter
+}
+
+/// Starts all emits before it finishes any.
+fn overlap(emitter: &EventEmitter, emits: usize) {
+    let wakes = Wakes::new();
+    let mut emits = Vec::from_iter((0..emits).map(|_| Box::pin(emitter.emit(Number(1)))));
+    for emit in &mut emits {
+        Coop::begin_task();
+        assert!(poll_with(emit.as_mut(), &wakes).is_pending());
+    }
+    for emit in &mut emits {
+        while poll_with(emit.as_mut(), &wakes).is_pending() {
+            Coop::begin_task();
+        }
+    }
+}
+
+#[test]
+fn overlapping_emits_reuse_their_calls() {
+    let emitter = waiting_emitter(10);
+    overlap(&emitter, 16);
+
+    let allocations = measure(|| (0..20).for_each(|_| overlap(&emitter, 16))).count_total;
+    assert!(allocations < 20 * 16 * 5, "{allocations} allocations");
+}
+
+#[test]
+fn the_calls_of_a_burst_are_freed_once_emits_stop_overlapping() {
+    let emitter = waiting_emitter(10);
+    overlap(&emitter, 2);
+
+    let kept = measure(|| overlap(&emitter, 200)).bytes_current;
+    let freed = -measure(|| (0..64 * 64).for_each(|_| overlap(&emitter, 1))).bytes_current;
+    assert!(kept > 10_000 && kept - freed < 1_000, "{freed} of {kept} bytes were freed");
+}
+
+#[test]
+fn the_calls_kept_after_a_burst_are_bounded() {
+    let emitter = EventEmitter::new();
+    emitter.on(async |number: &Number| {
+        let buffer = [0_u8; 10_000];
+        wait_once(number).await;
+        std::hint::black_box(&buffer);
+    });
+    overlap(&emitter, 2);
+
+    let kept = measure(|| overlap(&emitter, 100)).bytes_current;
+    assert!((10_000..70_000).contains(&kept), "{kept} bytes");
+}
+
+#[test]
+fn a_handler_is_dropped_with_its_listener_after_overlapping_emits() {
+    let emitter = waiting_emitter(1);
+    let (held, was_dropped) = Held::new();
+    let held = Arc::new(held);
+    let listener = emitter.on(async move |_: &Number| drop(held));
+    overlap(&emitter, 8);
+
+    now(listener.off(), &Wakes::new());
     assert!(was_dropped());
 }

@@ -85,3 +85,17 @@ fn a_concurrent_emit_finishes_when_other_threads_wake_its_handlers() {
         Ok(())
     });
 }
+
+#[test]
+fn overlapping_emits_see_a_listener_that_was_added_during_earlier_ones() {
+    check(async |_| {
+        let events = EventEmitter::new();
+        let listen = || events.named("tick").on(async |_: &u32| {});
+        let burst = || on_threads([(); 3], async |()| events.emit_named("tick", 1_u32).await.ran);
+        listen();
+
+        race!(burst(), listen());
+        assert_eq!(burst(), [2; 3]);
+        Ok(())
+    });
+}
