@@ -6,6 +6,7 @@ mod cache_invalidation;
 mod cancellation;
 mod distributed_cache;
 mod emitter;
+mod endpoints;
 mod executor;
 mod harness;
 mod keyed;
