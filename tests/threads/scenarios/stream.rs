@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use mtaio::StreamExt as _;
-use mtaio::queue::{Overflow, Queue};
-use mtaio_threads::{check, race};
+use mtaio::queue::{Latch, Overflow, Queue};
+use mtaio_threads::{check, on_threads, race};
 
 #[test]
 fn a_broadcast_continues_when_a_reader_leaves() {
@@ -37,6 +37,24 @@ fn each_group_gets_its_items() {
                 assert!(groups.next().await.is_none()),
             );
         });
+        Ok(())
+    });
+}
+
+#[test]
+fn no_call_of_a_map_loses_a_wake_up_from_another_thread() {
+    check(async |_| {
+        let latches = [(); 3].map(|()| Arc::new(Latch::new(1)));
+        let last = Arc::clone(&latches[2]);
+        let wait = async move |latch: Arc<Latch>| {
+            latch.wait().await;
+            last.wait().await;
+        };
+        let calls = stream::iter(latches.clone()).map_async(3, wait)?.unordered();
+
+        let (_, count) =
+            race!(on_threads(latches, async |latch| latch.count_down()), calls.count().await);
+        assert_eq!(count, 3);
         Ok(())
     });
 }
