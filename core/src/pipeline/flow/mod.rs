@@ -5,5 +5,6 @@ pub(super) mod dispose;
 pub(super) mod follow;
 pub(super) mod link;
 pub(super) mod stream;
+pub(super) mod ticket;
 pub(super) mod timing;
 mod watch;

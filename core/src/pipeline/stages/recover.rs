@@ -6,7 +6,8 @@ use super::on_error::{Letter, OnError, Settled, sealed};
 use crate::callback::Callback;
 use crate::contain::Contained;
 use crate::pipeline::error::Fault;
-use crate::pipeline::flow::context::{End, Place, RunContext, Ticket};
+use crate::pipeline::flow::context::{End, Place, RunContext};
+use crate::pipeline::flow::ticket::Ticket;
 
 /// Items that fail are passed to a fallible function, with their errors. See
 /// [`Builder::try_dead_letter`](crate::pipeline::Builder::try_dead_letter).
