@@ -78,3 +78,18 @@ fn the_removal_listener_sees_each_removal_and_never_overlaps() {
         Ok(())
     });
 }
+
+#[test]
+fn a_load_is_counted_once_and_never_overwrites_a_concurrent_insert() {
+    check(async |rt| {
+        let cache = cache(&rt);
+        let loads = Counter::default();
+        let get = async |()| cache.get_or_load(&1, || load(loads.increment())).await.unwrap();
+
+        race!(on_threads([(); 2], get), cache.insert(1, 7));
+        assert_eq!(cache.get(&1), Some(7));
+        let stats = cache.stats();
+        assert_eq!((stats.loads, stats.load_failures), (loads.get().into(), 0));
+        Ok(())
+    });
+}
