@@ -2,7 +2,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use mtaio::policy::{Batcher, Endpoints, Policy, Retry};
+use mtaio::Runtime;
+use mtaio::policy::{Batcher, BudgetSettings, Endpoints, Policy, Retry, RetryBudget};
 use mtaio_threads::{check, on_threads, race};
 
 #[test]
@@ -34,6 +35,32 @@ fn each_caller_of_a_batcher_gets_its_own_result() {
             batcher.call(3).now_or_never(),
         );
         assert_eq!(results, [1, 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_full_budget_takes_deposits_again_after_a_withdrawal() {
+    check(async |rt| {
+        let budget = RetryBudget::builder(1.0).min_per_second(0).max_saved(2).build()?;
+        budget.deposit();
+
+        race!(budget.deposit(), assert!(budget.try_withdraw(rt.now())));
+        budget.deposit();
+        assert_eq!(budget.stats().saved, 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_full_budget_takes_deposits_again_after_it_is_enlarged() {
+    check(async |_| {
+        let budget = RetryBudget::builder(1.0).max_saved(1).build()?;
+        let larger = BudgetSettings { ratio: 1.0, min_per_second: 0, max_saved: 2 };
+
+        race!(budget.deposit(), budget.apply(&larger).unwrap());
+        budget.deposit();
+        assert_eq!(budget.stats().saved, 2);
         Ok(())
     });
 }
