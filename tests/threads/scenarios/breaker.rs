@@ -1,5 +1,5 @@
 use mtaio::RuntimeExt;
-use mtaio::policy::{BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerSettings, BreakerState, CircuitBreaker};
 use mtaio_threads::{MS, check, on_threads, race};
 
 /// Records a failed call. Returns `false` if the breaker rejected it.
@@ -48,6 +48,22 @@ fn only_one_caller_becomes_the_probe() {
 
         let admitted = on_threads([(); 3], async |()| u32::from(fail(&breaker)));
         assert_eq!(admitted.iter().sum::<u32>(), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_failure_counts_after_concurrent_changes_to_the_kind_of_window() {
+    check(async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).build()?;
+        // In a time window, a failure without its time would already have expired.
+        rt.sleep(2_000 * MS).await;
+
+        on_threads([Some(1_000 * MS), None], async |time_window| {
+            breaker.apply(&BreakerSettings { time_window, ..BreakerSettings::default() }).unwrap();
+        });
+        fail(&breaker);
+        assert_eq!(breaker.stats().failures, 1);
         Ok(())
     });
 }
