@@ -2,8 +2,9 @@ use std::future::pending;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use mtaio::queue::Latch;
 use mtaio::{RuntimeExt, TtlCache};
-use mtaio_threads::{Counter, MS, Rt, check, on_threads, race, switch};
+use mtaio_threads::{Counter, MS, NEVER, Rt, check, on_threads, race, switch};
 
 type Cache = TtlCache<u32, u32>;
 
@@ -90,6 +91,32 @@ fn a_load_is_counted_once_and_never_overwrites_a_concurrent_insert() {
         assert_eq!(cache.get(&1), Some(7));
         let stats = cache.stats();
         assert_eq!((stats.loads, stats.load_failures), (loads.get().into(), 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn refreshes_stay_within_their_limit() {
+    check(async |rt| {
+        let cache = Cache::builder(8).default_ttl(MS).stale_while_revalidate(NEVER);
+        let cache = Arc::new(cache.max_refreshes(1).build(&rt)?);
+        cache.insert(1, 0);
+        cache.insert(2, 0);
+        rt.sleep(2 * MS).await;
+
+        let section = Counter::default();
+        let refreshed = Arc::new(Latch::new(1));
+        let done = Arc::clone(&refreshed);
+        let refresh = move || async move {
+            section.assert_exclusive();
+            done.count_down();
+            load(7).await
+        };
+
+        on_threads([1, 2, 1], async |key| {
+            cache.get_or_refresh(&key, refresh.clone()).await.unwrap()
+        });
+        refreshed.wait().await;
         Ok(())
     });
 }
