@@ -120,7 +120,7 @@ impl Settings {
 
     /// Half of the pools batch their calls.
     pub(super) const fn batches_calls(&self) -> bool {
-        self.runs % 2 == 0
+        self.runs & 1 == 0
     }
 
     pub(super) fn kinds(&self) -> &'static [&'static str] {
