@@ -117,7 +117,7 @@ fn misses_are_not_limited() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refresh_that_fails_or_panics_stops_counting() {
-    let rt = Repeatable::new(mtaio_tokio::Tokio::current().unwrap());
+    let rt = Repeatable::wrap(mtaio_tokio::Tokio::current().unwrap());
     for cache in both(&rt, 2) {
         cache.fill(&rt).await;
         cache.read(0, async { Err(()) }).await;

@@ -14,7 +14,7 @@ use mtaio_tokio::Tokio;
 use smol::{Executor, channel};
 use tokio::runtime::Builder;
 
-use super::{Repeatable, watched};
+use super::{Hooked, Repeatable, watched};
 
 /// Owns a runtime.
 pub trait Host: 'static {
@@ -83,12 +83,12 @@ impl Host for TokioMultiThread {
 pub struct TokioPaused;
 
 impl Host for TokioPaused {
-    type Rt = Repeatable<Tokio>;
+    type Rt = Hooked<Tokio, Repeatable>;
 
     const IS_REAL_TIME: bool = false;
 
     fn run<F: Future>(body: impl FnOnce(Self::Rt) -> F) -> F::Output {
-        on_tokio(Builder::new_current_thread().start_paused(true), |rt| body(Repeatable::new(rt)))
+        on_tokio(Builder::new_current_thread().start_paused(true), |rt| body(Repeatable::wrap(rt)))
     }
 }
 
