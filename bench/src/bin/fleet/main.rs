@@ -138,7 +138,7 @@ fn finish(child: Child) -> Outcome<Sample> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// What a child process does.
+/// Runs one trial in a child process.
 fn run_trial(json: &str) -> Outcome {
     let trial: Trial = serde_json::from_str(json)?;
     let sample = tokio::runtime::Runtime::new()?.block_on(trial.run())?;

@@ -81,7 +81,7 @@ impl Instance for OnRedis {
     }
 }
 
-/// What both servers have in common.
+/// The job kinds, which are the same on both servers.
 struct Kinds {
     jobs: Jobs<Handler>,
     trial: Trial,
