@@ -132,8 +132,8 @@ impl Benchmark {
             let wall = ours / theirs;
             let cpu = median(cpu[0].clone()) / median(cpu[at].clone());
             let missed = peer.target.filter(|target| match *target {
-                // Noise can shift one side's median, so most rounds have to agree.
-                Target::Cpu(limit) => cpu.min(cpu_quartiles[0]) > limit,
+                // Noise can shift one side's median, but affects both sides of a round.
+                Target::Cpu(limit) => ratios[ratios.len() / 2] > limit,
                 Target::Wall(limit) => wall > limit,
             });
             Row {
