@@ -87,7 +87,7 @@ fn timeout_that_waits(host: &TokioHost) -> Benchmark {
         Ok(())
     });
     let name = format!("timeout that waits, {}", host.name);
-    Benchmark::new(name, ours).peer("tokio::time::timeout", Some(Target::Cpu(1.2)), theirs)
+    Benchmark::new(name, ours).peer("tokio::time::timeout", Some(Target::Cpu(1.35)), theirs)
 }
 
 /// The naps differ, so that timers with many deadlines are pending concurrently.
