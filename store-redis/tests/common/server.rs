@@ -52,9 +52,7 @@ impl Server {
             fs::write(folder.join(name), content).expect("`write` should succeed");
         }
         let settings: Vec<_> = settings.iter().map(|setting| (*setting).to_owned()).collect();
-        // The Valkey build on PyPI has no TLS.
-        let may_be_valkey = IS_VALKEY.get() && !settings.concat().contains("--tls-");
-        let valkey = std::env::var("MTAIO_VALKEY_SERVER").ok().filter(|_| may_be_valkey);
+        let valkey = std::env::var("MTAIO_VALKEY_SERVER").ok().filter(|_| IS_VALKEY.get());
         let program = valkey.unwrap_or_else(|| "redis-server".to_owned());
         let mut server = Self { program, folder, port: 0, settings, process: None };
         for _ in 0..20 {
