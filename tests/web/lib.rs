@@ -1,5 +1,7 @@
 //! Exports for `run.mjs` and `worker.mjs`: the conformance suite on [`Web`], and checks that need JavaScript.
 
+// Only workerd runs these, with `panic=abort`. If panics unwind, wasm-bindgen requires `UnwindSafe` futures.
+#[cfg(not(all(target_family = "wasm", panic = "unwind")))]
 pub mod shared;
 
 use std::convert::Infallible;
