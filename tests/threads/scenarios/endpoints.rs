@@ -1,11 +1,13 @@
 //! Calls skip the lock of a healthy endpoint, which must not hide what other threads report.
 
+use std::future::pending;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mtaio::Retryable;
 use mtaio::limit::{Rate, RateLimiter};
 use mtaio::policy::{BreakerSettings, Endpoints, Policy, Retry};
-use mtaio_threads::{NEVER, Rt, check, on_threads, race};
+use mtaio_threads::{NEVER, Rt, check, count_warnings, on_threads, race};
 
 #[derive(Clone, Copy, Debug)]
 struct Failure {
@@ -71,6 +73,31 @@ fn a_pause_shows_before_its_attempt_has_ended() {
                 assert!(hosts.stats().endpoints[0].paused_for.is_some());
             }
         });
+        Ok(())
+    });
+}
+
+#[test]
+fn a_success_ends_a_streak_of_abandoned_attempts_that_began_in_a_race() {
+    const WARNING: &str = "calls keep being cancelled";
+
+    check(async |rt| {
+        let hosts = Endpoints::in_order(['a']).build(&rt)?;
+        let retry = Retry::builder().only_retryable().max_attempts(1).build()?;
+        let policy = Policy::builder(&rt).retry(retry).build()?;
+        let abandon = async |attempts: u32| {
+            for _ in 0..attempts {
+                let hung = hosts.run(&policy, |_, _| pending::<Result<(), Failure>>());
+                assert!(hung.now_or_never().is_none());
+            }
+        };
+
+        // Unlike a success, a failure always recomputes whether calls can skip the lock.
+        race!(abandon(1).await, call(&rt, &hosts, Err(Failure { retry_after: None })).await);
+        assert_eq!(call(&rt, &hosts, Ok(())).await, Some('a'));
+
+        assert_eq!(count_warnings(WARNING, abandon(4)).await, 0);
+        assert_eq!(count_warnings(WARNING, abandon(1)).await, 1);
         Ok(())
     });
 }

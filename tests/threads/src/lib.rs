@@ -5,8 +5,10 @@ mod runner;
 mod runtime;
 mod signal;
 mod threads;
+mod warnings;
 
 pub use crate::counter::Counter;
 pub use crate::runner::{Result, check};
 pub use crate::runtime::{MS, NEVER, Rt};
 pub use crate::threads::{block_on, join, on_threads, switch};
+pub use crate::warnings::count_warnings;
