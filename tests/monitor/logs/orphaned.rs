@@ -1,11 +1,13 @@
-//! A policy whose runtime has shut down warns once that its timeouts can't fire.
+//! Policies and blocking stages warn when their runtime has shut down.
 
 use std::future::pending;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
 use futures::{StreamExt as _, stream};
+use mtaio::pipeline::{Blocking, pipeline};
 use mtaio::policy::{Always, BoxPolicy, Policy, PolicySettings};
+use mtaio::time::timeout;
 use mtaio::{DynRuntime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -85,4 +87,18 @@ fn a_policy_on_a_live_runtime_does_not_warn() {
         }
     });
     assert!(!lines.iter().any(|line| line.contains(WARNING)), "{lines:#?}");
+}
+
+#[test]
+fn a_blocking_stage_warns_that_it_cannot_run() {
+    let gone = TokioCurrentThread::run(async |rt| DynRuntime::new(&rt));
+    let stage = Blocking::new(&gone, |n: u32| Ok::<_, String>(n));
+    let built = pipeline::<String>().then(stage).build().unwrap();
+
+    let (lines, _) = logged(async |rt: Sim| {
+        let run = built.run(&rt, stream::iter([1, 2])).into_future();
+        assert!(timeout(&rt, ms(10), run).await.is_err());
+    });
+    let warning = "WARN [] a blocking stage can't run because its runtime has shut down";
+    assert_eq!(lines.iter().filter(|line| *line == warning).count(), 1, "{lines:#?}");
 }
