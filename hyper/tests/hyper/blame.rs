@@ -1,16 +1,18 @@
-//! Tests each cell of the table of retries and blame in `docs/reference/errors.md`.
+//! Tests each cell of the table of retries and blame in `docs/reference/errors.md`, and a recipe
+//! that relies on it.
 
 use std::cell::RefCell;
 use std::error::Error;
-use std::future::{Ready, ready};
+use std::future::{Ready, pending, ready};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use http::{Method, StatusCode};
 use mtaio::policy::{
     BreakerStats, CircuitBreaker, Classify, Endpoints, OnlyRetryable, Policy, PolicySettings,
-    Retry, RetryBuilder, UnlessPermanent,
+    Retry, RetryBuilder, UnlessPermanent, Verdict,
 };
 use mtaio::{GiveUp, RetryAfter, Retryable};
 use mtaio_http::client::Failure;
@@ -149,4 +151,33 @@ fn counted(stats: &BreakerStats) -> &'static str {
 
 fn fail<E: Clone>(error: &E) -> Ready<Result<(), E>> {
     ready(Err(error.clone()))
+}
+
+/// The recipe "Retrying around the client" in `docs/http/http.md`.
+#[test]
+fn a_retry_around_the_client_repeats_only_what_is_safe() {
+    // Without a method, the call hangs until the policy's own timeout.
+    for (method, expected) in [(Some(Method::GET), 3), (Some(Method::POST), 1), (None, 1)] {
+        simulate(1, async |net| {
+            let rt = net.host("client");
+            let error: Option<Boxed> = match method.clone() {
+                Some(method) => Some(Arc::new(failed_request(&net, method, End::Timeout).await)),
+                None => None,
+            };
+            let retry = Retry::builder().classify(|error: &Boxed| Verdict::of(&**error));
+            let policy = Policy::builder(&rt).retry(retry.build()?).timeout(secs(1)).build()?;
+
+            let attempts = AtomicU32::new(0);
+            let call = policy.run(|_| async {
+                attempts.fetch_add(1, Ordering::Relaxed);
+                match &error {
+                    Some(error) => fail(error).await,
+                    None => pending().await,
+                }
+            });
+            assert!(call.await.is_err());
+            assert_eq!(attempts.into_inner(), expected, "{method:?}");
+            Ok(())
+        });
+    }
 }
