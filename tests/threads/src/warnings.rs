@@ -7,6 +7,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use crate::counter::Counter;
 
 /// Runs `body`, and returns how many of the warnings logged meanwhile contain `text`.
+#[expect(clippy::disallowed_methods, reason = "each scenario has a process of its own")]
 pub async fn count_warnings(text: &'static str, body: impl Future) -> u32 {
     let count = Counter::default();
     // Shuttle's threads share one OS thread, so this applies to all of them.
