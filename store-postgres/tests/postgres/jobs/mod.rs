@@ -12,6 +12,7 @@ mod finish_in;
 mod fleet;
 mod handovers;
 mod inbox;
+mod invalidation;
 mod kinds;
 mod limits;
 mod matrix;
