@@ -3,6 +3,7 @@
 mod application;
 mod backlog;
 mod batching;
+mod idempotency;
 mod monitoring;
 mod pool;
 mod schedules;
