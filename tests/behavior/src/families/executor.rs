@@ -31,6 +31,7 @@ async fn submit(w: &World, executor: &TaskExecutor, id: u64) -> Result<u64, Erro
         "when_ready" => executor.spawn_when_ready(work).await?.await??,
         "gather" => executor.gather([work, task(w, id + 100)]).await?[0],
         _ => {
+            #[allow(deprecated, reason = "the baseline has no `spawn_background`")]
             executor.try_spawn("task", async { work.await.map(drop) });
             id
         }
