@@ -14,7 +14,7 @@ use crate::config::{ConfigError, MAX_DURATION, check};
 use crate::event::Event;
 use crate::format::Isolated;
 use crate::log::Level;
-use crate::monitor::metrics::snapshot::{ByLabels, Escaped, Labels, Pair, check_labels};
+use crate::monitor::metrics::snapshot::{ByLabels, Escaped, Labels, Pair, Snapshot, check_labels};
 
 /// A notification that a [`Rule`] started or stopped firing, or a [manual](crate::monitor::Monitor::alert) one.
 ///
@@ -136,6 +136,15 @@ pub(crate) struct Evaluator {
     /// The rules, each with its pending and firing series.
     pub(super) rules: Vec<(Rule, BTreeMap<Labels, Active>)>,
     pub(crate) episodes: u64,
+    /// The names of the rules that have been reported as a [`BlindSpot`].
+    blind_rules: BTreeSet<Arc<str>>,
+}
+
+/// A rule that selects by a label that the overflow series of a metric have lost.
+pub(super) struct BlindSpot {
+    pub(super) rule: Arc<str>,
+    pub(super) metric: Arc<str>,
+    pub(super) label: Arc<str>,
 }
 
 pub(crate) struct Active {
@@ -222,6 +231,15 @@ impl Evaluator {
             });
         }
         alerts
+    }
+
+    /// Returns the blind spots in `metrics`, but only ever one for each rule.
+    pub(super) fn new_blind_spots(&mut self, metrics: &Snapshot) -> Vec<BlindSpot> {
+        let spots = self.rules.iter().filter_map(|(rule, _)| {
+            let (metric, label) = rule.signal.dropped_label(metrics)?;
+            Some(BlindSpot { rule: Arc::clone(&rule.name), metric, label })
+        });
+        spots.filter(|spot| self.blind_rules.insert(Arc::clone(&spot.rule))).collect()
     }
 
     /// Resets pending rules: after a pause in the readings, the condition may have been false in the meantime.

@@ -470,12 +470,16 @@ impl<R: Runtime> Shared<R> {
         history.push(at, metrics, before.as_ref().map(|before| &before.metrics));
         let context = Context { at, metrics, history, interval: self.interval };
         let alerts = evaluator.evaluate(&context, wall_clock);
+        let blind_spots = evaluator.new_blind_spots(metrics);
         let problem = history.problem();
         state.counts.looks += 1;
         let before = state.current.replace(Arc::clone(&reading));
         drop(state);
         drop(before);
         lock(&self.tracker).own = problem;
+        for spot in blind_spots {
+            log::rule_label_dropped(&spot.rule, &spot.metric, &spot.label);
+        }
         alerts.into_iter().for_each(|alert| self.raise(alert));
     }
 

@@ -101,6 +101,9 @@ impl Signal {
     }
 
     /// Selects only the series that have this label, for every metric in the expression.
+    ///
+    /// That misses series that have [overflowed](crate::monitor::Labelled) and lost the label. If
+    /// there are any, the monitor logs one warning for the rule.
     pub fn having(self, label: &str, value: &str) -> Self {
         let having = |of: Box<Self>| Box::new(of.having(label, value));
         Self(match self.0 {
@@ -182,6 +185,21 @@ impl Signal {
                 // In a ratio of two rates, the time before a series existed cancels out.
                 let from_zero = from_zero || (one.is_growth() && other.is_growth());
                 ratio(one.evaluate(context, from_zero), other.evaluate(context, from_zero))
+            }
+        }
+    }
+
+    /// Returns a metric and a label that this signal selects by, if overflow series have lost it.
+    pub(super) fn dropped_label(&self, metrics: &Snapshot) -> Option<(Arc<str>, Arc<str>)> {
+        match &self.0 {
+            Expr::Metric(name, selector, _) => PARTS.into_iter().find_map(|part| {
+                let family = metrics.family(name.strip_suffix(part)?)?;
+                let label = family.dropped_labels.iter().find(|it| selector.get(it).is_some())?;
+                Some((Arc::clone(&family.name), Arc::clone(label)))
+            }),
+            Expr::Sum(of) => of.dropped_label(metrics),
+            Expr::Ratio(one, other) => {
+                one.dropped_label(metrics).or_else(|| other.dropped_label(metrics))
             }
         }
     }

@@ -5,5 +5,6 @@ pub(super) mod export;
 pub(super) mod histogram;
 pub(super) mod metric;
 pub(super) mod origin;
+mod overflow;
 pub(super) mod registry;
 pub(super) mod snapshot;

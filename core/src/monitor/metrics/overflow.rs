@@ -1,0 +1,128 @@
+//! The series of a family beyond its limit, which keep as many of their labels as there is room for.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+
+use super::snapshot::{Labels, OVERFLOW, Sample};
+
+/// The number of overflow series that each dropped label makes room for.
+const SERIES_PER_LABEL: usize = 200;
+
+/// The overflow series of one family. They are never removed, so the same label values keep finding
+/// the same series.
+pub(super) struct Overflow<M> {
+    series: HashTable<Merged<M>>,
+    /// The indexes of the labels that series lose, in the order in which they lose them.
+    dropped: Vec<usize>,
+}
+
+struct Merged<M> {
+    /// The hash of the label values, of which the dropped ones are empty.
+    hash: u64,
+    labels: Labels,
+    metric: M,
+}
+
+/// A family's sorted label names, and the number of series that may have all of them.
+#[derive(Clone, Copy)]
+pub(super) struct Limit<'a> {
+    pub(super) names: &'a [Arc<str>],
+    pub(super) max_series: usize,
+}
+
+impl<M> Overflow<M> {
+    /// Empties one of the `values` after another, until the rest has a series or there is room for
+    /// one. `regular` has the labels of the series within the limit.
+    pub(super) fn get_or_create<'a>(
+        &mut self,
+        Limit { names, max_series }: Limit<'_>,
+        regular: impl Iterator<Item = &'a Labels>,
+        values: &mut [&str],
+        hash: impl Fn(&[&str]) -> u64,
+        create: impl FnOnce(&Labels) -> M,
+    ) -> M
+    where
+        M: Clone,
+    {
+        if self.dropped.is_empty() {
+            self.dropped.push(most_varied(names, &[], &Vec::from_iter(regular)));
+        }
+
+        let mut lost = 0;
+        loop {
+            if lost == self.dropped.len() {
+                let full = Vec::from_iter(self.series.iter().map(|series| &series.labels));
+                self.dropped.push(most_varied(names, &self.dropped, &full));
+            }
+            values[self.dropped[lost]] = "";
+            lost += 1;
+
+            let hash = hash(values);
+            let is_it = |it: &Merged<M>| it.hash == hash && has_values(&it.labels, names, values);
+            if let Some(series) = self.series.find(hash, is_it) {
+                return series.metric.clone();
+            }
+
+            let has_room = self.series.len() < lost * SERIES_PER_LABEL.min(max_series);
+            if has_room || lost == names.len() {
+                let labels = labels_of(names, values);
+                let metric = create(&labels);
+                let series = Merged { hash, labels, metric: metric.clone() };
+                self.series.insert_unique(hash, series, |series| series.hash);
+                return metric;
+            }
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.series.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Labels, &M)> {
+        self.series.iter().map(|series| (&series.labels, &series.metric))
+    }
+
+    /// Returns those of the family's label `names` that some series have lost.
+    pub(super) fn dropped_labels(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
+        self.dropped.iter().map(|index| Arc::clone(&names[*index])).collect()
+    }
+}
+
+impl<M> Default for Overflow<M> {
+    fn default() -> Self {
+        Self { series: HashTable::new(), dropped: Vec::new() }
+    }
+}
+
+/// Sorts series by their labels, except that the one with no label but `overflow` comes last.
+pub(super) fn sort(samples: &mut [Sample]) {
+    samples.sort_unstable_by(|one, other| one.labels.cmp(&other.labels));
+
+    let is_bare = |it: &Sample| it.labels.len() == 1 && it.labels.get(OVERFLOW).is_some();
+    if let Some(index) = samples.iter().position(is_bare) {
+        samples[index..].rotate_left(1);
+    }
+}
+
+/// Leaves out empty values. Prometheus does too, and would otherwise see some series twice.
+fn labels_of(names: &[Arc<str>], values: &[&str]) -> Labels {
+    let kept = names.iter().zip(values).filter(|(_, value)| !value.is_empty());
+    let kept = kept.map(|(name, value)| (Arc::clone(name), (*value).into()));
+    Labels::of(kept.chain([(OVERFLOW.into(), "true".into())]))
+}
+
+fn has_values(labels: &Labels, names: &[Arc<str>], values: &[&str]) -> bool {
+    names.iter().zip(values).all(|(name, value)| labels.get(name).unwrap_or_default() == *value)
+}
+
+/// Returns the index of the label with the most distinct values in `series`, among those that
+/// aren't `dropped` yet. A tie goes to the first.
+fn most_varied(names: &[Arc<str>], dropped: &[usize], series: &[&Labels]) -> usize {
+    let distinct_values = |index: &usize| {
+        BTreeSet::from_iter(series.iter().map(|labels| labels.get(&names[*index]))).len()
+    };
+    let left = (0..names.len()).filter(|index| !dropped.contains(index));
+    left.rev().max_by_key(distinct_values).unwrap_or_default()
+}
