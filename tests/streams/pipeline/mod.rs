@@ -11,6 +11,7 @@ mod blocking;
 mod bottleneck;
 mod boxed;
 mod brokers;
+mod completeness;
 mod concurrent_batches;
 mod conservation;
 mod details;

@@ -128,6 +128,7 @@ impl<In, Out, E, First, F, G, A> Builder<In, Out, E, Chain<First, BatchWorker<F,
     /// any of its items needs. Attempts, time and the budget count per batch. Panics are not retried.
     ///
     /// All items of a batch leave the stage in order, after its last attempt.
+    /// [`wait_for_breaker`](crate::policy::RetryBuilder::wait_for_breaker) has no effect here.
     pub fn retry<R: Runtime, L: Listener, C>(
         self,
         rt: &R,

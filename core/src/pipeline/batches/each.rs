@@ -130,7 +130,7 @@ impl<F, P, W, K, R> BatchWorker<F, P, Gather<W, K>, R> {
                     dispose(kept);
                 }
                 Ok(value) => {
-                    counts.given.add(1);
+                    counts.succeed(1);
                     ready.push_back(Tracked { value, ticket });
                 }
                 Err(fault) => {

@@ -116,6 +116,14 @@ impl<'a> Ticket<'a> {
         self.0.edit(|own| own.outputs = 1);
     }
 
+    /// The number of source items or outputs in the value, whichever is greater.
+    pub(crate) fn items(&self) -> u64 {
+        match &self.0 {
+            Packed::Boxed(tally) => tally.weight.max(tally.outputs.into()).max(1),
+            _ => 1,
+        }
+    }
+
     /// Whether a source or a group is waiting for the outcome of these items.
     #[inline]
     pub(crate) fn is_followed(&self) -> bool {
@@ -169,6 +177,9 @@ impl<'a> Ticket<'a> {
         counts.add_ended(end, weight);
         if !matches!(end, End::Delivered | End::Filtered) {
             counts.lost_outputs.add(outputs.into());
+        }
+        if matches!(end, End::DeadLettered) {
+            counts.dead_lettered_outputs.add(outputs.into());
         }
         if let Some(followed) = followed {
             followed.end(end, failure);

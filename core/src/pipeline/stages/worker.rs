@@ -103,7 +103,7 @@ impl<S, P, N> Worker<S, P, N> {
                     // Drop the copy that was kept for error handling. Its destructor may panic too.
                     Ok(value) => match drop_saved(&mut kept) {
                         Ok(()) => {
-                            counts.given.add(1);
+                            counts.succeed(1);
                             drop(lease);
                             return Some(Tracked { value, ticket });
                         }

@@ -61,6 +61,8 @@ impl<C, L: Listener> BatchAttempts<'_, C, L> {
     where
         C: Classify<E>,
     {
+        self.each.retry.warn_if_waiting_for_breaker();
+
         let verdicts = &mut self.verdicts;
         verdicts.gave_up = Some(match self.each.retry.classify.classify(error) {
             Verdict::Stop => GaveUp::Stopped,
