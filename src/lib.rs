@@ -5,18 +5,16 @@
 //! This program caches the prices of a flaky supplier, with retries and a timeout for each attempt:
 //!
 //! ```
-//! use std::time::Duration;
 //! use mtaio::TtlCache;
 //! use mtaio::error::FlattenErr;
-//! use mtaio::policy::{Policy, Retry};
+//! use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
 //!
 //! #[tokio::main]
 //! async fn main() -> anyhow::Result<()> {
 //!     let rt = mtaio_tokio::Tokio::current()?;
 //!     let prices = TtlCache::<String, u32>::new(&rt, 10_000)?;
 //!     let supplier = Policy::builder(&rt)
-//!         .retry(Retry::default())
-//!         .timeout(Duration::from_secs(1))
+//!         .settings(&PolicySettings::default(), UnlessPermanent)? // Retries, a breaker and timeouts.
 //!         .build()?;
 //!
 //!     for item in ["tea", "coffee", "tea"] {

@@ -94,6 +94,9 @@ impl<'a, T: 'static> Push<'a, T> {
 
     /// Sets the key, such as the customer: jobs with the same key run one at a time, in the order they were
     /// pushed. Default: none.
+    ///
+    /// **The order holds only within one kind.** A `Refund` can overtake a `Charge` with the same
+    /// key. To order them, make them variants of one enum, and register that as the kind.
     #[doc(alias = "partition key")]
     pub fn key(mut self, key: impl ToString) -> Self {
         self.options.key = Some(key.to_string());
