@@ -30,6 +30,9 @@ struct Merged<M> {
 pub(super) struct Limit<'a> {
     pub(super) names: &'a [Arc<str>],
     pub(super) max_series: usize,
+    /// Not for gauges: nothing removes an overflow series, so its last value would keep a rule on
+    /// its labels firing.
+    pub(super) keeps_labels: bool,
 }
 
 impl<M> Overflow<M> {
@@ -37,7 +40,7 @@ impl<M> Overflow<M> {
     /// one. `regular` has the labels of the series within the limit.
     pub(super) fn get_or_create<'a>(
         &mut self,
-        Limit { names, max_series }: Limit<'_>,
+        Limit { names, max_series, keeps_labels }: Limit<'_>,
         regular: impl Iterator<Item = &'a Labels>,
         values: &mut [&str],
         hash: impl Fn(&[&str]) -> u64,
@@ -46,7 +49,10 @@ impl<M> Overflow<M> {
     where
         M: Clone,
     {
-        if self.dropped.is_empty() {
+        if !keeps_labels {
+            values.fill("");
+            self.dropped.extend(self.dropped.len()..names.len());
+        } else if self.dropped.is_empty() {
             self.dropped.push(most_varied(names, &[], &Vec::from_iter(regular)));
         }
 
