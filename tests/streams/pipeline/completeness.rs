@@ -113,3 +113,30 @@ fn a_stage_that_fails_to_flush_leaves_the_run_incomplete() {
         assert_eq!((report.delivered, report.is_complete()), (3, false));
     });
 }
+
+/// Passes each row on, and fails to write its summary.
+#[derive(Clone)]
+struct Summary;
+
+impl Transform<u32> for Summary {
+    type Out = u32;
+    type Err = anyhow::Error;
+
+    async fn push(&mut self, row: u32, out: &mut Emit<u32>) -> Result<()> {
+        out.emit(row);
+        Ok(())
+    }
+
+    async fn finish(&mut self, _: &mut Emit<u32>) -> Result<()> {
+        bail!("disk full")
+    }
+}
+
+#[test]
+fn a_skipped_error_of_the_final_flush_makes_a_run_incomplete() {
+    Sim::run(0, async |rt| {
+        let import = pipeline::<anyhow::Error>().transform(Summary).skip().build().unwrap();
+        let report = import.run(&rt, stream::iter(0..20)).await;
+        assert_eq!((report.delivered, report.skipped, report.is_complete()), (20, 0, false));
+    });
+}
