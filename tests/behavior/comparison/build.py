@@ -1,9 +1,11 @@
 """Builds today's programs against the libraries of any commit."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 PACKAGE = Path(__file__).resolve().parent.parent
@@ -22,6 +24,10 @@ deprecated = "allow"
 debug = false
 incremental = false
 
+# Programs spend most of their time in the simulator.
+[profile.dev.package.mtaio-sim]
+opt-level = 1
+
 [dependencies]
 """
 
@@ -38,21 +44,32 @@ def build(commit):
     if commit and Path(commit).is_file():
         return Path(commit).resolve()
 
-    metadata = json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))
-    target = Path(metadata["target_directory"]) / "behavior"
     name = output("git", "rev-parse", "--short=8", f"{commit}^{{commit}}").decode().strip() if commit else "tree"
-    libraries = unpack(name, target / f"{name}-source") if commit else ROOT
+    return build_against(unpack(name, target() / f"{name}-source") if commit else ROOT, name)
 
-    package = target / name
+
+def build_against(libraries, name, incremental=False):
+    """Returns the binary for the libraries in a folder. It replaces the last one of that name."""
+    package = target() / name
     shutil.rmtree(package, ignore_errors=True)
     shutil.copytree(PACKAGE / "src", package / "src")
     shutil.copy(libraries / "Cargo.lock", package)
-    ours = next(member for member in metadata["packages"] if member["name"] == "mtaio-behavior")
+    ours = next(member for member in metadata()["packages"] if member["name"] == "mtaio-behavior")
     (package / "Cargo.toml").write_text(MANIFEST + "".join(requirement(each, libraries) for each in ours["dependencies"]))
 
     # One target directory for all commits, so that third-party crates are built once.
-    output("cargo", "build", "--quiet", "--target-dir", target / "build", cwd=package)
-    return shutil.copy(target / "build" / "debug" / "behavior", package)
+    environment = os.environ | ({"CARGO_INCREMENTAL": "1"} if incremental else {})
+    output("cargo", "build", "--quiet", "--target-dir", target() / "build", cwd=package, env=environment)
+    return shutil.copy(target() / "build" / "debug" / "behavior", package)
+
+
+@cache
+def metadata():
+    return json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))
+
+
+def target():
+    return Path(metadata()["target_directory"]) / "behavior"
 
 
 def unpack(commit, folder):

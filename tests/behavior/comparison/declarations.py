@@ -1,53 +1,93 @@
 """Reads `intended`. README.md describes its format."""
 
 import re
-from typing import NamedTuple
+import subprocess
+import sys
+from typing import NamedTuple, Optional
 
+from .build import ROOT
 from .difference import GRADES
+
+FILE = "tests/behavior/intended"
+SEEDS = re.compile(r"\s+seeds=(\d+(?:,\d+)*)$")
 
 
 class Declaration(NamedTuple):
     who: str
     pattern: str
+    # A line with several seeds is one declaration for each.
+    seed: Optional[int]
 
-    def covers(self, family, symptom, traits):
+    def covers(self, difference, symptom):
         families, grades, kinds, *conditions = (word.split("|") for word in self.pattern.split())
-        is_same_group = family in families and symptom.grade in grades and symptom.kind in kinds
-        return is_same_group and all(any(holds(option, traits) for option in options) for options in conditions)
+        if self.seed not in (None, difference.seed):
+            return False
+
+        is_same_group = difference.family in families and symptom.grade in grades and symptom.kind in kinds
+        return is_same_group and all(any(holds(option, difference.traits) for option in options) for options in conditions)
 
 
 def holds(condition, traits):
     return condition[1:] not in traits if condition.startswith("!") else condition in traits
 
 
-def parse(text, upgrading):
-    """Returns the declarations in `text`. Raises `ValueError` if one is incomplete, or has no row in `upgrading`."""
+def since(base):
+    """The declarations that the commit `base` doesn't have. An older one must not excuse a newer change."""
+    earlier = subprocess.run(["git", "show", f"{base}:{FILE}"], cwd=ROOT, capture_output=True, encoding="utf-8").stdout
+    try:
+        return parse(*((ROOT / file).read_text("utf-8-sig") for file in (FILE, "UPGRADING.md")), earlier)
+    except ValueError as error:
+        sys.exit(f"error: {FILE}: {error}")
+
+
+def parse(text, upgrading, earlier=""):
+    """Returns the declarations that `text` adds to `earlier`.
+
+    Raises `ValueError` if one is invalid, or has no row in `upgrading`. `earlier` may have an older format, so it isn't checked.
+    """
     rows = [line for line in upgrading.splitlines() if line.startswith("|")]
+    known = {each for line, keys in read(earlier) for each in expand(line, keys)}
+
     declarations = []
+    for line, keys in read(text):
+        check(line, keys, rows)
+        declarations += [each for each in expand(line, keys) if each not in known]
+    return declarations
+
+
+def read(text):
+    """Yields each line that declares something, with the keys of its paragraph."""
     for paragraph in re.split(r"\n\s*\n", text):
         keys = {}
-        patterns = []
+        lines = []
         for line in paragraph.splitlines():
-            if match := re.fullmatch(r"(who|row|cost of): (.+)", line):
+            if match := re.fullmatch(r"(who|row|accepted): (.+)", line):
                 if match[1] in keys:
                     raise ValueError(f"got a second `{match[1]}:` in one paragraph, expected an empty line before `{line}`")
                 keys[match[1]] = match[2]
             elif line.strip() and not line.startswith("#"):
-                patterns.append(line)
-
-        for pattern in patterns:
-            check(pattern, keys, rows)
-            declarations.append(Declaration(keys["who"], pattern))
-    return declarations
+                lines.append(line.strip())
+        yield from ((line, keys) for line in lines)
 
 
-def check(pattern, keys, rows):
-    words = pattern.split()
+def expand(line, keys):
+    match = SEEDS.search(line)
+    seeds = map(int, match[1].split(",")) if match else [None]
+    return [Declaration(keys.get("who"), SEEDS.sub("", line), seed) for seed in seeds]
+
+
+def check(line, keys, rows):
+    words = SEEDS.sub("", line).split()
     if len(words) < 3 or not set(words[1].split("|")) <= set(GRADES):
-        raise ValueError(f"got `{pattern}`, expected FAMILY GRADE KIND [CONDITION].., with a grade in {GRADES}")
+        raise ValueError(f"got `{line}`, expected FAMILY GRADE KIND [CONDITION].., with a grade in {GRADES}")
 
-    required = ["who", "row", "cost of"] if "worse" in words[1] else ["who", "row"]
+    is_worse = "worse" in words[1]
+    if (is_worse or "seeds=" in line) and not (SEEDS.search(line) and len(words) == 3 and "|" not in words[0]):
+        reason = "a `worse` can't be declared by conditions" if is_worse else "seeds name the programs of one family"
+        raise ValueError(f"got `{line}`, expected FAMILY GRADE KIND seeds=N,N..: {reason}")
+
+    required = ["who", "row", "accepted"] if is_worse else ["who", "row"]
     if missing := [key for key in required if key not in keys]:
-        raise ValueError(f"the paragraph of `{pattern}` lacks a line that starts with `{missing[0]}:`")
+        raise ValueError(f"the paragraph of `{line}` lacks a line that starts with `{missing[0]}:`")
     if (count := sum(keys["row"] in row for row in rows)) != 1:
         raise ValueError(f"{count} rows of UPGRADING.md contain \"{keys['row']}\", expected 1")

@@ -6,9 +6,13 @@ from collections import Counter, namedtuple
 # The gravest first. README.md explains them.
 GRADES = ["worse", "events", "sequence", "times", "field", "ties"]
 MAX_LOSS = 0.1
+# The kinds of lines that count what users want more of.
+COUNTS = ["successes", "deliveries"]
+# The kinds of lines that would fail a user's simulation.
+FAILURES = ["leak", "simulator"]
 
 Line = namedtuple("Line", "time kind detail")
-# The kind is that of the first line that differs.
+# The kind is that of the first line that differs. For `worse`, it is what there is less of.
 Symptom = namedtuple("Symptom", "grade kind")
 
 
@@ -16,6 +20,8 @@ class Difference:
     def __init__(self, sides, program):
         self.sides = sides
         self.program = program
+        self.family = program.split()[0]
+        self.seed = int(program.split()[1])
         old, new = sides.run(program)
         self.choices = set(old[0].split() + new[0].split())
         # A choice matches with or without its value.
@@ -29,17 +35,28 @@ class Difference:
         # A field that was added to a struct changes no program.
         known = {line.kind for line in self.old}
         self.new = [line for line in parse(new) if not is_field(line) or line.kind in known]
-        self.loss = loss([(self.old, self.new)])
-        if self.loss > MAX_LOSS:
-            # Feedback loops amplify any change, for better or worse. So a loss has to recur with other luck.
-            self.loss = loss([map(parse, sides.run(f"{program} luck={luck}")) for luck in (1, 2, 3)])
-        self.symptoms = self.find_symptoms()
+        losses = self.find_losses()
+        self.loss = max(losses.values(), default=0)
+        self.symptoms = {Symptom("worse", what) for what in losses} or self.find_changes()
 
-    def find_symptoms(self):
-        old = [line for line in self.old if not is_field(line)]
-        new = [line for line in self.new if not is_field(line)]
+        # These come last in a history, where any earlier difference would hide them.
+        failures = ([line for line in side if line.kind in FAILURES] for side in (self.old, self.new))
+        self.symptoms |= {Symptom("events", kind) for kind in surplus(*failures, untimed)}
+
+    def find_losses(self):
+        """What makes the program `worse`, with the share of it that is lost."""
+        losses = lost("deliveries", [(self.old, self.new)], above=0)
+        if lost("successes", [(self.old, self.new)], above=MAX_LOSS):
+            # Feedback loops amplify any change, for better or worse. So a loss has to recur with other luck.
+            others = [map(parse, self.sides.run(f"{self.program} luck={luck}")) for luck in (1, 2, 3)]
+            losses |= lost("successes", others, above=MAX_LOSS)
+        return losses
+
+    def find_changes(self):
+        old = [line for line in self.old if is_event(line)]
+        new = [line for line in self.new if is_event(line)]
         if changed := surplus(old, new, untimed):
-            return {Symptom("worse" if self.loss > MAX_LOSS else "events", changed[0])}
+            return {Symptom("events", changed[0])}
         if changed := surplus(old, new, tuple):
             is_in_order = list(map(untimed, old)) == list(map(untimed, new))
             return {Symptom("times" if is_in_order else "sequence", changed[0])}
@@ -66,19 +83,22 @@ class Difference:
         return list(difflib.unified_diff(old, new, n=context, lineterm=""))[3:] or old
 
     def excerpt(self, symptom):
-        """The first few lines that only one side has, and the changes in successes."""
+        """The first few lines that only one side has, and the changes in the counts."""
         if symptom.grade == "field":
             lines = self.diff(lambda line: line.kind == symptom.kind, context=0)
+        elif symptom.kind[1:] in FAILURES:
+            lines = self.diff(lambda line: line.kind == symptom.kind[1:], context=0)
         else:
-            lines = self.diff(lambda line: not is_field(line) and line.kind != "successes", context=0)
+            lines = self.diff(lambda line: not is_field(line) and line.kind not in COUNTS, context=0)
         for sign in "-+":
             yield from [line for line in lines if line[0] == sign][:3]
 
-        before = successes(self.old)
-        after = successes(self.new)
-        for what in before | after:
-            if before[what] != after[what]:
-                yield f"successes of {what}: {before[what]}, now {after[what]}"
+        for kind in COUNTS:
+            before = counts(kind, self.old)
+            after = counts(kind, self.new)
+            for what in before | after:
+                if before[what] != after[what]:
+                    yield f"{kind} of {what}: {before[what]}, now {after[what]}"
 
 
 def parse(output):
@@ -97,6 +117,10 @@ def is_field(line):
     return line.kind.startswith(".")
 
 
+def is_event(line):
+    return not is_field(line) and line.kind not in FAILURES
+
+
 def fields(history):
     """The lines of each field, in order. A field in a list, such as a stage's, has several."""
     lines = {}
@@ -105,16 +129,16 @@ def fields(history):
     return lines
 
 
-def successes(history):
-    counts = (line.detail.rsplit(" ", 1) for line in history if line.kind == "successes")
-    return Counter({what: int(count) for what, count in counts})
+def counts(kind, history):
+    details = (line.detail.rsplit(" ", 1) for line in history if line.kind == kind)
+    return Counter({what: int(count) for what, count in details})
 
 
-def loss(pairs):
-    """The largest share of some kind of successes that is lost in every pair of histories."""
-    counts = [(successes(old), successes(new)) for old, new in pairs]
-    lost = (min(1 - after[what] / before[what] if before[what] else 0 for before, after in counts) for what in counts[0][0])
-    return max([0, *lost])
+def lost(kind, pairs, above):
+    """The counts that fall by more than the share `above` in every pair of histories, each with its smallest loss."""
+    pairs = [(counts(kind, old), counts(kind, new)) for old, new in pairs]
+    shares = {what: min(1 - new[what] / old[what] if old[what] else 0 for old, new in pairs) for what in pairs[0][0]}
+    return {what: share for what, share in shares.items() if share > above}
 
 
 def surplus(old, new, view):

@@ -18,6 +18,10 @@ class Sides:
             sys.exit(f"error: the binaries have the families {old_families} and {new_families}, expected the same")
         self.seeds = {name: int(seeds) for name, seeds in (family.split("=") for family in old_families)}
 
+    def close(self):
+        for process in self.processes:
+            process.communicate()
+
     def run(self, program):
         """Returns the lines that each side prints: its choices, and then its history."""
         for process in self.processes:

@@ -4,13 +4,15 @@ import contextlib
 import io
 import unittest
 
-from . import declarations
+from . import declarations, faults
 from .difference import Difference
 from .report import compare
 
-HISTORY = ["1.0 start a", "1.0 read b", "2.0 drop source", "3.0 .stages.taken 1", "3.0 .stages.taken 2", "- successes row 10"]
+HISTORY = ["1.0 start a", "1.0 read b", "2.0 drop source", "3.0 .stages.taken 1", "3.0 .stages.taken 2"]
+HISTORY += ["- successes call 10", "- deliveries row 100", "- leak probe"]
 UPGRADING = "| abc | The source is dropped later |"
 HEADER = "who: Whoever owns a source.\nrow: dropped later\n"
+ACCEPTED = HEADER + "accepted: A row is lost.\n"
 
 
 class Edited:
@@ -26,20 +28,37 @@ class Edited:
         return ["stop=token", *HISTORY], ["stop=token", *new.values()]
 
 
+def is_excused(lines, intended, seeds=1):
+    with contextlib.redirect_stdout(io.StringIO()):
+        return compare(Edited(lines), "pipeline", seeds, declarations.parse(intended, UPGRADING))
+
+
 class Tests(unittest.TestCase):
     def test_each_change_gets_its_grade(self):
         for sides, expected in [
             (Edited({}), set()),
-            (Edited({6: "3.0 .stages.added 1"}), set()),
-            (Edited({5: "- successes row 8"}), {("worse", "-successes")}),
-            (Edited({5: "- successes row 8"}, with_any_luck=False), {("events", "-successes")}),
-            (Edited({6: "4.0 start c"}), {("events", "+start")}),
+            (Edited({8: "3.0 .stages.added 1"}), set()),
+            (Edited({5: "- successes call 8"}), {("worse", "call")}),
+            (Edited({5: "- successes call 9"}), {("events", "-successes")}),
+            (Edited({5: "- successes call 8"}, with_any_luck=False), {("events", "-successes")}),
+            (Edited({6: "- deliveries row 99"}, with_any_luck=False), {("worse", "row")}),
+            (Edited({6: "- deliveries row 101"}), {("events", "-deliveries")}),
+            (Edited({8: "- leak probe"}), {("events", "+leak")}),
+            (Edited({8: "4.0 start c"}), {("events", "+start")}),
             (Edited({0: "0.5 drop source", 2: HISTORY[0]}), {("sequence", "+drop")}),
             (Edited({2: "2.5 drop source"}), {("times", "-drop")}),
             (Edited({3: HISTORY[4], 4: HISTORY[3]}), {("field", ".stages.taken")}),
             (Edited({0: HISTORY[1], 1: HISTORY[0]}), {("ties", "start")}),
         ]:
             self.assertEqual(Difference(sides, "pipeline 0").symptoms, expected, sides.lines)
+
+    def test_no_difference_hides_a_loss_or_a_leak(self):
+        for lines, expected in [
+            ({0: "1.0 start c", 8: "- leak replay"}, {("events", "-start"), ("events", "+leak")}),
+            ({6: "- deliveries row 99", 8: "- simulator Deadlock None"}, {("worse", "row"), ("events", "+simulator")}),
+            ({5: "- successes call 8", 6: "- deliveries row 99"}, {("worse", "call"), ("worse", "row")}),
+        ]:
+            self.assertEqual(Difference(Edited(lines), "pipeline 0").symptoms, expected, lines)
 
     def test_only_a_matching_declaration_excuses_a_difference(self):
         for pattern, passes in [
@@ -51,17 +70,47 @@ class Tests(unittest.TestCase):
             ("pipeline times +drop", False),
             ("pipeline events -drop", False),
             ("stream times -drop", False),
+            ("pipeline times -drop seeds=0", True),
+            ("pipeline times -drop seeds=1", False),
         ]:
-            declared = declarations.parse(HEADER + pattern, UPGRADING)
-            with contextlib.redirect_stdout(io.StringIO()):
-                self.assertEqual(compare(Edited({2: "2.5 drop source"}), "pipeline", 1, declared), passes, pattern)
+            self.assertEqual(is_excused({2: "2.5 drop source"}, HEADER + pattern), passes, pattern)
+
+    def test_a_loss_is_excused_only_for_its_own_seeds(self):
+        for pattern, passes in [
+            ("pipeline worse row seeds=0,1", True),
+            ("pipeline worse row seeds=0\npipeline worse row seeds=1,17", True),
+            ("pipeline worse row seeds=0", False),
+            ("pipeline worse call seeds=0,1", False),
+            ("pipeline events -deliveries|+deliveries|row", False),
+        ]:
+            self.assertEqual(is_excused({6: "- deliveries row 99"}, ACCEPTED + pattern, seeds=2), passes, pattern)
+
+    def test_a_declared_seed_must_show_its_difference(self):
+        self.assertFalse(is_excused({}, ACCEPTED + "pipeline worse row seeds=0"))
+        self.assertTrue(is_excused({}, ACCEPTED + "pipeline worse row seeds=1\nstream worse row seeds=0"))
+
+    def test_the_declarations_of_the_base_excuse_nothing(self):
+        earlier = ACCEPTED + "cost of: A key of an older format.\npipeline times -drop\npipeline worse row seeds=3"
+        declared = declarations.parse(ACCEPTED + "pipeline times -drop\npipeline worse row seeds=3,4", UPGRADING, earlier)
+        self.assertEqual([(each.pattern, each.seed) for each in declared], [("pipeline worse row", 4)])
 
     def test_an_incomplete_declaration_is_rejected(self):
         for text, message in [
             (HEADER + "\npipeline times -drop", "`who:`"),
-            (HEADER + "pipeline events|worse -drop", "`cost of:`"),
+            (ACCEPTED + "pipeline events|worse row", "can't be declared by conditions"),
+            (ACCEPTED + "pipeline worse row stop=token", "can't be declared by conditions"),
+            (ACCEPTED + "pipeline worse row seeds=0..99", "seeds=N,N"),
+            (HEADER + "pipeline worse row seeds=0", "`accepted:`"),
+            (HEADER + "pipeline|stream times -drop seeds=0", "one family"),
+            (HEADER + "pipeline times -drop stop seeds=0", "seeds=N,N"),
+            (HEADER + "cost of: A repair.", "expected FAMILY GRADE KIND"),
             (HEADER + HEADER + "pipeline times -drop", "a second `who:`"),
             (HEADER + "pipeline slower -drop", "expected FAMILY GRADE KIND"),
             (HEADER.replace("later", "earlier") + "pipeline times -drop", "0 rows of UPGRADING.md"),
         ]:
             self.assertRaisesRegex(ValueError, message, declarations.parse, text, UPGRADING)
+
+    def test_each_planted_fault_still_applies(self):
+        conflicts = {name: fault.conflict() for name, fault in faults.load().items()}
+        self.assertTrue(conflicts)
+        self.assertEqual({name: conflict for name, conflict in conflicts.items() if conflict}, {})

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::{Hash, Hasher};
 use std::num::ParseIntError;
 use std::str::FromStr;
 use std::time::Duration;
@@ -95,6 +95,11 @@ impl World {
     pub(crate) fn about(&self, mean: Duration, key: impl Hash) -> Duration {
         mean.mul_f64(0.5 + (self.draw(key) % 1_000_000) as f64 / 1e6)
     }
+
+    /// Like `about`, but within 5 % of the mean.
+    pub(crate) fn nearly(&self, mean: Duration, key: impl Hash) -> Duration {
+        mean * 9 / 10 + self.about(mean / 10, key)
+    }
 }
 
 fn parse<T: FromStr>(name: &str, word: &str) -> T {
@@ -102,5 +107,31 @@ fn parse<T: FromStr>(name: &str, word: &str) -> T {
 }
 
 fn hash(key: impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
+    let mut hasher = SplitMix(0);
+    key.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Applies SplitMix64's step to each word. Declarations name seeds, so this can't be the standard
+/// hasher, whose algorithm may change with the compiler.
+struct SplitMix(u64);
+
+impl Hasher for SplitMix {
+    fn write_u64(&mut self, word: u64) {
+        let mut bits = (self.0 ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
+        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        self.0 = bits ^ (bits >> 31);
+    }
+
+    fn write(&mut self, mut bytes: &[u8]) {
+        while let [byte, rest @ ..] = bytes {
+            self.write_u64(*byte as u64);
+            bytes = rest;
+        }
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }

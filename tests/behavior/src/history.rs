@@ -11,12 +11,14 @@ use crate::world::World;
 pub(crate) struct History {
     lines: Vec<String>,
     successes: BTreeMap<String, u32>,
+    deliveries: BTreeMap<String, u32>,
 }
 
 impl Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))?;
-        self.successes.iter().try_for_each(|(what, n)| writeln!(f, "- successes {what} {n}"))
+        self.successes.iter().try_for_each(|(what, n)| writeln!(f, "- successes {what} {n}"))?;
+        self.deliveries.iter().try_for_each(|(what, n)| writeln!(f, "- deliveries {what} {n}"))
     }
 }
 
@@ -31,9 +33,14 @@ impl World {
         self.history().lines.push(line);
     }
 
-    /// Counts something of which a user wants more. With fewer, a program is `worse`.
+    /// Counts something of which a user wants more. With clearly fewer, a program is `worse`.
     pub(crate) fn succeed(&self, what: &str) {
         *self.history().successes.entry(what.to_owned()).or_default() += 1;
+    }
+
+    /// Counts an item that has reached its destination. With even one fewer, a program is `worse`.
+    pub(crate) fn deliver(&self, what: &str) {
+        *self.history().deliveries.entry(what.to_owned()).or_default() += 1;
     }
 
     /// Logs a result, and counts it if it is a success.

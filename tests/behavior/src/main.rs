@@ -13,6 +13,7 @@ mod choices;
 mod families;
 mod health;
 mod history;
+mod leaks;
 mod service;
 mod world;
 

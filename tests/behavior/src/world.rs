@@ -5,13 +5,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use mtaio::{Instant, Runtime, RuntimeExt, TaskName};
-use mtaio_sim::{Explore, Schedule, Sim};
+use mtaio_sim::{Diagnosis, Explore, Schedule, Sim};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::choices::Choices;
 use crate::history::History;
+use crate::leaks::Leaks;
 
 /// A program that runs for longer is logged as `stuck`.
 const MAX_DURATION: Duration = Duration::from_secs(600);
@@ -31,19 +33,21 @@ struct Shared {
     choices: Choices,
     history: Mutex<History>,
     attempts: Mutex<BTreeMap<(String, u64), u32>>,
+    leaks: Leaks,
 }
 
 impl World {
     /// Runs one program, and returns its choices and its history.
     pub(crate) fn record(choices: Choices, program: Program) -> String {
-        let shared = Shared { choices, history: Mutex::default(), attempts: Mutex::default() };
-        let shared = Arc::new(shared);
+        let shared = Arc::new(Shared {
+            choices,
+            history: Mutex::default(),
+            attempts: Mutex::default(),
+            leaks: Leaks::default(),
+        });
         // Under a random schedule, one more task anywhere would reorder everything after it.
-        let explore = Explore::new()
-            .schedule(Schedule::Fifo)
-            .allow_leaks()
-            .allow_stale_wakers()
-            .allow_unobserved_panics();
+        let explore =
+            Explore::new().schedule(Schedule::Fifo).allow_stale_wakers().allow_unobserved_panics();
 
         let ran = explore.run_seed(shared.choices.seed, async |sim| {
             let w = Self { sim, shared: Arc::clone(&shared) };
@@ -52,11 +56,15 @@ impl World {
                 Some(Err(error)) => w.log("invalid", error),
                 None => w.log("stuck", ""),
             }
+
+            w.sim.run_until_stalled().await;
+            w.leaks().end_program();
             w.sleep(GRACE_PERIOD).await;
         });
 
         let mut text = format!("{}\n{}", shared.choices, shared.history.lock());
-        if let Err(error) = ran {
+        text += &shared.leaks.report(ran.as_ref().err());
+        if let Some(error) = ran.err().filter(|error| error.diagnosis() != Diagnosis::Leak) {
             text += &format!("- simulator {:?} {:?}\n", error.diagnosis(), error.panic_message());
         }
         text
@@ -72,6 +80,10 @@ impl World {
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
         self.shared.history.lock()
+    }
+
+    pub(crate) fn leaks(&self) -> &Leaks {
+        &self.shared.leaks
     }
 
     /// Counts from 1 for each site and id.
@@ -116,7 +128,8 @@ impl Runtime for World {
     }
 
     fn spawn_detached<F: Future<Output = ()> + Send + 'static>(&self, name: TaskName, future: F) {
-        self.sim.spawn_detached(name, future);
+        let alive = self.leaks().track(&name);
+        self.sim.spawn_detached(name, future.map(move |()| drop(alive)));
     }
 
     fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {

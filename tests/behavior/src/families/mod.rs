@@ -1,5 +1,6 @@
 //! A family is a program whose shape and settings are choices.
 
+mod broker;
 mod cache;
 mod endpoints;
 mod event;
@@ -25,7 +26,9 @@ pub(crate) struct Family {
 }
 
 pub(crate) const FAMILIES: &[Family] = &[
+    Family { name: "broker", seeds: 300, run: |w| Box::pin(broker::run(w)) },
     Family { name: "cache", seeds: 300, run: |w| Box::pin(cache::run(w)) },
+    Family { name: "drain", seeds: 400, run: |w| Box::pin(pipeline::drain::run(w)) },
     Family { name: "endpoints", seeds: 400, run: |w| Box::pin(endpoints::run(w)) },
     Family { name: "event", seeds: 100, run: |w| Box::pin(event::run(w)) },
     Family { name: "executor", seeds: 300, run: |w| Box::pin(executor::run(w)) },
@@ -36,7 +39,9 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "pipeline", seeds: 4_000, run: |w| Box::pin(pipeline::run(w)) },
     Family { name: "policy", seeds: 500, run: |w| Box::pin(policy::run(w)) },
     Family { name: "rate", seeds: 200, run: |w| Box::pin(rate::run(w)) },
-    Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::run(w)) },
+    Family { name: "redis_cache", seeds: 200, run: |w| Box::pin(shared_cache::redis::run(w)) },
+    Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::memory::run(w)) },
+    Family { name: "slowdown", seeds: 100, run: |w| Box::pin(load::slowdown(w)) },
     Family { name: "stream", seeds: 2_000, run: |w| Box::pin(stream::run(w)) },
     Family { name: "supervisor", seeds: 1_000, run: |w| Box::pin(supervisor::run(w)) },
 ];

@@ -7,8 +7,8 @@ use futures_util::stream::BoxStream;
 use mtaio::pipeline::{Arity, BoxOpened, Maybe};
 use mtaio::{CancellationToken, RuntimeExt, Task};
 
-use super::Stages;
 use super::sources::{Broker, items, stream};
+use super::{SHAPES, Stages};
 use crate::world::{Error, World, ms};
 
 /// Runs the stages over a stream or a broker, once or twice.
@@ -68,7 +68,11 @@ async fn run<A: Arity + 'static>(
 
 async fn consume(w: &World, item: u64) {
     w.log("output", item);
-    w.succeed("output");
+    match w.choose("stage", SHAPES) {
+        // These have one output per batch, and their stages count the items.
+        "batch" | "keyed_batch" | "two_batches" => w.succeed("output"),
+        _ => w.deliver("output"),
+    }
     if let Some(mean) = w.time("consumer_ms", "none none 300") {
         w.sleep(w.about(mean, ("consume", item))).await;
     }
@@ -97,6 +101,9 @@ async fn process(w: &World, opened: &BoxOpened<u64, u64, Error, Maybe>, item: u6
     w.sleep(w.about(ms(200), ("arrive", item))).await;
     if let Some(result) = w.give_up_after(patience(w), opened.process(item)).await {
         w.outcome("processed", item, &result);
+        if let Ok(Some(_)) = result {
+            w.deliver("output");
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Each combination of stages is a type of its own, and adds to the build time.
 
+pub(super) mod drain;
 mod drive;
 mod sources;
 mod stages;

@@ -88,6 +88,9 @@ impl Source for Broker {
         if self.w.flag("real_settle") {
             self.w.call("settle", receipt.item).await?;
         }
+        if result.is_ok() {
+            self.w.deliver("finished");
+        }
         Ok(())
     }
 

@@ -1,5 +1,8 @@
 //! Stages that call the service.
 
+use std::future::pending;
+use std::time::Duration;
+
 use mtaio::RuntimeExt;
 use mtaio::pipeline::{Emit, Stage, Transform};
 
@@ -11,16 +14,38 @@ use crate::world::{World, ms};
 pub(super) struct Step {
     w: World,
     name: &'static str,
+    time: Option<Duration>,
 }
 
 impl Step {
     pub(super) fn new(w: &World, name: &'static str) -> Self {
-        Self { w: w.clone(), name }
+        Self { w: w.clone(), name, time: None }
+    }
+
+    /// Makes each call take nearly this time, unless it hangs. None fails.
+    pub(super) fn taking(self, time: Duration) -> Self {
+        Self { time: Some(time), ..self }
+    }
+
+    async fn call(&self, id: u64) -> Result<u64, Fault> {
+        let Self { w, name, .. } = self;
+        let Some(time) = self.time else { return w.call(name, id).await };
+
+        let hangs = w.choose("hangs", "none none none first first second") == *name;
+        if hangs && w.draw((name, "hang", id)) % 8 == 0 {
+            pending::<()>().await;
+        }
+        w.sleep(w.nearly(time, (name, id))).await;
+        w.log("finish", format_args!("{name} {id}"));
+        Ok(id)
     }
 
     async fn hook(&self, hook: &str) -> Result<(), Fault> {
-        let Self { w, name } = self;
+        let Self { w, name, .. } = self;
         w.log(hook, name);
+        if self.time.is_some() {
+            return Ok(());
+        }
 
         match w.choose(&format!("{name}_{hook}"), "quick quick quick quick quick slow slow fails") {
             "slow" => w.sleep(w.about(ms(200), (name, hook))).await,
@@ -36,7 +61,7 @@ impl Stage<u64> for Step {
     type Err = Fault;
 
     async fn process(&self, item: u64) -> Result<u64, Fault> {
-        self.w.call(self.name, item).await
+        self.call(item).await
     }
 
     async fn setup(&self) -> Result<(), Fault> {
@@ -60,11 +85,11 @@ impl Stage<Vec<u64>> for Bulk {
     type Err = Fault;
 
     async fn process(&self, items: Vec<u64>) -> Result<u64, Fault> {
-        let Step { w, name } = &self.0;
+        let Step { w, name, .. } = &self.0;
         w.log("batch", format_args!("{name} {items:?}"));
 
-        let output = w.call(name, items[0]).await?;
-        items.iter().for_each(|_| w.succeed(name));
+        let output = self.0.call(items[0]).await?;
+        items.iter().for_each(|_| w.deliver(name));
         Ok(output)
     }
 

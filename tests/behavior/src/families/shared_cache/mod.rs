@@ -1,9 +1,15 @@
 //! Two instances that share a few keys over cache nodes, some of which have an outage.
 
+pub(super) mod memory;
+pub(super) mod redis;
+
+use std::sync::Arc;
+use std::time::Duration;
+
 use futures_util::FutureExt;
-use futures_util::future::join4;
+use futures_util::future::{LocalBoxFuture, join4};
 use mtaio::RuntimeExt;
-use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, Link, MemoryNode, NodeFaults};
+use mtaio::cache::{CacheNode, DistributedCache, Invalidations, LayeredCache};
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::Registry;
 
@@ -11,15 +17,22 @@ use crate::service::Fault;
 use crate::world::{Error, World, ms};
 use crate::{caller, health};
 
-type Node = FaultNode<MemoryNode>;
+/// An instance's connection to one server.
+struct Connection {
+    node: Arc<dyn CacheNode>,
+    invalidations: Invalidations,
+}
 
-pub(crate) async fn run(w: World) -> Result<(), Error> {
-    let servers = (0..w.number("nodes", "1 2 3")).map(|_: u32| MemoryNode::new(&w, 1 << 20));
-    let servers = servers.collect::<Result<Vec<_>, _>>()?;
-    let first = Instance::start(&w, &servers, "first")?;
+/// Runs the program. `connect` connects the instance with that index to all servers.
+async fn run(
+    w: &World,
+    connect: &dyn Fn(usize) -> Result<Vec<Connection>, Error>,
+    outage: LocalBoxFuture<'_, Result<(), Error>>,
+) -> Result<(), Error> {
+    let first = Instance::start(w, connect(0)?)?;
     // Entropy depends on the time, and each instance needs its own writer id.
     w.sleep(ms(1)).await;
-    let instances = [first, Instance::start(&w, &servers, "second")?];
+    let instances = [first, Instance::start(w, connect(1)?)?];
 
     let registry = Registry::new();
     let watched = instances[0].cache.clone();
@@ -28,35 +41,40 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
     let operations = w.number("operations", "10 20");
     let gap = ms(w.number("gap_ms", "200 40 800"));
     let operate = |id| instances[w.draw(("instance", id)) as usize % 2].operate(id).boxed_local();
-    let callers = caller::send(&w, operations, gap, &operate);
+    let callers = caller::send(w, operations, gap, &operate);
     let updates = instances[0].update_hot_key();
-    let (injected, ..) =
-        join4(outage(&w, &instances), callers, updates, health::check(&w, &registry)).await;
+    let (injected, ..) = join4(outage, callers, updates, health::check(w, &registry)).await;
 
     for instance in &instances {
         w.fields("cache", &instance.cache.stats());
     }
+    if w.flag("outlives") {
+        w.leaks().keep(instances[0].cache.clone());
+    }
     injected
+}
+
+fn nodes(w: &World) -> usize {
+    w.number("nodes", "1 2 3")
+}
+
+fn failing_nodes(w: &World) -> usize {
+    if w.flag("all_nodes") { usize::MAX } else { 1 }
+}
+
+fn down_time(w: &World) -> Duration {
+    ms(w.number("down_ms", "2000 10000"))
 }
 
 struct Instance {
     w: World,
-    nodes: Vec<Node>,
     cache: LayeredCache<u64, u64>,
     origin: Origin,
 }
 
 impl Instance {
-    fn start(w: &World, servers: &[MemoryNode], name: &str) -> Result<Self, Error> {
-        let mut nodes = Vec::new();
-        for (index, server) in servers.iter().enumerate() {
-            let latency = w.about(ms(w.number("node_ms", "2 60")), (name, index));
-            let faults = NodeFaults::new().latency(latency, latency);
-            nodes.push(FaultNode::new(w, server.client(), faults)?);
-        }
-
-        let cache = layered(w, &nodes)?;
-        Ok(Self { w: w.clone(), nodes, cache, origin: Origin::new(w)? })
+    fn start(w: &World, connections: Vec<Connection>) -> Result<Self, Error> {
+        Ok(Self { w: w.clone(), cache: layered(w, connections)?, origin: Origin::new(w)? })
     }
 
     async fn operate(&self, id: u64) -> Result<String, Error> {
@@ -104,12 +122,12 @@ impl Instance {
     }
 }
 
-fn distributed(w: &World, nodes: &[Node]) -> Result<DistributedCache<u64, u64>, Error> {
+fn distributed(w: &World, nodes: &[Connection]) -> Result<DistributedCache<u64, u64>, Error> {
     let mut builder = DistributedCache::<u64, u64>::builder()
         .namespace("users")
         .default_ttl(ms(w.number("ttl", "60000 1500 1500")));
-    for (index, node) in nodes.iter().enumerate() {
-        builder = builder.node(format!("node-{index}"), node.clone());
+    for (index, Connection { node, .. }) in nodes.iter().enumerate() {
+        builder = builder.node(format!("node-{index}"), Arc::clone(node));
     }
 
     builder = match nodes.len() {
@@ -129,13 +147,13 @@ fn distributed(w: &World, nodes: &[Node]) -> Result<DistributedCache<u64, u64>, 
     Ok(builder.build(w)?)
 }
 
-fn layered(w: &World, nodes: &[Node]) -> Result<LayeredCache<u64, u64>, Error> {
-    let mut builder = LayeredCache::builder(&distributed(w, nodes)?)
+fn layered(w: &World, nodes: Vec<Connection>) -> Result<LayeredCache<u64, u64>, Error> {
+    let mut builder = LayeredCache::builder(&distributed(w, &nodes)?)
         .local_ttl(ms(w.number("local_ttl", "60000 500")))
         .local_capacity(w.number("local_capacity", "100 100 2"));
     if !w.flag("no_invalidations") {
         for node in nodes {
-            builder = builder.invalidations(node.node().invalidations(100)?);
+            builder = builder.invalidations(node.invalidations);
         }
     }
 
@@ -155,25 +173,6 @@ fn layered(w: &World, nodes: &[Node]) -> Result<LayeredCache<u64, u64>, Error> {
 
 fn tag_of(key: u64) -> &'static str {
     if key == 0 { "admins" } else { "members" }
-}
-
-async fn outage(w: &World, instances: &[Instance]) -> Result<(), Error> {
-    let flaky = NodeFaults::new().latency(ms(100), ms(280)).errors(0.3);
-    let count = if w.flag("all_nodes") { usize::MAX } else { 1 };
-    let nodes = || instances.iter().flat_map(|instance| instance.nodes.iter().take(count));
-
-    w.sleep(w.about(ms(700), "outage")).await;
-    match w.choose("outage", "none down silent flaky") {
-        "down" => nodes().for_each(|node| node.set_link(Link::Down)),
-        "silent" => nodes().for_each(|node| node.set_link(Link::Silent)),
-        // These nodes never recover, so they miss writes even while earlier ones are replayed.
-        "flaky" => return Ok(nodes().try_for_each(|node| node.set_faults(flaky))?),
-        _ => return Ok(()),
-    }
-
-    w.sleep(ms(w.number("down_ms", "2000 10000"))).await;
-    nodes().for_each(|node| node.set_link(Link::Up));
-    Ok(())
 }
 
 /// The database behind the cache, and the limiter that protects it.
