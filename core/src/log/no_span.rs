@@ -6,6 +6,10 @@ pub(crate) const fn policy_run<F>(future: F) -> F {
     future
 }
 
+pub(crate) const fn in_current_span<F>(function: F) -> F {
+    function
+}
+
 #[derive(Debug)]
 pub(crate) struct Span;
 

@@ -6,7 +6,7 @@ use mtaio_runtime::TaskName;
 use tracing::field::Empty;
 use tracing::level_filters::LevelFilter;
 use tracing::span::Entered;
-use tracing::{Instrument, debug_span};
+use tracing::{Instrument, debug_span, dispatcher};
 
 use crate::contain::{contain, discard};
 
@@ -28,6 +28,19 @@ where
     let shown = Span(span.clone());
     // `AssertUnwindSafe` is fine here: as with `Span`, a panic in the subscriber can't corrupt the span.
     AssertUnwindSafe(future.instrument(span)).inspect_err(move |_| shown.set_failed())
+}
+
+/// Makes `function` run in the current span, on whichever thread calls it.
+pub(crate) fn in_current_span<T>(function: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let span = tracing::Span::current();
+    move || match span.with_subscriber(|(_, subscriber)| subscriber.clone()) {
+        // The thread may have another default subscriber, which could neither find nor close the span.
+        Some(subscriber) => dispatcher::with_default(&subscriber, || {
+            let _entered = span.entered();
+            function()
+        }),
+        None => function(),
+    }
 }
 
 /// A `tracing` span.

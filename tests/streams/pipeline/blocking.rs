@@ -3,12 +3,15 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use std::error::Error;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Barrier, Mutex, mpsc};
 
+use futures::channel::oneshot;
 use futures::{future, stream};
 use mtaio::pipeline::{Batch, Blocking, Parallel, PipelineError, pipeline};
 use mtaio::policy::Retry;
-use mtaio::{CancellationToken, DynRuntime, Runtime, RuntimeExt};
+use mtaio::time::timeout;
+use mtaio::{CancellationToken, DynRuntime, Runtime, RuntimeExt, TaskExecutor};
 use mtaio_sim::Sim;
 use mtaio_tokio::Tokio;
 
@@ -126,7 +129,77 @@ fn no_call_begins_on_a_worker_that_is_shutting_down() {
 mod threads {
     use super::*;
 
-    crate::common::on_every_real_runtime!(calls_run_in_parallel_and_outlive_a_drain_timeout);
+    crate::common::on_every_real_runtime!(
+        calls_run_in_parallel_and_outlive_a_drain_timeout,
+        an_executor_limits_the_threads_of_calls_that_time_out,
+        a_detached_task_keeps_the_key_after_its_caller_has_left,
+    );
+
+    async fn an_executor_limits_the_threads_of_calls_that_time_out<R: Runtime>(rt: R) {
+        let begun = Arc::new(AtomicU32::new(0));
+        let released = Gate::default();
+        let threads = TaskExecutor::new(&rt).limit(2).unwrap();
+        let stage = {
+            let (rt, threads) = (rt.clone(), threads.clone());
+            let (begun, released) = (Arc::clone(&begun), released.clone());
+            async move |_: u32| {
+                let call = threads.run_blocking(move || {
+                    begun.fetch_add(1, Ordering::SeqCst);
+                    block_on(released.passed());
+                });
+                anyhow::Ok(timeout(&rt, ms(5), call).await??)
+            }
+        };
+        let built = pipeline::<anyhow::Error>().map_async(Parallel::ordered(2), stage);
+        let built = built.skip().build().unwrap();
+
+        // On a busy machine, a call can time out before it has begun.
+        while begun.load(Ordering::SeqCst) < 2 {
+            assert_eq!(built.run(&rt, stream::iter(0..2)).await.skipped, 2);
+        }
+        let report = built.run(&rt, stream::iter(0..40)).await;
+        let begun = begun.load(Ordering::SeqCst);
+        released.open();
+        assert_eq!((report.skipped, begun), (40, 2));
+        assert_eq!(threads.run_blocking(|| 7).await.unwrap(), 7);
+    }
+
+    async fn a_detached_task_keeps_the_key_after_its_caller_has_left<R: Runtime>(rt: R) {
+        let written = Arc::new(Mutex::new(Vec::new()));
+        let begun = Gate::default();
+        let released = Gate::default();
+        let write = Blocking::new(&rt, {
+            let (written, begun, released) =
+                (Arc::clone(&written), begun.clone(), released.clone());
+            move |version: u32| {
+                if version == 1 {
+                    begun.open();
+                    block_on(released.passed());
+                }
+                written.lock().unwrap().push(version);
+                Ok::<_, String>(())
+            }
+        });
+        let per_account = Parallel::by_key(16, |_: &u32| "ada").across_calls();
+        let built = pipeline::<String>().map_async(per_account, write).build().unwrap();
+        let updates = Arc::new(built.open(&rt).await.unwrap());
+        let update = |version| {
+            let updates = Arc::clone(&updates);
+            let (reply, replied) = oneshot::channel();
+            rt.spawn(async move { drop(reply.send(updates.process(version).await)) }).detach();
+            replied
+        };
+
+        let older = update(1);
+        begun.passed().await;
+        assert!(timeout(&rt, ms(1), older).await.is_err());
+        let mut newer = update(2);
+        let early = timeout(&rt, ms(50), &mut newer).await;
+        released.open();
+        assert!(early.is_err(), "the newer write should wait for the key");
+        newer.await.unwrap().unwrap();
+        assert_eq!(*written.lock().unwrap(), [1, 2]);
+    }
 
     async fn calls_run_in_parallel_and_outlive_a_drain_timeout<R: Runtime>(rt: R) {
         let stop = CancellationToken::new();
