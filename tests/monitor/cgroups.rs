@@ -83,6 +83,27 @@ fn a_container_of_version_1() {
     assert_eq!((memory(&system), system.cpu.unwrap().cores), ((8_192, 6_144), 4));
 }
 
+/// On ECS, the limit is the task's, whose group encloses the container's.
+#[test]
+fn version_1_has_the_limit_of_a_group_that_the_container_cannot_see() {
+    const UNLIMITED: u64 = 9_223_372_036_854_771_712;
+    let fixture = machine("cgroup-v1-parent");
+    fixture.write("self/cgroup", "9:memory:/ecs/task/4f2a\n");
+    fixture.write("cgroup/memory/memory.usage_in_bytes", &format!("{}\n", 300 * MIB));
+
+    for (own, inherited, expected) in [
+        (UNLIMITED, 2_048 * MIB, (2_048, 1_748)),
+        (4_096 * MIB, 2_048 * MIB, (2_048, 1_748)),
+        (512 * MIB, 512 * MIB, (512, 212)),
+        (UNLIMITED, UNLIMITED, (8_192, 6_144)),
+    ] {
+        let stat = format!("hierarchical_memsw_limit 1\nhierarchical_memory_limit {inherited}\n");
+        fixture.write("cgroup/memory/memory.limit_in_bytes", &format!("{own}\n"));
+        fixture.write("cgroup/memory/memory.stat", &stat);
+        assert_eq!(memory(&fixture.limited()), expected);
+    }
+}
+
 /// A systemd service has a cgroup nested in others, whose limits apply too.
 #[test]
 fn the_strictest_of_nested_groups_applies() {
