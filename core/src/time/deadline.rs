@@ -20,6 +20,9 @@ use super::timeout::{Timeout, timeout_with_warning};
 /// Every wait in this library that takes a runtime ends at the inherited deadline. Wrap other waits in
 /// [`until_deadline`]. A deadline never cancels a task: waits return an error, and the task decides what to do.
 ///
+/// For a limit per attempt, use [`timeout`](crate::time::timeout) instead. A cache or a policy that runs into an inherited
+/// deadline returns an error that isn't retryable, so `unless_permanent` would stop after the first attempt.
+///
 /// # Examples
 ///
 /// ```
