@@ -3,14 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{env, fs, future, io, process};
 
 use mtaio::limit::RateLimiter;
 use mtaio::policy::{Always, DynPolicy, Policy};
-use mtaio::settings::SettingsFile;
+use mtaio::settings::{ServiceSettings, SettingsFile};
 use mtaio::{Runtime, RuntimeExt, Task};
 
 use crate::common::{eventually, in_virtual_time, ms, on_every_real_runtime};
@@ -21,6 +21,8 @@ in_virtual_time!(
     failures_are_reported_and_the_checks_continue_until_dropped,
     mistakes_are_rejected_immediately,
     a_change_that_was_reloaded_before_it_started_is_applied,
+    an_edit_is_applied_once_the_parser_finds_its_secret,
+    a_reload_replaces_the_cache_settings_that_code_gave,
 );
 on_every_real_runtime!(no_reload_hides_a_change_from_another);
 
@@ -155,4 +157,101 @@ async fn a_change_that_was_reloaded_before_it_started_is_applied<R: Runtime>(rt:
         rt.sleep(PERIOD + ms(100)).await;
         assert_eq!(limiter.rate().to_string(), changed);
     }
+}
+
+async fn an_edit_is_applied_once_the_parser_finds_its_secret<R: Runtime>(rt: R) {
+    let service = Service::new(&rate("10/s"));
+    let is_mounted = Arc::new(AtomicBool::new(true));
+    let has_secret = Arc::clone(&is_mounted);
+    let file = SettingsFile::open(&service.path, move |text| {
+        anyhow::ensure!(has_secret.load(Ordering::SeqCst), "no secret");
+        Ok(serde_json::from_str(text)?)
+    });
+    let file = file.unwrap();
+    let [periodic, manual] = [(); 2].map(|()| service.limiter(&rt));
+    let reload = || file.reload(&[("api", &*manual)]).map_err(drop);
+    let rates = || [&periodic, &manual].map(|limiter| limiter.rate().to_string());
+    let (sender, errors) = mpsc::channel();
+    let report = move |error| sender.send(error).unwrap();
+    let _task = file.reload_every(&rt, PERIOD, &[("api", periodic.clone())], report).unwrap();
+    rt.sleep(PERIOD / 2).await;
+
+    for (before, after) in [("10/s", "20/s"), ("20/s", "30/s")] {
+        is_mounted.store(false, Ordering::SeqCst);
+        service.write(&rate(after));
+        rt.sleep(3 * PERIOD).await;
+        assert_eq!(errors.try_iter().count(), 1);
+        assert_eq!([reload(), reload(), reload()], [Err(()), Ok(false), Ok(false)]);
+        assert_eq!(rates(), [before; 2]);
+
+        is_mounted.store(true, Ordering::SeqCst);
+        rt.sleep(PERIOD).await;
+        assert_eq!([reload(), reload()], [Ok(true), Ok(false)]);
+        assert_eq!(rates(), [after; 2]);
+    }
+    assert_eq!(errors.try_iter().count(), 0);
+}
+
+async fn a_reload_replaces_the_cache_settings_that_code_gave<R: Runtime>(rt: R) {
+    let text = r#"{ "caches": { "prices": { "capacity": 10, "default_ttl": "1s" } } }"#;
+    let service = Service::new(text);
+    let builder = service.file.cache::<u32, u32>("prices").unwrap();
+    let prices = builder.stale_on_error(100 * PERIOD).build(&rt).unwrap();
+    let is_stale_served = async || {
+        prices.insert(1, 7);
+        rt.sleep(PERIOD).await;
+        prices.get_or_load(&1, async || Err::<u32, _>(io::Error::other("down"))).await.is_ok()
+    };
+    assert!(is_stale_served().await);
+
+    service.write(&format!("{text}\n"));
+    assert!(service.file.reload(&[("prices", &prices)]).unwrap());
+    assert!(!is_stale_served().await);
+}
+
+#[test]
+fn a_file_that_was_emptied_is_still_parsed() {
+    let service = Service::new(&rate("10/s"));
+    service.write("");
+    assert!(service.file.reload(&[]).unwrap_err().to_string().contains("EOF"));
+}
+
+/// A shell passes `--config <(..)` as such a path.
+#[cfg(target_os = "linux")]
+#[test]
+fn settings_from_a_pipe_stay_once_it_is_empty() {
+    use std::os::fd::AsRawFd;
+
+    let mut echo = process::Command::new("echo");
+    let mut echo = echo.arg(rate("10/s")).stdout(process::Stdio::piped()).spawn().unwrap();
+    let pipe = echo.stdout.take().unwrap();
+    // Like TOML, this format accepts an empty file.
+    let parse = |text: &str| serde_json::from_str(if text.is_empty() { "{}" } else { text });
+    let file = SettingsFile::open(format!("/dev/fd/{}", pipe.as_raw_fd()), parse).unwrap();
+    echo.wait().unwrap();
+
+    mtaio_sim::Sim::run(0, async move |rt| {
+        let _task = file.reload_every(&rt, PERIOD, &[], drop).unwrap();
+        rt.sleep(3 * PERIOD).await;
+        assert!(!file.reload(&[]).unwrap());
+        assert!(file.current().rate_limit("api").is_ok());
+    });
+}
+
+#[test]
+fn debug_shows_only_the_message_of_the_parsers_error() {
+    /// Like TOML's error, it keeps the whole file.
+    #[derive(Debug, thiserror::Error)]
+    #[error("{} lines are too many", .0.lines().count())]
+    struct ParseError(String);
+
+    let service = Service::new("{}");
+    service.write("password = 'secret'\nport = x");
+    let parse = |text: &str| Err::<ServiceSettings, _>(ParseError(text.to_owned()));
+    let error = SettingsFile::open(&service.path, parse).unwrap_err();
+    let path = service.path.to_str().unwrap();
+    let expected =
+        format!(r#"SettingsFileError {{ path: {path:?}, source: "2 lines are too many" }}"#);
+    assert_eq!(format!("{error:?}"), expected);
+    assert_eq!(format!("{:?}", mtaio::Error::from(error)), format!("Other({expected})"));
 }
