@@ -152,6 +152,40 @@ impl Codec<u32> for Picky {
     }
 }
 
+/// Its error keeps the whole input, and prints it with `Debug`.
+struct Lossless;
+
+impl Codec<Vec<u8>> for Lossless {
+    fn encode(&self, value: &Vec<u8>, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+        bytes.extend_from_slice(value);
+        Ok(())
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
+        Ok(String::from_utf8(bytes.to_vec())?.into_bytes())
+    }
+}
+
+#[test]
+fn debug_shows_only_the_message_of_a_codecs_error() {
+    const MESSAGE: &str = "invalid utf-8 sequence of 1 bytes from index 6";
+    let value = b"secret\xff".to_vec();
+    let error = Lossless.decode(&value).unwrap_err();
+    assert_eq!(format!("{error:?}"), format!("CodecError({MESSAGE:?})"));
+
+    Sim::run(0, |rt| async move {
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
+        let cache = DistributedCache::<u32, Vec<u8>>::builder().node("ada", node).codec(Lossless);
+        let cache = cache.build(&rt).unwrap();
+        cache.insert(&1, &value).await.unwrap();
+        let shown = format!("{:?}", cache.get(&1).await.unwrap_err());
+        assert!(
+            shown.starts_with("Decode {") && shown.ends_with(&format!("source: {MESSAGE:?} }}")),
+            "{shown}"
+        );
+    });
+}
+
 #[test]
 fn codec_errors_identify_the_value() {
     Sim::run(0, |rt| async move {

@@ -1,11 +1,11 @@
 use std::error::Error;
 use std::fmt;
 
+use crate::causes::with_causes;
 use crate::retryable::Retryable;
 use crate::retryable::verdict::provide_verdict;
 
 /// The error from a [`Codec`](super::Codec). `?` converts any error or string into it.
-#[derive(Debug)]
 pub struct CodecError(Box<dyn Error + Send + Sync>);
 
 impl CodecError {
@@ -18,6 +18,13 @@ impl CodecError {
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for CodecError {
     fn from(error: E) -> Self {
         Self(error.into())
+    }
+}
+
+impl fmt::Debug for CodecError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A parser's own `Debug` may print its whole input.
+        f.debug_tuple("CodecError").field(&with_causes(&*self.0)).finish()
     }
 }
 

@@ -12,7 +12,6 @@ use crate::retryable::{Retryable, retryable_as};
 
 /// The error from a [`DistributedCache`](super::DistributedCache). Messages show keys as text, with unprintable bytes
 /// escaped.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum DistributedError {
     /// Too few of a key's nodes responded.
@@ -41,6 +40,27 @@ pub enum DistributedError {
         /// The maximum size in bytes.
         limit: usize,
     },
+}
+
+impl fmt::Debug for DistributedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A codec's own `Debug` may print the whole value, with its secrets.
+        match self {
+            Self::Quorum(error) => f.debug_tuple("Quorum").field(error).finish(),
+            Self::Decode { key, source } => {
+                let source = with_causes(&**source);
+                f.debug_struct("Decode").field("key", key).field("source", &source).finish()
+            }
+            Self::Encode { what, source } => {
+                let source = with_causes(&**source);
+                f.debug_struct("Encode").field("what", what).field("source", &source).finish()
+            }
+            Self::TooLarge { key, size, limit } => {
+                let mut fields = f.debug_struct("TooLarge");
+                fields.field("key", key).field("size", size).field("limit", limit).finish()
+            }
+        }
+    }
 }
 
 impl fmt::Display for DistributedError {
