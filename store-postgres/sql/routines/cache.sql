@@ -63,11 +63,12 @@ begin
   now_ := mtaio.now_micros();
   ends_at := coalesce(now_ + ttl, never);
 
+  -- `is true` keeps the planner off the index on `expires_at`, which looks as good after an empty table was analyzed.
   if action = 'remove' then
-    delete from mtaio.cache where key_hash = hash and expires_at > now_;
+    delete from mtaio.cache where key_hash = hash and (expires_at > now_) is true;
   elsif expected is not null then
     update mtaio.cache set value = value_, expires_at = ends_at
-      where key_hash = hash and expires_at > now_ and value = expected;
+      where key_hash = hash and (expires_at > now_) is true and value = expected;
   else
     insert into mtaio.cache as old values (hash, key_, value_, ends_at)
       on conflict (key_hash) do update set value = excluded.value, expires_at = excluded.expires_at

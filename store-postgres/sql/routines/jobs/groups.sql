@@ -80,20 +80,33 @@ end $$;
 create or replace function mtaio._next_groups(q mtaio.queue_state, p int, wanted bigint) returns mtaio.job_group[]
 language plpgsql as $$
 declare
+  bound constant bigint := q.first_idle_turn[p];
   idle bigint := least(wanted, q.idle[p]);
   active bigint := least(wanted - idle, q.eligible[p] - q.idle[p]);
   groups mtaio.job_group[] := '{}';
 begin
-  if idle > 0 then
+  -- Each push to the first group leaves a deleted row with the same turn. A backward scan meets the newest row first.
+  if idle = 1 then
     groups := array(
       (select g from mtaio.job_group g
-        where p = 1 and queue = q.queue and running = 0 and turns[1] >= q.first_idle_turn[1] order by turns[1] limit idle)
+        where p = 1 and queue = q.queue and running = 0 and turns[1] between bound and bound order by turns[1] desc limit 1)
       union all
       (select g from mtaio.job_group g
-        where p = 2 and queue = q.queue and running = 0 and turns[2] >= q.first_idle_turn[2] order by turns[2] limit idle)
+        where p = 2 and queue = q.queue and running = 0 and turns[2] between bound and bound order by turns[2] desc limit 1)
       union all
       (select g from mtaio.job_group g
-        where p = 3 and queue = q.queue and running = 0 and turns[3] >= q.first_idle_turn[3] order by turns[3] limit idle));
+        where p = 3 and queue = q.queue and running = 0 and turns[3] between bound and bound order by turns[3] desc limit 1));
+  end if;
+  if idle > cardinality(groups) then
+    groups := array(
+      (select g from mtaio.job_group g
+        where p = 1 and queue = q.queue and running = 0 and turns[1] >= bound order by turns[1] limit idle)
+      union all
+      (select g from mtaio.job_group g
+        where p = 2 and queue = q.queue and running = 0 and turns[2] >= bound order by turns[2] limit idle)
+      union all
+      (select g from mtaio.job_group g
+        where p = 3 and queue = q.queue and running = 0 and turns[3] >= bound order by turns[3] limit idle));
   end if;
   -- There are no more active groups than workers, so these can be sorted.
   if active > 0 then

@@ -187,7 +187,8 @@ begin
   end if;
   return pushed.id;
 end $$;
-comment on function mtaio.push is 'Pushes a job when the transaction commits, and returns its id. Raises if the queue is full.';
+comment on function mtaio.push is
+  'Pushes a job when the transaction commits, and returns its id. Raises if the queue is full. It changes lastval().';
 
 create or replace function mtaio.try_push(
   queue text, payload jsonb, id text default null, key text default null, group_name text default null,
@@ -198,4 +199,5 @@ declare
 begin
   return case when pushed.reached is null then pushed.id end;
 end $$;
-comment on function mtaio.try_push is 'Pushes a job when the transaction commits, and returns its id, or null if the queue is full.';
+comment on function mtaio.try_push is
+  'Pushes a job when the transaction commits, and returns its id, or null if the queue is full. It changes lastval().';

@@ -1,4 +1,4 @@
-//! The slow suites again, on the previous schema and behind PgBouncer.
+//! The slow suites again, on older schemas and behind PgBouncer.
 //!
 //! The gate leaves these out. `.ci/run postgres-more` runs them.
 
@@ -7,7 +7,7 @@ use mtaio_postgres::{PostgresJobs, Schema};
 use super::conformance::{self, READ_COMMITTED, Route, SERIALIZABLE};
 use super::wakeups::{Workers, every_kind_of_push_wakes};
 use super::{Setup, shortcuts, simulated};
-use crate::migrations::{Migration, version_5_sql};
+use crate::migrations::{Migration, version_5_sql, version_6_sql};
 use crate::server::{PgBouncer, Server, deadpool, listener};
 
 const MIGRATIONS: [Migration; 2] = [version_5_sql, Schema::migration_sql];
@@ -22,6 +22,12 @@ async fn check_random_calls(migration: Migration, route: Route) {
 async fn version_5_conforms() {
     conformance::check_rules(version_5_sql, Route::Direct(SERIALIZABLE)).await;
     check_random_calls(version_5_sql, Route::Direct(READ_COMMITTED)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
+async fn version_6_conforms() {
+    conformance::check_rules(version_6_sql, Route::Direct(SERIALIZABLE)).await;
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod push_in;
 mod recipes;
 mod replacements;
 mod replication;
+mod rows_read;
 mod shortcuts;
 mod simulated;
 mod sql;
