@@ -240,9 +240,9 @@ fn settings_from_a_pipe_stay_once_it_is_empty() {
 
 #[test]
 fn debug_shows_only_the_message_of_the_parsers_error() {
-    /// Like TOML's error, it keeps the whole file.
+    /// Like TOML's error, it keeps the whole file, and quotes the first line for a missing field.
     #[derive(Debug, thiserror::Error)]
-    #[error("{} lines are too many", .0.lines().count())]
+    #[error("error at line 1\n  |\n1 | {}\n  | ^\nmissing field `url`\n", .0.lines().next().unwrap())]
     struct ParseError(String);
 
     let service = Service::new("{}");
@@ -250,8 +250,9 @@ fn debug_shows_only_the_message_of_the_parsers_error() {
     let parse = |text: &str| Err::<ServiceSettings, _>(ParseError(text.to_owned()));
     let error = SettingsFile::open(&service.path, parse).unwrap_err();
     let path = service.path.to_str().unwrap();
-    let expected =
-        format!(r#"SettingsFileError {{ path: {path:?}, source: "2 lines are too many" }}"#);
+    let expected = format!(
+        r#"SettingsFileError {{ path: {path:?}, source: "error at line 1\nmissing field `url`" }}"#
+    );
     assert_eq!(format!("{error:?}"), expected);
     assert_eq!(format!("{:?}", mtaio::Error::from(error)), format!("Other({expected})"));
 }

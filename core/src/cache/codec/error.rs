@@ -1,7 +1,7 @@
 use std::error::Error;
 use std::fmt;
 
-use crate::causes::with_causes;
+use crate::causes::without_input;
 use crate::retryable::Retryable;
 use crate::retryable::verdict::provide_verdict;
 
@@ -23,8 +23,7 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for CodecError {
 
 impl fmt::Debug for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A parser's own `Debug` may print its whole input.
-        f.debug_tuple("CodecError").field(&with_causes(&*self.0)).finish()
+        f.debug_tuple("CodecError").field(&without_input(&*self.0)).finish()
     }
 }
 

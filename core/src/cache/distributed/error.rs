@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cache::codec::EnvelopeError;
 use crate::cache::node::NodeError;
-use crate::causes::with_causes;
+use crate::causes::{with_causes, without_input};
 use crate::policy::PolicyError;
 use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
@@ -44,15 +44,14 @@ pub enum DistributedError {
 
 impl fmt::Debug for DistributedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A codec's own `Debug` may print the whole value, with its secrets.
         match self {
             Self::Quorum(error) => f.debug_tuple("Quorum").field(error).finish(),
             Self::Decode { key, source } => {
-                let source = with_causes(&**source);
+                let source = without_input(&**source);
                 f.debug_struct("Decode").field("key", key).field("source", &source).finish()
             }
             Self::Encode { what, source } => {
-                let source = with_causes(&**source);
+                let source = without_input(&**source);
                 f.debug_struct("Encode").field("what", what).field("source", &source).finish()
             }
             Self::TooLarge { key, size, limit } => {
