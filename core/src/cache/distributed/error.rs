@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use crate::cache::codec::EnvelopeError;
 use crate::cache::node::NodeError;
-use crate::causes::with_causes;
+use crate::causes::{with_causes, without_input};
 use crate::policy::PolicyError;
 use crate::retryable::verdict::provide_verdict;
 use crate::retryable::{Retryable, retryable_as};
 
 /// The error from a [`DistributedCache`](super::DistributedCache). Messages show keys as text, with unprintable bytes
 /// escaped.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum DistributedError {
     /// Too few of a key's nodes responded.
@@ -41,6 +40,26 @@ pub enum DistributedError {
         /// The maximum size in bytes.
         limit: usize,
     },
+}
+
+impl fmt::Debug for DistributedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Quorum(error) => f.debug_tuple("Quorum").field(error).finish(),
+            Self::Decode { key, source } => {
+                let source = without_input(&**source);
+                f.debug_struct("Decode").field("key", key).field("source", &source).finish()
+            }
+            Self::Encode { what, source } => {
+                let source = without_input(&**source);
+                f.debug_struct("Encode").field("what", what).field("source", &source).finish()
+            }
+            Self::TooLarge { key, size, limit } => {
+                let mut fields = f.debug_struct("TooLarge");
+                fields.field("key", key).field("size", size).field("limit", limit).finish()
+            }
+        }
+    }
 }
 
 impl fmt::Display for DistributedError {
