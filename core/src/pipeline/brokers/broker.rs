@@ -23,6 +23,10 @@ pub trait Broker: Send + Sync + 'static {
     /// Fetches up to `max` messages. It is called when the pipeline has room, and calls never
     /// overlap.
     ///
+    /// **If the broker limits the size of a fetch, cap `max` at that limit**, such as `max_batch`
+    /// on NATS or 10 on SQS. The source retries a failed fetch with a smaller `max` if the size may
+    /// be the cause. That prevents a stall, but each such fetch costs an error and a backoff.
+    ///
     /// It may wait indefinitely. It may also return no messages, and is then called again, at most
     /// every 100 ms.
     ///

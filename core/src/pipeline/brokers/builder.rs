@@ -39,6 +39,9 @@ impl<B: Broker> BrokerSourceBuilder<B> {
     /// Sets how long the broker waits for a reply before it redelivers a message. This doesn't
     /// configure the broker, so pass the value that it uses. Default: no lease, as on RabbitMQ.
     ///
+    /// On NATS, that is the consumer's `ack_wait`. A consumer's `backoff` replaces its `ack_wait`,
+    /// so leave that unset and use [`backoff`](Self::backoff) instead.
+    ///
     /// A lease is renewed once a quarter of it has passed, so work may take longer. If it expires
     /// anyway, the message's work is cancelled.
     #[doc(alias = "ack_wait", alias = "visibility timeout")]
@@ -58,7 +61,8 @@ impl<B: Broker> BrokerSourceBuilder<B> {
     /// letter without entering the pipeline, which stops a message that keeps crashing the
     /// process. Default: 10 more than `max_attempts`.
     ///
-    /// Leave room for releases and lost leases, if the broker counts them.
+    /// Leave room for releases and lost leases, if the broker counts them. Turn off the broker's
+    /// own delivery limit, which can delete a message before it becomes a dead letter.
     #[doc(alias = "poison message")]
     pub const fn max_deliveries(mut self, deliveries: u32) -> Self {
         self.max_deliveries = Some(deliveries);

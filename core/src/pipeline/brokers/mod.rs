@@ -8,5 +8,6 @@ mod fetch;
 pub(super) mod receipt;
 mod renew;
 mod settings;
+mod size;
 pub(super) mod source;
 pub(super) mod stats;

@@ -7,6 +7,7 @@ mod fake;
 mod leases;
 mod model;
 mod outcomes;
+mod sizes;
 mod stopping;
 
 use std::sync::Arc;
