@@ -116,7 +116,7 @@ async fn consume(name: &str, url: &str, messages: u64) -> Result<()> {
     let stream = jetstream::new(async_nats::connect(url).await?).get_stream(STREAM).await?;
     let config =
         pull::Config { durable_name: Some("run".into()), ack_wait: LEASE, ..Default::default() };
-    let nats = Nats { consumer: stream.create_consumer(config).await?, dead_letters: "dead" };
+    let nats = Nats::new(stream.create_consumer(config).await?, "dead");
 
     let start = Instant::now();
     let cpu_at_start = cpu::cpu_nanos();

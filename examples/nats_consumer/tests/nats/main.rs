@@ -5,6 +5,11 @@
 
 #[path = "../../../orders/tests/harness/mod.rs"]
 mod harness;
+#[path = "../../src/nats.rs"]
+mod nats;
+
+mod dead_letters;
+mod limits;
 mod server;
 
 use harness::scenarios::{self, Queue, Table, interrupt, orders, stat};

@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use async_nats::ConnectOptions;
 use async_nats::jetstream::consumer::pull;
-use async_nats::jetstream::{self, Context};
+use async_nats::jetstream::{self, Context, stream};
 use futures_util::TryStreamExt;
 
 use crate::harness::process::{Folder, Process, free_ports};
 use crate::harness::scenarios::{Queue, Restart};
+use crate::nats::Nats;
 
 pub(crate) struct Server {
     process: Option<Process>,
@@ -50,7 +51,22 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    fn with_client<T>(&self, call: impl AsyncFnOnce(Context) -> Result<T>) -> T {
+    /// Calls the program's `Broker` directly, on a consumer with this configuration.
+    pub(crate) fn with_broker<T>(
+        &self,
+        config: pull::Config,
+        call: impl AsyncFnOnce(Nats, stream::Stream) -> Result<T, async_nats::Error>,
+    ) -> T {
+        self.with_client(async |jetstream| {
+            let subjects = vec!["orders.*".into()];
+            let orders = stream::Config { name: "orders".into(), subjects, ..Default::default() };
+            let orders = jetstream.get_or_create_stream(orders).await?;
+            let broker = Nats::new(orders.create_consumer(config).await?, "orders.dead");
+            call(broker, orders).await.map_err(anyhow::Error::from_boxed)
+        })
+    }
+
+    pub(crate) fn with_client<T>(&self, call: impl AsyncFnOnce(Context) -> Result<T>) -> T {
         let timeout = Duration::from_secs(120);
         let options =
             ConnectOptions::new().connection_timeout(timeout).request_timeout(Some(timeout));
