@@ -1,18 +1,35 @@
 //! Runs the program against a real RabbitMQ, on tokio and on smol.
+//!
+//! `MTAIO_RABBITMQ_BIN` selects a directory with `rabbitmq-server`, `rabbitmqctl` and Erlang.
 
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 #[path = "../../../orders/tests/harness/mod.rs"]
 mod harness;
+#[path = "../../src/message.rs"]
+mod message;
+#[path = "../../src/queues.rs"]
+mod queues;
+#[path = "../../src/rabbit.rs"]
+mod rabbit;
+
+mod copies;
+mod delivery_limit;
+mod queue;
 mod server;
+mod slow;
+mod upgrade;
 
 use std::thread;
 
 use harness::scenarios::{self, Queue, Table, interrupt, stat};
-use server::{RabbitQueue, Server};
+use queue::RabbitQueue;
+use server::Server;
 
 const RUNTIMES: [&str; 2] = ["tokio", "smol"];
+
+type Scenario = fn(&RabbitQueue);
 
 #[test]
 #[ignore = "needs rabbitmq-server"]
@@ -34,14 +51,6 @@ fn a_killed_consumer_loses_no_order() {
 
 #[test]
 #[ignore = "needs rabbitmq-server"]
-fn a_run_continues_after_a_restart_and_after_an_outage_of_35_s() {
-    let mut server = Server::new();
-    let queues = RUNTIMES.map(|runtime| server.queue(runtime));
-    scenarios::restart_and_outage(&mut server, &queues);
-}
-
-#[test]
-#[ignore = "needs rabbitmq-server"]
 fn a_crash_counts_as_an_attempt() {
     on_each_runtime(|queue| {
         let table = Table::new();
@@ -58,13 +67,42 @@ fn a_crash_counts_as_an_attempt() {
     });
 }
 
-/// The runtimes share a server, because it is slow to start.
-fn on_each_runtime(scenario: fn(&RabbitQueue)) {
+#[test]
+#[ignore = "needs rabbitmq-server"]
+fn the_delivery_limit_deletes_no_message() {
+    on_one_server(&[
+        ("failed-starts", delivery_limit::failed_starts_use_up_no_deliveries),
+        ("redeliveries", delivery_limit::a_message_outlasts_many_redeliveries),
+    ]);
+}
+
+#[test]
+#[ignore = "needs rabbitmq-server"]
+fn retries_are_intact_and_on_time_even_across_a_deploy() {
+    on_one_server(&[
+        ("properties", copies::copies_keep_their_properties_and_routing_key),
+        ("delays", copies::a_long_delay_does_not_hold_up_a_short_one),
+        ("upgrade", upgrade::an_upgrade_delivers_the_waiting_retries),
+        ("rollback", upgrade::a_rollback_delivers_the_waiting_retries),
+    ]);
+}
+
+fn on_each_runtime(scenario: Scenario) {
     let server = Server::new();
+    side_by_side(RUNTIMES.map(|runtime| (server.queue(runtime, runtime), scenario)));
+}
+
+/// Gives each scenario a queue with that name.
+fn on_one_server(scenarios: &[(&str, Scenario)]) {
+    let server = Server::new();
+    side_by_side(scenarios.iter().map(|&(name, scenario)| (server.queue(name, "tokio"), scenario)));
+}
+
+/// Scenarios share a server, because it is slow to start.
+fn side_by_side(runs: impl IntoIterator<Item = (RabbitQueue, Scenario)>) {
     thread::scope(|scope| {
-        for runtime in RUNTIMES {
-            let queue = server.queue(runtime);
-            let thread = thread::Builder::new().name(runtime.into());
+        for (queue, scenario) in runs {
+            let thread = thread::Builder::new().name(queue.name.clone());
             thread.spawn_scoped(scope, move || scenario(&queue)).unwrap();
         }
     });
