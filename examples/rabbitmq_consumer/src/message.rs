@@ -36,8 +36,9 @@ impl Message {
 
     /// We count retries in `attempt`, and the queue counts redeliveries, such as after a crash.
     pub(crate) fn attempt(&self) -> u32 {
-        let redeliveries = self.number("x-delivery-count").unwrap_or(0);
-        self.number("attempt").unwrap_or(1).saturating_add(redeliveries)
+        // A replayed dead letter can arrive with the count of its previous queue.
+        let redeliveries = self.number("x-delivery-count").filter(|_| self.delivery.redelivered);
+        self.number("attempt").unwrap_or(1).saturating_add(redeliveries.unwrap_or(0))
     }
 
     pub(crate) fn retry_properties(&self, delay: Duration) -> BasicProperties {

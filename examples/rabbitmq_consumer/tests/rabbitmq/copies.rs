@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use lapin::BasicProperties;
+use futures_util::future::join_all;
 use lapin::message::Delivery;
 use lapin::types::{AMQPValue, FieldTable};
+use lapin::{BasicProperties, Connection};
 use mtaio::pipeline::{Broker, Failure, Reply};
 
 use crate::harness::scenarios::Queue;
@@ -83,6 +84,36 @@ pub(crate) fn a_long_delay_does_not_hold_up_a_short_one(queue: &RabbitQueue) {
         next(broker).await
     });
     assert_eq!(first.delivery.data, b"1");
+}
+
+pub(crate) fn a_deleted_queue_loses_no_copy(queue: &RabbitQueue) {
+    queue.declare();
+    queue.publish((0..200).map(|id| id.to_string()).collect());
+
+    queue.with_broker(async |broker| {
+        let dead = format!("{}.dead", queue.name);
+        let connection = Connection::connect(&queue.url, Default::default()).await?;
+        connection.create_channel().await?.queue_delete(dead.into(), Default::default()).await?;
+
+        let mut messages = Vec::new();
+        for _ in 0..200 {
+            messages.push(next(broker).await?);
+        }
+
+        // The returned dead letters arrive among the confirmations of the retries.
+        let failure = &Failure::new("malformed");
+        let replies = messages.iter().enumerate().map(|(id, message)| async move {
+            let retry = Reply::Retry(Duration::from_secs(3_600));
+            let reply = if id % 10 == 9 { Reply::Dead(failure) } else { retry };
+            while broker.reply(message, reply).await.is_err() {
+                assert!(id % 10 == 9, "a retry should be stored");
+            }
+        });
+        join_all(replies).await;
+        Ok(())
+    });
+
+    assert_eq!((queue.take_dead_letters().len(), queue.backlog()), (20, 180));
 }
 
 pub(crate) async fn next(broker: &Client) -> Result<Message> {

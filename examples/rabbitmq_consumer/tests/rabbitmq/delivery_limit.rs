@@ -30,9 +30,7 @@ pub(crate) fn a_message_outlasts_many_redeliveries(queue: &RabbitQueue) {
 
     let table = Table::new();
     let mut consumer = table.consume(queue);
-    for _ in 0..MANY_DELIVERIES {
-        queue.inspect(".dead");
-    }
+    let letter = (0..MANY_DELIVERIES).map(|_| queue.inspect(".dead")).collect::<Vec<_>>().pop();
     let mut dead = Vec::new();
     consumer.run_until("the dead letter is back", |_| {
         dead = queue.take_dead_letters();
@@ -41,4 +39,8 @@ pub(crate) fn a_message_outlasts_many_redeliveries(queue: &RabbitQueue) {
 
     assert!(dead[0].1.contains("`max_deliveries` is 15"), "{dead:?}");
     assert!(!consumer.output().contains("set_policy"), "new queues should need no policy");
+
+    // A replay keeps the headers, including the count of those inspections.
+    queue.send("", &queue.name, r#"{"id": 0}"#, letter.unwrap().properties);
+    table.wait_for(1, &mut consumer);
 }

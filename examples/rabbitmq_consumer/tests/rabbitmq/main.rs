@@ -9,6 +9,8 @@
 mod harness;
 #[path = "../../src/message.rs"]
 mod message;
+#[path = "../../src/publisher.rs"]
+mod publisher;
 #[path = "../../src/queues.rs"]
 mod queues;
 #[path = "../../src/rabbit.rs"]
@@ -82,6 +84,8 @@ fn retries_are_intact_and_on_time_even_across_a_deploy() {
     on_one_server(&[
         ("properties", copies::copies_keep_their_properties_and_routing_key),
         ("delays", copies::a_long_delay_does_not_hold_up_a_short_one),
+        ("deleted", copies::a_deleted_queue_loses_no_copy),
+        ("own-limit", upgrade::a_queue_may_have_its_own_limit),
         ("upgrade", upgrade::an_upgrade_delivers_the_waiting_retries),
         ("rollback", upgrade::a_rollback_delivers_the_waiting_retries),
     ]);

@@ -32,7 +32,7 @@ impl RabbitQueue {
     pub(crate) fn with_broker<T>(&self, call: impl AsyncFnOnce(&Client) -> Result<T>) -> T {
         let result = mtaio_tokio::block_on(async |rt| {
             let io = async_rs::Runtime::tokio_current();
-            let broker = Rabbit::connect(&rt, io, &self.url, &self.name, 10).await?;
+            let broker = Rabbit::connect(&rt, io, &self.url, &self.name, 200).await?;
             let output = timeout(&rt, Duration::from_secs(240), call(&broker)).await??;
             broker.close().await?;
             anyhow::Ok(output)

@@ -1,8 +1,9 @@
-//! The queues and retries of the program in commit a9303886.
+//! Queues that exist already, such as those of the program in commit a9303886.
 
 use std::time::Duration;
 
 use lapin::BasicProperties;
+use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use mtaio::pipeline::{Broker, Reply};
 
@@ -40,4 +41,20 @@ pub(crate) fn a_rollback_delivers_the_waiting_retries(queue: &RabbitQueue) {
     let retry = queue.inspect("");
     let headers = retry.properties.headers().as_ref().unwrap().inner();
     assert_eq!((&retry.data[..], &headers["attempt"]), (&b"{}"[..], &AMQPValue::LongLongInt(2)));
+}
+
+pub(crate) fn a_queue_may_have_its_own_limit(queue: &RabbitQueue) {
+    queue.with_channel(async |channel| {
+        let mut table = FieldTable::default();
+        table.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+        table.insert("x-delivery-limit".into(), AMQPValue::LongInt(100));
+        let name = queue.name.as_str().into();
+        Ok(channel.queue_declare(name, QueueDeclareOptions::durable(), table).await?)
+    });
+    queue.publish(vec![r#"{"id": 0}"#.into()]);
+
+    let table = Table::new();
+    let mut consumer = table.consume(queue);
+    table.wait_for(1, &mut consumer);
+    assert!(consumer.output().contains("exists with its own `x-delivery-limit`"));
 }
