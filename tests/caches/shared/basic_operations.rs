@@ -18,7 +18,6 @@ crate::common::in_virtual_time!(
     seeds = 10;
     values_are_put_in_and_taken_out,
     a_removal_is_remembered,
-    a_missed_removal_needs_a_tombstone_that_outlasts_the_value,
 );
 
 async fn values_are_put_in_and_taken_out<R: Runtime>(rt: R) {
@@ -73,28 +72,6 @@ async fn services_and_releases_share_nodes<R: Runtime>(rt: R) {
         assert_eq!(cache.get(&key).await.ok(), Some(Some(number)));
     }
     assert!(node.get(b"people:v2:v1:ada").await.ok().flatten().is_some());
-}
-
-async fn a_missed_removal_needs_a_tombstone_that_outlasts_the_value<R: Runtime>(rt: R) {
-    let ttl = Duration::from_secs(300);
-    for (keep_removals, expected) in [(ttl, None), (ttl / 5, Some(10))] {
-        let nodes = three(&rt, ms(0));
-        let cache = over(&nodes, 3).default_ttl(ttl).keep_removals(keep_removals);
-        let cache = cache.build_with_runtime(&rt).expect("valid settings");
-        cache.insert(&1, &10).await.expect("`insert` should succeed");
-        cache.settled().await;
-
-        nodes[0].set_link(mtaio::cache::Link::Down);
-        cache.remove(&1).await.expect("two nodes should be a quorum");
-        cache.settled().await;
-        nodes[0].set_link(mtaio::cache::Link::Up);
-        rt.sleep(ttl / 2).await;
-
-        // The read must include the node that missed the removal.
-        nodes[1].set_link(mtaio::cache::Link::Down);
-        assert_eq!(cache.get(&1).await.ok(), Some(expected), "{keep_removals:?}");
-        cache.settled().await;
-    }
 }
 
 async fn a_removal_is_remembered<R: Runtime>(rt: R) {

@@ -1,68 +1,162 @@
-//! Hinted handoff: writes that a node missed are replayed when it comes back.
+//! Hinted handoff: each process buffers the writes that a node has missed, and [replays](super::replay) them.
 //!
-//! With overlapping quorums, reads find the newest value anyway, and repair the node. Otherwise, a read may query only
-//! the node that is behind. So each process remembers the writes that a node has missed, and replays them as soon as
-//! the node responds.
+//! Invalidations, that is removals and new tag generations, are always buffered: nothing else would
+//! remove the old value. Values are buffered if the quorums don't overlap, since a read may then
+//! query only the node that is behind, or if the user asks for it.
+//!
+//! Until the replay, this process's reads take the buffer into account. Its near cache relies on
+//! that, because nodes don't report a client's own writes.
 
 use std::collections::BTreeMap;
-use std::mem;
+use std::convert::Infallible;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
+use mtaio_runtime::{Instant, Runtime};
 
-use super::read::Had;
-use super::replicas::{Failure, Replicas};
+use super::read::Held;
+use super::replay_task::{FIRST_DELAY, TaskSlot};
+use super::replicas::Replicas;
+use super::tags::{FIRST, is_tag_key};
 use super::write::{Change, Replay};
-use crate::cache::codec::{Envelope, Opened};
-use crate::policy::PolicyError;
-use crate::retryable::Retryable;
+use crate::cache::codec::{Envelope, Expiry, Kind, Opened, Version};
 use crate::sync::lock;
 
-/// The writes that a node has missed. Only the latest encoded write is kept for each key.
-#[derive(Default)]
-pub(super) struct Missed {
-    writes: BTreeMap<Box<[u8]>, Vec<u8>>,
-    size: usize,
-    /// The `clear` marker, if the node must be cleared before the replay because it missed a `clear` or too many
-    /// writes.
-    mark: Option<Vec<u8>>,
-    /// The task that waits for the node to come back. It is cancelled when the cache is dropped.
-    task: Option<Task<()>>,
-    is_awaited: bool,
-}
-
-/// A node, and the bytes of a write that it has missed.
-pub(super) type Missing = (usize, Vec<u8>);
-
-/// The maximum size of the keys and values buffered for one node, in bytes.
+/// The maximum size of the invalidations that are buffered for one node, in bytes. Values may take
+/// as much again.
 const MAX_BYTES: usize = 16 << 20;
 
-/// How often an unreachable node is probed.
-const PAUSE: Duration = Duration::from_secs(1);
+/// What a node has missed.
+#[derive(Default)]
+pub(super) struct Missed {
+    pub(super) invalidations: Writes,
+    /// Each is newer than its key's invalidation, which stays in case the value is never written.
+    pub(super) values: Writes,
+    /// The marker, if the node must be cleared first because it missed a `clear` or too many writes.
+    pub(super) clear: Option<Pending>,
+    /// How many invalidations didn't fit since that was last logged.
+    pub(super) overflowed: usize,
+    pub(super) task: TaskSlot,
+}
+
+/// The newest write to each key.
+#[derive(Default)]
+pub(super) struct Writes {
+    by_key: BTreeMap<Box<[u8]>, Pending>,
+    size: usize,
+}
+
+/// An encoded write that awaits its replay.
+#[derive(Clone)]
+pub(super) struct Pending {
+    pub(super) bytes: Arc<[u8]>,
+    pub(super) version: Version,
+    /// When it was missed.
+    pub(super) since: Instant,
+    pub(super) role: Role,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// An invalidation. While the node lacks it, read repair can copy the old value from there to
+    /// the key's other replicas, so they get it again afterwards.
+    Invalidation,
+    /// Such a second delivery.
+    Forwarded,
+    /// A loaded value. It is only replayed if another replica still has it, since it may have been
+    /// removed meanwhile.
+    Loaded,
+    /// An inserted value. The same applies, unless it is recent and no other replica responds.
+    Inserted,
+    /// A write that the user wants replayed even if no node has it.
+    Kept,
+}
+
+/// A key, and the write to it that a node has missed.
+pub(super) type Entry = (Box<[u8]>, Pending);
+
+/// A node, and a write that it has missed.
+pub(super) type Missing = (usize, Pending);
+
+impl Pending {
+    pub(super) const fn is_invalidation(&self) -> bool {
+        matches!(self.role, Role::Invalidation | Role::Forwarded)
+    }
+
+    /// Whether the other replicas decide if this value is still current.
+    pub(super) const fn needs_witness(&self) -> bool {
+        matches!(self.role, Role::Loaded | Role::Inserted)
+    }
+}
 
 impl Missed {
-    /// Buffers a write, replacing any older write to the same key. Returns `false` if the buffer is full.
-    fn add(&mut self, key: &[u8], bytes: &[u8]) -> bool {
-        self.remove(key);
-        let size = key.len() + bytes.len();
+    pub(super) fn is_empty(&self) -> bool {
+        self.removals() == 0 && self.values.by_key.is_empty() && self.overflowed == 0
+    }
+
+    /// How many removals, tag invalidations and `clear`s are pending.
+    pub(super) fn removals(&self) -> usize {
+        self.invalidations.by_key.len() + usize::from(self.clear.is_some())
+    }
+
+    /// Buffers a write, unless it is outdated. Returns `false` if the buffer is full.
+    fn add(&mut self, key: &[u8], write: Pending) -> bool {
+        if self.invalidations.get(key).is_some_and(|kept| kept.version >= write.version) {
+            return true;
+        }
+
+        self.values.remove(key, write.version);
+        let writes =
+            if write.is_invalidation() { &mut self.invalidations } else { &mut self.values };
+        writes.add(key, write)
+    }
+}
+
+impl Writes {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Pending> {
+        self.by_key.get(key)
+    }
+
+    /// Returns up to `max` entries whose keys follow `after`.
+    pub(super) fn batch(&self, after: Option<&[u8]>, max: usize) -> Vec<Entry> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let entries = self.by_key.range::<[u8], _>((start, Bound::Unbounded)).take(max);
+        entries.map(|(key, write)| (key.clone(), write.clone())).collect()
+    }
+
+    pub(super) fn set_role(&mut self, key: &[u8], role: Role) {
+        if let Some(write) = self.by_key.get_mut(key) {
+            write.role = role;
+        }
+    }
+
+    /// Removes the write to `key`, unless it is newer than `version`.
+    pub(super) fn remove(&mut self, key: &[u8], version: Version) {
+        if let Some(old) = self.by_key.get(key).filter(|old| old.version <= version) {
+            self.size -= key.len() + old.bytes.len();
+            self.by_key.remove(key);
+        }
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&Pending) -> bool) {
+        self.by_key.retain(|_, write| keep(write));
+        self.size = self.by_key.iter().map(|(key, write)| key.len() + write.bytes.len()).sum();
+    }
+
+    fn add(&mut self, key: &[u8], write: Pending) -> bool {
+        self.remove(key, write.version);
+        if self.by_key.contains_key(key) {
+            return true;
+        }
+
+        let size = key.len() + write.bytes.len();
         let has_room = self.size + size <= MAX_BYTES;
         if has_room {
             self.size += size;
-            self.writes.insert(key.into(), bytes.to_vec());
+            self.by_key.insert(key.into(), write);
         }
         has_room
-    }
-
-    fn remove(&mut self, key: &[u8]) {
-        if let Some(old) = self.writes.remove(key) {
-            self.size -= key.len() + old.len();
-        }
-    }
-
-    fn remove_all(&mut self) {
-        self.writes = BTreeMap::new();
-        self.size = 0;
     }
 }
 
@@ -77,174 +171,224 @@ impl<R: Runtime> Replicas<R> {
     ) -> bool {
         self.count(|stats| stats.writes_missed += 1);
         let may_read_stale = self.may_read_stale();
-        let is_buffered = match change.replay {
-            Replay::Never => false,
-            Replay::IfNeeded => may_read_stale,
-            Replay::Always => may_read_stale || may_succeed,
+        let role = match change.replay {
+            Replay::Invalidation => Role::Invalidation,
+            Replay::Always if may_read_stale || may_succeed => Role::Kept,
+            Replay::IfNeeded if may_read_stale && change.had.is_some() => Role::Loaded,
+            Replay::IfNeeded if may_read_stale => Role::Inserted,
+            _ => return false,
         };
-        if !is_buffered {
-            return false;
+        let Some(write) = self.pending(&change.key, &change.bytes, role) else { return false };
+
+        if !may_read_stale {
+            return self.buffer(node, &change.key, write, FIRST_DELAY) && may_succeed;
         }
-        let has_room = self.remember(node, |missed| missed.add(&change.key, &change.bytes));
-        if !has_room && may_read_stale {
-            let mark = self.mark();
-            self.remember(node, |missed| {
-                missed.remove_all();
-                missed.mark = Some(mark);
+        // The other replicas have the values, so a node that has missed too much can start afresh.
+        let has_room = self.remember(node, FIRST_DELAY, |missed| missed.add(&change.key, write));
+        if !has_room {
+            let clear = self.pending(&self.mark_key(), &self.mark(), Role::Invalidation);
+            self.remember(node, FIRST_DELAY, |missed| {
+                missed.invalidations = Writes::default();
+                missed.values = Writes::default();
+                missed.clear = clear;
             });
         }
         has_room && may_succeed
     }
 
-    /// Records that a node missed the `clear` with this marker.
-    pub(super) fn missed_clear(self: &Arc<Self>, node: usize, mark: &[u8]) {
-        self.forget_missed(node, mark);
-        self.remember(node, |missed| missed.mark = Some(mark.to_vec()));
-    }
-
-    /// Discards a node's buffered writes that predate the `clear` with this marker.
-    pub(super) fn forget_missed(&self, node: usize, mark: &[u8]) {
-        let time_of = |key: &[u8], bytes: &[u8]| Some(self.open(key, bytes)?.envelope.version);
-        let cleared = time_of(&self.mark_key(), mark);
-        let mut missed = lock(&self.members[node].missed);
-        missed.writes.retain(|key, bytes| time_of(key, bytes) > cleared);
-        missed.size = missed.writes.iter().map(|(key, bytes)| key.len() + bytes.len()).sum();
-    }
-
-    /// Returns the buffered writes to `key`, at most one per node.
-    pub(super) fn missed_by_nodes(&self, key: &[u8]) -> Vec<Missing> {
-        let missed = |node: usize| lock(&self.members[node].missed).writes.get(key).cloned();
-        let nodes = self.places.pick(key);
-        nodes.iter().filter_map(|node| Some((node, missed(node)?))).collect()
-    }
-
-    /// The newest of these writes to `key`, unless it has expired.
-    pub(super) fn newest_of(
-        &self,
-        key: &[u8],
-        writes: impl Iterator<Item = Vec<u8>>,
-    ) -> Option<(Vec<u8>, Opened)> {
-        let opened =
-            writes.filter_map(|bytes| self.open(key, &bytes).map(|opened| (bytes, opened)));
-        let newest = opened.max_by_key(|(_, opened)| opened.envelope.version)?;
-        let left = newest.1.envelope.expires.left(self.rt.wall_clock());
-        (left != Some(Duration::ZERO)).then_some(newest)
-    }
-
-    fn open(&self, key: &[u8], bytes: &[u8]) -> Option<Opened> {
-        Envelope::open(bytes, key, self.settings.schema).ok()
-    }
-
-    fn remember<T>(self: &Arc<Self>, node: usize, note: impl FnOnce(&mut Missed) -> T) -> T {
-        let mut missed = lock(&self.members[node].missed);
-        let noted = note(&mut missed);
-        if mem::replace(&mut missed.is_awaited, true) {
-            return noted;
+    /// Records that a write was dropped before the node responded.
+    #[cold]
+    pub(super) fn abandoned(self: &Arc<Self>, node: usize, change: &Change) {
+        if change.replay != Replay::Invalidation {
+            return;
         }
-        drop(missed);
-        let replicas = Arc::downgrade(self);
-        let rt = self.rt.clone();
-        let mut limit = self.settings.node_timeout;
-        let wait = async move {
-            loop {
-                rt.sleep(PAUSE).await;
-                let Some(replicas) = replicas.upgrade() else { return };
-                if replicas.hand_over(node, &mut limit).await.is_ok() {
-                    return;
-                }
-            }
-        };
-        let ambient = Ambient::current().without_deadline();
-        let task = ambient.enter(|| self.rt.spawn_named("cache hand-over", wait));
-        let ended = lock(&self.members[node].missed).task.replace(task);
-        drop(ended);
-        noted
+        if let Some(write) = self.pending(&change.key, &change.bytes, Role::Invalidation) {
+            self.buffer(node, &change.key, write, FIRST_DELAY);
+        }
     }
 
-    /// Replays the writes that a node missed. An error means that the node is still unavailable.
-    async fn hand_over(&self, node: usize, limit: &mut Duration) -> Result<(), Failure> {
-        let missed = &self.members[node].missed;
-        loop {
-            let mark = lock(missed).mark.clone();
-            if let Some(mark) = mark {
-                match self.empty(node, &mark, limit).await {
-                    Err(failure) if failure.is_retryable() => return Err(failure),
-                    // A permanent rejection is not worth retrying.
-                    _ => {}
-                }
-                // Keep the marker if the node has missed another `clear` in the meantime.
-                lock(missed).mark.take_if(|last| *last == mark);
+    /// Records that a node has confirmed a write. An invalidation makes earlier replays needless.
+    pub(super) fn confirmed(&self, node: usize, change: &Change) {
+        if change.replay != Replay::Invalidation {
+            return;
+        }
+        let mut missed = lock(&self.members[node].missed);
+        if missed.is_empty() {
+            return;
+        }
+        if let Some(version) = self.version(&change.key, &change.bytes) {
+            missed.invalidations.remove(&change.key, version);
+            missed.values.remove(&change.key, version);
+        }
+    }
+
+    /// Buffers a write if there is room. A new replay task waits for `delay` first.
+    pub(super) fn buffer(
+        self: &Arc<Self>,
+        node: usize,
+        key: &[u8],
+        write: Pending,
+        delay: Duration,
+    ) -> bool {
+        self.remember(node, delay, |missed| {
+            let is_invalidation = write.is_invalidation();
+            let has_room = missed.add(key, write);
+            missed.overflowed += usize::from(is_invalidation && !has_room);
+            has_room
+        })
+    }
+
+    /// Records that a node missed the `clear` with this marker. `is_kept` means that the user wants
+    /// it replayed.
+    pub(super) fn missed_clear(self: &Arc<Self>, node: usize, mark: &[u8], is_kept: bool) {
+        let role = if is_kept { Role::Kept } else { Role::Invalidation };
+        let Some(clear) = self.pending(&self.mark_key(), mark, role) else { return };
+        self.remember(node, FIRST_DELAY, |missed| {
+            missed.values.retain(|write| write.version > clear.version);
+            missed.clear.take_if(|earlier| earlier.version < clear.version);
+            missed.clear.get_or_insert(clear);
+        });
+    }
+
+    /// Discards what a node had missed before it was cleared with this marker.
+    pub(super) fn forget_missed(&self, node: usize, mark: &[u8]) {
+        let cleared = self.version(&self.mark_key(), mark);
+        let is_later = |write: &Pending| Some(write.version) > cleared;
+
+        let mut missed = lock(&self.members[node].missed);
+        missed.invalidations.retain(is_later);
+        missed.values.retain(is_later);
+        missed.clear.take_if(|clear| !is_later(clear));
+    }
+
+    /// Returns the buffered writes to `key`.
+    pub(super) fn missed_by_nodes(&self, key: &[u8]) -> Vec<Missing> {
+        let mut writes = Vec::new();
+        for node in self.places.pick(key).iter() {
+            let missed = lock(&self.members[node].missed);
+            if missed.is_empty() {
                 continue;
             }
-            let max = self.settings.node_calls as usize;
-            let writes: Vec<_> = {
-                let mut missed = lock(missed);
-                if missed.writes.is_empty() && missed.mark.is_none() {
-                    missed.is_awaited = false;
-                    return Ok(());
-                }
-                let writes = missed.writes.iter().take(max);
-                writes.map(|(key, bytes)| (key.clone(), bytes.clone())).collect()
-            };
-            self.repeat(node, &writes).await?;
-            let mut missed = lock(missed);
-            for (key, bytes) in writes {
-                // Keep the entry if the node has missed a newer write in the meantime.
-                if missed.writes.get(&key) == Some(&bytes) {
-                    missed.remove(&key);
-                }
-            }
+
+            let buffered = missed.invalidations.get(key).into_iter().chain(missed.values.get(key));
+            writes.extend(buffered.map(|write| (node, write.clone())));
+            let clear = missed.clear.clone();
+            drop(missed);
+            writes.extend(clear.and_then(|clear| Some((node, self.as_removal(key, &clear)?))));
         }
+        writes
     }
 
-    /// Empties a node, as `clear` does. The marker stops other processes from replaying older writes.
-    ///
-    /// Each timeout doubles `limit`, since a node may clear a large database in a single step.
-    async fn empty(&self, node: usize, mark: &[u8], limit: &mut Duration) -> Result<(), Failure> {
-        let key = self.mark_key();
-        let held = self.call(node, |node| node.get(&key)).await?;
-        let version = |mark: &[u8]| self.open(&key, mark).map(|opened| opened.envelope.version);
-        if held.as_deref().and_then(version) < version(mark) {
-            let (held, ttl) = (held.as_deref(), Some(self.settings.keep_removals));
-            self.call(node, |node| node.insert_if(&key, held, mark, ttl)).await?;
-        }
-        let cleared = self.clear_node(node, mark, *limit).await;
-        if matches!(cleared, Err(PolicyError::Elapsed(_))) {
-            *limit = limit.saturating_mul(2);
-        }
-        cleared
+    /// The effect on `key` of a `clear` that the user wants replayed.
+    fn as_removal(&self, key: &[u8], clear: &Pending) -> Option<Pending> {
+        // A tag's first generation would always look older than the `clear`.
+        let is_value = key.starts_with(&self.prefix) && !is_tag_key(&self.prefix, key);
+        (clear.role == Role::Kept && is_value).then(|| Pending {
+            bytes: self.tombstone(key, clear.version).into(),
+            role: Role::Invalidation,
+            ..*clear
+        })
     }
 
-    /// Replays `writes` to a node, skipping those that it already has, that are outdated, or that predate a `clear`.
-    async fn repeat(&self, node: usize, writes: &[(Box<[u8]>, Vec<u8>)]) -> Result<(), Failure> {
-        let keys: Vec<&[u8]> = writes.iter().map(|(key, _)| &**key).collect();
-        let held = self.call(node, |node| node.get_many(&keys)).await?;
-        let late = writes.iter().zip(held).filter_map(|((key, bytes), held)| {
-            let missed = self.open(key, bytes)?.envelope;
-            let present = held.as_deref().and_then(|held| self.open(key, held));
-            let is_newer = present.is_some_and(|it| it.envelope.version >= missed.version);
-            (!is_newer).then(|| Change {
-                key: key.clone(),
-                bytes: bytes.clone(),
-                // A write that has expired in the meantime removes the old value.
-                ttl: missed.expires.left(self.rt.wall_clock()),
-                had: Some(held.map_or_else(Had::default, Had::same)),
-                read_at: Some(missed.version),
-                replay: Replay::IfNeeded,
-            })
-        });
-        let late: Vec<_> = late.collect();
-        if late.is_empty() {
-            return Ok(());
-        }
-        for made in self.write_at(node, &late.iter().collect::<Vec<_>>()).await {
-            match made {
-                Ok(is_made) => self.count(|stats| stats.repairs += u64::from(is_made)),
-                Err(failure) if failure.is_retryable() => return Err(failure),
-                // The node has rejected the write permanently.
-                Err(_) => {}
-            }
-        }
-        Ok(())
+    /// Returns what a read would have found after the replay, if that differs from the version that
+    /// it `found` among the `replies`.
+    #[cold]
+    pub(super) fn after_replay(
+        &self,
+        key: &[u8],
+        missed: &[Missing],
+        replies: &[Held],
+        found: Option<Version>,
+    ) -> Option<(Vec<u8>, Opened)> {
+        let applies = |(node, write): &&Missing| {
+            let has_replied = replies.iter().any(|(by, _)| by == node);
+            Some(write.version) > found
+                && (has_replied || write.is_invalidation() && found.is_some())
+        };
+        let (_, write) = missed.iter().filter(applies).max_by_key(|(_, write)| write.version)?;
+
+        let bytes = if write.is_invalidation() {
+            self.renewed(key, write)?
+        } else if self.is_current(key, write, (replies.len() > 1).then_some(found)) {
+            write.bytes.to_vec()
+        } else if found.is_some() && write.version.nanos > FIRST {
+            // The value is gone, but what it replaced must not return.
+            self.tombstone(key, Version { nanos: write.version.nanos - 1, writer: u64::MAX })
+        } else {
+            return None;
+        };
+        let opened = self.open(key, &bytes)?;
+        Some((bytes, opened))
     }
+
+    /// Whether a buffered value may still be served and replayed. `witnessed` is the newest version
+    /// on the key's other replicas, if any of them has responded.
+    pub(super) fn is_current(
+        &self,
+        key: &[u8],
+        write: &Pending,
+        witnessed: Option<Option<Version>>,
+    ) -> bool {
+        let is_wanted = match (write.role, witnessed) {
+            (Role::Kept, _) => true,
+            (_, Some(newest)) => newest == Some(write.version),
+            // The tombstone of a later removal wouldn't have expired yet.
+            (Role::Inserted, None) => self.age(write) < self.settings.keep_removals,
+            (_, None) => false,
+        };
+        is_wanted && self.ttl_of(key, &write.bytes) != Some(Duration::ZERO)
+    }
+
+    /// Encodes a buffered invalidation for a write now. It keeps its version, so it never replaces
+    /// a later write.
+    pub(super) fn renewed(&self, key: &[u8], write: &Pending) -> Option<Vec<u8>> {
+        let envelope = self.open(key, &write.bytes)?.envelope;
+        if envelope.kind == Kind::Removed {
+            return Some(self.tombstone(key, write.version));
+        }
+        // Replicas must agree on a tag's generation.
+        if self.settings.replication > 1 {
+            return Some(write.bytes.to_vec());
+        }
+        // The node may have stored this generation and lost a later one, so reusing it could
+        // resurrect values.
+        Some(seal(envelope, key, &self.rt.entropy().to_le_bytes()))
+    }
+
+    /// Encodes a tombstone that lasts for `keep_removals` from now.
+    fn tombstone(&self, key: &[u8], version: Version) -> Vec<u8> {
+        let expires = Expiry::after(self.rt.wall_clock(), Some(self.settings.keep_removals));
+        let schema = self.settings.schema;
+        seal(Envelope { kind: Kind::Removed, schema, version, expires }, key, &[])
+    }
+
+    fn pending(&self, key: &[u8], bytes: &[u8], role: Role) -> Option<Pending> {
+        let version = self.version(key, bytes)?;
+        Some(Pending { bytes: bytes.into(), version, since: self.rt.now(), role })
+    }
+
+    pub(super) fn age(&self, write: &Pending) -> Duration {
+        self.rt.now().saturating_duration_since(write.since)
+    }
+
+    /// The remaining time to live of an encoded write.
+    pub(super) fn ttl_of(&self, key: &[u8], bytes: &[u8]) -> Option<Duration> {
+        self.open(key, bytes)?.envelope.expires.left(self.rt.wall_clock())
+    }
+
+    pub(super) fn version(&self, key: &[u8], bytes: &[u8]) -> Option<Version> {
+        Some(self.open(key, bytes)?.envelope.version)
+    }
+
+    pub(super) fn open(&self, key: &[u8], bytes: &[u8]) -> Option<Opened> {
+        Envelope::open(bytes, key, self.settings.schema).ok()
+    }
+}
+
+fn seal(envelope: Envelope, key: &[u8], payload: &[u8]) -> Vec<u8> {
+    let Ok(bytes) = envelope.seal(key, 0, &[], |bytes| {
+        bytes.extend_from_slice(payload);
+        Ok::<_, Infallible>(())
+    });
+    bytes
 }

@@ -10,7 +10,7 @@ use mtaio_runtime::Runtime;
 use super::distributed_cache::DistributedCache;
 use super::error::{DistributedError, QuorumError, ReplicaFailure};
 use super::missed::Missing;
-use super::replicas::Replicas;
+use super::replicas::{Replicas, Traffic};
 use super::write::{Change, Replay};
 use crate::cache::codec::{Envelope, Kind, Opened, Version, shown};
 
@@ -55,7 +55,7 @@ pub(super) struct Had {
 }
 
 /// A node, and the bytes that it has under a key.
-type Held = (usize, Option<Vec<u8>>);
+pub(super) type Held = (usize, Option<Vec<u8>>);
 
 impl Gap {
     /// The same lease, for nodes on which the key has expired since.
@@ -136,6 +136,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let Envelope { kind, expires, version, .. } = newest.opened.envelope;
         let left = expires.left(replicas.rt.wall_clock());
         let lifetime = expires.left(UNIX_EPOCH + Duration::from_nanos(version.nanos));
+        replicas.longest_ttl.observe(lifetime);
         if kind == Kind::Absent {
             return Ok(Ok(Hit { value: None, left, lifetime, key, bytes: newest.bytes }));
         }
@@ -186,8 +187,8 @@ impl<R: Runtime> Replicas<R> {
 
     /// Returns the newest value among a quorum. Queries as many nodes as the quorum needs, plus one more for each
     /// failure, and repairs outdated nodes in the background. `known` holds replies already received for a request sent
-    /// at `begun`. `missed` holds this process's writes that have yet to be replayed. If a node that missed a write
-    /// responds, it is treated as having that write.
+    /// at `begun`. `missed` holds this process's writes that have yet to be replayed, which the result
+    /// takes into account.
     ///
     /// If the quorums don't overlap, a node without a value may simply have missed the write, so the next node is
     /// queried too.
@@ -201,7 +202,7 @@ impl<R: Runtime> Replicas<R> {
         let picked = self.places.pick(key);
         let needed = self.read_quorum;
         // Compare all replies that are already known, even if a quorum needs fewer.
-        let compared = needed.max(known.len());
+        let mut compared = needed.max(known.len());
         let searches = self.may_read_stale();
         let mut nodes = picked.iter().map(|node| {
             let place = known.iter().position(|(by, _)| *by == node);
@@ -245,10 +246,18 @@ impl<R: Runtime> Replicas<R> {
             match opened {
                 Ok(opened) => {
                     done += 1;
-                    if searches && opened.is_none() {
+                    let version = |opened: &Opened| opened.envelope.version;
+                    // Only another replica can tell whether a value that this one missed is current.
+                    let needs_witness = missed.iter().any(|(by, write)| {
+                        let is_behind = opened.as_ref().map(version) < Some(write.version);
+                        *by == node && is_behind && write.needs_witness()
+                    });
+                    if needs_witness && answers == 1 {
+                        compared = compared.max(2);
+                    }
+                    if needs_witness || searches && opened.is_none() {
                         asked.extend(nodes.next());
                     }
-                    let version = |opened: &Opened| opened.envelope.version;
                     if opened.as_ref().map(version) > newest.as_ref().map(|(_, it)| version(it)) {
                         newest = opened.map(|opened| (held.len() - 1, opened));
                     }
@@ -262,11 +271,9 @@ impl<R: Runtime> Replicas<R> {
         if done < needed {
             return Err(self.quorum_error("read", key, (done, needed), failures));
         }
-        let is_back = |node| held.iter().any(|(by, _)| *by == node);
-        let missed = missed.into_iter().filter(|(node, _)| is_back(*node));
-        if let Some((bytes, write)) = self.newest_of(key, missed.map(|(_, bytes)| bytes)) {
-            let version = write.envelope.version;
-            if newest.as_ref().is_none_or(|(_, it)| it.envelope.version < version) {
+        if !missed.is_empty() {
+            let found = newest.as_ref().map(|(_, it)| it.envelope.version);
+            if let Some((bytes, write)) = self.after_replay(key, &missed, &held, found) {
                 // A placeholder node index. This element is removed again below.
                 held.push((usize::MAX, Some(bytes)));
                 newest = Some((held.len() - 1, write));
@@ -319,7 +326,7 @@ impl<R: Runtime> Replicas<R> {
             for node in nodes {
                 change.ttl = expires.left(replicas.rt.wall_clock());
                 // If the repair fails, the next read tries again.
-                if let [Ok(true)] = replicas.write_at(node, &[&change]).await[..] {
+                if let [Ok(true)] = replicas.write_at(node, Traffic::Caller, &[&change]).await[..] {
                     replicas.count(|stats| stats.repairs += 1);
                 }
             }

@@ -50,18 +50,16 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     ///
     /// # Errors
     ///
-    /// [`DistributedError`] if too few nodes confirmed the write. The values may still have been removed.
+    /// [`DistributedError`] if too few nodes confirmed the write. It is then
+    /// [replayed](Self#removals-are-replayed), so there is no need to retry.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the values may have been removed.
+    /// If the future is dropped after its first poll, the invalidation is replayed.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<(), DistributedError> {
         let replicas = &self.0.replicas;
         let mut change = self.generation(number(tag), replicas.rt.entropy(), None, Duration::ZERO);
-        if replicas.settings.replication > 1 {
-            // On a replica that misses this write, the old generation could outlive the new one.
-            change.replay = Replay::Always;
-        }
+        change.replay = Replay::Invalidation;
         let written = replicas.write("tag invalidation", vec![change]).await;
         written.into_iter().try_for_each(|written| Ok(written.map(drop)?))
     }
@@ -249,6 +247,11 @@ pub(super) fn stamps(
         stamps.push(Stamp { tag, generation });
     }
     Ok(Some(stamps))
+}
+
+/// Whether the node key `key` stores a tag's generation, in a cache whose keys start with `prefix`.
+pub(super) fn is_tag_key(prefix: &[u8], key: &[u8]) -> bool {
+    key.strip_prefix(prefix).is_some_and(|rest| rest.starts_with(MARK))
 }
 
 fn generation_of(newest: &Newest) -> u64 {

@@ -15,7 +15,7 @@ use mtaio_runtime::{Ambient, Runtime};
 use super::distributed_cache::DistributedCache;
 use super::error::{DistributedError, QuorumError, ReplicaError, ReplicaFailure};
 use super::read::{Gap, Had};
-use super::replicas::Replicas;
+use super::replicas::{Replicas, Traffic};
 use super::tags::stamps;
 use crate::cache::codec::{Kind, Stamp, Version, shown};
 use crate::cache::node::NodeWrite;
@@ -58,12 +58,14 @@ pub(super) struct Change {
 }
 
 /// Whether a write is replayed to the nodes that miss it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replay {
     Never,
     /// Only if the quorums don't overlap, so that reads could miss the write.
     IfNeeded,
     Always,
+    /// Always, and even if the write is dropped.
+    Invalidation,
 }
 
 impl Change {
@@ -139,7 +141,12 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
             }
             Ok(())
         })?;
-        let replay = if is_repeated { Replay::Always } else { Replay::IfNeeded };
+        let replay = if kind == Kind::Removed {
+            Replay::Invalidation
+        } else {
+            self.0.replicas.longest_ttl.observe(ttl);
+            if is_repeated { Replay::Always } else { Replay::IfNeeded }
+        };
         Ok(Change { key, bytes, ttl, had, read_at, replay })
     }
 
@@ -175,6 +182,56 @@ struct Answers {
 type Writing =
     Pin<Box<dyn Future<Output = (usize, Vec<(usize, Result<bool, ReplicaError>)>)> + Send>>;
 
+/// The changes that wait for their batch. If the caller is dropped, all of their nodes miss them.
+struct Unsent<'a, R: Runtime> {
+    replicas: &'a Arc<Replicas<R>>,
+    changes: Peekable<vec::IntoIter<Change>>,
+}
+
+impl<R: Runtime> Drop for Unsent<'_, R> {
+    fn drop(&mut self) {
+        for change in &mut self.changes {
+            for node in self.replicas.places.pick(&change.key).iter() {
+                self.replicas.abandoned(node, &change);
+            }
+        }
+    }
+}
+
+/// One node's share of a batch. If it is dropped before the response, the node has missed it.
+struct Request<R: Runtime> {
+    replicas: Arc<Replicas<R>>,
+    node: usize,
+    changes: Arc<[Change]>,
+    /// The indexes of the node's changes, until it has responded.
+    places: Vec<usize>,
+}
+
+impl<R: Runtime> Request<R> {
+    async fn send(mut self) -> (usize, Vec<(usize, Result<bool, ReplicaError>)>) {
+        let node = self.node;
+        let Self { replicas, changes, places, .. } = &mut self;
+        let own: Vec<&Change> = places.iter().map(|place| &changes[*place]).collect();
+        let made = replicas.write_at(node, Traffic::Caller, &own).await;
+
+        let made = own.into_iter().zip(made).map(|(change, made)| {
+            made.inspect(|_| replicas.confirmed(node, change)).map_err(|failure| {
+                let is_kept = replicas.missed(node, change, failure.is_retryable());
+                ReplicaError { is_kept, ..replicas.failed(node, failure.into()) }
+            })
+        });
+        (node, places.drain(..).zip(made).collect())
+    }
+}
+
+impl<R: Runtime> Drop for Request<R> {
+    fn drop(&mut self) {
+        for place in &self.places {
+            self.replicas.abandoned(self.node, &self.changes[*place]);
+        }
+    }
+}
+
 impl<R: Runtime> Replicas<R> {
     /// Writes to all nodes of the keys, in batches of up to `node_calls` changes per node.
     ///
@@ -187,9 +244,9 @@ impl<R: Runtime> Replicas<R> {
         changes: Vec<Change>,
     ) -> Vec<Result<bool, QuorumError>> {
         let mut results = Vec::with_capacity(changes.len());
-        let mut left = changes.into_iter().peekable();
-        while left.peek().is_some() {
-            let changes = self.next_request(&mut left);
+        let mut unsent = Unsent { replicas: self, changes: changes.into_iter().peekable() };
+        while unsent.changes.peek().is_some() {
+            let changes = self.next_request(&mut unsent.changes);
             results.append(&mut self.write_once(operation, changes).await);
         }
         results
@@ -230,17 +287,7 @@ impl<R: Runtime> Replicas<R> {
             places.iter().for_each(|place| answers[*place].silent.push(node));
             let replicas = Arc::clone(self);
             let changes = Arc::clone(&changes);
-            let write = async move {
-                let own: Vec<&Change> = places.iter().map(|place| &changes[*place]).collect();
-                let made = replicas.write_at(node, &own).await;
-                let made = own.into_iter().zip(made).map(|(change, made)| {
-                    made.map_err(|failure| {
-                        let is_kept = replicas.missed(node, change, failure.is_retryable());
-                        ReplicaError { is_kept, ..replicas.failed(node, failure.into()) }
-                    })
-                });
-                (node, places.into_iter().zip(made).collect())
-            };
+            let write = Request { replicas, node, changes, places }.send();
             // The write may outlive this call, so it must not borrow anything or inherit the caller's deadline.
             let write = Ambient::current().without_deadline().attach(write);
             asked.push(Box::pin(write) as Writing);

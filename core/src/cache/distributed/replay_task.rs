@@ -1,0 +1,218 @@
+//! The task that [replays](super::replay) what a node has missed, and the end of its work.
+//!
+//! # Why the loop ends by itself
+//!
+//! Only a caller's write creates work: a failed replay buffers nothing, and since replays bypass the
+//! circuit breaker, it can't make callers' writes fail either. A successful replay is forwarded to
+//! the key's other replicas, but from there only if it found an old value, which it has then
+//! replaced. Every entry, forwarded or not, is dropped when the node has it, when the node rejects
+//! it permanently, or when the values that predate it have expired; the task ends with the last one.
+//!
+//! Values that never expire keep their invalidations pending until the node returns or the cache is
+//! dropped. That costs one request per [`MAX_DELAY`].
+
+use std::mem;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
+
+use super::missed::{Missed, Pending};
+use super::replay::{Scans, Stall};
+use super::replicas::Replicas;
+use crate::log;
+use crate::sync::lock;
+
+/// The delay before the first replay. It doubles after each round that leaves work.
+pub(super) const FIRST_DELAY: Duration = Duration::from_secs(1);
+
+/// With a `node_timeout` of a second, a node gets its replays within 5 s of its return.
+const MAX_DELAY: Duration = Duration::from_secs(3);
+
+/// The shortest delay before any round.
+pub(super) const MIN_DELAY: Duration = Duration::from_millis(50);
+
+/// The state of a node's replay task.
+#[derive(Default)]
+pub(super) struct TaskSlot {
+    is_running: bool,
+    /// Whether the cache was dropped, so that no task may start.
+    is_closed: bool,
+    /// How many tasks were started.
+    started: u64,
+    /// The latest of them.
+    handle: Option<Task<()>>,
+    /// How many removals were pending when the loss of a task was last logged.
+    stranded: usize,
+}
+
+/// The longest time to live that this process has configured, written or read, in seconds.
+pub(super) struct LongestTtl(AtomicU64);
+
+impl LongestTtl {
+    pub(super) fn new(default: Option<Duration>) -> Self {
+        let longest = Self(AtomicU64::new(0));
+        longest.observe(default);
+        longest
+    }
+
+    #[inline]
+    pub(super) fn observe(&self, ttl: Option<Duration>) {
+        let seconds = ttl.map_or(u64::MAX, |ttl| ttl.as_secs().saturating_add(1));
+        if seconds > self.0.load(Ordering::Relaxed) {
+            self.0.fetch_max(seconds, Ordering::Relaxed);
+        }
+    }
+
+    fn get(&self) -> Duration {
+        Duration::from_secs(self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// Cancels the replay tasks when the cache's last handle is dropped, even in the middle of a round.
+pub(super) struct StopReplays<R: Runtime>(pub(super) Arc<Replicas<R>>);
+
+impl<R: Runtime> Drop for StopReplays<R> {
+    fn drop(&mut self) {
+        for member in &self.0.members {
+            let mut missed = lock(&member.missed);
+            missed.task.is_closed = true;
+            let task = missed.task.handle.take();
+            drop(missed);
+            drop(task);
+        }
+    }
+}
+
+// Background writes can outlive the last handle, so only now is it known what the nodes have missed.
+impl<R: Runtime> Drop for Replicas<R> {
+    fn drop(&mut self) {
+        for (node, member) in self.members.iter().enumerate() {
+            let missed = mem::take(&mut *lock(&member.missed));
+            self.log_discarded(
+                node,
+                missed.removals() + missed.overflowed,
+                "the cache was dropped",
+            );
+        }
+    }
+}
+
+impl<R: Runtime> Replicas<R> {
+    /// Changes what a node has missed. Unless its task is running, starts one that waits for `delay`.
+    pub(super) fn remember<T>(
+        self: &Arc<Self>,
+        node: usize,
+        delay: Duration,
+        note: impl FnOnce(&mut Missed) -> T,
+    ) -> T {
+        let mut missed = lock(&self.members[node].missed);
+        let noted = note(&mut missed);
+        if missed.task.is_closed || mem::replace(&mut missed.task.is_running, true) {
+            return noted;
+        }
+
+        missed.task.started += 1;
+        let number = missed.task.started;
+        drop(missed);
+        self.spawn_replays(node, number, delay);
+        noted
+    }
+
+    fn spawn_replays(self: &Arc<Self>, node: usize, number: u64, delay: Duration) {
+        let replayer = Replayer { replicas: Arc::downgrade(self), node, is_done: false };
+        let replays = replayer.run(self.rt.clone(), delay);
+        let mut task =
+            Some(Ambient::empty().enter(|| self.rt.spawn_named("cache replay", replays)));
+
+        let mut missed = lock(&self.members[node].missed);
+        // On another thread, this task may have ended and the next one begun.
+        if missed.task.started == number && !missed.task.is_closed {
+            mem::swap(&mut missed.task.handle, &mut task);
+        }
+        drop(missed);
+        drop(task);
+    }
+
+    /// Drops the entries whose old values have expired, and logs those that found no room.
+    fn discard_expired(&self, node: usize) {
+        // A load that was in flight may have stored an old value up to `keep_removals` later.
+        let limit = self.longest_ttl.get().saturating_add(self.settings.keep_removals);
+        let now = self.rt.now();
+        let is_needed = |write: &Pending| now.saturating_duration_since(write.since) < limit;
+
+        let mut missed = lock(&self.members[node].missed);
+        let before = missed.removals();
+        missed.invalidations.retain(is_needed);
+        missed.values.retain(is_needed);
+        missed.clear.take_if(|clear| !is_needed(clear));
+        let expired = before - missed.removals();
+        let overflowed = mem::take(&mut missed.overflowed);
+        drop(missed);
+
+        self.log_discarded(node, overflowed, "more than 16 MiB of them were pending");
+        self.log_discarded(node, expired, "the node was unavailable for the longest known TTL");
+    }
+
+    /// Returns the delay after a round that left work. `backoff` grows with each such round.
+    fn next_delay(&self, stall: Option<Stall>, backoff: Duration) -> Duration {
+        let Some(Stall { is_unreachable, retry_after }) = stall else { return backoff };
+        // If the quorums don't overlap, any read may be stale once the node is back.
+        let delay = if is_unreachable && self.may_read_stale() { FIRST_DELAY } else { backoff };
+        // A client that is waiting to reconnect has its own backoff, which must not add to this one.
+        retry_after.map_or(delay, |wait| wait.clamp(MIN_DELAY, delay))
+    }
+
+    pub(super) fn log_discarded(&self, node: usize, removals: usize, reason: &str) {
+        if removals > 0 {
+            let name = &self.members[node].name;
+            log::removals_discarded(&self.settings.namespace, name, removals, reason);
+        }
+    }
+}
+
+/// The task's state. Dropping it early means that the cache or the runtime is gone.
+struct Replayer<R: Runtime> {
+    replicas: Weak<Replicas<R>>,
+    node: usize,
+    is_done: bool,
+}
+
+impl<R: Runtime> Replayer<R> {
+    async fn run(mut self, rt: R, mut delay: Duration) {
+        let mut backoff = FIRST_DELAY;
+        let mut scans = Scans::default();
+        while !self.is_done {
+            rt.sleep(delay).await;
+            let Some(replicas) = self.replicas.upgrade() else { return };
+
+            replicas.discard_expired(self.node);
+            let stall = replicas.replay(self.node, &mut scans).await.err();
+            backoff = (2 * backoff).min(MAX_DELAY);
+            delay = replicas.next_delay(stall, backoff);
+
+            let mut missed = lock(&replicas.members[self.node].missed);
+            self.is_done = missed.is_empty();
+            missed.task.is_running = !self.is_done;
+        }
+    }
+}
+
+impl<R: Runtime> Drop for Replayer<R> {
+    fn drop(&mut self) {
+        let Some(replicas) = self.replicas.upgrade().filter(|_| !self.is_done) else { return };
+
+        // The entries stay, for this process's reads and for the task that the next miss starts.
+        let mut missed = lock(&replicas.members[self.node].missed);
+        missed.task.is_running = false;
+        let removals = missed.removals() + missed.overflowed;
+        // On a runtime that has shut down, every miss ends here.
+        if missed.task.is_closed || removals < 2 * missed.task.stranded {
+            return;
+        }
+        missed.task.stranded = removals;
+        drop(missed);
+        replicas.log_discarded(self.node, removals, "the runtime has shut down");
+    }
+}
