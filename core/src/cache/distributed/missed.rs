@@ -18,7 +18,7 @@ use mtaio_runtime::{Instant, Runtime};
 use super::read::Held;
 use super::replay_task::{FIRST_DELAY, TaskSlot};
 use super::replicas::Replicas;
-use super::tags::{FIRST, is_tag_key};
+use super::tags::{FIRST, is_tag_key, tag_key};
 use super::write::{Change, Replay};
 use crate::cache::codec::{Envelope, Expiry, Kind, Opened, Version};
 use crate::sync::lock;
@@ -26,6 +26,9 @@ use crate::sync::lock;
 /// The maximum size of the invalidations that are buffered for one node, in bytes. Values may take
 /// as much again.
 const MAX_BYTES: usize = 16 << 20;
+
+/// Tags may use this much more, since each stands for many values.
+const TAG_RESERVE: usize = 4 << 20;
 
 /// What a node has missed.
 #[derive(Default)]
@@ -64,13 +67,20 @@ pub(super) enum Role {
     Invalidation,
     /// Such a second delivery.
     Forwarded,
-    /// A loaded value. It is only replayed if another replica still has it, since it may have been
-    /// removed meanwhile.
-    Loaded,
-    /// An inserted value. The same applies, unless it is recent and no other replica responds.
-    Inserted,
-    /// A write that the user wants replayed even if no node has it.
+    /// A value that another process may have removed meanwhile, so it needs [evidence](Verdict).
+    Value,
+    /// A value that the user wants replayed even if no node has it.
     Kept,
+}
+
+/// Whether a buffered value may still be served and replayed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Current,
+    /// It has expired, or the other replicas no longer have it.
+    Gone,
+    /// No other replica responds, and the node may have had a removal whose trace has expired.
+    Unknown,
 }
 
 /// A key, and the write to it that a node has missed.
@@ -86,7 +96,7 @@ impl Pending {
 
     /// Whether the other replicas decide if this value is still current.
     pub(super) const fn needs_witness(&self) -> bool {
-        matches!(self.role, Role::Loaded | Role::Inserted)
+        matches!(self.role, Role::Value)
     }
 }
 
@@ -101,7 +111,7 @@ impl Missed {
     }
 
     /// Buffers a write, unless it is outdated. Returns `false` if the buffer is full.
-    fn add(&mut self, key: &[u8], write: Pending) -> bool {
+    fn add(&mut self, key: &[u8], write: Pending, max_size: usize) -> bool {
         if self.invalidations.get(key).is_some_and(|kept| kept.version >= write.version) {
             return true;
         }
@@ -109,7 +119,7 @@ impl Missed {
         self.values.remove(key, write.version);
         let writes =
             if write.is_invalidation() { &mut self.invalidations } else { &mut self.values };
-        writes.add(key, write)
+        writes.add(key, write, max_size)
     }
 }
 
@@ -139,19 +149,19 @@ impl Writes {
         }
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(&Pending) -> bool) {
-        self.by_key.retain(|_, write| keep(write));
+    pub(super) fn retain(&mut self, keep: impl Fn(&[u8], &Pending) -> bool) {
+        self.by_key.retain(|key, write| keep(key, write));
         self.size = self.by_key.iter().map(|(key, write)| key.len() + write.bytes.len()).sum();
     }
 
-    fn add(&mut self, key: &[u8], write: Pending) -> bool {
+    fn add(&mut self, key: &[u8], write: Pending, max_size: usize) -> bool {
         self.remove(key, write.version);
         if self.by_key.contains_key(key) {
             return true;
         }
 
         let size = key.len() + write.bytes.len();
-        let has_room = self.size + size <= MAX_BYTES;
+        let has_room = self.size + size <= max_size;
         if has_room {
             self.size += size;
             self.by_key.insert(key.into(), write);
@@ -174,8 +184,7 @@ impl<R: Runtime> Replicas<R> {
         let role = match change.replay {
             Replay::Invalidation => Role::Invalidation,
             Replay::Always if may_read_stale || may_succeed => Role::Kept,
-            Replay::IfNeeded if may_read_stale && change.had.is_some() => Role::Loaded,
-            Replay::IfNeeded if may_read_stale => Role::Inserted,
+            Replay::IfNeeded if may_read_stale => Role::Value,
             _ => return false,
         };
         let Some(write) = self.pending(&change.key, &change.bytes, role) else { return false };
@@ -184,7 +193,8 @@ impl<R: Runtime> Replicas<R> {
             return self.buffer(node, &change.key, write, FIRST_DELAY) && may_succeed;
         }
         // The other replicas have the values, so a node that has missed too much can start afresh.
-        let has_room = self.remember(node, FIRST_DELAY, |missed| missed.add(&change.key, write));
+        let has_room =
+            self.remember(node, FIRST_DELAY, |missed| missed.add(&change.key, write, MAX_BYTES));
         if !has_room {
             let clear = self.pending(&self.mark_key(), &self.mark(), Role::Invalidation);
             self.remember(node, FIRST_DELAY, |missed| {
@@ -230,21 +240,20 @@ impl<R: Runtime> Replicas<R> {
         write: Pending,
         delay: Duration,
     ) -> bool {
+        let reserve = if is_tag_key(&self.prefix, key) { TAG_RESERVE } else { 0 };
         self.remember(node, delay, |missed| {
             let is_invalidation = write.is_invalidation();
-            let has_room = missed.add(key, write);
+            let has_room = missed.add(key, write, MAX_BYTES + reserve);
             missed.overflowed += usize::from(is_invalidation && !has_room);
             has_room
         })
     }
 
-    /// Records that a node missed the `clear` with this marker. `is_kept` means that the user wants
-    /// it replayed.
-    pub(super) fn missed_clear(self: &Arc<Self>, node: usize, mark: &[u8], is_kept: bool) {
-        let role = if is_kept { Role::Kept } else { Role::Invalidation };
-        let Some(clear) = self.pending(&self.mark_key(), mark, role) else { return };
+    /// Records that a node missed the `clear` with this marker.
+    pub(super) fn missed_clear(self: &Arc<Self>, node: usize, mark: &[u8]) {
+        let Some(clear) = self.pending(&self.mark_key(), mark, Role::Invalidation) else { return };
         self.remember(node, FIRST_DELAY, |missed| {
-            missed.values.retain(|write| write.version > clear.version);
+            missed.values.retain(|_, write| write.version > clear.version);
             missed.clear.take_if(|earlier| earlier.version < clear.version);
             missed.clear.get_or_insert(clear);
         });
@@ -256,8 +265,8 @@ impl<R: Runtime> Replicas<R> {
         let is_later = |write: &Pending| Some(write.version) > cleared;
 
         let mut missed = lock(&self.members[node].missed);
-        missed.invalidations.retain(is_later);
-        missed.values.retain(is_later);
+        missed.invalidations.retain(|_, write| is_later(write));
+        missed.values.retain(|_, write| is_later(write));
         missed.clear.take_if(|clear| !is_later(clear));
     }
 
@@ -272,34 +281,37 @@ impl<R: Runtime> Replicas<R> {
 
             let buffered = missed.invalidations.get(key).into_iter().chain(missed.values.get(key));
             writes.extend(buffered.map(|write| (node, write.clone())));
-            let clear = missed.clear.clone();
-            drop(missed);
-            writes.extend(clear.and_then(|clear| Some((node, self.as_removal(key, &clear)?))));
         }
         writes
     }
 
-    /// The effect on `key` of a `clear` that the user wants replayed.
-    fn as_removal(&self, key: &[u8], clear: &Pending) -> Option<Pending> {
-        // A tag's first generation would always look older than the `clear`.
-        let is_value = key.starts_with(&self.prefix) && !is_tag_key(&self.prefix, key);
-        (clear.role == Role::Kept && is_value).then(|| Pending {
-            bytes: self.tombstone(key, clear.version).into(),
-            role: Role::Invalidation,
-            ..*clear
-        })
+    /// Whether any of these is a repair or a loaded value whose key or tag has a pending invalidation.
+    pub(super) fn follow_from_replay(&self, node: usize, changes: &[&Change]) -> bool {
+        let missed = &self.members[node].missed;
+        let is_pending = |key: &[u8]| lock(missed).invalidations.get(key).is_some();
+        let has_pending_tag = |change: &Change| {
+            let stamps = self.open(&change.key, &change.bytes).map(|opened| opened.stamps);
+            stamps.into_iter().flatten().any(|stamp| is_pending(&tag_key(&self.prefix, stamp.tag)))
+        };
+
+        let mut conditional = changes.iter().filter(|change| change.had.is_some()).peekable();
+        if conditional.peek().is_none() || lock(missed).removals() == 0 {
+            return false;
+        }
+        conditional.any(|change| is_pending(&change.key) || has_pending_tag(change))
     }
 
-    /// Returns what a read would have found after the replay, if that differs from the version that
-    /// it `found` among the `replies`.
+    /// Returns what a read would have found after the replay, if that differs from `held`, the
+    /// newest entry among the `replies`.
     #[cold]
     pub(super) fn after_replay(
         &self,
         key: &[u8],
         missed: &[Missing],
         replies: &[Held],
-        found: Option<Version>,
+        held: Option<Envelope>,
     ) -> Option<(Vec<u8>, Opened)> {
+        let found = held.map(|held| held.version);
         let applies = |(node, write): &&Missing| {
             let has_replied = replies.iter().any(|(by, _)| by == node);
             Some(write.version) > found
@@ -307,9 +319,10 @@ impl<R: Runtime> Replicas<R> {
         };
         let (_, write) = missed.iter().filter(applies).max_by_key(|(_, write)| write.version)?;
 
+        let witnessed = (replies.len() > 1).then_some(found);
         let bytes = if write.is_invalidation() {
             self.renewed(key, write)?
-        } else if self.is_current(key, write, (replies.len() > 1).then_some(found)) {
+        } else if self.verdict(key, write, held, witnessed) == Verdict::Current {
             write.bytes.to_vec()
         } else if found.is_some() && write.version.nanos > FIRST {
             // The value is gone, but what it replaced must not return.
@@ -321,22 +334,24 @@ impl<R: Runtime> Replicas<R> {
         Some((bytes, opened))
     }
 
-    /// Whether a buffered value may still be served and replayed. `witnessed` is the newest version
-    /// on the key's other replicas, if any of them has responded.
-    pub(super) fn is_current(
+    /// Judges a buffered value for a node that has the older entry `held`. `witnessed` is the newest
+    /// version on the key's other replicas, if any of them has responded.
+    pub(super) fn verdict(
         &self,
         key: &[u8],
         write: &Pending,
+        held: Option<Envelope>,
         witnessed: Option<Option<Version>>,
-    ) -> bool {
-        let is_wanted = match (write.role, witnessed) {
-            (Role::Kept, _) => true,
-            (_, Some(newest)) => newest == Some(write.version),
-            // The tombstone of a later removal wouldn't have expired yet.
-            (Role::Inserted, None) => self.age(write) < self.settings.keep_removals,
-            (_, None) => false,
-        };
-        is_wanted && self.ttl_of(key, &write.bytes) != Some(Duration::ZERO)
+    ) -> Verdict {
+        match witnessed {
+            _ if self.ttl_of(key, &write.bytes) == Some(Duration::ZERO) => Verdict::Gone,
+            _ if !write.needs_witness() => Verdict::Current,
+            Some(newest) if newest == Some(write.version) => Verdict::Current,
+            Some(_) => Verdict::Gone,
+            // No later removal has reached this node, so it is still to be replayed there.
+            None if held.is_some_and(|held| held.kind != Kind::Removed) => Verdict::Current,
+            None => Verdict::Unknown,
+        }
     }
 
     /// Encodes a buffered invalidation for a write now. It keeps its version, so it never replaces

@@ -252,8 +252,8 @@ impl<R: Runtime> Replicas<R> {
                         let is_behind = opened.as_ref().map(version) < Some(write.version);
                         *by == node && is_behind && write.needs_witness()
                     });
-                    if needs_witness && answers == 1 {
-                        compared = compared.max(2);
+                    if needs_witness {
+                        compared = compared.max(answers + 1);
                     }
                     if needs_witness || searches && opened.is_none() {
                         asked.extend(nodes.next());
@@ -272,7 +272,7 @@ impl<R: Runtime> Replicas<R> {
             return Err(self.quorum_error("read", key, (done, needed), failures));
         }
         if !missed.is_empty() {
-            let found = newest.as_ref().map(|(_, it)| it.envelope.version);
+            let found = newest.as_ref().map(|(_, it)| it.envelope);
             if let Some((bytes, write)) = self.after_replay(key, &missed, &held, found) {
                 // A placeholder node index. This element is removed again below.
                 held.push((usize::MAX, Some(bytes)));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mtaio_runtime::Runtime;
 
-use super::missed::{Entry, Pending, Role};
+use super::missed::{Entry, Pending, Role, Verdict};
 use super::read::Had;
 use super::replay_task::MIN_DELAY;
 use super::replicas::{Failure, Replicas, Traffic};
@@ -19,10 +19,6 @@ use crate::cache::node::{NodeError, NodeWrite};
 use crate::policy::{BreakerState, PolicyError};
 use crate::retryable::Retryable;
 use crate::sync::lock;
-
-/// When to give up on a node that responds but can't be cleared, such as a proxy that disconnects
-/// on `SCAN`.
-const MAX_FAILED_SCANS: u32 = 3;
 
 /// Why a round stopped early.
 #[derive(Clone, Copy)]
@@ -40,11 +36,33 @@ impl Stall {
     const ON_WRITE: Self = Self { is_unreachable: false, retry_after: None };
 }
 
-/// How the attempts to clear a node have gone.
+/// What one round passes on to the next.
 #[derive(Default)]
-pub(super) struct Scans {
-    timeouts: u32,
-    failures: u32,
+pub(super) struct Progress {
+    /// How often a step of a `clear` has timed out.
+    slow_scans: u32,
+    /// The largest batch, if a larger one has timed out.
+    max_batch: Option<usize>,
+    /// The last key that failed. The next round starts after it, so that it can't block the others.
+    failed_key: Option<Box<[u8]>>,
+}
+
+/// The state of one round.
+struct Round<'a> {
+    node: usize,
+    progress: &'a mut Progress,
+    /// The size of the next batch. The first has one key, so probing a node that is down is cheap.
+    batch: usize,
+    /// The other replicas that have failed, and are not asked again.
+    silent: Vec<usize>,
+    /// How many invalidations the node has rejected permanently, and the last reason.
+    rejected: (usize, Arc<str>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Buffer {
+    Invalidations,
+    Values,
 }
 
 /// The result of one write.
@@ -71,30 +89,31 @@ impl Outcome {
 }
 
 impl<R: Runtime> Replicas<R> {
-    /// Tries each of a node's pending writes once, and stops when the node fails.
+    /// Tries each of a node's pending writes, and stops when the node fails.
     pub(super) async fn replay(
         self: &Arc<Self>,
         node: usize,
-        scans: &mut Scans,
+        progress: &mut Progress,
     ) -> Result<(), Stall> {
         let member = &self.members[node];
         if lock(&member.missed).is_empty() {
             return Ok(());
         }
-        self.replay_clear(node, scans).await?;
+        self.replay_clear(node, progress).await?;
 
-        for are_values in [false, true] {
-            let mut after = None;
-            loop {
-                let mut batch = self.next_batch(node, are_values, after.as_deref());
-                match (batch.is_empty(), are_values) {
-                    (true, _) => break,
-                    (false, true) => self.replay_values(node, &batch).await?,
-                    (false, false) => self.replay_invalidations(node, &batch).await?,
-                }
-                after = batch.pop().map(|(key, _)| key);
+        let resumed = progress.failed_key.take().map(|key| (Buffer::Invalidations, Some(key)));
+        let passes =
+            resumed.into_iter().chain([(Buffer::Invalidations, None), (Buffer::Values, None)]);
+        let mut round =
+            Round { node, progress, batch: 1, silent: Vec::new(), rejected: (0, "".into()) };
+        let mut result = Ok(());
+        for (buffer, after) in passes {
+            if result.is_ok() {
+                result = self.replay_after(&mut round, buffer, after).await;
             }
         }
+        self.log_discarded(node, round.rejected.0, &round.rejected.1);
+        result?;
 
         // This may close a breaker. A closed one is left alone: a success could complete its
         // minimum number of calls, and open it for the earlier failures.
@@ -104,43 +123,105 @@ impl<R: Runtime> Replicas<R> {
         Ok(())
     }
 
-    fn next_batch(&self, node: usize, are_values: bool, after: Option<&[u8]>) -> Vec<Entry> {
-        let missed = lock(&self.members[node].missed);
-        // A `clear` that was missed during this round would remove the writes again.
-        if missed.clear.is_some() {
-            return Vec::new();
+    /// Replays the entries of a buffer whose keys follow `after`, in growing batches.
+    async fn replay_after(
+        self: &Arc<Self>,
+        round: &mut Round<'_>,
+        buffer: Buffer,
+        mut after: Option<Box<[u8]>>,
+    ) -> Result<(), Stall> {
+        loop {
+            let batch = self.next_batch(round, buffer, after.as_deref());
+            let Some((last, _)) = batch.last() else { return Ok(()) };
+
+            let begun = self.rt.now();
+            let result = match (self.fetch(round.node, &keys_of(&batch)).await, buffer) {
+                (Ok(held), Buffer::Invalidations) => {
+                    self.replay_invalidations(round, &batch, held).await
+                }
+                (Ok(held), Buffer::Values) => self.replay_values(round, &batch, held).await,
+                (Err(failure), _) if !self.is_final(&failure, buffer) => {
+                    Err(Stall::on_read(&failure))
+                }
+                // Find the key that the node rejects.
+                (Err(_), _) if batch.len() > 1 => {
+                    round.batch = 1;
+                    continue;
+                }
+                (Err(_), Buffer::Invalidations) => {
+                    self.delete(round, vec![(&batch[0], true)]).await
+                }
+                (Err(_), Buffer::Values) => {
+                    lock(&self.members[round.node].missed).values.remove(last, batch[0].1.version);
+                    Ok(())
+                }
+            };
+            self.resize(round, batch.len(), self.rt.now() - begun, result.is_ok());
+
+            after = Some(last.clone());
+            if result.is_err() {
+                round.progress.failed_key = after.filter(|_| buffer == Buffer::Invalidations);
+                return result;
+            }
         }
-        let writes = if are_values { &missed.values } else { &missed.invalidations };
-        writes.batch(after, self.settings.node_calls as usize)
+    }
+
+    fn next_batch(&self, round: &Round<'_>, buffer: Buffer, after: Option<&[u8]>) -> Vec<Entry> {
+        let missed = lock(&self.members[round.node].missed);
+        match buffer {
+            // A `clear` that was missed during this round would remove the writes again.
+            _ if missed.clear.is_some() => Vec::new(),
+            Buffer::Invalidations => missed.invalidations.batch(after, round.batch),
+            Buffer::Values => missed.values.batch(after, round.batch),
+        }
+    }
+
+    /// Whether to stop reading a key after this failure.
+    fn is_final(&self, failure: &Failure, buffer: Buffer) -> bool {
+        // Writes that callers were promised outlast a node that rejects everything for a while.
+        let is_promised = self.may_read_stale() || buffer == Buffer::Values;
+        matches!(failure, PolicyError::Failed(NodeError::TooLarge { .. }))
+            || !failure.is_retryable() && !is_promised
+    }
+
+    /// Sizes the next batch, after one of `len` keys. A node that handles one key at a time may
+    /// never finish a large one in time.
+    fn resize(&self, round: &mut Round<'_>, len: usize, took: Duration, has_succeeded: bool) {
+        let timeout = self.settings.node_timeout;
+        let max_batch = &mut round.progress.max_batch;
+        if !has_succeeded && len > 1 && took >= timeout {
+            *max_batch = Some(len / 2);
+        } else if has_succeeded && took < timeout / 4 {
+            *max_batch = max_batch.map(|max| max.max(2 * len));
+        }
+
+        // Leave half of the node's permits to callers.
+        let permits = self.settings.node_calls.div_ceil(2) as usize;
+        round.batch =
+            round.batch.saturating_mul(4).min(max_batch.unwrap_or(usize::MAX)).min(permits);
     }
 
     /// Empties a node, as `clear` does.
-    async fn replay_clear(&self, node: usize, scans: &mut Scans) -> Result<(), Stall> {
+    async fn replay_clear(&self, node: usize, progress: &mut Progress) -> Result<(), Stall> {
         let missed = &self.members[node].missed;
         let Some(clear) = lock(missed).clear.clone() else { return Ok(()) };
 
+        // Each timeout doubles the limit, since a node may clear everything in one step.
+        let limit = self.settings.node_timeout.saturating_mul(1 << progress.slow_scans.min(16));
         let cleared = match self.replay_mark(node, &clear).await {
+            Ok(()) => self.clear_node(node, Traffic::Replay, &clear.bytes, limit).await,
             Err(failure) if failure.is_retryable() => return Err(Stall::on_read(&failure)),
             Err(failure) => Err(failure),
-            Ok(()) => {
-                // Each timeout doubles the limit, since a node may clear everything in one step.
-                let limit = self.settings.node_timeout.saturating_mul(1 << scans.timeouts.min(16));
-                self.clear_node(node, Traffic::Replay, &clear.bytes, limit).await
-            }
         };
-        if let Err(failure) = cleared {
-            match failure {
-                PolicyError::Elapsed(_) => scans.timeouts += 1,
-                _ => scans.failures += 1,
-            }
-            let may_retry = self.may_read_stale() || scans.failures < MAX_FAILED_SCANS;
-            if failure.is_retryable() && may_retry {
+        match cleared {
+            Ok(()) => {}
+            Err(failure) if failure.is_retryable() => {
+                progress.slow_scans += u32::from(matches!(failure, PolicyError::Elapsed(_)));
                 return Err(Stall::ON_WRITE);
             }
-            self.log_discarded(node, 1, &failure.to_string());
+            Err(failure) => self.log_discarded(node, 1, &failure.to_string()),
         }
 
-        scans.failures = 0;
         // Keep the marker if the node has missed another `clear` in the meantime.
         lock(missed).clear.take_if(|last| last.version == clear.version);
         Ok(())
@@ -166,17 +247,14 @@ impl<R: Runtime> Replicas<R> {
         }
     }
 
+    /// Replays invalidations to a node that has `held` under their keys.
     async fn replay_invalidations(
         self: &Arc<Self>,
-        node: usize,
+        round: &mut Round<'_>,
         batch: &[Entry],
+        held: Vec<Option<Vec<u8>>>,
     ) -> Result<(), Stall> {
-        let held = match self.fetch(node, &keys_of(batch)).await {
-            Ok(held) => held,
-            Err(failure) if failure.is_retryable() => return Err(Stall::on_read(&failure)),
-            Err(_) => return self.delete(node, batch.iter().map(|it| (it, true)).collect()).await,
-        };
-
+        let node = round.node;
         let mut late = Vec::new();
         let mut changes = Vec::new();
         for (entry @ (key, write), held) in batch.iter().zip(held) {
@@ -216,16 +294,17 @@ impl<R: Runtime> Replicas<R> {
                 Outcome::Unavailable => result = Err(Stall::ON_WRITE),
             }
         }
-        self.delete(node, deletions).await.and(result)
+        self.delete(round, deletions).await.and(result)
     }
 
     /// Deletes keys that can't be replaced, which needs neither memory nor permission for scripts.
     /// Each entry comes with whether that completes it.
     async fn delete(
         self: &Arc<Self>,
-        node: usize,
+        round: &mut Round<'_>,
         entries: Vec<(&Entry, bool)>,
     ) -> Result<(), Stall> {
+        let node = round.node;
         let ttl = Some(Duration::ZERO);
         let writes =
             entries.iter().map(|((key, _), _)| NodeWrite { key, value: b"", ttl, expected: None });
@@ -233,7 +312,6 @@ impl<R: Runtime> Replicas<R> {
         let outcomes = self.send(node, &writes).await;
 
         let mut result = Ok(());
-        let mut rejections = Vec::new();
         for ((entry @ (key, write), is_final), outcome) in entries.into_iter().zip(outcomes) {
             match outcome {
                 Outcome::Written if is_final => self.finish(node, entry),
@@ -241,12 +319,9 @@ impl<R: Runtime> Replicas<R> {
                 Outcome::Full | Outcome::Unavailable => result = Err(Stall::ON_WRITE),
                 Outcome::Rejected(reason) => {
                     lock(&self.members[node].missed).invalidations.remove(key, write.version);
-                    rejections.push(reason);
+                    round.rejected = (round.rejected.0 + 1, reason);
                 }
             }
-        }
-        if let Some(reason) = rejections.first() {
-            self.log_discarded(node, rejections.len(), reason);
         }
         result
     }
@@ -267,23 +342,35 @@ impl<R: Runtime> Replicas<R> {
 
     /// Replays values, except for those that the node already has, or that predate a `clear`. A value
     /// that is no longer current only deletes the one that it replaced.
-    async fn replay_values(&self, node: usize, batch: &[Entry]) -> Result<(), Stall> {
-        let held = self.fetch(node, &keys_of(batch)).await.map_err(|it| Stall::on_read(&it))?;
-        // Ask the others second, so that a removal after their reply fails the compare-and-set.
-        let witnessed = self.witness(node, batch).await;
+    async fn replay_values(
+        &self,
+        round: &mut Round<'_>,
+        batch: &[Entry],
+        held: Vec<Option<Vec<u8>>>,
+    ) -> Result<(), Stall> {
+        let node = round.node;
+        // The others are read second, so a removal after their reply fails the compare-and-set.
+        let witnessed = self.witness(round, batch).await;
 
         let mut late = Vec::new();
-        for (((key, write), held), witnessed) in batch.iter().zip(held).zip(witnessed) {
-            if held.as_deref().and_then(|held| self.version(key, held)) >= Some(write.version) {
-                continue;
+        let mut done = Vec::new();
+        for ((entry @ (key, write), held), witnessed) in batch.iter().zip(held).zip(witnessed) {
+            let present = held.as_deref().and_then(|held| self.open(key, held));
+            let present = present.map(|opened| opened.envelope);
+            match self.verdict(key, write, present, witnessed) {
+                _ if present.is_some_and(|present| present.version >= write.version) => {}
+                Verdict::Current => {
+                    let change = self.replacement(key, write.bytes.to_vec(), held);
+                    late.push(Change { read_at: Some(write.version), ..change });
+                }
+                Verdict::Gone if present.is_some_and(|present| present.kind != Kind::Removed) => {
+                    let change = self.replacement(key, Vec::new(), held);
+                    late.push(Change { ttl: Some(Duration::ZERO), ..change });
+                }
+                Verdict::Gone => {}
+                Verdict::Unknown => continue,
             }
-            if self.is_current(key, write, witnessed) {
-                let change = self.replacement(key, write.bytes.to_vec(), held);
-                late.push(Change { read_at: Some(write.version), ..change });
-            } else if held.is_some() {
-                let change = self.replacement(key, Vec::new(), held);
-                late.push(Change { ttl: Some(Duration::ZERO), ..change });
-            }
+            done.push(entry);
         }
 
         if !late.is_empty() {
@@ -299,25 +386,33 @@ impl<R: Runtime> Replicas<R> {
         }
 
         let mut missed = lock(&self.members[node].missed);
-        batch.iter().for_each(|(key, write)| missed.values.remove(key, write.version));
+        done.into_iter().for_each(|(key, write)| missed.values.remove(key, write.version));
         Ok(())
     }
 
-    /// Returns each key's newest version on the replicas other than `node`, if any of them responds.
-    async fn witness(&self, node: usize, batch: &[Entry]) -> Vec<Option<Option<Version>>> {
+    /// Returns each key's newest version on the replicas other than the round's, if any of them responds.
+    async fn witness(
+        &self,
+        round: &mut Round<'_>,
+        batch: &[Entry],
+    ) -> Vec<Option<Option<Version>>> {
         let mut wanted = self.by_node(batch.iter().map(|(key, _)| &**key), usize::MAX);
         wanted.retain(|other, places| {
             places.retain(|place| batch[*place].1.needs_witness());
-            *other != node && !places.is_empty()
+            *other != round.node && !round.silent.contains(other) && !places.is_empty()
         });
         let asked = wanted.into_iter().map(async |(other, places)| {
             let keys: Vec<&[u8]> = places.iter().map(|place| &*batch[*place].0).collect();
             let held = self.fetch(other, &keys).await;
-            (places, held.unwrap_or_default())
+            (other, places, held)
         });
 
         let mut newest = vec![None; batch.len()];
-        for (places, held) in join_all(asked).await {
+        for (other, places, held) in join_all(asked).await {
+            let Ok(held) = held else {
+                round.silent.push(other);
+                continue;
+            };
             for (place, held) in places.into_iter().zip(held) {
                 let version = held.and_then(|held| self.version(&batch[place].0, &held));
                 newest[place] = newest[place].max(Some(version));

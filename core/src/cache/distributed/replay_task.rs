@@ -8,8 +8,9 @@
 //! replaced. Every entry, forwarded or not, is dropped when the node has it, when the node rejects
 //! it permanently, or when the values that predate it have expired; the task ends with the last one.
 //!
-//! Values that never expire keep their invalidations pending until the node returns or the cache is
-//! dropped. That costs one request per [`MAX_DELAY`].
+//! There is no time limit if values never expire, if the quorums don't overlap, or if the user keeps
+//! writes. The loop then ends when the node returns or the cache is dropped, and until then asks
+//! for one key per round.
 
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +20,9 @@ use std::time::Duration;
 use mtaio_runtime::{Ambient, Runtime, RuntimeExt, Task};
 
 use super::missed::{Missed, Pending};
-use super::replay::{Scans, Stall};
+use super::replay::{Progress, Stall};
 use super::replicas::Replicas;
+use super::tags::is_tag_key;
 use crate::log;
 use crate::sync::lock;
 
@@ -140,13 +142,17 @@ impl<R: Runtime> Replicas<R> {
         // A load that was in flight may have stored an old value up to `keep_removals` later.
         let limit = self.longest_ttl.get().saturating_add(self.settings.keep_removals);
         let now = self.rt.now();
-        let is_needed = |write: &Pending| now.saturating_duration_since(write.since) < limit;
+        let is_needed = |key: &[u8], write: &Pending| {
+            // Replicas never let an old generation outlive the invalidation, whatever its values' TTL.
+            let is_replicated_tag =
+                || self.settings.replication > 1 && is_tag_key(&self.prefix, key);
+            now.saturating_duration_since(write.since) < limit
+                || is_replicated_tag() && self.ttl_of(key, &write.bytes) != Some(Duration::ZERO)
+        };
 
         let mut missed = lock(&self.members[node].missed);
         let before = missed.removals();
         missed.invalidations.retain(is_needed);
-        missed.values.retain(is_needed);
-        missed.clear.take_if(|clear| !is_needed(clear));
         let expired = before - missed.removals();
         let overflowed = mem::take(&mut missed.overflowed);
         drop(missed);
@@ -157,11 +163,9 @@ impl<R: Runtime> Replicas<R> {
 
     /// Returns the delay after a round that left work. `backoff` grows with each such round.
     fn next_delay(&self, stall: Option<Stall>, backoff: Duration) -> Duration {
-        let Some(Stall { is_unreachable, retry_after }) = stall else { return backoff };
         // If the quorums don't overlap, any read may be stale once the node is back.
-        let delay = if is_unreachable && self.may_read_stale() { FIRST_DELAY } else { backoff };
-        // A client that is waiting to reconnect has its own backoff, which must not add to this one.
-        retry_after.map_or(delay, |wait| wait.clamp(MIN_DELAY, delay))
+        let is_urgent = self.may_read_stale() && stall.is_some_and(|stall| stall.is_unreachable);
+        if is_urgent { FIRST_DELAY } else { backoff }
     }
 
     pub(super) fn log_discarded(&self, node: usize, removals: usize, reason: &str) {
@@ -182,15 +186,23 @@ struct Replayer<R: Runtime> {
 impl<R: Runtime> Replayer<R> {
     async fn run(mut self, rt: R, mut delay: Duration) {
         let mut backoff = FIRST_DELAY;
-        let mut scans = Scans::default();
+        let mut progress = Progress::default();
+        let mut was_hinted = false;
         while !self.is_done {
             rt.sleep(delay).await;
             let Some(replicas) = self.replicas.upgrade() else { return };
 
             replicas.discard_expired(self.node);
-            let stall = replicas.replay(self.node, &mut scans).await.err();
+            let stall = replicas.replay(self.node, &mut progress).await.err();
             backoff = (2 * backoff).min(MAX_DELAY);
             delay = replicas.next_delay(stall, backoff);
+
+            // A client that is waiting to reconnect has its own backoff, which must not add to this
+            // one. Only every other round follows such a hint, so that hints can't defeat the backoff.
+            let hint = stall.and_then(|stall| stall.retry_after).filter(|_| !was_hinted);
+            let hint = hint.filter(|hint| *hint < delay);
+            was_hinted = hint.is_some();
+            delay = hint.map_or(delay, |hint| hint.max(MIN_DELAY));
 
             let mut missed = lock(&replicas.members[self.node].missed);
             self.is_done = missed.is_empty();

@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     }
 
     pub(super) fn tag_key(&self, tag: u64) -> Box<[u8]> {
-        [&self.0.replicas.prefix, MARK, format!("{tag:016x}").as_bytes()].concat().into()
+        tag_key(&self.0.replicas.prefix, tag)
     }
 
     /// Reads the generations of tags before values are written, and creates or extends them as
@@ -247,6 +247,11 @@ pub(super) fn stamps(
         stamps.push(Stamp { tag, generation });
     }
     Ok(Some(stamps))
+}
+
+/// The key of a tag's generation, in a cache whose keys start with `prefix`.
+pub(super) fn tag_key(prefix: &[u8], tag: u64) -> Box<[u8]> {
+    [prefix, MARK, format!("{tag:016x}").as_bytes()].concat().into()
 }
 
 /// Whether the node key `key` stores a tag's generation, in a cache whose keys start with `prefix`.
