@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use mtaio::cache::{DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::policy::{Policy, Retry};
 use mtaio::time::timeout;
 use mtaio::{ConfigError, TtlCache};
@@ -108,6 +109,30 @@ pub async fn load(key: String) -> Result<u32, JsError> {
         CACHE.as_ref().ok()?.get_or_load(&key, load).await.ok()
     });
     value.await?.ok_or_else(|| JsError::new("no value"))
+}
+
+/// Leaves a removal pending for a node that stays down. Returns whether the removal failed.
+///
+/// Its replay must let Node exit: when the cache is dropped, or else when its values have expired.
+#[wasm_bindgen]
+pub async fn fail_to_remove(keeps_cache: bool) -> Result<bool, JsError> {
+    let has_failed = Web.spawn(async move {
+        let node = FaultNode::new(&Web, MemoryNode::new(&Web, 1 << 10)?, NodeFaults::new())?;
+        node.set_link(Link::Down);
+        let period = Duration::from_millis(500);
+        let cache = DistributedCache::<u32, u32>::builder()
+            .node("cache-1", node)
+            .default_ttl(keeps_cache.then_some(period))
+            .keep_removals(period)
+            .build(&Web)?;
+
+        let has_failed = cache.remove(&1).await.is_err();
+        if keeps_cache {
+            std::mem::forget(cache);
+        }
+        Ok::<_, ConfigError>(has_failed)
+    });
+    Ok(has_failed.await??)
 }
 
 /// Starts a task that sleeps, and returns without waiting for it.

@@ -18,6 +18,7 @@ mod failover;
 mod failures;
 mod faults;
 mod full;
+mod invalidations;
 #[cfg(feature = "jobs")]
 mod jobs;
 mod leases;

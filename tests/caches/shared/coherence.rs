@@ -114,6 +114,9 @@ async fn rounds(rt: Sim, count: u32, steps: usize) {
             // It may have been dropped at any await.
             drop(actor.await);
         }
+        // A removal that has failed or was dropped runs until its replay.
+        processes.iter().for_each(|process| process.connection.mend());
+        rt.sleep(ms(1_500)).await;
         barrier(&rt, &engine, &processes).await;
     }
 }
