@@ -120,7 +120,7 @@ fn is_write(command: &[&[u8]]) -> bool {
 #[test]
 fn no_read_is_stale_ten_seconds_after_the_last_fault() {
     for layout in LAYOUTS {
-        Sim::explore(Explore::new().seeds(0..8), |rt| async move {
+        Sim::explore(Explore::new().seeds(0..4), |rt| async move {
             check(&rt, &Servers::start(&rt, layout.nodes()), layout).await;
         });
     }

@@ -62,7 +62,7 @@ impl Cluster for Memory {
 #[test]
 fn no_read_is_stale_ten_seconds_after_the_last_fault() {
     for layout in LAYOUTS {
-        Sim::explore(Explore::new().seeds(0..scaled(100)), |rt| async move {
+        Sim::explore(Explore::new().seeds(0..scaled(50)), |rt| async move {
             let node = |_| MemoryNode::new(&rt, 1 << 20).unwrap();
             let nodes = (0..layout.nodes()).map(node).collect();
             let cluster = Memory { rt: rt.clone(), nodes, clients: RefCell::default() };

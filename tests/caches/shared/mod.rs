@@ -26,6 +26,7 @@ mod key_placement;
 mod kills;
 mod layered;
 mod nodes;
+mod picky;
 mod promises;
 mod refresh;
 mod replays;

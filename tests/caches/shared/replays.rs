@@ -1,13 +1,13 @@
 //! Removals that a node has missed are replayed, and the replays end.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio::cache::{
     CacheNode, DistributedCache, DistributedCacheBuilder, FaultNode, LayeredCache, Link, NodeError,
-    NodeFaults, NodeFuture,
+    NodeFaults,
 };
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
@@ -15,7 +15,8 @@ use mtaio_runtime::TaskName;
 use mtaio_sim::Sim;
 
 use crate::common::{Hooked, Hooks, in_virtual_time, ms, on_every_real_runtime, poll_once};
-use crate::shared::{NAMES, Node, alone, three};
+use crate::shared::picky::{DENIED, FULL, Picky, READ_ONLY, ReadError};
+use crate::shared::{NAMES, alone, three};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -170,72 +171,6 @@ async fn a_buffered_insertion_does_not_undo_a_removal<R: Runtime>(rt: R) {
             let held = alone(&rt, nodes, node).get_many(&[0, 2]).await;
             assert_eq!(held.ok(), Some(vec![None, Some(8)]), "{away}, {reads_early}, {node}");
         }
-    }
-}
-
-type ReadError = fn() -> NodeError;
-type Rejection = fn(Option<Duration>) -> Option<NodeError>;
-
-/// A node that rejects writes, depending on their time to live.
-#[derive(Clone)]
-struct Picky<R: Runtime> {
-    node: Node<R>,
-    rejection: Arc<Mutex<Rejection>>,
-    unreadable: Option<(&'static [u8], ReadError)>,
-}
-
-const FULL: Rejection = |ttl| (ttl != Some(Duration::ZERO)).then(|| NodeError::full("OOM"));
-const READ_ONLY: Rejection = |_| Some(NodeError::unavailable("READONLY"));
-const DENIED: Rejection = |_| Some(NodeError::refused("NOPERM"));
-
-impl<R: Runtime> Picky<R> {
-    fn new(rt: &R) -> [Self; 1] {
-        let [node, ..] = three(rt, ms(0));
-        [Self { node, rejection: Arc::new(Mutex::new(|_| None)), unreadable: None }]
-    }
-
-    fn reject(&self, rejection: Rejection) {
-        *self.rejection.lock().expect("no test has panicked") = rejection;
-    }
-
-    /// How many requests arrive within `period`.
-    async fn calls_within(&self, rt: &R, period: Duration) -> u64 {
-        let before = self.node.stats().calls;
-        rt.sleep(period).await;
-        self.node.stats().calls - before
-    }
-}
-
-impl<R: Runtime> CacheNode for Picky<R> {
-    fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
-        match self.unreadable.filter(|(unreadable, _)| *unreadable == key) {
-            Some((_, error)) => Box::pin(async move { Err(error()) }),
-            None => self.node.get(key),
-        }
-    }
-
-    fn insert<'a>(
-        &'a self,
-        key: &'a [u8],
-        value: &'a [u8],
-        ttl: Option<Duration>,
-    ) -> NodeFuture<'a, ()> {
-        match self.rejection.lock().expect("no test has panicked")(ttl) {
-            Some(error) => Box::pin(async { Err(error) }),
-            None => self.node.insert(key, value, ttl),
-        }
-    }
-
-    fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
-        self.node.remove(key)
-    }
-
-    fn clear<'a>(&'a self, prefix: &'a [u8]) -> NodeFuture<'a, ()> {
-        self.node.clear(prefix)
-    }
-
-    fn ping(&self) -> NodeFuture<'_, ()> {
-        self.node.ping()
     }
 }
 
@@ -497,6 +432,25 @@ fn a_value_without_a_witness_does_not_undo_a_removal() {
         for node in 0..2 {
             assert_eq!(values(&cache(&rt, &nodes[node..=node])).await, [None, None, Some(8)]);
         }
+    });
+}
+
+#[test]
+fn values_that_wait_for_a_witness_cost_one_read_per_round() {
+    Sim::run(0, |rt| async move {
+        let nodes = [(); 2].map(|()| Picky::new(&rt)[0].clone());
+        let writer = cache(&rt, &nodes);
+        let keys: Vec<u32> = (2..50).collect();
+        nodes[0].node.set_link(Link::Down);
+        writer.insert_many(keys.iter().map(|key| (key, &7))).await.unwrap();
+        nodes[0].node.set_link(Link::Up);
+        nodes[1].node.set_link(Link::Down);
+
+        rt.sleep(ms(10_500)).await;
+        assert_eq!(nodes[0].calls_within(&rt, 30 * SECOND).await, 10);
+        nodes[1].node.set_link(Link::Up);
+        rt.sleep(REPLAY).await;
+        assert_eq!(cache(&rt, &nodes[..1]).get_many(&keys).await.unwrap(), [Some(7); 48]);
     });
 }
 

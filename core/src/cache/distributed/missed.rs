@@ -40,6 +40,8 @@ pub(super) struct Missed {
     pub(super) clear: Option<Pending>,
     /// How many invalidations didn't fit since that was last logged.
     pub(super) overflowed: usize,
+    /// Whether the last round has tried all values, so that those left only wait for a witness.
+    pub(super) are_values_tried: bool,
     pub(super) task: TaskSlot,
 }
 
@@ -117,6 +119,7 @@ impl Missed {
         }
 
         self.values.remove(key, write.version);
+        self.are_values_tried &= write.is_invalidation();
         let writes =
             if write.is_invalidation() { &mut self.invalidations } else { &mut self.values };
         writes.add(key, write, max_size)
@@ -256,6 +259,7 @@ impl<R: Runtime> Replicas<R> {
             missed.values.retain(|_, write| write.version > clear.version);
             missed.clear.take_if(|earlier| earlier.version < clear.version);
             missed.clear.get_or_insert(clear);
+            missed.are_values_tried = false;
         });
     }
 

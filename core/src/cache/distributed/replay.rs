@@ -3,6 +3,7 @@
 //! A replay reads each key, and replaces an older entry with a compare-and-set, so it doesn't undo
 //! a later write.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -130,6 +131,9 @@ impl<R: Runtime> Replicas<R> {
         buffer: Buffer,
         mut after: Option<Box<[u8]>>,
     ) -> Result<(), Stall> {
+        let missed = &self.members[round.node].missed;
+        let are_tried =
+            buffer == Buffer::Values && mem::replace(&mut lock(missed).are_values_tried, true);
         loop {
             let batch = self.next_batch(round, buffer, after.as_deref());
             let Some((last, _)) = batch.last() else { return Ok(()) };
@@ -152,7 +156,7 @@ impl<R: Runtime> Replicas<R> {
                     self.delete(round, vec![(&batch[0], true)]).await
                 }
                 (Err(_), Buffer::Values) => {
-                    lock(&self.members[round.node].missed).values.remove(last, batch[0].1.version);
+                    lock(missed).values.remove(last, batch[0].1.version);
                     Ok(())
                 }
             };
@@ -161,7 +165,11 @@ impl<R: Runtime> Replicas<R> {
             after = Some(last.clone());
             if result.is_err() {
                 round.progress.failed_key = after.filter(|_| buffer == Buffer::Invalidations);
+                lock(missed).are_values_tried = false;
                 return result;
+            }
+            if are_tried && !round.silent.is_empty() {
+                return Ok(());
             }
         }
     }

@@ -126,7 +126,7 @@ impl<R: Runtime> Replicas<R> {
         let replayer = Replayer { replicas: Arc::downgrade(self), node, is_done: false };
         let replays = replayer.run(self.rt.clone(), delay);
         let mut task =
-            Some(Ambient::empty().enter(|| self.rt.spawn_named("cache replay", replays)));
+            Some(Ambient::empty().enter(|| self.rt.spawn_named("cache hand-over", replays)));
 
         let mut missed = lock(&self.members[node].missed);
         // On another thread, this task may have ended and the next one begun.
