@@ -1,0 +1,469 @@
+//! One round of replaying what a node has [missed](super::missed): a `clear`, then invalidations, then values.
+//!
+//! A replay reads each key, and replaces an older entry with a compare-and-set, so it doesn't undo
+//! a later write.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mtaio_runtime::Runtime;
+
+use super::missed::{Entry, Pending, Role, Verdict};
+use super::read::Had;
+use super::replay_task::MIN_DELAY;
+use super::replicas::{Failure, Replicas, Traffic};
+use super::write::{Change, Replay};
+use crate::cache::codec::{Kind, Version};
+use crate::cache::node::{NodeError, NodeWrite};
+use crate::policy::{BreakerState, PolicyError};
+use crate::retryable::Retryable;
+use crate::sync::lock;
+
+/// Why a round stopped early.
+#[derive(Clone, Copy)]
+pub(super) struct Stall {
+    /// Whether even reading failed.
+    pub(super) is_unreachable: bool,
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl Stall {
+    fn on_read(failure: &Failure) -> Self {
+        Self { is_unreachable: true, retry_after: failure.retry_after() }
+    }
+
+    const ON_WRITE: Self = Self { is_unreachable: false, retry_after: None };
+}
+
+/// What one round passes on to the next.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// How often a step of a `clear` has timed out.
+    slow_scans: u32,
+    /// The largest batch, if a larger one has timed out.
+    max_batch: Option<usize>,
+    /// The last key that failed. The next round starts after it, so that it can't block the others.
+    failed_key: Option<Box<[u8]>>,
+}
+
+/// The state of one round.
+struct Round<'a> {
+    node: usize,
+    progress: &'a mut Progress,
+    /// The size of the next batch. The first has one key, so probing a node that is down is cheap.
+    batch: usize,
+    /// The other replicas that have failed, and are not asked again.
+    silent: Vec<usize>,
+    /// How many invalidations the node has rejected permanently, and the last reason.
+    rejected: (usize, Arc<str>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Buffer {
+    Invalidations,
+    Values,
+}
+
+/// The result of one write.
+#[derive(Clone)]
+enum Outcome {
+    Written,
+    /// The key has changed since it was read.
+    Contended,
+    Full,
+    Unavailable,
+    Rejected(Arc<str>),
+}
+
+impl Outcome {
+    fn of(written: Result<bool, Failure>) -> Self {
+        match written {
+            Ok(true) => Self::Written,
+            Ok(false) => Self::Contended,
+            Err(PolicyError::Failed(NodeError::Full { .. })) => Self::Full,
+            Err(failure) if failure.is_retryable() => Self::Unavailable,
+            Err(failure) => Self::Rejected(failure.to_string().into()),
+        }
+    }
+}
+
+impl<R: Runtime> Replicas<R> {
+    /// Tries each of a node's pending writes, and stops when the node fails.
+    pub(super) async fn replay(
+        self: &Arc<Self>,
+        node: usize,
+        progress: &mut Progress,
+    ) -> Result<(), Stall> {
+        let member = &self.members[node];
+        if lock(&member.missed).is_empty() {
+            return Ok(());
+        }
+        self.replay_clear(node, progress).await?;
+
+        let resumed = progress.failed_key.take().map(|key| (Buffer::Invalidations, Some(key)));
+        let passes =
+            resumed.into_iter().chain([(Buffer::Invalidations, None), (Buffer::Values, None)]);
+        let mut round =
+            Round { node, progress, batch: 1, silent: Vec::new(), rejected: (0, "".into()) };
+        let mut result = Ok(());
+        for (buffer, after) in passes {
+            if result.is_ok() {
+                result = self.replay_after(&mut round, buffer, after).await;
+            }
+        }
+        self.log_discarded(node, round.rejected.0, &round.rejected.1);
+        result?;
+
+        // This may close a breaker. A closed one is left alone: a success could complete its
+        // minimum number of calls, and open it for the earlier failures.
+        if member.breaker.state() != BreakerState::Closed {
+            member.breaker.try_begin().into_iter().for_each(|call| call.success());
+        }
+        Ok(())
+    }
+
+    /// Replays the entries of a buffer whose keys follow `after`, in growing batches.
+    async fn replay_after(
+        self: &Arc<Self>,
+        round: &mut Round<'_>,
+        buffer: Buffer,
+        mut after: Option<Box<[u8]>>,
+    ) -> Result<(), Stall> {
+        let missed = &self.members[round.node].missed;
+        let are_tried =
+            buffer == Buffer::Values && mem::replace(&mut lock(missed).are_values_tried, true);
+        loop {
+            let batch = self.next_batch(round, buffer, after.as_deref());
+            let Some((last, _)) = batch.last() else { return Ok(()) };
+
+            let begun = self.rt.now();
+            let result = match (self.fetch(round.node, &keys_of(&batch)).await, buffer) {
+                (Ok(held), Buffer::Invalidations) => {
+                    self.replay_invalidations(round, &batch, held).await
+                }
+                (Ok(held), Buffer::Values) => self.replay_values(round, &batch, held).await,
+                (Err(failure), _) if !self.is_final(&failure, buffer) => {
+                    Err(Stall::on_read(&failure))
+                }
+                // Find the key that the node rejects.
+                (Err(_), _) if batch.len() > 1 => {
+                    round.batch = 1;
+                    continue;
+                }
+                (Err(_), Buffer::Invalidations) => {
+                    self.delete(round, vec![(&batch[0], true)]).await
+                }
+                (Err(_), Buffer::Values) => {
+                    lock(missed).values.remove(last, batch[0].1.version);
+                    Ok(())
+                }
+            };
+            self.resize(round, batch.len(), self.rt.now() - begun, result.is_ok());
+
+            after = Some(last.clone());
+            if result.is_err() {
+                round.progress.failed_key = after.filter(|_| buffer == Buffer::Invalidations);
+                lock(missed).are_values_tried = false;
+                return result;
+            }
+            if are_tried && !round.silent.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn next_batch(&self, round: &Round<'_>, buffer: Buffer, after: Option<&[u8]>) -> Vec<Entry> {
+        let missed = lock(&self.members[round.node].missed);
+        match buffer {
+            // A `clear` that was missed during this round would remove the writes again.
+            _ if missed.clear.is_some() => Vec::new(),
+            Buffer::Invalidations => missed.invalidations.batch(after, round.batch),
+            Buffer::Values => missed.values.batch(after, round.batch),
+        }
+    }
+
+    /// Whether to stop reading a key after this failure.
+    fn is_final(&self, failure: &Failure, buffer: Buffer) -> bool {
+        // Writes that callers were promised outlast a node that rejects everything for a while.
+        let is_promised = self.may_read_stale() || buffer == Buffer::Values;
+        matches!(failure, PolicyError::Failed(NodeError::TooLarge { .. }))
+            || !failure.is_retryable() && !is_promised
+    }
+
+    /// Sizes the next batch, after one of `len` keys. A node that handles one key at a time may
+    /// never finish a large one in time.
+    fn resize(&self, round: &mut Round<'_>, len: usize, took: Duration, has_succeeded: bool) {
+        let timeout = self.settings.node_timeout;
+        let max_batch = &mut round.progress.max_batch;
+        if !has_succeeded && len > 1 && took >= timeout {
+            *max_batch = Some(len / 2);
+        } else if has_succeeded && took < timeout / 4 {
+            *max_batch = max_batch.map(|max| max.max(2 * len));
+        }
+
+        // Leave half of the node's permits to callers.
+        let permits = self.settings.node_calls.div_ceil(2) as usize;
+        round.batch =
+            round.batch.saturating_mul(4).min(max_batch.unwrap_or(usize::MAX)).min(permits);
+    }
+
+    /// Empties a node, as `clear` does.
+    async fn replay_clear(&self, node: usize, progress: &mut Progress) -> Result<(), Stall> {
+        let missed = &self.members[node].missed;
+        let Some(clear) = lock(missed).clear.clone() else { return Ok(()) };
+
+        // Each timeout doubles the limit, since a node may clear everything in one step.
+        let limit = self.settings.node_timeout.saturating_mul(1 << progress.slow_scans.min(16));
+        let cleared = match self.replay_mark(node, &clear).await {
+            Ok(()) => self.clear_node(node, Traffic::Replay, &clear.bytes, limit).await,
+            Err(failure) if failure.is_retryable() => return Err(Stall::on_read(&failure)),
+            Err(failure) => Err(failure),
+        };
+        match cleared {
+            Ok(()) => {}
+            Err(failure) if failure.is_retryable() => {
+                progress.slow_scans += u32::from(matches!(failure, PolicyError::Elapsed(_)));
+                return Err(Stall::ON_WRITE);
+            }
+            Err(failure) => self.log_discarded(node, 1, &failure.to_string()),
+        }
+
+        // Keep the marker if the node has missed another `clear` in the meantime.
+        lock(missed).clear.take_if(|last| last.version == clear.version);
+        Ok(())
+    }
+
+    /// Writes a `clear` marker, which stops other processes from replaying older values.
+    async fn replay_mark(&self, node: usize, clear: &Pending) -> Result<(), Failure> {
+        let key = self.mark_key();
+        let held = self.fetch(node, &[&key]).await?.pop().flatten();
+        if held.as_deref().and_then(|held| self.version(&key, held)) >= Some(clear.version) {
+            return Ok(());
+        }
+
+        let limit = self.settings.node_timeout;
+        let ttl = Some(self.settings.keep_removals);
+        let written = self.call_as(node, Traffic::Replay, limit, |node| {
+            node.insert_if(&key, held.as_deref(), &clear.bytes, ttl)
+        });
+        match written.await {
+            // A full node must be cleared even without a marker.
+            Ok(_) | Err(PolicyError::Failed(NodeError::Full { .. })) => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Replays invalidations to a node that has `held` under their keys.
+    async fn replay_invalidations(
+        self: &Arc<Self>,
+        round: &mut Round<'_>,
+        batch: &[Entry],
+        held: Vec<Option<Vec<u8>>>,
+    ) -> Result<(), Stall> {
+        let node = round.node;
+        let mut late = Vec::new();
+        let mut changes = Vec::new();
+        for (entry @ (key, write), held) in batch.iter().zip(held) {
+            let present = held.as_deref().and_then(|held| self.open(key, held));
+            let present = present.map(|opened| opened.envelope);
+            let is_behind = present.is_none_or(|present| present.version < write.version);
+            let Some(bytes) = self.renewed(key, write).filter(|_| is_behind) else {
+                self.finish(node, entry);
+                continue;
+            };
+            if present.is_some_and(|present| present.kind != Kind::Removed) {
+                // The old value may have spread from here, even if this is a second delivery.
+                lock(&self.members[node].missed).invalidations.set_role(key, Role::Invalidation);
+            }
+            late.push((entry, held.is_some()));
+            changes.push(self.replacement(key, bytes, held));
+        }
+
+        let writes: Vec<_> = changes.iter().map(|change| change.at(node)).collect();
+        let outcomes = self.send(node, &writes).await;
+        let mut result = Ok(());
+        let mut deletions = Vec::new();
+        for ((entry, is_held), outcome) in late.into_iter().zip(outcomes) {
+            match outcome {
+                Outcome::Written => {
+                    self.count(|stats| stats.repairs += 1);
+                    self.finish(node, entry);
+                }
+                Outcome::Rejected(_) => deletions.push((entry, true)),
+                Outcome::Full if is_held => deletions.push((entry, false)),
+                // Until then, the next round stands in for the tombstone, and removes what a load
+                // that was in flight has stored.
+                Outcome::Full if self.age(&entry.1) >= self.settings.keep_removals => {
+                    self.finish(node, entry);
+                }
+                Outcome::Full | Outcome::Contended => {}
+                Outcome::Unavailable => result = Err(Stall::ON_WRITE),
+            }
+        }
+        self.delete(round, deletions).await.and(result)
+    }
+
+    /// Deletes keys that can't be replaced, which needs neither memory nor permission for scripts.
+    /// Each entry comes with whether that completes it.
+    async fn delete(
+        self: &Arc<Self>,
+        round: &mut Round<'_>,
+        entries: Vec<(&Entry, bool)>,
+    ) -> Result<(), Stall> {
+        let node = round.node;
+        let ttl = Some(Duration::ZERO);
+        let writes =
+            entries.iter().map(|((key, _), _)| NodeWrite { key, value: b"", ttl, expected: None });
+        let writes: Vec<_> = writes.collect();
+        let outcomes = self.send(node, &writes).await;
+
+        let mut result = Ok(());
+        for ((entry @ (key, write), is_final), outcome) in entries.into_iter().zip(outcomes) {
+            match outcome {
+                Outcome::Written if is_final => self.finish(node, entry),
+                Outcome::Written | Outcome::Contended => {}
+                Outcome::Full | Outcome::Unavailable => result = Err(Stall::ON_WRITE),
+                Outcome::Rejected(reason) => {
+                    lock(&self.members[node].missed).invalidations.remove(key, write.version);
+                    round.rejected = (round.rejected.0 + 1, reason);
+                }
+            }
+        }
+        result
+    }
+
+    /// Drops an invalidation that the node no longer needs, and forwards it if its role says so.
+    fn finish(self: &Arc<Self>, node: usize, (key, write): &Entry) {
+        let missed = &self.members[node].missed;
+        let role = lock(missed).invalidations.get(key).map(|kept| kept.role);
+        // Forward it first, so that this process's reads find it throughout.
+        if role == Some(Role::Invalidation) {
+            for other in self.places.pick(key).iter().filter(|other| *other != node) {
+                let forwarded = Pending { role: Role::Forwarded, ..write.clone() };
+                self.buffer(other, key, forwarded, MIN_DELAY);
+            }
+        }
+        lock(missed).invalidations.remove(key, write.version);
+    }
+
+    /// Replays values, except for those that the node already has, or that predate a `clear`. A value
+    /// that is no longer current only deletes the one that it replaced.
+    async fn replay_values(
+        &self,
+        round: &mut Round<'_>,
+        batch: &[Entry],
+        held: Vec<Option<Vec<u8>>>,
+    ) -> Result<(), Stall> {
+        let node = round.node;
+        // The others are read second, so a removal after their reply fails the compare-and-set.
+        let witnessed = self.witness(round, batch).await;
+
+        let mut late = Vec::new();
+        let mut done = Vec::new();
+        for ((entry @ (key, write), held), witnessed) in batch.iter().zip(held).zip(witnessed) {
+            let present = held.as_deref().and_then(|held| self.open(key, held));
+            let present = present.map(|opened| opened.envelope);
+            match self.verdict(key, write, present, witnessed) {
+                _ if present.is_some_and(|present| present.version >= write.version) => {}
+                Verdict::Current => {
+                    let change = self.replacement(key, write.bytes.to_vec(), held);
+                    late.push(Change { read_at: Some(write.version), ..change });
+                }
+                Verdict::Gone if present.is_some_and(|present| present.kind != Kind::Removed) => {
+                    let change = self.replacement(key, Vec::new(), held);
+                    late.push(Change { ttl: Some(Duration::ZERO), ..change });
+                }
+                Verdict::Gone => {}
+                Verdict::Unknown => continue,
+            }
+            done.push(entry);
+        }
+
+        if !late.is_empty() {
+            let late: Vec<_> = late.iter().collect();
+            for made in self.write_at(node, Traffic::Replay, &late).await {
+                match made {
+                    Ok(is_made) => self.count(|stats| stats.repairs += u64::from(is_made)),
+                    Err(failure) if failure.is_retryable() => return Err(Stall::ON_WRITE),
+                    // The node has rejected the write permanently.
+                    Err(_) => {}
+                }
+            }
+        }
+
+        let mut missed = lock(&self.members[node].missed);
+        done.into_iter().for_each(|(key, write)| missed.values.remove(key, write.version));
+        Ok(())
+    }
+
+    /// Returns each key's newest version on the replicas other than the round's, if any of them responds.
+    async fn witness(
+        &self,
+        round: &mut Round<'_>,
+        batch: &[Entry],
+    ) -> Vec<Option<Option<Version>>> {
+        let mut wanted = self.by_node(batch.iter().map(|(key, _)| &**key), usize::MAX);
+        wanted.retain(|other, places| {
+            places.retain(|place| batch[*place].1.needs_witness());
+            *other != round.node && !round.silent.contains(other) && !places.is_empty()
+        });
+        let asked = wanted.into_iter().map(async |(other, places)| {
+            let keys: Vec<&[u8]> = places.iter().map(|place| &*batch[*place].0).collect();
+            let held = self.fetch(other, &keys).await;
+            (other, places, held)
+        });
+
+        let mut newest = vec![None; batch.len()];
+        for (other, places, held) in join_all(asked).await {
+            let Ok(held) = held else {
+                round.silent.push(other);
+                continue;
+            };
+            for (place, held) in places.into_iter().zip(held) {
+                let version = held.and_then(|held| self.version(&batch[place].0, &held));
+                newest[place] = newest[place].max(Some(version));
+            }
+        }
+        newest
+    }
+
+    /// A write of `bytes` that only applies if the node still has `held`.
+    fn replacement(&self, key: &[u8], bytes: Vec<u8>, held: Option<Vec<u8>>) -> Change {
+        Change {
+            key: key.into(),
+            ttl: self.ttl_of(key, &bytes),
+            bytes,
+            had: Some(held.map_or_else(Had::default, Had::same)),
+            read_at: None,
+            replay: Replay::Never,
+        }
+    }
+
+    async fn fetch(&self, node: usize, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Failure> {
+        let limit = self.settings.node_timeout;
+        let held = self.call_as(node, Traffic::Replay, limit, |node| node.get_many(keys)).await?;
+        if held.len() != keys.len() {
+            let reason = format!("got {} values for {} keys", held.len(), keys.len());
+            return Err(PolicyError::Failed(NodeError::protocol(reason)));
+        }
+        Ok(held)
+    }
+
+    async fn send(&self, node: usize, writes: &[NodeWrite<'_>]) -> Vec<Outcome> {
+        if writes.is_empty() {
+            return Vec::new();
+        }
+        let outcome =
+            |made: Result<bool, NodeError>| Outcome::of(made.map_err(PolicyError::Failed));
+        match self.try_write_many(node, Traffic::Replay, writes).await {
+            Ok(made) => made.into_iter().map(outcome).collect(),
+            Err(failure) => vec![Outcome::of(Err(failure)); writes.len()],
+        }
+    }
+}
+
+fn keys_of(batch: &[Entry]) -> Vec<&[u8]> {
+    batch.iter().map(|(key, _)| &**key).collect()
+}
