@@ -12,3 +12,4 @@ mod pauses;
 mod scenarios;
 mod scores;
 mod seeded;
+mod slowdown;
