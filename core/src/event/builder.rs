@@ -38,6 +38,10 @@ impl EmitterBuilder {
     ///
     /// struct Order { id: u64 }
     ///
+    /// impl mtaio::event::Event for Order {
+    ///     const NAME: &'static str = "order";
+    /// }
+    ///
     /// # async fn send_mail(_order: u64) {}
     /// /// Emits wait only once 1,000 orders are buffered. The task ends after the emitter is
     /// /// dropped, so await it at shutdown.
