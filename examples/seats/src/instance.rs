@@ -21,7 +21,7 @@ use crate::{Fault, Front, Service, Store, routes};
 /// What an instance does when it can't remove stale seats from the shared cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailedRemoval {
-    /// The planted bug: the change succeeds anyway.
+    /// The planted bug: the change succeeds anyway, though a crash would lose the removal's replay.
     Ignored,
     /// The change fails, and is retried.
     Reported,

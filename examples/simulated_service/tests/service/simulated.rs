@@ -82,8 +82,10 @@ async fn all_learn_of_a_change(rt: Sim, link: Link, removal: FailedRemoval) {
         rt.sleep(Duration::from_secs(2)).await;
         net.heal();
     }
-    if rt.buggify(0.3) {
-        start_instance(&net.host("seats-2").restart(), removal);
+    for name in ["seats-1", "seats-2"] {
+        if rt.buggify(0.3) {
+            start_instance(&net.host(name).restart(), removal);
+        }
     }
     for task in customers.into_iter().chain([operator]) {
         task.await.unwrap();
