@@ -48,9 +48,9 @@ pub(crate) struct Row {
     /// Nanoseconds per operation.
     pub(crate) ours: f64,
     pub(crate) theirs: f64,
-    /// The ratio of wall-clock time.
+    /// The median of the rounds' ratios of wall-clock time.
     pub(crate) wall: f64,
-    /// The ratio of CPU time, summed over all threads.
+    /// The same for CPU time, summed over all threads.
     pub(crate) cpu: f64,
     pub(crate) cpu_quartiles: [f64; 2],
     pub(crate) missed: Option<Target>,
@@ -121,34 +121,34 @@ impl Benchmark {
         }
 
         let rows = self.peers.iter().zip(1..).map(|(peer, at)| {
-            let pairs = cpu[0].iter().zip(&cpu[at]);
-            let mut ratios = Vec::from_iter(pairs.map(|(ours, theirs)| ours / theirs));
-            ratios.sort_by(f64::total_cmp);
-            let cpu_quartiles = [1, 3].map(|quarters| ratios[ratios.len() * quarters / 4]);
-
-            // Divide the medians, so that a ratio agrees with the times beside it.
-            let ours = median(samples[0].clone());
-            let theirs = median(samples[at].clone());
-            let wall = ours / theirs;
-            let cpu = median(cpu[0].clone()) / median(cpu[at].clone());
+            let cpu_ratios = ratios(&cpu[0], &cpu[at]);
+            let [low, cpu, high] = [1, 2, 3].map(|n| cpu_ratios[cpu_ratios.len() * n / 4]);
+            let wall = median(ratios(&samples[0], &samples[at]));
             let missed = peer.target.filter(|target| match *target {
-                // Noise can shift one side's median, but affects both sides of a round.
-                Target::Cpu(limit) => ratios[ratios.len() / 2] > limit,
+                Target::Cpu(limit) => cpu > limit,
                 Target::Wall(limit) => wall > limit,
             });
             Row {
                 benchmark: self.name.clone(),
                 peer: peer.name,
-                ours,
-                theirs,
+                ours: median(samples[0].clone()),
+                theirs: median(samples[at].clone()),
                 wall,
                 cpu,
-                cpu_quartiles,
+                cpu_quartiles: [low, high],
                 missed,
             }
         });
         Ok(rows.collect())
     }
+}
+
+/// The ratio of each round, in ascending order. Noise can shift one side's median, but it affects
+/// both sides of a round.
+fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
+    let mut ratios = Vec::from_iter(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs));
+    ratios.sort_by(f64::total_cmp);
+    ratios
 }
 
 /// The number of operations that take about one round.
@@ -200,24 +200,20 @@ impl TokioHost {
         Ok(Self { name, runtime, adapter })
     }
 
-    /// Times `body` where application code runs: in `block_on`, or in a task on the multi-threaded
-    /// runtime.
+    /// Times `body` in a task, where application code runs. In `block_on`, each wait would make
+    /// system calls that hide the rest.
     pub(crate) fn side<F>(&self, body: impl Fn(u64) -> F + 'static) -> Side
     where
         F: Future<Output = Outcome> + Send + 'static,
     {
-        let host = self.clone();
+        let runtime = Arc::clone(&self.runtime);
         Box::new(move |count| {
             let body = body(count);
             let timed = async move {
                 let start = Instant::now();
                 body.await.map(|()| start.elapsed().as_nanos() as f64)
             };
-            if host.name == "current_thread" {
-                host.runtime.block_on(timed)
-            } else {
-                host.runtime.block_on(host.runtime.spawn(timed))?
-            }
+            runtime.block_on(runtime.spawn(timed))?
         })
     }
 }

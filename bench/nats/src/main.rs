@@ -61,7 +61,7 @@ fn compare() -> Result<()> {
 
         for (at, consumer) in CONSUMERS.iter().enumerate() {
             let cpu = median(&rounds, |round| round[at].cpu_micros);
-            let ratio = median(&rounds, |round| round[0].cpu_micros) / cpu;
+            let ratio = median(&rounds, |round| round[0].cpu_micros / round[at].cpu_micros);
             let rate = median(&rounds, |round| round[at].rate);
             let peak = median(&rounds, |round| round[at].peak_mib);
             println!(

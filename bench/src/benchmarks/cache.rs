@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
+use mtaio::settings::CacheSettings;
 use mtaio_tokio::Tokio;
 
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
@@ -24,8 +25,9 @@ pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
     let hits = Load::hits();
     let popular = Load::popular();
     Ok(vec![
-        requests(rt, "cache get, integer keys", &hits, |key| key, INTEGER_TARGET)?,
-        requests(rt, "cache get, string keys", &hits, text, STRING_TARGET)?,
+        hits_with_defaults(rt, &hits)?,
+        requests(rt, "cache hit, no TTL, integer keys", &hits, |key| key, INTEGER_TARGET)?,
+        requests(rt, "cache hit, no TTL, string keys", &hits, text, STRING_TARGET)?,
         requests(rt, "cache get and insert, integer keys", &popular, |key| key, INTEGER_TARGET)?,
         requests(rt, "cache get and insert, string keys", &popular, text, STRING_TARGET)?,
         misses(host)?,
@@ -73,6 +75,47 @@ impl Load {
     }
 }
 
+/// Entries have the default time to live, so each hit reads the clock. `quick_cache` has no expiry,
+/// so its values carry one.
+fn hits_with_defaults(rt: &Tokio, load: &Load) -> Outcome<Benchmark> {
+    let ttl = CacheSettings::default().default_ttl.ok_or("there is no default TTL")?;
+    let keys = Arc::new(load.keys.clone());
+
+    let ours = TtlCache::<u64, u64>::new(rt, usize::try_from(load.room)?)?;
+    let ours = warmed(&keys, move |key| {
+        if black_box(ours.get(key)).is_none() {
+            ours.insert(*key, 1);
+        }
+    })?;
+
+    let quick = quick_cache::sync::Cache::new(usize::try_from(load.quick_room)?);
+    let quick = warmed(&keys, move |key| {
+        let entry = quick.get(key).filter(|(_, expiry)| Instant::now() < *expiry);
+        if black_box(entry).is_none() {
+            quick.insert(*key, (1_u64, Instant::now() + ttl));
+        }
+    })?;
+
+    let moka = moka::sync::Cache::builder().max_capacity(load.room).time_to_live(ttl).build();
+    let moka = warmed(&keys, move |key| {
+        if black_box(moka.get(key)).is_none() {
+            moka.insert(*key, 1_u64);
+        }
+    })?;
+
+    let benchmark = Benchmark::new("cache hit, default settings", ours);
+    Ok(benchmark
+        .peer("quick_cache with an expiry", Some(INTEGER_TARGET), quick)
+        .peer("moka", None, moka))
+}
+
+/// Like [`each`], but requests every key once beforehand.
+fn warmed(keys: &Arc<Vec<u64>>, request: impl Fn(&u64) + 'static) -> Outcome<Side> {
+    let mut side = each(keys, request);
+    side(KEYS)?;
+    Ok(side)
+}
+
 /// Each request gets the value of its key, and inserts it if it is missing. Nothing has a time to live.
 fn requests<K>(
     rt: &Tokio,
@@ -85,7 +128,7 @@ where
     K: Hash + Eq + Clone + Send + Sync + 'static,
 {
     let ours = TtlCache::builder(usize::try_from(load.room)?);
-    let ours = ours.default_ttl(None).build_with_runtime(rt)?;
+    let ours = ours.default_ttl(None).build(rt)?;
     let quick = quick_cache::sync::Cache::new(usize::try_from(load.quick_room)?);
     let moka = moka::sync::Cache::new(load.room);
     let keys: Arc<Vec<K>> = Arc::new(load.keys.iter().map(|number| key(*number)).collect());
@@ -131,7 +174,7 @@ fn misses(host: &TokioHost) -> Outcome<Benchmark> {
     let load = async |key: u64| Ok::<_, fmt::Error>(black_box(key));
 
     let ours = TtlCache::<u64, u64>::builder(ROOM).default_ttl(None);
-    let ours = Arc::new(ours.build_with_runtime(&host.adapter)?);
+    let ours = Arc::new(ours.build(&host.adapter)?);
     let ours = host.side(move |count| {
         let cache = Arc::clone(&ours);
         async move {
@@ -167,10 +210,10 @@ fn new_keys(count: u64) -> Range<u64> {
 fn near_hits(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = host.adapter.clone();
     let ours = host.runtime.block_on(async {
-        let node = MemoryNode::with_runtime(&rt, 64 << 20)?;
+        let node = MemoryNode::new(&rt, 64 << 20)?;
         let invalidations = node.client().invalidations(1_000)?;
         let shared = DistributedCache::<u64, u64>::builder().node("cache-1", node).default_ttl(DAY);
-        let shared = shared.build_with_runtime(&rt)?;
+        let shared = shared.build(&rt)?;
         let cache =
             LayeredCache::builder(&shared).local_ttl(DAY).invalidations(invalidations).build()?;
         for key in 0..NEAR_KEYS {

@@ -1,12 +1,14 @@
 //! The benchmarks, in the order of their tables.
 
 mod cache;
-mod calls;
+mod endpoints;
 mod event;
 mod flagship;
 mod jobs;
+mod limits;
 mod metrics;
 mod pipelines;
+mod policies;
 mod queue;
 mod redis;
 mod streams;
@@ -57,7 +59,9 @@ pub(crate) const TABLES: [Table; 3] = [
 fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
     let mut benchmarks = tasks::benchmarks(hosts);
     benchmarks.extend(cache::benchmarks(&hosts[0])?);
-    benchmarks.extend(calls::benchmarks(&hosts[0])?);
+    benchmarks.extend(limits::benchmarks(&hosts[0])?);
+    benchmarks.extend(policies::benchmarks(&hosts[0])?);
+    benchmarks.extend(endpoints::benchmarks(&hosts[0])?);
     benchmarks.extend(metrics::benchmarks(&hosts[0])?);
     benchmarks.extend(event::benchmarks(&hosts[0]));
     benchmarks.extend(streams::benchmarks(&hosts[0]));

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use mtaio::time::timeout;
 use mtaio_runtime::RuntimeExt;
 use mtaio_smol::Smol;
-use tokio::task::yield_now;
+use smol::Executor;
+use smol::future::yield_now;
 
-use crate::harness::{Benchmark, Side, Target, TokioHost};
+use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 /// Longer than any round: this timer never fires.
 const LONG: Duration = Duration::from_secs(60);
@@ -44,31 +45,46 @@ fn spawn_and_join(host: &TokioHost) -> Benchmark {
 }
 
 fn spawn_and_join_on_smol() -> Benchmark {
-    let executor = Arc::new(smol::Executor::new());
-    let (rt, ours) = (Smol::new(&executor), Arc::clone(&executor));
-    let ours: Side = Box::new(move |count| {
-        smol::block_on(ours.run(async {
-            let start = Instant::now();
+    let executor = Arc::new(Executor::new());
+    let rt = Smol::new(&executor);
+    let ours = smol_side(&executor, move |count| {
+        let rt = rt.clone();
+        async move {
             for _ in 0..count {
                 black_box(rt.spawn(async { black_box(1) }).await?);
             }
-            Ok(start.elapsed().as_nanos() as f64)
-        }))
+            Ok(())
+        }
     });
-    let theirs: Side = Box::new(move |count| {
-        smol::block_on(executor.run(async {
-            let start = Instant::now();
+
+    let spawner = Arc::clone(&executor);
+    let theirs = smol_side(&executor, move |count| {
+        let executor = Arc::clone(&spawner);
+        async move {
             for _ in 0..count {
                 black_box(executor.spawn(async { black_box(1) }).await);
             }
-            Ok(start.elapsed().as_nanos() as f64)
-        }))
+            Ok(())
+        }
     });
     let target = Some(Target::Cpu(1.35));
     Benchmark::new("spawn and join, smol", ours).peer("Executor::spawn", target, theirs)
 }
 
-/// Around a future that is pending once.
+/// Times `body` in a task, like [`TokioHost::side`].
+fn smol_side<F>(executor: &Arc<Executor<'static>>, body: impl Fn(u64) -> F + 'static) -> Side
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let executor = Arc::clone(executor);
+    Box::new(move |count| {
+        let start = Instant::now();
+        smol::block_on(executor.run(executor.spawn(body(count))))?;
+        Ok(start.elapsed().as_nanos() as f64)
+    })
+}
+
+/// Around a future that is pending once. tokio's own `yield_now` would add a system call.
 fn timeout_that_waits(host: &TokioHost) -> Benchmark {
     let rt = host.adapter.clone();
     let ours = host.side(move |count| {

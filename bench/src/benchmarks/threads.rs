@@ -10,11 +10,9 @@ use mtaio::cache::TtlCache;
 use mtaio::event::{Event, EventEmitter};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::Registry;
-use mtaio::policy::{
-    Attempt, BreakerConfig, CircuitBreaker, Endpoints, Policy, Retry, RetryBudget,
-};
+use mtaio::policy::{Attempt, CircuitBreaker, Endpoints, Policy, Retry, RetryBudget};
 
-use super::calls::{LONG, MANY, PERMITS, answer};
+use super::policies::{LONG, MANY, PERMITS, answer};
 use crate::harness::{Benchmark, Outcome, Side, TokioHost};
 
 const KEYS: u64 = 10_000;
@@ -47,7 +45,7 @@ fn nothing_shared(host: &TokioHost) -> Benchmark {
 
 fn cache_hits(host: &TokioHost) -> Outcome<[Benchmark; 3]> {
     let room = usize::try_from(2 * KEYS)?;
-    let ours = TtlCache::builder(room).default_ttl(None).build_with_runtime(&host.adapter)?;
+    let ours = TtlCache::builder(room).default_ttl(None).build(&host.adapter)?;
     let quick = quick_cache::sync::Cache::new(room);
     for key in 0..KEYS {
         ours.insert(key, key);
@@ -59,19 +57,21 @@ fn cache_hits(host: &TokioHost) -> Outcome<[Benchmark; 3]> {
     let ours = Arc::new(ours);
     let hot = Arc::clone(&ours);
     Ok([
-        compare(host, "cache hit, 10,000 keys", async move |call| hit(ours.get(&spread(call)))),
+        compare(host, "cache hit, no TTL, 10,000 keys", async move |call| {
+            hit(ours.get(&spread(call)))
+        }),
         compare(host, "the same in quick_cache", async move |call| hit(quick.get(&spread(call)))),
-        compare(host, "cache hit, one key", async move |_| hit(hot.get(&0))),
+        compare(host, "cache hit, no TTL, one key", async move |_| hit(hot.get(&0))),
     ])
 }
 
 fn policy(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
-    let policy = Policy::with_runtime(rt)
+    let policy = Policy::builder(rt)
         .retry(Retry::builder().build()?)
-        .breaker(&CircuitBreaker::with_runtime(rt, BreakerConfig::new())?)
-        .rate_limit(&RateLimiter::with_runtime(rt, Rate::per_second(MANY.get())?, MANY.get())?)
-        .concurrency_limit(&ConcurrencyLimiter::with_runtime(rt, PERMITS)?)
+        .breaker(&CircuitBreaker::builder(rt).build()?)
+        .rate_limit(&RateLimiter::new(rt, Rate::per_second(MANY.get())?, MANY.get())?)
+        .concurrency_limit(&ConcurrencyLimiter::new(rt, PERMITS)?)
         .timeout(LONG)
         .build()?;
     Ok(compare(host, "policy of five stages", async move |_| {
@@ -91,7 +91,7 @@ fn budget(host: &TokioHost) -> Outcome<Benchmark> {
 fn timed_breaker(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let breaker = CircuitBreaker::builder(rt).time_window(LONG).build()?;
-    let policy = Policy::with_runtime(rt).breaker(&breaker).build()?;
+    let policy = Policy::builder(rt).breaker(&breaker).build()?;
     Ok(compare(host, "breaker with a time window", async move |_| {
         black_box(policy.run(|_: Attempt| answer()).await?);
         Ok(())
@@ -101,7 +101,7 @@ fn timed_breaker(host: &TokioHost) -> Outcome<Benchmark> {
 fn endpoints(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let endpoints = Endpoints::least_busy(["a", "b", "c"]).build(rt)?;
-    let policy = Policy::with_runtime(rt).retry(Retry::builder().build()?).build()?;
+    let policy = Policy::builder(rt).retry(Retry::builder().build()?).build()?;
     Ok(compare(host, "the least busy of three `Endpoints`, with a retry", async move |_| {
         black_box(endpoints.run(&policy, |_, _| answer()).await?);
         Ok(())

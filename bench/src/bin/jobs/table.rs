@@ -32,9 +32,9 @@ impl fmt::Display for Row {
         write!(f, "| {} | {} |", self.measure, middle(&self.samples))?;
         let figures = match &self.other {
             Some((name, other)) => {
-                let ratio = Number(median(self.samples.clone()) / median(other.clone()));
-                write!(f, " {name}: {} | {ratio} |", middle(other))?;
-                self.samples.iter().zip(other).map(|(a, b)| a / b).collect()
+                let ratios = Vec::from_iter(self.samples.iter().zip(other).map(|(a, b)| a / b));
+                write!(f, " {name}: {} | {} |", middle(other), middle(&ratios))?;
+                ratios
             }
             None => {
                 f.write_str(" | |")?;

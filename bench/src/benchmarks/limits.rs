@@ -1,0 +1,53 @@
+//! Rate limiters that admit every call.
+
+use std::cell::Cell;
+use std::num::NonZeroU32;
+
+use governor::Quota;
+use governor::clock::DefaultClock;
+use mtaio::limit::{KeyedRateLimiter, Rate, RateLimiter};
+use mtaio_tokio::Tokio;
+
+use super::policies::MANY;
+use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
+
+pub(super) fn benchmarks(host: &TokioHost) -> Outcome<[Benchmark; 4]> {
+    let fast = host.adapter.clone().with_fast_clock();
+    Ok([
+        rate_check("default clock", &host.adapter, 3.5)?,
+        rate_check("fast clock", &fast, 1.5)?,
+        keyed_rate_check("default clock", &host.adapter, 2.0)?,
+        keyed_rate_check("fast clock", &fast, 1.2)?,
+    ])
+}
+
+/// governor always reads the CPU's time-stamp counter, as the fast clock does.
+fn rate_check(clock: &str, rt: &Tokio, target: f64) -> Outcome<Benchmark> {
+    let ours = RateLimiter::new(rt, Rate::per_second(MANY.get())?, u32::MAX)?;
+    let ours = repeated(move || ours.try_acquire().is_ok());
+
+    let quota = Quota::per_second(MANY).allow_burst(NonZeroU32::MAX);
+    let theirs = governor::RateLimiter::direct_with_clock(quota, DefaultClock::default());
+    let theirs = repeated(move || theirs.check().is_ok());
+
+    let benchmark = Benchmark::new(format!("rate limit check, {clock}"), ours);
+    Ok(benchmark.peer("governor", Some(Target::Cpu(target)), theirs))
+}
+
+/// The buckets refill slowly, so that no key is ever idle and forgotten.
+fn keyed_rate_check(clock: &str, rt: &Tokio, target: f64) -> Outcome<Benchmark> {
+    let ours = KeyedRateLimiter::<u64>::new(rt, Rate::per_second(1)?, MANY.get())?;
+    let ours = each_key(move |key| ours.try_acquire(&key).is_ok());
+
+    let theirs = governor::RateLimiter::keyed(Quota::per_second(NonZeroU32::MIN).allow_burst(MANY));
+    let theirs = each_key(move |key| theirs.check_key(&key).is_ok());
+
+    let benchmark = Benchmark::new(format!("rate limit check by key, {clock}"), ours);
+    Ok(benchmark.peer("governor", Some(Target::Cpu(target)), theirs))
+}
+
+/// Checks 10,000 keys in turn.
+fn each_key(check: impl Fn(u64) -> bool + 'static) -> Side {
+    let key = Cell::new(0);
+    repeated(move || check(key.replace((key.get() + 1) % 10_000)))
+}
