@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 
 mod budget;
+mod choice;
 mod failover;
 mod health;
 mod limits;
