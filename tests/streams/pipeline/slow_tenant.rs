@@ -116,6 +116,6 @@ fn a_brief_outage_loses_no_lines() {
 
 #[test]
 fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../docs/components/pipelines.md");
+    let guide = include_str!("../../../docs/components/pipeline_batches.md");
     assert!(guide.contains(include_str!("slow_tenant_recipe.rs")));
 }

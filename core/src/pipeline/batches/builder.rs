@@ -48,6 +48,12 @@ impl<In: Send, Out, E: Send, First: Link<In, E>, W, K, S, P, A>
     ///
     /// At most `max_keys` batches are open: one more key makes the oldest batch leave early. If
     /// `key` panics, the item fails, and is neither skipped nor dead-lettered.
+    ///
+    /// Set `max_keys` to at least the number of active keys, or batches will be small. The open
+    /// batches can hold `max_keys` times [`max_weight`](Self::max_weight) in memory.
+    ///
+    /// Without a [concurrency](crate::pipeline::Batch::concurrency), a batch that is due waits for
+    /// the calls of all other keys.
     #[doc(alias = "partition")]
     #[doc(alias = "per tenant")]
     pub fn by_key<KeyOf, Key>(

@@ -10,7 +10,8 @@ use crate::pipeline::flow::timing::Times;
 ///
 /// A call is one item, or one batch, including its retries and its dead-letter sink. Every call is
 /// timed from its first wait. The computation before that is estimated from a sample of the calls.
-/// `map`, `filter`, `filter_map` and `flat_map` are not timed, so put slow computations in a `then`.
+/// `map`, `filter`, `filter_map` and `flat_map` are not timed, so put slow computations in a
+/// [`Blocking`](crate::pipeline::Blocking) stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StageReport {
