@@ -230,6 +230,9 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
 
     /// Sets [how many resources](AdaptiveRateSettings::most_resources) are kept in memory, or
     /// returns a [`ConfigError`] if `limit` is zero. Default: 10,000.
+    ///
+    /// Beyond that, the limiter forgets the least recently used half, which start again at the
+    /// initial rate. So don't let clients choose the ids.
     pub fn max_resources(self, limit: usize) -> Result<Self, ConfigError> {
         check(limit > 0, "max_resources", limit, "1 or more")?;
         self.set(|settings| settings.most_resources = u32::try_from(limit).unwrap_or(u32::MAX))

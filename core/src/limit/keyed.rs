@@ -29,6 +29,9 @@ use crate::sync::{KeyedState, Shards, Supply, lock, owns_all_handles};
 ///
 /// Each key's waiters are served first in, first out, and share one timer.
 ///
+/// **Set [`max_wait`](Self::max_wait)**, unless callers can wait indefinitely. Otherwise, an
+/// overload makes a key's queue grow until its callers have no time left for the call itself.
+///
 /// Keys are hashed with random seeds from the runtime, so that attackers can't choose keys that collide. A key's `Hash`
 /// and `Eq` impls must not use the limiter. Clones share the keys.
 ///

@@ -24,6 +24,9 @@ use crate::sync::{Supply, owns_all_handles};
 /// At most `burst + rate * (w + 3 ms)` tokens are handed out in any period `w`. Timers fire late, and the limiter
 /// compensates for up to 3 ms of that so that waiters get the full rate.
 ///
+/// **Set [`max_wait`](Self::max_wait)**, unless callers can wait indefinitely. Otherwise, an
+/// overload makes the queue grow until its callers have no time left for the call itself.
+///
 /// # Examples
 ///
 /// ```
@@ -97,6 +100,10 @@ impl<R: Runtime> RateLimiter<R> {
     /// Set it if callers have a deadline, and leave enough of that for the call itself. Otherwise, an overload makes
     /// the queue grow until every token goes to a call that has no time left. A [pause](Self::pause_until) counts as
     /// waiting.
+    ///
+    /// The settings file has no key for it, so write `settings.build(&rt)?.max_wait(..)?`. Reloads
+    /// keep the value. A limiter without one logs a warning when it first rejects a caller because
+    /// of its deadline.
     ///
     /// # Errors
     ///

@@ -23,6 +23,9 @@ use crate::sync::{Supply, owns_all_handles};
 /// Use it to match a quota that someone else enforces per window. A [`RateLimiter`](super::RateLimiter) is smoother: it
 /// spreads calls over the window instead of admitting them all at the start.
 ///
+/// **Set [`max_wait`](Self::max_wait)**, unless callers can wait indefinitely. Otherwise, a call
+/// can be admitted when it has no time left before its deadline.
+///
 /// # Examples
 ///
 /// ```

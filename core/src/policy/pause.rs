@@ -24,8 +24,10 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// This stage doesn't wait for the limiter. Add it after the [`rate_limit`](Self::rate_limit) or
     /// [`cost_limit`](Self::cost_limit) that does.
     ///
-    /// `max` can be up to an hour. Keep it well below the limiter's
-    /// [`max_wait`](crate::limit::RateLimiter::max_wait), unless other calls should fail fast during a pause.
+    /// `max` can be up to an hour. **A pause counts toward the limiter's
+    /// [`max_wait`](crate::limit::RateLimiter::max_wait)**, so keep `max` well below that.
+    /// Otherwise, other calls fail immediately during a long pause, and their error has no
+    /// `retry_after`.
     ///
     /// # Examples
     ///

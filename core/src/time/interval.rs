@@ -13,6 +13,9 @@ use crate::macros::debug_shows;
 
 /// Creates an [`Interval`] that ticks immediately, and then every `period`.
 ///
+/// **An interval guarantees no gap between runs**, whichever [`MissedTick`] you choose. For a gap,
+/// sleep after each run.
+///
 /// # Errors
 ///
 /// [`ConfigError`] if `period` is zero or more than 100 years.
@@ -56,6 +59,10 @@ pub struct Interval<R: Runtime = DynRuntime> {
 }
 
 /// What an [`Interval`] does when a tick is so late that the next one is already due.
+///
+/// **No variant guarantees a gap between runs.** Even with [`Delay`](Self::Delay), a run that
+/// overruns is followed immediately by the next, and a tick that is less than a period late keeps
+/// the schedule. For a gap, sleep after each run, as a supervisor's `try_spawn_every` does.
 #[doc(alias = "MissedTickBehavior")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissedTick {

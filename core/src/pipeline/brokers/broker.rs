@@ -31,17 +31,24 @@ pub trait Broker: Send + Sync + 'static {
     /// every 100 ms.
     ///
     /// Leases are renewed only once this method has returned. So don't wait for a full batch, and
-    /// don't let the client prefetch messages that have a lease.
+    /// don't let the client prefetch messages that have a lease, as async-nats's
+    /// `consumer.messages()` does.
     ///
     /// # Errors
     ///
-    /// A [`GiveUp`](crate::GiveUp) ends the run.
+    /// A [`GiveUp`](crate::GiveUp) or a panic ends the run, once it has finished its messages.
+    /// After any other error, the fetch is retried until the run stops. The source doesn't time a
+    /// fetch out, so set your client's timeouts.
+    ///
+    /// **A fetch that hides an error looks like an empty queue.** For example, async-nats returns
+    /// an empty batch if the server doesn't respond, which happens on NATS 2.9 once the consumer is
+    /// deleted.
     ///
     /// # Cancel safety
     ///
-    /// When a run stops, a pending fetch continues in the background, and its messages are
-    /// released. It is dropped after 1 s, or with the source. The broker has to redeliver what it
-    /// had received by then, as it does after a crash.
+    /// A run that stops doesn't wait for a pending fetch. The fetch continues in the background,
+    /// and its messages are released. It is dropped after 1 s, or with the source. The broker has
+    /// to redeliver what it had received by then, as it does after a crash.
     fn fetch(
         &self,
         max: usize,
@@ -59,8 +66,9 @@ pub trait Broker: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// After a [`GiveUp`](crate::GiveUp), the message counts as lost and gets no further reply.
-    /// Return one if the message is no longer yours, for example because its channel has closed.
+    /// After a [`GiveUp`](crate::GiveUp) or a panic, the message counts as lost and gets no further
+    /// reply. Return a `GiveUp` if the message is no longer yours, for example because its channel
+    /// has closed.
     ///
     /// After other errors, an outcome is retried until the lease expires, for up to 30 s. Then the
     /// message counts as lost, and is released unless its lease has expired. Without a lease, that
