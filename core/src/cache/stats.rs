@@ -18,6 +18,19 @@ use super::ttl_cache::TtlCache;
 ///
 /// `insertions` is always the sum of `len`, `evictions`, `expirations`, `replacements`, `removals` and
 /// `rejections`.
+///
+/// # Diagnosing a low hit ratio
+///
+/// The counters are cumulative, so compare two snapshots.
+///
+/// | symptom | cause | fix |
+/// | --- | --- | --- |
+/// | `evictions` close to `misses` | the cache is too small, or most keys are read once | try a larger capacity |
+/// | `expirations` close to `misses` | values expire before they are reread | a longer TTL with explicit invalidation, or `refresh_ahead` |
+/// | many `removals` | invalidation is too broad | remove keys or tags instead of calling `clear` |
+/// | many `replacements` | values are written more than read | insert on read |
+/// | any `rejections` | values are too heavy for a shard | more capacity or fewer `shards` |
+/// | many `misses`, few `insertions` | loads fail, or keys change during them | check `load_failures` |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {

@@ -33,8 +33,13 @@ impl Registry {
     /// shorter than it was. The task ends when the collector is [unregistered](Self::unregister) or
     /// the registry is dropped. In a simulation, it measures virtual time.
     ///
-    /// See `mtaio::guide::monitoring#detecting-a-blocked-runtime` for an alert on the lag, and for
-    /// what it can't detect.
+    /// In Prometheus, the share of time that the runtime was blocked is
+    /// `rate(mtaio_runtime_lag_seconds_sum[1m])`, plus a few percent of timer resolution. Don't
+    /// rely on the histogram's percentiles: even a long stall is only one sample.
+    ///
+    /// A multi-threaded runtime may show no lag while it has a free worker. A monitor on the
+    /// blocked runtime raises its alert once the stall is over; to get it earlier, run the monitor
+    /// on another runtime. See `mtaio::guide::monitoring#alerts` for such an alert.
     ///
     /// # Errors
     ///
