@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::Instant;
 
-/// The clock behind an adapter's `now`: either the timers' own clock, or a [`FastClock`](crate::FastClock) that follows
-/// it. `exact` reads the clock of the timers.
+/// The clock behind an adapter's `now`: either the timers' own clock, or a `FastClock` that follows
+/// it (`fast-clock` feature). `exact` reads the clock of the timers.
 #[derive(Clone, Debug, Default)]
 pub struct AdapterClock {
     #[cfg(feature = "fast-clock")]

@@ -11,7 +11,8 @@ use crate::log;
 use crate::pipeline::error::Fault;
 use crate::policy::{Attempt, Classify, Listener, Retry, RetryError};
 
-/// The error handling of a stage: [`Fail`], [`Skip`] or [`DeadLetter`].
+/// The error handling of a stage: [`Fail`], [`Skip`] or
+/// [`TryDeadLetter`](crate::pipeline::TryDeadLetter).
 pub trait OnError<In, Err>: sealed::Sealed + Send + Sync {
     /// The part of an item that is kept while the stage works on it.
     type Kept: Send;
@@ -61,8 +62,8 @@ pub struct Fail;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Skip;
 
-/// Items that fail are passed to a function whose output is ignored. New code gets a
-/// [`TryDeadLetter`](crate::pipeline::TryDeadLetter) instead.
+/// Items that fail are passed to a function whose output is ignored. Only a deprecated method
+/// creates this: `try_dead_letter` uses [`TryDeadLetter`](crate::pipeline::TryDeadLetter).
 #[derive(Clone, Copy, Debug)]
 pub struct DeadLetter<F>(pub(crate) F);
 
