@@ -30,7 +30,7 @@ const MAX_BYTES: usize = 16 << 20;
 /// Tags may use this much more, since each stands for many values.
 const TAG_RESERVE: usize = 4 << 20;
 
-/// What a node has missed.
+/// The writes that a node has missed.
 #[derive(Default)]
 pub(super) struct Missed {
     pub(super) invalidations: Writes,

@@ -37,7 +37,7 @@ impl Stall {
     const ON_WRITE: Self = Self { is_unreachable: false, retry_after: None };
 }
 
-/// What one round passes on to the next.
+/// The state that carries over from one round to the next.
 #[derive(Default)]
 pub(super) struct Progress {
     /// How often a step of a `clear` has timed out.

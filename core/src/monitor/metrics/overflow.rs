@@ -90,7 +90,8 @@ impl<M> Overflow<M> {
         self.series.iter().map(|series| (&series.labels, &series.metric))
     }
 
-    /// Returns those of the family's label `names` that some series have lost.
+    /// Returns the names of the labels that were dropped from some series. `names` has all of the
+    /// family's labels.
     pub(super) fn dropped_labels(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
         self.dropped.iter().map(|index| Arc::clone(&names[*index])).collect()
     }

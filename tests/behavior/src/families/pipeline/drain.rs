@@ -17,7 +17,7 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
     let sink_time = ms(w.number("sink_ms", "7000 2000 12000"));
     let (stages, sink_calls) = stages(&w, stage_time, sink_time)?;
 
-    // What the drain needs if each open batch leaves once, after its last item has arrived.
+    // The drain time if each open batch leaves once, after its last item has arrived.
     let needed = stage_time + sink_time * sink_calls;
     let drain = needed * w.number("drain_percent", "120 90 105 105 150 200 300") / 100;
 
