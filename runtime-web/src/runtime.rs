@@ -8,6 +8,9 @@ use crate::{WebSleep, js, tasks};
 /// The JavaScript event loop of a page, worker or server, as a [`Runtime`].
 ///
 /// Pass `&Web` wherever a runtime is needed, even in a `static`. There is nothing to start, and it never shuts down.
+///
+/// On Cloudflare Workers, requests can't share every component, and a shared cache needs a
+/// precaution: see `mtaio::guide::web#cloudflare-workers`.
 #[doc(alias = "browser")]
 #[doc(alias = "JavaScript")]
 #[doc(alias = "wasm")]

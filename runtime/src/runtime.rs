@@ -127,6 +127,13 @@ pub trait RuntimeExt: Runtime {
     ///
     /// Dropping the returned [`Task`] cancels a job that has not started. A job that has started runs to completion,
     /// and its result is dropped.
+    ///
+    /// **`#[tokio::main]` waits for a job that is running**, so if one hangs, the process never
+    /// exits. `mtaio_tokio::block_on` doesn't wait: use it in a service that has to stop on time.
+    ///
+    /// For a computation of less than about 100 µs, use [`spawn`](Self::spawn) or just call it.
+    /// Handing it to the blocking pool wakes another thread, and costs several times as much as a
+    /// task.
     #[doc(alias = "spawn_blocking")]
     #[track_caller]
     fn unblock<T, F>(&self, job: F) -> Task<T>
@@ -138,6 +145,10 @@ pub trait RuntimeExt: Runtime {
     }
 
     /// Returns a timer that is ready `duration` after this call, not after the first poll.
+    ///
+    /// **Don't sleep to let other tasks run**: call [`yield_now`](Self::yield_now). A sleep that is
+    /// already due needn't yield, and on smol it doesn't, so a loop on `sleep(Duration::ZERO)`
+    /// starves the other tasks of its thread.
     fn sleep(&self, duration: Duration) -> Self::Sleep {
         self.sleep_until(self.now().saturating_add(duration))
     }

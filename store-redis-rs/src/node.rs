@@ -18,6 +18,9 @@ use crate::source::Source;
 ///
 /// Configure TLS and credentials on the connection. Clones share it.
 ///
+/// As with any Redis client, a failover can lose recent writes: see
+/// `mtaio::guide::redis#server-failover`.
+///
 /// # Connections that die
 ///
 /// [`connect`](Self::connect) takes a function that opens a connection, and calls it again when:

@@ -21,6 +21,9 @@ use crate::stats::RedisStats;
 /// immediately until the next attempt is due, and report the remaining time as `retry_after`. A connection to a
 /// replica is [replaced](crate#failover).
 ///
+/// **A failover can lose recent writes**, because Redis acknowledges a write before its replicas
+/// have it. `mtaio::guide::redis#server-failover` lists what that means for each component.
+///
 /// # Cancel safety
 ///
 /// A call that is dropped after it was sent may still take effect. No other call gets its reply.

@@ -69,6 +69,9 @@ impl ClientBuilder {
     /// - A request that is cancelled after such a wait counts against its endpoint.
     /// - Without a `ClientLayer`, the default is 5 s if the request's deadline is less than
     ///   9.5 s away.
+    ///
+    /// Set a timeout if your callers wait for less than 6 s, or if they need time for a fallback
+    /// when no upstream connects.
     pub const fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = Some(timeout);
         self
@@ -118,8 +121,9 @@ impl ClientBuilder {
 
     /// Limits the unread bytes of all responses on an HTTP/2 connection. Default: 1 GiB.
     ///
-    /// No memory is reserved: a server can only fill the [`stream_window`](Self::stream_window) of each response that
-    /// you hold. Keep it far above that, because once paused responses have filled it, the others stall too.
+    /// No memory is reserved: a server can only fill the [`stream_window`](Self::stream_window) of
+    /// each response that you hold. Keep it far above that, because once paused responses have
+    /// filled it, the others stall too. By default, that takes 512 of them.
     #[doc(alias = "initial_connection_window_size")]
     pub const fn connection_window(mut self, bytes: u32) -> Self {
         self.http2.connection_window = bytes;

@@ -90,6 +90,9 @@ impl ServerBuilder {
     /// An HTTP/2 client may pause some of its responses, as long as another request is in progress.
     ///
     /// Keep it above the idle timeout of your load balancer, so that the balancer is the one that closes.
+    ///
+    /// The server sees a download's progress only when the client frees a large part of its
+    /// buffers. So raise it for clients that read less than about 20 kB/s.
     #[doc(alias = "keep-alive")]
     pub const fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.idle_timeout = timeout;
@@ -129,8 +132,10 @@ impl ServerBuilder {
     /// Limits the unread bytes of all requests on an HTTP/2 connection, and so the memory that one client can fill
     /// with them. Default: 16 MiB.
     ///
-    /// Keep it well above [`stream_window`](Self::stream_window): once unread uploads have filled it, the others stall
-    /// too.
+    /// Keep it well above [`stream_window`](Self::stream_window): once unread uploads have filled
+    /// it, the others stall too. By default, that takes 16 of them. So if more than 15 large
+    /// uploads per connection may wait for their turn in a handler, raise this limit, or they can
+    /// stall the one whose turn it is.
     #[doc(alias = "initial_connection_window_size")]
     pub const fn connection_window(mut self, bytes: u32) -> Self {
         self.http2.connection_window = bytes;

@@ -31,7 +31,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     ///
     /// # The main handler
     ///
-    /// Once the worker has learned of the cancellation:
+    /// The worker learns of the cancellation within about a second, or sooner if it writes to the
+    /// store. From then on:
     ///
     /// - A step that has begun finishes and is stored, regardless of
     ///   [`cancel_grace`](Self::cancel_grace). The [timeout](Self::timeout) or

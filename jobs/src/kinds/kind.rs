@@ -69,6 +69,9 @@ pub trait JobKind: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// Sets the kind's attempts, backoff, timeout and limits. The builder starts with the
     /// [defaults](crate::JobsBuilder::defaults).
+    ///
+    /// Each instance [applies its own settings](JobQueueBuilder), so a change holds only once all
+    /// have it.
     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
         queue
     }

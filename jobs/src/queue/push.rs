@@ -108,7 +108,8 @@ impl<'a, T: 'static> Push<'a, T> {
     /// The push does nothing if a job with this id is in the queue, is dead, or ended within the
     /// [deduplication window](crate::JobQueueBuilder::remember). The [receipt](PushReceipt::state) says which.
     ///
-    /// A generated id is kept for at most 10 minutes after its job has ended.
+    /// A generated id is kept for at most 10 minutes after its job has ended, so set an id if you
+    /// want to look the job up later.
     #[doc(alias = "deduplication")]
     #[doc(alias = "unique")]
     pub fn id(mut self, id: impl ToString) -> Self {
@@ -117,6 +118,10 @@ impl<'a, T: 'static> Push<'a, T> {
     }
 
     /// Runs the job after `delay` at the earliest. The job joins its per-key queue when it is due.
+    ///
+    /// **Delayed jobs come due in time order, whatever their group.** A huge batch with one due
+    /// time holds up other groups' delayed jobs, and new jobs that have a key, even if its own
+    /// group is paused. Spread such a batch over time.
     #[doc(alias = "schedule")]
     pub const fn delay(mut self, delay: Duration) -> Self {
         self.options.due = Due::After(delay);
@@ -125,6 +130,9 @@ impl<'a, T: 'static> Push<'a, T> {
 
     /// Runs the job at `time` at the earliest, by the store's wall clock. The job joins its per-key queue when it is
     /// due. Jobs with the same key and time run in the order they were pushed.
+    ///
+    /// Don't give a huge batch the same time: it [holds up other jobs](Self::delay) when it comes
+    /// due.
     #[doc(alias = "schedule")]
     pub const fn at(mut self, time: SystemTime) -> Self {
         self.options.due = Due::At(time);
@@ -140,6 +148,13 @@ impl<'a, T: 'static> Push<'a, T> {
     }
 
     /// Sets the priority. Default: [`Priority::Normal`].
+    ///
+    /// Workers choose by priority first, then by group, then by how long the job has been ready. A
+    /// priority never lets a job overtake an earlier one with the same key, and lower priorities
+    /// [don't starve](crate::JobQueueBuilder::max_priority_wait).
+    ///
+    /// This orders the jobs within a kind. To favor one kind over another, set its
+    /// [`PRIORITY`](crate::JobKind::PRIORITY).
     pub const fn priority(mut self, priority: Priority) -> Self {
         self.options.priority = priority;
         self

@@ -107,6 +107,12 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
     /// `CRON_TZ=Europe/Berlin 0 3 * * *`. Default: `UTC`.
     ///
     /// Time zones come from the system's database, with a bundled copy as a fallback.
+    ///
+    /// # Daylight saving time
+    ///
+    /// If the clocks go forward and 02:30 doesn't exist, a 02:30 job runs at 03:00. If they go back
+    /// and 02:30 occurs twice, it runs the first time. Hourly and more frequent jobs continue as
+    /// usual, and run in both of the repeated hours.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = Some(name.into());
         self
@@ -119,8 +125,10 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
         self
     }
 
-    /// Skips a run that can't be pushed within this time, because no instance was running or the store was unreachable.
-    /// By default, the most recent missed run is pushed however late it is. Earlier missed runs are always skipped.
+    /// Skips a run that can't be pushed within this time, because no instance was running or the
+    /// store was unreachable or full. By default, the most recent missed run is pushed however late
+    /// it is. Earlier missed runs are always skipped. If a new release changes the expression or
+    /// the time zone, times before that release don't count as missed.
     ///
     /// This doesn't affect runs that are already in the queue: see [`overlap`](Self::overlap).
     ///

@@ -34,8 +34,10 @@ use crate::store::{
 /// | running, waiting for a worker, snoozed or sleeping | the new run waits | the new run is skipped | the earlier run is removed |
 /// | awaiting a retry | the new run waits | the earlier run is displaced | the earlier run is displaced |
 ///
-/// A worker makes a displaced run a dead job, and calls [`on_dead`](crate::JobQueueBuilder::on_dead) instead of the handler.
-/// Only a schedule's latest displaced run is kept. On a store without [`Feature::Lifecycle`], the run is removed instead.
+/// A worker makes a displaced run a dead job, and calls
+/// [`on_dead`](crate::JobQueueBuilder::on_dead) instead of the handler. Only a schedule's latest
+/// displaced run is kept, so a schedule that always fails shows up as one dead job. On a store
+/// without [`Feature::Lifecycle`], the run is removed instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Overlap {

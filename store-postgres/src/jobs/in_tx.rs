@@ -18,7 +18,8 @@ const ABORT: &str =
 pub trait PushInTx: sealed::Sealed {
     /// Pushes the job inside your transaction, and returns its id. The job exists if and only if the transaction commits.
     ///
-    /// This calls [`PostgresJobs::push_in`] on the queue's own store.
+    /// This calls [`PostgresJobs::push_in`] on the queue's own store. That method lists how order,
+    /// deduplication and limits differ from a plain push.
     ///
     /// # Examples
     ///

@@ -71,8 +71,9 @@ impl PostgresJobs {
         PostgresJobsBuilder::new(pool)
     }
 
-    /// Creates the store's schema or brings it up to date. Call it at startup, on any number of instances. See
-    /// [`Schema::migrate`](crate::Schema::migrate).
+    /// Creates the store's schema or brings it up to date. Call it at startup, on any number of
+    /// instances. See [`Schema::migrate`](crate::Schema::migrate), especially if you use logical
+    /// replication: the subscriber has to be migrated first.
     ///
     /// # Errors
     ///

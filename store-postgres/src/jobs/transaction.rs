@@ -33,7 +33,13 @@ impl PostgresJobs {
     /// `SET CONSTRAINTS ALL IMMEDIATE` assigns a job its position early, as if the transaction had
     /// committed at that point.
     ///
-    /// If the queue's store is a wrapper, this can't check that it wraps this store.
+    /// If the queue's store is a wrapper, this can't check that it wraps this store. Nor does it
+    /// check that your transaction is on the store's database.
+    ///
+    /// **With more than 64 queues, [`max_jobs`](mtaio_jobs::JobQueueBuilder::max_jobs) is looser
+    /// for these pushes.** Queues then share the counters of pushes that wait to be admitted, so
+    /// two of them can grow without a limit while no instance runs. Each schedule counts as up to
+    /// two queues.
     ///
     /// # Errors
     ///

@@ -97,6 +97,9 @@ impl ConsumerBuilder {
 
     /// Sets how many failed entries may await a retry. At this limit, the consumer leaves new entries in the stream.
     /// Raise it if one tenant's failures must not stop the others. Default: 10,000.
+    ///
+    /// Don't raise it into the millions: every few seconds, the consumer renews each entry that
+    /// waits for longer than its lease.
     #[doc(alias = "backpressure")]
     pub const fn max_retrying(mut self, entries: usize) -> Self {
         self.settings.max_retrying = entries;
