@@ -15,7 +15,7 @@ use mtaio_runtime::Coop;
 
 use crate::error::ConnectionError;
 #[cfg(feature = "jobs")]
-pub use crate::link::{Event, Listener};
+pub use crate::listener::{Event, Listener};
 use crate::reply::{self, WrongServer};
 pub use crate::resp::Frame;
 use crate::script::{self, Script};

@@ -81,6 +81,8 @@ pub mod jobs;
 pub mod lease;
 pub mod limit;
 mod link;
+#[cfg(feature = "jobs")]
+mod listener;
 #[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 mod log;
 mod login;

@@ -1,5 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
+#[cfg(feature = "jobs")]
+use std::sync::Weak;
 use std::time::Duration;
 
 use mtaio_core::ConfigError;
@@ -10,8 +12,11 @@ use crate::builder::RedisBuilder;
 use crate::commands::{self, Facts, Server, Sharding, in_turn};
 use crate::endpoint::Endpoint;
 use crate::link::Link;
+#[cfg(feature = "jobs")]
+use crate::listener::Listener;
 use crate::reply;
 use crate::resp::Frame;
+use crate::script::{Script, ScriptNode};
 use crate::stats::RedisStats;
 
 /// A Redis or Valkey client that implements [`CacheNode`].
@@ -228,6 +233,32 @@ impl<R: Runtime> CacheNode for RedisNode<R> {
             self.link().tracking.invalidate_if_untracked();
             Ok(())
         })
+    }
+}
+
+impl<R: Runtime> ScriptNode for RedisNode<R> {
+    fn run_script<'a>(
+        &'a self,
+        script: &'a Script,
+        key: &'a [u8],
+        arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<i64>> {
+        in_turn(commands::run_script(self, script, key, arguments))
+    }
+
+    fn run_text_script<'a>(
+        &'a self,
+        script: &'a Script,
+        keys: &'a [&'a [u8]],
+        arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
+        in_turn(commands::run_text_script(self, script, keys, arguments))
+    }
+
+    #[cfg(feature = "jobs")]
+    fn listen_for_wakeups(&self, channel: &[u8], listener: Weak<dyn Listener>) -> bool {
+        self.link().subscribe(channel, listener);
+        true
     }
 }
 

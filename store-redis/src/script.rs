@@ -6,12 +6,9 @@ use std::sync::Arc;
 use std::sync::Weak;
 
 use mtaio_core::cache::{NodeError, NodeFuture};
-use mtaio_runtime::Runtime;
 
-use crate::commands::{self, in_turn};
 #[cfg(feature = "jobs")]
-use crate::link::Listener;
-use crate::node::RedisNode;
+use crate::listener::Listener;
 use crate::sha1::is_sha1_of;
 
 /// A client that runs Lua scripts on Redis or Valkey.
@@ -21,6 +18,8 @@ use crate::sha1::is_sha1_of;
 ///
 /// [`RedisNode`] and `mtaio-redis-rs` implement this trait. To implement it for another client, call `EVALSHA`, and
 /// fall back to `EVAL` on a `NOSCRIPT` error.
+///
+/// [`RedisNode`]: crate::RedisNode
 pub trait ScriptNode: Send + Sync + 'static {
     /// Runs `script` with one key, and returns its array of integers.
     ///
@@ -105,32 +104,6 @@ impl Script {
 impl fmt::Debug for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Script").field("sha1", &self.sha1).finish_non_exhaustive()
-    }
-}
-
-impl<R: Runtime> ScriptNode for RedisNode<R> {
-    fn run_script<'a>(
-        &'a self,
-        script: &'a Script,
-        key: &'a [u8],
-        arguments: &'a [&'a [u8]],
-    ) -> NodeFuture<'a, Vec<i64>> {
-        in_turn(commands::run_script(self, script, key, arguments))
-    }
-
-    fn run_text_script<'a>(
-        &'a self,
-        script: &'a Script,
-        keys: &'a [&'a [u8]],
-        arguments: &'a [&'a [u8]],
-    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
-        in_turn(commands::run_text_script(self, script, keys, arguments))
-    }
-
-    #[cfg(feature = "jobs")]
-    fn listen_for_wakeups(&self, channel: &[u8], listener: Weak<dyn Listener>) -> bool {
-        self.link().subscribe(channel, listener);
-        true
     }
 }
 

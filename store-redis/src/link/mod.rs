@@ -49,8 +49,6 @@ use parking_lot::Mutex;
 use self::connection::Driver;
 pub(crate) use self::handshake::{exchange, without_arguments};
 use self::state::{Position, Reply, State};
-#[cfg(feature = "jobs")]
-pub use self::subscriptions::{Event, Listener};
 use self::tracking::Tracking;
 use crate::builder::RedisBuilder;
 use crate::commands::{Facts, Sharding};

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::Link;
 use crate::connector::Io;
+use crate::listener::{Event, Listener};
 use crate::resp::{Decoder, Frame, encode};
 
 const TASK: TaskName = TaskName::new("mtaio-redis subscriptions");
@@ -29,23 +30,6 @@ const TASK: TaskName = TaskName::new("mtaio-redis subscriptions");
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The backoff between connections doubles from this, up to [`CHECK_INTERVAL`].
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
-
-/// Receives the events of a channel. It must not block.
-pub trait Listener: Send + Sync {
-    /// Handles an event.
-    fn on_event(&self, event: Event<'_>);
-}
-
-/// An event on a channel.
-#[derive(Clone, Copy, Debug)]
-pub enum Event<'a> {
-    /// Messages are delivered from now on.
-    Subscribed,
-    /// A message.
-    Message(&'a [u8]),
-    /// Messages are no longer delivered.
-    Lost,
-}
 
 pub(super) struct Subscriptions {
     state: Mutex<State>,
