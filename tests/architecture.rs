@@ -45,6 +45,12 @@ const JOBS: Order = &[
     &["testing"],
 ];
 
+const REDIS: Order = &[
+    &["log", "protocol", "transport"],
+    &["client", "eviction"],
+    &["jobs", "lease", "limit", "stream"],
+];
+
 const MAX_LINES: usize = 500;
 
 #[test]
@@ -55,6 +61,11 @@ fn imports_go_one_way() {
 #[test]
 fn imports_go_one_way_in_jobs() {
     check_imports("jobs/src", JOBS);
+}
+
+#[test]
+fn imports_go_one_way_in_redis() {
+    check_imports("store-redis/src", REDIS);
 }
 
 fn check_imports(folder: &str, order: Order) {

@@ -7,7 +7,7 @@ use mtaio_core::lease::EvictionRisk as Risk;
 pub(crate) use mtaio_core::lease::report_eviction as report;
 
 use crate::log;
-use crate::script::Script;
+use crate::protocol::script::Script;
 
 /// Reads `INFO`, because managed servers reject `CONFIG GET`.
 pub(crate) const MAY_EVICT: Script =

@@ -68,48 +68,32 @@
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod builder;
-#[doc(hidden)]
-pub mod commands;
-mod connect;
-mod connector;
-mod endpoint;
-mod error;
+mod client;
 mod eviction;
 #[cfg(feature = "jobs")]
 pub mod jobs;
 pub mod lease;
 pub mod limit;
-mod link;
-#[cfg(feature = "jobs")]
-mod listener;
 #[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
 mod log;
-mod login;
-mod node;
-mod reply;
-mod resp;
-mod script;
-mod sentinel;
-mod sha1;
-mod stats;
+mod protocol;
 #[cfg(feature = "streams")]
 pub mod stream;
-#[cfg(feature = "rustls")]
-mod tls;
-mod url;
+mod transport;
 
-pub use self::builder::RedisBuilder;
-pub use self::connector::{Connector, Encrypted};
-pub use self::endpoint::{Address, Endpoint};
-pub use self::error::ConnectionError;
-pub use self::login::Login;
-pub use self::node::RedisNode;
-pub use self::script::{Script, ScriptNode};
-pub use self::sentinel::Sentinel;
-pub use self::stats::RedisStats;
+pub use self::client::builder::RedisBuilder;
+pub use self::client::node::RedisNode;
+pub use self::client::sentinel::Sentinel;
+pub use self::client::stats::RedisStats;
+#[doc(hidden)]
+pub use self::protocol::commands;
+pub use self::protocol::error::ConnectionError;
+pub use self::protocol::script::{Script, ScriptNode};
+pub use self::transport::connector::{Connector, Encrypted};
+pub use self::transport::endpoint::{Address, Endpoint};
+pub use self::transport::login::Login;
 #[cfg(feature = "rustls")]
-pub use self::tls::Tls;
+pub use self::transport::tls::Tls;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

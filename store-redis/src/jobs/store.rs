@@ -17,7 +17,7 @@ use super::queue::{Queue, Queues};
 use super::reply::{Reply, store_error};
 use super::script::{Call, JOBS};
 use crate::eviction::{Keys, MAY_EVICT};
-use crate::script::ScriptNode;
+use crate::protocol::script::ScriptNode;
 
 /// Keeps jobs on Redis or Valkey, for any number of instances. Clones refer to the same store.
 ///

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use super::queue::Queue;
 use super::script::{MAX_BATCH, PROBE};
 use super::store::RedisJobs;
-use crate::listener::{Event, Listener};
+use crate::protocol::listener::{Event, Listener};
 
 /// The default poll interval while wakeups work.
 const SAFETY_INTERVAL: Duration = Duration::from_secs(5);

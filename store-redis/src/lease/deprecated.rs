@@ -14,7 +14,7 @@ use mtaio_core::{CancellationToken, ConfigError};
 use mtaio_runtime::Runtime;
 
 use super::store::RedisLeases;
-use crate::script::ScriptNode;
+use crate::protocol::script::ScriptNode;
 
 /// A [`lease::Lease`] on a [`ScriptNode`].
 #[deprecated(note = "use `mtaio::lease::Lease`, with a `RedisNode` or `RedisLeases`")]

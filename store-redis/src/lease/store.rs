@@ -8,10 +8,10 @@ use mtaio_core::lease::{
 };
 use mtaio_runtime::Runtime;
 
+use crate::client::node::RedisNode;
 use crate::eviction::{self, Keys, MAY_EVICT};
 use crate::log;
-use crate::node::RedisNode;
-use crate::script::{Script, ScriptNode};
+use crate::protocol::script::{Script, ScriptNode};
 
 const HOLD: Script =
     Script::new(include_str!("hold.lua"), "b666a33a63f17236561c5cddc01a5888f523db9d");

@@ -11,7 +11,7 @@ use mtaio_runtime::{Instant, Runtime, TaskName};
 
 use super::bucket::{AHEAD, Bucket};
 use super::server::Resend;
-use crate::script::Script;
+use crate::protocol::script::Script;
 
 const ADJUST_TOKENS: Script =
     Script::new(include_str!("adjust_tokens.lua"), "0aabdbb644a90d01fa01989215decfa2068197aa");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::Instant;
 use parking_lot::Mutex;
 
-use crate::script::Script;
+use crate::protocol::script::Script;
 
 pub(super) const LOWEST_SETTINGS: Script =
     Script::new(include_str!("lowest_settings.lua"), "8d17a42744fc1d641cd5a5351de1fff50a8fc7e2");

@@ -12,7 +12,7 @@ use super::adjust::Unsent;
 use super::agreement::Terms;
 use super::builder::Fallback;
 use super::server::Server;
-use crate::script::Script;
+use crate::protocol::script::Script;
 
 const TAKE_TOKENS: Script =
     Script::new(include_str!("take_tokens.lua"), "988af7381a7b14396dbf0a87bb14da753a496c8b");

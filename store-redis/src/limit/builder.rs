@@ -10,7 +10,7 @@ use super::concurrency::SharedConcurrencyLimiter;
 use super::lease::{self, Lease};
 use super::rate::{self, SharedRateLimiter};
 use super::server::{ServerBuilder, check_period};
-use crate::script::ScriptNode;
+use crate::protocol::script::ScriptNode;
 
 /// The behavior of a shared limiter while its server is unreachable.
 ///

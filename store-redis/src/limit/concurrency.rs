@@ -14,7 +14,7 @@ use mtaio_runtime::Coop;
 use super::builder::SharedConcurrencyLimiterBuilder;
 use super::lease::{self, FirstWaiter, Lease, Waiter};
 use super::server::{SharedLimitStats, check_period};
-use crate::script::ScriptNode;
+use crate::protocol::script::ScriptNode;
 
 /// A distributed semaphore that limits concurrency across all instances of a service.
 ///

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::agreement::Terms;
 use super::builder::Fallback;
 use super::server::Server;
-use crate::script::Script;
+use crate::protocol::script::Script;
 
 const SHARE_PERMITS: Script =
     Script::new(include_str!("share_permits.lua"), "ccf6f2c2dd00f4b70d092d4b581af7ff387f75d0");

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::agreement::{Agreement, LOWEST_SETTINGS, Terms};
 use crate::eviction::{self, Eviction, Keys, MAY_EVICT};
 use crate::log;
-use crate::script::{Script, ScriptNode};
+use crate::protocol::script::{Script, ScriptNode};
 
 /// The key of a limit on its server.
 pub(super) struct Server {

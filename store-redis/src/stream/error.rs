@@ -6,7 +6,7 @@ use std::time::Duration;
 use mtaio_core::cache::NodeError;
 use mtaio_core::{Retryable, provide_verdict, with_causes};
 
-use crate::reply::CLUSTER_REMEDY;
+use crate::protocol::reply::CLUSTER_REMEDY;
 
 /// An error from a [`Consumer`](super::Consumer). A pipeline keeps running after a retryable error, which includes a
 /// refused login or a missing permission.

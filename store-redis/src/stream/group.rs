@@ -10,10 +10,10 @@ use mtaio_runtime::{DynRuntime, Instant};
 use super::entry::Fields;
 use super::id::Id;
 use super::node::StreamNode;
-use crate::commands::Frame;
 use crate::eviction::MAY_EVICT;
-use crate::reply;
-use crate::script::Script;
+use crate::protocol::commands::Frame;
+use crate::protocol::reply;
+use crate::protocol::script::Script;
 
 const TAKE: Script =
     Script::new(include_str!("take.lua"), "0ed983b15bad98337f8fd38a307e40ae90034bf4");

@@ -1,7 +1,7 @@
 use mtaio_core::cache::NodeFuture;
 
-use crate::commands::{Frame, Server, ask, eval, in_turn};
-use crate::script::Script;
+use crate::protocol::commands::{Frame, Server, ask, eval, in_turn};
+use crate::protocol::script::Script;
 
 /// A client that supports streams. It is implemented only by [`RedisNode`](crate::RedisNode) and, for clusters,
 /// `mtaio_redis_rs::RedisRsNode`.

@@ -6,7 +6,7 @@ use mtaio_core::cache::NodeError;
 
 use super::builder::{check_max_len, check_name};
 use super::node::StreamNode;
-use crate::commands::Frame;
+use crate::protocol::commands::Frame;
 
 /// Publishes entries to a stream of bounded length.
 ///

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mtaio_jobs::store::{Priority, QueueInfo};
 
-use crate::script::Script;
+use crate::protocol::script::Script;
 
 /// All methods are in one script, so that the server loads it once. Each file may use what the earlier ones define.
 ///

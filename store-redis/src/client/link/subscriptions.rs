@@ -21,9 +21,9 @@ use mtaio_runtime::{Coop, Runtime, RuntimeExt, TaskName};
 use parking_lot::Mutex;
 
 use super::Link;
-use crate::connector::Io;
-use crate::listener::{Event, Listener};
-use crate::resp::{Decoder, Frame, encode};
+use crate::protocol::listener::{Event, Listener};
+use crate::protocol::resp::{Decoder, Frame, encode};
+use crate::transport::connector::Io;
 
 const TASK: TaskName = TaskName::new("mtaio-redis subscriptions");
 /// How often the task pings the server, and asks again for channels that were refused.

@@ -6,7 +6,7 @@ use std::{fmt, io};
 use mtaio_core::cache::NodeError;
 use mtaio_core::error_reason::Reason;
 
-use crate::resp::Garbage;
+use super::resp::Garbage;
 
 /// Why a connection failed or was lost. This is the source of a
 /// [`NodeError::Unavailable`](mtaio_core::cache::NodeError::Unavailable).

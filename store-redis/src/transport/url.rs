@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use mtaio_core::ConfigError;
 
-use crate::endpoint::{Address, DEFAULT_USER, Endpoint, HIDDEN};
-use crate::login::Login;
+use super::endpoint::{Address, DEFAULT_USER, Endpoint, HIDDEN};
+use super::login::Login;
 
 const DEFAULT_HOST: &str = "localhost";
 const DEFAULT_PORT: u16 = 6379;

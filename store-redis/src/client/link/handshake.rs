@@ -4,13 +4,13 @@ use std::pin::Pin;
 
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 
-use crate::commands::Sharding;
-use crate::connector::Io;
-use crate::endpoint::Endpoint;
-use crate::error::ConnectionError;
-use crate::login::Login;
-use crate::reply::{Refusal, has_no_resp3, kind, refusal};
-use crate::resp::{Decoder, Frame, encode};
+use crate::protocol::commands::Sharding;
+use crate::protocol::error::ConnectionError;
+use crate::protocol::reply::{Refusal, has_no_resp3, kind, refusal};
+use crate::protocol::resp::{Decoder, Frame, encode};
+use crate::transport::connector::Io;
+use crate::transport::endpoint::Endpoint;
+use crate::transport::login::Login;
 
 /// Identifies a connection on the server by its client id and address. The id alone is not unique, because ids start
 /// over when the server restarts.

@@ -13,12 +13,12 @@ use mtaio_core::ConfigError;
 use mtaio_core::cache::{CacheNode, NodeError, NodeFuture, NodeWrite};
 use mtaio_runtime::Coop;
 
-use crate::error::ConnectionError;
+use super::error::ConnectionError;
 #[cfg(feature = "jobs")]
-pub use crate::listener::{Event, Listener};
-use crate::reply::{self, WrongServer};
-pub use crate::resp::Frame;
-use crate::script::{self, Script};
+pub use super::listener::{Event, Listener};
+use super::reply::{self, WrongServer};
+pub use super::resp::Frame;
+use super::script::{self, Script};
 
 /// A connection that sends commands.
 pub trait Server: Send + Sync {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mtaio_core::cache::NodeError;
 
-use crate::error::ConnectionError;
-use crate::resp::Frame;
+use super::error::ConnectionError;
+use super::resp::Frame;
 
 /// The hint shown to the user when the server is one shard of a cluster.
 pub(crate) const CLUSTER_REMEDY: &str =

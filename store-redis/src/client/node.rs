@@ -8,16 +8,16 @@ use mtaio_core::ConfigError;
 use mtaio_core::cache::{CacheNode, Invalidations, NodeError, NodeFuture, NodeWrite};
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use crate::builder::RedisBuilder;
-use crate::commands::{self, Facts, Server, Sharding, in_turn};
-use crate::endpoint::Endpoint;
-use crate::link::Link;
+use super::builder::RedisBuilder;
+use super::link::Link;
+use super::stats::RedisStats;
+use crate::protocol::commands::{self, Facts, Server, Sharding, in_turn};
 #[cfg(feature = "jobs")]
-use crate::listener::Listener;
-use crate::reply;
-use crate::resp::Frame;
-use crate::script::{Script, ScriptNode};
-use crate::stats::RedisStats;
+use crate::protocol::listener::Listener;
+use crate::protocol::reply;
+use crate::protocol::resp::Frame;
+use crate::protocol::script::{Script, ScriptNode};
+use crate::transport::endpoint::Endpoint;
 
 /// A Redis or Valkey client that implements [`CacheNode`].
 ///

@@ -50,13 +50,13 @@ use self::connection::Driver;
 pub(crate) use self::handshake::{exchange, without_arguments};
 use self::state::{Position, Reply, State};
 use self::tracking::Tracking;
-use crate::builder::RedisBuilder;
-use crate::commands::{Facts, Sharding};
-use crate::connector::Connector;
-use crate::error::ConnectionError;
-use crate::reply::WrongServer;
-use crate::resp::{Frame, encoded_len};
-use crate::stats::RedisStats;
+use crate::client::builder::RedisBuilder;
+use crate::client::stats::RedisStats;
+use crate::protocol::commands::{Facts, Sharding};
+use crate::protocol::error::ConnectionError;
+use crate::protocol::reply::WrongServer;
+use crate::protocol::resp::{Frame, encoded_len};
+use crate::transport::connector::Connector;
 
 pub(crate) struct Link<R: Runtime> {
     rt: R,

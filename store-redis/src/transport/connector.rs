@@ -5,7 +5,7 @@ use std::pin::Pin;
 use futures_io::{AsyncRead, AsyncWrite};
 use mtaio_core::callback::Callback;
 
-use crate::endpoint::Address;
+use super::endpoint::Address;
 
 /// Opens connections: an async closure from an [`Address`] to a stream of bytes.
 ///

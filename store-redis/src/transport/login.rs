@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mtaio_core::callback::Callback;
 
-use crate::endpoint::{Address, DEFAULT_USER};
+use super::endpoint::{Address, DEFAULT_USER};
 
 /// A user and password for [`RedisBuilder::login`](crate::RedisBuilder::login). `Debug` never shows the password.
 #[doc(alias = "credentials")]

@@ -6,12 +6,12 @@ use mtaio_core::callback::Callback;
 use mtaio_core::time::{Backoff, Jitter};
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use crate::connect::Transport;
-use crate::connector::Connector;
-use crate::endpoint::{Address, Endpoint};
-use crate::link::Link;
-use crate::login::{Login, LoginSource};
-use crate::node::RedisNode;
+use super::connect::Transport;
+use super::link::Link;
+use super::node::RedisNode;
+use crate::transport::connector::Connector;
+use crate::transport::endpoint::{Address, Endpoint};
+use crate::transport::login::{Login, LoginSource};
 
 /// A builder for a [`RedisNode`], created by [`RedisNode::builder`].
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use mtaio_core::ConfigError;
 use mtaio_core::cache::Invalidator;
 use parking_lot::Mutex;
 
-use crate::reply::kind;
-use crate::resp::{Frame, Garbage};
+use crate::protocol::reply::kind;
+use crate::protocol::resp::{Frame, Garbage};
 
 pub(crate) struct Tracking {
     /// Whether any keys are tracked.

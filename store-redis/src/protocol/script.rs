@@ -8,8 +8,8 @@ use std::sync::Weak;
 use mtaio_core::cache::{NodeError, NodeFuture};
 
 #[cfg(feature = "jobs")]
-use crate::listener::Listener;
-use crate::sha1::is_sha1_of;
+use super::listener::Listener;
+use super::sha1::is_sha1_of;
 
 /// A client that runs Lua scripts on Redis or Valkey.
 ///
@@ -137,4 +137,5 @@ impl<N: ScriptNode + ?Sized> ScriptNode for Arc<N> {
 ///
 /// The text is short enough to send every time, and the server compiles it once. It uses `pcall` because older
 /// servers drop the code of a raised error.
-pub(crate) const CHANGE_IF: &[u8] = include_bytes!("change_if.lua");
+// The tests of earlier releases include the file by its path, so it can't move into this folder.
+pub(crate) const CHANGE_IF: &[u8] = include_bytes!("../change_if.lua");

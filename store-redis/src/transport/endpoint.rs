@@ -1,7 +1,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::login::Login;
+use super::login::Login;
 
 /// A server's address, credentials and database.
 ///

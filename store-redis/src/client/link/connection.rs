@@ -17,10 +17,10 @@ use mtaio_runtime::{Coop, Panic, Runtime, RuntimeExt};
 use super::Link;
 use super::handshake::{self, Greeting, Handshake, Identity};
 use super::state::End;
-use crate::connector::Io;
-use crate::error::ConnectionError;
-use crate::reply::WrongServer;
-use crate::resp::{Decoder, Frame, Garbage};
+use crate::protocol::error::ConnectionError;
+use crate::protocol::reply::WrongServer;
+use crate::protocol::resp::{Decoder, Frame, Garbage};
+use crate::transport::connector::Io;
 
 /// Protocol replies may be this large even if `max_size` is smaller.
 const MIN_BULK_LIMIT: usize = 1 << 12;

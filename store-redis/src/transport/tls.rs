@@ -7,8 +7,8 @@ use futures_rustls::TlsConnector;
 use futures_rustls::pki_types::ServerName;
 use futures_rustls::rustls::ClientConfig;
 
-use crate::connector::{Connecting, Connector, Io};
-use crate::endpoint::Address;
+use super::connector::{Connecting, Connector, Io};
+use super::endpoint::Address;
 
 /// A connector that wraps another one in TLS, using rustls on any runtime. Requires the `rustls` feature. See
 /// [`Connector`](Connector#tls) for an example.

@@ -11,10 +11,10 @@ use mtaio_runtime::{Instant, Runtime};
 use parking_lot::Mutex;
 
 use super::handshake::{Greeting, Identity};
-use crate::commands::Sharding;
-use crate::error::ConnectionError;
-use crate::reply::WrongServer;
-use crate::resp::{Frame, encode};
+use crate::protocol::commands::Sharding;
+use crate::protocol::error::ConnectionError;
+use crate::protocol::reply::WrongServer;
+use crate::protocol::resp::{Frame, encode};
 
 /// The state shared by the calls and the connection task. See the [module](super) for its invariants.
 pub(super) struct State<R: Runtime> {

@@ -9,11 +9,11 @@ use futures_rustls::rustls::ClientConfig;
 use mtaio_core::ConfigError;
 use mtaio_runtime::{DynNetwork, Network};
 
-use crate::builder::RedisBuilder;
-use crate::connector::{Connecting, Connector, Io};
-use crate::endpoint::{Address, Endpoint};
-use crate::node::RedisNode;
-use crate::sentinel::Sentinel;
+use super::builder::RedisBuilder;
+use super::node::RedisNode;
+use super::sentinel::Sentinel;
+use crate::transport::connector::{Connecting, Connector, Io};
+use crate::transport::endpoint::{Address, Endpoint};
 
 /// The settings that only [`RedisBuilder::connect`] uses.
 #[derive(Clone, Debug)]

@@ -3,10 +3,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::connector::{Connecting, Connector};
-use crate::endpoint::{Address, Endpoint};
-use crate::link::{exchange, without_arguments};
-use crate::resp::{Decoder, Frame, encode};
+use super::link::{exchange, without_arguments};
+use crate::protocol::resp::{Decoder, Frame, encode};
+use crate::transport::connector::{Connecting, Connector};
+use crate::transport::endpoint::{Address, Endpoint};
 
 /// A connector that asks Redis Sentinel for the current primary. The endpoint's host is the service name.
 ///
