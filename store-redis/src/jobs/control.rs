@@ -5,8 +5,13 @@ use std::time::Duration;
 use mtaio_jobs::store::{Command, Condition, DelayReason, QueueInfo, StoreError};
 
 use super::reply::{REASONS, STATES};
-use super::script::{Call, MAX_BATCH};
+use super::script::{ANY, Call, MAX_BATCH, flag};
 use super::store::RedisJobs;
+
+/// The group argument of a command that applies to the whole queue.
+const NO_GROUP: &str = "";
+/// Stands for a state that the script has no name for. No job matches it.
+const UNKNOWN_STATE: &str = "";
 
 impl RedisJobs {
     pub(super) async fn execute(
@@ -14,7 +19,7 @@ impl RedisJobs {
         info: &QueueInfo,
         command: Command,
     ) -> Result<usize, StoreError> {
-        let compensates = if info.compensates() { "1" } else { "0" };
+        let compensates = flag(info.compensates());
         let (method, group, delay) = match &command {
             Command::Cancel(ids) => {
                 return self.change_jobs(info, "cancel", &[compensates], ids).await;
@@ -31,7 +36,7 @@ impl RedisJobs {
                     .await;
             }
             Command::RunNow(ids, reason) => {
-                let reason = reason.map_or(Ok(""), reason_name)?;
+                let reason = reason.map_or(Ok(ANY), reason_name)?;
                 return self.change_jobs(info, "run_now", &[reason], ids).await;
             }
             Command::Restart(ids) => return self.change_jobs(info, "restart", &[], ids).await,
@@ -39,8 +44,8 @@ impl RedisJobs {
             Command::RemoveDead(ids) => {
                 return self.change_jobs(info, "remove_dead", &[], ids).await;
             }
-            Command::Pause => ("pause", "", Duration::ZERO),
-            Command::Resume => ("resume", "", Duration::ZERO),
+            Command::Pause => ("pause", NO_GROUP, Duration::ZERO),
+            Command::Resume => ("resume", NO_GROUP, Duration::ZERO),
             Command::PauseGroup(group) => ("pause_group", &**group, Duration::ZERO),
             Command::DelayGroup(group, delay) => ("delay_group", &**group, *delay),
             Command::ResumeGroup(group) => ("resume_group", &**group, Duration::ZERO),
@@ -73,10 +78,9 @@ impl RedisJobs {
 }
 
 fn encode_condition(condition: Condition) -> Result<[&'static str; 2], StoreError> {
-    // No job is in a state that the script has no name for.
     let state = STATES.iter().find(|(_, known)| *known == condition.state);
-    let reason = condition.delay_reason.map_or(Ok(""), reason_name)?;
-    Ok([state.map_or("", |(name, _)| name), reason])
+    let reason = condition.delay_reason.map_or(Ok(ANY), reason_name)?;
+    Ok([state.map_or(UNKNOWN_STATE, |(name, _)| name), reason])
 }
 
 fn reason_name(reason: DelayReason) -> Result<&'static str, StoreError> {

@@ -6,7 +6,7 @@ use mtaio_jobs::store::{
 };
 
 use super::reply::{STATES, invalid_cursor};
-use super::script::{Call, MAX_BATCH, MAX_REPLY_BYTES};
+use super::script::{ANY, Call, MAX_BATCH, MAX_REPLY_BYTES};
 use super::store::RedisJobs;
 
 /// The maximum number of jobs or groups in a list.
@@ -46,8 +46,8 @@ impl RedisJobs {
         limit: usize,
     ) -> Result<RecordPage, StoreError> {
         let (state, group) = match &filter {
-            Filter::State(state) => (state_name(*state), ""),
-            Filter::Group { name, state } => (state.map_or("", state_name), &**name),
+            Filter::State(state) => (state_name(*state), ANY),
+            Filter::Group { name, state } => (state.map_or(ANY, state_name), &**name),
         };
         let cursor = after.map(|after| from_hex(&after).ok_or_else(invalid_cursor)).transpose()?;
         let mut call = Call::new("list", info);

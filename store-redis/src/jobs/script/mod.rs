@@ -76,6 +76,16 @@ pub(super) const MAX_REPLY_BYTES: u64 = 4 << 20;
 /// The byte limit of a call with several jobs or updates.
 pub(super) const MAX_CALL_BYTES: usize = 1 << 20;
 
+/// The argument for a filter that matches every state, group or delay reason.
+pub(super) const ANY: &str = "";
+/// The argument for a queue that has no optional limit.
+const NO_LIMITS: &str = "";
+
+/// Encodes a boolean argument.
+pub(super) const fn flag(is_set: bool) -> &'static str {
+    if is_set { "1" } else { "0" }
+}
+
 /// The arguments of a call.
 pub(super) struct Call {
     bytes: Vec<u8>,
@@ -100,7 +110,7 @@ impl Call {
             limits.rate_per_group.map(|rate| rate.burst.into()),
         ];
         if optional.iter().all(Option::is_none) {
-            call.bytes("");
+            call.bytes(NO_LIMITS);
         } else {
             call.optional_numbers(&optional);
         }
@@ -132,8 +142,8 @@ impl Call {
         self.number(micros(duration))
     }
 
-    pub(super) fn flag(&mut self, flag: bool) -> &mut Self {
-        self.bytes(if flag { "1" } else { "0" })
+    pub(super) fn flag(&mut self, is_set: bool) -> &mut Self {
+        self.bytes(flag(is_set))
     }
 
     pub(super) fn priority(&mut self, priority: Priority) -> &mut Self {
