@@ -10,7 +10,8 @@ use super::error::LoadError;
 use super::ttl_cache::TtlCache;
 use crate::macros::{clone_fields, debug_shows};
 use crate::policy::{
-    Around, Attempt, Builder, KeyStage, Listener, Next, Once, Plan, PolicyError, Stageable,
+    Around, Attempt, Builder, KeyStage, Listener, Next, Once, Plan, PolicyError, StageKind,
+    Stageable,
 };
 use crate::sync::KeyedState;
 
@@ -101,7 +102,7 @@ where
     type Calls = Once;
 
     fn describe(&self, plan: &mut Plan) {
-        plan.add_stage("cache");
+        plan.add_stage(StageKind::Cache);
     }
 }
 

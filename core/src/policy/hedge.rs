@@ -10,7 +10,7 @@ use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 
 use super::boxed::BoxRun;
 use super::error::PolicyError;
-use super::plan::Plan;
+use super::plan::{Plan, StageKind};
 use super::progress::{Observed, Progress, Reports, report_wait};
 use super::retry::RetryBudget;
 use super::stage::{Again, Attempt, Next, Stage, Stageable};
@@ -257,7 +257,7 @@ impl<R: Runtime> Stageable for HedgeStage<R> {
     type Calls = Again;
 
     fn describe(&self, plan: &mut Plan) {
-        plan.add_stage("hedge").time = Some(self.hedge.delay);
+        plan.add_stage(StageKind::Hedge).time = Some(self.hedge.delay);
     }
 }
 

@@ -8,7 +8,7 @@ use mtaio_runtime::Runtime;
 use super::builder::Builder;
 use super::error::PolicyError;
 use super::listener::Listener;
-use super::plan::Plan;
+use super::plan::{Plan, StageKind};
 use super::retry::{Classify, OnlyRetryable, Verdict};
 use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
 use super::stream::ErrorWatch;
@@ -107,7 +107,7 @@ impl<P: Metered, C: Send + Sync> Stageable for PauseStage<P, C> {
     type Calls = Once;
 
     fn describe(&self, plan: &mut Plan) {
-        plan.add_stage("pause_on_retry_after").time = Some(self.max);
+        plan.add_stage(StageKind::PauseOnRetryAfter).time = Some(self.max);
         // An open stream may still pause the limiter, and its handle makes the limiter look shared.
         // If the stage has clones elsewhere, the limiter really is shared.
         let has_streams = Arc::weak_count(&self.streams) > 0 && owns_all_handles(&self.streams);

@@ -6,7 +6,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::error::PolicyError;
 use super::listener::{Listener, PolicyEvent, notify};
-use super::plan::Plan;
+use super::plan::{Plan, StageKind};
 use super::progress::{Observed, Progress};
 use super::stage::{Attempt, Next, Once, Stage, Stageable};
 use crate::time::{Deadline, Elapsed, OrphanWarning, timeout_with_warning};
@@ -33,7 +33,8 @@ impl<R: Runtime, L: Listener, const D: bool> Stageable for TimeoutStage<R, L, D>
     type Calls = Once;
 
     fn describe(&self, plan: &mut Plan) {
-        plan.add_stage(if D { "deadline" } else { "timeout" }).time = Some(self.limit);
+        let kind = if D { StageKind::Deadline } else { StageKind::Timeout };
+        plan.add_stage(kind).time = Some(self.limit);
     }
 }
 

@@ -16,7 +16,7 @@ use crate::keyed::InUse;
 use crate::macros::debug_shows;
 use crate::policy::error::{BreakerError, Open, PolicyError};
 use crate::policy::listener::{Listener, PolicyEvent, deliver};
-use crate::policy::plan::Plan;
+use crate::policy::plan::{Plan, Request, StageKind};
 use crate::policy::progress::{Progress, Reports};
 use crate::policy::stage::{Attempt, Next, Once, Stage, Stageable, decide_by_function};
 use crate::retryable::blame;
@@ -166,11 +166,13 @@ impl<R: Runtime, P: Send + Sync, L: Listener> Stageable for BreakerStage<R, P, L
     type Calls = Once;
 
     fn describe(&self, plan: &mut Plan) {
-        plan.add_stage("breaker").identity = Some(self.breaker.identity());
+        plan.add_stage(StageKind::Breaker).identity = Some(self.breaker.identity());
         plan.keep_if(self.breaker.0.is_in_use());
-        plan.notice.iter().for_each(|notice| InUse::set_notice(&self.breaker, notice));
-        if plan.reads_breaker && plan.breaker.is_none() {
-            plan.breaker = Some(self.breaker.stats());
+
+        match &mut plan.request {
+            Request::SetNotice(notice) => InUse::set_notice(&self.breaker, notice),
+            Request::BreakerStats(outermost @ None) => *outermost = Some(self.breaker.stats()),
+            _ => {}
         }
     }
 }
