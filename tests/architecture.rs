@@ -53,6 +53,11 @@ const REDIS: Order = &[
 
 const MAX_LINES: usize = 500;
 
+/// The folders whose thread-locals are listed and counted.
+const WITH_THREAD_LOCALS: [&str; 2] = ["core/src", "runtime/src"];
+/// The limit for those folders together. Lower it when one is removed.
+const MAX_THREAD_LOCALS: usize = 22;
+
 #[test]
 fn imports_go_one_way() {
     check_imports("core/src", CORE);
@@ -146,8 +151,7 @@ fn dependencies_are_explained() {
 fn thread_locals_are_listed() {
     let architecture = read(&workspace().join("ARCHITECTURE.md"));
     let (_, section) = architecture.split_once("\n## Thread-locals\n").unwrap();
-    for folder in ["core/src", "runtime/src"] {
-        let root = workspace().join(folder);
+    for folder in WITH_THREAD_LOCALS {
         let (_, table) = section.split_once(&format!("| file of `{folder}`")).unwrap();
         let mut listed = Vec::new();
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
@@ -157,15 +161,7 @@ fn thread_locals_are_listed() {
             listed.extend(names.map(|name| (file.clone(), name.to_owned())));
         }
 
-        let mut declared = Vec::new();
-        for file in rust_files(&root) {
-            let within = file.strip_prefix(&root).unwrap();
-            if !within.starts_with("conformance") {
-                let names = thread_locals(&read(&file));
-                declared.extend(names.into_iter().map(|name| (within.to_owned(), name)));
-            }
-        }
-
+        let declared = thread_locals_in(folder);
         let missing: Vec<_> = declared.iter().filter(|one| !listed.contains(one)).collect();
         let outdated: Vec<_> = listed.iter().filter(|one| !declared.contains(one)).collect();
         assert!(
@@ -173,6 +169,30 @@ fn thread_locals_are_listed() {
             "ARCHITECTURE.md, thread-locals of {folder}: missing: {missing:?}, outdated: {outdated:?}"
         );
     }
+}
+
+#[test]
+fn thread_locals_do_not_grow_in_number() {
+    let declared = WITH_THREAD_LOCALS.map(thread_locals_in).concat();
+    assert!(
+        declared.len() <= MAX_THREAD_LOCALS,
+        "found {} thread-locals, expected at most {MAX_THREAD_LOCALS}: {declared:?}",
+        declared.len()
+    );
+}
+
+/// The file and name of each thread-local in `folder`, outside the conformance suite.
+fn thread_locals_in(folder: &str) -> Vec<(PathBuf, String)> {
+    let root = workspace().join(folder);
+    let mut declared = Vec::new();
+    for file in rust_files(&root) {
+        let within = file.strip_prefix(&root).expect("`strip_prefix` should succeed");
+        if !within.starts_with("conformance") {
+            let names = thread_locals(&read(&file));
+            declared.extend(names.into_iter().map(|name| (within.to_owned(), name)));
+        }
+    }
+    declared
 }
 
 /// The names of the statics in all `thread_local!` blocks of `source`.
