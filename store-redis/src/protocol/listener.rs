@@ -1,4 +1,4 @@
-//! What a subscriber receives from a pub/sub channel.
+//! The listener of a pub/sub channel, and its events.
 
 /// Receives the events of a channel. It must not block.
 pub trait Listener: Send + Sync {
