@@ -1,18 +1,23 @@
 use std::fmt;
 use std::sync::Arc;
+#[cfg(feature = "jobs")]
+use std::sync::Weak;
 use std::time::Duration;
 
 use mtaio_core::ConfigError;
 use mtaio_core::cache::{CacheNode, Invalidations, NodeError, NodeFuture, NodeWrite};
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use crate::builder::RedisBuilder;
-use crate::commands::{self, Facts, Server, Sharding, in_turn};
-use crate::endpoint::Endpoint;
-use crate::link::Link;
-use crate::reply;
-use crate::resp::Frame;
-use crate::stats::RedisStats;
+use super::builder::RedisBuilder;
+use super::link::Link;
+use super::stats::RedisStats;
+use crate::protocol::commands::{self, Facts, Server, Sharding, in_turn};
+#[cfg(feature = "jobs")]
+use crate::protocol::listener::Listener;
+use crate::protocol::reply;
+use crate::protocol::resp::Frame;
+use crate::protocol::script::{Script, ScriptNode};
+use crate::transport::endpoint::Endpoint;
 
 /// A Redis or Valkey client that implements [`CacheNode`].
 ///
@@ -231,6 +236,32 @@ impl<R: Runtime> CacheNode for RedisNode<R> {
             self.link().tracking.invalidate_if_untracked();
             Ok(())
         })
+    }
+}
+
+impl<R: Runtime> ScriptNode for RedisNode<R> {
+    fn run_script<'a>(
+        &'a self,
+        script: &'a Script,
+        key: &'a [u8],
+        arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<i64>> {
+        in_turn(commands::run_script(self, script, key, arguments))
+    }
+
+    fn run_text_script<'a>(
+        &'a self,
+        script: &'a Script,
+        keys: &'a [&'a [u8]],
+        arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
+        in_turn(commands::run_text_script(self, script, keys, arguments))
+    }
+
+    #[cfg(feature = "jobs")]
+    fn listen_for_wakeups(&self, channel: &[u8], listener: Weak<dyn Listener>) -> bool {
+        self.link().subscribe(channel, listener);
+        true
     }
 }
 
