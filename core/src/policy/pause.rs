@@ -8,7 +8,7 @@ use mtaio_runtime::Runtime;
 use super::builder::Builder;
 use super::error::PolicyError;
 use super::listener::Listener;
-use super::plan::Plan;
+use super::plan::{Plan, StageKind};
 use super::retry::{Classify, OnlyRetryable, Verdict};
 use super::stage::{Around, Attempt, Next, Once, Stage, Stageable};
 use super::stream::ErrorWatch;
@@ -24,8 +24,10 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// This stage doesn't wait for the limiter. Add it after the [`rate_limit`](Self::rate_limit) or
     /// [`cost_limit`](Self::cost_limit) that does.
     ///
-    /// `max` can be up to an hour. Keep it well below the limiter's
-    /// [`max_wait`](crate::limit::RateLimiter::max_wait), unless other calls should fail fast during a pause.
+    /// `max` can be up to an hour. **A pause counts toward the limiter's
+    /// [`max_wait`](crate::limit::RateLimiter::max_wait)**, so keep `max` well below that.
+    /// Otherwise, other calls fail immediately during a long pause, and their error has no
+    /// `retry_after`.
     ///
     /// # Examples
     ///
@@ -107,7 +109,7 @@ impl<P: Metered, C: Send + Sync> Stageable for PauseStage<P, C> {
     type Calls = Once;
 
     fn describe(&self, plan: &mut Plan) {
-        plan.add_stage("pause_on_retry_after").time = Some(self.max);
+        plan.add_stage(StageKind::PauseOnRetryAfter).time = Some(self.max);
         // An open stream may still pause the limiter, and its handle makes the limiter look shared.
         // If the stage has clones elsewhere, the limiter really is shared.
         let has_streams = Arc::weak_count(&self.streams) > 0 && owns_all_handles(&self.streams);
