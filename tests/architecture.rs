@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-#[path = "architecture/source.rs"]
-mod source;
+use mtaio_test::source;
 
 use source::{Token, exports, globs, paths, tokens};
 

@@ -15,8 +15,7 @@ use mtaio::policy::{Attempt, Bulk, BulkBuilder, BulkCall, BulkError, BulkStats, 
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_runtime::{OrderedMap, OrderedSet};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[test]
 fn run_in_thread_runs_a_blocking_function() {

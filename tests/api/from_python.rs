@@ -5,11 +5,11 @@
 use std::cmp::Reverse;
 use std::sync::{Arc, Mutex};
 
-use crate::common::on_every_runtime;
 use mtaio::cache::Invalidate;
 use mtaio::event::{Event, Priority};
 use mtaio::queue::{LifoQueue, PriorityQueue};
 use mtaio::{ConfigError, EventEmitter, Runtime, TtlCache};
+use mtaio_test::on_every_runtime;
 
 const PAGE: &str = include_str!("../../docs/start/from_python.md");
 

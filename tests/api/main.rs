@@ -1,8 +1,5 @@
 //! The public API as a whole: paths, error conversions, `Send` futures, and invalid settings.
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod deprecated;
 mod error_conversions;
 mod from_python;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{LONG, ms, on_every_runtime};
 use futures::{StreamExt as _, stream};
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, NodeWrite, TtlCache, cached};
 use mtaio::event::{AnyEvent, Event, EventEmitter, SharedEvent, Topics};
@@ -30,6 +29,7 @@ use mtaio::queue::{Latch, LifoQueue, Overflow, PriorityQueue, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::{Deadline, TimeoutGroup, interval, sleep, sleep_until, timeout, until_deadline};
 use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt, StreamExt, TaskExecutor};
+use mtaio_test::{LONG, ms, on_every_runtime};
 
 /// Calls a handler as web frameworks do: it is cloned for each request, and its future is spawned.
 async fn request<R, S, F, Fut>(rt: &R, state: &S, handler: F)

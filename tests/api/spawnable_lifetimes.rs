@@ -21,8 +21,7 @@ use mtaio::policy::{CircuitBreaker, Cost, Endpoints, Fallback, Hedge, Policy, Re
 use mtaio::time::timeout;
 use mtaio::{ResourceScope, RuntimeExt, StreamExt, TaskExecutor};
 use mtaio_sim::Sim;
-
-use crate::common::{LONG, ms};
+use mtaio_test::{LONG, ms};
 
 type Word = &'static str;
 type BoxError = Box<dyn Error + Send + Sync>;

@@ -8,8 +8,7 @@ use futures::future::join_all;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Sim};
-
-use crate::common::{Census, Repeatable, in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{Census, Repeatable, in_virtual_time, ms, on_every_runtime};
 
 const KEYS: u32 = 20;
 const OLD: u32 = 1;

@@ -10,8 +10,7 @@ use mtaio::cache::{Invalidate, TtlCache};
 use mtaio::event::EventEmitter;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 fn cache(rt: &Sim) -> Arc<TtlCache<u32, u32, Sim>> {
     // With the default patience, a lost load would only be replaced later.

@@ -7,8 +7,7 @@ use mtaio::RuntimeExt;
 use mtaio::event::{Event, EventEmitter, Priority, Topics};
 use mtaio::queue::Overflow;
 use mtaio_sim::Sim;
-
-use crate::common::{WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
 struct Number(usize);
 

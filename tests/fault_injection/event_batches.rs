@@ -8,8 +8,7 @@ use mtaio::event::{Event, EventEmitter, SharedEvent};
 use mtaio::queue::Overflow;
 use mtaio_runtime::{Instant, Runtime};
 use mtaio_sim::Sim;
-
-use crate::common::{WORKER, ms, survives};
+use mtaio_test::{WORKER, ms, survives};
 
 const SIZE: usize = 3;
 const WITHIN: u64 = 10;

@@ -8,8 +8,7 @@ use std::task::Poll;
 use mtaio::executor::{Drain, RunError};
 use mtaio::{CancellationToken, Runtime, RuntimeExt, TaskExecutor};
 use mtaio_sim::Sim;
-
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 const LIMIT: usize = 3;
 

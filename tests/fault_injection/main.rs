@@ -3,9 +3,6 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod cache;
 mod event;
 mod event_batches;

@@ -10,8 +10,7 @@ use mtaio::policy::{
 };
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 const PROBES: u32 = 2;
 

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mtaio::{JoinError, RuntimeExt};
-
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 #[test]
 fn children_end_with_the_task_that_holds_them() {

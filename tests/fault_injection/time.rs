@@ -7,8 +7,7 @@ use mtaio::time::{
 };
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 #[test]
 fn a_timeout_reports_whichever_finished_first() {

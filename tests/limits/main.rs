@@ -1,10 +1,5 @@
 //! Rate limits, concurrency limits, and components per key.
 
-#[path = "../common/mod.rs"]
-mod common;
-#[path = "../common/service.rs"]
-mod service;
-
 mod concurrency;
 mod per_key;
 mod per_key_quotas;

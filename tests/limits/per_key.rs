@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::common::{LONG, in_virtual_time, ms, on_every_runtime};
 use allocation_counter::measure;
 use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{BoxPolicy, BreakerConfig, BreakerState, CircuitBreaker, Policy, PolicyError};
 use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
 
 /// Components numbered in creation order. The shared one is number 0.
 fn numbered<R: Runtime>(rt: &R, max_keys: usize) -> PerKey<String, usize> {

@@ -10,8 +10,7 @@ use mtaio::Runtime;
 use mtaio::keyed::PerKey;
 use mtaio::policy::{Always, Policy, PolicySettings};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[test]
 fn a_reload_reaches_the_keys_beyond_the_limit() {

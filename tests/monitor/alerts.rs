@@ -7,8 +7,8 @@ use std::time::Duration;
 use mtaio::monitor::{Alert, AlertState, Collection, Monitor, Registry, Rule, Severity, Signal};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{FAULTS, is_soak};
 
-use crate::common::{FAULTS, is_soak};
 use crate::profiler::by_hand;
 use crate::reference::{self, Seen, Told};
 

@@ -3,8 +3,7 @@
 use allocation_counter::measure;
 use mtaio::monitor::{Counter, Histogram, HistogramOptions, Registry};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[test]
 fn updating_a_metric_allocates_nothing() {

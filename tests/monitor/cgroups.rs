@@ -10,8 +10,8 @@ const MIB: u64 = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A machine with 8 GiB, of which 6 are available, and 4 CPUs that are busy for 100 of 400 s.
-fn machine(name: &str) -> Fixture {
-    let fixture = Fixture::new(name);
+fn machine() -> Fixture {
+    let fixture = Fixture::new();
     fixture.write("meminfo", "MemTotal: 8388608 kB\nMemAvailable: 6291456 kB\nSwapTotal: 4 kB\n");
     let core = |number| format!("cpu{number} 2500 0 0 7500 0 0 0 0 0 0\n");
     let cores: String = (0..4).map(core).collect();
@@ -26,7 +26,7 @@ fn memory(system: &System) -> (u64, u64) {
 
 #[test]
 fn without_limits_the_machines_totals_apply() {
-    let fixture = machine("cgroup-none");
+    let fixture = machine();
     let whole = Cpu { busy: SECOND * 100, idle: SECOND * 300, cores: 4 };
     let no_limits = |fixture: &Fixture| {
         let system = fixture.limited();
@@ -46,7 +46,7 @@ fn without_limits_the_machines_totals_apply() {
 
 #[test]
 fn a_container_of_version_2() {
-    let fixture = machine("cgroup-v2");
+    let fixture = machine();
     fixture.write("self/cgroup", "0::/\n");
     fixture.write("cgroup/memory.max", &format!("{}\n", 256 * MIB));
     fixture.write("cgroup/memory.current", &format!("{}\n", 200 * MIB));
@@ -64,7 +64,7 @@ fn a_container_of_version_2() {
 
 #[test]
 fn a_container_of_version_1() {
-    let fixture = machine("cgroup-v1");
+    let fixture = machine();
     // The path is the host's, and the container sees its own cgroup as the root.
     fixture.write("self/cgroup", "9:memory:/docker/4f2a\n4:cpuacct,cpu:/docker/4f2a\n0::/x\n");
     fixture.write("cgroup/memory/memory.limit_in_bytes", &format!("{}\n", 512 * MIB));
@@ -87,7 +87,7 @@ fn a_container_of_version_1() {
 #[test]
 fn version_1_has_the_limit_of_a_group_that_the_container_cannot_see() {
     const UNLIMITED: u64 = 9_223_372_036_854_771_712;
-    let fixture = machine("cgroup-v1-parent");
+    let fixture = machine();
     fixture.write("self/cgroup", "9:memory:/ecs/task/4f2a\n");
     fixture.write("cgroup/memory/memory.usage_in_bytes", &format!("{}\n", 300 * MIB));
 
@@ -107,7 +107,7 @@ fn version_1_has_the_limit_of_a_group_that_the_container_cannot_see() {
 /// A systemd service has a cgroup nested in others, whose limits apply too.
 #[test]
 fn the_strictest_of_nested_groups_applies() {
-    let fixture = machine("cgroup-nested");
+    let fixture = machine();
     fixture.write("self/cgroup", "0::/system.slice/a:b.service\n");
     for (group, limit, current, quota) in
         [("system.slice/a:b.service", 4_096, 100, 300_000), ("system.slice", 2_048, 1_948, 200_000)]
@@ -124,7 +124,7 @@ fn the_strictest_of_nested_groups_applies() {
 
 #[test]
 fn unreadable_limits_are_none() {
-    let fixture = machine("cgroup-broken");
+    let fixture = machine();
     fixture.write("self/cgroup", "nonsense\n0::/../../elsewhere\n");
     fixture.write("cgroup/memory.max", "-5\n");
     fixture.write("cgroup/cpu.max", "1 0\n");
@@ -153,7 +153,7 @@ fn a_saturated_cpuset_has_its_own_cores_and_no_idle_time() {
         ("3:cpuset:/docker/4f2a\n", "cgroup/cpuset/cpuset.effective_cpus", "4-5\n"),
         ("0::/\n", "self/status", "Cpus_allowed_list:\t4-5\n"),
     ] {
-        let fixture = machine("cpuset");
+        let fixture = machine();
         two_busy_cpus(&fixture, 10);
         fixture.write("self/cgroup", groups);
         fixture.write(file, text);
@@ -165,7 +165,7 @@ fn a_saturated_cpuset_has_its_own_cores_and_no_idle_time() {
 
 #[test]
 fn the_lower_of_cpuset_and_quota_applies() {
-    let fixture = machine("cpuset-and-quota");
+    let fixture = machine();
     two_busy_cpus(&fixture, 10);
     fixture.write("self/cgroup", "0::/\n");
     fixture.write("cgroup/cpu.stat", "usage_usec 1\n");
@@ -180,7 +180,7 @@ fn the_lower_of_cpuset_and_quota_applies() {
 
 #[test]
 fn idle_time_never_drops_in_a_saturated_or_resized_container() {
-    let fixture = machine("cgroup-saturated");
+    let fixture = machine();
     fixture.write("self/cgroup", "0::/\n");
     let mut proc = fixture.container();
     let steps = [(100, 2, 150, 50), (110, 2, 171, 50), (120, 1, 180, 61), (130, 1, 184, 67)];
@@ -196,7 +196,7 @@ fn idle_time_never_drops_in_a_saturated_or_resized_container() {
 /// reading without CPU time would resolve an alert on the utilization.
 #[test]
 fn no_cpu_time_is_lost_when_the_cpuset_changes() {
-    let fixture = machine("cpuset-changes");
+    let fixture = machine();
     fixture.write("self/cgroup", "0::/\n");
     let mut proc = fixture.container();
     for (uptime, set, cores) in [(10, "4-5", 2), (20, "4-6", 3), (30, "0-31", 32), (40, "4-5", 2)] {
@@ -209,7 +209,7 @@ fn no_cpu_time_is_lost_when_the_cpuset_changes() {
 
 #[test]
 fn a_quota_applies_when_cpuacct_is_mounted_separately() {
-    let fixture = machine("cgroup-cpuacct");
+    let fixture = machine();
     fixture.write("self/cgroup", "2:cpuacct:/app\n1:cpu:/app\n");
     fixture.write("cgroup/cpu/app/cpu.cfs_quota_us", "100000\n");
     fixture.write("cgroup/cpu/app/cpu.cfs_period_us", "100000\n");
@@ -219,7 +219,7 @@ fn a_quota_applies_when_cpuacct_is_mounted_separately() {
 
 #[test]
 fn a_full_pod_leaves_little_memory_for_its_container() {
-    let fixture = machine("cgroup-pod");
+    let fixture = machine();
     fixture.write("self/cgroup", "0::/pod/app\n");
     for (group, limit, current) in [("pod/app", 512, 100), ("pod", 1_024, 1_014)] {
         fixture.write(&format!("cgroup/{group}/memory.max"), &(limit * MIB).to_string());

@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use mtaio::cache::TtlCache;
 use mtaio::monitor::{Collection, Collector, CollectorId, Registry, RegistryStats, Stats};
 use mtaio_sim::Sim;
+use mtaio_test::{Bomb, grows_with_the_work};
 
-use crate::common::{Bomb, grows_with_the_work};
 use crate::parser::parse;
 
 fn told(registry: &Registry, name: &str) -> Option<f64> {

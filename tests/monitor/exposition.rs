@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use mtaio::Runtime;
 use mtaio::monitor::{Collection, HistogramOptions, Profiler, Registry, Snapshot, Value};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 use serde_json::Value as Json;
 
-use crate::common::ms;
 use crate::parser::{Parsed, parse};
 
 /// Strings that have broken other exporters.

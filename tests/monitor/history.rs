@@ -7,8 +7,8 @@ use mtaio::keyed::PerKey;
 use mtaio::monitor::{Collection, Monitor, Page, Registry, Rule, Signal};
 use mtaio::policy::CircuitBreaker;
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::grows_with_the_work;
 
-use crate::common::grows_with_the_work;
 use crate::monitor::{SECOND, monitor, sim};
 
 #[test]

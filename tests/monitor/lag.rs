@@ -9,9 +9,9 @@ use mtaio::monitor::{Monitor, Page, Registry, Rule, Signal};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_smol::Smol;
+use mtaio_test::{eventually, ms, on_every_runtime};
 use mtaio_tokio::Tokio;
 
-use crate::common::{eventually, ms, on_every_runtime};
 use crate::monitor::{SECOND, sim};
 
 const MAX: &str = "mtaio_runtime_max_lag_seconds";

@@ -8,9 +8,6 @@
     reason = "a test may fail, and is no library"
 )]
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod alerts;
 mod allocations;
 mod cache_nodes;
@@ -40,9 +37,6 @@ mod registry;
 mod shutdown;
 mod signals;
 mod stats;
-#[cfg(feature = "tracing")]
-#[path = "../common/subscriber.rs"]
-mod subscriber;
 mod system;
 mod threads;
 mod traces;

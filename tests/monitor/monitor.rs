@@ -14,8 +14,7 @@ use mtaio::queue::Overflow;
 use mtaio::time::Deadline;
 use mtaio::{Ambient, ConfigError, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     Gate, WORKER, done_or_dropped, eventually, grows_with_the_work, in_virtual_time, ms, survives,
 };
 

@@ -11,8 +11,8 @@ use mtaio::policy::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{eventually, in_virtual_time, ms};
 
-use crate::common::{eventually, in_virtual_time, ms};
 use crate::parser::parse;
 
 type Limiters = PerKey<String, ConcurrencyLimiter>;

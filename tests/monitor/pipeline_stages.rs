@@ -6,8 +6,7 @@ use mtaio::RuntimeExt;
 use mtaio::monitor::{Page, Registry};
 use mtaio::pipeline::{BoxPipeline, Parallel, pipeline};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 /// A watched pipeline whose items say how many milliseconds their call takes.
 fn watched(rt: &Sim) -> (Registry, BoxPipeline<u64, (), String>) {

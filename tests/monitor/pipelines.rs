@@ -7,8 +7,8 @@ use mtaio::monitor::{Page, Registry, RunTotals};
 use mtaio::pipeline::{BoxPipeline, Outcome, Source, pipeline};
 use mtaio::queue::Queue;
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives};
 
-use crate::common::{WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives};
 use crate::monitor::{SECOND, sim};
 
 const FAILS: u32 = 13;

@@ -8,7 +8,7 @@ use crate::system::Fixture;
 
 /// Reads one part of the system, with `text` as the content of `file`.
 fn read<T>(file: &str, text: &str, part: fn(System) -> Result<T, Unsupported>) -> Option<T> {
-    let fixture = Fixture::new(&file.replace('/', "-"));
+    let fixture = Fixture::new();
     fixture.write(file, text);
     part(fixture.proc().read()).ok()
 }
@@ -141,7 +141,7 @@ fn traffic_counts_once() {
 
 #[test]
 fn the_network_of_a_host_is_that_of_its_first_process() {
-    let fixture = Fixture::new("host-network");
+    let fixture = Fixture::new();
     let text = "Inter-|\n face |\n eth0: 50 0 0 0 0 0 0 0 70 0 0 0 0 0 0 0\n";
     fixture.write("1/net/dev", text);
     assert_eq!(fixture.proc().read().network, Ok(Io { read: 50, written: 70 }));

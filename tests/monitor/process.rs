@@ -7,7 +7,7 @@ use crate::system::Fixture;
 
 #[test]
 fn a_scrape_has_the_standard_names_without_labels() {
-    let fixture = Fixture::new("process");
+    let fixture = Fixture::new();
     fixture.write("stat", "cpu 1 1 1 1\nbtime 1700000000\n");
     fixture.write("self/stat", "1 (a) b) S 0 0 0 0 0 0 0 0 0 0 30 12 0 0 20 0 4 0 250 9\n");
     fixture.write("self/status", "VmSize: 128 kB\nVmRSS: 64 kB\nThreads: 4\n");
@@ -36,7 +36,7 @@ fn a_scrape_has_the_standard_names_without_labels() {
 /// Alerts detect restarts with `changes(process_start_time_seconds)`.
 #[test]
 fn the_start_time_stays_the_same_when_the_clock_is_set() {
-    let fixture = Fixture::new("clock-step");
+    let fixture = Fixture::new();
     let registry = Registry::new();
     registry.register(fixture.proc()).unwrap();
     for boot in [1_000, 1_007] {
@@ -49,7 +49,7 @@ fn the_start_time_stays_the_same_when_the_clock_is_set() {
 #[test]
 fn a_programs_own_process_metrics_are_never_duplicated() {
     sim(|rt| async move {
-        let fixture = Fixture::new("own-process");
+        let fixture = Fixture::new();
         let registry = Registry::new();
         registry.gauge("process_threads", "Ours.").unwrap();
         let own = registry.render();

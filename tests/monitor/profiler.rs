@@ -13,8 +13,7 @@ use std::time::Duration;
 use mtaio::monitor::{Outcome, Profiler, SpanRecord};
 use mtaio::{DynRuntime, Instant, Runtime, RuntimeExt, Task};
 use mtaio_sim::Sim;
-
-use crate::common::{Hooked, Hooks, Wakes, block_on, is_soak, on_every_runtime, poll_with};
+use mtaio_test::{Hooked, Hooks, Wakes, block_on, is_soak, on_every_runtime, poll_with};
 
 /// The parents of all spans, by name. Names must be unique.
 fn parents(spans: &[SpanRecord]) -> BTreeMap<String, Option<String>> {
@@ -190,14 +189,14 @@ pub(crate) type ByHand = Hooked<DynRuntime, ManualClock>;
 #[derive(Clone)]
 pub(crate) struct ManualClock(Arc<AtomicU64>);
 
-impl ByHand {
+impl ManualClock {
     fn pass(&self, nanos: u64) {
-        self.hooks.0.fetch_add(nanos, Ordering::SeqCst);
+        self.0.fetch_add(nanos, Ordering::SeqCst);
     }
 
     /// The time may go back.
     pub(crate) fn set(&self, now: Instant) {
-        self.hooks.0.store(now.as_nanos(), Ordering::SeqCst);
+        self.0.store(now.as_nanos(), Ordering::SeqCst);
     }
 }
 

@@ -6,9 +6,8 @@ use std::process::{Command, Stdio};
 
 use mtaio::monitor::{HistogramOptions, Registry};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 use serde_json::Value as Json;
-
-use crate::common::ms;
 
 /// Parses a text by the parser that the argument names, and prints the families as JSON: name, type,
 /// help, samples. A sample has its name, labels, value and exemplar.

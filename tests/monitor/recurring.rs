@@ -6,8 +6,7 @@ use std::time::Duration;
 use mtaio::monitor::{Alert, AlertState, Monitor, Registry, Rule, Signal};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{eventually, in_virtual_time, ms};
+use mtaio_test::{eventually, in_virtual_time, ms};
 
 /// Each alert with its state, its value and its episode.
 type Seen = Arc<Mutex<Vec<(AlertState, f64, u64)>>>;

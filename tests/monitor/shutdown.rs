@@ -7,9 +7,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use mtaio::monitor::{Alert, Counter, Monitor, Severity};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{ms, on_every_runtime};
 use mtaio_tokio::Tokio;
 
-use crate::common::{ms, on_every_runtime};
 use crate::monitor::{SECOND, sim};
 
 async fn alerts_are_handled_before_shutdown_returns<R: Runtime>(rt: R) {

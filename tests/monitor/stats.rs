@@ -21,8 +21,8 @@ use mtaio::queue::{LifoQueue, PriorityQueue, Queue};
 use mtaio::stream::{BroadcastStats, MapStats};
 use mtaio::time::Timeouts;
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::parser::parse;
 
 /// Watches `stats`, and compares all metrics with `expected`. Their names must follow the conventions.

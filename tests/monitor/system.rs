@@ -1,8 +1,6 @@
 //! The state of the system: read from files or from a script, and shown as metrics.
 
 use std::fs;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mtaio::RuntimeExt;
@@ -10,19 +8,16 @@ use mtaio::monitor::{
     Cpu, Io, Load, Memory, Monitor, Proc, Process, System, SystemSource, Unsupported,
 };
 use mtaio_sim::Sim;
+use mtaio_test::TempDir;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A folder with the files of `/proc`, deleted when this is dropped.
-pub(crate) struct Fixture(PathBuf);
+pub(crate) struct Fixture(TempDir);
 
 impl Fixture {
-    pub(crate) fn new(name: &str) -> Self {
-        // Tests that run concurrently may use the same name.
-        static CREATED: AtomicU32 = AtomicU32::new(0);
-        let number = CREATED.fetch_add(1, Ordering::Relaxed);
-        let root =
-            std::env::temp_dir().join(format!("mtaio-{name}-{}-{number}", std::process::id()));
+    pub(crate) fn new() -> Self {
+        let root = TempDir::new();
         fs::create_dir_all(root.join("self")).unwrap();
         fs::create_dir_all(root.join("net")).unwrap();
         let fixture = Self(root);
@@ -46,7 +41,7 @@ impl Fixture {
     }
 
     pub(crate) fn proc(&self) -> Proc {
-        Proc::at(&self.0)
+        Proc::at(&*self.0)
     }
 
     /// With the limits of control groups, which are in the folder `cgroup`.
@@ -59,19 +54,13 @@ impl Fixture {
     }
 }
 
-impl Drop for Fixture {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 fn missing(system: &System) -> Vec<&'static str> {
     system.missing().map(Unsupported::what).collect()
 }
 
 #[test]
 fn files_are_read_again_each_time() {
-    let fixture = Fixture::new("again");
+    let fixture = Fixture::new();
     let mut proc = fixture.proc();
     let system = proc.read();
     assert_eq!(missing(&system), [""; 0]);
@@ -91,7 +80,7 @@ fn files_are_read_again_each_time() {
 
 #[test]
 fn only_unreadable_parts_are_missing() {
-    let fixture = Fixture::new("missing");
+    let fixture = Fixture::new();
     let mut proc = fixture.proc();
     fs::remove_file(fixture.0.join("diskstats")).unwrap();
     fixture.write("meminfo", "MemTotal: lots\n");

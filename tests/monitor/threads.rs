@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use mtaio::monitor::{Counter, Gauge, Histogram, HistogramOptions, Labelled, Registry, Value};
+use mtaio_test::{Host, TokioMultiThread, is_soak};
 
-use crate::common::{Host, TokioMultiThread, is_soak};
 use crate::parser::parse;
 
 fn many() -> u64 {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use mtaio::monitor::{Profiler, SpanRecord};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Schedule, Sim};
+use mtaio_test::{FAULTS, Wakes, grows_with_the_work, ms, poll_with};
 use serde_json::Value;
 
-use crate::common::{FAULTS, Wakes, grows_with_the_work, ms, poll_with};
 use crate::profiler::by_hand;
 
 /// A random time below a number of milliseconds.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mtaio::monitor::{Histogram, HistogramOptions, Registry, Value};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::profiler::{ByHand, by_hand};
 
 async fn old_values_leave_the_window<R: Runtime>(rt: R) {

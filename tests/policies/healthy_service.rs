@@ -12,10 +12,9 @@ use mtaio::policy::{
     BreakerSettings, CircuitBreaker, Endpoints, Hedge, Policy, Retry, RetryBudget,
 };
 use mtaio_sim::Sim;
-
-use crate::common::ms;
-use crate::service::Shape::{Misses, Tail};
-use crate::service::{Profile, Service, callers};
+use mtaio_test::ms;
+use mtaio_test::overload::Shape::{Misses, Tail};
+use mtaio_test::overload::{Profile, Service, callers};
 
 /// Each with its 95th percentile in milliseconds.
 const HEALTHY: [(Profile, u64); 2] = [

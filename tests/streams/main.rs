@@ -1,7 +1,4 @@
 //! Stream operators and pipelines.
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod operators;
 mod pipeline;

@@ -1,8 +1,5 @@
 //! Tasks and time: spawning, timeouts, deadlines, executors, cancellation, scopes and supervisors.
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod cancellation;
 mod executor;
 mod runtime;

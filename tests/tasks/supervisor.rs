@@ -12,8 +12,7 @@ use mtaio::supervisor::{EndReason, NextStep, Restart, Supervisor, TaskEnd, TaskF
 use mtaio::time::{Backoff, Deadline};
 use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt, TaskName};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     Bomb, Census, LONG, WORKER, done_or_dropped, eventually, ms, on_every_runtime, poll_once,
     survives,
 };
@@ -35,7 +34,7 @@ on_every_runtime!(
     a_service_can_be_dropped_at_any_poll,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 50;
     a_job_runs_again_after_errors_and_a_stop_ends_its_pause,
     the_report_names_the_tasks_that_were_cut_off,

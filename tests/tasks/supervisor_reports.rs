@@ -10,8 +10,7 @@ use std::sync::Arc;
 use futures_util::future::join;
 use mtaio::supervisor::{Supervisor, TaskFailed, delay_shutdown};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
-
-use crate::common::{Bomb, LONG, in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{Bomb, LONG, in_virtual_time, ms, on_every_runtime};
 
 on_every_runtime!(
     seeds = 50;

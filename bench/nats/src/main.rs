@@ -9,9 +9,6 @@ mod consumers;
 mod cpu;
 #[path = "../../../examples/nats_consumer/src/nats.rs"]
 mod nats;
-#[allow(dead_code, clippy::unwrap_used, reason = "shared with the example's tests")]
-#[path = "../../../examples/orders/tests/harness/process.rs"]
-mod process;
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -21,9 +18,10 @@ use anyhow::{Context, Result, bail, ensure};
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{self, stream};
 use futures_util::TryStreamExt;
+use mtaio_test::TempDir;
+use mtaio_test::process::{Process, free_ports};
 
 use crate::nats::Nats;
-use crate::process::{Folder, Process, free_ports};
 
 const CONSUMERS: [&str; 3] = ["pipeline", "fetch loop", "prefetching loop"];
 const BACKLOGS: [u64; 2] = [20_000, 200_000];
@@ -52,7 +50,7 @@ fn compare() -> Result<()> {
     );
     println!("| --- | --- | --- | --- | --- | --- |");
     for backlog in BACKLOGS {
-        let folder = Folder::new();
+        let folder = TempDir::new();
         let (_server, url) = start_server(&folder);
         fill(&url, backlog)?;
 
@@ -72,7 +70,7 @@ fn compare() -> Result<()> {
     Ok(())
 }
 
-fn start_server(folder: &Folder) -> (Process, String) {
+fn start_server(folder: &TempDir) -> (Process, String) {
     let [port] = free_ports();
     let mut command = Command::new("nats-server");
     command.args(["--jetstream", "--addr", "127.0.0.1", "--port", &port.to_string()]);

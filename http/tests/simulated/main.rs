@@ -16,10 +16,3 @@ mod log;
 mod overload;
 mod proxies;
 mod server;
-#[path = "../../../tests/common/service.rs"]
-mod service;
-#[cfg(feature = "tracing")]
-#[path = "../../../tests/common/subscriber.rs"]
-mod subscriber;
-#[path = "../../../tests/common/traffic.rs"]
-mod traffic;

@@ -9,10 +9,10 @@ use mtaio::policy::{BreakerSettings, OnlyRetryable, Policy, PolicySettings, Retr
 use mtaio_http::server::RejectLayer;
 use mtaio_http::{ClientLayer, ReceiveDeadline, SendDeadline};
 use mtaio_sim::Sim;
+use mtaio_test::overload::{Remote, Timeline, Traffic, pick};
 use tower::{ServiceBuilder, service_fn};
 
 use crate::common::{Body, get};
-use crate::traffic::{Remote, Timeline, Traffic, pick};
 
 #[derive(Debug)]
 struct Case {

@@ -15,10 +15,9 @@ use mtaio::monitor::Registry;
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_hyper::{Client, Server};
+use mtaio_test::log::{Recorder, set_subscriber};
 
 use crate::common::*;
-use crate::subscriber::set_subscriber;
-use crate::warnings::Warnings;
 
 /// The values of the server's metrics, by name without the prefix.
 fn metrics(registry: &Registry) -> Vec<String> {
@@ -32,8 +31,8 @@ fn metrics(registry: &Registry) -> Vec<String> {
 #[test]
 fn a_full_server_warns_once_and_counts_its_connections() {
     simulate(3, async |net| {
-        let warnings = Arc::new(Warnings::default());
-        let _subscriber = set_subscriber(Arc::clone(&warnings));
+        let warnings = Recorder::warnings();
+        let _subscriber = set_subscriber(warnings.clone());
         let (api, host, registry) = (net.host("api"), net.host("client"), Registry::new());
         let server = Server::builder().max_connections(2).bind(&api, "0.0.0.0:80")?;
         server.watch(&registry, "api")?;
@@ -107,8 +106,8 @@ fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
         (Server::bounded_builder(), 200, false),
     ] {
         simulate(1, async |net| {
-            let warnings = Arc::new(Warnings::default());
-            let _subscriber = set_subscriber(Arc::clone(&warnings));
+            let warnings = Recorder::warnings();
+            let _subscriber = set_subscriber(warnings.clone());
             let handled = Arc::new(AtomicUsize::new(0));
             let counter = Arc::clone(&handled);
             let handler = async move || {
@@ -134,8 +133,8 @@ fn quiet_streams_and_a_few_huge_responses_cause_no_warning() {
     let body = Bytes::from(vec![0; 10_000_000]);
     for (route, count) in [(quiet, 10_000), (get(async move || body), 10)] {
         simulate(1, async |net| {
-            let warnings = Arc::new(Warnings::default());
-            let _subscriber = set_subscriber(Arc::clone(&warnings));
+            let warnings = Recorder::warnings();
+            let _subscriber = set_subscriber(warnings.clone());
             let router = Router::new().route("/", route.clone());
             let _api = Running::simulated(&net, "api", Server::builder(), router);
             assert_eq!(unread_responses(&net.host("client"), count).await?, count);

@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -15,11 +14,10 @@ use http_body_util::{BodyExt, Full};
 use mtaio::time::timeout;
 use mtaio::{Network, Runtime, RuntimeExt};
 use mtaio_hyper::{Client, Server};
+use mtaio_test::log::{Recorder, set_subscriber};
 
 use crate::common::*;
-use crate::subscriber::set_subscriber;
 use crate::tls::Identity;
-use crate::warnings::Warnings;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -189,8 +187,8 @@ fn receipts_corrupt_no_response_and_log_no_warning() {
     ] {
         for has_partial_io in [false, true] {
             simulate(3, async |net| {
-                let warnings = Arc::new(Warnings::default());
-                let _subscriber = set_subscriber(Arc::clone(&warnings));
+                let warnings = Recorder::warnings();
+                let _subscriber = set_subscriber(warnings.clone());
                 net.set_all_links(if has_partial_io { LINK.partial_io(0.5) } else { LINK });
                 let api = Running::simulated(&net, "api", server.clone(), sized(40_000));
                 let client =

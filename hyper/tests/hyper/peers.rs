@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
@@ -12,17 +11,17 @@ use http_body_util::BodyExt;
 use mtaio::RuntimeExt;
 use mtaio_hyper::{Client, Server};
 use mtaio_runtime::Network;
+use mtaio_test::TempDir;
 
 use crate::common::*;
 use crate::tls::Identity;
 
 /// A temporary directory with `cert.pem` and `key.pem`.
-struct Directory(PathBuf);
+struct Directory(TempDir);
 
 impl Directory {
-    fn new(rt: &impl Network, identity: &Identity) -> anyhow::Result<Self> {
-        let path = std::env::temp_dir().join(format!("mtaio-hyper-{:x}", rt.entropy()));
-        fs::create_dir(&path)?;
+    fn new(identity: &Identity) -> anyhow::Result<Self> {
+        let path = TempDir::new();
         fs::write(path.join("cert.pem"), identity.certificate.pem())?;
         fs::write(path.join("key.pem"), identity.key.serialize_pem())?;
         Ok(Self(path))
@@ -32,21 +31,15 @@ impl Directory {
     async fn run(&self, rt: &impl Network, line: &str) -> anyhow::Result<(i32, String)> {
         let mut words = line.split(' ');
         let mut command = Command::new(words.next().unwrap());
-        command.args(words).current_dir(&self.0).env("no_proxy", "*");
+        command.args(words).current_dir(&*self.0).env("no_proxy", "*");
         let output = rt.unblock(move || command.output()).await?.context(line.to_owned())?;
         Ok((output.status.code().unwrap(), String::from_utf8(output.stdout)?))
     }
 }
 
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 async fn curl_calls_the_server(rt: impl Network) -> anyhow::Result<()> {
     let identity = Identity::new("127.0.0.1");
-    let directory = Directory::new(&rt, &identity)?;
+    let directory = Directory::new(&identity)?;
     fs::write(directory.0.join("other.pem"), Identity::new("127.0.0.1").certificate.pem())?;
     let router = hello().route("/echo", post(async |body: String| body));
     let plain = Running::local(&rt, Server::builder(), router.clone());
@@ -77,7 +70,7 @@ on_tokio_and_smol!(
 
 async fn h2load_calls_the_server(rt: impl Network) -> anyhow::Result<()> {
     let identity = Identity::new("127.0.0.1");
-    let directory = Directory::new(&rt, &identity)?;
+    let directory = Directory::new(&identity)?;
     for (scheme, builder) in
         [("http", Server::builder()), ("https", Server::builder().tls(identity.server()))]
     {
@@ -130,7 +123,7 @@ impl Nginx {
         let mut command = Command::new(program);
         command
             .args(["-e", "stderr", "-c", "nginx.conf", "-p"])
-            .arg(&directory.0)
+            .arg(&*directory.0)
             .stdin(Stdio::null());
         let mut nginx = Self { process: command.spawn().context("nginx")?, ports };
         // It writes the file once all of its ports are open.
@@ -154,7 +147,7 @@ impl Drop for Nginx {
 async fn the_client_calls_nginx(rt: impl Network) -> anyhow::Result<()> {
     // ECDSA, because OpenSSL 3.0 can't read ring's encoding of Ed25519 keys.
     let identity = Identity::with_key("127.0.0.1", rcgen::KeyPair::generate()?);
-    let directory = Directory::new(&rt, &identity)?;
+    let directory = Directory::new(&identity)?;
     let mut attempts = 0;
     let nginx = loop {
         if let Some(nginx) = Nginx::start(&rt, &directory).await? {

@@ -11,19 +11,18 @@ use mtaio_http::ClientLayer;
 use mtaio_hyper::Client;
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
+use mtaio_test::log::{Recorder, set_subscriber};
 use tower::service_fn;
 
 use crate::common::*;
-use crate::subscriber::set_subscriber;
-use crate::warnings::Warnings;
 
 #[derive(Debug, thiserror::Error)]
 #[error("can't get http://api/?key=secret")]
 struct Unsent(#[source] io::Error);
 
 fn logged_errors(scenario: impl AsyncFnOnce(Sim)) -> Vec<String> {
-    let warnings = Arc::new(Warnings::default());
-    let _guard = set_subscriber(Arc::clone(&warnings));
+    let warnings = Recorder::warnings();
+    let _guard = set_subscriber(warnings.clone());
     Sim::run(0, async move |rt| scenario(rt).await);
 
     let text = |field: &String| Some(field.strip_prefix("error=")?.trim_matches('"').to_owned());

@@ -1,7 +1,5 @@
 //! HTTPS between our own client and server.
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -18,10 +16,10 @@ use mtaio_hyper::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use mtaio_hyper::tls::{PeerCertificates, client_config, server_config};
 use mtaio_hyper::{Client, Server};
 use mtaio_runtime::{DynNetwork, Network};
+use mtaio_test::{Hooked, Hooks};
 use rcgen::{Certificate, CertificateParams, KeyPair, PKCS_ED25519};
 
 use crate::common::*;
-use crate::hooked::{Hooked, Hooks};
 
 /// A self-signed certificate.
 pub(crate) struct Identity {
@@ -124,19 +122,6 @@ impl Hooks for CountJobs {
     fn spawn_blocking(&self, rt: &impl Runtime, job: Box<dyn FnOnce() + Send>) {
         self.0.fetch_add(1, Ordering::Relaxed);
         rt.spawn_blocking(job);
-    }
-}
-
-impl Network for Counting {
-    type Stream = mtaio::DynStream;
-    type Listener = mtaio::DynListener;
-
-    async fn dial(&self, host: &str, port: u16) -> io::Result<Self::Stream> {
-        self.rt.dial(host, port).await
-    }
-
-    fn bind(&self, address: SocketAddr) -> io::Result<Self::Listener> {
-        self.rt.bind(address)
     }
 }
 

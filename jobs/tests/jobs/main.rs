@@ -2,9 +2,6 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 
-#[path = "../../../tests/common/mod.rs"]
-mod common;
-
 mod admin;
 mod contract;
 mod cron;
@@ -15,7 +12,5 @@ mod promises;
 mod queue;
 mod recipes;
 mod running;
-#[path = "../../../tests/common/subscriber.rs"]
-mod subscriber;
 mod support;
 mod together;

@@ -1,6 +1,5 @@
 //! The simulated Redis replies like a real server. Needs `redis-server` 7.0 or newer.
 
-#![allow(clippy::disallowed_methods, reason = "it waits for a process, on a thread of its own")]
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 mod real;
@@ -14,8 +13,9 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
 use mtaio_sim::redis::Redis;
+use mtaio_test::redis::Server;
 
-use real::Server;
+use self::real::ask;
 
 type Command = Vec<String>;
 
@@ -110,7 +110,7 @@ fn differences(server: &Server, seed: u64, commands: &[Command]) -> Vec<String> 
     let ends = ["FLUSHALL", "SCRIPT FLUSH", "ECHO the-end"].map(words);
     let all = [&ends[..2], commands, &ends[2..]].concat();
     let ours = replies(&small_replies(seed, &all), all.len());
-    let theirs = replies(&server.ask(&encode(&all)), all.len());
+    let theirs = replies(&ask(server, &encode(&all)), all.len());
     let pairs = all.iter().zip(ours.iter().zip(&theirs));
     let different = pairs.filter(|(command, (ours, theirs))| !are_alike(command, ours, theirs));
     different

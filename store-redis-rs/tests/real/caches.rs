@@ -3,11 +3,10 @@
 use futures_util::future::try_join_all;
 use mtaio::cache::CacheNode;
 use mtaio_redis_rs::RedisRsNode;
+use mtaio_test::caches::promises::{Client, check};
+use mtaio_test::redis::{Cluster, Server};
 
-use crate::cache_promises::{Client, check};
-use crate::common::cluster::Cluster;
 use crate::common::hosts::{On, on_tokio, watched};
-use crate::common::server::Server;
 use crate::{connect, connect_to};
 
 #[test]

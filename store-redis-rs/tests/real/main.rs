@@ -2,8 +2,6 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
-#[path = "../../../tests/caches/shared/promises.rs"]
-mod cache_promises;
 mod caches;
 #[path = "../../../store-redis/tests/common/mod.rs"]
 mod common;
@@ -19,17 +17,16 @@ use mtaio_jobs::conformance::Suite;
 use mtaio_jobs::{Job, JobQueue};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis_rs::RedisRsNode;
+use mtaio_test::caches::node_contract;
+use mtaio_test::ms;
+use mtaio_test::redis::{Cluster, Network, Server};
 use redis::aio::{ConnectionLike, ConnectionManager, MultiplexedConnection};
 use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::cluster_async::ClusterConnection;
 use redis::{Client, Cmd, RedisFuture, Value};
 
-use crate::common::cluster::Cluster;
 use crate::common::hosts::{PATIENCE, on_tokio, watched};
 use crate::common::limits::limits_are_shared;
-use crate::common::network::Network;
-use crate::common::server::Server;
-use crate::common::{ms, node_contract};
 
 async fn connect(server: &Server, parameters: &str) -> ConnectionManager {
     connect_to_port(server.port(), parameters).await

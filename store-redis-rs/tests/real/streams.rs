@@ -5,9 +5,9 @@ mod shared;
 
 use mtaio_redis::stream::StreamNode;
 use mtaio_redis_rs::RedisRsNode;
+use mtaio_test::redis::Cluster;
 use redis::cluster::ClusterClientBuilder;
 
-use crate::common::cluster::Cluster;
 use crate::common::hosts::{PATIENCE, on_tokio, watched};
 
 async fn clients(cluster: &Cluster) -> [impl StreamNode + Clone; 2] {

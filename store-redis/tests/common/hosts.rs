@@ -12,10 +12,11 @@ use mtaio::cache::CacheNode;
 use mtaio_redis::{Address, Endpoint, RedisBuilder, RedisNode};
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_smol::Smol;
+use mtaio_test::redis::{IS_VALKEY, Server};
 use mtaio_tokio::Tokio;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
-use super::server::{IS_VALKEY, Server};
+use super::ServerExt;
 
 /// Much longer than any test takes.
 const TOO_LONG: Duration = Duration::from_secs(300);

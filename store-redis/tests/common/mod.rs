@@ -9,21 +9,20 @@
 )]
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
-pub mod cluster;
-#[path = "../../../tests/common/hooked.rs"]
-mod hooked;
 pub mod hosts;
 pub mod limits;
-pub mod network;
-pub mod node_contract;
-pub mod server;
 
-use std::time::Duration;
+use mtaio_redis::Endpoint;
+use mtaio_test::redis::Server;
 
-pub use hooked::{Hooked, Hooks};
+pub trait ServerExt {
+    fn endpoint(&self) -> Endpoint;
+}
 
-pub const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
+impl ServerExt for Server {
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::new("127.0.0.1", self.port())
+    }
 }
 
 /// The number of rounds. `MTAIO_SIM_SEEDS` multiplies it, even with real servers.

@@ -11,9 +11,9 @@ use mtaio::policy::{CircuitBreaker, Policy};
 use mtaio::time::{Backoff, timeout};
 use mtaio_redis::stream::{Consumer, ConsumerBuilder, Entry, FieldError, Publisher, StreamNode};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::ms;
 
 use crate::common::hosts::PATIENCE;
-use crate::common::ms;
 
 pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 

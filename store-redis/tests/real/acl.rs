@@ -6,10 +6,11 @@ use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio::monitor::{Page, Registry};
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
+use mtaio_test::caches::node_contract;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol, patient};
-use crate::common::node_contract;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(a_key_prefix_applies_to_everything, a_hidden_eviction_policy_needs_attention);
 

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache};
+use mtaio_test::caches::promises::{Client, check};
+use mtaio_test::redis::Server;
 
-use crate::cache_promises::{Client, check};
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     promises_hold_with_tracking,

@@ -5,11 +5,12 @@ use std::time::Duration;
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, NodeError, Postcard};
 use mtaio_redis::{Endpoint, RedisNode};
+use mtaio_test::caches::node_contract;
+use mtaio_test::ms;
+use mtaio_test::redis::{Network, Server};
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
-use crate::common::network::Network;
-use crate::common::server::Server;
-use crate::common::{ms, node_contract};
 
 on_tokio_and_smol!(
     everything_works,

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use mtaio::cache::{CacheNode, NodeError};
 use mtaio_redis::RedisNode;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     other_types_are_kept,

@@ -7,10 +7,12 @@ use std::time::Duration;
 use mtaio::cache::CacheNode;
 use mtaio::{DynNetwork, Runtime};
 use mtaio_redis::{Endpoint, RedisBuilder, RedisNode};
+use mtaio_test::process::free_port;
+use mtaio_test::redis::Server;
 use rcgen::{CertifiedKey, KeyPair};
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::common::server::{Server, free_port};
+use crate::common::ServerExt;
 
 /// Timeouts long enough for an overloaded machine.
 fn builder(endpoint: Endpoint) -> RedisBuilder {

@@ -10,13 +10,15 @@ use mtaio::cache::{CacheNode, Invalidation, NodeError};
 use mtaio::time::Backoff;
 use mtaio_redis::{Address, Endpoint, Login, RedisNode, Sentinel, Tls};
 use mtaio_runtime::Runtime;
+use mtaio_test::caches::node_contract;
+use mtaio_test::ms;
+use mtaio_test::process::free_port;
+use mtaio_test::redis::{Cluster, Server};
 use rustls::{ClientConfig, RootCertStore};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
-use crate::common::cluster::Cluster;
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_smol, on_tokio, on_tokio_and_smol, patient, watched};
-use crate::common::server::{Server, free_port};
-use crate::common::{ms, node_contract};
 
 on_tokio_and_smol!(
     a_server_without_resp3,

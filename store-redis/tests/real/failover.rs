@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use mtaio::cache::CacheNode;
 use mtaio::{Retryable, RuntimeExt};
 use mtaio_redis::{Address, Connector, Endpoint};
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     writes_go_on_at_the_new_primary,

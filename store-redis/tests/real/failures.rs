@@ -7,10 +7,11 @@ use std::thread;
 use mtaio::Retryable;
 use mtaio::cache::{CacheNode, NodeError};
 use mtaio_redis::{Endpoint, RedisNode};
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, on_smol, on_tokio, on_tokio_and_smol, watched};
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     a_server_is_killed_and_comes_back,

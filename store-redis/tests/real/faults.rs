@@ -8,11 +8,11 @@ use mtaio::cache::CacheNode;
 use mtaio::time::timeout;
 use mtaio_redis::{Endpoint, RedisNode};
 use mtaio_runtime::Runtime;
+use mtaio_test::ms;
+use mtaio_test::redis::{Network, Server};
 
 use crate::common::hosts::{On, on_tokio, watched};
-use crate::common::network::Network;
-use crate::common::server::Server;
-use crate::common::{ms, rounds};
+use crate::common::rounds;
 
 #[test]
 #[ignore = "needs redis-server"]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use mtaio::cache::{CacheNode, NodeError};
 use mtaio::lease::{Lease, LeaseError, Once};
 use mtaio_redis::limit::SharedConcurrencyLimiter;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
-use crate::common::server::Server;
 
 on_tokio_and_smol!(leases_and_claims_continue, permits_continue, records_are_read_and_completed);
 

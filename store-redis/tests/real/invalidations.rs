@@ -8,9 +8,10 @@ use std::time::Duration;
 use mtaio::RuntimeExt;
 use mtaio::cache::{DistributedCache, LayeredCache};
 use mtaio_redis::RedisNode;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol, patient};
-use crate::common::server::Server;
 use crate::full::fill;
 
 on_tokio_and_smol!(

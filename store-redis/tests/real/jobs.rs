@@ -12,10 +12,10 @@ use mtaio_jobs::store::StoreError;
 use mtaio_jobs::{Job, JobQueue, PushError};
 use mtaio_redis::RedisNode;
 use mtaio_redis::jobs::RedisJobs;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, on_tokio_and_smol};
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     it_passes_the_suite_for_stores,

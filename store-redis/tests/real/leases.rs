@@ -6,9 +6,9 @@ use mtaio::RuntimeExt;
 use mtaio::cache::CacheNode;
 use mtaio::lease::{Lease, LeaseError, Once};
 use mtaio_runtime::Runtime;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     a_lease_has_one_holder,

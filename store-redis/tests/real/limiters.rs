@@ -12,11 +12,12 @@ use mtaio_redis::limit::{
 };
 use mtaio_redis::{RedisNode, Script, ScriptNode};
 use mtaio_runtime::Runtime;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
 use crate::common::limits::limits_are_shared;
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     keys_expire_and_scripts_are_cached,

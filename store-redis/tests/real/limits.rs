@@ -2,9 +2,10 @@
 
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, NodeError};
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     an_oversized_value_does_not_close_the_connection,

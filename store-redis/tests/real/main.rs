@@ -7,8 +7,6 @@
 mod common;
 
 mod acl;
-#[path = "../../../tests/caches/shared/promises.rs"]
-mod cache_promises;
 mod caches;
 mod calls;
 mod compare_and_set;

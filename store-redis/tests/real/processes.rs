@@ -21,11 +21,10 @@ use mtaio::time::Backoff;
 use mtaio_jobs::{Job, JobQueue};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::{Address, Endpoint, RedisNode, Sentinel};
+use mtaio_test::ms;
+use mtaio_test::redis::{Network, Server};
 
 use crate::common::hosts::{On, on_smol, on_tokio};
-use crate::common::ms;
-use crate::common::network::Network;
-use crate::common::server::Server;
 
 const PROCESSES: usize = 4;
 /// Longer than any scheduling delay on a busy machine.

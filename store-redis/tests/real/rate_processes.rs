@@ -12,10 +12,10 @@ use std::time::Instant;
 use mtaio::limit::Rate;
 use mtaio_redis::Endpoint;
 use mtaio_redis::limit::{Fallback, SharedRateLimiter};
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{PATIENCE, on_tokio};
-use crate::common::ms;
-use crate::common::server::Server;
 
 const RATE: u32 = 1_000;
 const BURST: u32 = 10;

@@ -9,8 +9,7 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
 use mtaio_sim::redis::Redis;
-
-use crate::common::server::Server;
+use mtaio_test::redis::Server;
 
 type Command = Vec<String>;
 

@@ -10,9 +10,9 @@ use mtaio::limit::Rate;
 use mtaio_redis::RedisNode;
 use mtaio_redis::limit::SharedRateLimiter;
 use mtaio_runtime::Runtime;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     stored_debts_pauses_and_suspensions_apply,

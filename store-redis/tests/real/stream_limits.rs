@@ -4,9 +4,10 @@ use futures_util::future::join;
 use mtaio::CancellationToken;
 use mtaio::pipeline::{Failure, Outcome, Source, pipeline};
 use mtaio_redis::stream::{Consumer, Entry, Publisher};
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol};
-use crate::common::server::Server;
 use crate::full::fill;
 
 on_tokio_and_smol!(

@@ -4,10 +4,10 @@ use futures_util::future::join;
 use mtaio::pipeline::{Failure, Outcome, Source, pipeline};
 use mtaio::time::Backoff;
 use mtaio_redis::stream::{Consumer, Entry, Publisher, Start, StreamError};
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, on_tokio_and_smol};
-use crate::common::ms;
-use crate::common::server::Server;
 
 #[path = "../common/streams.rs"]
 mod shared;

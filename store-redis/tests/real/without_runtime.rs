@@ -8,10 +8,11 @@ use mtaio::cache::{CacheNode, NodeError};
 use mtaio::time::{Backoff, timeout};
 use mtaio_redis::RedisNode;
 use mtaio_runtime::Runtime;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
+use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, connect_by_smol, connect_by_tokio, on_tokio_and_smol};
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(a_loop_of_rejected_calls_can_time_out);
 

@@ -13,10 +13,9 @@ use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Sim};
-
-use crate::cache_promises::{Client, check};
-use crate::cache_slow_loads;
-use crate::common::ms;
+use mtaio_test::caches::promises::{Client, check};
+use mtaio_test::caches::slow_loads;
+use mtaio_test::ms;
 
 const TTL: Duration = Duration::from_secs(10);
 const KEEP_REMOVALS: Duration = Duration::from_secs(1);
@@ -80,7 +79,7 @@ fn a_slow_load_is_cached_unless_its_key_changes() {
             let invalidations = node.invalidations(1_000).ok();
             (node, invalidations)
         };
-        cache_slow_loads::check(&rt, connect).await;
+        slow_loads::check(&rt, connect).await;
     });
 }
 

@@ -6,9 +6,9 @@ use mtaio::RuntimeExt;
 use mtaio::cache::CacheNode;
 use mtaio_redis::RedisNode;
 use mtaio_sim::{Cancel, Explore, Faults, Schedule, Sim};
+use mtaio_test::ms;
 
 use super::peer::Peer;
-use crate::common::ms;
 
 const FAULTS: Faults = Faults::new().spurious_polls(0.1).late_timers(ms(3));
 

@@ -11,10 +11,10 @@ use mtaio_redis::{Address, Connector, RedisNode};
 use mtaio_runtime::Runtime;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Cancel, Explore, Faults, Schedule, Sim};
+use mtaio_test::ms;
 
 use super::peer::{Mood, Peer};
 use super::races::remote;
-use crate::common::ms;
 
 const READONLY: &str = "READONLY You can't write against a read only replica.";
 

@@ -12,9 +12,9 @@ use mtaio::{Retryable, RuntimeExt};
 use mtaio_redis::{Address, ConnectionError, Endpoint, RedisNode};
 use mtaio_runtime::Runtime;
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::ms;
 
 use super::peer::{Mood, Peer};
-use crate::common::ms;
 
 #[track_caller]
 fn explore<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {

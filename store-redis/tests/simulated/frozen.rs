@@ -7,8 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use mtaio_runtime::{Runtime, TaskName};
 use mtaio_sim::net::Host;
-
-use crate::common::{Hooked, Hooks};
+use mtaio_test::{Hooked, Hooks};
 
 /// The runtime of a process on a simulated host. While it is frozen, none of its tasks runs, and time goes on.
 pub(crate) type Process = Hooked<Host, Freezer>;
@@ -24,25 +23,23 @@ struct State {
     stopped: Vec<Waker>,
 }
 
-impl Process {
-    pub(crate) fn new(host: Host) -> Self {
-        Self { rt: host, hooks: Freezer { state: Arc::default() } }
+impl Freezer {
+    pub(crate) fn wrap(host: Host) -> Process {
+        Hooked { rt: host, hooks: Self { state: Arc::default() } }
     }
 
     pub(crate) fn freeze(&self) {
-        self.hooks.state.lock().unwrap().is_frozen = true;
+        self.state.lock().unwrap().is_frozen = true;
     }
 
     pub(crate) fn thaw(&self) {
-        let mut state = self.hooks.state.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
         state.is_frozen = false;
         let stopped = std::mem::take(&mut state.stopped);
         drop(state);
         stopped.into_iter().for_each(Waker::wake);
     }
-}
 
-impl Freezer {
     fn poll_thawed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock().unwrap();
         if state.is_frozen {

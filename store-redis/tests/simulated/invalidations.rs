@@ -11,9 +11,8 @@ use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Sim};
-
-use crate::cache_histories::{Cluster, Condition, INSTANCES, LAYOUTS, check};
-use crate::common::ms;
+use mtaio_test::caches::histories::{Cluster, Condition, INSTANCES, LAYOUTS, check};
+use mtaio_test::ms;
 
 const CLIENTS: [&str; INSTANCES] = ["a", "b", "c"];
 const SERVERS: [&str; 3] = ["redis-0", "redis-1", "redis-2"];

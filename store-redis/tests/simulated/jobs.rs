@@ -28,9 +28,9 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::ms;
 
-use crate::common::ms;
-use crate::support::instance::Instance;
+use crate::support::instance::{Instance, Outages};
 use crate::support::witness::{Witness, below, millis, push, push_all, work};
 
 /// `MTAIO_SIM_SEEDS=5` makes it a thousand, which takes a few minutes in a debug build.
@@ -457,7 +457,7 @@ async fn chaos(sim: Sim, struck: &AtomicU64) {
     let (mut world, witness) = (World::new(&sim), Witness::default());
     let name = |number: usize| format!("api {number}");
     let mut instances: Vec<Instance> =
-        (0..INSTANCES).map(|number| Instance::new(&sim, world.net.host(&name(number)))).collect();
+        (0..INSTANCES).map(|number| Outages::wrap(&sim, world.net.host(&name(number)))).collect();
     for (number, instance) in instances.iter().enumerate() {
         start(number, instance, &world, &witness);
     }

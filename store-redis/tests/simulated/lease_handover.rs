@@ -1,23 +1,21 @@
 //! A lease passes to the next instance promptly and fairly.
 
-#![expect(deprecated, reason = "covers the old paths along with `mtaio::lease`, which they wrap")]
-
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mtaio::lease::Lease;
 use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, RuntimeExt};
-use mtaio_redis::lease::Lease;
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::limit_client::{Client, Condition, explore};
-use crate::common::ms;
 
 fn lease(rt: &Sim, client: &Client) -> Lease {
-    Lease::builder(client, "work").build(rt).unwrap()
+    Lease::builder(&client.leases(), "work").build(rt).unwrap()
 }
 
 /// The job ignores the stop token, as in the guide. The stop may also arrive while the lease is being
@@ -45,7 +43,8 @@ fn a_shutdown_does_not_wait_long_for_a_silent_server() {
     Sim::run(0, |rt| async move {
         let (client, stop) = (Client::new(&rt), CancellationToken::new());
         let tasks = Supervisor::new(&rt, &stop);
-        let leader = Lease::builder(&client, "work").timeout(Duration::from_secs(60)).build(&rt);
+        let leader =
+            Lease::builder(&client.leases(), "work").timeout(Duration::from_secs(60)).build(&rt);
         let job = async |_fence| pending::<Result<(), String>>().await;
         tasks.try_spawn("work", leader.unwrap().leading(&stop, job));
         rt.sleep(ms(100)).await;

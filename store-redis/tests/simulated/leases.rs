@@ -1,37 +1,36 @@
 //! Leases and claims of several instances, with partitions, frozen holders, crashes and failovers.
 
-#![expect(deprecated, reason = "covers the old paths along with `mtaio::lease`, which they wrap")]
-
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join;
+use mtaio::lease::{Lease, LeaseError, Once};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::Deadline;
 use mtaio::{CancellationToken, Instant, RuntimeExt};
-use mtaio_redis::lease::{Lease, LeaseError, Once};
 use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_runtime::Runtime;
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
-use super::frozen::Process;
+use super::frozen::{Freezer, Process};
 use super::limit_client::{Client, Condition, explore, survive_cancellation};
-use crate::common::{ms, rounds};
+use crate::common::rounds;
 
 const TTL: Duration = Duration::from_secs(1);
 
 fn lease(rt: &impl Runtime, client: &Client) -> Lease {
-    let builder = Lease::builder(client, "work").ttl(TTL).timeout(ms(200));
+    let builder = Lease::builder(&client.leases(), "work").ttl(TTL).timeout(ms(200));
     builder.build(rt).unwrap()
 }
 
 #[test]
 fn a_loss_is_counted_even_if_the_holder_notices_it_first() {
     Sim::run(0, |rt| async move {
-        let renewer = Process::new(Net::new(&rt).host("a"));
+        let renewer = Freezer::wrap(Net::new(&rt).host("a"));
         let lease = lease(&renewer, &Client::new(&rt));
         let work = async |_| {
             renewer.freeze();
@@ -135,7 +134,7 @@ fn a_claim_is_made_once() {
     explore(|rt| async move {
         let client = Client::new(&rt);
         let once = |ttl| {
-            let builder = Once::builder(&client.another(), "reports").ttl(ttl);
+            let builder = Once::builder(&client.another().leases(), "reports").ttl(ttl);
             builder.build(&rt).unwrap()
         };
         let day = Duration::from_secs(86_400);
@@ -173,11 +172,11 @@ fn a_shorter_ttl_ends_no_lease_and_no_claim_of_others() {
     explore(|rt| async move {
         let client = Client::new(&rt);
         let lease = |seconds| {
-            let builder = Lease::builder(&client.another(), "work");
+            let builder = Lease::builder(&client.another().leases(), "work");
             builder.ttl(Duration::from_secs(seconds)).build(&rt).unwrap()
         };
         let once = |seconds| {
-            let builder = Once::builder(&client.another(), "reports");
+            let builder = Once::builder(&client.another().leases(), "reports");
             builder.ttl(Duration::from_secs(seconds)).build(&rt).unwrap()
         };
         let held = lease(300).acquire().await.unwrap();
@@ -246,7 +245,7 @@ struct Service {
 
 impl Service {
     fn start(&self, name: &str) -> Process {
-        let process = Process::new(self.net.host(name).restart());
+        let process = Freezer::wrap(self.net.host(name).restart());
         let host = process.rt.clone();
         let connect = async move |to: Address| host.connect(&to.to_string()).await;
         let builder = RedisNode::builder(Endpoint::new("redis", 6379));

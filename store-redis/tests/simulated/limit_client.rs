@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use mtaio::RuntimeExt;
 use mtaio::cache::{NodeError, NodeFuture};
+use mtaio_redis::lease::RedisLeases;
 use mtaio_redis::{Script, ScriptNode};
 use mtaio_runtime::Runtime;
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Cancel, Explore, Faults, Schedule, Sim};
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 const FAULTS: Faults = Faults::new().spurious_polls(0.1).late_timers(ms(3));
 
@@ -68,6 +68,10 @@ impl Client {
     /// A client of the same server for another instance.
     pub(crate) fn another(&self) -> Self {
         Self { condition: Arc::default(), ..self.clone() }
+    }
+
+    pub(crate) fn leases(&self) -> RedisLeases {
+        RedisLeases::new(self)
     }
 
     pub(crate) fn set(&self, condition: Condition) {

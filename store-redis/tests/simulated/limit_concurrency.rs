@@ -15,9 +15,9 @@ use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedConcurrencyLi
 use mtaio_runtime::Runtime;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::limit_client::{Client, Condition, explore, explore_seeds, survive_cancellation};
-use crate::common::ms;
 
 fn builder(client: &Client, limit: u32) -> SharedConcurrencyLimiterBuilder {
     SharedConcurrencyLimiter::builder(client, "calls", limit)

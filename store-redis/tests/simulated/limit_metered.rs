@@ -11,9 +11,9 @@ use mtaio::{RetryAfter, Retryable, RuntimeExt};
 use mtaio_redis::limit::{Fallback, SharedRateLimiter, SharedRateLimiterBuilder};
 use mtaio_runtime::Runtime;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::limit_client::{Client, Condition, explore, survive_cancellation};
-use crate::common::ms;
 
 /// Another instance of a limit with a burst of 1,000.
 fn instance(client: &Client, rate: Rate) -> SharedRateLimiterBuilder {

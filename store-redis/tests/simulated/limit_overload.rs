@@ -7,9 +7,9 @@ use mtaio::time::Deadline;
 use mtaio::{Retryable, RuntimeExt};
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::limit_client::Client;
-use crate::common::ms;
 
 /// Two instances together start 40 calls of 200 ms a second, for 10 s. Returns how many succeed.
 async fn overload<L: Limiter>(rt: &Sim, instances: [L; 2]) -> usize {

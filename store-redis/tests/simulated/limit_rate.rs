@@ -14,9 +14,9 @@ use mtaio_redis::limit::{Fallback, SharedRateLimiter, SharedRateLimiterBuilder};
 use mtaio_runtime::Runtime;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::ms;
 
 use super::limit_client::{Client, Condition, explore, explore_seeds, survive_cancellation};
-use crate::common::ms;
 
 fn per_second(count: u32) -> Rate {
     Rate::per_second(count).unwrap()

@@ -7,9 +7,9 @@ use mtaio::RuntimeExt;
 use mtaio::limit::Rate;
 use mtaio_redis::limit::{Fallback, SharedRateLimiter};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::limit_client::{Client, Condition};
-use crate::common::ms;
 
 const RATE: u32 = 200;
 const BURST: u32 = 4;

@@ -1,18 +1,16 @@
 //! Nodes and leases on the live page.
 
-#![expect(deprecated, reason = "covers the old paths along with `mtaio::lease`, which they wrap")]
-
 use std::time::Duration;
 
 use mtaio::cache::CacheNode;
+use mtaio::lease::Lease;
 use mtaio::monitor::{Page, Registry};
 use mtaio::{CancellationToken, RuntimeExt};
-use mtaio_redis::lease::Lease;
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::limit_client::{Client, Condition};
 use super::peer::{Mood, Peer};
-use crate::common::ms;
 
 #[test]
 fn a_dead_node_needs_attention_until_it_answers_again() {
@@ -43,7 +41,7 @@ fn a_dead_node_needs_attention_until_it_answers_again() {
 fn a_task_that_may_not_ask_for_its_lease_needs_attention() {
     Sim::run(0, async |rt| {
         let client = Client::new(&rt);
-        let lease = Lease::builder(&client, "invoices").build(&rt).unwrap();
+        let lease = Lease::builder(&client.leases(), "invoices").build(&rt).unwrap();
         let (registry, watched) = (Registry::new(), lease.clone());
         registry.watch("invoices", move || watched.stats()).unwrap();
         let page = Page::new(&rt, "shop", &registry);

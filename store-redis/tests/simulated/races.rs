@@ -7,9 +7,9 @@ use mtaio::policy::BreakerConfig;
 use mtaio_redis::RedisNode;
 use mtaio_runtime::Runtime;
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
+use mtaio_test::ms;
 
 use super::peer::Peer;
-use crate::common::ms;
 
 /// Retries a call until it succeeds, since connections break in these tests.
 async fn barrier<N: CacheNode>(rt: &Sim, node: &N) {

@@ -7,9 +7,10 @@ use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::Redis;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::caches::node_contract;
+use mtaio_test::ms;
 
 use crate::common::limits::limits_are_shared;
-use crate::common::{ms, node_contract};
 
 /// A network with a server.
 fn start(rt: &Sim, link: Link) -> Net {

@@ -8,9 +8,9 @@ use mtaio::{CancellationToken, GiveUp, RetryAfter, RuntimeExt};
 use mtaio_redis::stream::{Consumer, Entry, Start};
 use mtaio_sim::Sim;
 use mtaio_sim::net::Link;
+use mtaio_test::ms;
 
 use super::streams::{node, orders, publish, start};
-use crate::common::ms;
 
 /// Serves the stream with 32 workers while `meanwhile` runs.
 async fn serve(

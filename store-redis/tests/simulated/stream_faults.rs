@@ -11,9 +11,9 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::net::Host;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::streams::{node, orders, publish, start};
-use crate::common::ms;
 
 const LONG: Duration = Duration::from_secs(600);
 

@@ -8,9 +8,9 @@ use mtaio::pipeline::{Failure, Outcome, Source};
 use mtaio::time::Backoff;
 use mtaio_redis::stream::{Consumer, Publisher, Start};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::streams::{node, orders, publish, start};
-use crate::common::ms;
 
 #[test]
 fn mistakes_are_refused_early() {

@@ -14,10 +14,11 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
-use super::frozen::Process;
+use super::frozen::{Freezer, Process};
 use super::limit_client::survive_cancellation;
-use crate::common::{ms, rounds};
+use crate::common::rounds;
 
 const LEASE: Duration = Duration::from_secs(1);
 
@@ -101,7 +102,7 @@ impl World {
 
     /// Starts an instance, replacing the previous one with this name.
     fn start(&self, who: usize) -> Process {
-        let process = Process::new(self.net.host(NAMES[who]).restart());
+        let process = Freezer::wrap(self.net.host(NAMES[who]).restart());
         let node = node(&process, &process.rt);
         let orders = orders(&node).build(&process).unwrap();
         let (own, world) = (process.clone(), self.clone());

@@ -5,14 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use mtaio_test::source::{Token, tokens};
+
 use crate::invalid_settings::any_number::ANY;
 use crate::invalid_settings::table;
-
-#[path = "../../architecture/source.rs"]
-#[allow(dead_code, reason = "it knows of imports, too")]
-mod source;
-
-use source::{Token, tokens};
 
 /// The parameters of a function by name, and its return type.
 #[derive(Debug, Default, PartialEq, Eq)]

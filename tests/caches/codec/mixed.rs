@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use mtaio::cache::{Codec, DistributedCache, Json, MemoryNode, Plain, Postcard};
 use mtaio_runtime::Runtime;
-
-use crate::common::on_every_runtime;
+use mtaio_test::on_every_runtime;
 
 on_every_runtime!(seeds = 1; json_reads_no_other_codec_and_no_other_reads_json);
 

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, MemoryNode, Postcard};
 use mtaio_runtime::Runtime;
+use mtaio_test::on_every_runtime;
 use serde::{Deserialize, Serialize};
-
-use crate::common::on_every_runtime;
 
 on_every_runtime!(seeds = 1; data_from_earlier_releases_is_readable, the_stored_bytes_are_unchanged);
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use mtaio::cache::{Eviction, RemovalCause, TtlCache};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::is_soak;
 
-use crate::common::is_soak;
 use crate::in_process::below;
 use crate::in_process::model::{Model, Told};
 

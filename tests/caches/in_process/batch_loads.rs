@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use mtaio::cache::{LoadError, TtlCache};
 use mtaio::{Ambient, Runtime, RuntimeExt, Task};
-
-use crate::common::{
+use mtaio_test::{
     Gate, LONG, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime,
     survives,
 };
+
 use crate::in_process::below;
 use crate::in_process::loading::{Cache, held_load};
 

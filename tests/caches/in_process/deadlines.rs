@@ -7,10 +7,10 @@ use std::time::Duration;
 use mtaio::cache::{LoadError, TtlCache};
 use mtaio::time::{Deadline, Elapsed, sleep};
 use mtaio::{Ambient, Runtime, RuntimeExt, Task};
-
-use crate::common::{
+use mtaio_test::{
     Census, Gate, LONG, WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives,
 };
+
 use crate::in_process::below;
 use crate::in_process::loading::Cache;
 
@@ -176,7 +176,7 @@ on_every_runtime!(
     a_refresh_inherits_no_deadline,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     a_load_is_continued_by_the_next_waiter,
 );

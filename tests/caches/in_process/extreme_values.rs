@@ -7,8 +7,7 @@ use std::time::Duration;
 use mtaio::cache::{Eviction, KeyedState, TtlCache};
 use mtaio::{ConfigError, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-
-use crate::common::{ms, watched};
+use mtaio_test::{ms, watched};
 
 fn on_sim<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
     Sim::explore(Explore::new().seeds(0..5), scenario);

@@ -2,8 +2,8 @@
 
 use mtaio::cache::{KeyedState, TtlCache};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::is_soak;
 
-use crate::common::is_soak;
 use crate::in_process::below;
 
 /// The keys of a workload for a cache of 500 entries, and the minimum expected hit ratio. `draw(n)` returns a number
@@ -32,7 +32,7 @@ const FREQUENCY: Load = Load {
 
 /// Runs the workloads in sequence, each for 40 times the cache size, and checks the second half of each.
 fn check(loads: &'static [Load], seeds: u64) {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(seeds)), move |rt| async move {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(seeds)), move |rt| async move {
         let cache = TtlCache::<(usize, usize), ()>::new(&rt, 500).expect("valid capacity");
         for (number, load) in loads.iter().enumerate() {
             let run = |requests: std::ops::Range<usize>| {
@@ -127,7 +127,7 @@ fn back_and_forth_reads_hit_as_often_as_with_lru() {
 /// Whichever keys are in the sample, the loop does not fit into the small caches that choose the share.
 #[test]
 fn a_loop_that_nearly_fits_gets_the_small_share_with_each_seed() {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(40)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(40)), |rt| async move {
         let cache = TtlCache::<usize, ()>::new(&rt, 970).unwrap();
         let round = || {
             let misses = (0..1_000).filter(|key| cache.get(key).is_none());
@@ -141,7 +141,7 @@ fn a_loop_that_nearly_fits_gets_the_small_share_with_each_seed() {
 /// Most of the keys fit, so a cache that keeps the same ones is as good as LRU. That is no reason to change.
 #[test]
 fn a_tie_does_not_end_eviction_by_age() {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(3)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(3)), |rt| async move {
         let cache = TtlCache::<usize, ()>::new(&rt, 1_433).unwrap();
         let round = || {
             let misses = (0..2_000).chain((1..=2_000).rev()).filter(|key| cache.get(key).is_none());
@@ -157,7 +157,7 @@ fn a_tie_does_not_end_eviction_by_age() {
 #[test]
 fn a_loop_of_twice_the_capacity_keeps_its_entries() {
     // About one hash seed in a thousand does worse, so the soak run adds only a few.
-    for seed in 0..if is_soak() { 6 } else { crate::common::scaled(2) } {
+    for seed in 0..if is_soak() { 6 } else { mtaio_test::scaled(2) } {
         Sim::run(seed, |rt| async move {
             for (capacity, keys) in [(100, 200), (100, 210), (100, 220), (512, 1_024), (512, 1_100)]
             {
@@ -228,7 +228,7 @@ fn a_value_of_a_tenth_of_the_capacity_is_kept() {
 /// that the loop reads.
 #[test]
 fn a_loop_over_entries_of_different_weights_keeps_what_fits() {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(10)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(10)), |rt| async move {
         let weight = |key: u32| 1 << (key % 8);
         let capacity = (0..1_000).map(weight).sum::<u32>() / 2;
         let cache = TtlCache::builder(capacity as usize)

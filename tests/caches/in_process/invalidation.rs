@@ -6,9 +6,9 @@ use std::sync::Arc;
 use mtaio::cache::{Invalidate, TtlCache};
 use mtaio::event::{Event, EventEmitter, Priority};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
 use super::loading::{Cache, held_load};
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 
 struct Updated(Vec<u32>);
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use mtaio::cache::{RemovalCause, TtlCache};
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{Bomb, ms, on_every_runtime, watched};
+use mtaio_test::{Bomb, ms, on_every_runtime, watched};
 
 type Told = Arc<Mutex<Vec<(u32, u32, RemovalCause)>>>;
 type Cache<R> = TtlCache<u32, u32, R>;
@@ -194,7 +193,7 @@ fn removals_of_a_key_are_reported_in_order_across_threads() {
     const EACH: u32 = 5_000;
     watched("removals_of_a_key_are_reported_in_order_across_threads", || {
         let list = Told::default();
-        let cache = crate::common::block_on(async {
+        let cache = mtaio_test::block_on(async {
             TtlCache::builder(64)
                 .on_removed({
                     let list = Arc::clone(&list);

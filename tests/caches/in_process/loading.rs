@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use mtaio::cache::{LoadError, TtlCache, cached};
 use mtaio::{Ambient, Instant, Retryable, Runtime, RuntimeExt, Task};
-
-use crate::common::{Gate, eventually, ms, on_every_runtime};
+use mtaio_test::{Gate, eventually, ms, on_every_runtime};
 
 pub type Cache<R> = Arc<TtlCache<u32, u32, R>>;
 
@@ -373,7 +372,7 @@ on_every_runtime!(
     a_loader_may_use_the_cache,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     absence_has_a_time_of_its_own,
     an_error_is_shared_and_not_cached,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::cache::{TtlCache, TtlCacheBuilder};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{in_virtual_time, ms};
 
-use crate::common::{in_virtual_time, ms};
 use crate::in_process::loading::{Cache, Origin};
 
 const SECOND: Duration = Duration::from_secs(1);

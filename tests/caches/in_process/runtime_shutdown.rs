@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use mtaio::RuntimeExt;
 use mtaio::cache::TtlCache;
+use mtaio_test::{Dyn, Host, SmolOwn, TokioCurrentThread, TokioMultiThread, ms, watched};
 
-use crate::common::{Dyn, Host, SmolOwn, TokioCurrentThread, TokioMultiThread, ms, watched};
 use crate::in_process::loading::{Cache, Origin};
 
 /// Creates a cache on a runtime that ends, and uses it on another one.

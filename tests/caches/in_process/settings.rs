@@ -9,8 +9,8 @@ use mtaio::cache::{Eviction, RemovalCause, TtlCache};
 use mtaio::settings::CacheSettings;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Gate, WORKER, done_or_dropped, on_every_runtime, survives};
 
-use crate::common::{Gate, WORKER, done_or_dropped, on_every_runtime, survives};
 use crate::in_process::below;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use mtaio::cache::{LoadError, TtlCache};
 use mtaio::{Ambient, Runtime, RuntimeExt};
+use mtaio_test::{Gate, eventually, ms, on_every_runtime};
 
 use super::loading::{Cache, Origin, held_load};
-use crate::common::{Gate, eventually, ms, on_every_runtime};
 
 /// Leaks the future of a caller that has started to load `key`, or to wait.
 async fn forget<R: Runtime>(cache: &Cache<R>, key: u32) {
@@ -198,7 +198,7 @@ on_every_runtime!(
     a_superseding_leader_can_be_superseded_too,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     the_first_who_succeeds_is_for_all,
     the_watch_is_handed_on,

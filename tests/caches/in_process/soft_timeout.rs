@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::cache::{LoadError, TtlCache};
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Gate, LONG, eventually, ms, on_every_runtime};
 
-use crate::common::{Gate, LONG, eventually, ms, on_every_runtime};
 use crate::in_process::loading::Cache;
 
 /// A cache with an expired value 1 of key 7. Its callers wait for 20 ms.
@@ -136,7 +136,7 @@ on_every_runtime!(
     a_stale_value_is_counted_even_without_waiters,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 10;
     a_deadline_ends_the_wait_and_not_the_reload,
     a_slow_reload_goes_on,

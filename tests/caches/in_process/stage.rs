@@ -11,8 +11,7 @@ use mtaio::policy::{
 };
 use mtaio::time::Deadline;
 use mtaio::{Ambient, Runtime, RuntimeExt};
-
-use crate::common::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
 
 type Cache<R> = Arc<TtlCache<String, u32, R>>;
 

@@ -8,8 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::join3;
 use mtaio::{RuntimeExt, TtlCache};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 const OLD: u32 = 1;
 const NEW: u32 = 2;

@@ -9,8 +9,8 @@ use allocation_counter::measure;
 use mtaio::cache::{Eviction, RemovalCause, TtlCache};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::in_process::below;
 use crate::in_process::loading::{Cache, held_load};
 
@@ -205,7 +205,7 @@ fn removed_entries_free_their_capacity() {
 /// Random changes to a cache with many entries per tag, compared with a map.
 #[test]
 fn tags_agree_with_a_model() {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(3)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(3)), |rt| async move {
         let cache = TtlCache::<usize, usize>::builder(1 << 16).shards(2);
         let cache = cache.tags_of(|_, value| [format!("{}", value % 3), format!("{}", value % 7)]);
         let cache = cache.build(&rt).unwrap();

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use mtaio::cache::{Eviction, TtlCache};
 use mtaio_smol::Smol;
-
-use crate::common::{Bomb, is_soak, watched};
+use mtaio_test::{Bomb, is_soak, watched};
 
 const THREADS: u64 = 4;
 
@@ -275,7 +274,7 @@ fn ten_thousand_callers_load_once() {
             }
             assert_eq!(loads.load(Ordering::Relaxed), 1);
         };
-        <crate::common::SmolOwn as crate::common::Host>::run(host);
+        <mtaio_test::SmolOwn as mtaio_test::Host>::run(host);
     });
 }
 

@@ -12,8 +12,7 @@ use mtaio::cache::{
 };
 use mtaio::policy::Policy;
 use mtaio::time::timeout;
-
-use crate::common::{ms, on_every_real_runtime};
+use mtaio_test::{ms, on_every_real_runtime};
 
 /// Repeats an operation that always completes immediately, until a timeout fires.
 async fn ends<R: Runtime, F: Future>(rt: &R, mut operation: impl FnMut() -> F) {

@@ -6,8 +6,8 @@ use std::task::Poll;
 use allocation_counter::measure;
 use mtaio::cache::LayeredCache;
 use mtaio_sim::Sim;
+use mtaio_test::{Wakes, ms, poll_with};
 
-use crate::common::{Wakes, ms, poll_with};
 use crate::shared::{over, three};
 
 #[test]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mtaio::cache::{CacheNode, DistributedCache, MemoryNode};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::shared::{alone, over, three};
 
 on_every_runtime!(
@@ -14,7 +14,7 @@ on_every_runtime!(
     a_node_that_lost_everything_is_repaired,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 10;
     values_are_put_in_and_taken_out,
     a_removal_is_remembered,

@@ -10,8 +10,8 @@ use mtaio::cache::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 use crate::shared::{Node, over, three};
 
 on_every_runtime!(

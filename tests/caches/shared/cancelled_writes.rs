@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, MemoryNode, NodeFuture};
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{Gate, in_virtual_time};
+use mtaio_test::{Gate, in_virtual_time};
 
 /// A node that stores a value when the first gate opens, and replies when the second one does.
 struct Gated<R: Runtime> {

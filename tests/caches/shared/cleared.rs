@@ -5,8 +5,8 @@ use std::time::Duration;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, MemoryNode, NodeFaults};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Gate, ms, on_every_runtime};
 
-use crate::common::{Gate, ms, on_every_runtime};
 use crate::shared::{below, over, three};
 
 type Cache<R> = LayeredCache<u32, u64, R>;

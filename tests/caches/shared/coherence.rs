@@ -10,8 +10,8 @@ use mtaio::cache::{
 use mtaio::policy::BreakerConfig;
 use mtaio::{RuntimeExt, Task};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
+use mtaio_test::{FAULTS, WORKER, block_on, ms, survives};
 
-use crate::common::{FAULTS, WORKER, block_on, ms, survives};
 use crate::shared::below;
 use crate::shared::scripted::Connection;
 
@@ -124,12 +124,12 @@ async fn rounds(rt: Sim, count: u32, steps: usize) {
 #[test]
 fn nothing_is_stale_after_a_barrier() {
     const LATE: Faults = Faults::new().late_timers(ms(3));
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(50)), race);
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(50)), race);
     Sim::explore(
-        Explore::new().seeds(0..crate::common::scaled(25)).schedule(Schedule::Pct(3)).faults(LATE),
+        Explore::new().seeds(0..mtaio_test::scaled(25)).schedule(Schedule::Pct(3)).faults(LATE),
         race,
     );
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(25)).faults(FAULTS), race);
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(25)).faults(FAULTS), race);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn nothing_is_stale_where_a_call_is_dropped() {
 /// With several copies of each key, every node reports its own changes.
 #[test]
 fn nothing_is_stale_over_several_nodes() {
-    let explore = || Explore::new().seeds(0..crate::common::scaled(100));
+    let explore = || Explore::new().seeds(0..mtaio_test::scaled(100));
     for explore in [explore(), explore().schedule(Schedule::Pct(3)).faults(FAULTS)] {
         Sim::explore(explore, |rt| async move {
             let engines = [(); 3].map(|()| MemoryNode::with_runtime(&rt, 1 << 20).unwrap());

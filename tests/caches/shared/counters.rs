@@ -11,8 +11,8 @@ use mtaio::cache::{DistributedCache, Invalidations, LayeredCache, Link, MemoryNo
 use mtaio::time::timeout;
 use mtaio_sim::Sim;
 use mtaio_smol::Smol;
+use mtaio_test::{LONG, block_on, ms};
 
-use crate::common::{LONG, block_on, ms};
 use crate::shared::{over, three};
 
 const TTL: Duration = Duration::from_secs(10);

@@ -3,8 +3,8 @@
 use mtaio::cache::{DistributedError, LayeredCache, LayeredError, Link, NodeFaults};
 use mtaio::time::{Elapsed, sleep};
 use mtaio::{Ambient, Retryable, Runtime, RuntimeExt};
+use mtaio_test::{Gate, LONG, in_virtual_time, ms};
 
-use crate::common::{Gate, LONG, in_virtual_time, ms};
 use crate::shared::{alone, over, three};
 
 in_virtual_time!(

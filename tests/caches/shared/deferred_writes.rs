@@ -8,8 +8,8 @@ use mtaio::cache::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::shared::{alone, over, three};
 
 const SECOND: Duration = Duration::from_secs(1);

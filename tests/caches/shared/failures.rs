@@ -10,8 +10,8 @@ use mtaio::policy::PolicyError;
 use mtaio::time::Deadline;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 use crate::shared::{over, three};
 
 /// A node that returns the same result for every call.

@@ -1,4 +1,4 @@
-//! The [histories](super::histories) on nodes in memory.
+//! The [histories](mtaio_test::caches::histories) on nodes in memory.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -7,9 +7,8 @@ use mtaio::cache::{
     CacheNode, FaultNode, Invalidations, Invalidator, Link, MemoryNode, NodeFaults,
 };
 use mtaio_sim::{Explore, Sim};
-
-use super::histories::{Cluster, Condition, LAYOUTS, check};
-use crate::common::{ms, scaled};
+use mtaio_test::caches::histories::{Cluster, Condition, LAYOUTS, check};
+use mtaio_test::{ms, scaled};
 
 struct Memory {
     rt: Sim,

@@ -5,9 +5,8 @@ use std::time::Duration;
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, MemoryNode};
 use mtaio_sim::{Explore, Sim};
-
-use super::promises::{Client, check};
-use super::slow_loads;
+use mtaio_test::caches::promises::{Client, check};
+use mtaio_test::caches::slow_loads;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);

@@ -4,8 +4,8 @@
 use mtaio::cache::{CacheNode, DistributedCache, Link};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
+use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
-use crate::common::{WORKER, done_or_dropped, ms, survives};
 use crate::shared::{Node, alone, below, over, three};
 
 type Cache = DistributedCache<u32, u64, Sim>;

@@ -8,8 +8,8 @@ use mtaio::cache::{
     DistributedCache, Invalidations, LayeredCache, LayeredError, LayeredSettings, Link,
 };
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::shared::{Node, over, three};
 
 on_every_runtime!(
@@ -24,7 +24,7 @@ on_every_runtime!(
     a_new_capacity_keeps_the_values_that_fit,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 10;
     absence_is_remembered,
     reads_and_writes_go_through,

@@ -18,7 +18,6 @@ mod counters;
 mod deadlines;
 mod deferred_writes;
 mod failures;
-mod histories;
 mod histories_in_memory;
 mod in_memory;
 mod invalid_settings;
@@ -27,13 +26,11 @@ mod kills;
 mod layered;
 mod nodes;
 mod picky;
-mod promises;
 mod refresh;
 mod replays;
 mod scripted;
 mod short_deadlines;
 mod skewed;
-mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;
@@ -72,10 +69,10 @@ pub fn over<R: Runtime>(
         BreakerConfig::new().window(20).min_calls(5).open_for(Duration::from_secs(5)).probes(1);
     let builder = DistributedCache::<u32, u64>::builder()
         .replication(replication)
-        .node_timeout(if crate::common::is_real_time() {
-            crate::common::LONG
+        .node_timeout(if mtaio_test::is_real_time() {
+            mtaio_test::LONG
         } else {
-            crate::common::ms(50)
+            mtaio_test::ms(50)
         })
         .node_breaker(breaker);
     nodes.iter().zip(NAMES).fold(builder, |builder, (node, name)| builder.node(name, node.clone()))

@@ -1,8 +1,7 @@
 //! The in-memory node, the fault-injecting node, and invalidations.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
-use std::task::{Context, Wake, Waker};
+use std::task::Context;
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _};
@@ -12,8 +11,7 @@ use mtaio::cache::{
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-
-use crate::common::{in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime, panicking_waker};
 
 on_every_runtime!(seeds = 10; clients_receive_each_others_invalidations);
 
@@ -66,19 +64,11 @@ async fn a_node_holds_bytes<R: Runtime>(rt: R) {
 /// If the waker of a listener panics, the other listeners still get the change.
 #[test]
 fn a_listener_that_panics_hides_no_change() {
-    struct Rude;
-
-    impl Wake for Rude {
-        fn wake(self: Arc<Self>) {
-            panic!("on purpose");
-        }
-    }
-
     Sim::run(0, |rt| async move {
         let node = MemoryNode::with_runtime(&rt, 1 << 20).unwrap();
         let mut rude = node.client().invalidations(10).unwrap();
         let mut other = node.client().invalidations(10).unwrap();
-        let waker = Waker::from(Arc::new(Rude));
+        let waker = panicking_waker();
         assert!(rude.poll_next_unpin(&mut Context::from_waker(&waker)).is_pending());
         let insertion = AssertUnwindSafe(node.insert(b"ada", b"36", None)).catch_unwind();
         assert!(insertion.await.is_err(), "the waker's panic should reach the caller");

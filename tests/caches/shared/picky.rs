@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use mtaio::cache::{CacheNode, NodeError, NodeFuture};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::shared::{Node, three};
 
 pub type ReadError = fn() -> NodeError;

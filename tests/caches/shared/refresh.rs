@@ -6,8 +6,8 @@ use futures_util::future::join;
 use mtaio::RuntimeExt;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio_sim::{Cancel, Explore, Sim};
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::shared::below;
 
 type Cache = LayeredCache<u32, u64>;

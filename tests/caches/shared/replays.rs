@@ -13,8 +13,8 @@ use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_runtime::TaskName;
 use mtaio_sim::Sim;
+use mtaio_test::{Hooked, Hooks, in_virtual_time, ms, on_every_real_runtime, poll_once};
 
-use crate::common::{Hooked, Hooks, in_virtual_time, ms, on_every_real_runtime, poll_once};
 use crate::shared::picky::{DENIED, FULL, Picky, READ_ONLY, ReadError};
 use crate::shared::{NAMES, alone, three};
 

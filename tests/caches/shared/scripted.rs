@@ -12,8 +12,8 @@ use mtaio::cache::{
     CacheNode, Invalidation, Invalidations, Invalidator, MemoryNode, NodeError, NodeFuture,
 };
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::shared::below;
 
 #[derive(Clone)]

@@ -3,8 +3,8 @@
 use mtaio::cache::{LayeredCache, Link, NodeFaults};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms};
 
-use crate::common::{in_virtual_time, ms};
 use crate::shared::{alone, three};
 
 in_virtual_time!(

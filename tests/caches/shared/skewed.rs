@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use mtaio::Runtime;
 use mtaio::cache::Link;
 use mtaio_sim::Sim;
+use mtaio_test::{Hooked, Hooks, ms};
 
-use crate::common::{Hooked, Hooks, ms};
 use crate::shared::{over, three};
 
 /// A wall clock that is ahead by some seconds.

@@ -6,8 +6,8 @@ use futures_util::future::join;
 use mtaio::cache::{CacheNode, DistributedCache, DistributedCacheBuilder, Link, NodeFuture};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{in_virtual_time, ms};
 
-use crate::common::{in_virtual_time, ms};
 use crate::shared::{below, over, three};
 
 const TTL: Duration = Duration::from_secs(10);

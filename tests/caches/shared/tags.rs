@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache, Link, MemoryNode};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::shared::{over, three};
 
 on_every_runtime!(

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mtaio::cache::{CacheNode, DistributedCache, Link, NodeFuture};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::shared::{Node, over, three};
 
 const KEYS: u32 = 20;

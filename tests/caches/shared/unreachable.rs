@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::cache::{Invalidations, Invalidator, LayeredCache, Link};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::shared::{Node, over, three};
 
 type Cache<R> = LayeredCache<u32, u64, R>;
@@ -87,7 +87,7 @@ async fn loads_in_an_outage(rt: &Sim, keep: Option<Duration>) -> u64 {
 
 #[test]
 fn the_origin_is_called_once_per_key_and_period() {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(3)), |rt| async move {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(3)), |rt| async move {
         let loads = loads_in_an_outage(&rt, Some(SECOND)).await;
         assert!((80..=100).contains(&loads), "{loads} loads");
         let loads = loads_in_an_outage(&rt, None).await;

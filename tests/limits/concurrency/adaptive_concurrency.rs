@@ -11,8 +11,8 @@ use mtaio::limit::{
 };
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{WORKER, done_or_dropped, is_soak, ms, survives};
 
-use crate::common::{WORKER, done_or_dropped, is_soak, ms, survives};
 use crate::concurrency::below;
 
 /// A server that works on `capacity` requests concurrently, for about 20 ms each.

@@ -9,10 +9,10 @@ use mtaio::limit::{
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     WORKER, Wakes, block_on, done_or_dropped, ms, on_every_runtime, poll_with, survives, watched,
 };
+
 use crate::concurrency::a_rate;
 
 on_every_runtime!(seeds = 20; dining_philosophers_do_not_deadlock);

@@ -10,9 +10,8 @@ use mtaio::policy::{Endpoints, Policy, excuse_attempt};
 use mtaio::time::Deadline;
 use mtaio::{RuntimeExt, Task};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
-use crate::service::callers;
+use mtaio_test::ms;
+use mtaio_test::overload::callers;
 
 /// Starts a call every 100 ms, and returns how many succeed. The times are in milliseconds.
 async fn send(rt: &Sim, limiter: &ConcurrencyLimiter, calls: u32, deadline: u64, work: u64) -> u32 {

@@ -7,8 +7,7 @@ use mtaio::limit::{
     AcquireError, Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, LimiterExt, Outcome,
 };
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{Census, ms, on_every_runtime};
+use mtaio_test::{Census, ms, on_every_runtime};
 
 on_every_runtime!(seeds = 20; concurrency_never_exceeds_the_limit, a_panic_releases_its_permits);
 

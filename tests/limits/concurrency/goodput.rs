@@ -13,10 +13,9 @@ use mtaio::limit::{
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt, Task};
 use mtaio_sim::Sim;
-
-use crate::common::{is_soak, ms};
-use crate::service::Shape::{Misses, Tail};
-use crate::service::{Excess, Profile, Service, Unavailable, callers, judge};
+use mtaio_test::overload::Shape::{Misses, Tail};
+use mtaio_test::overload::{Excess, Profile, Service, Unavailable, callers, judge};
+use mtaio_test::{is_soak, ms};
 
 const UNLIMITED: u32 = 10_000;
 

@@ -9,10 +9,10 @@ use mtaio::limit::{
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     Census, WORKER, Wakes, done_or_dropped, ms, on_every_runtime, poll_with, survives,
 };
+
 use crate::concurrency::a_rate;
 
 on_every_runtime!(seeds = 20; both_limits_hold);

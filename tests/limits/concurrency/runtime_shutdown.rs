@@ -11,11 +11,10 @@ use mtaio::limit::{
     acquire_all,
 };
 use mtaio::{Retryable, Runtime, RuntimeExt};
-use mtaio_tokio::CurrentTokio;
-
-use crate::common::{
+use mtaio_test::{
     Dyn, Host, Sim, SmolOwn, TokioCurrentThread, TokioMultiThread, block_on, ms, watched,
 };
+use mtaio_tokio::CurrentTokio;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -69,7 +68,7 @@ fn all_limiters<R: Runtime>(rt: &R) {
     assert_eq!(permits.stats().waiting, 0);
     // Without a time limit it needs no timer.
     let mut patient = Box::pin(permits.acquire());
-    assert!(crate::common::poll_with(patient.as_mut(), &crate::common::Wakes::new()).is_pending());
+    assert!(mtaio_test::poll_with(patient.as_mut(), &mtaio_test::Wakes::new()).is_pending());
     drop((held, also_held));
     drop(block_on(patient).expect("should be available"));
 
@@ -167,7 +166,7 @@ fn a_waiter_on_another_runtime_survives_the_shutdown_of_the_timers_runtime() {
             let waiting = || limiter.stats().waiting + impatient.stats().waiting;
             let first = TokioCurrentThread::run(|rt| async move {
                 let mut first = Box::pin(wait());
-                assert!(crate::common::poll_once(&mut first).await.is_pending());
+                assert!(mtaio_test::poll_once(&mut first).await.is_pending());
                 let second = scope.spawn(move || TokioCurrentThread::run(|_| wait()));
                 while waiting() < 2 {
                     rt.yield_now().await;

@@ -5,9 +5,8 @@ use std::sync::{Arc, Mutex};
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, Limiter, Outcome};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
-use crate::service::{Profile, Service, Shape, callers};
+use mtaio_test::ms;
+use mtaio_test::overload::{Profile, Service, Shape, callers};
 
 #[test]
 fn the_limit_follows_a_loss_of_workers_whatever_the_weight() {

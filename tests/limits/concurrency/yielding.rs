@@ -5,8 +5,7 @@ use mtaio::limit::{
     Adaptation, AdaptiveConcurrency, AdaptiveRateLimiter, ConcurrencyLimiter, KeyedRateLimiter,
     Limiter, Rate, RateLimiter, ResourceLimiter, Window, WindowLimiter, acquire_all,
 };
-
-use crate::common::{lets_others_run, ms, on_every_runtime};
+use mtaio_test::{lets_others_run, ms, on_every_runtime};
 
 on_every_runtime!(seeds = 5; each_limiter_yields);
 

@@ -9,8 +9,8 @@ use mtaio::limit::{AdaptiveRateLimiter, AdaptiveRateSettings, Rate, RateRule};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, on_every_runtime, survives, watched};
 
-use crate::common::{WORKER, done_or_dropped, on_every_runtime, survives, watched};
 use crate::rate::{at, ms, per_second};
 
 type Adaptive<R> = AdaptiveRateLimiter<String, R>;

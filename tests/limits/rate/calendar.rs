@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use mtaio::limit::{Window, WindowLimiter};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::{Hooked, Hooks, WORKER, done_or_dropped, on_every_runtime};
 
-use crate::common::{Hooked, Hooks, WORKER, done_or_dropped, on_every_runtime};
 use crate::rate::{at, ms};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -23,13 +23,13 @@ struct Offset {
     ahead: Arc<AtomicI64>,
 }
 
-impl Set {
-    fn new(rt: &Sim) -> Self {
-        Self { rt: rt.clone(), hooks: Offset { ahead: Arc::default() } }
+impl Offset {
+    fn wrap(rt: &Sim) -> Set {
+        Hooked { rt: rt.clone(), hooks: Self { ahead: Arc::default() } }
     }
 
     fn move_by(&self, millis: i64) {
-        self.hooks.ahead.fetch_add(millis, Ordering::SeqCst);
+        self.ahead.fetch_add(millis, Ordering::SeqCst);
     }
 }
 
@@ -63,7 +63,7 @@ fn a_window_ends_with_the_minute_of_the_wall_clock() {
 #[test]
 fn a_sliding_window_ignores_the_wall_clock() {
     Sim::run(0, |sim| async move {
-        let rt = Set::new(&sim);
+        let rt = Offset::wrap(&sim);
         sim.sleep(ms(30_000)).await;
         let limiter = aligned(&rt, Window::Sliding(MINUTE), Duration::ZERO);
         limiter.try_acquire_many(4).unwrap();
@@ -90,7 +90,7 @@ fn a_day_begins_at_midnight_of_a_time_zone() {
 #[test]
 fn a_clock_that_is_set_forward_begins_the_next_window() {
     Sim::run(0, |sim| async move {
-        let rt = Set::new(&sim);
+        let rt = Offset::wrap(&sim);
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
         limiter.try_acquire_many(4).unwrap();
         rt.move_by(50_000);
@@ -105,7 +105,7 @@ fn a_clock_that_is_set_forward_begins_the_next_window() {
 #[test]
 fn a_clock_that_is_set_back_blocks_no_caller() {
     Sim::run(0, |sim| async move {
-        let rt = Set::new(&sim);
+        let rt = Offset::wrap(&sim);
         sim.sleep(HOUR * 5 + ms(20_000)).await;
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
         limiter.try_acquire_many(4).unwrap();
@@ -120,7 +120,7 @@ fn a_clock_that_is_set_back_blocks_no_caller() {
 #[test]
 fn a_corrected_clock_starts_no_window_twice() {
     Sim::run(0, |sim| async move {
-        let rt = Set::new(&sim);
+        let rt = Offset::wrap(&sim);
         let limiter = aligned(&rt, Window::Fixed(MINUTE), Duration::ZERO);
         sim.sleep(MINUTE).await;
         limiter.try_acquire_many(4).unwrap();

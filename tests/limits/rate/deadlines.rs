@@ -7,8 +7,8 @@ use mtaio::limit::AcquireError;
 use mtaio::time::{Deadline, TimeLimit};
 use mtaio_runtime::Ambient;
 use mtaio_sim::Sim;
+use mtaio_test::{Wakes, poll_with};
 
-use crate::common::{Wakes, poll_with};
 use crate::rate::{at, limiter, ms, per_second};
 
 #[test]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use mtaio::limit::{Rate, RateLimiter, RateSettings, TryAcquireError, WeightError};
 use mtaio::{ConfigError, Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Wakes, poll_with};
 
-use crate::common::{Wakes, poll_with};
 use crate::rate::{at, limiter, ms, per_second};
 
 const DAY: Duration = Duration::from_secs(86_400);

@@ -11,8 +11,8 @@ use mtaio::limit::{
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_runtime::Ambient;
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, Wakes, done_or_dropped, on_every_runtime, poll_with, survives};
 
-use crate::common::{WORKER, Wakes, done_or_dropped, on_every_runtime, poll_with, survives};
 use crate::rate::{at, limiter, ms, per_second};
 
 fn keyed(rt: &Sim, rate: Rate, burst: u32) -> KeyedRateLimiter<u64, Sim> {

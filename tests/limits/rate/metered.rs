@@ -13,9 +13,9 @@ use mtaio::limit::{
 use mtaio::time::Deadline;
 use mtaio::{Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{WORKER, done_or_dropped, is_soak, survives};
 
 use super::{at, ms, per_second};
-use crate::common::{WORKER, done_or_dropped, is_soak, survives};
 
 const QUOTA: u32 = 1_000;
 const PERIOD: Duration = Duration::from_secs(10);

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use mtaio::limit::{Limiter, Rate, RateAcquire, RateLimiter};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
+use mtaio_test::{WORKER, done_or_dropped, survives};
 
-use crate::common::{WORKER, done_or_dropped, survives};
 use crate::rate::ledger::{Ledger, Line};
 use crate::rate::{limiter, ms, per_second};
 

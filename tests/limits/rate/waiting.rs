@@ -11,8 +11,8 @@ use mtaio::limit::RateLimiter;
 use mtaio::{Instant, Runtime, RuntimeExt, TaskName};
 use mtaio_runtime::Sleep;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{FAULTS, TimerCounter, Wakes, eventually, on_every_runtime, poll_with};
 
-use crate::common::{FAULTS, Wakes, eventually, on_every_runtime, poll_with};
 use crate::rate::{at, limiter, ms, per_second};
 
 /// The order and the polls of the waiters.
@@ -34,32 +34,29 @@ impl<F: Future> Future for Counted<'_, F> {
     }
 }
 
-/// A runtime that counts its live sleeps, which wake once too early.
+/// A runtime whose sleeps wake once too early.
 #[derive(Clone)]
-struct Counting {
+struct Early {
     rt: Sim,
-    live: Arc<AtomicUsize>,
-    most: Arc<AtomicUsize>,
     /// Whether the next poll of a sleep only wakes its task immediately.
     is_hasty: Arc<AtomicBool>,
 }
 
 /// It wakes once before its time, and has to be polled again then.
-struct CountedSleep {
+struct EarlySleep {
     sleep: Pin<Box<<Sim as Runtime>::Sleep>>,
     rt: Sim,
     deadline: Instant,
-    live: Arc<AtomicUsize>,
     is_hasty: Arc<AtomicBool>,
 }
 
-impl CountedSleep {
+impl EarlySleep {
     fn early(rt: &Sim, deadline: Instant) -> Instant {
         rt.now() + (deadline - rt.now()) / 2
     }
 }
 
-impl Future for CountedSleep {
+impl Future for EarlySleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -78,7 +75,7 @@ impl Future for CountedSleep {
     }
 }
 
-impl Sleep for CountedSleep {
+impl Sleep for EarlySleep {
     fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
         let early = Self::early(&self.rt, deadline);
         self.deadline = deadline;
@@ -86,21 +83,14 @@ impl Sleep for CountedSleep {
     }
 }
 
-impl Drop for CountedSleep {
-    fn drop(&mut self) {
-        self.live.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
-impl Counting {
+impl Early {
     fn new(rt: &Sim) -> Self {
-        let (live, most, is_hasty) = (Arc::default(), Arc::default(), Arc::default());
-        Self { rt: rt.clone(), live, most, is_hasty }
+        Self { rt: rt.clone(), is_hasty: Arc::default() }
     }
 }
 
-impl Runtime for Counting {
-    type Sleep = CountedSleep;
+impl Runtime for Early {
+    type Sleep = EarlySleep;
 
     fn now(&self) -> Instant {
         self.rt.now()
@@ -114,12 +104,10 @@ impl Runtime for Counting {
         self.rt.entropy()
     }
 
-    fn sleep_until(&self, deadline: Instant) -> CountedSleep {
-        let live = self.live.fetch_add(1, Ordering::SeqCst) + 1;
-        self.most.fetch_max(live, Ordering::SeqCst);
-        let sleep = Box::pin(self.rt.sleep_until(CountedSleep::early(&self.rt, deadline)));
-        let (live, is_hasty) = (Arc::clone(&self.live), Arc::clone(&self.is_hasty));
-        CountedSleep { sleep, rt: self.rt.clone(), deadline, live, is_hasty }
+    fn sleep_until(&self, deadline: Instant) -> EarlySleep {
+        let sleep = Box::pin(self.rt.sleep_until(EarlySleep::early(&self.rt, deadline)));
+        let is_hasty = Arc::clone(&self.is_hasty);
+        EarlySleep { sleep, rt: self.rt.clone(), deadline, is_hasty }
     }
 
     fn spawn_detached<F>(&self, name: TaskName, future: F)
@@ -139,7 +127,7 @@ const CROWD: usize = 300;
 /// Many callers wait, and some cancel. The rest are served in order, as fast as the rate allows, with two
 /// polls each and a single timer.
 async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64) {
-    let rt = Counting::new(&sim);
+    let rt = TimerCounter::new(&Early::new(&sim));
     let limiter = limiter(&rt, per_second(1_000), burst);
     let log = Arc::new(Log::default());
     let tasks: Vec<_> = (0..CROWD)
@@ -176,7 +164,7 @@ async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64)
     let needs = ms(staying as u64 - u64::from(burst));
     assert!(needs <= took + ms(3) && took <= needs + ms(lateness), "{took:?} instead of {needs:?}");
     assert!(log.polls.load(Ordering::SeqCst) <= 2 * CROWD);
-    assert_eq!(rt.most.load(Ordering::SeqCst), 1, "the waiters should share one timer");
+    assert_eq!(rt.peak(), 1, "the waiters should share one timer");
     assert_eq!(limiter.stats().waiting, 0);
 }
 
@@ -238,7 +226,7 @@ on_every_runtime!(
     all_waiters_are_admitted,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 10;
     nobody_overtakes,
 );
@@ -322,10 +310,10 @@ fn a_future_moves_between_tasks() {
 #[test]
 fn a_timer_that_wakes_while_it_is_set_strands_no_waiter() {
     Sim::run(0, |rt| async move {
-        let counting = Counting::new(&rt);
-        let limiter = limiter(&counting, per_second(10), 1);
+        let early = Early::new(&rt);
+        let limiter = limiter(&early, per_second(10), 1);
         limiter.try_acquire().unwrap();
-        counting.is_hasty.store(true, Ordering::SeqCst);
+        early.is_hasty.store(true, Ordering::SeqCst);
         limiter.acquire().await.unwrap();
         assert_eq!(rt.now(), at(100));
     });
@@ -335,7 +323,7 @@ fn a_timer_that_wakes_while_it_is_set_strands_no_waiter() {
 #[test]
 fn no_timer_remains_without_waiters() {
     Sim::explore(Explore::new().seeds(0..20).faults(FAULTS), |rt| async move {
-        let counting = Counting::new(&rt);
+        let counting = TimerCounter::new(&Early::new(&rt));
         let limiter = limiter(&counting, per_second(1), 1);
         limiter.try_acquire().unwrap();
         let waits = rt.spawn({
@@ -343,10 +331,10 @@ fn no_timer_remains_without_waiters() {
             async move { limiter.acquire().await }
         });
         rt.run_until_stalled().await;
-        assert_eq!(counting.live.load(Ordering::SeqCst), 1);
+        assert_eq!(counting.live(), 1);
         drop(waits);
         rt.run_until_stalled().await;
-        assert_eq!(counting.live.load(Ordering::SeqCst), 0);
+        assert_eq!(counting.live(), 0);
         assert!(rt.now() < at(1_000));
     });
 }

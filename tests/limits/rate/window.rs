@@ -8,8 +8,8 @@ use mtaio::settings::WindowSettings;
 use mtaio::{Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_runtime::Ambient;
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, on_every_runtime, survives};
 
-use crate::common::{WORKER, done_or_dropped, on_every_runtime, survives};
 use crate::rate::{at, ms};
 
 const LIMIT: u32 = 4;

@@ -1,28 +1,13 @@
 //! A blocking stage logs in its caller's span.
 
 use std::io;
-use std::sync::{Arc, Mutex};
 
 use futures::stream;
 use mtaio::pipeline::{Batch, Blocking, pipeline};
+use mtaio_test::log::{Output, set_subscriber};
+use mtaio_test::{Host, TokioCurrentThread};
 use tracing::{Instrument, info, info_span};
 use tracing_subscriber::fmt::format::FmtSpan;
-
-use crate::common::{Host, TokioCurrentThread};
-use crate::subscriber::set_subscriber;
-
-#[derive(Clone, Default)]
-struct Output(Arc<Mutex<Vec<u8>>>);
-
-impl io::Write for Output {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("no writer should panic").write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
 
 fn log<T>(item: T) -> io::Result<T> {
     info!("working");
@@ -49,7 +34,7 @@ fn logs_have_the_span_of_their_own_request() {
         }
     });
 
-    let output = String::from_utf8(output.0.lock().unwrap().clone()).unwrap();
+    let output = output.text();
     let lines = output.lines().filter_map(|line| line.trim().strip_prefix("INFO "));
     let expected = [1, 2].map(|id| {
         ["working", "working", "close"].map(|text| format!("request{{id={id}}}: {text}"))

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use mtaio::pipeline::{Broker, BrokerSource, Reply, pipeline};
 use mtaio::{CancellationToken, GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::logged;
-use crate::common::ms;
 
 /// Fails a quarter of its calls, so that errors and successes alternate.
 struct Flaky(Sim);

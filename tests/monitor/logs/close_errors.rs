@@ -9,9 +9,9 @@ use mtaio::monitor::Registry;
 use mtaio::pipeline::{Outcome, Source, Stage, StageList, pipeline};
 use mtaio::time::timeout;
 use mtaio_sim::net::Net;
+use mtaio_test::ms;
 
 use super::{Down, logged};
-use crate::common::ms;
 
 /// A stage that never closes cleanly. Its name says what else fails.
 struct Unclosable(&'static str);

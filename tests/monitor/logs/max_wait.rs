@@ -10,9 +10,9 @@ use mtaio::limit::{
 use mtaio::policy::{DynPolicy, Endpoints, Policy};
 use mtaio::time::Deadline;
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::logged;
-use crate::common::ms;
 
 /// Returns the `limiter` field of each warning.
 fn warnings(scenario: impl AsyncFnOnce(Sim) -> anyhow::Result<()>) -> Vec<String> {

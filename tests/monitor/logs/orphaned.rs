@@ -10,10 +10,10 @@ use mtaio::policy::{Always, BoxPolicy, Policy, PolicySettings};
 use mtaio::time::timeout;
 use mtaio::{DynRuntime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::log::set_subscriber;
+use mtaio_test::{Host, LONG, SmolOwn, TokioCurrentThread, block_on, ms};
 
-use super::{Log, logged};
-use crate::common::{self, Host, LONG, SmolOwn, TokioCurrentThread, block_on, ms};
-use crate::subscriber::set_subscriber;
+use super::{event_lines, logged, recorder};
 
 const WARNING: &str = "a timeout can't fire because its runtime has shut down";
 
@@ -22,11 +22,11 @@ fn start(call: impl Future) {
 }
 
 fn warnings(scenario: impl FnOnce()) -> usize {
-    let log = Log::default();
+    let log = recorder();
     let _guard = set_subscriber(log.clone());
     scenario();
 
-    let lines = &log.0.lock().unwrap().lines;
+    let lines = event_lines(&log);
     lines.iter().filter(|line| line.starts_with("WARN") && line.ends_with(WARNING)).count()
 }
 
@@ -70,7 +70,7 @@ fn each_policy_warns_once_on_smol() {
 
 #[test]
 fn each_policy_warns_once_after_a_simulation() {
-    each_policy_warns_once::<common::Sim>();
+    each_policy_warns_once::<mtaio_test::Sim>();
 }
 
 #[test]

@@ -7,9 +7,9 @@ use mtaio::pipeline::{Batch, Emit, Parallel, RunReport, Transform, pipeline};
 use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicySettings, Retry, UnlessPermanent};
 use mtaio::{GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::logged;
-use crate::common::ms;
 
 /// Returns the fields of the warnings about skipped items.
 fn skip_warnings(lines: &[String]) -> Vec<&str> {

@@ -3,9 +3,9 @@
 use mtaio::RuntimeExt;
 use mtaio::monitor::{HistogramOptions, Monitor, Page, Registry, Rule, Signal};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::logged;
-use crate::common::ms;
 
 fn warnings(lines: &[String]) -> Vec<&str> {
     let fields = lines.iter().filter_map(|line| line.split_once("or raise `max_series` "));

@@ -5,10 +5,10 @@ use std::time::Duration;
 use mtaio::cache::{CacheNode, DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::log::set_subscriber;
+use mtaio_test::{Host, SmolOwn, TokioCurrentThread, block_on, ms, poll_once};
 
-use super::{Log, logged};
-use crate::common::{Host, SmolOwn, TokioCurrentThread, block_on, ms, poll_once};
-use crate::subscriber::set_subscriber;
+use super::{event_lines, logged, recorder};
 
 const WARNING: &str = "WARN [] removals can't be replayed, so a node may serve old values until they \
                        expire namespace=\"mtaio\" node=\"ada\" ";
@@ -79,7 +79,7 @@ fn a_permanent_rejection_is_logged_with_its_reason() {
 
 fn a_runtime_that_has_shut_down_is_logged<H: Host>() {
     let rt = H::run(async |rt| DynRuntime::new(&rt));
-    let log = Log::default();
+    let log = recorder();
     let _guard = set_subscriber(log.clone());
 
     let cache = cache(&rt, node(&rt, Link::Silent));
@@ -88,7 +88,7 @@ fn a_runtime_that_has_shut_down_is_logged<H: Host>() {
         assert!(block_on(poll_once(&mut Box::pin(cache.remove(&key)))).is_pending());
     }
 
-    let lines = log.0.lock().unwrap().lines.clone();
+    let lines = event_lines(&log);
     let expected =
         [1, 2, 4].map(|count| format!("removals={count} reason=\"the runtime has shut down\""));
     assert_eq!(warnings(&lines), expected);

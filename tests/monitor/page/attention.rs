@@ -3,11 +3,11 @@
 use mtaio::RuntimeExt;
 use mtaio::monitor::{Collection, Monitor, Page, Problem, Registry, Rule, Severity, Signal};
 use mtaio_sim::Sim;
+use mtaio_test::browser::Browser;
+use mtaio_test::ms;
 use serde_json::json;
 
-use super::browser::Browser;
 use super::open_saved;
-use crate::common::ms;
 
 /// The entries in order, each with its name and the texts of its symptoms.
 pub(super) fn entries(browser: &mut Browser) -> Vec<(String, Vec<String>)> {

@@ -1,7 +1,6 @@
 //! The live page in a real browser, and its data.
 
 mod attention;
-mod browser;
 mod panels;
 mod pictures;
 mod server;
@@ -19,12 +18,12 @@ use mtaio::monitor::{Collection, Monitor, Page, Registry, Section, Severity};
 use mtaio::policy::{BreakerConfig, CircuitBreaker};
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_sim::Sim;
+use mtaio_test::browser::Browser;
+use mtaio_test::ms;
 use mtaio_tokio::Tokio;
 use serde_json::Value as Json;
 
-use self::browser::Browser;
 use self::server::Server;
-use crate::common::ms;
 
 /// A name that would take over the page if it were read as HTML.
 const HOSTILE: &str = "</script><img src=x onerror=\"document.title='owned'\"><b>\u{2028}'\\";

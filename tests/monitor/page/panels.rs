@@ -8,10 +8,10 @@ use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio::event::{Event, EventEmitter};
 use mtaio::monitor::{Collection, Page, Registry};
 use mtaio_sim::Sim;
+use mtaio_test::browser::Browser;
 use mtaio_tokio::Tokio;
 use serde_json::{Value as Json, json};
 
-use super::browser::Browser;
 use super::open_saved;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use mtaio::monitor::{Collection, Page, Registry, Section};
 use mtaio_sim::Sim;
+use mtaio_test::browser::Browser;
+use mtaio_test::is_soak;
 use serde_json::json;
 
-use super::browser::Browser;
 use super::shop::{self, Size};
-use crate::common::is_soak;
 
 /// The names, with the number of backends, the size in pixels, and the colours.
 const PICTURES: [(&str, usize, u32, u32, &str); 6] = [

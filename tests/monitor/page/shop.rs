@@ -16,8 +16,7 @@ use mtaio::supervisor::Supervisor;
 use mtaio::time::Jitter;
 use mtaio::{CancellationToken, ConfigError, Runtime, RuntimeExt, StreamExt, TtlCache};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 const NAMES: [&str; 10] = [
     "payments", "stock", "search", "users", "mail", "reviews", "shipping", "images", "prices",

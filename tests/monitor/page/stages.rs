@@ -11,10 +11,9 @@ use mtaio::RuntimeExt;
 use mtaio::monitor::{Page, Registry};
 use mtaio::pipeline::{Parallel, pipeline};
 use mtaio_sim::Sim;
+use mtaio_test::browser::Browser;
+use mtaio_test::ms;
 use serde_json::json;
-
-use super::browser::Browser;
-use crate::common::ms;
 
 /// Saves the page while an import's fourth insert has been hanging for 30 s.
 fn page_of_a_stuck_import() -> String {

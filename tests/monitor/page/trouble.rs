@@ -18,11 +18,11 @@ use mtaio::queue::{Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, RuntimeExt, TaskExecutor, TtlCache};
 use mtaio_sim::Sim;
+use mtaio_test::browser::Browser;
+use mtaio_test::ms;
 
 use super::attention::entries;
-use super::browser::Browser;
 use super::open_saved;
-use crate::common::ms;
 
 /// The expected problems: a component's names, and what is wrong with it.
 const TROUBLES: [&str; 13] = [

@@ -4,10 +4,9 @@ use allocation_counter::measure;
 use futures_util::FutureExt;
 use mtaio::Runtime;
 use mtaio::policy::BreakerConfig;
+use mtaio_test::{Host, Probe, SmolGlobal, TokioCurrentThread, on_every_runtime};
 
 use crate::breaker::{SECOND, breaker, call};
-use crate::common::{Host, SmolGlobal, TokioCurrentThread, on_every_runtime};
-use crate::probe::Probe;
 
 on_every_runtime!(seeds = 3; the_clock_is_read_only_for_time_based_settings);
 

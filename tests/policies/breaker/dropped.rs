@@ -9,9 +9,9 @@ use mtaio::policy::{BreakerState, CircuitBreaker};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::in_virtual_time;
 
 use crate::breaker::{SECOND, SMALL, breaker, call, ms, open};
-use crate::common::in_virtual_time;
 
 in_virtual_time!(seeds = 10; a_dropped_probe_frees_its_slot);
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use mtaio::policy::{BreakerConfig, BreakerState, CircuitBreaker, PolicyEvent};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::in_virtual_time;
 
 use crate::breaker::{SECOND, SMALL, call, ms, open};
-use crate::common::in_virtual_time;
 
 in_virtual_time!(seeds = 10; a_listener_receives_every_state_change);
 

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use mtaio::policy::{BreakerState, CircuitBreaker};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Census, Gate, in_virtual_time};
 
 use crate::breaker::{SECOND, SMALL, breaker, call, ms, open};
-use crate::common::{Census, Gate, in_virtual_time};
 
 in_virtual_time!(seeds = 3; of_a_thousand_callers_so_many_and_no_more);
 
@@ -36,7 +36,7 @@ async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
         })
         .collect();
     let all = || refused.load(Ordering::SeqCst) + u32::try_from(census.now()).unwrap_or(0) == 1_000;
-    crate::common::eventually(&rt, "all have come", all).await;
+    mtaio_test::eventually(&rt, "all have come", all).await;
     assert_eq!((census.now(), breaker.state()), (PROBES as usize, BreakerState::HalfOpen));
     gate.open();
     for caller in callers {

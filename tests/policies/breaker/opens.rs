@@ -5,9 +5,9 @@ use std::time::Duration;
 use mtaio::policy::{BreakerConfig, BreakerError, BreakerState, CircuitBreaker};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{LONG, in_virtual_time, on_every_runtime};
 
 use crate::breaker::{SECOND, SMALL, breaker, call, ms};
-use crate::common::{LONG, in_virtual_time, on_every_runtime};
 
 on_every_runtime!(seeds = 10; a_wrapped_function_is_protected);
 

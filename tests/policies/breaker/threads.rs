@@ -6,10 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use mtaio::policy::{BreakerConfig, BreakerSettings, BreakerState, PolicyEvent};
+use mtaio_test::{Host, TokioCurrentThread, watched};
 use mtaio_tokio::Tokio;
 
 use crate::breaker::{breaker, call};
-use crate::common::{Host, TokioCurrentThread, watched};
 
 const THREADS: u64 = 4;
 const NANO: Duration = Duration::from_nanos(1);

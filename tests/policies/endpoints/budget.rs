@@ -4,9 +4,9 @@ use futures::future::join_all;
 use mtaio::RuntimeExt;
 use mtaio::policy::{GaveUp, Hedge, Policy, PolicyError, Retry, RetryBudget};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::{Calls, DOWN, Fault, Mode, Reply, Servers, UP};
-use crate::common::ms;
 
 fn budgeted(rt: &Sim, budget: &RetryBudget) -> Calls {
     let retry = Retry::constant(ms(100)).max_attempts(4).budget(budget).build().unwrap();

@@ -9,9 +9,9 @@ use mtaio::policy::{
 use mtaio::time::Deadline;
 use mtaio::{ConfigError, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{ms, on_every_runtime};
 
 use super::{Calls, DOWN, Fault, Mode, Servers, UP, failures, retrying, throttles};
-use crate::common::{ms, on_every_runtime};
 
 on_every_runtime!(seeds = 5; concurrent_calls_all_reach_the_endpoint_that_is_up);
 

@@ -6,9 +6,9 @@ use mtaio::policy::{Endpoints, Policy, Retry};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::{Calls, DOWN, Mode, Servers, UP, failures, retrying, throttles};
-use crate::common::ms;
 
 /// Makes one call per second until `end`, and returns the seconds at which the first server was asked.
 async fn seconds_asked(servers: &Servers, endpoints: &Endpoints<usize>, end: u64) -> Vec<u128> {

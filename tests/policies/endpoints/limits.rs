@@ -7,9 +7,9 @@ use mtaio::limit::{AcquireError, ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{Cost, EndpointsBuilder, Hedge, Policy, PolicyError, Retry};
 use mtaio::{Retryable, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
 use super::{DOWN, Mode, Servers, UP, failures, retrying, throttles};
-use crate::common::{WORKER, done_or_dropped, ms, survives};
 
 /// One call per `period` for each server.
 fn paced(servers: &Servers, period: Duration) -> EndpointsBuilder<usize> {

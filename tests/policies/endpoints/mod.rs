@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use mtaio::policy::{BoxPolicy, Endpoints, EndpointsBuilder, Policy, PolicyError, Retry};
 use mtaio::{DynRuntime, Instant, Retryable, Runtime, RuntimeExt};
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 /// How a server responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

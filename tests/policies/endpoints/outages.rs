@@ -4,9 +4,9 @@ use futures::future::join_all;
 use mtaio::policy::{Endpoints, Hedge, Policy, Retry, RetryBudget};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{FAULTS, is_soak, ms};
 
 use super::{Calls, DOWN, Fault, Mode, Servers, throttles};
-use crate::common::{FAULTS, is_soak, ms};
 
 const HEALTHY: Mode = Mode::Up(20);
 const FAULTY: [Mode; 4] =

@@ -11,9 +11,9 @@ use mtaio::limit::{AcquireError, ConcurrencyLimiter, Metered, Rate, RateLimiter}
 use mtaio::policy::{BreakerSettings, Endpoints, EndpointsBuilder, Policy, PolicyError, Retry};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{FAULTS, WORKER, done_or_dropped, in_virtual_time, is_soak, ms, survives};
 
 use super::{Calls, DOWN, Fault, Mode, Reply, Servers, UP, throttles};
-use crate::common::{FAULTS, WORKER, done_or_dropped, in_virtual_time, is_soak, ms, survives};
 
 const MINUTE: u64 = 60_000;
 

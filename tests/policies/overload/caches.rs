@@ -12,11 +12,10 @@ use mtaio::limit::{
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_sim::{Cancel, Explore, Sim};
+use mtaio_test::overload::{Disturbance, Profile, Remote, Shape, Traffic};
+use mtaio_test::{WORKER, in_virtual_time, ms, on_every_real_runtime};
 
 use super::scores::measure_seeds;
-use crate::common::{WORKER, in_virtual_time, ms, on_every_real_runtime};
-use crate::service::{Profile, Shape};
-use crate::traffic::{Disturbance, Remote, Traffic};
 
 /// A service that can handle 20 calls a second gets 10, and 40 for a minute.
 const RUSH: Traffic = Traffic {

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use mtaio::ConfigError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{EndpointBuilder, Endpoints, Policy, Retry};
+use mtaio_test::ms;
+use mtaio_test::overload::{Disturbance, Profile, Remote, Shape, Traffic};
 
 use super::scores::measure_seeds;
-use crate::common::ms;
-use crate::service::{Profile, Shape};
-use crate::traffic::{Disturbance, Remote, Traffic};
 
 type Configure = fn(EndpointBuilder) -> Result<EndpointBuilder, ConfigError>;
 

@@ -5,11 +5,10 @@ use mtaio::limit::{ConcurrencyLimiter, LimiterExt};
 use mtaio::time::Deadline;
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
+use mtaio_test::overload::{Disturbance, Profile, Shape, Traffic, callers, random};
 
 use super::scores::measure_seeds;
-use crate::common::ms;
-use crate::service::{Profile, Shape, callers};
-use crate::traffic::{Disturbance, Traffic, random};
 
 /// Only the arrivals matter, since these calls do their own work.
 const fn arrivals(rate: f64, seconds: usize) -> Traffic {

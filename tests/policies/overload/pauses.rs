@@ -8,9 +8,7 @@ use mtaio::RetryAfter;
 use mtaio::limit::{Rate, RateLimiter};
 use mtaio::policy::{Policy, Retry};
 use mtaio_sim::Sim;
-
-use crate::service::{Profile, Shape};
-use crate::traffic::{Disturbance, Remote, Timeline, Traffic};
+use mtaio_test::overload::{Disturbance, Profile, Remote, Shape, Timeline, Traffic};
 
 const SECOND: Duration = Duration::from_secs(1);
 const GUIDES_MAX_WAIT: Duration = Duration::from_secs(20);

@@ -10,14 +10,14 @@ use mtaio::limit::{
 use mtaio::policy::{BoxPolicy, CircuitBreaker, Hedge, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
+use mtaio_test::overload::Disturbance::{Hang, LostWorkers, Rush, SlowSpell};
+use mtaio_test::overload::Shape::{Misses, Tail};
+use mtaio_test::overload::{
+    GUIDE_RUSH, Patience, Profile, Remote, Service, Timeline, Traffic, Unavailable, guide_rush,
+};
 
 use super::scores::measure;
-use crate::common::ms;
-use crate::guide_rush::{GUIDE_RUSH, Patience, guide_rush};
-use crate::service::Shape::{Misses, Tail};
-use crate::service::{Profile, Service, Unavailable};
-use crate::traffic::Disturbance::{Hang, LostWorkers, Rush, SlowSpell};
-use crate::traffic::{Remote, Timeline, Traffic};
 
 type Calls = BoxPolicy<Duration, Unavailable>;
 

@@ -1,8 +1,7 @@
 //! Runs a scenario with several seeds, and prints its scores.
 
 use mtaio_sim::Sim;
-
-use crate::common::scaled;
+use mtaio_test::scaled;
 
 /// The scores of one measurement, for all seeds, in ascending order.
 pub(super) struct Scores(pub(super) Vec<f64>);

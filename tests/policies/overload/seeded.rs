@@ -14,10 +14,8 @@ use mtaio::policy::{
 use mtaio::time::Deadline;
 use mtaio::{Runtime, TtlCache};
 use mtaio_sim::Sim;
-
-use crate::common::{is_soak, scaled};
-use crate::service::Unavailable;
-use crate::traffic::{Remote, Timeline, Traffic, pick};
+use mtaio_test::overload::{Remote, Timeline, Traffic, Unavailable, pick};
+use mtaio_test::{is_soak, scaled};
 
 /// Cases from which it is hard to recover.
 const HARD_SEEDS: [u64; 6] = [480, 1_035, 220, 442, 528, 577];

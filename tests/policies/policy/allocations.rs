@@ -11,8 +11,7 @@ use mtaio::policy::{
     Attempt, BreakerConfig, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry, Stage,
 };
 use mtaio_sim::Sim;
-
-use crate::common::{LONG, ms};
+use mtaio_test::{LONG, ms};
 
 /// Counts the allocations of 100 calls, after a few others.
 fn in_the_steady_state<F: Future<Output = Result<u32, PolicyError<String>>>>(

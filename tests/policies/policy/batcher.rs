@@ -6,10 +6,10 @@ use mtaio::policy::{Batcher, BatcherCall, BatcherError, Policy, Retry};
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     LONG, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime, survives,
 };
+
 use crate::policy::Count;
 
 type Batches = Arc<Mutex<Vec<Vec<u32>>>>;

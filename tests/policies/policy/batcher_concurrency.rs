@@ -11,8 +11,7 @@ use mtaio::policy::{Batcher, BatcherBuilder, BatcherError};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
 /// What a batch function has seen.
 #[derive(Default)]

@@ -10,9 +10,8 @@ use mtaio::error::FlattenErr;
 use mtaio::policy::Batcher;
 use mtaio::time::{Elapsed, timeout};
 use mtaio::{Runtime, TaskExecutor};
+use mtaio_test::{Gate, ms};
 use mtaio_tokio::Tokio;
-
-use crate::common::{Gate, ms};
 
 fn model(
     rt: impl Runtime,

@@ -7,8 +7,8 @@ use mtaio::policy::{
 };
 use mtaio::time::{Deadline, TimeLimit, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt};
+use mtaio_test::{LONG, eventually, ms, on_every_runtime};
 
-use crate::common::{LONG, eventually, ms, on_every_runtime};
 use crate::policy::Count;
 
 async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
@@ -300,7 +300,7 @@ on_every_runtime!(
     an_empty_policy_is_the_call,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     the_deadline_is_for_all_attempts,
     an_outer_deadline_ends_the_wait_for_a_permit,

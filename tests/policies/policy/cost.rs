@@ -9,8 +9,7 @@ use mtaio::policy::{
 };
 use mtaio::{RetryAfter, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
+use mtaio_test::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
 on_every_runtime!(seeds = 5; each_attempt_is_charged_according_to_how_it_ends);
 

@@ -14,9 +14,9 @@ use mtaio::policy::{
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{LONG, in_virtual_time, ms};
 
 use super::Count;
-use crate::common::{LONG, in_virtual_time, ms};
 
 type Error = PolicyError<&'static str>;
 

@@ -6,8 +6,7 @@ use mtaio::RuntimeExt;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{Attempt, GaveUp, Policy, PolicyEvent, Retry};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[derive(Clone, Default)]
 struct Heard(Arc<Mutex<Vec<PolicyEvent>>>);

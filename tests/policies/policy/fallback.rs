@@ -3,8 +3,8 @@
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{Attempt, Fallback, Policy, PolicyError, Retry};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 use crate::policy::Count;
 
 async fn up(answer: u32) -> Result<u32, &'static str> {

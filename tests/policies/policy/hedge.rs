@@ -5,8 +5,8 @@ use mtaio::policy::{
     RetryBudget, RetrySettings,
 };
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Census, LONG, WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
-use crate::common::{Census, LONG, WORKER, done_or_dropped, ms, on_every_runtime, survives};
 use crate::policy::Count;
 
 async fn a_quick_response_is_not_hedged<R: Runtime>(rt: R) {
@@ -171,7 +171,7 @@ on_every_runtime!(
     a_wrapped_function_is_hedged,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     a_budget_that_is_used_up_grants_no_call,
     a_failure_waits_for_those_in_flight,

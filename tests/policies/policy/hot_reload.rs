@@ -17,8 +17,7 @@ use mtaio::policy::{
 use mtaio::settings::{CacheSettings, ServiceSettings, WindowSettings};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Schedule, Sim};
-
-use crate::common::{
+use mtaio_test::{
     FAULTS, Host, LONG, TokioCurrentThread, WORKER, done_or_dropped, in_virtual_time, ms,
     on_every_runtime, poll_once,
 };

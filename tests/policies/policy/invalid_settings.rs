@@ -9,8 +9,7 @@ use mtaio::policy::{
     Stageable,
 };
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 const SECOND: Duration = Duration::from_secs(1);
 

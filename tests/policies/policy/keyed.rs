@@ -6,8 +6,7 @@ use mtaio::Runtime;
 use mtaio::cache::TtlCache;
 use mtaio::limit::{KeyedRateLimiter, Rate};
 use mtaio::policy::{BoxPolicy, BreakerConfig, CircuitBreaker, Policy, PolicyError, Retry};
-
-use crate::common::{LONG, ms, on_every_runtime};
+use mtaio_test::{LONG, ms, on_every_runtime};
 
 fn tenants<R: Runtime>(rt: &R, burst: u32) -> KeyedRateLimiter<String> {
     KeyedRateLimiter::new(rt, Rate::per_second(20).unwrap(), burst).unwrap()

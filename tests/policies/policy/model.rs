@@ -12,8 +12,7 @@ use mtaio::policy::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 const ATTEMPTS: u32 = 3;
 const HEDGES: u32 = 2;

@@ -11,8 +11,8 @@ use mtaio::policy::{
     PolicyEvent, Retry, RetryBuilder, Stage, Verdict,
 };
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{LONG, ms, on_every_runtime};
 
-use crate::common::{LONG, ms, on_every_runtime};
 use crate::policy::Count;
 
 const RETRY: RetryBuilder = Retry::constant(ms(1)).max_attempts(3);

@@ -6,8 +6,7 @@ use futures_util::FutureExt;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{Attempt, BreakerConfig, BreakerState, CircuitBreaker, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{LONG, ms, on_every_runtime};
+use mtaio_test::{LONG, ms, on_every_runtime};
 
 async fn a_panic_is_a_failure_and_returns_its_permit<R: Runtime>(rt: R) {
     let config = BreakerConfig::new().window(2).min_calls(2).open_for(LONG);

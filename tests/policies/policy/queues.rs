@@ -14,8 +14,8 @@ use mtaio::policy::{
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Census, LONG, eventually, ms, on_every_runtime};
 
-use crate::common::{Census, LONG, eventually, ms, on_every_runtime};
 use crate::policy::Count;
 
 /// Admits one call, and the next one after `period`.
@@ -280,10 +280,10 @@ on_every_runtime!(seeds = 20; settings_change_under_traffic);
 mod real_time {
     use super::*;
 
-    crate::common::on_every_real_runtime!(a_rejected_call_is_never_slow);
+    mtaio_test::on_every_real_runtime!(a_rejected_call_is_never_slow);
 }
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     a_hedge_sends_no_call_because_the_first_one_waits,
     a_wait_makes_no_call_slow,

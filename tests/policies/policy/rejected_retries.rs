@@ -9,8 +9,7 @@ use mtaio::monitor::{PolicyCounts, Registry};
 use mtaio::policy::{
     Attempt, BreakerConfig, CircuitBreaker, GaveUp, Policy, PolicyError, PolicyEvent, Retry,
 };
-
-use crate::common::{LONG, lets_others_run, ms, on_every_runtime};
+use mtaio_test::{LONG, lets_others_run, ms, on_every_runtime};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Status(u16);

@@ -12,8 +12,7 @@ use mtaio::limit::RateLimiter;
 use mtaio::policy::{Always, DynPolicy, Policy};
 use mtaio::settings::{ServiceSettings, SettingsFile};
 use mtaio::{Runtime, RuntimeExt, Task};
-
-use crate::common::{eventually, in_virtual_time, ms, on_every_real_runtime};
+use mtaio_test::{eventually, in_virtual_time, ms, on_every_real_runtime};
 
 in_virtual_time!(
     seeds = 2;

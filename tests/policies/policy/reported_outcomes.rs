@@ -11,8 +11,7 @@ use mtaio::limit::{
 use mtaio::policy::{Attempt, BreakerConfig, CircuitBreaker, Limit, Policy, Retry};
 use mtaio::time::Deadline;
 use mtaio_sim::Sim;
-
-use crate::common::{LONG, ms};
+use mtaio_test::{LONG, ms};
 
 /// Admits any weight up to 3, and records how its calls end.
 #[derive(Clone, Default)]

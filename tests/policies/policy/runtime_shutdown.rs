@@ -5,8 +5,7 @@ use futures::{StreamExt as _, stream};
 use mtaio::policy::{Batcher, BatcherError, BoxPolicy, GaveUp, Policy, PolicyError, Retry};
 use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, timeout};
-
-use crate::common::{Host, LONG, Sim, SmolOwn, TokioCurrentThread, block_on, ms, watched};
+use mtaio_test::{Host, LONG, Sim, SmolOwn, TokioCurrentThread, block_on, ms, watched};
 
 fn a_pause_ends<H: Host>(name: &'static str) {
     let policy: BoxPolicy<(), &str> = H::run(async |rt| {

@@ -15,8 +15,8 @@ use mtaio::settings::{ByteSize, HumanDuration, ServiceSettings, SettingsFile};
 use mtaio::time::Jitter;
 use mtaio::{Runtime, RuntimeExt, with_causes};
 use mtaio_sim::Sim;
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::policy::Count;
 
 fn read(file: &str) -> Result<PolicySettings, String> {

@@ -12,10 +12,10 @@ use mtaio::policy::{
 use mtaio::settings::ServiceSettings;
 use mtaio::time::Deadline;
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
+use mtaio_test::{LONG, lets_others_run, ms, on_every_runtime};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use crate::common::{LONG, lets_others_run, ms, on_every_runtime};
 use crate::policy::Count;
 
 /// A service that panics if it is called without being ready, which each clone tracks separately. The
@@ -335,7 +335,7 @@ on_every_runtime!(
     the_response_future_can_be_spawned,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 10;
     parts_are_layers,
     a_request_that_waits_for_a_limiter_holds_no_ready_service,

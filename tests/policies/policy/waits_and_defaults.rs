@@ -9,8 +9,8 @@ use mtaio::policy::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
 
-use crate::common::{LONG, in_virtual_time, ms, on_every_runtime};
 use crate::policy::Count;
 
 /// A breaker that opens after one failure.

@@ -9,8 +9,8 @@ use mtaio::policy::{Attempt, BudgetSettings, GaveUp, Retry, RetryBudget};
 use mtaio::time::Jitter;
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 3; callers_share_it);

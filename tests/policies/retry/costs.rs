@@ -8,9 +8,8 @@ use std::task::{Context, Poll, Waker};
 use allocation_counter::measure;
 use mtaio::policy::{Attempt, Retry, RetryBudget};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
+use mtaio_test::{Host, LONG, Probe, SmolGlobal, TokioCurrentThread, on_every_runtime};
 
-use crate::common::{Host, LONG, SmolGlobal, TokioCurrentThread, on_every_runtime};
-use crate::probe::Probe;
 use crate::retry::ms;
 
 on_every_runtime!(seeds = 3; a_successful_first_attempt_never_calls_the_runtime);

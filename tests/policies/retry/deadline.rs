@@ -6,8 +6,8 @@ use mtaio::policy::{Attempt, GaveUp, Retry, Verdict};
 use mtaio::time::{Deadline, Elapsed, sleep};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10; it_stops_immediately_if_the_next_attempt_would_be_too_late);

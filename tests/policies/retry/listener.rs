@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::Runtime;
 use mtaio::policy::{Attempt, GaveUp, Listener, PolicyEvent, Retry};
 use mtaio_sim::Sim;
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10; a_listener_receives_each_attempt_and_its_verdict);

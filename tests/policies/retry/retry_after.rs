@@ -9,8 +9,8 @@ use mtaio::policy::{
 use mtaio::time::Jitter;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
 on_every_runtime!(

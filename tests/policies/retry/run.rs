@@ -11,8 +11,8 @@ use mtaio::policy::{Attempt, GaveUp, Retry, RetryBuilder, RetryError, Verdict};
 use mtaio::time::Jitter;
 use mtaio::{Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10;
@@ -82,7 +82,7 @@ async fn a_wrapped_function_is_tried_again<R: Runtime>(rt: R) {
 }
 
 async fn dropping_it_drops_the_attempt_and_ends_it<R: Runtime>(rt: R) {
-    let (held, calls) = (crate::common::Census::default(), Arc::new(AtomicU32::new(0)));
+    let (held, calls) = (mtaio_test::Census::default(), Arc::new(AtomicU32::new(0)));
     let task = rt.spawn({
         let (rt, held, calls) = (rt.clone(), held.clone(), Arc::clone(&calls));
         async move {
@@ -95,7 +95,7 @@ async fn dropping_it_drops_the_attempt_and_ends_it<R: Runtime>(rt: R) {
             never.await
         }
     });
-    crate::common::eventually(&rt, "it tries", || held.now() == 1).await;
+    mtaio_test::eventually(&rt, "it tries", || held.now() == 1).await;
     task.abort();
     assert!(task.await.is_err());
     rt.sleep(ms(5)).await;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use mtaio::policy::{Attempt, Policy, Retry, RetryBuilder, Verdict};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Probe, on_every_runtime};
 
-use crate::common::on_every_runtime;
-use crate::probe::Probe;
 use crate::retry::ms;
 
 on_every_runtime!(seeds = 10;

@@ -8,9 +8,9 @@ use mtaio::policy::{
 };
 use mtaio::time::{Deadline, TimeLimit, timeout};
 use mtaio_sim::Sim;
+use mtaio_test::on_every_runtime;
 
 use super::*;
-use crate::common::on_every_runtime;
 
 on_every_runtime!(seeds = 2; a_borrowing_call_can_be_spawned_and_its_stream_returned);
 

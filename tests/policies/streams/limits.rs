@@ -11,9 +11,9 @@ use mtaio::limit::{
 };
 use mtaio::policy::{CircuitBreaker, Cost, Hedge, Policy};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{WORKER, done_or_dropped, in_virtual_time, on_every_real_runtime, survives};
 
 use super::*;
-use crate::common::{WORKER, done_or_dropped, in_virtual_time, on_every_real_runtime, survives};
 
 in_virtual_time!(seeds = 10; no_more_streams_are_open_than_the_limit);
 on_every_real_runtime!(no_more_streams_are_open_than_the_limit);
@@ -47,7 +47,7 @@ async fn no_more_streams_are_open_than_the_limit<R: Runtime>(rt: R) {
         assert!(replies.iter().all(Result::is_ok));
         assert_eq!((server.requests(), server.open.now(), permits.stats().in_use), (100, 0, 0));
         assert!(server.open.most() <= 8, "{} were open", server.open.most());
-        assert!(server.open.most() == 8 || crate::common::is_real_time());
+        assert!(server.open.most() == 8 || mtaio_test::is_real_time());
     }
 }
 

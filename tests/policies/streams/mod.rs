@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::stream::{self, BoxStream, StreamExt};
 use mtaio::policy::{BoxPolicy, Endpoints, PolicyError, PolicyStream, Retry};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
+use mtaio_test::{Census, ms};
 
 use self::Step::{Fail, Hang, Item, Panic, Wait};
-use crate::common::{Census, ms};
 
 /// What a source does next. It ends after its last step.
 #[derive(Clone, Copy)]

@@ -9,8 +9,8 @@ use std::task::Poll;
 use allocation_counter::measure;
 use mtaio::event::{AnyEvent, EventEmitter};
 use mtaio_runtime::Coop;
+use mtaio_test::{Held, Wakes, poll_with};
 
-use crate::common::{Held, Wakes, poll_with};
 use crate::event::journal::{Number, Text};
 
 /// Checks that a future is ready in the first poll of a task.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::event::{AnyEvent, BatchListener, EventEmitter, Priority, SharedEvent};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Gate, block_on, eventually, ms, on_every_runtime};
 
-use crate::common::{Gate, block_on, eventually, ms, on_every_runtime};
 use crate::event::journal::{Journal, Number, fails};
 
 on_every_runtime!(
@@ -22,7 +22,7 @@ on_every_runtime!(
     off_flushes_accepted_events_and_releases_waiters,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     a_batch_does_not_wait_longer_than_it_may,
     events_during_a_running_batch_form_the_next_one,

@@ -4,8 +4,8 @@ use futures_util::StreamExt;
 use mtaio::event::{AnyEvent, EventEmitter, SharedEvent, Topics};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{eventually, on_every_runtime, poll_once};
 
-use crate::common::{eventually, on_every_runtime, poll_once};
 use crate::event::journal::{Number, Text};
 
 on_every_runtime!(

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures_util::FutureExt;
 use mtaio::event::{AnyEvent, Event, EventEmitter, Flow, HandlerError, Listen, Priority};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Bomb, Gate, Held, on_every_runtime};
 
-use crate::common::{Bomb, Gate, Held, on_every_runtime};
 use crate::event::journal::{Journal, Number, Text, fails};
 
 on_every_runtime!(
@@ -247,7 +247,7 @@ async fn hooks_see_what_happens<R: Runtime>(rt: R) {
     let waits = gate.clone();
     emitter.on(async move |_: &Number| waits.passed().await);
     let mut emit = Box::pin(emitter.emit(Number(2)));
-    assert!(crate::common::poll_once(&mut emit).await.is_pending());
+    assert!(mtaio_test::poll_once(&mut emit).await.is_pending());
     drop(emit);
     assert_eq!(journal.take(), ["before number", &told, "after 1 1 true"]);
     assert_eq!(emitter.stats().dropped, 1);

@@ -3,8 +3,8 @@
 use allocation_counter::measure;
 use mtaio::event::{AnyEvent, EventEmitter, Listener, Topics};
 use mtaio::queue::Overflow;
+use mtaio_test::{Gate, Wakes, block_on, grows_with_the_work, poll_with};
 
-use crate::common::{Gate, Wakes, block_on, grows_with_the_work, poll_with};
 use crate::event::journal::Number;
 
 /// Adds the listener with this number.

@@ -2,8 +2,7 @@
 
 use mtaio::Runtime;
 use mtaio::event::{AnyEvent, EventEmitter, Pattern};
-
-use crate::common::{block_on, on_every_runtime};
+use mtaio_test::{block_on, on_every_runtime};
 
 on_every_runtime!(seeds = 30; the_pattern_tree_agrees_with_individual_matches);
 

@@ -2,8 +2,8 @@
 
 use mtaio::Runtime;
 use mtaio::event::{AnyEvent, EventEmitter, Failure, Flow, Priority};
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::event::journal::{Journal, Number, Text, fails};
 
 on_every_runtime!(

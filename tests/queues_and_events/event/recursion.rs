@@ -7,8 +7,8 @@ use std::time::Duration;
 use mtaio::event::{EventEmitter, Failure, RecursionError};
 use mtaio::policy::{BreakerConfig, CircuitBreaker, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{LONG, on_every_runtime};
 
-use crate::common::{LONG, on_every_runtime};
 use crate::event::journal::{Journal, Number, Text};
 
 on_every_runtime!(
@@ -134,7 +134,7 @@ fn recursion_uses_most_of_a_small_stack_without_overflowing_it() {
                 weak.emit(number.clone()).await;
             });
 
-            crate::common::block_on(emitter.emit(Number(1)));
+            mtaio_test::block_on(emitter.emit(Number(1)));
             assert_eq!(journal.take(), ["too deep"]);
             stack() - deepest.load(SeqCst)
         });

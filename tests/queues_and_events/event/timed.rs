@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mtaio::event::EventEmitter;
 use mtaio::{Ambient, Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime, poll_once};
 
-use crate::common::{in_virtual_time, ms, on_every_runtime, poll_once};
 use crate::event::journal::Number;
 
 on_every_runtime!(seeds = 10; a_timed_emit_outlives_its_callers_deadline);

@@ -4,8 +4,7 @@ use futures_util::StreamExt;
 use mtaio::event::{PublishError, Topics};
 use mtaio::queue::Overflow;
 use mtaio::{Retryable, Runtime, RuntimeExt};
-
-use crate::common::on_every_runtime;
+use mtaio_test::on_every_runtime;
 
 on_every_runtime!(
     seeds = 30;

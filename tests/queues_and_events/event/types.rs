@@ -2,8 +2,7 @@
 
 use mtaio::Runtime;
 use mtaio::event::{AnyEvent, EventEmitter};
-
-use crate::common::on_every_runtime;
+use mtaio_test::on_every_runtime;
 
 on_every_runtime!(seeds = 1; a_report_mentions_listeners_for_other_types);
 

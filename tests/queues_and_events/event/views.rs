@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use mtaio::event::{AnyEvent, EventEmitter, Priority};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::event::journal::{Journal, Number, Text, fails};
 
 on_every_runtime!(

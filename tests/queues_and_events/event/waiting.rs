@@ -11,8 +11,8 @@ use std::thread;
 use futures_util::future::join;
 use mtaio::event::{AnyEvent, EventEmitter, Listener};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Gate, Wakes, block_on, on_every_runtime, poll_with};
 
-use crate::common::{Gate, Wakes, block_on, on_every_runtime, poll_with};
 use crate::event::journal::Number;
 
 on_every_runtime!(

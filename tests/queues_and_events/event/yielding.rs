@@ -4,8 +4,8 @@ use futures_util::StreamExt;
 use mtaio::Runtime;
 use mtaio::event::{AnyEvent, EventEmitter, Topics};
 use mtaio::queue::Overflow;
+use mtaio_test::{lets_others_run, on_every_runtime};
 
-use crate::common::{lets_others_run, on_every_runtime};
 use crate::event::journal::Number;
 
 on_every_runtime!(seeds = 5; emits, events_that_are_read, messages);

@@ -4,8 +4,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use futures::FutureExt;
 use mtaio::observable::{Observable, Watch};
-
-use crate::common::Held;
+use mtaio_test::Held;
 
 #[test]
 fn it_follows_the_source_and_ends_with_it() {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use allocation_counter::measure;
 use mtaio::observable::{Observable, ObservableMap, Watch};
 use mtaio_runtime::Coop;
-
-use crate::common::{Wakes, block_on, grows_with_the_work, poll_with};
+use mtaio_test::{Wakes, block_on, grows_with_the_work, poll_with};
 
 /// Waits in its own task.
 fn wait(watch: &mut Watch<usize>, wakes: &Arc<Wakes>) {

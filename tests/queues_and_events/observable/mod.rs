@@ -19,10 +19,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use allocation_counter::measure;
 use mtaio::observable::{Change, MapChange, Observable, ObservableMap, Watch};
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{
-    WORKER, Wakes, lets_others_run, on_every_runtime, poll_with, survives, watched,
-};
+use mtaio_test::{WORKER, Wakes, lets_others_run, on_every_runtime, poll_with, survives, watched};
 
 on_every_runtime!(
     seeds = 50;

@@ -7,8 +7,8 @@ use std::task::Poll;
 use mtaio::Runtime;
 use mtaio::queue::{Closed, LifoQueue, PriorityQueue, PutError, Queue, TryGetError};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Wakes, poll_with};
 
-use crate::common::{Wakes, poll_with};
 use crate::queue::below;
 use crate::queue::model::{Line, Model};
 use crate::queue::subject::{BoxFuture, Item, Subject};

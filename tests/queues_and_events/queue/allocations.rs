@@ -6,8 +6,7 @@ use std::task::Poll;
 use allocation_counter::measure;
 use mtaio::queue::{LifoQueue, PriorityQueue, Queue};
 use mtaio_runtime::Coop;
-
-use crate::common::{Wakes, poll_with};
+use mtaio_test::{Wakes, poll_with};
 
 /// Counts the allocations of 100 runs of `round`, after a few others. Each run counts as a poll of a
 /// task,

@@ -9,8 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
 use mtaio::queue::{Latch, Overflow, Queue};
-
-use crate::common::{Wakes, poll_with, watched};
+use mtaio_test::{Wakes, poll_with, watched};
 
 /// A waker that runs a callback when it is woken, and when its last clone is dropped.
 struct Calls<F: Fn() + Send + Sync + 'static>(F);

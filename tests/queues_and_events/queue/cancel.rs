@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 
 use mtaio::queue::{Latch, Queue};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::queue::subject::BoxFuture;
 
 on_every_runtime!(

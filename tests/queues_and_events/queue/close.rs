@@ -6,8 +6,7 @@ use std::task::Poll;
 use futures_util::StreamExt;
 use mtaio::Retryable;
 use mtaio::queue::{Closed, Latch, PutError, Queue, TryGetError};
-
-use crate::common::{Wakes, block_on, poll_with};
+use mtaio_test::{Wakes, block_on, poll_with};
 
 #[test]
 fn a_waiting_put_gets_its_item_back() {

@@ -7,8 +7,7 @@ use std::task::Poll;
 
 use futures_util::StreamExt;
 use mtaio::queue::{Latch, PutError, Queue, TryGetError};
-
-use crate::common::{Wakes, poll_with};
+use mtaio_test::{Wakes, poll_with};
 
 #[test]
 fn a_waiting_getter_is_never_overtaken() {

@@ -6,8 +6,7 @@ use std::task::Poll;
 
 use mtaio::event::{Subscriber, Topics};
 use mtaio::queue::Overflow;
-
-use crate::common::{Wakes, poll_with};
+use mtaio_test::{Wakes, poll_with};
 
 fn subscribed<const N: usize>(room: [usize; N]) -> (Topics<u32>, [Subscriber<u32>; N]) {
     let topics = Topics::new();

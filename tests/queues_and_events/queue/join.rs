@@ -3,8 +3,7 @@
 use std::pin::Pin;
 
 use mtaio::queue::{Queue, TaskDoneError};
-
-use crate::common::{Wakes, block_on, poll_with};
+use mtaio_test::{Wakes, block_on, poll_with};
 
 #[test]
 fn task_done_cannot_exceed_the_number_of_items() {

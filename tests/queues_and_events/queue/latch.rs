@@ -5,8 +5,7 @@ use std::sync::Barrier;
 use std::thread;
 
 use mtaio::queue::Latch;
-
-use crate::common::{Wakes, block_on, is_soak, poll_with, watched};
+use mtaio_test::{Wakes, block_on, is_soak, poll_with, watched};
 
 #[test]
 fn it_opens_at_zero_and_stays_open() {

@@ -5,8 +5,7 @@ use std::task::Poll;
 
 use mtaio::Retryable;
 use mtaio::queue::{LifoQueue, Overflow, PriorityQueue, PutError, Queue};
-
-use crate::common::{Wakes, block_on, poll_with};
+use mtaio_test::{Wakes, block_on, poll_with};
 
 type Answer = Result<Option<u8>, PutError<u8>>;
 

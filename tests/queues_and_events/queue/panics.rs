@@ -5,24 +5,13 @@ use std::cmp::Ordering;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll};
 
 use mtaio::queue::{Latch, PriorityQueue, Queue};
-
-use crate::common::{Wakes, poll_with};
-
-/// Panics when it is woken.
-struct Panics;
-
-impl Wake for Panics {
-    fn wake(self: Arc<Self>) {
-        panic!("a waker, on purpose");
-    }
-}
+use mtaio_test::{Wakes, panicking_waker, poll_with};
 
 fn poll_to_panic<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
-    let waker = Waker::from(Arc::new(Panics));
+    let waker = panicking_waker();
     Pin::new(future).poll(&mut Context::from_waker(&waker))
 }
 

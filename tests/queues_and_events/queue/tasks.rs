@@ -9,8 +9,8 @@ use std::thread;
 use futures_util::StreamExt;
 use mtaio::queue::{Latch, PriorityQueue, PutError, Queue, TryGetError};
 use mtaio::{Runtime, RuntimeExt, Task};
+use mtaio_test::{block_on, is_soak, on_every_runtime, poll_once, watched};
 
-use crate::common::{block_on, is_soak, on_every_runtime, poll_once, watched};
 use crate::queue::below;
 
 on_every_runtime!(seeds = 300;

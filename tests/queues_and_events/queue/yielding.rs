@@ -11,8 +11,7 @@ use mtaio::queue::{Latch, LifoQueue, Overflow, PriorityQueue, Queue};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_runtime::Coop;
-
-use crate::common::{Wakes, on_every_real_runtime, on_every_runtime, poll_with};
+use mtaio_test::{Wakes, on_every_real_runtime, on_every_runtime, poll_with};
 
 on_every_runtime!(seeds = 3; every_loop_yields);
 

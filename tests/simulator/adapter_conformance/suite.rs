@@ -10,8 +10,7 @@ use mtaio_runtime::conformance::{Capability, Erased, Host, Suite, Verdict, check
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_smol::Smol;
-
-use crate::common::{self, Host as _, on_every_runtime};
+use mtaio_test::{Host as _, on_every_runtime};
 
 /// The simulator, with a host that declares these capabilities as missing.
 struct Lacks(&'static [Capability]);
@@ -20,7 +19,7 @@ impl Host for Lacks {
     type Runtime = Sim;
 
     fn run<F: Future>(&self, body: impl FnOnce(Sim) -> F) -> F::Output {
-        common::Sim::run(body)
+        mtaio_test::Sim::run(body)
     }
 
     fn lacks(&self, capability: Capability) -> Option<&'static str> {

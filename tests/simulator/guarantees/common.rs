@@ -1,8 +1,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, Wake, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 /// Defines a test for each scenario. The conformance suite has those that every runtime passes.
@@ -42,26 +41,5 @@ impl Log {
 
     pub(crate) fn entries(&self) -> Vec<u32> {
         self.0.lock().unwrap().clone()
-    }
-}
-
-/// A waker that counts its wakeups.
-#[derive(Default)]
-pub(crate) struct CountingWaker(AtomicUsize);
-
-impl CountingWaker {
-    pub(crate) fn pair() -> (Arc<Self>, Waker) {
-        let counter = Arc::new(Self::default());
-        (Arc::clone(&counter), Waker::from(counter))
-    }
-
-    pub(crate) fn wakes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-impl Wake for CountingWaker {
-    fn wake(self: Arc<Self>) {
-        self.0.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -8,8 +8,8 @@ use futures_util::{AsyncReadExt, AsyncWriteExt};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::grows_with_the_work;
 
-use crate::common::grows_with_the_work;
 use crate::guarantees::common::ms;
 
 #[test]

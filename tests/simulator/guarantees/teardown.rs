@@ -9,8 +9,9 @@ use std::task::{Context, Poll, Waker};
 
 use mtaio_runtime::{JoinError, Runtime, RuntimeExt, TaskName};
 use mtaio_sim::{Diagnosis, Explore};
+use mtaio_test::Wakes;
 
-use crate::guarantees::common::{CountingWaker, ms};
+use crate::guarantees::common::ms;
 
 const LEAKY: Explore = Explore::new().allow_leaks();
 
@@ -153,7 +154,8 @@ fn a_panic_in_the_scenario_s_destructor_is_a_failure() {
 
 #[test]
 fn a_leaked_sleep_does_not_keep_its_waker_after_the_run() {
-    let (counter, waker) = CountingWaker::pair();
+    let counter = Wakes::new();
+    let waker = Waker::from(Arc::clone(&counter));
     let result = LEAKY.run_seed(1, |rt| async move {
         let mut sleep = Box::pin(rt.sleep(ms(1)));
         assert!(sleep.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());

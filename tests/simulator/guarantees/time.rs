@@ -2,13 +2,15 @@
 
 use std::future::{Future, pending};
 use std::pin::pin;
-use std::task::Context;
+use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::{Duration, SystemTime};
 
 use mtaio_runtime::{Instant, Runtime, RuntimeExt, Sleep};
 use mtaio_sim::{Diagnosis, Sim};
+use mtaio_test::Wakes;
 
-use crate::guarantees::common::{CountingWaker, Log, ms, poll_once};
+use crate::guarantees::common::{Log, ms, poll_once};
 
 scenarios!(
     time_jumps_to_each_deadline_exactly,
@@ -59,19 +61,20 @@ async fn timers_of_one_instant_fire_together<R: Runtime>(rt: R) {
 }
 
 async fn reset_keeps_the_waker<R: Runtime>(rt: R) {
-    let (counter, waker) = CountingWaker::pair();
+    let counter = Wakes::new();
+    let waker = Waker::from(Arc::clone(&counter));
     let mut sleep = pin!(rt.sleep(ms(1)));
     assert!(sleep.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     sleep.as_mut().reset(Instant::ZERO + ms(4));
     rt.sleep(ms(2)).await;
-    assert_eq!(counter.wakes(), 0);
+    assert_eq!(counter.count(), 0);
     rt.sleep(ms(3)).await;
-    assert_eq!(counter.wakes(), 1);
+    assert_eq!(counter.count(), 1);
 
     sleep.as_mut().reset(Instant::ZERO + ms(100));
     assert!(sleep.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     sleep.as_mut().reset(Instant::ZERO);
-    assert_eq!(counter.wakes(), 2, "a sleep reset to the past should fire immediately");
+    assert_eq!(counter.count(), 2, "a sleep reset to the past should fire immediately");
 }
 
 async fn the_time_of_day_follows_virtual_time<R: Runtime>(rt: R) {

@@ -5,11 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use mtaio_test::LONG;
 use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
-use crate::common::LONG;
 use crate::planted_bugs::blocks::Code;
 use crate::planted_bugs::bug::Bug;
 

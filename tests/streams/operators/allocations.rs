@@ -7,8 +7,7 @@ use allocation_counter::measure;
 use futures::{Stream, stream};
 use mtaio::StreamExt;
 use mtaio::queue::Overflow;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 /// The allocations for `items` items, after the first thousand.
 fn in_the_steady_state<S: Stream>(stream: S, items: usize) -> u64 {

@@ -12,10 +12,10 @@ use mtaio::queue::Overflow;
 use mtaio::stream::Broadcast;
 use mtaio::{Ambient, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
-
-use crate::common::{
+use mtaio_test::{
     FAULTS, WORKER, Wakes, block_on, grows_with_the_work, ms, on_every_runtime, poll_with, survives,
 };
+
 use crate::operators::script::below;
 
 async fn each_reader_gets_everything_in_order<R: Runtime>(rt: R) {

@@ -7,8 +7,8 @@ use futures::{Stream, StreamExt as _, stream};
 use mtaio::time::interval;
 use mtaio::{Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
+use mtaio_test::{block_on, ms, on_every_runtime};
 
-use crate::common::{block_on, ms, on_every_runtime};
 use crate::operators::clock::Clock;
 
 /// A source that never waits, but needs `item` for each item.
@@ -126,7 +126,7 @@ async fn a_silent_source_times_out_repeatedly<R: Runtime>(rt: R) {
 
 on_every_runtime!(seeds = 10; a_silent_source_times_out_repeatedly);
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 10;
     batches_wait_by_the_clock,
     debounce_emits_one_item_after_a_burst,

@@ -7,8 +7,7 @@ use std::pin::pin;
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use mtaio::StreamExt;
 use mtaio::stream::Progress;
-
-use crate::common::{Wakes, block_on, poll_with};
+use mtaio_test::{Wakes, block_on, poll_with};
 
 fn all<S: Stream>(stream: S) -> Vec<S::Item> {
     block_on(stream.collect())

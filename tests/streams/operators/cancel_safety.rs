@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::{Stream, StreamExt as _, stream};
 use mtaio::{RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
-use crate::common::{WORKER, done_or_dropped, ms, survives};
 use crate::operators::script::below;
 
 /// The fate of an item. Dropping the item records it too.

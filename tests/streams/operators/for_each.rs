@@ -7,8 +7,7 @@ use futures::{StreamExt as _, stream};
 use mtaio::queue::Queue;
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
-
-use crate::common::{ms, on_every_runtime};
+use mtaio_test::{ms, on_every_runtime};
 
 #[test]
 fn calls_go_on_while_a_body_takes_its_time() {

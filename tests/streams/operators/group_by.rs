@@ -9,8 +9,8 @@ use futures::{StreamExt as _, stream};
 use mtaio::stream::Group;
 use mtaio::{Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{block_on, ms, on_every_runtime};
 
-use crate::common::{block_on, ms, on_every_runtime};
 use crate::operators::script::below;
 
 async fn each_key_has_its_items_in_order<R: Runtime>(rt: R) {

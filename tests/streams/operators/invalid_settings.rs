@@ -8,8 +8,7 @@ use mtaio::stream::retry_stream;
 use mtaio::time::Backoff;
 use mtaio::{ConfigError, StreamExt};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[track_caller]
 fn refused<T>(answer: Result<T, ConfigError>, field: &str, value: &str) {

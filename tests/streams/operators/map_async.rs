@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::{Stream, StreamExt as _, stream};
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Census, Held, block_on, in_virtual_time, ms, on_every_runtime};
 
-use crate::common::{Census, Held, block_on, in_virtual_time, ms, on_every_runtime};
 use crate::operators::script::below;
 
 async fn results_are_in_input_order<R: Runtime>(rt: R) {

@@ -7,8 +7,7 @@ use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, Deadline};
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
-
-use crate::common::{ms, on_every_runtime};
+use mtaio_test::{ms, on_every_runtime};
 
 /// Numbers from `start` up to 10, with an error after `length` items.
 fn broken(start: u64, length: u64) -> impl Stream<Item = Result<u64, &'static str>> {

@@ -3,8 +3,7 @@
 use futures::{Stream, stream};
 use mtaio::{Instant, Runtime};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 /// Items with their times in milliseconds, and the end of the source.
 #[derive(Clone, Debug)]

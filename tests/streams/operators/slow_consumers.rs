@@ -8,8 +8,8 @@ use mtaio::queue::Queue;
 use mtaio::stream::Timed;
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_runtime::Coop;
+use mtaio_test::{block_on, in_virtual_time, ms};
 
-use crate::common::{block_on, in_virtual_time, ms};
 use crate::operators::clock::Clock;
 
 in_virtual_time!(

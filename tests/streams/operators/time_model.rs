@@ -7,8 +7,8 @@ use futures::{Stream, StreamExt as _};
 use mtaio::stream::TimeWindow;
 use mtaio::{Instant, Runtime, StreamExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::operators::script::{Script, below};
 use crate::operators::time_reference::{self as reference, Out};
 

@@ -4,9 +4,8 @@ use futures::StreamExt as _;
 use futures::stream;
 use mtaio::StreamExt as _;
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 use tokio_stream::StreamExt as _;
-
-use crate::common::ms;
 
 #[test]
 fn three_extension_traits_live_beside_each_other() {

@@ -6,8 +6,8 @@ use futures::{StreamExt as _, stream};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{in_virtual_time, ms};
 
-use crate::common::{in_virtual_time, ms};
 use crate::operators::script::{Script, below, moment};
 
 in_virtual_time!(seeds = 2; a_slow_consumer_gets_full_batches);

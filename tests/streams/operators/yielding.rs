@@ -3,8 +3,7 @@
 use futures::{StreamExt as _, stream};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, StreamExt};
-
-use crate::common::{lets_others_run, on_every_runtime};
+use mtaio_test::{lets_others_run, on_every_runtime};
 
 on_every_runtime!(
     seeds = 5;

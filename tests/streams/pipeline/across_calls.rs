@@ -7,9 +7,9 @@ use futures_util::stream;
 use mtaio::pipeline::{BoxOpened, BoxPipeline, Parallel, PipelineError, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
 use super::Record;
-use crate::common::{Census, WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
 on_every_runtime!(seeds = 5; calls_and_runs_share_the_keys, reentry_with_a_held_key_fails);
 

@@ -1,7 +1,6 @@
 use mtaio::pipeline::{Parallel, PipelineError, pipeline};
 use mtaio::{Runtime, pipeline::Stage};
-
-use crate::common::on_every_runtime;
+use mtaio_test::on_every_runtime;
 
 on_every_runtime!(seeds = 10; process_returns_the_output_of_one_item, errors_name_the_field_and_value);
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use futures_util::stream;
 use mtaio::Runtime;
 use mtaio::pipeline::{Batch, Letter, RunEnd, RunReport, pipeline};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::pipeline::assert_conserved;
 
 on_every_runtime!(

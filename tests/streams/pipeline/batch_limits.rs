@@ -4,8 +4,7 @@ use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, PipelineError, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 /// A key and a weight.
 type Row = (u64, usize);

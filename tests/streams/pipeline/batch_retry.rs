@@ -6,9 +6,9 @@ use mtaio::pipeline::{Batch, pipeline};
 use mtaio::policy::Verdict::{After, Again, Stop};
 use mtaio::policy::{Retry, Verdict};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::Record;
-use crate::common::ms;
 
 /// Sends one batch, with a backoff of 100 ms. Each item fails with its listed errors, and then
 /// succeeds. Returns the time and items of each call, and the delivered items.

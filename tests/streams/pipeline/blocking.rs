@@ -13,9 +13,8 @@ use mtaio::policy::Retry;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, DynRuntime, Runtime, RuntimeExt, TaskExecutor};
 use mtaio_sim::Sim;
+use mtaio_test::{Gate, Host, TokioCurrentThread, block_on, ms, on_every_runtime};
 use mtaio_tokio::Tokio;
-
-use crate::common::{Gate, Host, TokioCurrentThread, block_on, ms, on_every_runtime};
 
 on_every_runtime!(
     seeds = 10;
@@ -129,7 +128,7 @@ fn no_call_begins_on_a_worker_that_is_shutting_down() {
 mod threads {
     use super::*;
 
-    crate::common::on_every_real_runtime!(
+    mtaio_test::on_every_real_runtime!(
         calls_run_in_parallel_and_outlive_a_drain_timeout,
         an_executor_limits_the_threads_of_calls_that_time_out,
         a_detached_task_keeps_the_key_after_its_caller_has_left,

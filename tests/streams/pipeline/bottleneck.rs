@@ -6,8 +6,7 @@ use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Letter, Parallel, Stage, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{Runtime, RuntimeExt};
-
-use crate::common::{in_virtual_time, ms};
+use mtaio_test::{in_virtual_time, ms};
 
 in_virtual_time!(
     seeds = 3;

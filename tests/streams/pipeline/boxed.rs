@@ -1,8 +1,8 @@
 use futures_util::stream;
 use mtaio::pipeline::{Batch, BoxPipeline, BoxRun, Many, Maybe, StageList, pipeline};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::pipeline::assert_conserved;
 
 on_every_runtime!(seeds = 10; a_boxed_pipeline_behaves_the_same, a_list_is_a_stage, runs_can_be_spawned);

@@ -7,8 +7,7 @@ use futures::stream;
 use mtaio::CancellationToken;
 use mtaio::pipeline::{Emit, Parallel, RunEnd, Stage, Transform, pipeline};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 async fn store(row: u32) -> Result<u32> {
     ensure!(row != 13, "invalid row");

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::{Stream, StreamExt as _, stream};
 use mtaio::pipeline::{Batch, RunEnd, pipeline};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Census, in_virtual_time, ms, on_every_runtime};
 
 use super::{Record, assert_conserved};
-use crate::common::{Census, in_virtual_time, ms, on_every_runtime};
 
 in_virtual_time!(
     seeds = 5;

@@ -8,8 +8,8 @@ use futures_util::{Stream, StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Letter, Parallel, Stage, pipeline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
-use crate::common::{WORKER, done_or_dropped, ms, survives};
 use crate::pipeline::assert_conserved;
 
 /// An item that counts how many of them are alive.

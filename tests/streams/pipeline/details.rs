@@ -11,8 +11,8 @@ use futures_util::stream;
 use mtaio::RuntimeExt;
 use mtaio::pipeline::{Batch, Emit, Letter, Parallel, Stage, StageList, Transform, pipeline};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::pipeline::assert_conserved;
 
 type Log = Arc<Mutex<Vec<String>>>;
@@ -276,7 +276,7 @@ fn a_buffer_has_its_configured_capacity() {
 fn an_overdue_batch_is_sent_even_if_more_items_are_ready() {
     Sim::run(0, |rt| async move {
         // It is read for every sixteenth item.
-        let clock = crate::pipeline::yielding::Ticking::new(&rt, ms(5));
+        let clock = crate::pipeline::yielding::TickOnRead::wrap(&rt, ms(5));
         let lengths = async |batch: Vec<u32>| Ok::<_, String>(batch.len());
         let batches =
             pipeline::<String>().batch(Batch::size(1_000).within(ms(10)), lengths).build();

@@ -9,8 +9,8 @@ use mtaio::time::{Deadline, timeout};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_runtime::Ambient;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::pipeline::assert_conserved;
 
 #[track_caller]

@@ -6,9 +6,9 @@ use futures_util::future::{BoxFuture, join};
 use futures_util::{Stream, StreamExt, stream};
 use mtaio::pipeline::{Batch, Parallel, Pipeline, RunEnd, pipeline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms};
 
 use super::{Record, assert_conserved};
-use crate::common::{in_virtual_time, ms};
 
 const BATCH: Batch = Batch::size(10_000).within(ms(60_000));
 const HUNG: u64 = 7;

@@ -8,8 +8,8 @@ use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, RunEnd, Stage, pip
 use mtaio::policy::Retry;
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::pipeline::assert_conserved;
 
 on_every_runtime!(

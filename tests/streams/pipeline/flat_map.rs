@@ -3,9 +3,9 @@
 use futures_util::stream;
 use mtaio::pipeline::{Batch, Emit, Letter, Parallel, RunEnd, Transform, pipeline};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
 use super::assert_conserved;
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 
 on_every_runtime!(
     seeds = 5;

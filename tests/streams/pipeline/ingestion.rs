@@ -6,9 +6,9 @@ use mtaio::pipeline::{Batch, Letter, Parallel, RunEnd, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 use super::{Record, assert_conserved};
-use crate::common::{Census, WORKER, done_or_dropped, ms, survives};
 
 const FILES: u64 = 7;
 

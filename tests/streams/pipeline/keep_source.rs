@@ -6,9 +6,9 @@ use futures_util::future::join;
 use futures_util::{Stream, StreamExt, stream};
 use mtaio::pipeline::{BoxPipeline, Parallel, RunEnd, Stage, pipeline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
+use mtaio_test::{in_virtual_time, ms};
 
 use super::Record;
-use crate::common::{in_virtual_time, ms};
 
 in_virtual_time!(
     seeds = 5;

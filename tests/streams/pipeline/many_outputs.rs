@@ -5,10 +5,10 @@ use futures_util::stream;
 use mtaio::pipeline::{Batch, BoxPipeline, Emit, Many, Parallel, RunEnd, Transform, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{grows_with_the_work, ms};
 
 use super::assert_conserved;
 use super::stalling::Stalling;
-use crate::common::{grows_with_the_work, ms};
 
 /// Counts its items. At the end, it emits every `step`th number below the count.
 #[derive(Clone)]

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use mtaio::pipeline::{Pipeline, Stage, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     WORKER, Wakes, done_or_dropped, lets_others_run, ms, on_every_runtime, poll_with, survives,
 };
 

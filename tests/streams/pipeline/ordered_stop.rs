@@ -4,9 +4,9 @@ use futures_util::stream;
 use mtaio::pipeline::{Batch, Emit, Letter, Parallel, Transform, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
 use super::{Record, assert_conserved};
-use crate::common::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
 on_every_runtime!(seeds = 10; no_stage_lets_an_item_pass_a_failed_one);
 

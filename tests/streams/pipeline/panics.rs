@@ -11,8 +11,8 @@ use futures_util::{FutureExt as _, StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::pipeline::assert_conserved;
 
 on_every_runtime!(

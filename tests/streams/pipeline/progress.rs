@@ -8,8 +8,7 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::pipeline::{Parallel, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[test]
 fn forty_items_of_50_ms_with_a_body_of_50_ms() {

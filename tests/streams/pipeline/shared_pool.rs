@@ -10,9 +10,9 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::pipeline::{Batch, BoxPipeline, Parallel, RunEnd, pipeline};
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, DynRuntime, Runtime, RuntimeExt};
+use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
 
 use super::assert_conserved;
-use crate::common::{LONG, in_virtual_time, ms, on_every_runtime};
 
 in_virtual_time!(
     seeds = 5;

@@ -13,12 +13,12 @@ use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, EventEmitter, ResourceScope, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use super::Record;
-use crate::common::{
+use mtaio_test::{
     Census, Gate, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime,
     poll_once, scaled, survives,
 };
+
+use super::Record;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Flush {

@@ -11,9 +11,9 @@ use mtaio::pipeline::{Batch, pipeline};
 use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, Retry};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::Record;
-use crate::common::ms;
 
 include!("slow_tenant_recipe.rs");
 

@@ -9,9 +9,9 @@ use mtaio::pipeline::{BoxPipeline, Parallel, RunEnd, pipeline};
 use mtaio::queue::Queue;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_runtime::Ambient;
+use mtaio_test::{LONG, in_virtual_time, ms};
 
 use super::assert_conserved;
-use crate::common::{LONG, in_virtual_time, ms};
 
 const UPLOAD: Duration = ms(1_500);
 const DRAIN: Duration = ms(100);

@@ -10,8 +10,7 @@ use std::time::{Duration, SystemTime};
 use mtaio::{Instant, Runtime};
 use mtaio_runtime::{Sleep, TaskName};
 use mtaio_sim::Sim;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 /// The simulator with a clock that can advance during a poll, which wakes nobody.
 #[derive(Clone)]

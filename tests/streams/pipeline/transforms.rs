@@ -4,8 +4,8 @@ use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Emit, RunEnd, Transform, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::{ms, on_every_runtime};
 use crate::pipeline::assert_conserved;
 
 on_every_runtime!(seeds = 10; partial_batches_are_flushed, weights_follow_the_emitted_items, faults_of_transforms);

@@ -5,8 +5,7 @@ use std::future::IntoFuture;
 use futures_util::stream;
 use mtaio::CancellationToken;
 use mtaio::pipeline::{Stage, pipeline};
-
-use crate::common::{Host, Sim, SmolOwn, TokioCurrentThread, TokioMultiThread, poll_once, watched};
+use mtaio_test::{Host, Sim, SmolOwn, TokioCurrentThread, TokioMultiThread, poll_once, watched};
 
 struct Flush(CancellationToken);
 

@@ -9,8 +9,7 @@ use mtaio::policy::{CircuitBreaker, Retry};
 use mtaio::time::timeout;
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt as _};
 use mtaio_sim::Sim;
-
-use crate::common::{Census, ms};
+use mtaio_test::{Census, ms};
 
 const SECOND: Duration = ms(1_000);
 

@@ -11,8 +11,8 @@ use mtaio::pipeline::{Batch, Emit, Parallel, RunEnd, Transform, pipeline};
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt};
 use mtaio_runtime::Coop;
 use mtaio_sim::Sim;
+use mtaio_test::{Hooked, Hooks, Wakes, ms, poll_with};
 
-use crate::common::{Hooked, Hooks, Wakes, ms, poll_with};
 use crate::pipeline::assert_conserved;
 
 /// The simulator with a clock that advances whenever it is read.
@@ -24,13 +24,13 @@ pub struct TickOnRead {
     looks: Arc<AtomicU64>,
 }
 
-impl Ticking {
-    pub fn new(sim: &Sim, step: Duration) -> Self {
-        Self { rt: sim.clone(), hooks: TickOnRead { step, looks: Arc::default() } }
+impl TickOnRead {
+    pub fn wrap(sim: &Sim, step: Duration) -> Ticking {
+        Hooked { rt: sim.clone(), hooks: Self { step, looks: Arc::default() } }
     }
 
     fn looks(&self) -> u64 {
-        self.hooks.looks.load(Ordering::SeqCst)
+        self.looks.load(Ordering::SeqCst)
     }
 }
 
@@ -169,7 +169,7 @@ fn every_call_that_waits_is_timed() {
 #[test]
 fn a_slow_first_poll_does_not_stand_for_the_fast_calls_after_it() {
     Sim::run(0, |rt| async move {
-        let clock = Ticking::new(&rt, Duration::from_nanos(100));
+        let clock = TickOnRead::wrap(&rt, Duration::from_nanos(100));
         let looks = Arc::clone(&clock.hooks.looks);
         let parse = async move |n: u64| {
             if n == 0 {
@@ -236,7 +236,7 @@ fn unprocessed_items_are_not_counted_as_given() {
 #[test]
 fn a_run_without_a_time_limit_reads_no_clock() {
     Sim::run(0, |rt| async move {
-        let clock = Ticking::new(&rt, Duration::ZERO);
+        let clock = TickOnRead::wrap(&rt, Duration::ZERO);
         let mut polls = 0;
         let source = stream::poll_fn(move |cx| {
             polls += 1;

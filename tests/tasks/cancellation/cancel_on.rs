@@ -7,8 +7,7 @@ use mtaio::time::Deadline;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_smol::Smol;
-
-use crate::common::{
+use mtaio_test::{
     Census, Gate, eventually, grows_with_the_work, in_virtual_time, ms, on_every_runtime,
 };
 

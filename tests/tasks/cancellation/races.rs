@@ -4,13 +4,12 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex};
-use std::task::{Context, Wake, Waker};
+use std::task::Context;
 use std::thread;
 
 use mtaio::executor::Cancelled;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
-
-use crate::common::{block_on, is_soak, on_every_runtime, watched};
+use mtaio_test::{block_on, is_soak, on_every_runtime, waker_fn, watched};
 
 on_every_runtime!(seeds = 300; tasks_that_cancel_add_children_and_wait_concurrently);
 
@@ -192,18 +191,9 @@ fn children_may_be_dropped_during_a_cancellation() {
     });
 }
 
-/// A waker that runs a callback.
-struct Calls<F: Fn() + Send + Sync + 'static>(F);
-
-impl<F: Fn() + Send + Sync + 'static> Wake for Calls<F> {
-    fn wake(self: Arc<Self>) {
-        (self.0)();
-    }
-}
-
 /// Registers `call` to be called when `cancelled` is woken.
 fn when_woken(cancelled: &mut Cancelled, call: impl Fn() + Send + Sync + 'static) {
-    let waker = Waker::from(Arc::new(Calls(call)));
+    let waker = waker_fn(call);
     assert!(Pin::new(cancelled).poll(&mut Context::from_waker(&waker)).is_pending());
 }
 

@@ -3,14 +3,12 @@
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::{Context, Wake, Waker};
+use std::task::Context;
 use std::thread;
 
 use allocation_counter::measure;
 use mtaio::CancellationToken;
-
-use crate::common::{Wakes, poll_with};
+use mtaio_test::{Wakes, panicking_waker, poll_with};
 
 const MANY: usize = 10_000;
 
@@ -103,20 +101,11 @@ fn a_guard_cancels_when_it_is_dropped() {
 
 #[test]
 fn a_panicking_waker_strands_no_other_waiter() {
-    /// Panics when it is woken.
-    struct Rude;
-
-    impl Wake for Rude {
-        fn wake(self: Arc<Self>) {
-            panic!("a waker, on purpose");
-        }
-    }
-
     let (token, wakes) = (CancellationToken::new(), Wakes::new());
     let child = token.child();
     let (mut rude, mut polite) = (token.cancelled(), token.cancelled());
     let (mut rude_child, mut polite_child) = (child.cancelled(), child.cancelled());
-    let waker = Waker::from(Arc::new(Rude));
+    let waker = panicking_waker();
     for rude in [&mut rude, &mut rude_child] {
         assert!(Pin::new(rude).poll(&mut Context::from_waker(&waker)).is_pending());
     }

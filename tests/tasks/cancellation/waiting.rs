@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
-
-use crate::common::{Gate, Held, Wakes, eventually, on_every_runtime, poll_once, poll_with};
+use mtaio_test::{Gate, Held, Wakes, eventually, on_every_runtime, poll_once, poll_with};
 
 on_every_runtime!(
     a_cancelled_token_is_ready_immediately,

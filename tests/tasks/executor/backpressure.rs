@@ -5,8 +5,7 @@ use std::future::pending;
 use futures::future::select;
 use mtaio::executor::{Drain, GatherError, RunError};
 use mtaio::{Runtime, RuntimeExt, TaskExecutor};
-
-use crate::common::{Census, in_virtual_time, ms, on_every_runtime, poll_once};
+use mtaio_test::{Census, in_virtual_time, ms, on_every_runtime, poll_once};
 
 on_every_runtime!(
     seeds = 30;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use mtaio::executor::Drain;
 use mtaio::{Runtime, TaskExecutor};
-
-use crate::common::{Gate, on_every_real_runtime, poll_once};
+use mtaio_test::{Gate, on_every_real_runtime, poll_once};
 
 on_every_real_runtime!(a_blocked_thread_is_reported_as_stuck);
 

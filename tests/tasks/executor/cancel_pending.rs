@@ -11,8 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use mtaio::executor::{Drain, GatherError, RunError};
 use mtaio::{Runtime, RuntimeExt, TaskExecutor};
-
-use crate::common::{LONG, in_virtual_time, ms, on_every_runtime, poll_once};
+use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime, poll_once};
 
 on_every_runtime!(
     seeds = 20;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use mtaio::executor::{GatherError, RunError};
 use mtaio::{Runtime, RuntimeExt, TaskExecutor};
-
-use crate::common::{Census, eventually, in_virtual_time, on_every_runtime, poll_once};
+use mtaio_test::{Census, eventually, in_virtual_time, on_every_runtime, poll_once};
 
 on_every_runtime!(
     gather_returns_results_in_order,

@@ -10,8 +10,7 @@ use allocation_counter::measure;
 use futures::{Stream, StreamExt as _, stream};
 use mtaio::{Runtime, RuntimeExt, StreamExt, TaskExecutor};
 use mtaio_sim::{Explore, Sim};
-
-use crate::common::{Gate, Wakes, poll_with};
+use mtaio_test::{Gate, Wakes, poll_with};
 
 /// A future that is ready after some steps, which others make.
 #[derive(Clone, Default)]

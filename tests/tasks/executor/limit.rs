@@ -7,8 +7,7 @@ use std::time::Duration;
 use futures_util::future::join3;
 use mtaio::executor::RunError;
 use mtaio::{Runtime, RuntimeExt, TaskExecutor};
-
-use crate::common::{Census, Gate, on_every_runtime, poll_once};
+use mtaio_test::{Census, Gate, on_every_runtime, poll_once};
 
 on_every_runtime!(
     inline_borrows_and_contains_panics,

@@ -1,8 +1,7 @@
 //! Thousands of items.
 
 use mtaio::{Runtime, RuntimeExt, TaskExecutor};
-
-use crate::common::{Census, on_every_runtime};
+use mtaio_test::{Census, on_every_runtime};
 
 on_every_runtime!(seeds = 2;
     ten_thousand_items_never_exceed_the_limit,

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use mtaio::executor::RunError;
 use mtaio::{Runtime, TaskExecutor};
-
-use crate::common::{Held, eventually, on_every_runtime, poll_once};
+use mtaio_test::{Held, eventually, on_every_runtime, poll_once};
 
 on_every_runtime!(
     run_returns_the_futures_value,

@@ -5,8 +5,7 @@ use std::sync::mpsc;
 
 use mtaio::executor::Drain;
 use mtaio::{JoinError, TaskExecutor};
-
-use crate::common::{
+use mtaio_test::{
     Dyn, Host, LONG, Sim, SmolOwn, TokioCurrentThread, TokioMultiThread, block_on, poll_once,
     watched,
 };

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use mtaio::executor::{Drain, GatherError, RunError};
 use mtaio::{Ambient, JoinError, Runtime, RuntimeExt, TaskExecutor, TaskName};
-
-use crate::common::{Census, Gate, Held, LONG, eventually, on_every_runtime, poll_once};
+use mtaio_test::{Census, Gate, Held, LONG, eventually, on_every_runtime, poll_once};
 
 on_every_runtime!(
     cancel_all_ends_running_and_waiting_tasks,
@@ -20,7 +19,7 @@ on_every_runtime!(
     the_report_counts_each_task_by_how_it_ended,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     shutdown_cancels_after_its_patience,
     a_deadline_of_the_caller_does_not_shorten_the_drain,
 );

@@ -4,8 +4,7 @@ use std::convert::Infallible;
 
 use mtaio::executor::Drain;
 use mtaio::{CancellationToken, Runtime, TaskExecutor};
-
-use crate::common::{lets_others_run, on_every_runtime};
+use mtaio_test::{lets_others_run, on_every_runtime};
 
 on_every_runtime!(seeds = 5; work_that_is_ready, an_executor_that_is_closed, a_token_that_is_cancelled);
 

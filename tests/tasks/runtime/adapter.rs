@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 use mtaio_smol::Smol;
-use mtaio_tokio::Tokio;
-use smol::Executor;
-
-use crate::common::{
+use mtaio_test::{
     Held, Host, SmolGlobal, SmolOwn, TokioCurrentThread, TokioMultiThread, block_on, eventually,
     watched,
 };
+use mtaio_tokio::Tokio;
+use smol::Executor;
 
 mod fast_clock {
     use super::*;

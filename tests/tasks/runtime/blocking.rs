@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use mtaio_runtime::{AbortHandle, JoinError, Runtime, RuntimeExt};
-
-use crate::common::{Bomb, Held, Hooked, Hooks, eventually, on_every_runtime};
+use mtaio_test::{Bomb, Held, Hooked, Hooks, eventually, on_every_runtime};
 
 on_every_runtime!(
     a_job_aborted_before_its_start_does_not_run,
@@ -17,7 +16,7 @@ on_every_runtime!(
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A runtime that starts blocking jobs only when [`start`](Self::start) is called.
+/// A runtime that starts blocking jobs only when [`HoldJobs::start`] is called.
 type Busy<R> = Hooked<R, HoldJobs>;
 
 #[derive(Clone)]
@@ -25,19 +24,19 @@ struct HoldJobs {
     waiting: Arc<Mutex<Vec<Job>>>,
 }
 
-impl<R: Runtime> Busy<R> {
-    fn new(rt: &R) -> Self {
-        Self { rt: rt.clone(), hooks: HoldJobs { waiting: Arc::default() } }
+impl HoldJobs {
+    fn wrap<R: Runtime>(rt: &R) -> Busy<R> {
+        Hooked { rt: rt.clone(), hooks: Self { waiting: Arc::default() } }
     }
 
-    fn start(&self) {
+    fn start(&self, rt: &impl Runtime) {
         for job in self.take() {
-            self.rt.spawn_blocking(job);
+            rt.spawn_blocking(job);
         }
     }
 
     fn take(&self) -> Vec<Job> {
-        std::mem::take(&mut self.hooks.waiting.lock().expect("the lock should not be poisoned"))
+        std::mem::take(&mut self.waiting.lock().expect("the lock should not be poisoned"))
     }
 }
 
@@ -48,7 +47,7 @@ impl Hooks for HoldJobs {
 }
 
 async fn a_job_aborted_before_its_start_does_not_run<R: Runtime>(rt: R) {
-    let busy = Busy::new(&rt);
+    let busy = HoldJobs::wrap(&rt);
     let ran = Arc::new(AtomicBool::new(false));
     let (held, dropped) = Held::new();
     let job = busy.unblock({
@@ -60,14 +59,14 @@ async fn a_job_aborted_before_its_start_does_not_run<R: Runtime>(rt: R) {
     });
     job.abort();
     assert!(!job.is_finished());
-    busy.start();
+    busy.start(&rt);
     assert!(matches!(job.await, Err(JoinError::Cancelled)));
     assert!(dropped(), "the task returned before the closure was dropped");
     assert!(!ran.load(Ordering::SeqCst));
 }
 
 async fn a_job_dropped_before_its_start_does_not_run<R: Runtime>(rt: R) {
-    let busy = Busy::new(&rt);
+    let busy = HoldJobs::wrap(&rt);
     let ran = Arc::new(AtomicBool::new(false));
     let (held, dropped) = Held::new();
     drop(busy.unblock({
@@ -77,13 +76,13 @@ async fn a_job_dropped_before_its_start_does_not_run<R: Runtime>(rt: R) {
             drop(held);
         }
     }));
-    busy.start();
+    busy.start(&rt);
     eventually(&rt, "the closure is dropped", dropped).await;
     assert!(!ran.load(Ordering::SeqCst));
 }
 
 async fn a_job_that_has_started_runs_to_its_end<R: Runtime>(rt: R) {
-    let busy = Busy::new(&rt);
+    let busy = HoldJobs::wrap(&rt);
     let slot = Arc::new(Mutex::new(None::<AbortHandle>));
     let job = busy.unblock({
         let slot = Arc::clone(&slot);
@@ -98,12 +97,12 @@ async fn a_job_that_has_started_runs_to_its_end<R: Runtime>(rt: R) {
         }
     });
     *slot.lock().expect("the lock should not be poisoned") = Some(job.abort_handle());
-    busy.start();
+    busy.start(&rt);
     assert_eq!(job.await.expect("the task should run to completion"), 3);
 }
 
 async fn a_job_that_the_runtime_drops_returns_runtime_gone<R: Runtime>(rt: R) {
-    let busy = Busy::new(&rt);
+    let busy = HoldJobs::wrap(&rt);
     let (held, dropped) = Held::new();
     let job = busy.unblock(move || drop(held));
     let aborted = busy.unblock(|| ());
@@ -115,11 +114,11 @@ async fn a_job_that_the_runtime_drops_returns_runtime_gone<R: Runtime>(rt: R) {
 }
 
 async fn a_panic_in_a_job_s_destructor_is_returned<R: Runtime>(rt: R) {
-    let busy = Busy::new(&rt);
+    let busy = HoldJobs::wrap(&rt);
     let bomb = Bomb("in the job's destructor");
     let job = busy.unblock(move || drop(bomb));
     job.abort();
-    busy.start();
+    busy.start(&rt);
     let error = job.await.expect_err("the task should fail");
     assert_eq!(error.to_string(), "the task panicked: in the job's destructor");
     assert_eq!(rt.unblock(|| 1).await.expect("the runtime should keep working"), 1);

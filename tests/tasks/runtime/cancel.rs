@@ -4,8 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use mtaio_runtime::{AbortHandle, JoinError, Runtime, RuntimeExt};
-
-use crate::common::{Gate, Held, eventually, on_every_type};
+use mtaio_test::{Gate, Held, eventually, on_every_type};
 
 on_every_type!(
     dropping_a_finished_task_drops_its_value,

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task, TaskName};
 use mtaio_smol::Smol;
+use mtaio_test::on_every_runtime;
 use mtaio_tokio::Tokio;
 use smol::Executor;
 use smol::future::yield_now;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-
-use crate::common::on_every_runtime;
 
 on_every_runtime!(
     a_task_inherits_the_earlier_of_two_deadlines,

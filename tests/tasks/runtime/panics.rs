@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use mtaio_runtime::{JoinError, Panic, Runtime, RuntimeExt, Task};
-
-use crate::common::{Bomb, Gate, Held, eventually, on_every_type};
+use mtaio_test::{Bomb, Gate, Held, eventually, on_every_type};
 
 on_every_type!(
     a_panic_is_returned_with_its_message,
@@ -25,7 +24,7 @@ mod unobserved {
     use mtaio_sim::{Explore, Sim};
 
     use super::the_payload_of_an_unobserved_panic_may_panic_when_dropped;
-    use crate::common::on_every_real_runtime;
+    use mtaio_test::on_every_real_runtime;
 
     on_every_real_runtime!(the_payload_of_an_unobserved_panic_may_panic_when_dropped);
 

@@ -4,16 +4,14 @@ use std::fmt::Debug;
 use std::num::NonZeroU64;
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::task::{Context, Wake, Waker};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use mtaio::time::{Interval, timeout};
 use mtaio::{Accept, Ambient, DynNetwork, DynRuntime, DynSleep, Network, Runtime, RuntimeExt};
+use mtaio_test::{Wakes, in_virtual_time, on_every_runtime};
 use mtaio_tokio::{CurrentTokio, StrictTokio};
-
-use crate::common::{in_virtual_time, on_every_runtime};
 
 in_virtual_time!(seeds = 5; an_isolated_task_outlives_the_deadline_of_its_spawner);
 on_every_runtime!(seeds = 5; a_stored_timer_stays_ready_until_it_is_reset);
@@ -67,26 +65,17 @@ async fn a_stored_timer_stays_ready_until_it_is_reset<R: Runtime>(rt: R) {
 /// A browser's timer only notices an earlier deadline when it is polled.
 #[test]
 fn an_earlier_deadline_makes_the_waiting_task_poll_again() {
-    #[derive(Default)]
-    struct Wakes(AtomicU32);
-
-    impl Wake for Wakes {
-        fn wake(self: Arc<Self>) {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
     mtaio_sim::Sim::run(0, async |rt| {
-        let wakes = Arc::new(Wakes::default());
+        let wakes = Wakes::new();
         let waker = Waker::from(Arc::clone(&wakes));
         let mut sleep = DynSleep::new(&rt, 2 * SECOND);
         assert_eq!((&mut sleep).now_or_never(), None);
         assert!(sleep.poll_unpin(&mut Context::from_waker(&waker)).is_pending());
 
         sleep.reset(rt.now() + 3 * SECOND);
-        assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+        assert_eq!(wakes.count(), 0);
         sleep.reset(rt.now() + SECOND);
-        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+        assert_eq!(wakes.count(), 1);
     });
 }
 

@@ -4,8 +4,7 @@
 use std::future::pending;
 
 use mtaio_runtime::{JoinError, RuntimeExt};
-
-use crate::common::{
+use mtaio_test::{
     Dyn, Host, Sim, SmolOwn, TokioCurrentThread, TokioMultiThread, block_on, watched,
 };
 

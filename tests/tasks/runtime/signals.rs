@@ -4,7 +4,7 @@ use std::future::Future;
 use std::process::{self, Command};
 use std::{env, io, thread};
 
-use crate::common::{LONG, block_on, watched};
+use mtaio_test::{LONG, block_on, watched};
 
 const IS_COPY: &str = "MTAIO_SIGNALS";
 const BOTH: &str = "both futures have ended";

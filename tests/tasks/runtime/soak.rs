@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use mtaio_runtime::{Runtime, RuntimeExt};
-
-use crate::common::on_every_runtime;
+use mtaio_test::on_every_runtime;
 
 on_every_runtime!(seeds = 1; no_short_sleep_ends_early);
 

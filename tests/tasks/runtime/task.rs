@@ -8,8 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use mtaio_runtime::{AbortHandle, Runtime, RuntimeExt, Task};
-
-use crate::common::{Gate, Wakes, eventually, on_every_type, poll_once, poll_with};
+use mtaio_test::{Gate, Wakes, eventually, on_every_type, poll_once, poll_with};
 
 on_every_type!(
     a_task_may_be_awaited_by_reference,

@@ -9,8 +9,8 @@ use mtaio::scope::Abandoned;
 use mtaio::time::timeout;
 use mtaio::{Ambient, Instant, ResourceScope, Runtime, RuntimeExt};
 use mtaio_sim::{Diagnosis, Explore, Sim};
+use mtaio_test::{Bomb, Gate, eventually, on_every_runtime, poll_once};
 
-use crate::common::{Bomb, Gate, eventually, on_every_runtime, poll_once};
 use crate::scope::probe::Journal;
 
 on_every_runtime!(

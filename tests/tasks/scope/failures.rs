@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 use futures_util::FutureExt;
 use mtaio::scope::{CloseFailure, Outcome, ScopeError};
 use mtaio::{Error, ResourceScope, Runtime, RuntimeExt};
+use mtaio_test::{Bomb, on_every_runtime};
 
-use crate::common::{Bomb, on_every_runtime};
 use crate::scope::probe::Journal;
 
 on_every_runtime!(

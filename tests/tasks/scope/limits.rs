@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::scope::{CloseError, CloseFailure};
 use mtaio::{Ambient, Instant, ResourceScope, Runtime, RuntimeExt};
 use mtaio_sim::{Diagnosis, Explore, Sim};
+use mtaio_test::{Bomb, lets_others_run, poll_once};
 
-use crate::common::{Bomb, lets_others_run, poll_once};
 use crate::scope::probe::Journal;
 
 const fn ms(millis: u64) -> Duration {

@@ -4,8 +4,8 @@ use std::future::pending;
 
 use mtaio::time::timeout;
 use mtaio::{ResourceScope, Runtime, RuntimeExt};
+use mtaio_test::{eventually, in_virtual_time, ms, on_every_runtime};
 
-use crate::common::{eventually, in_virtual_time, ms, on_every_runtime};
 use crate::scope::probe::Journal;
 
 on_every_runtime!(seeds = 20; inner_scopes_close_first_whenever_they_are_cancelled);

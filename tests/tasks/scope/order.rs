@@ -3,8 +3,8 @@
 use std::mem;
 
 use mtaio::{ResourceScope, Runtime, RuntimeExt};
+use mtaio_test::{on_every_runtime, poll_once};
 
-use crate::common::{on_every_runtime, poll_once};
 use crate::scope::probe::{Journal, Thing};
 
 on_every_runtime!(

@@ -5,8 +5,8 @@ use std::sync::mpsc;
 
 use mtaio::scope::{Abandoned, CloseError};
 use mtaio::{ResourceScope, RuntimeExt};
+use mtaio_test::{Bomb, Gate, Host};
 
-use crate::common::{Bomb, Gate, Host};
 use crate::scope::probe::Journal;
 
 /// Defines a `#[test]` of each scenario for each runtime that can end.
@@ -27,7 +27,7 @@ macro_rules! when_gone {
     (@@ [$($scenario:ident)+] $runtime:ident: $host:ty) => {
         mod $runtime {
             #[allow(unused_imports, reason = "one of them is used")]
-            use crate::common::{
+            use mtaio_test::{
                 Dyn, Sim, SmolOwn, TokioCurrentThread, TokioMultiThread, watched,
             };
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::scope::CloseFailure;
 use mtaio::time::timeout;
 use mtaio::{ResourceScope, Retryable, Runtime, RuntimeExt};
+use mtaio_test::{ms, on_every_runtime, poll_once};
 
-use crate::common::{ms, on_every_runtime, poll_once};
 use crate::scope::probe::Journal;
 
 on_every_runtime!(

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use mtaio::scope::{AsyncClose, Outcome, Scoped};
 use mtaio::{ResourceScope, Runtime, RuntimeExt, TaskExecutor};
-
-use crate::common::on_every_runtime;
+use mtaio_test::on_every_runtime;
 
 on_every_runtime!(
     a_body_may_borrow_from_its_task,

@@ -8,8 +8,8 @@ use std::task::{Context, Waker};
 use allocation_counter::measure;
 use mtaio::time::timeout;
 use mtaio::{DynRuntime, Runtime};
+use mtaio_test::{Host, Sim, SmolGlobal, SmolOwn, TokioCurrentThread, TokioMultiThread};
 
-use crate::common::{Host, Sim, SmolGlobal, SmolOwn, TokioCurrentThread, TokioMultiThread};
 use crate::time::HOUR;
 
 /// Allocations of a timeout that is made, polled once while pending, and dropped.

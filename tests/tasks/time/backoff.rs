@@ -5,9 +5,8 @@ use std::time::Duration;
 use mtaio::time::{Backoff, Jitter};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Probe, on_every_runtime};
 
-use crate::common::on_every_runtime;
-use crate::time::probe::Probe;
 use crate::time::{CENTURY, ms};
 
 on_every_runtime!(seeds = 3; every_runtime_has_the_same_delays, without_jitter_no_entropy_is_drawn);

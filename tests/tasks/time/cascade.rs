@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use mtaio::time::{CascadeError, Deadline, Elapsed, Step, TimeLimit, cascade};
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{Held, LONG, in_virtual_time, on_every_runtime, poll_once};
 
-use crate::common::{Held, LONG, in_virtual_time, on_every_runtime, poll_once};
 use crate::time::{HOUR, ms};
 
 on_every_runtime!(

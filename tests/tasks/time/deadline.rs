@@ -10,11 +10,10 @@ use mtaio::time::{
     until_deadline,
 };
 use mtaio::{Ambient, Instant, Runtime, RuntimeExt, TaskName};
-
-use crate::common::{
-    Gate, Held, LONG, in_virtual_time, lets_others_run, on_every_runtime, poll_once,
+use mtaio_test::{
+    Counts, Gate, Held, LONG, Probe, in_virtual_time, lets_others_run, on_every_runtime, poll_once,
 };
-use crate::time::probe::{Counts, Probe};
+
 use crate::time::{HOUR, ms};
 
 on_every_runtime!(

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use mtaio::time::{Deadline, GroupError, TimeLimit, TimeoutGroup, sleep};
 use mtaio::{Retryable, Runtime, RuntimeExt};
+use mtaio_test::{Held, LONG, eventually, on_every_runtime};
 
-use crate::common::{Held, LONG, eventually, on_every_runtime};
 use crate::time::{HOUR, ms};
 
 on_every_runtime!(
@@ -23,7 +23,7 @@ on_every_runtime!(
     an_invalid_limit_is_rejected,
 );
 
-crate::common::in_virtual_time!(
+mtaio_test::in_virtual_time!(
     seeds = 20;
     who_is_late_is_cancelled_and_has_ended,
 );

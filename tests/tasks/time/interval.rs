@@ -6,9 +6,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use mtaio::time::{Interval, MissedTick, interval, timeout};
 use mtaio::{DynRuntime, Instant, Runtime, RuntimeExt};
+use mtaio_test::{LONG, Probe, Wakes, lets_others_run, on_every_type, poll_once, poll_with};
 
-use crate::common::{LONG, Wakes, lets_others_run, on_every_type, poll_once, poll_with};
-use crate::time::probe::Probe;
 use crate::time::{CENTURY, HOUR, ms};
 
 on_every_type!(

@@ -5,10 +5,9 @@ use std::time::Duration;
 use mtaio::Runtime;
 use mtaio::time::{Backoff, Jitter};
 use mtaio_sim::Sim;
+use mtaio_test::{Probe, on_every_runtime};
 
-use crate::common::on_every_runtime;
 use crate::time::ms;
-use crate::time::probe::Probe;
 
 on_every_runtime!(seeds = 10; jitter_stays_within_its_bounds);
 

@@ -11,7 +11,6 @@ mod interval;
 mod interval_exact;
 mod jitter;
 mod moved_deadlines;
-mod probe;
 mod timeout;
 mod timeout_exact;
 

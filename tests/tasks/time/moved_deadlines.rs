@@ -12,8 +12,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use mtaio::time::{Deadline, Elapsed};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
+use mtaio_test::{Gate, Wakes, in_virtual_time, poll_once, poll_with};
 
-use crate::common::{Gate, Wakes, in_virtual_time, poll_once, poll_with};
 use crate::time::{HOUR, ms};
 
 in_virtual_time!(seeds = 20; nested_scopes_can_move_anywhere);

@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mtaio::time::{Elapsed, TimeLimit, Timeout, timeout};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
+use mtaio_test::{
+    Counts, Gate, Held, LONG, Probe, eventually, in_virtual_time, on_every_type, poll_once,
+};
 
-use crate::common::{Gate, Held, LONG, eventually, in_virtual_time, on_every_type, poll_once};
-use crate::time::probe::{Counts, Probe};
 use crate::time::{HOUR, ms};
 
 on_every_type!(

@@ -7,8 +7,8 @@ use std::time::Duration;
 use mtaio::time::timeout;
 use mtaio::{DynRuntime, Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Diagnosis, Explore, Sim};
+use mtaio_test::{Gate, poll_once};
 
-use crate::common::{Gate, poll_once};
 use crate::time::{HOUR, ms};
 
 /// The smallest possible duration.

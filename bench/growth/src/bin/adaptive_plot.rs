@@ -4,8 +4,6 @@
 
 #[path = "../plot.rs"]
 mod plot;
-#[path = "../../../../tests/common/service.rs"]
-mod service;
 
 use std::error::Error;
 use std::time::Duration;
@@ -13,9 +11,9 @@ use std::time::Duration;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, LimiterExt};
 use mtaio::{ConfigError, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::overload::{Profile, Service, Shape, callers, judge};
 
 use self::plot::{BLUE, Line, ORANGE};
-use self::service::{Profile, Service, Shape, callers, judge};
 
 /// The service's workers, for a minute each.
 const CAPACITIES: [u32; 3] = [60, 25, 60];

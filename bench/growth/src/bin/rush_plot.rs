@@ -2,20 +2,14 @@
 //!
 //! `cargo run -p mtaio-growth --bin rush_plot` writes `docs/components/rush.svg`.
 
-#[path = "../../../../tests/common/guide_rush.rs"]
-mod guide_rush;
 #[path = "../plot.rs"]
 mod plot;
-#[path = "../../../../tests/common/service.rs"]
-mod service;
-#[path = "../../../../tests/common/traffic.rs"]
-mod traffic;
 
 use std::error::Error;
 
 use mtaio_sim::Sim;
+use mtaio_test::overload::{Patience, guide_rush};
 
-use self::guide_rush::{Patience, guide_rush};
 use self::plot::{BLUE, Line, ORANGE};
 
 const SECONDS_PER_SAMPLE: u32 = 5;

@@ -89,7 +89,7 @@ impl Trial {
             Queue::Graphile => self.on_postgres::<Graphile>().await,
             Queue::Redis | Queue::BatchedRedis => {
                 let server = RedisServer::start()?.ok_or("redis-server is not installed")?;
-                let cpu = || cpu_seconds_with_children(server.process.id());
+                let cpu = || cpu_seconds_with_children(server.0.process_id());
                 self.measure::<OnRedis>(&server.url(), None, &cpu).await
             }
         }

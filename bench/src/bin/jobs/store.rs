@@ -97,7 +97,7 @@ impl Store {
     fn server_cpu(&self) -> Outcome<f64> {
         match &self.backend {
             Backend::Memory | Backend::File { .. } => Ok(0.0),
-            Backend::Redis(server) => cpu_seconds_with_children(server.process.id()),
+            Backend::Redis(server) => cpu_seconds_with_children(server.0.process_id()),
             Backend::Postgres(server) => server.cpu_seconds(),
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_nats::Error;
 use async_nats::jetstream::consumer::pull;
 use mtaio::pipeline::{Broker, Reply};
+use mtaio_test::consumers::{Queue, Table, interrupt};
 
-use crate::harness::scenarios::{Queue, Table, interrupt};
 use crate::nats::Nats;
 use crate::server::Server;
 

@@ -3,8 +3,6 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
-#[path = "../../../orders/tests/harness/mod.rs"]
-mod harness;
 #[path = "../../src/nats.rs"]
 mod nats;
 
@@ -12,7 +10,7 @@ mod dead_letters;
 mod limits;
 mod server;
 
-use harness::scenarios::{self, Queue, Table, interrupt, orders, stat};
+use mtaio_test::consumers::{self, Queue, Table, interrupt, orders, stat};
 use server::Server;
 
 const SHORT_LEASE_SECS: u32 = 3;
@@ -22,19 +20,19 @@ const SHORT_LEASE_SECS: u32 = 3;
 fn each_order_is_stored_once_or_becomes_a_dead_letter() {
     // The slow order takes 12 s, so it needs renewals. With a shorter lease, a stalled machine
     // would cause duplicates.
-    scenarios::slow_failing_and_malformed_orders(&Server::new().stream(10));
+    consumers::slow_failing_and_malformed_orders(&Server::new().stream(10));
 }
 
 #[test]
 #[ignore = "needs nats-server"]
 fn ctrl_c_neither_loses_nor_duplicates_an_order() {
-    scenarios::ctrl_c_and_a_second_run(&Server::new().stream(30));
+    consumers::ctrl_c_and_a_second_run(&Server::new().stream(30));
 }
 
 #[test]
 #[ignore = "needs nats-server"]
 fn a_killed_consumer_loses_no_order() {
-    scenarios::kill_and_a_second_run(&Server::new().stream(SHORT_LEASE_SECS));
+    consumers::kill_and_a_second_run(&Server::new().stream(SHORT_LEASE_SECS));
 }
 
 #[test]
@@ -42,7 +40,7 @@ fn a_killed_consumer_loses_no_order() {
 fn a_run_continues_after_a_restart_and_after_an_outage_of_35_s() {
     let mut server = Server::new();
     let stream = server.stream(SHORT_LEASE_SECS);
-    scenarios::restart_and_outage(&mut server, &[stream]);
+    consumers::restart_and_outage(&mut server, &[stream]);
 }
 
 #[test]

@@ -8,21 +8,22 @@ use async_nats::ConnectOptions;
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{self, Context, stream};
 use futures_util::TryStreamExt;
+use mtaio_test::TempDir;
+use mtaio_test::consumers::{Queue, Restart};
+use mtaio_test::process::{Process, free_ports};
 
-use crate::harness::process::{Folder, Process, free_ports};
-use crate::harness::scenarios::{Queue, Restart};
 use crate::nats::Nats;
 
 pub(crate) struct Server {
     process: Option<Process>,
-    folder: Folder,
+    folder: TempDir,
     port: u16,
 }
 
 impl Server {
     pub(crate) fn new() -> Self {
         let [port] = free_ports();
-        let mut server = Self { process: None, folder: Folder::new(), port };
+        let mut server = Self { process: None, folder: TempDir::new(), port };
         server.start();
         server
     }

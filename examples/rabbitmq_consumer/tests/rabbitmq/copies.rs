@@ -8,8 +8,8 @@ use lapin::message::Delivery;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Connection};
 use mtaio::pipeline::{Broker, Failure, Reply};
+use mtaio_test::consumers::Queue;
 
-use crate::harness::scenarios::Queue;
 use crate::message::Message;
 use crate::queue::{Client, RabbitQueue};
 

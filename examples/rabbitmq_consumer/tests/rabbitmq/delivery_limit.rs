@@ -1,6 +1,7 @@
 //! RabbitMQ 4 deletes a message after 20 redeliveries, unless its queue has another limit.
 
-use crate::harness::scenarios::{Queue, Table, interrupt};
+use mtaio_test::consumers::{Queue, Table, interrupt};
+
 use crate::queue::{MANY_DELIVERIES, RabbitQueue};
 
 pub(crate) fn failed_starts_use_up_no_deliveries(queue: &RabbitQueue) {

@@ -5,8 +5,6 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
-#[path = "../../../orders/tests/harness/mod.rs"]
-mod harness;
 #[path = "../../src/message.rs"]
 mod message;
 #[path = "../../src/publisher.rs"]
@@ -25,7 +23,7 @@ mod upgrade;
 
 use std::thread;
 
-use harness::scenarios::{self, Queue, Table, interrupt, stat};
+use mtaio_test::consumers::{self, Queue, Table, interrupt, stat};
 use queue::RabbitQueue;
 use server::Server;
 
@@ -36,19 +34,19 @@ type Scenario = fn(&RabbitQueue);
 #[test]
 #[ignore = "needs rabbitmq-server"]
 fn each_order_is_stored_once_or_becomes_a_dead_letter() {
-    on_each_runtime(scenarios::slow_failing_and_malformed_orders);
+    on_each_runtime(consumers::slow_failing_and_malformed_orders);
 }
 
 #[test]
 #[ignore = "needs rabbitmq-server"]
 fn ctrl_c_neither_loses_nor_duplicates_an_order() {
-    on_each_runtime(scenarios::ctrl_c_and_a_second_run);
+    on_each_runtime(consumers::ctrl_c_and_a_second_run);
 }
 
 #[test]
 #[ignore = "needs rabbitmq-server"]
 fn a_killed_consumer_loses_no_order() {
-    on_each_runtime(scenarios::kill_and_a_second_run);
+    on_each_runtime(consumers::kill_and_a_second_run);
 }
 
 #[test]

@@ -10,9 +10,9 @@ use lapin::protocol::constants::REPLY_SUCCESS;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection};
 use mtaio::time::timeout;
+use mtaio_test::consumers::Queue;
+use mtaio_test::process::wait_until;
 
-use crate::harness::process::wait_until;
-use crate::harness::scenarios::Queue;
 use crate::rabbit::Rabbit;
 
 /// More than RabbitMQ 4's default delivery limit of 20.

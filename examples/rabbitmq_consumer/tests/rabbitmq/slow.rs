@@ -1,7 +1,8 @@
 //! The scenarios of the release tier.
 
+use mtaio_test::consumers::{self, Queue, Table, interrupt, orders, stat};
+
 use crate::RUNTIMES;
-use crate::harness::scenarios::{self, Queue, Table, interrupt, orders, stat};
 use crate::queue::MANY_DELIVERIES;
 use crate::server::Server;
 
@@ -14,7 +15,7 @@ fn a_run_continues_after_a_restart_and_after_an_outage_of_35_s() {
     let mut consumer = table.consume(&retries);
 
     let queues = RUNTIMES.map(|runtime| server.queue(runtime, runtime));
-    scenarios::restart_and_outage(&mut server, &queues);
+    consumers::restart_and_outage(&mut server, &queues);
 
     // This needs the connection for copies too.
     retries.publish(vec![r#"{"id": 0, "fails": "once"}"#.into()]);

@@ -6,9 +6,9 @@ use lapin::BasicProperties;
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use mtaio::pipeline::{Broker, Reply};
+use mtaio_test::consumers::{Queue, Table, interrupt, stat};
 
 use crate::copies::next;
-use crate::harness::scenarios::{Queue, Table, interrupt, stat};
 use crate::queue::RabbitQueue;
 
 pub(crate) fn an_upgrade_delivers_the_waiting_retries(queue: &RabbitQueue) {

@@ -12,13 +12,11 @@ mod grpc;
 mod idempotency;
 mod rejections;
 mod server;
-#[path = "../../../../tests/common/subscriber.rs"]
-mod subscriber;
 
 use std::fmt::Debug;
-use std::io::{self, Write};
+use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -33,6 +31,7 @@ use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_http::client::{Idempotent, SentOnce};
 use mtaio_http::{ClientLayer, Convert, ReceiveDeadline, SendDeadline};
+use mtaio_test::log::{Output, set_subscriber};
 use tokio::net::{TcpListener, TcpSocket};
 use tonic::transport::Endpoint;
 use tower::{Layer, Service, ServiceExt, service_fn};
@@ -258,26 +257,12 @@ fn a_deadline_travels_in_a_header_of_http() {
     .unwrap();
 }
 
-/// The log output, line by line.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().write(text)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[test]
 fn what_a_server_sends_is_not_logged() {
-    let log = Log::default();
+    let log = Output::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_writer(move || writer.clone()).finish();
-    let _guard = subscriber::set_subscriber(subscriber);
+    let _guard = set_subscriber(subscriber);
     mtaio_tokio::block_on(async |rt| {
         let evil = service_fn(async |_: Request<Bytes>| {
             let response = Response::builder().status(503).header("retry-after", "\"evil\" x=1");
@@ -287,7 +272,7 @@ fn what_a_server_sends_is_not_logged() {
         client.send(Request::get("http://a.test/").body(Bytes::new()).unwrap()).await.unwrap();
     })
     .unwrap();
-    let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let log = log.text();
     assert!(log.contains("status 503") && !log.contains("evil"), "{log}");
     assert!(log.contains("request{host=\"a.test\"}"), "{log}");
 }

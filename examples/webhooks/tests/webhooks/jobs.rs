@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use webhooks::jobs::{Alert, Broadcast, Delivery, Replay};
 use webhooks::{Service, Webhooks};
 
-use crate::{call, cluster, settings};
+use crate::{call, settings};
 
 /// The service, and a server that plays its customers and the operators' chat.
 struct Fixture {
@@ -140,7 +140,7 @@ fn a_broadcast_reaches_each_recipient_once_on_a_file() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn jobs_commit_with_their_billing_rows_on_postgres() {
-    let postgres = cluster::Server::start();
+    let postgres = mtaio_test::postgres::Server::start();
     let billed = || postgres.sql("select string_agg(id, ' ' order by id) from webhook_events");
     mtaio_tokio::block_on(async |rt| {
         let app = Fixture::open(&rt, &postgres.url()).await;

@@ -3,9 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 mod admin;
-#[path = "../../../../store-postgres/tests/postgres/server/cluster.rs"]
-#[allow(dead_code, clippy::expect_used, reason = "it is shared with the tests of the store")]
-mod cluster;
 mod customers;
 mod jobs;
 mod postgres;

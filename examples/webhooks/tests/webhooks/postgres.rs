@@ -15,8 +15,6 @@ use mtaio::{CancellationToken, Network, RuntimeExt};
 use mtaio_hyper::{Client, Server};
 use serde_json::json;
 
-use crate::cluster;
-
 /// A process that is killed when this is dropped.
 struct Replica {
     process: Child,
@@ -112,7 +110,7 @@ async fn scenario(rt: &impl Network, url: &str) {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn replicas_migrate_at_startup_and_lose_nothing_when_killed() {
-    let postgres = cluster::Server::start();
+    let postgres = mtaio_test::postgres::Server::start();
     let url = postgres.url();
     let limit = Duration::from_secs(120);
     mtaio_tokio::block_on(async |rt| timeout(&rt, limit, scenario(&rt, &url)).await)

@@ -1,49 +1,22 @@
 //! The log of actions.
 
-use std::fmt::Debug;
-use std::sync::mpsc::{Sender, channel};
-
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
-use tracing::field::Field;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Metadata, Subscriber};
+use mtaio_test::log::{Record, Recorder, set_subscriber};
 
 use super::stores::Outage;
 use super::{HOUR, admin_of, give_up_on_all, post, queue};
-use crate::subscriber::set_subscriber;
 
-/// Sends the values of each action's event, without its message.
-struct Actions(Sender<String>);
-
-impl Subscriber for Actions {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.fields().field("action").is_some()
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut values = Vec::new();
-        event.record(&mut |_: &Field, value: &dyn Debug| values.push(format!("{value:?}")));
-        self.0.send(values[1..].join("|").replace('"', "")).unwrap();
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
+/// The values of an action's event, without its message.
+fn values(event: &Record) -> String {
+    let values: Vec<_> = event.fields[1..].iter().map(|(_, value)| value.as_str()).collect();
+    values.join("|").replace('"', "")
 }
 
 #[test]
 fn every_action_is_logged_with_its_filter_and_count() {
-    let (sender, lines) = channel();
-    let _guard = set_subscriber(Actions(sender));
+    let log = Recorder::new(|metadata| metadata.fields().field("action").is_some());
+    let _guard = set_subscriber(log.clone());
     Sim::run(0, async |rt| {
         let mails = queue(&rt, "mails");
         for id in ["1", "2", "3"] {
@@ -67,7 +40,7 @@ fn every_action_is_logged_with_its_filter_and_count() {
         rt.sleep(HOUR).await;
     });
     assert_eq!(
-        lines.try_iter().collect::<Vec<_>>(),
+        log.events().iter().map(values).collect::<Vec<_>>(),
         [
             "mails|pause||1|finished",
             r"mails|resume|group=a\nb|0|finished",

@@ -1,8 +1,7 @@
 //! Clicks and keys for a page that may change at any moment.
 
+use mtaio_test::browser::Browser;
 use serde_json::json;
-
-use super::browser::Browser;
 
 /// Clicks from a script, as soon as the element is visible.
 pub(super) fn click(browser: &mut Browser, selector: &str) {

@@ -3,9 +3,6 @@
 mod actions;
 mod application;
 mod audit;
-#[path = "../../../../tests/monitor/page/browser.rs"]
-#[allow(unreachable_pub, reason = "it is shared with the tests of the live page")]
-mod browser;
 mod input;
 mod load;
 mod outage;

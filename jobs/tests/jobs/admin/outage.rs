@@ -4,9 +4,9 @@ use mtaio::time::Backoff;
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Schedule};
 use mtaio_smol::Smol;
+use mtaio_test::browser::Browser;
 use smol::block_on;
 
-use super::browser::Browser;
 use super::input::point_and_click;
 use super::page::{assert_fits, count, leave, resize};
 use super::server::serve;

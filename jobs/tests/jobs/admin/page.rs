@@ -8,16 +8,16 @@ use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, JobState};
 use mtaio_runtime::DynRuntime;
 use mtaio_sim::Explore;
 use mtaio_smol::Smol;
+use mtaio_test::browser::Browser;
+use mtaio_test::is_soak;
 use serde_json::json;
 use smol::block_on;
 
-use super::browser::Browser;
 use super::input::{click, find_job};
 use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::basic_queue;
 use super::{HOUR, ODD_NAMES, admin_of, encode, providers, questions, queue, shop};
-use crate::common::is_soak;
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";
 

@@ -3,12 +3,12 @@
 use mtaio_jobs::{JobState, MemoryStore};
 use mtaio_sim::Sim;
 use mtaio_smol::Smol;
+use mtaio_test::browser::Browser;
 use serde_json::json;
 use smol::block_on;
 
 use super::admin_of;
 use super::application::{self, FAILING, Providers};
-use super::browser::Browser;
 use super::input::{find_job, point_and_click};
 use super::page::{assert_fits, count, leave, resize};
 use super::refusals::dead_compensation;

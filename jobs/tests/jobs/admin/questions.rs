@@ -1,10 +1,10 @@
 //! The page's confirmation dialog in Chromium, with an operator who is faster than the browser.
 
 use mtaio_smol::Smol;
+use mtaio_test::browser::Browser;
 use serde_json::{Value, json};
 use smol::block_on;
 
-use super::browser::Browser;
 use super::input::{click, click_in_series, point_and_click, press_enter, press_escape};
 use super::page::leave;
 use super::server::serve;

@@ -22,7 +22,7 @@ use mtaio_sim::Sim;
 use serde_json::Value;
 use tower_service::Service;
 
-use crate::support::clock::{Clock, day};
+use crate::support::clock::{WallClock, day};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -163,7 +163,7 @@ async fn work_for(rt: &Sim, queue: &JobQueue<String>, time: Duration) {
 
 /// Returns how many of three scheduled runs have succeeded, and how many are dead.
 async fn run_schedule(rt: &Sim, store: Claimant, overlap: Overlap) -> (u64, u64) {
-    let queue = builder().build(&Clock::new(rt, day(0, 60)), store).unwrap();
+    let queue = builder().build(&WallClock::wrap(rt, day(0, 60)), store).unwrap();
     let schedule = queue.schedule("*/5 * * * *", "s", |_| String::new());
     let _schedule = schedule.overlap(overlap).start().unwrap();
     work_for(rt, &queue, 16 * MINUTE).await;

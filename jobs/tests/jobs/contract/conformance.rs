@@ -5,9 +5,8 @@ use mtaio_jobs::store::Command;
 use mtaio_jobs::{FileStore, MemoryDisk, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{ms, on_every_runtime};
 
-use crate::common::ms;
-use crate::common::on_every_runtime;
 use crate::support::direct::{DECADES, Direct, job_with};
 
 async fn memory_store<R: Runtime>(rt: R) {
@@ -32,7 +31,7 @@ on_every_runtime!(seeds = 2; memory_store, file_store);
 
 #[test]
 fn memory_store_with_many_seeds() {
-    Sim::explore(Explore::new().seeds(0..crate::common::scaled(100)), async |rt| {
+    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(100)), async |rt| {
         let store = MemoryStore::with_sync_time(ms(1));
         let open = async || {
             store.crash();

@@ -7,8 +7,8 @@ use mtaio_jobs::store::{Command, End, Ended, Filter, GroupQuery};
 use mtaio_jobs::{JobState, MemoryStore, Priority};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
+use mtaio_test::is_soak;
 
-use crate::common::is_soak;
 use crate::support::direct::{DECADES, Direct, grouped, ids, job, job_with, replacing, start};
 
 const FEW: usize = 100;

@@ -179,7 +179,7 @@ fn pushes_at_the_same_time_wake_workers() {
         push(&queue, &["a"]).await;
         let mut last = version().await;
         let step = last - before;
-        for round in 0..crate::common::scaled(5_000) {
+        for round in 0..mtaio_test::scaled(5_000) {
             let pushes: Vec<_> = (0..PUSHES)
                 .map(|_| {
                     let queue = queue.clone();

@@ -71,7 +71,7 @@ fn a_wrapper_without_bugs_passes() {
     for (part, seeds) in
         [(Part::Basic, 20), (Part::BasicRules, 3), (Part::Rules, 3), (Part::Random, 10)]
     {
-        assert_eq!(failure(Bug::None, part, crate::common::scaled(seeds)), None);
+        assert_eq!(failure(Bug::None, part, mtaio_test::scaled(seeds)), None);
     }
 }
 

@@ -12,7 +12,7 @@ use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Overlap, Schedule
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
-use crate::support::clock::{Clock, day};
+use crate::support::clock::{WallClock, day};
 use crate::support::proxy::{Call, Hook, Proxy};
 use crate::support::stores::{Notes, builder, stores};
 
@@ -22,7 +22,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// An instance whose clock shows this many seconds after midnight. Failed jobs wait an hour for their retry.
 fn instance(rt: &Sim, store: &Arc<dyn JobStore>, seconds: u64) -> JobQueue<String> {
     let queue = builder("reports").backoff(Backoff::constant(60 * MINUTE));
-    queue.build(&Clock::new(rt, day(0, seconds)), Arc::clone(store)).unwrap()
+    queue.build(&WallClock::wrap(rt, day(0, seconds)), Arc::clone(store)).unwrap()
 }
 
 fn every_five_minutes(queue: &JobQueue<String>, overlap: Overlap) -> Schedule {
@@ -179,7 +179,7 @@ fn a_job_that_only_shares_the_key_of_a_schedule_is_not_displaced() {
 fn a_rejected_push_replaces_nothing() {
     for is_full in [false, true] {
         Sim::run(0, |rt| async move {
-            let clock = Clock::new(&rt, day(0, 60));
+            let clock = WallClock::wrap(&rt, day(0, 60));
             let queue = builder("reports").max_dead(1).build(&clock, MemoryStore::new()).unwrap();
             let make = move |time| {
                 assert!(is_full || time == day(0, 300), "planted");
@@ -204,7 +204,7 @@ fn a_rejected_push_replaces_nothing() {
 fn a_run_replaces_one_that_fills_the_queue() {
     Sim::run(0, |rt| async move {
         let queue = builder("reports").max_jobs(1).max_jobs_per_group(1);
-        let queue = queue.build(&Clock::new(&rt, day(0, 60)), MemoryStore::new()).unwrap();
+        let queue = queue.build(&WallClock::wrap(&rt, day(0, 60)), MemoryStore::new()).unwrap();
         let _schedule = every_five_minutes(&queue, Overlap::Replace);
         rt.sleep(15 * MINUTE).await;
         assert_eq!(work(&rt, &queue, 1, async |_| Ok(())).await, ["00:15"]);
@@ -239,7 +239,7 @@ fn several_instances_keep_at_most_one_run_in_the_queue() {
 /// Returns the times in 2025 at which an expression matches, as days since the start of the year and seconds.
 fn matches(expression: &'static str) -> Vec<(u64, u64)> {
     Sim::run(0, |rt| async move {
-        let clock = Clock::new(&rt, day(0, 0) - SECOND);
+        let clock = WallClock::wrap(&rt, day(0, 0) - SECOND);
         let queue: JobQueue<String> = builder("tests").build(&clock, MemoryStore::new()).unwrap();
         let schedule = queue.schedule(expression, "s", |_| String::new()).start().unwrap();
         let mut times = Vec::new();

@@ -8,10 +8,10 @@ use mtaio_jobs::{Job, JobQueue, MemoryStore, Schedule, ScheduleBuilder};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::in_virtual_time;
 
-use crate::common::in_virtual_time;
-use crate::support::clock::{Clock, day};
-use crate::support::instance::Instance;
+use crate::support::clock::{WallClock, day};
+use crate::support::instance::Outages;
 use crate::support::proxy::Proxy;
 use crate::support::stores::{Notes, builder, push, run_calls, stores};
 
@@ -49,7 +49,7 @@ async fn ran<R: Runtime>(
 
 async fn a_job_runs_in_time<R: Runtime>(rt: R) {
     for store in stores() {
-        let clock = Clock::new(&rt, day(0, 3_599) + Duration::from_millis(900));
+        let clock = WallClock::wrap(&rt, day(0, 3_599) + Duration::from_millis(900));
         let queue: JobQueue<String> = builder("tests").build(&clock, store).unwrap();
         let hourly = queue.schedule("0 * * * *", "hourly", |time| format!("{time:?}"));
         let hourly = hourly.start().unwrap();
@@ -72,13 +72,13 @@ in_virtual_time!(seeds = 10; a_job_runs_in_time);
 fn one_of_five_instances_runs_each_job() {
     let faults = Faults::new().late_timers(Duration::from_millis(3));
     let explore =
-        Explore::new().seeds(0..crate::common::scaled(8)).faults(faults.wall_clock_jumps(MINUTE));
+        Explore::new().seeds(0..mtaio_test::scaled(8)).faults(faults.wall_clock_jumps(MINUTE));
     Sim::explore(explore.allow_leaks(), |rt| async move {
         let below = |end: u64| rt.entropy() % end;
         let store = MemoryStore::with_sync_time(Duration::from_millis(5));
         rt.sleep(5 * MINUTE).await;
         let start = || {
-            let clock = Clock::new(&rt, rt.wall_clock() + Duration::from_millis(below(4_000)));
+            let clock = WallClock::wrap(&rt, rt.wall_clock() + Duration::from_millis(below(4_000)));
             let own = queue(&clock, &store);
             schedule(&own, "*/10 * * * *", "often").start().unwrap()
         };
@@ -115,7 +115,7 @@ fn no_job_is_missing_while_an_instance_runs() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let store = MemoryStore::with_sync_time(Duration::from_millis(5));
         let start = |wrong: u64| {
-            let clock = Clock::new(&rt, day(0, 300) + Duration::from_millis(wrong));
+            let clock = WallClock::wrap(&rt, day(0, 300) + Duration::from_millis(wrong));
             schedule(&queue(&clock, &store), "*/10 * * * *", "often").start().unwrap()
         };
         let _instances = [0, 500, 1_000, 1_500, 2_000].map(start);
@@ -130,7 +130,7 @@ fn no_job_is_missing_while_an_instance_runs() {
 fn runs_missed_in_an_outage_run_once_or_are_skipped() {
     Sim::run(0, |rt| async move {
         for (skip_after, expected) in [(None, vec!["01-01T01:40"]), (Some(MINUTE), vec![])] {
-            let clock = Clock::new(&rt, day(0, 60));
+            let clock = WallClock::wrap(&rt, day(0, 60));
             let queue = queue(&clock, &MemoryStore::new());
             let start = || {
                 let often = schedule(&queue, "*/10 * * * *", "often");
@@ -154,7 +154,7 @@ fn runs_missed_in_an_outage_run_once_or_are_skipped() {
 #[test]
 fn a_new_schedule_and_a_new_expression_have_missed_nothing() {
     Sim::run(0, |rt| async move {
-        let clock = Clock::new(&rt, day(0, 43_200));
+        let clock = WallClock::wrap(&rt, day(0, 43_200));
         let queue = queue(&clock, &MemoryStore::new());
         let night = schedule(&queue, "0 3 * * *", "daily").start().unwrap();
         assert!(ran(&rt, &queue, "daily", 5 * MINUTE).await.is_empty());
@@ -174,7 +174,7 @@ fn a_new_schedule_and_a_new_expression_have_missed_nothing() {
 fn a_full_queue_and_a_store_out_of_reach_delay_the_job() {
     Sim::run(0, |rt| async move {
         let store = MemoryStore::new();
-        let instance = Instance::new(&rt, Net::new(&rt).host("api"));
+        let instance = Outages::wrap(&rt, Net::new(&rt).host("api"));
         let remote = Proxy::with_hook(store.clone(), instance.clone());
         let queue: JobQueue<String> =
             builder("reports").max_jobs(1).build(&instance, remote).unwrap();
@@ -195,7 +195,7 @@ fn a_full_queue_and_a_store_out_of_reach_delay_the_job() {
 #[test]
 fn a_corrected_clock_neither_repeats_nor_stops_runs() {
     Sim::run(0, |rt| async move {
-        let clock = Clock::new(&rt, day(10, 43_000));
+        let clock = WallClock::wrap(&rt, day(10, 43_000));
         let queue = queue(&clock, &MemoryStore::new());
         let _noon = schedule(&queue, "0 12 * * *", "noon").start().unwrap();
         assert_eq!(ran(&rt, &queue, "noon", 5 * MINUTE).await, ["01-11T12:00"]);
@@ -277,7 +277,7 @@ fn days_on_which_the_clock_jumps() {
     Sim::run(0, |rt| async move {
         for (number, zone, expression, expected) in cases {
             // Start just before that day, and let an hour pass each minute.
-            let clock = Clock::new(&rt, day(number, 0) - Duration::from_secs(1)).fast(60);
+            let clock = WallClock::fast(&rt, day(number, 0) - Duration::from_secs(1), 60);
             let queue = queue(&clock, &MemoryStore::new());
             let schedule = schedule(&queue, expression, "s").time_zone(zone).start().unwrap();
             let jobs = ran(&rt, &queue, "s", 48 * MINUTE - Duration::from_secs(1)).await;
@@ -305,10 +305,10 @@ fn runs_match_the_predicted_times() {
         ["0 0 * * *", "30 0,1,2 * * *", "45 */1 * * *", "15 23 * * *", "30 1-3 * * SUN"];
     Sim::run(0, |rt| async move {
         for (zone, number) in JUMPS {
-            let clock = Clock::new(&rt, day(number, 0)).fast(60);
+            let clock = WallClock::fast(&rt, day(number, 0), 60);
             let queue = queue(&clock, &MemoryStore::new());
             let foreseen = EXPRESSIONS.map(|expression| {
-                let clock = Clock::new(&rt, day(number, 0));
+                let clock = WallClock::wrap(&rt, day(number, 0));
                 let queue = self::queue(&clock, &MemoryStore::new());
                 let schedule = schedule(&queue, expression, "s").time_zone(zone).start();
                 let schedule: Schedule = schedule.unwrap();
@@ -346,7 +346,7 @@ fn runs_match_the_predicted_times() {
 #[test]
 fn a_schedule_ends_with_its_handle_or_its_supervisor() {
     Sim::run(0, |rt| async move {
-        let clock = Clock::new(&rt, day(0, 0));
+        let clock = WallClock::wrap(&rt, day(0, 0));
         let queue = queue(&clock, &MemoryStore::new());
         let start = || schedule(&queue, "* * * * *", "often").start();
         let handle = start().unwrap();
@@ -385,7 +385,7 @@ fn a_schedule_ends_with_its_handle_or_its_supervisor() {
 #[test]
 fn a_panic_ends_no_schedule() {
     Sim::run(0, |rt| async move {
-        let clock = Clock::new(&rt, day(0, 0));
+        let clock = WallClock::wrap(&rt, day(0, 0));
         let queue = queue(&clock, &MemoryStore::new());
         let mut calls = 0;
         let make = move |_time| {

@@ -8,8 +8,8 @@ use mtaio::time::Backoff;
 use mtaio_jobs::{GiveUp, Job, JobError, JobExt, JobQueue, JobState, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{Census, is_soak, ms};
 
-use crate::common::{Census, is_soak, ms};
 use crate::support::simulated::{on_each_store, on_spy, secs, start, state};
 use crate::support::stores::{Notes, builder};
 

@@ -9,12 +9,12 @@ use mtaio_jobs::{
 };
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
+use mtaio_test::log::set_subscriber;
+use mtaio_test::on_every_runtime;
 use serde::{Deserialize, Serialize};
 use tower_service::Service;
 
-use crate::common::on_every_runtime;
-use crate::running::spans::Spans;
-use crate::subscriber::set_subscriber;
+use crate::running::spans::spans_to;
 use crate::support::simulated::secs;
 use crate::support::stores::Notes;
 
@@ -163,7 +163,7 @@ struct App(Jobs<Self>);
 #[test]
 fn discarded_steps_are_logged() -> Result<()> {
     let logs = Notes::default();
-    let _guard = set_subscriber(Spans(logs.clone()));
+    let _guard = set_subscriber(spans_to(&logs));
     let handler = async |order: Job<Order>, App(jobs): App| {
         let orders = jobs.queue::<Order>()?;
         order.step("charge", |_| orders.cancel(order.id())).await?;

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -10,31 +9,21 @@ use mtaio_jobs::store::{JobStore, StoreError};
 use mtaio_jobs::{FileStore, JobQueue, MemoryDisk};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{TempDir, in_virtual_time, on_every_runtime};
 
-use crate::common::{in_virtual_time, on_every_runtime};
 use crate::contract::custom::Custom;
 use crate::support::stores::{Notes, builder, push, run_calls};
 
-/// A new folder, which is removed at the end.
-pub(crate) struct Folder(PathBuf);
+/// A temporary folder for one store.
+pub(crate) struct Folder(TempDir);
 
 impl Folder {
     pub(crate) fn new() -> Self {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("mtaio-jobs-{}-{number}", std::process::id()));
-        fs::create_dir_all(&path).unwrap();
-        Self(path)
+        Self(TempDir::new())
     }
 
     pub(crate) fn file(&self) -> PathBuf {
         self.0.join("jobs.db")
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

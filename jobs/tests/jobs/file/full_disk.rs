@@ -9,8 +9,8 @@ use mtaio_jobs::store::StoreError;
 use mtaio_jobs::{FileStore, JobQueue, MemoryDisk, PushError};
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
+use mtaio_test::is_soak;
 
-use crate::common::is_soak;
 use crate::support::stores::{builder, push, run_calls};
 
 const MIB: u64 = 1024 * 1024;

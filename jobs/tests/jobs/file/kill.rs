@@ -13,8 +13,8 @@ use std::time::Duration;
 use mtaio::CancellationToken;
 use mtaio_jobs::{FileStore, Job, JobQueue};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::LONG;
 
-use crate::common::LONG;
 use crate::file::files::Folder;
 use crate::support::stores::builder;
 

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use mtaio_jobs::{FileStore, Job, JobExt, JobQueue, JobState};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::file::files::Folder;
 use crate::file::kill::{FILE, FIRST, kill_repeatedly, say};
 use crate::support::simulated::secs;

@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use mtaio_jobs::{FileStore, JobQueue, MemoryDisk};
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
+use mtaio_test::is_soak;
 
-use crate::common::is_soak;
 use crate::file::files::Folder;
 use crate::support::stores::{builder, push};
 

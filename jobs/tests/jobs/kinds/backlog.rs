@@ -9,9 +9,9 @@ use mtaio_jobs::store::{QueueInfo, StoreFuture};
 use mtaio_jobs::{Jobs, JobsBuilder, MemoryStore, Workers};
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Hooked, Hooks, scaled};
 
 use super::{App, Fault, HIGH, K, LOW, Work, eight_kinds, push, push_each, work};
-use crate::common::{Hooked, Hooks, scaled};
 use crate::support::proxy::{Call, Hook, Proxy};
 
 const MICROSECOND: Duration = Duration::from_micros(1);

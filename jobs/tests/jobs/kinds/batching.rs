@@ -6,13 +6,13 @@ use mtaio::{CancellationToken, Task};
 use mtaio_jobs::{Jobs, RunReport};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::scaled;
 
 use super::backlog::{
     DISTANT, HANGS, Lengths, MILLISECOND, POSTGRES, Server, Shape, explore, shapes, spread,
     wait_for_starts,
 };
 use super::{App, Fault, HIGH, K, LOW, Work, push, push_each, work};
-use crate::common::scaled;
 
 /// Returns jobs that take `millis` on average.
 fn quick(millis: u32, count: usize) -> impl Iterator<Item = Work> {

@@ -11,11 +11,11 @@ use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
 use mtaio_jobs::{Jobs, MemoryStore};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
+use mtaio_test::log::set_subscriber;
 use tower_service::Service;
 
 use super::{App, Fault, HIGH, K, Work, eight_kinds, handle, push, work};
-use crate::running::spans::Spans;
-use crate::subscriber::set_subscriber;
+use crate::running::spans::spans_to;
 use crate::support::proxy::{Call, Hook, Proxy};
 use crate::support::simulated::secs;
 use crate::support::stores::{Notes, stores};
@@ -77,7 +77,7 @@ fn the_live_page_names_the_kind_that_fills_the_pool() {
 #[test]
 fn a_handler_that_returns_a_nested_result_gets_a_warning() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     Sim::run(0, async |sim| {
         let nested = async |job, app| anyhow::Ok(handle::<1>(job, app).await);
         let jobs = Jobs::builder(&sim, MemoryStore::new()).register(handle::<0>).register(nested);
@@ -89,7 +89,7 @@ fn a_handler_that_returns_a_nested_result_gets_a_warning() {
 #[test]
 fn an_outage_is_logged_once_per_pool() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     Sim::run(0, async |sim| {
         let store = Proxy::new(MemoryStore::new());
         let (jobs, app) = (eight_kinds(&sim, store.clone()).build().unwrap(), App::new(&sim));
@@ -106,7 +106,7 @@ fn an_outage_is_logged_once_per_pool() {
 #[test]
 fn the_jobs_of_a_renamed_kind_are_reported() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     let warnings = || notes.all().iter().filter(|note| note.contains("nothing runs")).count();
     Sim::run(0, async |sim| {
         for store in stores() {

@@ -9,10 +9,10 @@ use mtaio_jobs::{Jobs, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::on_every_real_runtime;
 
 use super::{App, Fault, HIGH, K, LOW, Work, eight_kinds, handle, push, work};
-use crate::common::on_every_real_runtime;
-use crate::support::instance::Instance;
+use crate::support::instance::{Instance, Outages};
 use crate::support::proxy::Proxy;
 use crate::support::simulated::secs;
 use crate::support::stores::stores;
@@ -44,7 +44,7 @@ on_every_real_runtime! { all_kinds_run_on_each_store }
 
 #[test]
 fn the_pool_is_never_exceeded_and_no_worker_leaks() {
-    explore(crate::common::scaled(200), async |sim| {
+    explore(mtaio_test::scaled(200), async |sim| {
         let random = |below: u64| sim.entropy() % below;
         let (size, store) = (1 + random(4) as usize, slow_store());
         let start = |instance: &Instance| {
@@ -59,7 +59,7 @@ fn the_pool_is_never_exceeded_and_no_worker_leaks() {
             app
         };
         let client = eight_kinds(&sim, store.clone()).build().unwrap();
-        let mut instance = Instance::new(&sim, Net::new(&sim).host("worker"));
+        let mut instance = Outages::wrap(&sim, Net::new(&sim).host("worker"));
         let mut apps = vec![start(&instance)];
         let faults = [None, Some(Fault::Fails), Some(Fault::Panics), Some(Fault::Hangs)];
         for _ in 0..8 {
@@ -109,7 +109,7 @@ fn no_job_times_out_while_it_waits_for_a_worker() {
 
 #[test]
 fn a_rare_kind_gets_the_next_free_worker_behind_a_flood() {
-    explore(crate::common::scaled(200), async |sim| {
+    explore(mtaio_test::scaled(200), async |sim| {
         let size = 1 + sim.entropy() as usize % 4;
         let jobs = Jobs::builder(&sim, slow_store()).register(handle::<0>).register(handle::<1>);
         let (jobs, app) = (jobs.build().unwrap(), App::new(&sim));
@@ -181,7 +181,7 @@ fn a_low_kind_needs_a_worker_for_each_busy_kind_to_get_its_share() {
 
 #[test]
 fn an_old_release_leaves_a_new_kind_alone() {
-    explore(crate::common::scaled(200), async |sim| {
+    explore(mtaio_test::scaled(200), async |sim| {
         let (store, app) = (slow_store(), App::new(&sim));
         let old = Jobs::builder(&sim, store.clone()).register(handle::<0>).build().unwrap();
         let new = Jobs::builder(&sim, store).register(handle::<0>).register(handle::<1>);
@@ -198,7 +198,7 @@ fn an_old_release_leaves_a_new_kind_alone() {
 
 #[test]
 fn a_shutdown_drains_all_kinds() {
-    explore(crate::common::scaled(200), async |sim| {
+    explore(mtaio_test::scaled(200), async |sim| {
         let jobs = Jobs::builder(&sim, slow_store());
         let jobs = jobs.register(handle::<0>).register(handle::<1>).register(handle::<2>);
         let (jobs, app, stop) = (jobs.build().unwrap(), App::new(&sim), CancellationToken::new());

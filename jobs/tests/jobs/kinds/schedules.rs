@@ -9,7 +9,7 @@ use mtaio_sim::Sim;
 use serde::{Deserialize, Serialize};
 
 use super::{App, K, eight_kinds, push, work};
-use crate::support::clock::{Clock, day};
+use crate::support::clock::{WallClock, day};
 use crate::support::proxy::Proxy;
 use crate::support::simulated::secs;
 
@@ -27,7 +27,7 @@ impl JobKind for Report {
 #[test]
 fn runs_are_prepared_and_get_the_options_of_their_schedule() {
     Sim::run(0, async |sim| {
-        let (clock, store) = (Clock::new(&sim, day(0, 1)), MemoryStore::new());
+        let (clock, store) = (WallClock::wrap(&sim, day(0, 1)), MemoryStore::new());
         let instance = || Jobs::<()>::builder(&clock, store.clone()).declare::<Report>().build();
         let (first, second) = (instance().unwrap(), instance().unwrap());
         let schedule = |jobs: &Jobs| jobs.schedule("*/10 * * * * *", |_| Report).unwrap();
@@ -55,7 +55,7 @@ fn runs_are_prepared_and_get_the_options_of_their_schedule() {
 #[test]
 fn a_pool_runs_its_schedules_until_its_shutdown_begins() {
     Sim::run(0, async |sim| {
-        let clock = Clock::new(&sim, day(0, 1));
+        let clock = WallClock::wrap(&sim, day(0, 1));
         let jobs = eight_kinds(&clock, MemoryStore::new()).build().unwrap();
         let (app, stop) = (App::new(&clock), CancellationToken::new());
         push(&jobs, 1, work(100), 1).await;
@@ -73,7 +73,7 @@ fn a_pool_runs_its_schedules_until_its_shutdown_begins() {
 #[test]
 fn a_run_that_becomes_due_during_a_slow_push_is_not_lost() {
     Sim::run(0, async |sim| {
-        let clock = Clock::new(&sim, day(0, 0));
+        let clock = WallClock::wrap(&sim, day(0, 0));
         let store = MemoryStore::with_sync_time(Duration::from_millis(1_400));
         let jobs = Jobs::<()>::builder(&clock, store).declare::<Report>().build().unwrap();
         let _schedule = jobs.schedule("30-32 * * * * *", |_| Report).unwrap().start().unwrap();
@@ -85,7 +85,7 @@ fn a_run_that_becomes_due_during_a_slow_push_is_not_lost() {
 /// Returns the first match after 2025 begins, which is on a Wednesday.
 fn first_match(expression: &str) -> Result<Duration, ConfigError> {
     Sim::run(0, async |sim| {
-        let clock = Clock::new(&sim, day(0, 0));
+        let clock = WallClock::wrap(&sim, day(0, 0));
         let jobs = Jobs::<()>::builder(&clock, MemoryStore::new()).declare::<Report>().build()?;
         let next = jobs.schedule(expression, |_| Report)?.start()?.next().unwrap();
         Ok(next.duration_since(day(0, 0)).unwrap())

@@ -10,8 +10,8 @@ use mtaio::with_causes;
 use mtaio_jobs::testing::pushed;
 use mtaio_jobs::{GiveUp, JobError, JobExt, JobQueue, JobState, PushError, WaitError};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::ms;
 
-use crate::common::ms;
 use crate::support::simulated::{on_each_store, on_spy, secs, start, state};
 use crate::support::stores::{Notes, builder};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mtaio::monitor::{Page, Registry};
 use mtaio_jobs::{Job, JobQueue, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::support::stores::{builder, push, run_calls, stores};
 
 async fn a_full_queue_refuses<R: Runtime>(rt: R) {

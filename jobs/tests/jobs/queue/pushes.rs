@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mtaio_jobs::{JobQueue, Push, PushError};
 use mtaio_runtime::Runtime;
+use mtaio_test::{in_virtual_time, on_every_runtime};
 
-use crate::common::{in_virtual_time, on_every_runtime};
 use crate::support::stores::{Notes, builder, push, queues, run_calls, stores};
 
 async fn a_job_has_what_it_was_pushed_with<R: Runtime>(rt: R) {

@@ -3,9 +3,9 @@
 use mtaio_jobs::{GiveUp, MemoryStore};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::net::Host;
+use mtaio_test::scaled;
 
 use super::{simulate, up_to};
-use crate::common::scaled;
 use crate::support::simulated::secs;
 
 include!("fan_in_recipe.rs");

@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use mtaio_jobs::MemoryStore;
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::net::Host;
+use mtaio_test::scaled;
 
 use super::{simulate, up_to};
-use crate::common::scaled;
 use crate::support::simulated::secs;
 
 include!("webhook_recipe.rs");

@@ -14,8 +14,8 @@ use mtaio_jobs::{
 };
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
+use mtaio_test::{Census, eventually, ms, on_every_runtime};
 
-use crate::common::{Census, eventually, ms, on_every_runtime};
 use crate::support::simulated::{on_each_store, on_spy, secs, start, state};
 use crate::support::stores::{Notes, builder};
 

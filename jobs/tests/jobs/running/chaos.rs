@@ -10,7 +10,7 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Faults, Sim};
 
-use crate::support::instance::Instance;
+use crate::support::instance::{Instance, Outages};
 use crate::support::operated::{self, Audit};
 use crate::support::proxy::Proxy;
 use crate::support::stores::builder;
@@ -31,7 +31,7 @@ async fn scenario(sim: Sim, struck: &AtomicU64) {
     let (net, witness) = (Net::new(&sim), Witness::default());
     let store = MemoryStore::with_sync_time(Duration::from_millis(5));
     let mut instances: Vec<Instance> = (0..INSTANCES)
-        .map(|number| Instance::new(&sim, net.host(&format!("api {number}"))))
+        .map(|number| Outages::wrap(&sim, net.host(&format!("api {number}"))))
         .collect();
     for (number, instance) in instances.iter().enumerate() {
         start(number, instance, &store, &witness);
@@ -74,8 +74,7 @@ fn no_job_is_lost_and_order_is_kept() {
     let faults = Faults::new()
         .late_timers(Duration::from_millis(3))
         .wall_clock_jumps(Duration::from_secs(60));
-    let explore =
-        Explore::new().seeds(0..crate::common::scaled(SEEDS)).faults(faults).allow_leaks();
+    let explore = Explore::new().seeds(0..mtaio_test::scaled(SEEDS)).faults(faults).allow_leaks();
     let explored = Sim::explore(explore, |sim| scenario(sim, &struck));
     let (struck, runs) = (struck.into_inner(), explored.runs());
     println!("a fault struck while a job ran in {struck} of {runs} runs");
@@ -90,7 +89,7 @@ async fn operated_scenario(sim: Sim, struck: &AtomicU64) {
         audit.work(&instance, operated::builder().build(&instance, remote).unwrap());
         instance
     };
-    let mut instances = ["a", "b", "c"].map(|name| start(Instance::new(&sim, net.host(name))));
+    let mut instances = ["a", "b", "c"].map(|name| start(Outages::wrap(&sim, net.host(name))));
     let operator = audit.operate(&sim, operated::builder().build(&sim, store.clone()).unwrap());
     let mut has_struck = false;
     for _ in 0..5 {
@@ -112,7 +111,7 @@ fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
     let struck = AtomicU64::new(0);
     let faults = Faults::new().late_timers(Duration::from_millis(3));
     let explore = Explore::new()
-        .seeds(0..crate::common::scaled(40))
+        .seeds(0..mtaio_test::scaled(40))
         .faults(faults)
         .max_time(Duration::from_secs(600));
     let runs = Sim::explore(explore.allow_leaks(), |sim| operated_scenario(sim, &struck)).runs();
@@ -121,7 +120,7 @@ fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
 
 #[test]
 fn the_promises_hold() {
-    crate::promises::check(crate::common::scaled(40), &|_, _| {
+    crate::promises::check(mtaio_test::scaled(40), &|_, _| {
         let store = MemoryStore::with_sync_time(Duration::from_millis(3));
         Box::new(move |_| Arc::new(store.clone()))
     });
@@ -129,7 +128,7 @@ fn the_promises_hold() {
 
 #[test]
 fn the_promises_hold_on_a_file() {
-    crate::promises::check(crate::common::scaled(10), &|_, _| {
+    crate::promises::check(mtaio_test::scaled(10), &|_, _| {
         let store = FileStore::open_on(&MemoryDisk::new()).unwrap();
         Box::new(move |_| Arc::new(store.clone()))
     });

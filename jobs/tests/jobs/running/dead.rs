@@ -6,8 +6,8 @@ use std::time::Duration;
 use mtaio::CancellationToken;
 use mtaio_jobs::{GiveUp, Job};
 use mtaio_runtime::Runtime;
+use mtaio_test::on_every_runtime;
 
-use crate::common::on_every_runtime;
 use crate::support::stores::{Notes, builder, push, queues, run_calls, stores};
 
 async fn a_failed_job_is_retried_and_then_dead<R: Runtime>(rt: R) {

@@ -9,11 +9,11 @@ use mtaio::CancellationToken;
 use mtaio_jobs::{FileStore, Job, JobQueue, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{eventually, on_every_runtime};
 
-use crate::common::{eventually, on_every_runtime};
 use crate::contract::custom::Custom;
 use crate::file::files::Folder;
-use crate::support::clock::{Clock, day};
+use crate::support::clock::{WallClock, day};
 use crate::support::stores::{Notes, builder, push, queues, run_calls, stores};
 
 async fn two_runs_share_the_jobs<R: Runtime>(rt: R) {
@@ -113,7 +113,7 @@ on_every_runtime!(seeds = 3;
 fn a_clock_that_is_set_back_by_a_day_stops_nothing() {
     Sim::run(0, |rt| async move {
         for store in stores() {
-            let clock = Clock::new(&rt, day(10, 0));
+            let clock = WallClock::wrap(&rt, day(10, 0));
             let queue: JobQueue<String> = builder("tests").build(&clock, store).unwrap();
             queue.push(&"known".to_owned()).id("known").await.unwrap();
             let fences = Mutex::new(Vec::new());

@@ -8,8 +8,8 @@ use mtaio::monitor::Registry;
 use mtaio_jobs::{GiveUp, JobExt, JobQueue, JobState, MemoryStore, Priority};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Census, is_soak, ms};
 
-use crate::common::{Census, is_soak, ms};
 use crate::support::simulated::{on_each_store, secs, start, state};
 use crate::support::stores::{Notes, builder};
 

@@ -7,12 +7,12 @@ use anyhow::Result;
 use mtaio_jobs::{GiveUp, Job, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::log::set_subscriber;
+use mtaio_test::on_every_runtime;
 use serde::{Deserialize, Serialize};
 use tracing::Instrument;
 
-use crate::common::on_every_runtime;
-use crate::running::spans::Spans;
-use crate::subscriber::set_subscriber;
+use crate::running::spans::spans_to;
 use crate::support::simulated::secs;
 use crate::support::stores::Notes;
 
@@ -88,7 +88,7 @@ on_every_runtime!(a_context_follows_every_push_and_the_jobs_of_jobs);
 #[test]
 fn a_hooks_span_lies_between_the_job_span_and_the_handler() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     Sim::run(0, async |sim| {
         let app = open(&sim, &notes, traced);
         app.jobs.push(&Task::Succeeds).header("request", "r1").await.unwrap();

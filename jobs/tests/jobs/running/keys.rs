@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::{Census, on_every_runtime};
 
-use crate::common::{Census, on_every_runtime};
 use crate::support::stores::{Notes, queues, run_calls};
 
 async fn a_key_runs_one_job_at_a_time_in_order<R: Runtime>(rt: R) {

@@ -7,9 +7,9 @@ use mtaio::pipeline::{Source, pipeline};
 use mtaio_jobs::{Job, JobQueue, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::in_virtual_time;
 use mtaio_tokio::Tokio;
 
-use crate::common::in_virtual_time;
 use crate::support::stores::{Notes, builder, push, stores};
 
 const LEASE: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use mtaio::CancellationToken;
 use mtaio::pipeline::{Batch, Parallel, pipeline};
 use mtaio_jobs::{Job, RetryAfter};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::{eventually, in_virtual_time, on_every_runtime};
 
-use crate::common::{eventually, in_virtual_time, on_every_runtime};
 use crate::support::stores::{Notes, push, queues, run_calls};
 
 type Text = Job<String>;

@@ -1,6 +1,5 @@
 //! The `tracing` spans and warnings of attempts.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use mtaio::CancellationToken;
@@ -8,54 +7,32 @@ use mtaio_jobs::store::StoreError;
 use mtaio_jobs::{Job, MemoryStore};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
-use tracing::field::Field;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Metadata, Subscriber};
+use mtaio_test::log::{Entry, Recorder, set_subscriber};
 
-use crate::subscriber::set_subscriber;
 use crate::support::proxy::Proxy;
 use crate::support::stores::{Notes, builder};
 
-/// Records the job spans that are created, entered and left, and the messages of events.
-pub(crate) struct Spans(pub(crate) Notes);
-
-impl Subscriber for Spans {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target() == "mtaio::jobs"
-    }
-
-    fn new_span(&self, span: &Attributes<'_>) -> Id {
-        let mut text = span.metadata().name().to_owned();
-        span.record(&mut |field: &Field, value: &dyn Debug| text += &format!(" {field}={value:?}"));
-        self.0.add(text);
-        Id::from_u64(1)
-    }
-
-    fn enter(&self, _: &Id) {
-        self.0.add("enter");
-    }
-
-    fn exit(&self, _: &Id) {
-        self.0.add("exit");
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn event(&self, event: &Event<'_>) {
-        event.record(&mut |field: &Field, value: &dyn Debug| {
-            if field.name() == "message" {
-                self.0.add(format!("{} {value:?}", event.metadata().level()));
+/// Notes the job spans that are created, entered and left, and the messages of events.
+pub(crate) fn spans_to(notes: &Notes) -> Recorder {
+    let notes = notes.clone();
+    Recorder::new(|metadata| metadata.target() == "mtaio::jobs").on_entry(
+        move |entry| match entry {
+            Entry::Span(span) => notes.add(span.line(span.name)),
+            Entry::Enter(_) => notes.add("enter"),
+            Entry::Exit(_) => notes.add("exit"),
+            Entry::Event(event) => {
+                if let Some(message) = event.field("message") {
+                    notes.add(format!("{} {message}", event.level));
+                }
             }
-        });
-    }
+        },
+    )
 }
 
 #[test]
 fn each_attempt_has_a_span_that_contains_its_handler() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     let name = Sim::run(0, async |sim| {
         let queue = builder("tests").max_attempts(2).build(&sim, MemoryStore::new()).unwrap();
         queue.push(&0).id("a").await.unwrap();
@@ -78,7 +55,7 @@ fn each_attempt_has_a_span_that_contains_its_handler() {
 #[test]
 fn an_unconfirmed_outcome_and_the_takeover_of_its_job_are_logged() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     let count = |text: &str| notes.all().iter().filter(|note| note.starts_with(text)).count();
     Sim::run(0, async |sim| {
         let store = Proxy::new(MemoryStore::new());
@@ -105,7 +82,7 @@ fn an_unconfirmed_outcome_and_the_takeover_of_its_job_are_logged() {
 #[test]
 fn rejected_pushes_are_all_counted_and_rarely_logged() {
     let notes = Notes::default();
-    let _guard = set_subscriber(Spans(notes.clone()));
+    let _guard = set_subscriber(spans_to(&notes));
     let refused = Sim::run(0, async |sim| {
         let queue = builder("tests").max_jobs(1).build(&sim, MemoryStore::new()).unwrap();
         queue.push(&0).await.unwrap();

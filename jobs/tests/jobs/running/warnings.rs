@@ -1,6 +1,5 @@
 //! The warnings about mistakes that compile.
 
-use std::fmt::Debug;
 use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -9,45 +8,20 @@ use anyhow::Result;
 use mtaio_jobs::{Job, JobKind, JobQueue, Jobs, MemoryStore, Push};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
+use mtaio_test::log::{Recorder, set_subscriber};
 use serde::{Deserialize, Serialize};
-use tracing::field::Field;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::Level;
 
-use crate::subscriber::set_subscriber;
 use crate::support::simulated::secs;
-use crate::support::stores::Notes;
-
-struct Warnings(Notes);
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target() == "mtaio::jobs" && *metadata.level() == Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        let mut text = String::new();
-        event
-            .record(&mut |field: &Field, value: &dyn Debug| text += &format!(" {field}={value:?}"));
-        self.0.add(text);
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-}
 
 /// Checks that `test` logs one warning for each of these endings, and no other.
 fn assert_warns(endings: &[&str], test: impl AsyncFnOnce(Sim) -> Result<()>) {
-    let notes = Notes::default();
-    let _guard = set_subscriber(Warnings(notes.clone()));
+    let log = Recorder::new(|metadata| {
+        metadata.target() == "mtaio::jobs" && *metadata.level() == Level::WARN
+    });
+    let _guard = set_subscriber(log.clone());
     Sim::run(0, async |sim| test(sim).await).unwrap();
-    let found = notes.all();
+    let found: Vec<_> = log.events().iter().map(|event| event.line("")).collect();
     assert_eq!(found.len(), endings.len(), "{found:?}");
     assert!(found.iter().zip(endings).all(|(text, ending)| text.ends_with(ending)), "{found:?}");
 }

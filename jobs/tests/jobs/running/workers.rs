@@ -10,9 +10,9 @@ use mtaio::CancellationToken;
 use mtaio::pipeline::Source;
 use mtaio_jobs::{Job, RetryAfter};
 use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_test::{Census, eventually, in_virtual_time, on_every_runtime};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::common::{Census, eventually, in_virtual_time, on_every_runtime};
 use crate::support::stores::{Notes, builder, push, queues, run_calls, stores};
 
 async fn jobs_are_taken_when_a_worker_is_free<R: Runtime>(rt: R) {

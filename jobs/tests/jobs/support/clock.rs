@@ -2,14 +2,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mtaio_runtime::{Instant, Runtime};
-
-use crate::common::{Hooked, Hooks};
+use mtaio_test::{Hooked, Hooks};
 
 /// A runtime with its own wall clock, like each instance of a service.
-pub(crate) type Clock<R> = Hooked<R, WallClock>;
+pub(crate) type Clock<R> = Hooked<R, WallClock<R>>;
 
 #[derive(Clone)]
-pub(crate) struct WallClock {
+pub(crate) struct WallClock<R> {
+    rt: R,
     /// The time that the clock was set to, the instant at which it was set, and its speed.
     set: Arc<Mutex<(SystemTime, Instant, u32)>>,
 }
@@ -19,25 +19,24 @@ pub(crate) fn day(number: u64, seconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_735_689_600 + number * 86_400 + seconds)
 }
 
-impl<R: Runtime> Clock<R> {
-    pub(crate) fn new(rt: &R, time: SystemTime) -> Self {
-        Self { rt: rt.clone(), hooks: WallClock { set: Arc::new(Mutex::new((time, rt.now(), 1))) } }
+impl<R: Runtime> WallClock<R> {
+    pub(crate) fn wrap(rt: &R, time: SystemTime) -> Clock<R> {
+        Self::fast(rt, time, 1)
+    }
+
+    /// Like `wrap`, with a clock that runs `factor` times as fast.
+    pub(crate) fn fast(rt: &R, time: SystemTime, factor: u32) -> Clock<R> {
+        let set = Arc::new(Mutex::new((time, rt.now(), factor)));
+        Hooked { rt: rt.clone(), hooks: Self { rt: rt.clone(), set } }
     }
 
     pub(crate) fn set(&self, time: SystemTime) {
-        let mut set = self.hooks.set.lock().unwrap();
+        let mut set = self.set.lock().unwrap();
         (set.0, set.1) = (time, self.rt.now());
-    }
-
-    /// Makes the clock run `factor` times as fast from now on.
-    pub(crate) fn fast(self, factor: u32) -> Self {
-        self.set(self.wall_clock());
-        self.hooks.set.lock().unwrap().2 = factor;
-        self
     }
 }
 
-impl Hooks for WallClock {
+impl<R: Runtime> Hooks for WallClock<R> {
     fn wall_clock(&self, rt: &impl Runtime) -> SystemTime {
         let (time, at, factor) = *self.set.lock().unwrap();
         time + (rt.now() - at) * factor

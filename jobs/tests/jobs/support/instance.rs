@@ -11,9 +11,9 @@ use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
 use mtaio_runtime::{Instant, Runtime, RuntimeExt, TaskName};
 use mtaio_sim::net::Host;
 use mtaio_sim::{Sim, SimSleep};
+use mtaio_test::{Hooked, Hooks};
 
 use super::proxy::{Call, Hook};
-use crate::common::{Hooked, Hooks};
 
 /// A simulated process. As a [`Runtime`], it polls no task while it is frozen.
 pub(crate) type Instance = Hooked<Host, Outages>;
@@ -21,6 +21,7 @@ pub(crate) type Instance = Hooked<Host, Outages>;
 #[derive(Clone)]
 pub(crate) struct Outages {
     pub(crate) sim: Sim,
+    host: Host,
     frozen: Until,
     pub(crate) cut_off: Until,
 }
@@ -39,36 +40,36 @@ impl Until {
     }
 }
 
-impl Instance {
-    pub(crate) fn new(sim: &Sim, host: Host) -> Self {
-        Self {
-            rt: host,
-            hooks: Outages {
+impl Outages {
+    pub(crate) fn wrap(sim: &Sim, host: Host) -> Instance {
+        Hooked {
+            rt: host.clone(),
+            hooks: Self {
                 sim: sim.clone(),
+                host,
                 frozen: Until::default(),
                 cut_off: Until::default(),
             },
         }
     }
 
-    pub(crate) fn crash(&self) -> Self {
-        Self::new(&self.hooks.sim, self.rt.restart())
+    pub(crate) fn crash(&self) -> Instance {
+        Self::wrap(&self.sim, self.host.restart())
     }
 
     /// Freezes the process in the middle of a poll, for `time`. The poll then continues with `rest`.
     pub(crate) async fn freeze(&self, time: Duration, rest: impl FnOnce() + Send + 'static) {
-        let end = self.hooks.sim.now() + time;
-        self.hooks.frozen.set(end);
-        let sim = self.hooks.sim.clone();
-        self.hooks
-            .sim
+        let end = self.sim.now() + time;
+        self.frozen.set(end);
+        let sim = self.sim.clone();
+        self.sim
             .spawn(async move {
                 sim.sleep_until(end).await;
                 rest();
             })
             .detach();
         // Like the process's other tasks, this one resumes when the freeze ends.
-        self.hooks.sim.sleep_until(end).await;
+        self.sim.sleep_until(end).await;
     }
 }
 

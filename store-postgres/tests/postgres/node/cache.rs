@@ -6,9 +6,9 @@ use anyhow::Result;
 use futures_util::future::try_join_all;
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, MemoryNode, NodeError};
+use mtaio_test::caches::promises::{self, Client};
 
 use super::{Driver, HOUR, Setup, on_both_drivers};
-use crate::cache_promises::{self, Client};
 use crate::server::Server;
 
 on_both_drivers!(
@@ -24,7 +24,7 @@ async fn shared_caches_keep_their_promises(setup: &Setup<'_>) -> Result<()> {
          from generate_series(1, 3000) n",
     );
     let clients = [(); 2].map(|()| Client::new(setup.instance(), |_| None));
-    cache_promises::check(&setup.rt, clients, false).await;
+    promises::check(&setup.rt, clients, false).await;
     Ok(())
 }
 

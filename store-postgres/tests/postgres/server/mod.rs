@@ -1,15 +1,14 @@
 //! Servers, schemas and connection pools for the tests.
 
-mod cluster;
 mod pgbouncer;
 
 use mtaio_postgres::Schema;
 use mtaio_postgres::driver::Listener;
+pub(crate) use mtaio_test::postgres::Server;
+use mtaio_test::postgres::unique_name;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
-pub(crate) use self::cluster::Server;
-use self::cluster::unique_name;
 pub(crate) use self::pgbouncer::PgBouncer;
 
 /// A schema that no other test uses. It doesn't exist yet.

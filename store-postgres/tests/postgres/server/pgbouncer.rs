@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::thread;
 
-use super::cluster::{Server, unique_name, unprivileged};
+use mtaio_test::postgres::{Server, unique_name, unprivileged};
+use mtaio_test::process::free_port;
 
 /// Runs PgBouncer until the shell's input is closed. Only PgBouncer keeps the log's pipe open.
 const SUPERVISOR: &str = r#"PATH=$PATH:/usr/sbin; pgbouncer "$0" & exec 2>&-; trap '' INT TERM; read _; kill -9 $!; wait"#;
@@ -24,10 +24,7 @@ impl PgBouncer {
     }
 
     fn try_start(server: &Server) -> Option<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port should be free");
-        let port = listener.local_addr().expect("the socket should be bound").port();
-        drop(listener);
-
+        let port = free_port();
         let file = std::env::temp_dir().join(unique_name("mtaio_pgbouncer"));
         let settings = format!(
             "[databases]

@@ -6,10 +6,10 @@ use futures_util::future::join;
 use mtaio::RuntimeExt;
 use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobState};
 use mtaio_redis::jobs::RedisJobs;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, on_tokio_and_smol};
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(an_action_on_waiting_jobs_leaves_no_job_half_done);
 

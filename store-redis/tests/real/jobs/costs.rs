@@ -8,11 +8,12 @@ use mtaio_jobs::store::{End, Ended, JobStore, QueueInfo, Start, StoredStep, Upda
 use mtaio_jobs::{Job, JobExt, JobQueue, JobState, List};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_runtime::Runtime;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use crate::acl::documented_permissions;
+use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
-use crate::common::ms;
-use crate::common::server::Server;
 
 on_tokio_and_smol!(
     an_idle_queue_costs_at_most_two_commands_a_second,

@@ -8,12 +8,12 @@ use mtaio::RuntimeExt;
 use mtaio_jobs::store::Priority;
 use mtaio_jobs::{Job, JobExt, JobQueue, JobState};
 use mtaio_runtime::Runtime;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use super::worker::{Worker, as_child, queue};
 use super::{LEASE, Log, PARENT, PROCESSES, Running};
 use crate::common::hosts::{On, on_tokio, watched};
-use crate::common::ms;
-use crate::common::server::Server;
 
 const MAX_RUNNING: usize = 6;
 const MAX_PER_GROUP: usize = 2;

@@ -6,12 +6,12 @@ use std::fs;
 use mtaio::RuntimeExt;
 use mtaio_jobs::{Job, JobExt, JobQueue, JobState};
 use mtaio_runtime::Runtime;
+use mtaio_test::ms;
+use mtaio_test::redis::Server;
 
 use super::until;
 use super::worker::{Worker, as_child, queue};
 use crate::common::hosts::{On, on_tokio, watched};
-use crate::common::ms;
-use crate::common::server::Server;
 
 const KILLS: usize = 50;
 const JOBS_PER_KILL: usize = 2;

@@ -7,10 +7,10 @@ use mtaio::time::Backoff;
 use mtaio_jobs::{JobQueue, JobQueueBuilder};
 use mtaio_redis::Endpoint;
 use mtaio_redis::jobs::RedisJobs;
+use mtaio_test::ms;
 
 use super::{LOG, Log, PORTS, PROCESS};
 use crate::common::hosts::{On, on_smol, on_tokio};
-use crate::common::ms;
 
 /// A child process, which is killed when this is dropped.
 pub(super) struct Worker(Child);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use mtaio::RuntimeExt;
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::ms;
 
 use super::World;
-use crate::common::ms;
-use crate::support::instance::Instance;
+use crate::support::instance::{Instance, Outages};
 use crate::support::operated::{Audit, builder};
 use crate::support::witness::{below, millis};
 
@@ -23,7 +23,7 @@ async fn chaos(sim: Sim, struck: &AtomicU64) {
         audit.work(&instance, builder().build(&instance, store).unwrap());
         instance
     };
-    let mut instances = HOSTS.map(|host| start(host, Instance::new(&sim, world.net.host(host))));
+    let mut instances = HOSTS.map(|host| start(host, Outages::wrap(&sim, world.net.host(host))));
     let queue = builder().build(&sim, RedisJobs::new(&world.client())).unwrap();
     let operator = audit.operate(&sim, queue);
     let mut has_struck = false;

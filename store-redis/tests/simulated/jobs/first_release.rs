@@ -9,8 +9,7 @@ use mtaio_jobs::store::{
 };
 use mtaio_redis::{RedisNode, Script, ScriptNode};
 use mtaio_runtime::RuntimeExt;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 const SCRIPT: Script = Script::new(
     include_str!("../../common/first_jobs.lua"),

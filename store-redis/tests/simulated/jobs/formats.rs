@@ -14,11 +14,11 @@ use mtaio_jobs::{Job, JobExt, JobQueue, JobState};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::World;
 use super::first_release::FirstRelease;
 use super::second_release::SecondRelease;
-use crate::common::ms;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -6,8 +6,7 @@ use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::net::Link;
 use mtaio_sim::redis::Redis;
-
-use crate::common::ms;
+use mtaio_test::ms;
 
 #[test]
 fn the_promises_hold() {

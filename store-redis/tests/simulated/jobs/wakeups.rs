@@ -13,9 +13,9 @@ use mtaio_redis::{RedisNode, Script, ScriptNode};
 use mtaio_runtime::{Runtime, Task};
 use mtaio_sim::redis::Reply;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::World;
-use crate::common::ms;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// A message and a take need 3 ms on the simulated network. Another call may be in flight.

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, Link, MemoryNode, NodeFaults};
 use mtaio::{RuntimeExt, TtlCache};
+use mtaio_test::ms;
 
 use super::shared::node_with;
 use super::{Outage, ROUND, Service};
-use crate::common::ms;
 
 /// How many rounds a value is fresh.
 const FRESH: u32 = 4;

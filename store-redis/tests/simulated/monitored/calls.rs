@@ -12,9 +12,9 @@ use mtaio::policy::{
     PolicyEvent, Retry, RetryBudget,
 };
 use mtaio::time::Timeouts;
+use mtaio_test::ms;
 
 use super::{Outage, ROUND, Service};
-use crate::common::ms;
 
 /// A policy with a retry, a budget, a breaker and a timeout.
 pub(super) async fn payments(service: &Service) {

@@ -6,9 +6,9 @@ use mtaio::limit::{
     Adaptation, AdaptiveConcurrency, AdaptiveRateLimiter, ConcurrencyLimiter, KeyedRateLimiter,
     Limiter, Rate, RateLimiter, Window, WindowLimiter,
 };
+use mtaio_test::ms;
 
 use super::{Outage, ROUND, Service};
-use crate::common::ms;
 
 pub(super) async fn rates(service: &Service) {
     let Service { rt, tally, .. } = service;

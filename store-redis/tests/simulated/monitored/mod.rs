@@ -25,10 +25,11 @@ use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::Redis;
+use mtaio_test::ms;
 use serde_json::Value;
 
 use self::tally::{Figures, Tally, series};
-use crate::common::{ms, rounds};
+use crate::common::rounds;
 
 const ROUND: Duration = Duration::from_secs(2);
 

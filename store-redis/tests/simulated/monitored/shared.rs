@@ -14,11 +14,11 @@ use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::limit::{Fallback, SharedRateLimiter};
 use mtaio_redis::stream::{Consumer, Entry, Publisher};
 use mtaio_redis::{Address, Endpoint, RedisBuilder, RedisNode};
+use mtaio_test::ms;
 use serde::{Deserialize, Serialize};
 
 use super::tally::Tally;
 use super::{Outage, ROUND, Service};
-use crate::common::ms;
 
 pub(super) fn node_with(
     service: &Service,

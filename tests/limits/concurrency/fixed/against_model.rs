@@ -13,9 +13,9 @@ use mtaio::limit::{
 use mtaio::time::{Deadline, TimeLimit};
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Wakes, ms, poll_with};
 
 use super::model::{Model, Verdict, Waiting};
-use crate::common::{Wakes, ms, poll_with};
 use crate::concurrency::below;
 
 #[test]

@@ -8,8 +8,7 @@ use mtaio::ConfigError;
 use mtaio::Retryable;
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, ConcurrencySettings, TryAcquireError};
 use mtaio_sim::Sim;
-
-use crate::common::{Wakes, poll_with};
+use mtaio_test::{Wakes, poll_with};
 
 #[track_caller]
 fn refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {

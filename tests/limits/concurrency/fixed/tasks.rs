@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter};
 use mtaio::{Ambient, Runtime, RuntimeExt};
+use mtaio_test::{Gate, LONG, WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives};
 
-use crate::common::{
-    Gate, LONG, WORKER, done_or_dropped, eventually, ms, on_every_runtime, survives,
-};
 use crate::concurrency::below;
 
 on_every_runtime!(

@@ -6,8 +6,7 @@ use std::thread;
 
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio_smol::Smol;
-
-use crate::common::{Wakes, block_on, ms, poll_with, watched};
+use mtaio_test::{Wakes, block_on, ms, poll_with, watched};
 
 const THREADS: usize = 6;
 const ROUNDS: usize = 3_000;

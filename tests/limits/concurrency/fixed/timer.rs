@@ -6,100 +6,23 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::SystemTime;
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter};
-use mtaio::{Instant, Runtime, RuntimeExt, TaskName};
-use mtaio_runtime::Sleep;
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{Wakes, ms, poll_with};
-
-/// A simulation that counts its timers: the current number, the peak, and how often one was set.
-#[derive(Clone)]
-struct Counting {
-    rt: Sim,
-    counts: Arc<[AtomicUsize; 3]>,
-}
-
-struct Counted {
-    sleep: Pin<Box<<Sim as Runtime>::Sleep>>,
-    counts: Arc<[AtomicUsize; 3]>,
-}
-
-impl Counting {
-    fn new(rt: &Sim) -> Self {
-        Self { rt: rt.clone(), counts: Arc::default() }
-    }
-
-    fn counts(&self) -> [usize; 3] {
-        [0, 1, 2].map(|index| self.counts[index].load(Ordering::SeqCst))
-    }
-}
-
-impl Runtime for Counting {
-    type Sleep = Counted;
-
-    fn now(&self) -> Instant {
-        self.rt.now()
-    }
-
-    fn wall_clock(&self) -> SystemTime {
-        self.rt.wall_clock()
-    }
-
-    fn entropy(&self) -> u64 {
-        self.rt.entropy()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Counted {
-        let now = self.counts[0].fetch_add(1, Ordering::SeqCst) + 1;
-        self.counts[1].fetch_max(now, Ordering::SeqCst);
-        self.counts[2].fetch_add(1, Ordering::SeqCst);
-        let sleep = Box::pin(self.rt.sleep_until(deadline));
-        Counted { sleep, counts: Arc::clone(&self.counts) }
-    }
-
-    fn spawn_detached<F>(&self, name: TaskName, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.rt.spawn_detached(name, future);
-    }
-
-    fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
-        self.rt.spawn_blocking(job);
-    }
-}
-
-impl Future for Counted {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.sleep.as_mut().poll(cx)
-    }
-}
-
-impl Sleep for Counted {
-    fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
-        self.counts[2].fetch_add(1, Ordering::SeqCst);
-        self.sleep.as_mut().reset(deadline);
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.counts[0].fetch_sub(1, Ordering::SeqCst);
-    }
-}
+use mtaio_test::{TimerCounter, Wakes, ms, panicking_waker, poll_with};
 
 #[test]
 fn a_thousand_waiters_share_one_timer() {
     Sim::run(0, |sim| async move {
-        let rt = Counting::new(&sim);
+        let rt = TimerCounter::new(&sim);
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
         let held = limiter.acquire().await.unwrap();
-        assert_eq!(rt.counts(), [0; 3], "an immediate acquire should need no timer");
+        assert_eq!(
+            [rt.live(), rt.peak(), rt.times_set()],
+            [0; 3],
+            "an immediate acquire should need no timer"
+        );
         let waits = limiter.clone().max_wait(ms(1_000)).unwrap();
         let start = rt.now();
         let tasks: Vec<_> = (0..1_000_u64)
@@ -118,8 +41,8 @@ fn a_thousand_waiters_share_one_timer() {
             task.await.unwrap();
         }
         // In addition to the tasks' own sleeps.
-        assert_eq!(rt.counts()[0], 1);
-        assert!(rt.counts()[1] <= 1_001, "{:?}", rt.counts());
+        assert_eq!(rt.live(), 1);
+        assert!(rt.peak() <= 1_001, "{} timers at the peak", rt.peak());
         drop((limiter.stats(), held));
     });
 }
@@ -128,7 +51,7 @@ fn a_thousand_waiters_share_one_timer() {
 #[test]
 fn a_waiter_that_is_served_in_time_needs_no_timer() {
     Sim::run(0, |sim| async move {
-        let rt = Counting::new(&sim);
+        let rt = TimerCounter::new(&sim);
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
         let waits = limiter.clone().max_wait(ms(100)).unwrap();
         let wakes = Wakes::new();
@@ -140,7 +63,7 @@ fn a_waiter_that_is_served_in_time_needs_no_timer() {
             drop(held);
             assert!(poll_with(Pin::new(&mut next), &wakes).is_ready());
         }
-        let [live, most, set] = rt.counts();
+        let [live, most, set] = [rt.live(), rt.peak(), rt.times_set()];
         assert!(live <= 1 && most == 1, "{live} live timers, {most} at the peak");
         assert!(set <= 12, "the timer was set {set} times in ten times `max_wait`");
     });
@@ -220,7 +143,7 @@ fn wakers_are_woken_and_dropped_outside_the_lock() {
         }
     }
 
-    crate::common::watched("a waker that comes back", || {
+    mtaio_test::watched("a waker that comes back", || {
         Sim::run(0, |rt| async move {
             let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
             let waits = limiter.clone().max_wait(ms(10)).unwrap();
@@ -251,21 +174,13 @@ fn wakers_are_woken_and_dropped_outside_the_lock() {
 /// The timer wakes all waiters that have timed out, even if one of their wakers panics.
 #[test]
 fn a_panicking_waker_strands_no_waiter() {
-    struct Rude;
-
-    impl Wake for Rude {
-        fn wake(self: Arc<Self>) {
-            panic!("on purpose");
-        }
-    }
-
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
         let _held = limiter.try_acquire().unwrap();
         let waits = |millis| limiter.clone().max_wait(ms(millis)).unwrap();
         let (short, long) = (waits(10), waits(20));
         let mut rude = short.acquire();
-        let waker = Waker::from(Arc::new(Rude));
+        let waker = panicking_waker();
         assert!(Pin::new(&mut rude).poll(&mut Context::from_waker(&waker)).is_pending());
         let wakes = Wakes::new();
         let (mut first, mut second) = (short.acquire(), long.acquire());

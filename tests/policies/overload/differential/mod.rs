@@ -6,9 +6,10 @@ mod dice;
 mod scenario;
 mod world;
 
+use mtaio_test::{is_soak, scaled};
+
 use self::scenario::{Arrivals, Class, Disturbance, Phase, Scenario};
 use self::world::{Counts, Mode, run};
-use crate::common::{is_soak, scaled};
 
 /// The one scenario in which a healthy class loses a third. Its 144 loops overload 32 permits
 /// permanently, and those with the shortest deadline are only just 80% served without the rule.

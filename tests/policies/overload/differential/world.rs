@@ -8,10 +8,10 @@ use mtaio::limit::{ConcurrencyLimiter, LimiterExt};
 use mtaio::time::Deadline;
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::ms;
 
 use super::dice::Dice;
 use super::scenario::{Arrivals, Disturbance, Scenario};
-use crate::common::ms;
 
 /// A time after the end of every scenario.
 const NEVER: f64 = 1e6;

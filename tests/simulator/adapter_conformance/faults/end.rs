@@ -6,9 +6,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use mtaio_runtime::{DynRuntime, Instant, Runtime, TaskName};
+use mtaio_test::Held;
 
 use super::{BoxFuture, BoxSleep, CustomSleep, Fault, Job, found, found_on_tokio};
-use crate::common::Held;
 
 /// Leaks its future instead of dropping it.
 struct Leaked {

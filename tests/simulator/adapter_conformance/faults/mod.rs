@@ -22,8 +22,7 @@ use std::time::{Duration, SystemTime};
 
 use mtaio_runtime::conformance::{Capability, Host, Suite, Verdict};
 use mtaio_runtime::{DynRuntime, Instant, Runtime, Sleep, TaskName};
-
-use crate::common::{self, Host as _};
+use mtaio_test::Host as _;
 
 /// The time limit for checks that end by themselves.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -131,7 +130,7 @@ impl Host for InSim {
 
     fn run<F: Future>(&self, body: impl FnOnce(Faulty) -> F) -> F::Output {
         let fault = Arc::clone(&self.0);
-        common::Sim::run(|rt| body(Faulty::new(&rt, fault)))
+        mtaio_test::Sim::run(|rt| body(Faulty::new(&rt, fault)))
     }
 
     fn lacks(&self, capability: Capability) -> Option<&'static str> {
@@ -152,7 +151,7 @@ impl Host for OnTokio {
 
     fn run<F: Future>(&self, body: impl FnOnce(Faulty) -> F) -> F::Output {
         let fault = Arc::clone(&self.0);
-        common::TokioCurrentThread::run(|rt| body(Faulty::new(&rt, fault)))
+        mtaio_test::TokioCurrentThread::run(|rt| body(Faulty::new(&rt, fault)))
     }
 }
 
@@ -190,7 +189,7 @@ fn stuck_on_tokio(fault: impl Fault, name: &str) {
 /// Like [`found`], with a suite that runs inside the runtime.
 #[track_caller]
 fn found_inside(fault: impl Fault, name: &'static str, complaint: &str) {
-    let report = common::Sim::run(|rt| async move {
+    let report = mtaio_test::Sim::run(|rt| async move {
         let rt = Faulty::new(&rt, Arc::new(fault));
         Suite::new().only(name).run_on(&rt, |_| None).await
     });

@@ -3,10 +3,10 @@
 use mtaio::pipeline::{RunEnd, ServeError};
 use mtaio::{CancellationToken, GiveUp};
 use mtaio_runtime::DynRuntime;
+use mtaio_test::{in_virtual_time, ms};
 
 use super::fake::{Call, Fake, Fault};
 use super::{LEASE, QUICK, Work, secs, serve, serve_all, serve_until};
-use crate::common::{in_virtual_time, ms};
 
 in_virtual_time! { seeds = 1;
     a_run_outlasts_an_outage,

@@ -10,8 +10,7 @@ use mtaio::pipeline::{Broker, BrokerSource, BrokerSourceBuilder, Reply};
 use mtaio::time::Backoff;
 use mtaio::{GiveUp, Instant, Runtime, RuntimeExt};
 use mtaio_runtime::DynRuntime;
-
-use crate::common::{Alive, Census, ms};
+use mtaio_test::{Alive, Census, ms};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Result<T> = std::result::Result<T, BoxError>;

@@ -5,11 +5,11 @@ use mtaio::pipeline::{Failure, Outcome, Source};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_runtime::DynRuntime;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 use mtaio_tokio::CurrentTokio;
 
 use super::fake::{Call, Fake, Fault};
 use super::{LEASE, QUICK, secs, serve_all};
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 
 on_every_runtime! { seeds = 2; a_lease_that_is_not_renewed_is_lost }
 

@@ -18,9 +18,9 @@ use futures::future::{BoxFuture, join};
 use mtaio::pipeline::{Batch, BrokerSource, Parallel, ServeReport, pipeline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_runtime::DynRuntime;
+use mtaio_test::ms;
 
 use self::fake::{Fake, Message};
-use crate::common::ms;
 
 const LEASE: Duration = secs(4);
 const DRAIN: Duration = secs(10);

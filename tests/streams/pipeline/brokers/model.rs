@@ -8,10 +8,10 @@ use futures::future::join;
 use mtaio::{CancellationToken, GiveUp, Instant, Runtime};
 use mtaio_runtime::DynRuntime;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::{FAULTS, ms, scaled};
 
 use super::fake::{Call, Delivery, Fake, Fault, State};
 use super::{DRAIN, LEASE, Work, secs, serve, serve_all};
-use crate::common::{FAULTS, ms, scaled};
 
 const WORK: Work = |message| match (message.id % 20, message.attempt) {
     (1, 1) | (2, _) => (ms(200), Err(anyhow!("unavailable"))),

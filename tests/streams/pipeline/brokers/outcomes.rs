@@ -4,10 +4,10 @@ use anyhow::anyhow;
 use mtaio::monitor::Registry;
 use mtaio::{GiveUp, RetryAfter};
 use mtaio_runtime::DynRuntime;
+use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
 use super::fake::{Call, Fake, Fault};
 use super::{LEASE, QUICK, Work, secs, serve_all, serve_until};
-use crate::common::{in_virtual_time, ms, on_every_runtime};
 
 on_every_runtime! { seeds = 5;
     failures_are_retried_until_the_last_attempt,

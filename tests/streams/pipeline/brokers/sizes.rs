@@ -9,9 +9,9 @@ use futures::future::join_all;
 use mtaio::pipeline::{Broker, BrokerSource, Outcome, Parallel, Reply, Source, pipeline};
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt};
 use mtaio_runtime::DynRuntime;
+use mtaio_test::in_virtual_time;
 
 use super::{LEASE, secs};
-use crate::common::in_virtual_time;
 
 in_virtual_time! { seeds = 1;
     a_run_continues_if_the_broker_rejects_large_fetches,

@@ -4,10 +4,10 @@ use futures::FutureExt;
 use mtaio::pipeline::{Outcome, Source};
 use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_runtime::DynRuntime;
+use mtaio_test::{WORKER, done_or_dropped, in_virtual_time, ms, on_every_runtime, survives};
 
 use super::fake::{Call, Fake, Fault};
 use super::{LEASE, QUICK, secs, serve, serve_all, serve_until, wait_until};
-use crate::common::{WORKER, done_or_dropped, in_virtual_time, ms, on_every_runtime, survives};
 
 on_every_runtime! { seeds = 5; a_dropped_receipt_is_released_even_after_its_source }
 

@@ -11,8 +11,8 @@ use futures_util::future::select;
 use mtaio::pipeline::{Batch, Outcome, Parallel, Source, pipeline};
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{LONG, ms};
 
-use crate::common::{LONG, ms};
 use crate::pipeline::Record;
 use crate::pipeline::stalling::Stalling;
 

@@ -5,9 +5,9 @@ use mtaio::pipeline::{Batch, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{CancellationToken, GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::{Queue, assert_conserved};
-use crate::common::ms;
 use crate::pipeline::Record;
 
 /// Serves `queue` until `stop_at`, in batches of 4 per parity. `respond` gets the call's number and

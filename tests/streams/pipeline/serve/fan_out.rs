@@ -8,9 +8,9 @@ use mtaio::pipeline::{Batch, Emit, Parallel, RunEnd, Transform, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
 use super::{Queue, assert_conserved};
-use crate::common::{WORKER, done_or_dropped, ms, survives};
 
 type Stored = Arc<Mutex<BTreeSet<(u64, u64)>>>;
 

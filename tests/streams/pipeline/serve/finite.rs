@@ -8,8 +8,7 @@ use std::sync::Mutex;
 use futures_util::future::join;
 use mtaio::pipeline::{Outcome, Parallel, RunEnd, Source, pipeline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
-
-use crate::common::{in_virtual_time, ms};
+use mtaio_test::{in_virtual_time, ms};
 
 in_virtual_time!(seeds = 10; only_a_cancellation_starts_the_drain_timer);
 

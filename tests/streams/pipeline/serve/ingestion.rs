@@ -8,9 +8,9 @@ use mtaio::pipeline::{Batch, Emit, Letter, PipelineError, Transform, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
 
 use super::{Queue, assert_conserved};
-use crate::common::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
 use crate::pipeline::Record;
 
 on_every_runtime!(seeds = 10; a_shipper_settles_every_item, a_failing_sink_fails_the_run);

@@ -19,8 +19,7 @@ use mtaio::pipeline::{
 };
 use mtaio::{CancellationToken, DynRuntime, Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-
-use crate::common::{
+use mtaio_test::{
     Census, WORKER, done_or_dropped, in_virtual_time, ms, on_every_runtime, survives,
 };
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::join;
 use mtaio::scope::{Close, Scoped};
 use mtaio::{DynRuntime, ResourceScope, Runtime, RuntimeExt};
+use mtaio_test::{LONG, is_real_time, poll_once};
 
 use super::ledger::{Ledger, Resource, Way};
-use crate::common::{LONG, is_real_time, poll_once};
 
 /// Random choices of a body, determined by the seed.
 pub struct Chance(u64);

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use mtaio::{Runtime, TaskName};
-
-use crate::common::{Hooked, Hooks};
+use mtaio_test::{Hooked, Hooks};
 
 /// Polls a future some times, then drops it.
 pub struct Cut<F> {
@@ -51,14 +50,14 @@ pub struct CutTasks {
     has_cut: Arc<AtomicBool>,
 }
 
-impl<R: Runtime> Cutting<R> {
-    pub fn new(rt: &R, polls: usize) -> Self {
-        Self { rt: rt.clone(), hooks: CutTasks { polls, has_cut: Arc::default() } }
+impl CutTasks {
+    pub fn wrap<R: Runtime>(rt: &R, polls: usize) -> Cutting<R> {
+        Hooked { rt: rt.clone(), hooks: Self { polls, has_cut: Arc::default() } }
     }
 
     /// Whether a task was dropped early.
     pub fn has_cut(&self) -> bool {
-        self.hooks.has_cut.load(Ordering::SeqCst)
+        self.has_cut.load(Ordering::SeqCst)
     }
 }
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use mtaio::scope::{Abandoned, Outcome};
 use mtaio::{ResourceScope, Runtime, RuntimeExt};
+use mtaio_test::{LONG, on_every_runtime};
 
 use self::body::{Chance, body};
-use self::cut::{Cut, Cutting};
+use self::cut::{Cut, CutTasks};
 use self::ledger::Ledger;
-use crate::common::{LONG, on_every_runtime};
 
 on_every_runtime!(
     seeds = 300;
@@ -42,7 +42,7 @@ async fn the_closing_task_is_dropped_at_each_await<R: Runtime>(rt: R) {
     let seed = rt.entropy();
     for polls in 0.. {
         assert!(polls < 10_000, "the run never finished");
-        let cutting = Cutting::new(&rt, polls);
+        let cutting = CutTasks::wrap(&rt, polls);
         let (case, scope) = Case::new(&cutting, seed, None);
         let at = usize::try_from(rt.entropy() % 10).expect("the number should fit");
         let outcome = Cut::new(case.work(&rt, scope), at).await;

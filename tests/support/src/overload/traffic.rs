@@ -2,8 +2,6 @@
 //!
 //! Callers don't wait for each other, as the users of a server don't, so a queue can keep growing.
 
-#![allow(dead_code, clippy::expect_used, reason = "each program that includes it uses a part")]
-
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::Pin;
@@ -13,7 +11,7 @@ use std::time::Duration;
 use mtaio::{Ambient, Instant, Runtime, RuntimeExt, Task};
 use mtaio_sim::Sim;
 
-use crate::service::{Profile, Service, Shape, Unavailable};
+use super::service::{Profile, Service, Shape, Unavailable};
 
 /// Every call is over this long after it has arrived.
 const LAST_CALL: Duration = Duration::from_secs(60);
@@ -22,21 +20,21 @@ const RECOVERY: usize = 60;
 const AFTERMATH: usize = 30;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Traffic {
-    pub(crate) service: Profile,
+pub struct Traffic {
+    pub service: Profile,
     /// Whether the service completes a call that its caller has abandoned.
-    pub(crate) finishes_abandoned: bool,
+    pub finishes_abandoned: bool,
     /// The usual number of calls per second.
-    pub(crate) rate: f64,
-    pub(crate) disturbance: Disturbance,
+    pub rate: f64,
+    pub disturbance: Disturbance,
     /// The seconds in which the disturbance lasts.
-    pub(crate) during: Range<usize>,
+    pub during: Range<usize>,
     /// The length of the run.
-    pub(crate) seconds: usize,
+    pub seconds: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Disturbance {
+pub enum Disturbance {
     /// This many calls arrive per second.
     Rush(f64),
     /// Calls take this many times as long.
@@ -51,7 +49,7 @@ pub(crate) enum Disturbance {
 
 /// The service, as a remote caller sees it.
 #[derive(Clone)]
-pub(crate) struct Remote {
+pub struct Remote {
     rt: Sim,
     service: Service,
     finishes_abandoned: bool,
@@ -60,19 +58,19 @@ pub(crate) struct Remote {
 
 /// Counts of calls, for each second.
 #[derive(Clone, Debug)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     /// The calls that arrived.
-    pub(crate) offered: Vec<u32>,
+    pub offered: Vec<u32>,
     /// Those among them that went on to succeed.
     served: Vec<u32>,
     /// The calls that succeeded in this second.
-    pub(crate) completed: Vec<u32>,
+    pub completed: Vec<u32>,
 }
 
 impl Traffic {
     /// A random service at a third to a half of its capacity, with a random disturbance. The run ends with
     /// [`RECOVERY`] seconds to recover, and [`AFTERMATH`] seconds to show it.
-    pub(crate) fn draw(rt: &Sim) -> Self {
+    pub fn draw(rt: &Sim) -> Self {
         let (workers, mean) = pick(rt, &[(6, 200), (12, 400), (20, 500), (4, 100)]);
         let misses = Shape::Misses { rate: 0.2, cost: 5.0 };
         let shape = pick(rt, &[Shape::Tail(2.0), Shape::Tail(3.5), misses]);
@@ -97,7 +95,7 @@ impl Traffic {
 
     /// Gives an adaptive limit ten more minutes after lost workers, after a long but mild slow
     /// spell, or if calls miss a cache. It takes thousands of calls to regrow from a few permits.
-    pub(crate) fn allow_for_regrowth(&mut self) {
+    pub fn allow_for_regrowth(&mut self) {
         let has_misses = matches!(self.service.shape, Shape::Misses { .. });
         // If it ends during a dip, the falling latency passes for a queue, and deepens the dip.
         let is_mild = self.disturbance == Disturbance::SlowSpell(3.0) && self.during.len() > 10;
@@ -107,12 +105,12 @@ impl Traffic {
     }
 
     /// The calls per second that the undisturbed service can handle.
-    pub(crate) fn capacity(&self) -> f64 {
+    pub fn capacity(&self) -> f64 {
         f64::from(self.service.workers) / self.service.mean.as_secs_f64()
     }
 
     /// Runs `call` in a new task for each arrival. It returns whether the call has succeeded.
-    pub(crate) async fn run<F>(&self, rt: &Sim, call: impl Fn(Remote) -> F) -> Timeline
+    pub async fn run<F>(&self, rt: &Sim, call: impl Fn(Remote) -> F) -> Timeline
     where
         F: Future<Output = bool> + Send + 'static,
     {
@@ -162,7 +160,7 @@ impl Traffic {
 
     /// Checks that the calls of a [drawn](Self::draw) run succeeded before the disturbance and after the recovery,
     /// and that a rush didn't waste the service.
-    pub(crate) fn check(&self, timeline: &Timeline) -> Result<(), String> {
+    pub fn check(&self, timeline: &Timeline) -> Result<(), String> {
         // Later calls may run into the disturbance.
         let before = timeline.success_rate(0..self.during.start / 2);
         let goodput = timeline.goodput(self.during.clone()) / self.capacity();
@@ -201,7 +199,7 @@ impl Traffic {
 
 impl Remote {
     /// Calls the service, which knows nothing of the caller's deadline.
-    pub(crate) async fn call(&self) -> Result<Duration, Unavailable> {
+    pub async fn call(&self) -> Result<Duration, Unavailable> {
         let Self { rt, service, hang, .. } = self.clone();
         let work = Ambient::empty().attach(async move {
             if let Some(hang) = hang.filter(|hang| hang.contains(&rt.now())) {
@@ -230,12 +228,12 @@ impl<T: Send + 'static> Drop for Unstoppable<T> {
 
 impl Timeline {
     /// The successes per second, in these `seconds`.
-    pub(crate) fn goodput(&self, seconds: Range<usize>) -> f64 {
+    pub fn goodput(&self, seconds: Range<usize>) -> f64 {
         sum(&self.completed[seconds.clone()]) / seconds.len() as f64
     }
 
     /// The fraction of the calls that succeeded, among those that arrived in these `seconds`.
-    pub(crate) fn success_rate(&self, seconds: Range<usize>) -> f64 {
+    pub fn success_rate(&self, seconds: Range<usize>) -> f64 {
         sum(&self.served[seconds.clone()]) / sum(&self.offered[seconds])
     }
 }
@@ -245,11 +243,11 @@ fn sum(counts: &[u32]) -> f64 {
 }
 
 /// More than 0, and less than 1.
-pub(crate) fn random(rt: &Sim) -> f64 {
+pub fn random(rt: &Sim) -> f64 {
     ((rt.entropy() >> 12) as f64 + 0.5) / (1_u64 << 52) as f64
 }
 
 /// One of the `choices`, at random.
-pub(crate) fn pick<T: Copy>(rt: &Sim, choices: &[T]) -> T {
+pub fn pick<T: Copy>(rt: &Sim, choices: &[T]) -> T {
     choices[(rt.entropy() % choices.len() as u64) as usize]
 }

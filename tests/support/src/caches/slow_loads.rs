@@ -1,5 +1,5 @@
-//! Loads and refreshes that outlast the traces of a change. The tests of `mtaio-redis` include this
-//! file, and run it on a server that reports expiries too.
+//! Loads and refreshes that outlast the traces of a change. The tests of `mtaio-redis` also run it
+//! on a server that reports expiries.
 
 use std::time::Duration;
 
@@ -42,10 +42,7 @@ enum Change {
 }
 
 /// Checks each kind of start and change. `connect` returns a new client of one server.
-pub(crate) async fn check<N: CacheNode>(
-    rt: &Sim,
-    connect: impl Fn() -> (N, Option<Invalidations>),
-) {
+pub async fn check<N: CacheNode>(rt: &Sim, connect: impl Fn() -> (N, Option<Invalidations>)) {
     let mut is_reported = false;
     let [a, b] = [(); 2].map(|()| {
         let (node, invalidations) = connect();

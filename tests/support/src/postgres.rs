@@ -1,14 +1,15 @@
 //! PostgreSQL servers of our own, on free ports of 127.0.0.1.
 //!
-//! The programs are those in the folder `MTAIO_POSTGRES_BIN`, or else the newest in Debian's `/usr/lib/postgresql`, or else
-//! those on the `PATH`. The webhook example includes this file, so it uses no driver.
+//! The programs are those in the folder `MTAIO_POSTGRES_BIN`, or else the newest in Debian's
+//! `/usr/lib/postgresql`, or else those on the `PATH`.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::process::free_port;
 
 /// Without `fsync`, a killed server still loses the commits that it hasn't written, but the tests don't wait for the disk.
 const SETTINGS: &str = "
@@ -23,7 +24,7 @@ const SETTINGS: &str = "
 /// A cluster in a temporary folder, whose superuser `postgres` needs no password. It is stopped and deleted when the handle
 /// is dropped or this process ends.
 #[derive(Debug)]
-pub(crate) struct Server {
+pub struct Server {
     folder: PathBuf,
     port: u16,
     /// A shell that cleans up once its input is closed.
@@ -32,12 +33,12 @@ pub(crate) struct Server {
 
 impl Server {
     /// The server for all tests that don't disturb it. Each test uses a separate schema.
-    pub(crate) fn shared() -> &'static Self {
+    pub fn shared() -> &'static Self {
         static SHARED: LazyLock<Server> = LazyLock::new(Server::start);
         &SHARED
     }
 
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         let mut server = Self::without_data();
         let options = ["--no-sync", "--auth=trust", "--username=postgres", "--no-locale", "-EUTF8"];
         run(server.command("initdb").args(options));
@@ -48,7 +49,7 @@ impl Server {
     }
 
     /// Starts a streaming replica of this server, whose application name is `standby`.
-    pub(crate) fn start_standby(&self) -> Self {
+    pub fn start_standby(&self) -> Self {
         let mut standby = Self::without_data();
         let source = format!("--dbname={}?application_name=standby", self.url());
         let options = ["--no-sync", "--checkpoint=fast", "--write-recovery-conf", &source];
@@ -75,9 +76,7 @@ impl Server {
 
     fn start_on_free_port(&mut self) {
         for _ in 0..5 {
-            let listener = TcpListener::bind("127.0.0.1:0").expect("a port should be free");
-            self.port = listener.local_addr().expect("the socket should be bound").port();
-            drop(listener);
+            self.port = free_port();
             if self.try_start() {
                 return;
             }
@@ -93,51 +92,49 @@ impl Server {
     }
 
     /// Stops the server as in a crash: it writes nothing more, and has to recover.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         run(self.command("pg_ctl").args(["stop", "-m", "immediate"]));
     }
 
     /// Starts the killed server on the same port.
-    pub(crate) fn restart(&self) {
+    pub fn restart(&self) {
         assert!((0..5).any(|_| self.try_start()), "PostgreSQL didn't restart: {}", self.log());
     }
 
     /// Turns a standby into a primary.
-    pub(crate) fn promote(&self) {
+    pub fn promote(&self) {
         run(self.command("pg_ctl").arg("promote"));
     }
 
-    pub(crate) const fn port(&self) -> u16 {
+    pub const fn port(&self) -> u16 {
         self.port
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.url_as("postgres")
     }
 
-    pub(crate) fn url_as(&self, role: &str) -> String {
+    pub fn url_as(&self, role: &str) -> String {
         format!("postgres://{role}@127.0.0.1:{}/postgres", self.port)
     }
 
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
 
     /// Runs statements as the superuser, and returns their rows, with `|` between the columns.
-    pub(crate) fn sql(&self, statements: &str) -> String {
+    pub fn sql(&self, statements: &str) -> String {
         let options = ["--no-psqlrc", "--quiet", "--no-align", "--tuples-only"];
         run(self.command("psql").args(options).arg(self.url()).args(["-c", statements]))
     }
 
     /// Returns what `pg_dump` prints with these options.
-    #[allow(dead_code, reason = "the webhook example doesn't use it")]
-    pub(crate) fn dump(&self, options: &[&str]) -> String {
+    pub fn dump(&self, options: &[&str]) -> String {
         run(self.command("pg_dump").args(options).arg(self.url()))
     }
 
     /// Runs a script such as a dump, in which each statement commits by itself.
-    #[allow(dead_code, reason = "the webhook example doesn't use it")]
-    pub(crate) fn restore(&self, script: &str) {
+    pub fn restore(&self, script: &str) {
         let file = self.folder.join(unique_name("script"));
         fs::write(&file, script).expect("`write` should succeed");
         let options = ["--no-psqlrc", "--quiet", "--set=ON_ERROR_STOP=1", "--file"];
@@ -158,7 +155,7 @@ impl Drop for Server {
     }
 }
 
-pub(super) fn unique_name(prefix: &str) -> String {
+pub fn unique_name(prefix: &str) -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     format!("{prefix}_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
@@ -174,7 +171,7 @@ fn program(name: &str) -> PathBuf {
 }
 
 /// A command that runs as `nobody` if we are root, since PostgreSQL refuses to run as root.
-pub(super) fn unprivileged(program: &Path) -> Command {
+pub fn unprivileged(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(std::env::temp_dir());
     #[cfg(unix)]

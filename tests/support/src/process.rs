@@ -1,27 +1,29 @@
-//! Child processes, with their folders and ports.
+//! Child processes and their ports.
+
+#![allow(clippy::disallowed_methods, reason = "real processes run in real time")]
 
 use std::fs::{self, File};
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
-use std::{array, env, thread};
+use std::{array, thread};
+
+use crate::TempDir;
 
 /// RabbitMQ can take minutes to start on an overloaded machine.
 const TIMEOUT: Duration = Duration::from_secs(480);
 
 /// A child process, which is killed on drop. A failing test prints the end of its output.
-pub(crate) struct Process {
+pub struct Process {
     child: Child,
     name: String,
-    folder: Folder,
+    folder: TempDir,
 }
 
 impl Process {
-    pub(crate) fn spawn(command: &mut Command) -> Self {
+    pub fn spawn(command: &mut Command) -> Self {
         let name = command.get_program().to_string_lossy().into_owned();
-        let folder = Folder::new();
+        let folder = TempDir::new();
         let output = File::create(folder.join("output")).unwrap();
 
         command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
@@ -30,14 +32,14 @@ impl Process {
     }
 
     /// The complete lines of its stdout and stderr so far.
-    pub(crate) fn output(&self) -> String {
+    pub fn output(&self) -> String {
         let bytes = fs::read(self.folder.join("output")).unwrap();
         let end = bytes.iter().rposition(|byte| *byte == b'\n').unwrap_or(0);
         String::from_utf8_lossy(&bytes[..end]).into_owned()
     }
 
     /// Waits for a condition, and fails if the process exits first.
-    pub(crate) fn run_until(&mut self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
+    pub fn run_until(&mut self, what: &str, mut condition: impl FnMut(&Self) -> bool) {
         wait_until(what, || {
             let exit = self.child.try_wait().unwrap();
             assert_eq!(exit, None, "{} should run until {what}", self.name);
@@ -45,18 +47,18 @@ impl Process {
         });
     }
 
-    pub(crate) fn wait_for_output(&mut self, text: &str) {
+    pub fn wait_for_output(&mut self, text: &str) {
         self.run_until(&format!("it prints {text:?}"), |process| process.output().contains(text));
     }
 
     /// Sends a signal, such as `INT`.
-    pub(crate) fn signal(&self, signal: &str) {
+    pub fn signal(&self, signal: &str) {
         let kill = format!("kill -s {signal} {}", self.child.id());
         assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
     }
 
     /// Sends a signal, and waits for the process to exit.
-    pub(crate) fn stop(&mut self, signal: &str) -> ExitStatus {
+    pub fn stop(&mut self, signal: &str) -> ExitStatus {
         self.signal(signal);
         wait_until(&format!("{} exits", self.name), || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap()
@@ -76,39 +78,19 @@ impl Drop for Process {
     }
 }
 
-/// A temporary folder, which is removed on drop.
-pub(crate) struct Folder(PathBuf);
-
-impl Folder {
-    pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = env::temp_dir().join(format!("mtaio-broker-{}-{number}", std::process::id()));
-
-        // A killed test with the same process id may have left it behind.
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir(&path).unwrap();
-        Self(path)
-    }
-
-    pub(crate) fn join(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+/// A port of 127.0.0.1 that is free now.
+pub fn free_port() -> u16 {
+    let [port] = free_ports();
+    port
 }
 
 /// Distinct ports of 127.0.0.1 that are free now.
-pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
+pub fn free_ports<const N: usize>() -> [u16; N] {
     let listeners = array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
     listeners.map(|listener| listener.local_addr().unwrap().port())
 }
 
-pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");

@@ -1,5 +1,5 @@
-//! The guide's promises for shared caches, checked with two instances. The tests of each store crate
-//! include this file, and run it on their nodes.
+//! The guide's promises for shared caches, checked with two instances. The tests of each store
+//! crate run it on their nodes.
 
 use std::error::Error;
 use std::io;
@@ -29,13 +29,13 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// One instance's connection to the server.
-pub(crate) struct Client {
+pub struct Client {
     node: Arc<dyn CacheNode>,
     invalidations: Box<dyn Fn() -> Option<Invalidations>>,
 }
 
 impl Client {
-    pub(crate) fn new<N: CacheNode + Clone>(
+    pub fn new<N: CacheNode + Clone>(
         node: N,
         invalidations: fn(&N) -> Option<Invalidations>,
     ) -> Self {
@@ -44,7 +44,7 @@ impl Client {
 }
 
 /// Checks all promises. `reports_keys` says whether the server reports which keys have changed.
-pub(crate) async fn check(rt: &impl Runtime, clients: [Client; 2], reports_keys: bool) {
+pub async fn check(rt: &impl Runtime, clients: [Client; 2], reports_keys: bool) {
     let rt = &DynRuntime::new(rt);
     let clients = &clients;
     macro_rules! concurrently {

@@ -1,7 +1,5 @@
 //! A simulated service with realistic latencies, for everything that decides by statistics.
 
-#![allow(dead_code, clippy::expect_used, reason = "each program that includes it uses a part")]
-
 use std::f64::consts::TAU;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -14,7 +12,7 @@ use mtaio_sim::Sim;
 const ERROR_LATENCY: Duration = Duration::from_millis(5);
 
 #[derive(Clone)]
-pub(crate) struct Service {
+pub struct Service {
     rt: Sim,
     profile: Arc<Mutex<Profile>>,
     workers: ConcurrencyLimiter<Sim>,
@@ -22,18 +20,18 @@ pub(crate) struct Service {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Profile {
-    pub(crate) workers: u32,
+pub struct Profile {
+    pub workers: u32,
     /// The mean latency without load.
-    pub(crate) mean: Duration,
-    pub(crate) shape: Shape,
-    pub(crate) excess: Excess,
+    pub mean: Duration,
+    pub shape: Shape,
+    pub excess: Excess,
     /// The fraction of calls that fail whatever the load.
-    pub(crate) error_rate: f64,
+    pub error_rate: f64,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Shape {
+pub enum Shape {
     /// Log-normal, with this ratio of p99 to the median.
     Tail(f64),
     /// A fraction of the calls miss a cache, and take `cost` times as long as a hit.
@@ -42,7 +40,7 @@ pub(crate) enum Shape {
 
 /// What the service does with more calls than it has workers.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Excess {
+pub enum Excess {
     Queues,
     Rejects,
     /// It queues them, and loses throughput as the queue grows.
@@ -53,17 +51,17 @@ pub(crate) enum Excess {
 
 /// A 503 or a 429.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Unavailable;
+pub struct Unavailable;
 
 impl Profile {
-    pub(crate) const fn new(workers: u32, mean_millis: u64, shape: Shape) -> Self {
+    pub const fn new(workers: u32, mean_millis: u64, shape: Shape) -> Self {
         let mean = Duration::from_millis(mean_millis);
         Self { workers, mean, shape, excess: Excess::Queues, error_rate: 0.0 }
     }
 }
 
 impl Service {
-    pub(crate) fn new(rt: &Sim, profile: Profile) -> Self {
+    pub fn new(rt: &Sim, profile: Profile) -> Self {
         let rate = Rate::hertz(f64::from(profile.workers) / profile.mean.as_secs_f64());
         let quota = RateLimiter::with_runtime(rt, rate.expect("valid rate"), profile.workers);
         let workers = ConcurrencyLimiter::with_runtime(rt, profile.workers);
@@ -76,19 +74,19 @@ impl Service {
         }
     }
 
-    pub(crate) fn set(&self, profile: Profile) {
+    pub fn set(&self, profile: Profile) {
         *self.profile() = profile;
         self.workers.set_limit(profile.workers).expect("valid capacity");
     }
 
     /// The running and queued calls per worker.
-    pub(crate) fn load(&self) -> f64 {
+    pub fn load(&self) -> f64 {
         let stats = self.workers.stats();
         (stats.in_use as f64 + stats.waiting as f64) / f64::from(stats.limit)
     }
 
     /// Returns how long the call would have taken without load.
-    pub(crate) async fn call(&self) -> Result<Duration, Unavailable> {
+    pub async fn call(&self) -> Result<Duration, Unavailable> {
         let Profile { mean, shape, excess, error_rate, .. } = *self.profile();
         let is_rejected = match excess {
             Excess::Queues | Excess::Thrashes => false,
@@ -136,12 +134,12 @@ impl Service {
     }
 }
 
-pub(crate) fn judge<T, E>(result: &Result<T, E>) -> Outcome {
+pub fn judge<T, E>(result: &Result<T, E>) -> Outcome {
     if result.is_ok() { Outcome::Success } else { Outcome::Overload }
 }
 
 /// Starts `count` tasks that each make one call after another, until they are dropped.
-pub(crate) fn callers<F>(
+pub fn callers<F>(
     rt: &Sim,
     count: u32,
     call: impl FnOnce() -> F + Clone + Send + 'static,

@@ -1,16 +1,27 @@
 //! A runtime that forwards to another one, except where a test overrides it.
 
-#![allow(unreachable_pub, reason = "shared by several test binaries")]
-
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Deref;
 use std::time::SystemTime;
 
-use mtaio_runtime::{Instant, Runtime, TaskName};
+use mtaio_runtime::{Instant, Network, Runtime, TaskName};
 
 /// The runtime `rt`, with each call passing through `hooks`. It keeps the timer type of `rt`.
+///
+/// It dereferences to `hooks`, so a test can control it through the methods of its own type.
 #[derive(Clone)]
 pub struct Hooked<R, H> {
     pub rt: R,
     pub hooks: H,
+}
+
+impl<R, H> Deref for Hooked<R, H> {
+    type Target = H;
+
+    fn deref(&self) -> &H {
+        &self.hooks
+    }
 }
 
 /// The methods of [`Runtime`]. Each one forwards to `rt` by default.
@@ -71,5 +82,18 @@ impl<R: Runtime, H: Hooks> Runtime for Hooked<R, H> {
 
     fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
         self.hooks.spawn_blocking(&self.rt, job);
+    }
+}
+
+impl<R: Network, H: Hooks> Network for Hooked<R, H> {
+    type Stream = R::Stream;
+    type Listener = R::Listener;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<R::Stream> {
+        self.rt.dial(host, port).await
+    }
+
+    fn bind(&self, address: SocketAddr) -> io::Result<R::Listener> {
+        self.rt.bind(address)
     }
 }

@@ -2,9 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "it waits for a process, on a thread of its own")]
 
-use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::{sleep, spawn};
@@ -12,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value as Json, json};
 
-use crate::common::LONG;
+use crate::{LONG, TempDir};
 
 /// A busy machine is slow to start a browser, and the admin page refreshes some figures only every
 /// 10 s.
@@ -23,7 +21,7 @@ pub struct Browser {
     process: Child,
     commands: ChildStdin,
     replies: Receiver<Json>,
-    profile: PathBuf,
+    _profile: TempDir,
     /// The tab.
     session: Option<String>,
     calls: u64,
@@ -52,11 +50,7 @@ impl Browser {
         let program = ["chromium", "chromium-browser", "google-chrome"].into_iter().find(is_there);
         let program =
             program.expect("Chromium is missing: install it (on Debian: apt-get install chromium)");
-        // Several test binaries start a browser, possibly at the same time.
-        let name = format!("browser-{}", std::process::id());
-        let profile = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        let _ = fs::remove_dir_all(&profile);
-        fs::create_dir_all(&profile).expect("the folder should be writable");
+        let profile = TempDir::new();
         // The protocol uses the file descriptors 3 and 4.
         let mut command = Command::new("sh");
         command.args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null"#, program]);
@@ -80,7 +74,8 @@ impl Browser {
             }
         });
         let (session, errors) = (None, Vec::new());
-        let mut browser = Self { process, commands, replies, profile, session, calls: 0, errors };
+        let mut browser =
+            Self { process, commands, replies, _profile: profile, session, calls: 0, errors };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         let session = browser.call("Target.attachToTarget", attach)["sessionId"].clone();
@@ -185,7 +180,6 @@ impl Drop for Browser {
         }
         let _ = self.process.kill();
         let _ = self.process.wait();
-        let _ = fs::remove_dir_all(&self.profile);
     }
 }
 

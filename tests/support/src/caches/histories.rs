@@ -15,14 +15,15 @@ use mtaio::cache::{CacheNode, DistributedCache, Invalidations, LayeredCache};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::common::ms;
+use crate::ms;
 
-pub(crate) const INSTANCES: usize = 3;
+pub const INSTANCES: usize = 3;
 const KEYS: usize = 12;
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 /// The nodes, and the network between them and the instances.
-pub(crate) trait Cluster {
+#[expect(async_fn_in_trait, reason = "only the simulator runs it")]
+pub trait Cluster {
     /// Returns an instance's client of a node.
     fn connect(&self, instance: usize, node: usize) -> (Arc<dyn CacheNode>, Vec<Invalidations>);
 
@@ -34,20 +35,20 @@ pub(crate) trait Cluster {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Condition {
-    pub(crate) is_down: bool,
-    pub(crate) is_cut_off_from: [bool; INSTANCES],
-    pub(crate) loses_replies: bool,
+pub struct Condition {
+    pub is_down: bool,
+    pub is_cut_off_from: [bool; INSTANCES],
+    pub loses_replies: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Layout {
+pub enum Layout {
     Sharded(usize),
     HighAvailability(usize),
     Majority,
 }
 
-pub(crate) const LAYOUTS: [Layout; 5] = [
+pub const LAYOUTS: [Layout; 5] = [
     Layout::Sharded(1),
     Layout::Sharded(2),
     Layout::HighAvailability(2),
@@ -56,7 +57,7 @@ pub(crate) const LAYOUTS: [Layout; 5] = [
 ];
 
 impl Layout {
-    pub(crate) const fn nodes(self) -> usize {
+    pub const fn nodes(self) -> usize {
         match self {
             Self::Sharded(nodes) | Self::HighAvailability(nodes) => nodes,
             Self::Majority => 3,
@@ -241,7 +242,7 @@ impl Service {
 }
 
 /// Runs a random history on `cluster`, and panics if a read is stale for too long.
-pub(crate) async fn check(rt: &Sim, cluster: &impl Cluster, layout: Layout) {
+pub async fn check(rt: &Sim, cluster: &impl Cluster, layout: Layout) {
     let follows_guide = below(rt, 2) == 0;
     let caches = array::from_fn(|number| instance(rt, cluster, number, layout, follows_guide));
     let service = Service { rt: rt.clone(), caches, versions: Default::default() };

@@ -17,7 +17,7 @@ use tracing::{Dispatch, Event, Metadata, Subscriber};
 /// A dispatcher that is created first and never dropped rules out the shortcut: there are two by the time that any
 /// level is enabled, and no callsite is registered before then.
 #[expect(clippy::disallowed_methods, reason = "this is the replacement")]
-pub(crate) fn set_subscriber(subscriber: impl Subscriber + Send + Sync + 'static) -> DefaultGuard {
+pub fn set_subscriber(subscriber: impl Subscriber + Send + Sync + 'static) -> DefaultGuard {
     static FIRST: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(Off));
     LazyLock::force(&FIRST);
     tracing::subscriber::set_default(subscriber)

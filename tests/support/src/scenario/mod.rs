@@ -1,50 +1,29 @@
-//! Helpers for all tests.
-//!
-//! A scenario is `async fn scenario<R: Runtime>(rt: R)`. To work in a simulation, it waits only through
-//! `rt`. It blocks a thread only to join one that needs no runtime.
-//!
-//! # Choosing a macro
-//!
-//! A test must pass even if any thread pauses at any point, as it does on a busy machine. Ask
-//! whether such a pause could change what the scenario asserts.
-//!
-//! - If it could, use [`in_virtual_time`]. This covers a short timeout that must not fire, a value
-//!   that must not have expired yet, the order of two sleeps, an exact count of calls that overlap,
-//!   and a sleep that gives another task time to get somewhere.
-//! - If it couldn't, use [`on_every_runtime`], which adds real threads. Such a scenario may assert
-//!   that at least some time has passed, or that an endless future times out. It waits for other
-//!   tasks with a [`Gate`] or [`eventually`], and sets limits that must not fire to [`LONG`].
-//! - If it can't run in a simulation, use [`on_every_real_runtime`], under the same rules.
-//!
-//! Keep scenarios of the second kind for every component, since virtual time has only one thread.
+//! Runs scenarios on each runtime, and observes them.
 
-#![allow(
-    dead_code,
-    unreachable_pub,
-    unused_imports,
-    unused_macros,
-    reason = "each test file uses a part of it"
-)]
-#![allow(clippy::expect_used, reason = "a test may fail")]
-
+mod calls;
 mod growth;
 mod hooked;
 mod hosts;
 mod probes;
 mod repeatable;
 mod survival;
+mod timers;
+mod wakers;
 mod watch;
 mod yielding;
 
+pub use calls::{Counts, Probe};
 pub use growth::grows_with_the_work;
 pub use hooked::{Hooked, Hooks};
 pub use hosts::{
     Dyn, Host, Scenario, Sim, SmolGlobal, SmolOwn, TokioCurrentThread, TokioMultiThread,
     TokioPaused, is_real_time,
 };
-pub use probes::{Bomb, Gate, Held, Wakes, block_on, eventually, poll_once, poll_with};
+pub use probes::{Bomb, Gate, Held, block_on, eventually, poll_once};
 pub use repeatable::Repeatable;
 pub use survival::{Alive, Census, FAULTS, WORKER, done_or_dropped, ms, survives};
+pub use timers::{CountedSleep, TimerCounter};
+pub use wakers::{Wakes, panicking_waker, poll_with, waker_fn};
 pub use watch::watched;
 pub use yielding::lets_others_run;
 
@@ -71,30 +50,32 @@ pub fn scaled(seeds: u64) -> u64 {
 ///
 /// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is compiled once rather
 /// than for each runtime. [`on_every_type`] is for components that are generic over the runtime's types.
+#[macro_export]
 macro_rules! on_every_runtime {
     (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
-        $crate::common::on_every_real_runtime! { $($scenario),+ }
-        $crate::common::on_hosts! { $seeds; [$($scenario)+]
-            sim: $crate::common::Dyn<$crate::common::Sim>,
+        $crate::on_every_real_runtime! { $($scenario),+ }
+        $crate::on_hosts! { $seeds; [$($scenario)+]
+            sim: $crate::Dyn<$crate::Sim>,
         }
     };
     ($($scenario:ident),+ $(,)?) => {
-        $crate::common::on_every_runtime! { seeds = 100; $($scenario),+ }
+        $crate::on_every_runtime! { seeds = 100; $($scenario),+ }
     };
 }
 
 /// Like [`on_every_runtime`], and once more with the runtimes' own types.
+#[macro_export]
 macro_rules! on_every_type {
     ($($scenario:ident),+ $(,)?) => {
-        $crate::common::on_every_runtime! { $($scenario),+ }
+        $crate::on_every_runtime! { $($scenario),+ }
 
         mod typed {
             use super::*;
 
-            $crate::common::on_hosts! { 100; [$($scenario)+]
-                tokio: $crate::common::TokioCurrentThread,
-                smol: $crate::common::SmolOwn,
-                sim: $crate::common::Sim,
+            $crate::on_hosts! { 100; [$($scenario)+]
+                tokio: $crate::TokioCurrentThread,
+                smol: $crate::SmolOwn,
+                sim: $crate::Sim,
             }
         }
     };
@@ -104,44 +85,50 @@ macro_rules! on_every_type {
 /// that waits for the clock.
 ///
 /// By default it uses each runtime's usual configuration. `--cfg mtaio_all_hosts`, which `.ci/run soak` sets, adds the others.
+#[macro_export]
 macro_rules! on_every_real_runtime {
     ($($scenario:ident),+ $(,)?) => {
-        $crate::common::on_hosts! { 1; [$($scenario)+]
-            tokio_multi_thread: $crate::common::Dyn<$crate::common::TokioMultiThread>,
-            smol_global: $crate::common::Dyn<$crate::common::SmolGlobal>,
+        $crate::on_hosts! { 1; [$($scenario)+]
+            tokio_multi_thread: $crate::Dyn<$crate::TokioMultiThread>,
+            smol_global: $crate::Dyn<$crate::SmolGlobal>,
         }
         #[cfg(mtaio_all_hosts)]
-        $crate::common::on_hosts! { 1; [$($scenario)+]
-            tokio_current_thread: $crate::common::Dyn<$crate::common::TokioCurrentThread>,
-            smol_own: $crate::common::Dyn<$crate::common::SmolOwn>,
+        $crate::on_hosts! { 1; [$($scenario)+]
+            tokio_current_thread: $crate::Dyn<$crate::TokioCurrentThread>,
+            smol_own: $crate::Dyn<$crate::SmolOwn>,
         }
     };
 }
 
 /// Like [`on_every_runtime`], for scenarios that depend on timing. They run in simulations and on
 /// tokio with a paused clock. A module can use this macro once.
+#[macro_export]
 macro_rules! in_virtual_time {
     (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
         mod virtual_time {
             use super::*;
 
-            $crate::common::on_hosts! { $seeds; [$($scenario)+]
-                tokio_paused: $crate::common::Dyn<$crate::common::TokioPaused>,
-                sim: $crate::common::Dyn<$crate::common::Sim>,
+            $crate::on_hosts! { $seeds; [$($scenario)+]
+                tokio_paused: $crate::Dyn<$crate::TokioPaused>,
+                sim: $crate::Dyn<$crate::Sim>,
             }
         }
     };
     ($($scenario:ident),+ $(,)?) => {
-        $crate::common::in_virtual_time! { seeds = 100; $($scenario),+ }
+        $crate::in_virtual_time! { seeds = 100; $($scenario),+ }
     };
 }
 
+#[doc(hidden)]
+#[macro_export]
 macro_rules! on_hosts {
     ($seeds:expr; $scenarios:tt $($runtime:ident: $host:ty,)+) => {
-        $($crate::common::on_host! { $seeds; $scenarios $runtime: $host })+
+        $($crate::on_host! { $seeds; $scenarios $runtime: $host })+
     };
 }
 
+#[doc(hidden)]
+#[macro_export]
 macro_rules! on_host {
     ($seeds:expr; [$($scenario:ident)+] $runtime:ident: $host:ty) => {
         mod $runtime {
@@ -150,15 +137,11 @@ macro_rules! on_host {
                 fn $scenario() {
                     let name = concat!(stringify!($runtime), "::", stringify!($scenario));
                     // A function pointer, so that the host is compiled once for all scenarios.
-                    let scenario: $crate::common::Scenario<$host> =
+                    let scenario: $crate::Scenario<$host> =
                         |rt| Box::pin(super::$scenario(rt));
-                    <$host as $crate::common::Host>::check(name, $seeds, scenario);
+                    <$host as $crate::Host>::check(name, $seeds, scenario);
                 }
             )+
         }
     };
 }
-
-pub(crate) use {
-    in_virtual_time, on_every_real_runtime, on_every_runtime, on_every_type, on_host, on_hosts,
-};

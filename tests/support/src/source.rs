@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 
 /// A word or a punctuation character. Comments and literals are skipped.
 #[derive(Debug)]
-pub(crate) struct Token {
-    pub(crate) text: String,
-    pub(crate) line: usize,
+pub struct Token {
+    pub text: String,
+    pub line: usize,
 }
 
 /// A path in the source, with all segments.
 #[derive(Debug)]
-pub(crate) struct Path {
+pub struct Path {
     segments: Vec<String>,
     alias: Option<String>,
     /// The number of inline modules around it.
     depth: usize,
-    pub(crate) line: usize,
+    pub line: usize,
 }
 
 impl Path {
     /// The segment after the crate's root, if the path goes through it. `depth` is the depth of the file's
     /// module.
-    pub(crate) fn below_root(&self, depth: usize) -> Option<&str> {
+    pub fn below_root(&self, depth: usize) -> Option<&str> {
         let segments: Vec<&str> = self.segments.iter().map(String::as_str).collect();
         let rest = match segments.as_slice() {
             ["crate", rest @ ..] => rest,
@@ -39,7 +39,7 @@ impl Path {
 }
 
 /// The exports of the crate's root: each name, with its module or crate.
-pub(crate) fn exports(root: &[Token]) -> BTreeMap<String, String> {
+pub fn exports(root: &[Token]) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
     for (_, path) in uses(root).filter(|(exported, _)| *exported) {
         let home =
@@ -53,14 +53,14 @@ pub(crate) fn exports(root: &[Token]) -> BTreeMap<String, String> {
 }
 
 /// The lines that export a glob.
-pub(crate) fn globs(tokens: &[Token]) -> Vec<usize> {
+pub fn globs(tokens: &[Token]) -> Vec<usize> {
     let exported = uses(tokens).filter(|(exported, _)| *exported);
     let globs = exported.filter(|(_, path)| path.segments.last().is_some_and(|last| last == "*"));
     globs.map(|(_, path)| path.line).collect()
 }
 
 /// All paths, in imports and in code.
-pub(crate) fn paths(tokens: &[Token]) -> Vec<Path> {
+pub fn paths(tokens: &[Token]) -> Vec<Path> {
     let mut found: Vec<Path> = uses(tokens).map(|(_, path)| path).collect();
     let mut reader = Reader::new(tokens);
     while let Some(token) = reader.next() {
@@ -184,7 +184,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Splits a source into tokens. A raw identifier loses its `r#`.
-pub(crate) fn tokens(source: &str) -> Vec<Token> {
+pub fn tokens(source: &str) -> Vec<Token> {
     let mut found = Vec::new();
     let mut line = 1;
     let mut rest = source;

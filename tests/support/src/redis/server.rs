@@ -4,15 +4,15 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use mtaio_redis::Endpoint;
+use crate::TempDir;
+use crate::process::free_port;
 
 thread_local! {
     /// Whether this thread starts Valkey instead of Redis, provided that `MTAIO_VALKEY_SERVER` is set.
@@ -23,16 +23,23 @@ thread_local! {
 #[derive(Debug)]
 pub struct Server {
     program: String,
-    folder: PathBuf,
+    folder: TempDir,
     port: u16,
     settings: Vec<String>,
     process: Option<Child>,
 }
 
 const START: Duration = Duration::from_secs(60);
-static FOLDERS: AtomicU32 = AtomicU32::new(0);
 
 impl Server {
+    pub fn is_installed() -> io::Result<bool> {
+        match Command::new("redis-server").arg("--version").output() {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -44,10 +51,7 @@ impl Server {
 
     /// Starts a server in a directory with these `(name, contents)` files. It reads `server.conf`.
     pub fn start_in(files: &[(&str, &str)], settings: &[&str]) -> Self {
-        let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
-        let folder =
-            std::env::temp_dir().join(format!("mtaio-redis-{}-{number}", std::process::id()));
-        fs::create_dir_all(&folder).expect("the folder should be writable");
+        let folder = TempDir::new();
         for (name, content) in files {
             fs::write(folder.join(name), content).expect("`write` should succeed");
         }
@@ -73,8 +77,12 @@ impl Server {
         self.folder.join(name)
     }
 
-    pub fn endpoint(&self) -> Endpoint {
-        Endpoint::new("127.0.0.1", self.port)
+    pub fn url(&self) -> String {
+        format!("redis://127.0.0.1:{}", self.port)
+    }
+
+    pub fn process_id(&self) -> u32 {
+        self.process.as_ref().expect("the server should be running").id()
     }
 
     /// Kills the server to simulate a crash.
@@ -95,7 +103,7 @@ impl Server {
     }
 
     fn signal(&self, signal: &str) {
-        let process = self.process.as_ref().expect("the server should be running").id().to_string();
+        let process = self.process_id().to_string();
         let status = Command::new("kill").args([signal, &process]).status();
         assert!(status.expect("`kill` should run").success());
     }
@@ -123,7 +131,7 @@ impl Server {
             .collect()
     }
 
-    fn connect(&self) -> std::io::Result<TcpStream> {
+    pub fn connect(&self) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(("127.0.0.1", self.port))?;
         stream.set_read_timeout(Some(START))?;
         Ok(stream)
@@ -137,7 +145,7 @@ impl Server {
             .args(["--port", &self.port.to_string(), "--bind", "127.0.0.1"])
             .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
             .args(self.settings.iter().flat_map(|setting| setting.split(' ')))
-            .current_dir(&self.folder)
+            .current_dir(&*self.folder)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -174,17 +182,11 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.kill();
-        drop(fs::remove_dir_all(&self.folder));
     }
 }
 
-pub fn free_port() -> u16 {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port should be free");
-    listener.local_addr().expect("the socket should be bound").port()
-}
-
 /// Sends a RESP2 command, and reads a single-line or bulk string reply.
-fn ask(stream: &mut TcpStream, command: &str) -> std::io::Result<String> {
+fn ask(stream: &mut TcpStream, command: &str) -> io::Result<String> {
     let words: Vec<&str> = command.split(' ').collect();
     let mut said = format!("*{}\r\n", words.len());
     for word in words {
@@ -200,7 +202,7 @@ fn ask(stream: &mut TcpStream, command: &str) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&bulk).into_owned())
 }
 
-fn read_line(stream: &mut TcpStream) -> std::io::Result<String> {
+fn read_line(stream: &mut TcpStream) -> io::Result<String> {
     let mut line = Vec::new();
     while !line.ends_with(b"\r\n") {
         let mut byte = [0];

@@ -9,13 +9,13 @@ use mtaio::policy::{BoxPolicy, CircuitBreaker, Policy, Retry};
 use mtaio::time::timeout;
 use mtaio_sim::Sim;
 
-use crate::service::{Profile, Shape, Unavailable};
-use crate::traffic::{Disturbance, Remote, Timeline, Traffic};
+use super::service::{Profile, Shape, Unavailable};
+use super::traffic::{Disturbance, Remote, Timeline, Traffic};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A service that can handle 80 calls a second gets 50, and 120 for a minute.
-pub(crate) const GUIDE_RUSH: Traffic = Traffic {
+pub const GUIDE_RUSH: Traffic = Traffic {
     service: Profile::new(32, 400, Shape::Tail(2.0)),
     finishes_abandoned: true,
     rate: 50.0,
@@ -26,14 +26,14 @@ pub(crate) const GUIDE_RUSH: Traffic = Traffic {
 
 /// The limit on the total time of a call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Patience {
+pub enum Patience {
     /// The `deadline` stage, as in the guide.
     Deadline,
     /// The caller drops the call after the same time, and the concurrency limit has this `max_wait`.
     Caller(Option<Duration>),
 }
 
-pub(crate) async fn guide_rush(rt: &Sim, patience: Patience) -> Result<Timeline, ConfigError> {
+pub async fn guide_rush(rt: &Sim, patience: Patience) -> Result<Timeline, ConfigError> {
     let policy = Arc::new(policy(rt, patience)?);
     let call = |remote: Remote| {
         let (rt, policy) = (rt.clone(), Arc::clone(&policy));

@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache};
 use mtaio_runtime::{Runtime, RuntimeExt};
 
-use super::ms;
+use crate::ms;
 
 /// Exercises every call, and leaves the node empty.
 pub async fn everything_works<R: Runtime>(rt: &R, node: &impl CacheNode) {

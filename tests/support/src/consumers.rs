@@ -1,14 +1,17 @@
-//! The scenarios that both consumers must pass.
+//! The scenarios that the NATS and RabbitMQ examples must both pass.
+
+#![allow(clippy::disallowed_methods, reason = "real processes run in real time")]
 
 use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 
-use super::process::{Folder, Process, wait_until};
+use crate::TempDir;
+use crate::process::{Process, wait_until};
 
 /// A queue on a running broker.
-pub(crate) trait Queue {
+pub trait Queue {
     /// The command for a consumer, without its last argument, the table's folder.
     fn consumer(&self) -> Command;
 
@@ -23,12 +26,12 @@ pub(crate) trait Queue {
 }
 
 /// A broker that keeps its data and its address when it restarts.
-pub(crate) trait Restart {
+pub trait Restart {
     fn stop(&mut self, signal: &str);
     fn start(&mut self);
 }
 
-pub(crate) fn slow_failing_and_malformed_orders(queue: &impl Queue) {
+pub fn slow_failing_and_malformed_orders(queue: &impl Queue) {
     let table = Table::new();
     let mut consumer = table.consume(queue);
     let order = |id| match id {
@@ -64,12 +67,12 @@ pub(crate) fn slow_failing_and_malformed_orders(queue: &impl Queue) {
     }
 }
 
-pub(crate) fn ctrl_c_and_a_second_run(queue: &impl Queue) {
+pub fn ctrl_c_and_a_second_run(queue: &impl Queue) {
     assert_eq!(two_runs(queue, interrupt), 500, "each order should be inserted once");
     wait_until("every message is acknowledged", || queue.backlog() == 0);
 }
 
-pub(crate) fn kill_and_a_second_run(queue: &impl Queue) {
+pub fn kill_and_a_second_run(queue: &impl Queue) {
     two_runs(queue, |consumer| assert!(!consumer.stop("KILL").success()));
 }
 
@@ -90,7 +93,7 @@ fn two_runs(queue: &impl Queue, stop: fn(&mut Process)) -> usize {
 }
 
 /// One consumer of each queue runs through a graceful restart, and then through a crash.
-pub(crate) fn restart_and_outage(server: &mut impl Restart, queues: &[impl Queue]) {
+pub fn restart_and_outage(server: &mut impl Restart, queues: &[impl Queue]) {
     let start = |queue| {
         let table = Table::new();
         (queue, table.consume(queue), table)
@@ -123,18 +126,18 @@ pub(crate) fn restart_and_outage(server: &mut impl Restart, queues: &[impl Queue
 }
 
 /// Orders that a consumer processes at 80 a second.
-pub(crate) fn orders(ids: Range<usize>) -> Vec<String> {
+pub fn orders(ids: Range<usize>) -> Vec<String> {
     ids.map(|id| format!(r#"{{"id": {id}, "delay_ms": 200}}"#)).collect()
 }
 
 /// Stops a consumer with Ctrl-C.
-pub(crate) fn interrupt(consumer: &mut Process) {
+pub fn interrupt(consumer: &mut Process) {
     let status = consumer.stop("INT");
     assert!(status.success(), "the consumer should exit successfully, got {status}");
 }
 
 /// A field of the stats that a consumer prints when it stops.
-pub(crate) fn stat(consumer: &Process, field: &str) -> u64 {
+pub fn stat(consumer: &Process, field: &str) -> u64 {
     let output = consumer.output();
     let (_, stats) = output.split_once("BrokerStats").unwrap();
     let (_, value) = stats.split_once(&format!(" {field}: ")).unwrap();
@@ -147,26 +150,27 @@ fn inserts(consumer: &Process) -> usize {
 }
 
 /// The table that consumers write to.
-pub(crate) struct Table(Folder);
+#[derive(Default)]
+pub struct Table(TempDir);
 
 impl Table {
-    pub(crate) fn new() -> Self {
-        Self(Folder::new())
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Starts a consumer, and waits until it has created the queue.
-    pub(crate) fn consume(&self, queue: &impl Queue) -> Process {
+    pub fn consume(&self, queue: &impl Queue) -> Process {
         let mut consumer = Process::spawn(queue.consumer().arg(self.0.join("rows")));
         consumer.wait_for_output("waiting for orders");
         consumer
     }
 
-    pub(crate) fn wait_for(&self, rows: usize, consumer: &mut Process) {
+    pub fn wait_for(&self, rows: usize, consumer: &mut Process) {
         consumer.run_until(&format!("there are {rows} rows"), |_| self.ids().len() >= rows);
     }
 
     /// Checks that exactly the orders `0..rows` are stored, and that there is no new dead letter.
-    pub(crate) fn assert_complete(&self, rows: usize, queue: &impl Queue) {
+    pub fn assert_complete(&self, rows: usize, queue: &impl Queue) {
         assert_eq!(self.ids(), Vec::from_iter(0..rows));
         assert_eq!(queue.take_dead_letters(), []);
     }

@@ -3,13 +3,15 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::thread;
 use std::time::Duration;
 
 use event_listener::Event;
 use mtaio_runtime::{Runtime, RuntimeExt};
+
+use super::waker_fn;
 
 /// Waits on the runtime's clock until `holds` returns `true`. Fails if it never does.
 #[track_caller]
@@ -34,43 +36,10 @@ pub async fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
     poll_fn(|cx| Poll::Ready(Pin::new(&mut *future).poll(cx))).await
 }
 
-/// Polls once, with a waker that counts in `wakes`.
-pub fn poll_with<F: Future + ?Sized>(future: Pin<&mut F>, wakes: &Arc<Wakes>) -> Poll<F::Output> {
-    let waker = Waker::from(Arc::clone(wakes));
-    future.poll(&mut Context::from_waker(&waker))
-}
-
-/// A waker that counts its wakes.
-#[derive(Debug, Default)]
-pub struct Wakes(AtomicUsize);
-
-impl Wakes {
-    pub fn new() -> Arc<Self> {
-        Arc::default()
-    }
-
-    pub fn count(&self) -> usize {
-        self.0.load(Ordering::SeqCst)
-    }
-}
-
-impl Wake for Wakes {
-    fn wake(self: Arc<Self>) {
-        self.0.fetch_add(1, Ordering::SeqCst);
-    }
-}
-
 /// Blocks the thread until a future completes, without a runtime.
 pub fn block_on<F: Future>(future: F) -> F::Output {
-    struct Unpark(Thread);
-
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let thread = thread::current();
+    let waker = waker_fn(move || thread.unpark());
     let mut future = pin!(future);
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {

@@ -10,8 +10,6 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::ms;
-
 /// Adds latency in each direction. While the link is cut, data is buffered and delivered late.
 #[derive(Debug)]
 pub struct Network {
@@ -54,7 +52,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, latency: Duration, is_cut: Ar
         for (at, bytes) in sent {
             thread::sleep((at + latency).saturating_duration_since(Instant::now()));
             while is_cut.load(Ordering::Relaxed) {
-                thread::sleep(ms(1));
+                thread::sleep(Duration::from_millis(1));
             }
             if to.write_all(&bytes).is_err() {
                 break;
