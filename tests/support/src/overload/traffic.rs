@@ -69,7 +69,7 @@ pub struct Timeline {
 
 impl Traffic {
     /// A random service at a third to a half of its capacity, with a random disturbance. The run ends with
-    /// [`RECOVERY`] seconds to recover, and [`AFTERMATH`] seconds to show it.
+    /// `RECOVERY` seconds to recover, and `AFTERMATH` seconds to show it.
     pub fn draw(rt: &Sim) -> Self {
         let (workers, mean) = pick(rt, &[(6, 200), (12, 400), (20, 500), (4, 100)]);
         let misses = Shape::Misses { rate: 0.2, cost: 5.0 };

@@ -45,11 +45,12 @@ pub fn scaled(seeds: u64) -> u64 {
 }
 
 /// Creates a `#[test]` for each scenario on each runtime: `sim::scenario` and those of
-/// [`on_every_real_runtime`]. Simulations run it with 100 seeds by default;
+/// [`crate::on_every_real_runtime`]. Simulations run it with 100 seeds by default;
 /// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number.
 ///
-/// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is compiled once rather
-/// than for each runtime. [`on_every_type`] is for components that are generic over the runtime's types.
+/// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is
+/// compiled once rather than for each runtime. [`crate::on_every_type`] is for components that are
+/// generic over the runtime's types.
 #[macro_export]
 macro_rules! on_every_runtime {
     (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
