@@ -5,9 +5,9 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{Endpoints, EndpointsBuilder};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::ms;
 
 use super::{DOWN, Fault, Mode, Servers, UP, retrying, throttles};
-use crate::common::ms;
 
 const CALLERS: usize = 12;
 const CALLS: usize = 25;
