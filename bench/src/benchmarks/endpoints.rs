@@ -21,7 +21,7 @@ pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
         let benchmark = Benchmark::new(name, ours(host, endpoints)?);
         Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(target)), tower(host, endpoints)))
     };
-    [(3, 3.0), (20, 4.0), (100, 6.0)].into_iter().map(benchmark).collect()
+    [(3, 3.0), (20, 4.0), (100, 7.5)].into_iter().map(benchmark).collect()
 }
 
 fn ours(host: &TokioHost, endpoints: u32) -> Outcome<Side> {

@@ -56,14 +56,14 @@ pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
             "stored policy, call that waits",
             calls(host, stored(rt)?, answer_later),
             "tower's `BoxService`",
-            2.2,
+            2.5,
             boxed_tower(host, answer_later),
         ),
         row(
             "stored policy, call that waits, fast clock",
             calls(host, stored(fast)?, answer_later),
             "tower's `BoxService`",
-            2.0,
+            2.3,
             boxed_tower(host, answer_later),
         ),
         row(

@@ -1,6 +1,6 @@
 //! Measures what several instances with many kinds of jobs cost their server.
 //!
-//! `docs/reference/benchmarks.md` describes the method.
+//! `docs/reference/job_benchmarks.md` describes the method.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 

@@ -1,4 +1,4 @@
-//! Prints the results as rows of `docs/reference/benchmarks.md`.
+//! Prints the results as rows of `docs/reference/job_benchmarks.md`.
 
 use crate::kinds::Via;
 use crate::measure::{Number, median, print_header};
