@@ -46,17 +46,22 @@ fn requests(seed: u64, count: usize, builder: EndpointsBuilder<usize>) -> Vec<(u
     })
 }
 
+/// Creates the limiters in either case, because that draws from the runtime's entropy.
+fn limit_if(is_limited: bool, builder: EndpointsBuilder<usize>) -> EndpointsBuilder<usize> {
+    builder.configure(move |_, endpoint| {
+        let limiter = ConcurrencyLimiter::new(endpoint.runtime(), 1_000)?;
+        Ok(if is_limited { endpoint.concurrency_limit(&limiter) } else { endpoint })
+    })
+}
+
 fn check(order: fn(usize) -> EndpointsBuilder<usize>) {
     for count in [1, 2, 3, 8, 40] {
         for seed in 0..4 {
-            let limited = order(count).configure(|_, endpoint| {
-                let limiter = ConcurrencyLimiter::new(endpoint.runtime(), 1_000)?;
-                Ok(endpoint.concurrency_limit(&limiter))
-            });
-            let expected = requests(seed, count, limited);
+            let expected = requests(seed, count, limit_if(true, order(count)));
+            let actual = requests(seed, count, limit_if(false, order(count)));
 
             assert!(expected.len() >= CALLERS * CALLS / 2, "most calls should reach a server");
-            assert_eq!(requests(seed, count, order(count)), expected, "{count} endpoints");
+            assert_eq!(actual, expected, "{count} endpoints, seed {seed}");
         }
     }
 }
