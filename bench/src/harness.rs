@@ -1,17 +1,15 @@
 //! Runs the sides of a benchmark alternately and compares them.
 
-use std::error::Error;
 use std::future::Future;
 use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use mtaio_bench::Outcome;
 use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
 
-use crate::measure::{cpu_nanos, median};
-
-pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+use mtaio_bench::measure::{cpu_nanos, median};
 
 /// Runs an operation that many times, and returns the nanoseconds that all of them took.
 pub(crate) type Side = Box<dyn FnMut(u64) -> Outcome<f64>>;

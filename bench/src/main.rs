@@ -7,15 +7,13 @@
 
 mod benchmarks;
 mod harness;
-mod measure;
-mod plain_load;
-mod redis_server;
 mod traces;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lexopt::prelude::*;
+use mtaio_bench::measure;
 
 use crate::benchmarks::TABLES;
 use crate::harness::{Outcome, TokioHost};

@@ -6,18 +6,18 @@ use std::{fmt, fs};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The CPU time used by all threads of this process.
-pub(crate) fn cpu_nanos() -> f64 {
+pub fn cpu_nanos() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec as f64 * 1e9 + time.tv_nsec as f64
 }
 
-pub(crate) fn median(mut samples: Vec<f64>) -> f64 {
+pub fn median(mut samples: Vec<f64>) -> f64 {
     samples.sort_by(f64::total_cmp);
     samples[samples.len() / 2]
 }
 
 /// The machine and compiler that produced the figures.
-pub(crate) fn machine() -> String {
+pub fn machine() -> String {
     let processor = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = processor.lines().find_map(|line| line.strip_prefix("model name"));
     let model =
@@ -29,12 +29,12 @@ pub(crate) fn machine() -> String {
 }
 
 /// Starts a table in Markdown.
-pub(crate) fn print_header(columns: &[&str]) {
+pub fn print_header(columns: &[&str]) {
     println!("| {} |\n|{}", columns.join(" | "), " --- |".repeat(columns.len()));
 }
 
 /// Displays a figure without false precision: 0.0042, 0.42, 4.20, 42.0, 420 or 42,000.
-pub(crate) struct Number(pub(crate) f64);
+pub struct Number(pub f64);
 
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,6 +1,5 @@
 //! A workload of jobs without ids, keys or groups.
 
-use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::try_join_all;
@@ -12,16 +11,16 @@ use mtaio_tokio::Tokio;
 use tokio::net::TcpStream;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+use crate::Outcome;
 
 /// The number of callers that push, and then of workers.
-pub(crate) const CONCURRENCY: u64 = 64;
+pub const CONCURRENCY: u64 = 64;
 
-pub(crate) fn payload(job: u64) -> String {
+pub fn payload(job: u64) -> String {
     format!("{job:0100}")
 }
 
-pub(crate) fn redis_jobs(rt: &Tokio, url: &str) -> Outcome<RedisJobs> {
+pub fn redis_jobs(rt: &Tokio, url: &str) -> Outcome<RedisJobs> {
     let connect = async |to: Address| {
         let stream = TcpStream::connect((to.host(), to.port())).await?;
         stream.set_nodelay(true)?;
@@ -31,7 +30,7 @@ pub(crate) fn redis_jobs(rt: &Tokio, url: &str) -> Outcome<RedisJobs> {
 }
 
 /// Pushes `count` jobs individually, then runs them.
-pub(crate) async fn push_and_run(queue: &JobQueue<String>, count: u64) -> Outcome {
+pub async fn push_and_run(queue: &JobQueue<String>, count: u64) -> Outcome {
     try_join_all((0..CONCURRENCY).map(async |caller| {
         for job in (caller..count).step_by(CONCURRENCY as usize) {
             queue.push(&payload(job)).await?;

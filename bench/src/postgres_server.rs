@@ -31,14 +31,14 @@ const SETTINGS: &[&str] = &[
 ];
 
 /// Dropping it stops the server and deletes its data.
-pub(crate) struct PostgresServer {
+pub struct PostgresServer {
     process: Child,
-    pub(crate) url: String,
+    pub url: String,
     _folder: TempFolder,
 }
 
 impl PostgresServer {
-    pub(crate) async fn start(settings: &[&str]) -> Outcome<Self> {
+    pub async fn start(settings: &[&str]) -> Outcome<Self> {
         let folder = TempFolder::new()?;
         if geteuid().is_root() {
             std::os::unix::fs::chown(&folder.0, Some(NOBODY), Some(NOBODY))?;
@@ -66,25 +66,25 @@ impl PostgresServer {
         Err("PostgreSQL did not start accepting connections".into())
     }
 
-    pub(crate) async fn connect(&self) -> Outcome<PgConnection> {
+    pub async fn connect(&self) -> Outcome<PgConnection> {
         Ok(PgConnection::connect(&self.url).await?)
     }
 
     /// Returns a pool with sqlx's default settings, except that it doesn't ping before each call.
-    pub(crate) async fn pool(&self) -> Outcome<PgPool> {
+    pub async fn pool(&self) -> Outcome<PgPool> {
         Ok(PgPoolOptions::new().test_before_acquire(false).connect(&self.url).await?)
     }
 
     /// Returns a migrated store with its own pool.
-    pub(crate) async fn jobs(&self) -> Outcome<PostgresJobs> {
+    pub async fn jobs(&self) -> Outcome<PostgresJobs> {
         postgres_jobs(self.pool().await?).await
     }
 
-    pub(crate) fn cpu_seconds(&self) -> Outcome<f64> {
+    pub fn cpu_seconds(&self) -> Outcome<f64> {
         cpu_seconds_with_children(self.process.id())
     }
 
-    pub(crate) async fn execute(&self, statements: &'static str) -> Outcome {
+    pub async fn execute(&self, statements: &'static str) -> Outcome {
         sqlx::raw_sql(statements).execute(&mut self.connect().await?).await?;
         Ok(())
     }
@@ -99,7 +99,7 @@ impl Drop for PostgresServer {
 }
 
 /// Returns a migrated store with wakeups, as in the guide.
-pub(crate) async fn postgres_jobs(pool: PgPool) -> Outcome<PostgresJobs> {
+pub async fn postgres_jobs(pool: PgPool) -> Outcome<PostgresJobs> {
     let store = PostgresJobs::builder(pool).listen().build(&Tokio::current()?)?;
     store.migrate().await?;
     Ok(store)

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::Outcome;
 
 /// Returns the CPU time of a process and its children, both running and ended. See `man proc_pid_stat`.
-pub(crate) fn cpu_seconds_with_children(pid: u32) -> Outcome<f64> {
+pub fn cpu_seconds_with_children(pid: u32) -> Outcome<f64> {
     const TICKS_PER_SECOND: f64 = 100.0;
     let (pid, mut ticks) = (pid.to_string(), 0.0);
     for entry in fs::read_dir("/proc")? {
@@ -25,10 +25,10 @@ pub(crate) fn cpu_seconds_with_children(pid: u32) -> Outcome<f64> {
 }
 
 /// A folder in the temporary directory. Dropping it deletes the folder.
-pub(crate) struct TempFolder(pub(crate) PathBuf);
+pub struct TempFolder(pub PathBuf);
 
 impl TempFolder {
-    pub(crate) fn new() -> Outcome<Self> {
+    pub fn new() -> Outcome<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let path =

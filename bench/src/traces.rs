@@ -7,10 +7,10 @@ use std::path::Path;
 
 use flate2::read::GzDecoder;
 use mtaio::cache::{TtlCache, TtlCacheBuilder};
+use mtaio_bench::measure::print_header;
 use mtaio_tokio::Tokio;
 
 use crate::harness::Outcome;
-use crate::measure::print_header;
 
 /// The cache sizes to use without a table, as fractions of the number of distinct keys.
 const PARTS: [usize; 4] = [100, 20, 10, 4];

@@ -7,11 +7,11 @@ use apalis::layers::WorkerBuilderExt;
 use apalis::prelude::{TaskSink, WorkerBuilder, WorkerContext};
 use apalis_redis::{Config, RedisStorage};
 use futures::future::try_join_all;
+use mtaio_bench::plain_load::{CONCURRENCY, payload, push_and_run, redis_jobs};
+use mtaio_bench::redis_server::RedisServer;
 use mtaio_jobs::JobQueue;
 
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
-use crate::plain_load::{CONCURRENCY, payload, push_and_run, redis_jobs};
-use crate::redis_server::RedisServer;
 
 /// apalis moves all waiting jobs in one call, which fails above about 8,000.
 const JOBS: u64 = 5_000;

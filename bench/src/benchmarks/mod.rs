@@ -15,8 +15,9 @@ mod streams;
 mod tasks;
 mod threads;
 
+use mtaio_bench::measure::Number;
+
 use crate::harness::{Benchmark, Outcome, Row, TokioHost};
-use crate::measure::Number;
 
 /// A table of `docs/reference/benchmarks.md`.
 pub(crate) struct Table {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use mtaio::cache::CacheNode;
 use mtaio::limit::Rate;
+use mtaio_bench::redis_server::RedisServer;
 use mtaio_redis::limit::SharedRateLimiter;
 use mtaio_redis_rs::RedisRsNode;
 use redis::aio::MultiplexedConnection;
 
 use super::jobs;
 use crate::harness::{Benchmark, Outcome, Target, TokioHost};
-use crate::redis_server::RedisServer;
 
 const SCRIPT: &str = include_str!("../../../store-redis/src/limit/take_tokens.lua");
 /// A limit that is never reached, either as a rate or as a burst.

@@ -4,25 +4,18 @@
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
-#[path = "../postgres_server.rs"]
-#[expect(dead_code, reason = "other programs use the rest")]
-mod postgres_server;
-#[path = "../system.rs"]
-mod system;
-
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::try_join_all;
 use mtaio::Runtime;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, LimiterExt};
+use mtaio_bench::postgres_server::PostgresServer;
 use mtaio_tokio::Tokio;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tower::{BoxError, ServiceExt, service_fn};
 use tower_resilience_adaptive::{AdaptiveService, Aimd, ConcurrencyAlgorithm, Gradient2, Vegas};
-
-use crate::postgres_server::PostgresServer;
 
 type Outcome<T = ()> = Result<T, BoxError>;
 

@@ -7,29 +7,17 @@
 mod counted;
 mod graphile;
 mod kinds;
-#[path = "../../measure.rs"]
-#[expect(dead_code, reason = "other programs use the rest")]
-mod measure;
 mod ours;
-#[path = "../../postgres_server.rs"]
-#[expect(dead_code, reason = "other programs use the rest")]
-mod postgres_server;
-#[path = "../../redis_server.rs"]
-mod redis_server;
 mod river;
-#[path = "../../system.rs"]
-mod system;
 mod table;
 mod trial;
 
-use std::error::Error;
 use std::process::{Child, Command, Stdio};
 
 use lexopt::prelude::*;
+use mtaio_bench::{Outcome, measure};
 
 use crate::trial::{Load, Queue, Sample, Trial};
-
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const HELP: &str = "\
 usage: fleet [OPTIONS] small|large|idle|backlog|keyed

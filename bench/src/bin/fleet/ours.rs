@@ -1,5 +1,6 @@
 //! mtaio on both servers, configured as in the guide.
 
+use mtaio_bench::postgres_server::postgres_jobs;
 use mtaio_jobs::store::JobStore;
 use mtaio_jobs::{Job, JobKind, Jobs, Push};
 use mtaio_postgres::PostgresJobs;
@@ -13,7 +14,6 @@ use tokio_util::compat::TokioAsyncReadCompatExt;
 use crate::Outcome;
 use crate::counted::Counted;
 use crate::kinds::{Handler, Instance, Kind, TRACEPARENT, Via, for_each_kind, pool};
-use crate::postgres_server::postgres_jobs;
 use crate::trial::Trial;
 
 impl<const N: usize> JobKind for Kind<N> {

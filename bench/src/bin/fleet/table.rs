@@ -1,7 +1,8 @@
 //! Prints the results as rows of `docs/reference/job_benchmarks.md`.
 
+use mtaio_bench::measure::{Number, median, print_header};
+
 use crate::kinds::Via;
-use crate::measure::{Number, median, print_header};
 use crate::trial::{Load, Sample, Trial};
 
 pub(crate) fn header(load: Load, queues: &[&str]) {

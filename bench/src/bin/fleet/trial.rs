@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use mtaio_bench::postgres_server::PostgresServer;
+use mtaio_bench::redis_server::RedisServer;
+use mtaio_bench::system::cpu_seconds_with_children;
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -17,10 +20,7 @@ use crate::counted::takes;
 use crate::graphile::Graphile;
 use crate::kinds::{Handler, Instance, Kind, Via, pool};
 use crate::ours::{OnPostgres, OnRedis};
-use crate::postgres_server::PostgresServer;
-use crate::redis_server::RedisServer;
 use crate::river::River;
-use crate::system::cpu_seconds_with_children;
 
 const JOBS_PER_SECOND: usize = 10;
 

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mtaio::CancellationToken;
+use mtaio_bench::plain_load::payload;
 use mtaio_jobs::Job;
 
 use crate::Outcome;
-use crate::plain_load::payload;
 use crate::store::Queue;
 
 /// The workers of one instance, and so the most jobs that it takes per call.

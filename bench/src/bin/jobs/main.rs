@@ -5,36 +5,24 @@
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
 mod load;
-#[path = "../../measure.rs"]
-mod measure;
 mod peers;
-#[path = "../../plain_load.rs"]
-mod plain_load;
 mod postgres;
-#[path = "../../postgres_server.rs"]
-mod postgres_server;
-#[path = "../../redis_server.rs"]
-mod redis_server;
 mod scale;
 mod store;
-#[path = "../../system.rs"]
-mod system;
 mod table;
 mod throughput;
 
-use std::error::Error;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use lexopt::prelude::*;
+use mtaio_bench::{Outcome, measure};
 
 use crate::peers::loads;
 use crate::store::Kind;
 use crate::table::Row;
-
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const HELP: &str = "\
 Measures one job queue.

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use futures::future::try_join_all;
+use mtaio_bench::plain_load::payload;
+use mtaio_bench::postgres_server::PostgresServer;
 use sqlx::Connection;
 
-use crate::plain_load::payload;
-use crate::postgres_server::PostgresServer;
 use crate::store::queue;
 use crate::table::Row;
 use crate::{Options, Outcome};

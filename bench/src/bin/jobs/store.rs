@@ -4,17 +4,17 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use mtaio_bench::measure::cpu_nanos;
+use mtaio_bench::plain_load::redis_jobs;
+use mtaio_bench::postgres_server::PostgresServer;
+use mtaio_bench::redis_server::RedisServer;
+use mtaio_bench::system::{TempFolder, cpu_seconds_with_children};
 use mtaio_jobs::store::JobStore;
 use mtaio_jobs::{FileStore, JobQueue, MemoryStore};
 use mtaio_tokio::Tokio;
 
 use crate::Outcome;
 use crate::load::Cost;
-use crate::measure::cpu_nanos;
-use crate::plain_load::redis_jobs;
-use crate::postgres_server::PostgresServer;
-use crate::redis_server::RedisServer;
-use crate::system::{TempFolder, cpu_seconds_with_children};
 
 pub(crate) type Queue = JobQueue<String>;
 

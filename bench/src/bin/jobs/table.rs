@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::measure::{Number, median};
+use mtaio_bench::measure::{Number, median};
 
 pub(crate) const COLUMNS: [&str; 6] =
     ["benchmark", "measure", "result", "compared with", "ratio", "range"];

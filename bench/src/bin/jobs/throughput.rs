@@ -1,7 +1,8 @@
 //! Plain jobs on each store, pushed individually and then run.
 
+use mtaio_bench::plain_load::push_and_run;
+
 use crate::load::per_second;
-use crate::plain_load::push_and_run;
 use crate::store::{Kind, Store};
 use crate::table::Row;
 use crate::{Options, Outcome};

@@ -3,6 +3,8 @@
 use std::time::Instant;
 
 use futures::future::try_join_all;
+use mtaio_bench::plain_load::payload;
+use mtaio_bench::postgres_server::PostgresServer;
 
 use super::apalis::Apalis;
 use super::graphile::Graphile;
@@ -11,8 +13,6 @@ use super::plain::Plain;
 use super::river::River;
 use super::{Peer, Work};
 use crate::load::WORKERS;
-use crate::plain_load::payload;
-use crate::postgres_server::PostgresServer;
 use crate::table::Row;
 use crate::{Options, Outcome};
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use mtaio_bench::postgres_server::postgres_jobs;
 use mtaio_jobs::Job;
 use sqlx::PgPool;
 
 use super::{Peer, Work};
 use crate::Outcome;
-use crate::postgres_server::postgres_jobs;
 use crate::store::{Queue, queue};
 
 pub(super) struct Mtaio {
