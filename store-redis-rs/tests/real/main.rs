@@ -222,7 +222,8 @@ fn slots_move_under_load() {
                     on.rt.spawn(async move {
                         let (mut done, mut failed) = (0_u32, 0_u32);
                         for key in keys.iter().cycle().skip(i) {
-                            if is_over.load(Ordering::Relaxed) {
+                            // On a busy machine, a caller may make few calls while the slots move.
+                            if is_over.load(Ordering::Relaxed) && done >= 30 {
                                 break;
                             }
                             match node.insert(key.as_bytes(), key.as_bytes(), None).await {
