@@ -17,10 +17,15 @@ const TABLE: &str = "
 const PUSH: &str = "insert into plain (payload) select unnest($1::text[])";
 
 /// Deletes the finished jobs and takes the next ones in a single commit.
+///
+/// `for update` can lock a row that another instance has just taken. Counting the finished jobs
+/// deletes them first, so that no statement waits while it holds such a lock, which could deadlock.
 const TAKE: &str = "
-    with finished as (delete from plain where id = any($1))
+    with finished as (delete from plain where id = any($1) returning id)
     update plain set leased_until = now() + interval '30 s'
-    where id = any(array(select id from plain where leased_until < now() order by id limit $2 for update skip locked))
+    where id = any(array(
+        select id from plain where (select count(*) from finished) >= 0 and leased_until < now()
+        order by id limit $2 for update skip locked))
     returning id, payload";
 
 pub(super) struct Plain(PgPool);
