@@ -15,7 +15,7 @@ use crate::world::{World, ms};
 
 pub(crate) struct Choices {
     pub(crate) seed: u64,
-    /// Changes times and faults, but no choice.
+    /// Changes times and faults, but no choice or operation.
     luck: u64,
     /// An empty value forces the plainest word.
     forced: BTreeMap<String, String>,
@@ -84,7 +84,12 @@ impl World {
         self.optional(name, words).map(ms)
     }
 
-    /// Returns random bits.
+    /// Returns random bits for an operation or its key. They are the same with any luck.
+    pub(crate) fn pick(&self, key: impl Hash) -> u64 {
+        hash((self.choices().seed, 0_u64, key))
+    }
+
+    /// Returns random bits for a time or a fault.
     pub(crate) fn draw(&self, key: impl Hash) -> u64 {
         hash((self.choices().seed, self.choices().luck, key))
     }

@@ -38,7 +38,7 @@ impl World {
         *self.history().successes.entry(what.to_owned()).or_default() += 1;
     }
 
-    /// Counts an item that has reached its destination. With even one fewer, a program is `worse`.
+    /// Counts an item or an alert that has arrived. With even one fewer, a program is `worse`.
     pub(crate) fn deliver(&self, what: &str) {
         *self.history().deliveries.entry(what.to_owned()).or_default() += 1;
     }

@@ -15,6 +15,7 @@ mod health;
 mod history;
 mod leaks;
 mod service;
+mod truth;
 mod world;
 
 use std::io::{self, Write};

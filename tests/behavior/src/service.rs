@@ -5,9 +5,9 @@ use std::future::pending;
 use std::panic::resume_unwind;
 use std::time::Duration;
 
-use mtaio::{Retryable, RuntimeExt};
+use mtaio::{GiveUp, RetryAfter, Retryable, RuntimeExt};
 
-use crate::world::{World, ms};
+use crate::world::{Error, World, ms};
 
 const FAULTS: &str = "none none none error error permanent busy panic hang";
 
@@ -45,6 +45,17 @@ pub(crate) enum Fault {
     Outage,
     Permanent,
     Busy,
+}
+
+impl Fault {
+    /// Boxes the fault, with the marker that says whether and when to retry it.
+    pub(crate) fn marked(self) -> Error {
+        match self {
+            Self::Permanent => GiveUp::new(self).into(),
+            Self::Busy => RetryAfter::new(ms(2_000), self).into(),
+            Self::Outage => self.into(),
+        }
+    }
 }
 
 impl Display for Fault {

@@ -1,20 +1,26 @@
 //! Concurrent reads, loads and writes of a few keys.
 
+use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use mtaio::{RuntimeExt, TtlCache};
+use mtaio::{Runtime, RuntimeExt, TtlCache};
 
+use crate::truth::Truth;
 use crate::world::{Error, World, ms};
 
 type Cache = Arc<TtlCache<u64, u64>>;
 
 pub(crate) async fn run(w: World) -> Result<(), Error> {
     let cache = cache(&w)?;
-    join_all((0..w.number("operations", "10 40")).map(|id| operate(&w, &cache, id))).await;
+    let truth = Truth::new(&w);
+    let operations = 0..w.number("operations", "10 40");
+    join_all(operations.map(|id| operate(&w, &cache, &truth, id))).await;
     w.fields("cache", &cache.stats());
+
+    (0..keys(&w)).for_each(|key| get(&w, &cache, &truth, "final", key));
     Ok(())
 }
 
@@ -43,21 +49,46 @@ fn cache(w: &World) -> Result<Cache, Error> {
     Ok(Arc::new(cache.build(w)?))
 }
 
-async fn operate(w: &World, cache: &Cache, id: u64) {
+fn keys(w: &World) -> u64 {
+    w.number("keys", "2 8")
+}
+
+async fn operate(w: &World, cache: &Cache, truth: &Truth, id: u64) {
     w.sleep(ms(100 * id) + w.about(ms(100), id)).await;
 
-    let key = w.draw(("key", id)) % w.number::<u64>("keys", "2 8");
-    match w.draw(("operation", id)) % 8 {
-        0 if w.flag("writes") => cache.insert(key, id),
-        1 if w.flag("writes") => w.log("remove", format_args!("{id} {:?}", cache.remove(&key))),
-        2 => w.log("get", format_args!("{id} {:?}", cache.get(&key))),
-        _ => read(w, cache, key, id).await,
+    let key = w.pick(("key", id)) % keys(w);
+    match w.pick(("operation", id)) % 8 {
+        0 if w.flag("writes") => {
+            let insert = async {
+                cache.insert(key, id);
+                Ok::<_, Infallible>(())
+            };
+            let Ok(()) = truth.insert(key, id, insert).await;
+        }
+        1 if w.flag("writes") => {
+            truth.invalidate([key]);
+            w.log("remove", format_args!("{id} {:?}", cache.remove(&key)));
+        }
+        2 => get(w, cache, truth, "get", key),
+        _ => read(w, cache, truth, key, id).await,
     }
 }
 
-async fn read(w: &World, cache: &Cache, key: u64, id: u64) {
+fn get(w: &World, cache: &Cache, truth: &Truth, what: &str, key: u64) {
+    let value = cache.get(&key);
+    w.log(what, format_args!("key {key} {value:?}"));
+    truth.begin_read().count_get(what, key, value);
+}
+
+async fn read(w: &World, cache: &Cache, truth: &Truth, key: u64, id: u64) {
     let origin = w.clone();
-    let load = async move || origin.call("origin", id).await;
+    let loads = truth.clone();
+    let load = async move || {
+        let began = origin.now();
+        origin.call("origin", id).await.inspect(|value| loads.loaded(key, Some(*value), began))
+    };
+
+    let counted = truth.begin_read();
     let read = if w.flag("refresh") {
         cache.get_or_refresh(&key, load).boxed()
     } else {
@@ -66,7 +97,12 @@ async fn read(w: &World, cache: &Cache, key: u64, id: u64) {
 
     let patience = ms(w.number("patience", "60000 60000 300"));
     match w.give_up_after(patience, AssertUnwindSafe(read).catch_unwind()).await {
-        Some(Ok(result)) => w.outcome("read", id, &result),
+        Some(Ok(result)) => {
+            w.outcome("read", id, &result);
+            if let Ok(value) = result {
+                counted.count_load(key, Some(value), id);
+            }
+        }
         Some(Err(_)) => w.log("read", format_args!("{id} panicked")),
         None => w.log("read", format_args!("{id} left")),
     }

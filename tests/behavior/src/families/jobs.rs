@@ -112,14 +112,14 @@ fn with_options<'a>(w: &World, push: Push<'a, u64>, id: u64) -> Push<'a, u64> {
         _ => push.id(id % 3).replace(),
     };
     if w.flag("keys") {
-        push = push.key(w.draw(("key", id)) % 2);
+        push = push.key(w.pick(("key", id)) % 2);
     }
     if w.flag("groups") {
-        push = push.group(w.draw(("group", id)) % 2);
+        push = push.group(w.pick(("group", id)) % 2);
     }
     if w.flag("priorities") {
         let priorities = [Priority::Low, Priority::Normal, Priority::High];
-        push = push.priority(priorities[w.draw(("priority", id)) as usize % priorities.len()]);
+        push = push.priority(priorities[w.pick(("priority", id)) as usize % priorities.len()]);
     }
     if w.flag("delays") {
         push = push.delay(w.about(ms(800), ("delay", id)));

@@ -12,6 +12,7 @@ mod per_key;
 mod pipeline;
 mod policy;
 mod rate;
+mod settings;
 mod shared_cache;
 mod stream;
 mod supervisor;
@@ -28,6 +29,7 @@ pub(crate) struct Family {
 pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "broker", seeds: 300, run: |w| Box::pin(broker::run(w)) },
     Family { name: "cache", seeds: 300, run: |w| Box::pin(cache::run(w)) },
+    Family { name: "crowded", seeds: 80, run: |w| Box::pin(monitor::crowded(w)) },
     Family { name: "drain", seeds: 400, run: |w| Box::pin(pipeline::drain::run(w)) },
     Family { name: "endpoints", seeds: 400, run: |w| Box::pin(endpoints::run(w)) },
     Family { name: "event", seeds: 100, run: |w| Box::pin(event::run(w)) },
@@ -39,8 +41,10 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "pipeline", seeds: 4_000, run: |w| Box::pin(pipeline::run(w)) },
     Family { name: "policy", seeds: 500, run: |w| Box::pin(policy::run(w)) },
     Family { name: "rate", seeds: 200, run: |w| Box::pin(rate::run(w)) },
-    Family { name: "redis_cache", seeds: 200, run: |w| Box::pin(shared_cache::redis::run(w)) },
-    Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::memory::run(w)) },
+    Family { name: "redis_cache", seeds: 200, run: |w| Box::pin(shared_cache::on_redis(w)) },
+    Family { name: "sessions", seeds: 200, run: |w| Box::pin(shared_cache::sessions(w)) },
+    Family { name: "settings", seeds: 300, run: |w| Box::pin(settings::run(w)) },
+    Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::in_memory(w)) },
     Family { name: "slowdown", seeds: 100, run: |w| Box::pin(load::slowdown(w)) },
     Family { name: "stream", seeds: 2_000, run: |w| Box::pin(stream::run(w)) },
     Family { name: "supervisor", seeds: 1_000, run: |w| Box::pin(supervisor::run(w)) },

@@ -46,7 +46,7 @@ fn tenants(w: &World) -> Result<Tenants, ConfigError> {
 }
 
 async fn call(w: &World, tenants: &Tenants, id: u64) -> Result<String, Error> {
-    let key = w.draw(("key", id)) % w.number::<u64>("keys", "3 8");
+    let key = w.pick(("key", id)) % w.number::<u64>("keys", "3 8");
     let tenant = tenants.get(&key);
     w.log("get", format_args!("{key} {:?} of {}", tenant.key(), tenants.len()));
 

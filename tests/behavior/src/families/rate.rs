@@ -23,8 +23,8 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
 }
 
 async fn call(w: &World, limiters: &Limiters, id: u64) -> Result<(), Error> {
-    let key = w.draw(("key", id)) % w.number::<u64>("keys", "2 30");
-    let weight = 1 + w.draw(("weight", id)) as u32 % w.number::<u32>("weights", "1 2");
+    let key = w.pick(("key", id)) % w.number::<u64>("keys", "2 30");
+    let weight = 1 + w.pick(("weight", id)) as u32 % w.number::<u32>("weights", "1 2");
     if id == 10 && w.flag("pause") {
         limiters.pause_until(key, w.now() + ms(700));
     }

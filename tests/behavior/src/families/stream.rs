@@ -143,7 +143,7 @@ async fn broadcast(w: &World) -> Result<(), Error> {
 }
 
 fn key_of(w: &World, item: u64) -> u64 {
-    w.draw(("key", item)) % 4
+    w.pick(("key", item)) % 4
 }
 
 async fn call(w: &World, item: u64) -> Result<u64, Fault> {

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use mtaio::pipeline::{Batch, BrokerSource, Parallel, pipeline};
 use mtaio::time::Backoff;
-use mtaio::{CancellationToken, GiveUp, RetryAfter, RuntimeExt};
+use mtaio::{CancellationToken, RuntimeExt};
 
 use self::model::{Message, Model};
 use crate::service::Fault;
@@ -16,6 +16,8 @@ use crate::world::{Error, World, ms};
 
 /// How long the last consumer may take to empty the queue.
 const MAX_SECONDS: u32 = 120;
+/// How long it works on a backlog, which it needn't finish.
+const BACKLOG_SECONDS: u32 = 12;
 
 pub(crate) async fn run(w: World) -> Result<(), Error> {
     let broker = Model::new(&w);
@@ -29,12 +31,18 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
         broker.disconnect();
     }
 
+    let seconds = if broker.has_backlog() { BACKLOG_SECONDS } else { MAX_SECONDS };
     let emptied = async {
-        for _ in (0..MAX_SECONDS).take_while(|_| !broker.is_empty()) {
+        for _ in (0..seconds).take_while(|_| !broker.is_empty()) {
             w.sleep(ms(1_001)).await;
         }
     };
-    consume(&w, &broker, emptied.boxed_local()).await
+    consume(&w, &broker, emptied.boxed_local()).await?;
+
+    if broker.has_backlog() {
+        broker.secure_queued();
+    }
+    Ok(())
 }
 
 /// Serves until `end`, and then stops gracefully.
@@ -80,9 +88,5 @@ fn source(w: &World, broker: &Model) -> Result<BrokerSource<Model>, Error> {
 }
 
 async fn work(w: World, id: u64) -> Result<u64, Error> {
-    w.call("work", id).await.map_err(|fault| match fault {
-        Fault::Permanent => GiveUp::new(fault).into(),
-        Fault::Busy => RetryAfter::new(ms(2_000), fault).into(),
-        Fault::Outage => fault.into(),
-    })
+    w.call("work", id).await.map_err(Fault::marked)
 }

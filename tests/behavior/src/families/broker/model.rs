@@ -1,4 +1,4 @@
-//! A broker in memory, with leases and an outage. Like NATS, it counts every delivery.
+//! A broker in memory, with leases, an outage and a throttle. Like NATS, it counts every delivery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -14,6 +14,8 @@ use crate::world::{Error, World, ms};
 
 /// The most messages in one fetch, for a broker that has a limit.
 const MAX_FETCH: usize = 10;
+/// The messages that wait at a broker that throttles.
+const BACKLOG: u64 = 120;
 /// The longest time for which a fetch waits for a message.
 const LONG_POLL: Duration = ms(1_000);
 /// Messages that are stored within this time count once more, so that a slower consumer is `worse`.
@@ -32,6 +34,7 @@ struct State {
     /// The messages that are stored, or are dead letters.
     safe: BTreeSet<u64>,
     stored: BTreeSet<u64>,
+    last_fetch: Option<Instant>,
 }
 
 struct Entry {
@@ -46,10 +49,17 @@ pub(super) struct Message {
     attempt: u32,
 }
 
+/// The minimum time between two fetches that the broker accepts.
+fn throttle(w: &World) -> Option<Duration> {
+    w.time("throttle_ms", "none none none none none none 100 500")
+}
+
 impl Model {
     pub(super) fn new(w: &World) -> Self {
         let entry = |id| (id, Entry { visible_at: w.now(), deliveries: 0 });
-        let queue = (0..w.number("messages", "4 12 40")).map(entry).collect();
+        let messages =
+            if throttle(w).is_some() { BACKLOG } else { w.number("messages", "4 12 40") };
+        let queue = (0..messages).map(entry).collect();
         let state = Arc::new(Mutex::new(State { queue, ..State::default() }));
 
         let start = w.now() + w.about(ms(w.number("outage_after", "1 500 500")), "outage");
@@ -63,6 +73,18 @@ impl Model {
 
     pub(super) fn is_empty(&self) -> bool {
         self.state.lock().queue.is_empty()
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        throttle(&self.w).is_some()
+    }
+
+    /// Counts the messages that are still queued as safe, since a later consumer gets them.
+    pub(super) fn secure_queued(&self) {
+        let mut state = self.state.lock();
+        for id in Vec::from_iter(state.queue.keys().copied()) {
+            self.secure(&mut state, id);
+        }
     }
 
     /// Requeues the messages that the consumer held without a lease.
@@ -103,9 +125,15 @@ impl Model {
         self.lease().map_or(Instant::MAX, |lease| self.w.now() + lease)
     }
 
-    fn take(&self, max: usize) -> Vec<Message> {
+    /// Returns `None` if the fetch is throttled.
+    fn take(&self, max: usize) -> Option<Vec<Message>> {
         let now = self.w.now();
         let mut state = self.state.lock();
+        if state.last_fetch.zip(throttle(&self.w)).is_some_and(|(last, gap)| now < last + gap) {
+            return None;
+        }
+        state.last_fetch = Some(now);
+
         let visible = state.queue.iter_mut().filter(|(_, entry)| entry.visible_at <= now);
 
         let deliver = |(id, entry): (&u64, &mut Entry)| {
@@ -113,7 +141,7 @@ impl Model {
             entry.deliveries += 1;
             Message { id: *id, attempt: entry.deliveries }
         };
-        visible.take(max).map(deliver).collect()
+        Some(visible.take(max).map(deliver).collect())
     }
 
     fn apply(&self, message: &Message, reply: Reply<'_>) {
@@ -189,7 +217,10 @@ impl Broker for Model {
             w.sleep_until(next.unwrap_or(Instant::MAX).min(w.now() + LONG_POLL)).await;
         }
 
-        let messages = self.round_trip("fetch", 0, || self.take(limit)).await?;
+        let Some(messages) = self.round_trip("fetch", 0, || self.take(limit)).await? else {
+            w.log("throttled", "");
+            return Err("too many requests".into());
+        };
         if !messages.is_empty() {
             let ids = Vec::from_iter(messages.iter().map(|message| message.id));
             w.log("fetch", format_args!("{ids:?}"));

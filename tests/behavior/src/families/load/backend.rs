@@ -54,7 +54,7 @@ impl Backend {
 
     pub(super) async fn serve(&self, id: u64) -> &'static str {
         let Self { w, name, .. } = self;
-        if w.draw((name, "quick", id)) % 100 < self.quick_percent {
+        if w.pick((name, "quick", id)) % 100 < self.quick_percent {
             w.sleep(w.about(ms(2), (name, id))).await;
             return "ok";
         }

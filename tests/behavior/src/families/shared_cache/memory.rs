@@ -5,18 +5,19 @@ use std::sync::Arc;
 use mtaio::RuntimeExt;
 use mtaio::cache::{FaultNode, Link, MemoryNode, NodeFaults};
 
-use super::Connection;
+use super::cluster::{self, Cluster, Connection};
 use crate::world::{Error, World, ms};
 
 type Node = FaultNode<MemoryNode>;
 
-pub(crate) async fn run(w: World) -> Result<(), Error> {
-    let servers = (0..super::nodes(&w)).map(|_| MemoryNode::new(&w, 1 << 20));
+pub(super) fn cluster(w: &World) -> Result<Cluster, Error> {
+    let servers = (0..cluster::nodes(w)).map(|_| MemoryNode::new(w, 1 << 20));
     let servers = servers.collect::<Result<Vec<_>, _>>()?;
-    let clients = [clients(&w, &servers, "first")?, clients(&w, &servers, "second")?];
+    let clients = [clients(w, &servers, "first")?, clients(w, &servers, "second")?];
 
-    let connect = |instance: usize| clients[instance].iter().map(connection).collect();
-    super::run(&w, &connect, Box::pin(outage(&w, &clients))).await
+    let connect = |nodes: &[Node]| nodes.iter().map(connection).collect::<Result<_, _>>();
+    let connections = [connect(&clients[0])?, connect(&clients[1])?];
+    Ok(Cluster { connections, outages: Box::pin(outages(w.clone(), clients)) })
 }
 
 fn clients(w: &World, servers: &[MemoryNode], instance: &str) -> Result<Vec<Node>, Error> {
@@ -33,21 +34,22 @@ fn connection(node: &Node) -> Result<Connection, Error> {
     Ok(Connection { invalidations: node.node().invalidations(100)?, node: Arc::new(node.clone()) })
 }
 
-async fn outage(w: &World, clients: &[Vec<Node>]) -> Result<(), Error> {
+async fn outages(w: World, clients: [Vec<Node>; 2]) -> Result<(), Error> {
     let flaky = NodeFaults::new().latency(ms(100), ms(280)).errors(0.3);
-    let count = super::failing_nodes(w);
-    let nodes = || clients.iter().flat_map(|nodes| nodes.iter().take(count));
 
-    w.sleep(w.about(ms(700), "outage")).await;
-    match w.choose("outage", "none down silent flaky") {
-        "down" => nodes().for_each(|node| node.set_link(Link::Down)),
-        "silent" => nodes().for_each(|node| node.set_link(Link::Silent)),
-        // These nodes never recover, so they miss writes even while earlier ones are replayed.
-        "flaky" => return Ok(nodes().try_for_each(|node| node.set_faults(flaky))?),
-        _ => return Ok(()),
+    for outage in cluster::outages(&w, "none down silent flaky") {
+        let nodes = || clients.iter().flat_map(|nodes| &nodes[outage.nodes.clone()]);
+
+        w.sleep(outage.after).await;
+        match outage.kind {
+            "down" => nodes().for_each(|node| node.set_link(Link::Down)),
+            "silent" => nodes().for_each(|node| node.set_link(Link::Silent)),
+            // These nodes never recover, so they miss writes even while earlier ones are replayed.
+            _ => nodes().try_for_each(|node| node.set_faults(flaky))?,
+        }
+
+        w.sleep(outage.lasts).await;
+        nodes().for_each(|node| node.set_link(Link::Up));
     }
-
-    w.sleep(super::down_time(w)).await;
-    nodes().for_each(|node| node.set_link(Link::Up));
     Ok(())
 }

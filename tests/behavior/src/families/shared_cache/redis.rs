@@ -7,7 +7,7 @@ use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
 
-use super::Connection;
+use super::cluster::{self, Cluster, Connection};
 use crate::world::{Error, World, ms};
 
 const INSTANCES: [&str; 2] = ["first", "second"];
@@ -22,16 +22,17 @@ struct Server {
     redis: Redis,
 }
 
-pub(crate) async fn run(w: World) -> Result<(), Error> {
+pub(super) fn cluster(w: &World) -> Result<Cluster, Error> {
     let net = Net::new(w.sim());
-    let hosts = &HOSTS[..super::nodes(&w)];
+    let hosts = &HOSTS[..cluster::nodes(w)];
     let servers = hosts.iter().map(|host| start(&net, host, Redis::new(w.sim())));
     let servers = servers.collect::<Result<Vec<_>, _>>()?;
 
-    let connect = |instance: usize| {
-        hosts.iter().map(|host| connection(&w, &net, INSTANCES[instance], host)).collect()
+    let connect = |instance| {
+        hosts.iter().map(|host| connection(w, &net, instance, host)).collect::<Result<_, _>>()
     };
-    super::run(&w, &connect, Box::pin(outage(&w, &net, &servers))).await
+    let connections = [connect(INSTANCES[0])?, connect(INSTANCES[1])?];
+    Ok(Cluster { connections, outages: Box::pin(outages(w.clone(), net, servers)) })
 }
 
 fn start(net: &Net, host: &'static str, redis: Redis) -> Result<Server, Error> {
@@ -58,37 +59,37 @@ fn connection(w: &World, net: &Net, instance: &str, server: &str) -> Result<Conn
     Ok(Connection { invalidations: node.invalidations(100)?, node: Arc::new(node) })
 }
 
-async fn outage(w: &World, net: &Net, servers: &[Server]) -> Result<(), Error> {
-    let kind =
-        w.choose("outage", "none crash crash restart_empty partition one_cut_off full replica");
-    let failing = || servers.iter().take(super::failing_nodes(w));
+async fn outages(w: World, net: Net, mut servers: Vec<Server>) -> Result<(), Error> {
+    let kinds = "none crash crash restart_empty partition one_cut_off full replica";
+    for outage in cluster::outages(&w, kinds) {
+        let failing = &mut servers[outage.nodes];
 
-    w.sleep(w.about(ms(700), "outage")).await;
-    for Server { host, redis } in failing() {
-        match kind {
-            "crash" | "restart_empty" => net.host(host).crash(),
-            "full" => reject(redis, &["SET", "EVAL"], FULL),
-            "replica" => reject(redis, &["SET", "EVAL", "DEL", "UNLINK"], READ_ONLY),
-            _ => {}
-        }
-    }
-    match kind {
-        "none" => return Ok(()),
-        "partition" => net.partition(INSTANCES, failing().map(|server| server.host)),
-        "one_cut_off" => net.partition([INSTANCES[0]], failing().map(|server| server.host)),
-        _ => {}
-    }
+        w.sleep(outage.after).await;
+        fail(&net, failing, outage.kind);
 
-    w.sleep(super::down_time(w)).await;
-    net.heal();
-    for Server { host, redis } in failing() {
-        match kind {
-            "crash" => drop(start(net, host, redis.snapshot())?),
-            "restart_empty" => drop(start(net, host, Redis::new(w.sim()))?),
-            _ => redis.intercept(|_| None),
+        w.sleep(outage.lasts).await;
+        net.heal();
+        for server in failing {
+            match outage.kind {
+                "crash" => *server = start(&net, server.host, server.redis.snapshot())?,
+                "restart_empty" => *server = start(&net, server.host, Redis::new(w.sim()))?,
+                _ => server.redis.intercept(|_| None),
+            }
         }
     }
     Ok(())
+}
+
+fn fail(net: &Net, servers: &[Server], kind: &str) {
+    for Server { host, redis } in servers {
+        match kind {
+            "partition" => net.partition(INSTANCES, [*host]),
+            "one_cut_off" => net.partition([INSTANCES[0]], [*host]),
+            "full" => reject(redis, &["SET", "EVAL"], FULL),
+            "replica" => reject(redis, &["SET", "EVAL", "DEL", "UNLINK"], READ_ONLY),
+            _ => net.host(host).crash(),
+        }
+    }
 }
 
 fn reject(redis: &Redis, names: &'static [&str], error: &'static str) {
