@@ -3,9 +3,10 @@
 import difflib
 from collections import Counter, namedtuple
 
+from .losses import MAX_LOSS, confirmed, lost
+
 # The gravest first. README.md explains them.
 GRADES = ["worse", "events", "sequence", "times", "field", "ties"]
-MAX_LOSS = 0.1
 # The kinds of lines that count what users want more of.
 COUNTS = ["successes", "deliveries"]
 # The kinds of lines that would fail a user's simulation.
@@ -17,7 +18,7 @@ Symptom = namedtuple("Symptom", "grade kind")
 
 
 class Difference:
-    def __init__(self, sides, program):
+    def __init__(self, sides, program, confirms_losses=True):
         self.sides = sides
         self.program = program
         self.family = program.split()[0]
@@ -35,7 +36,7 @@ class Difference:
         # A field that was added to a struct changes no program.
         known = {line.kind for line in self.old}
         self.new = [line for line in parse(new) if not is_field(line) or line.kind in known]
-        losses = self.find_losses()
+        losses = self.find_losses(confirms_losses)
         self.loss = max(losses.values(), default=0)
         self.symptoms = {Symptom("worse", what) for what in losses} or self.find_changes()
 
@@ -43,14 +44,17 @@ class Difference:
         failures = ([line for line in side if line.kind in FAILURES] for side in (self.old, self.new))
         self.symptoms |= {Symptom("events", kind) for kind in surplus(*failures, untimed)}
 
-    def find_losses(self):
+    def find_losses(self, confirms):
         """What makes the program `worse`, with the share of it that is lost."""
-        losses = lost("deliveries", [(self.old, self.new)], above=0)
-        if lost("successes", [(self.old, self.new)], above=MAX_LOSS):
+
+        def rerun(luck):
+            return [counts("successes", parse(side)) for side in self.sides.run(f"{self.program} luck={luck}")]
+
+        losses = lost(counts("successes", self.old), counts("successes", self.new), above=MAX_LOSS)
+        if confirms:
             # Feedback loops amplify any change, for better or worse. So a loss has to recur with other luck.
-            others = [map(parse, self.sides.run(f"{self.program} luck={luck}")) for luck in (1, 2, 3)]
-            losses |= lost("successes", others, above=MAX_LOSS)
-        return losses
+            losses = {what: losses[what] for what in confirmed(set(losses), rerun)}
+        return losses | lost(counts("deliveries", self.old), counts("deliveries", self.new), above=0)
 
     def find_changes(self):
         old = [line for line in self.old if is_event(line)]
@@ -72,10 +76,13 @@ class Difference:
         """Makes one choice after another plain, as long as the symptom stays and `is_wanted` accepts the result."""
         best = self
         for name in sorted(names(self.choices)):
-            plainer = Difference(self.sides, f"{best.program} {name}")
+            plainer = Difference(self.sides, f"{best.program} {name}", confirms_losses=False)
             if symptom in plainer.symptoms and plainer.loss >= best.loss / 2 and is_wanted(plainer):
                 best = plainer
-        return best
+
+        # Reruns are slow, so only the result gets them.
+        best = Difference(self.sides, best.program)
+        return best if symptom in best.symptoms else self
 
     def diff(self, keeps=lambda line: True, context=10**6):
         old = [" ".join(line) for line in self.old if keeps(line)]
@@ -132,13 +139,6 @@ def fields(history):
 def counts(kind, history):
     details = (line.detail.rsplit(" ", 1) for line in history if line.kind == kind)
     return Counter({what: int(count) for what, count in details})
-
-
-def lost(kind, pairs, above):
-    """The counts that fall by more than the share `above` in every pair of histories, each with its smallest loss."""
-    pairs = [(counts(kind, old), counts(kind, new)) for old, new in pairs]
-    shares = {what: min(1 - new[what] / old[what] if old[what] else 0 for old, new in pairs) for what in pairs[0][0]}
-    return {what: share for what, share in shares.items() if share > above}
 
 
 def surplus(old, new, view):

@@ -2,9 +2,11 @@
 
 import contextlib
 import io
+import random
 import unittest
+from collections import Counter
 
-from . import declarations, faults
+from . import declarations, faults, losses
 from .difference import Difference
 from .report import compare
 
@@ -33,6 +35,16 @@ def is_excused(lines, intended, seeds=1):
         return compare(Edited(lines), "pipeline", seeds, declarations.parse(intended, UPGRADING))
 
 
+def losing_programs(programs, draw):
+    """How many programs have a confirmed loss, if `draw(random)` returns the old and the new count of one run."""
+    source = random.Random(0)
+
+    def rerun(_):
+        return [Counter(call=count) for count in draw(source.random)]
+
+    return sum(len(losses.confirmed({"call"}, rerun)) for _ in range(programs))
+
+
 class Tests(unittest.TestCase):
     def test_each_change_gets_its_grade(self):
         for sides, expected in [
@@ -51,6 +63,25 @@ class Tests(unittest.TestCase):
             (Edited({0: HISTORY[1], 1: HISTORY[0]}), {("ties", "start")}),
         ]:
             self.assertEqual(Difference(sides, "pipeline 0").symptoms, expected, sides.lines)
+
+    def test_the_chance_of_a_loss_is_exact(self):
+        for lost, expected in [([], 1), ([0, 0], 1), ([-1], 1), ([3, 0, 1], 1 / 4), ([2, -2], 3 / 4), ([5, 1, -1], 3 / 8)]:
+            self.assertEqual(losses.chance(lost), expected, lost)
+
+    def test_a_neutral_change_passes_the_reruns(self):
+        for name, draw in {
+            "noise": lambda random: (int(20 * random()), int(20 * random())),
+            "rare collapses": lambda random: (100 * (random() > 0.2), 100 * (random() > 0.2)),
+            "a negligible loss": lambda random: (100, 99),
+        }.items():
+            self.assertEqual(losing_programs(300, draw), 0, name)
+
+    def test_a_loss_need_not_show_in_each_rerun(self):
+        for name, draw in {
+            "in 7 of 24 runs": lambda random: (8, 8 - (random() < 7 / 24)),
+            "among gains": lambda random: (20 + int(10 * random()), 16 + int(10 * random())),
+        }.items():
+            self.assertGreaterEqual(losing_programs(100, draw), 90, name)
 
     def test_no_difference_hides_a_loss_or_a_leak(self):
         for lines, expected in [
