@@ -16,6 +16,8 @@ class Fault(NamedTuple):
     family: str
     grade: str
     kind: Optional[str]
+    # Whether it undoes a repair that the baseline lacks too, so that only the working tree can be its base.
+    needs_tree: bool
 
     def shows_as(self, symptom):
         return symptom.grade == self.grade and self.kind in (None, symptom.kind)
@@ -26,13 +28,17 @@ class Fault(NamedTuple):
 
 
 def load():
-    """Returns the faults by name. Raises `ValueError` if a patch doesn't say what to expect."""
+    """Returns the faults by name. Raises `ValueError` if a patch doesn't say what to expect, or has an unknown base."""
     faults = {}
     for patch in sorted((PACKAGE / "faults").glob("*.patch")):
-        match = re.search(rf"^expect: (\w+) ({'|'.join(GRADES)})(?: (\S+))?$", patch.read_text("utf-8"), re.MULTILINE)
+        text = patch.read_text("utf-8")
+        match = re.search(rf"^expect: (\w+) ({'|'.join(GRADES)})(?: (\S+))?$", text, re.MULTILINE)
         if not match:
             raise ValueError(f"{patch.name} lacks a line `expect: FAMILY GRADE [KIND]`")
-        faults[patch.stem] = Fault(patch, *match.groups())
+        bases = re.findall(r"^base: *(.*)$", text, re.MULTILINE)
+        if bases not in ([], ["tree"]):
+            raise ValueError(f"{patch.name} has the base `{', '.join(bases)}`, expected `tree` or no such line")
+        faults[patch.stem] = Fault(patch, *match.groups(), needs_tree=bool(bases))
     return faults
 
 

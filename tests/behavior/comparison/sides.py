@@ -20,6 +20,8 @@ class Sides:
 
     def close(self):
         for process in self.processes:
+            # After a crash of one side, the other may be stuck in the same program.
+            process.kill()
             process.communicate()
 
     def run(self, program):
