@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mtaio::keyed::PerKey;
-use mtaio::monitor::{Collection, Monitor, Page, Registry, Rule, Signal};
+use mtaio::monitor::{Collection, Monitor, Page, Registry, Rule, Series, Signal};
 use mtaio::policy::CircuitBreaker;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::grows_with_the_work;
@@ -296,5 +296,64 @@ fn a_new_series_costs_the_same_however_many_there_are() {
             }
             assert_eq!(monitor.stats().series, count);
         });
+    });
+}
+
+#[test]
+fn junk_labels_do_not_silence_a_counter_that_appears_later() {
+    // Each metric has 10 regular series and 9 overflow series.
+    for (metrics, max_series) in [(3, 35), (9, 95)] {
+        sim(|rt| async move {
+            let registry = Registry::with_max_series(10).unwrap();
+            let rule = Rule::above("errors", Signal::increase("errors_total", SECOND * 5), 1.0);
+            let monitor = monitor(&rt, &registry).keep(20, max_series).rule(rule).start().unwrap();
+            for metric in 0..metrics {
+                let name = format!("requests_{metric}_total");
+                let requests = registry.counters(name, "Requests.", ["path", "code"]).unwrap();
+                for path in 0..100 {
+                    requests.with([&format!("/{path}"), &(path % 9).to_string()]).inc();
+                }
+            }
+            rt.sleep(SECOND * 2).await;
+            assert!(monitor.stats().series > max_series, "{:?}", monitor.stats());
+
+            registry.counter("errors_total", "Errors.").unwrap().add(100);
+            rt.sleep(SECOND * 2).await;
+            assert_eq!(monitor.firing().iter().map(|it| it.value).collect::<Vec<_>>(), [100.0]);
+            monitor.shutdown().await;
+        });
+    }
+}
+
+#[test]
+fn overflow_series_beyond_their_own_room_get_a_place_only_if_a_rule_reads_them() {
+    sim(|rt| async move {
+        let registry = Registry::with_max_series(10).unwrap();
+        let read = Signal::increase("c_total", SECOND * 5).sum();
+        let monitor = monitor(&rt, &registry).keep(20, 40).rule(Rule::above("c", read, 1.0));
+        let monitor = monitor.start().unwrap();
+        rt.sleep(SECOND / 2).await;
+
+        // With three labels, each of these has 20 overflow series that keep one or two.
+        for name in ["a_total", "b_total", "c_total"] {
+            let counters = registry.counters(name, "Requests.", ["path", "user", "code"]).unwrap();
+            let paths = if name == "c_total" { 15 } else { 200 };
+            for path in 0..paths {
+                let [user, code] = [path % 50, path % 10].map(|number| number.to_string());
+                counters.with([&format!("/{path}"), &user, &code]).inc();
+            }
+            rt.sleep(SECOND).await;
+        }
+        assert_eq!(monitor.firing().iter().map(|it| it.value).collect::<Vec<_>>(), [15.0]);
+
+        let before = monitor.stats();
+        let unread = registry.counters("d_total", "Requests.", ["path", "code"]).unwrap();
+        (0..20).for_each(|path| unread.with([&format!("/{path}"), &(path % 5).to_string()]).inc());
+        rt.sleep(SECOND).await;
+        let is_regular = |it: &Series| it.labels.get("overflow").is_none();
+        assert!(monitor.history("d_total", ..).iter().all(is_regular));
+        assert!(monitor.stats().refused > before.refused);
+        assert!(monitor.stats().series <= 80, "{:?}", monitor.stats());
+        monitor.shutdown().await;
     });
 }
