@@ -24,8 +24,9 @@ pub trait Broker: Send + Sync + 'static {
     /// overlap.
     ///
     /// **If the broker limits the size of a fetch, cap `max` at that limit**, such as `max_batch`
-    /// on NATS or 10 on SQS. The source retries a failed fetch with a smaller `max` if the size may
-    /// be the cause. That prevents a stall, but each such fetch costs an error and a backoff.
+    /// on NATS or 10 on SQS. If the size may be the cause of an error, the source follows the
+    /// failed fetch with a smaller one, before it backs off. That prevents a stall, but each such
+    /// fetch costs an error.
     ///
     /// It may wait indefinitely. It may also return no messages, and is then called again, at most
     /// every 100 ms.

@@ -18,6 +18,7 @@ in_virtual_time! { seeds = 1;
     a_fetch_finds_a_limit_that_was_lowered,
     a_passing_error_does_not_shrink_a_fetch,
     a_fetch_has_its_full_size_again_after_any_outage,
+    a_broker_that_throttles_gets_full_fetches,
     a_buffer_hides_the_round_trip,
     several_sources_multiply_the_rate_of_small_fetches,
 }
@@ -39,14 +40,23 @@ struct State {
     limit: usize,
     /// How many of the next fetches fail.
     errors: u32,
+    /// A fetch fails if it comes sooner than this after the last one that succeeded.
+    min_gap: Duration,
+    throttled_until: Instant,
     requests: Vec<usize>,
     finished: Vec<Instant>,
 }
 
 impl Remote {
     fn new(rt: &DynRuntime, cap: usize) -> Self {
-        let state =
-            State { limit: usize::MAX, errors: 0, requests: Vec::new(), finished: Vec::new() };
+        let state = State {
+            limit: usize::MAX,
+            errors: 0,
+            min_gap: Duration::ZERO,
+            throttled_until: Instant::ZERO,
+            requests: Vec::new(),
+            finished: Vec::new(),
+        };
         Self { rt: rt.clone(), cap, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -96,6 +106,8 @@ impl Broker for Remote {
         state.errors = state.errors.saturating_sub(1);
         ensure!(is_up, "connection refused");
         ensure!(max <= state.limit, "the batch is too large");
+        ensure!(self.rt.now() >= state.throttled_until, "too many requests");
+        state.throttled_until = self.rt.now() + state.min_gap;
         Ok(vec![(); max.min(self.cap)])
     }
 
@@ -165,6 +177,20 @@ async fn a_fetch_has_its_full_size_again_after_any_outage(rt: DynRuntime) {
         take(&source, 32).await;
         assert_eq!(remote.state.lock().unwrap().requests[errors as usize + 1..], [32]);
     }
+}
+
+async fn a_broker_that_throttles_gets_full_fetches(rt: DynRuntime) {
+    let remote = Remote::new(&rt, usize::MAX);
+    remote.state.lock().unwrap().min_gap = Duration::from_millis(100);
+    let source = remote.source();
+
+    let end = rt.now() + secs(30);
+    let mut messages = 0;
+    while rt.now() < end {
+        assert_eq!(take(&source, 16).await, 16);
+        messages += 16;
+    }
+    assert!(messages >= 2_255, "{messages} messages in 30 s");
 }
 
 async fn a_buffer_hides_the_round_trip(rt: DynRuntime) {
