@@ -200,6 +200,30 @@ fn a_dead_connection_is_replaced() {
     });
 }
 
+#[test]
+#[ignore = "needs redis-server"]
+fn a_manager_whose_login_has_failed_is_replaced() {
+    watched("a_manager_whose_login_has_failed_is_replaced", || {
+        on_tokio(async |on| {
+            let server = Server::start();
+            server.say("ACL SETUSER shop on >secret ~* +@all");
+            let client = Client::open(format!("redis://shop:secret@127.0.0.1:{}", server.port()));
+            let client = client.unwrap();
+            let config = redis::aio::ConnectionManagerConfig::new().set_number_of_retries(1);
+            let connect = move || ConnectionManager::new_with_config(client, config);
+            let node = RedisRsNode::connect(&on.rt, connect).await.unwrap().with_timeout(ms(500));
+            on.until_reachable(&node).await;
+
+            server.say_all(&["ACL SETUSER shop off", "CLIENT KILL USER shop"]);
+            let is_refused = async || matches!(node.ping().await, Err(NodeError::Refused { .. }));
+            on.until("the login should fail", is_refused).await;
+
+            server.say("ACL SETUSER shop on");
+            on.until_reachable(&node).await;
+        });
+    });
+}
+
 /// In some versions of the `redis` crate, this kills the connection.
 #[test]
 #[ignore = "needs redis-server"]
