@@ -133,7 +133,7 @@ fn cases() -> Vec<Case> {
         Some(grown / time.as_secs_f64())
     }
     fn increase(log: &Log, series: usize, at: usize) -> Option<f64> {
-        Some(grown(&log.requests[series], at, MINUTE)?.0)
+        reference::increase(&log.requests[series][at.saturating_sub(60)..=at], MINUTE, PERIOD)
     }
     fn average(log: &Log, series: usize, at: usize) -> Option<f64> {
         let (seconds, time) = grown(&log.seconds[series], at, MINUTE * 5)?;

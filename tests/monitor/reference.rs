@@ -47,12 +47,27 @@ pub type Seen = (Instant, Option<f64>);
 
 /// The growth of a counter within the `window` that ends with the last value, and its duration.
 pub fn growth(seen: &[Seen], window: Duration, period: Duration) -> Option<(f64, Duration)> {
+    growth_since(seen, seen.last()?.0 - window, window, period)
+}
+
+/// The same for a `window` of whole periods, which is counted in readings instead of by the clock.
+pub fn increase(seen: &[Seen], window: Duration, period: Duration) -> Option<f64> {
+    let readings = (window.as_secs() / period.as_secs()) as usize;
+    let (from, _) = seen[(seen.len() - 1).saturating_sub(readings)];
+    Some(growth_since(seen, from, window, period)?.0)
+}
+
+fn growth_since(
+    seen: &[Seen],
+    from: Instant,
+    window: Duration,
+    period: Duration,
+) -> Option<(f64, Duration)> {
     let (now, _) = *seen.last()?;
-    let from = now - window;
     let there = || seen.iter().rev().filter_map(|(at, value)| Some((*at, (*value)?)));
     let within = there().take_while(|(at, _)| *at > from);
     let before = there().find(|(at, _)| *at <= from);
-    let base = before.filter(|(at, _)| *at >= from - period * 2);
+    let base = before.filter(|(at, _)| *at >= now - window - period * 2);
     let mut points: Vec<_> = within.chain(base).collect();
     points.reverse();
     let grown = points.windows(2).map(|two| {

@@ -3,9 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mtaio::RuntimeExt;
-use mtaio::monitor::{Alert, AlertState, HistogramOptions, Monitor, Registry, Rule, Signal};
-use mtaio_sim::Sim;
+use mtaio::monitor::{
+    Alert, AlertState, Collection, HistogramOptions, Monitor, Registry, Rule, Signal,
+};
+use mtaio::{Instant, Runtime, RuntimeExt};
+use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::ms;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -154,6 +157,40 @@ fn growth_begins_before_the_window_and_survives_resets() {
     };
     let seen = values(Signal::increase("anew", SECOND * 20), anew);
     assert_eq!(only(&seen), 31.0);
+}
+
+#[test]
+fn an_increase_is_the_true_count_although_timers_are_late() {
+    let explore = Explore::new().seeds(0..2).faults(Faults::new().late_timers(ms(2)));
+    Sim::explore(explore.max_time(SECOND * 7_200), |rt| async move {
+        // One error a second.
+        let registry = Registry::new();
+        let clock = rt.clone();
+        let collector = move |metrics: &mut Collection| {
+            let errors = (clock.now() - Instant::ZERO + SECOND / 2).as_secs();
+            metrics.counter("errors_total", "Errors.", &[], errors);
+        };
+        registry.register(collector).unwrap();
+
+        let errors = |seconds| Signal::increase("errors_total", SECOND * seconds);
+        let monitor = Monitor::builder(&rt).registry(&registry).without_system();
+        let monitor = monitor
+            .rule(Rule::above("too many", errors(60), 65.0))
+            .rule(Rule::above("one interval", errors(10), 0.0))
+            .rule(Rule::above("a minute", errors(60), 0.0))
+            .rule(Rule::above("rounded up", errors(61), 0.0))
+            .start()
+            .unwrap();
+
+        rt.sleep(SECOND * 75).await;
+        for _ in 0..360 {
+            let values: Vec<_> = monitor.firing().iter().map(|alert| alert.value).collect();
+            assert_eq!(values, [10.0, 60.0, 70.0]);
+            rt.sleep(SECOND * 10).await;
+        }
+        assert_eq!(monitor.stats().episodes, 3);
+        monitor.shutdown().await;
+    });
 }
 
 #[test]
