@@ -309,7 +309,7 @@ fn junk_labels_do_not_silence_a_counter_that_appears_later() {
             let monitor = monitor(&rt, &registry).keep(20, max_series).rule(rule).start().unwrap();
             for metric in 0..metrics {
                 let name = format!("requests_{metric}_total");
-                let requests = registry.counters(name, "Requests.", ["path", "code"]).unwrap();
+                let requests = registry.counters(&name, "Requests.", ["path", "code"]).unwrap();
                 for path in 0..100 {
                     requests.with([&format!("/{path}"), &(path % 9).to_string()]).inc();
                 }

@@ -39,6 +39,7 @@ mod signals;
 mod stats;
 mod system;
 mod threads;
+mod thresholds;
 mod traces;
 #[cfg(feature = "tracing")]
 mod tracing;

@@ -257,6 +257,16 @@ fn rules(rt: &Sim, table: &mut Table) {
     table.each("monitor::Rule::below", "bound", [f64::NAN], "a number", |bound| {
         build(Rule::below("a", errors(), bound))
     });
+    let (of, field) = ("monitor::Rule::recovery_threshold", "recovery_threshold");
+    table.each(of, field, [f64::NAN, 1.5], "at most the rule's bound", |threshold| {
+        build(Rule::above("a", errors(), 1.0).recovery_threshold(threshold))
+    });
+    table.each(of, field, [f64::NAN, 0.5], "at least the rule's bound", |threshold| {
+        build(Rule::below("a", errors(), 1.0).recovery_threshold(threshold))
+    });
+    table.each("monitor::Rule::min_volume", "min_volume", [f64::NAN], "a number", |min| {
+        build(Rule::above("a", errors(), 1.0).min_volume(errors(), min))
+    });
     let allowed = "at most 100 years";
     table.each("monitor::Rule::for_at_least", "for_at_least", [Duration::MAX], allowed, |d| {
         build(Rule::above("a", errors(), 1.0).for_at_least(d))
