@@ -86,6 +86,7 @@ declare
   groups mtaio.job_group[] := '{}';
 begin
   -- Each push to the first group leaves a deleted row with the same turn. A backward scan meets the newest row first.
+  -- `between` keeps that scan: with `=`, the planner would drop the `order by`, and scan forward.
   if idle = 1 then
     groups := array(
       (select g from mtaio.job_group g
