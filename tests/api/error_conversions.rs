@@ -8,7 +8,7 @@ use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio::cache::{CodecError, EnvelopeError, LayeredError, LoadError, NodeError};
+use mtaio::cache::{CodecError, EnvelopeError, LayeredError, LoadError, NodeError, ReplayError};
 use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::limit::{AcquireError, WeightError};
@@ -85,6 +85,7 @@ fn errors_without_an_inner_one() {
 fn errors_of_shared_caches() {
     kept(NodeError::full("no memory"), true);
     kept(NodeError::refused("no"), false);
+    kept(ReplayError::RuntimeGone, false);
     kept(NodeError::from(elapsed()), true);
     kept(LayeredError::<Infallible>::from(elapsed()), true);
     kept(LayeredError::Failed(Arc::new(Error::from(elapsed()))), true);

@@ -24,9 +24,12 @@ mod invalid_settings;
 mod key_placement;
 mod kills;
 mod layered;
+mod missed_values;
 mod nodes;
 mod picky;
 mod refresh;
+mod rejections;
+mod replayed_tags;
 mod replays;
 mod scripted;
 mod short_deadlines;
@@ -35,6 +38,7 @@ mod tag_lifetimes;
 mod tags;
 mod two_nodes;
 mod unreachable;
+mod waiting_for_replays;
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! A node that rejects some calls.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub struct Picky<R: Runtime> {
     pub node: Node<R>,
     pub rejection: Arc<Mutex<Rejection>>,
     pub unreadable: Option<(&'static [u8], ReadError)>,
+    /// Whether it rejects reads and writes alike, as after a failed login.
+    pub denies_all: Arc<AtomicBool>,
 }
 
 pub const FULL: Rejection = |ttl| (ttl != Some(Duration::ZERO)).then(|| NodeError::full("OOM"));
@@ -27,7 +30,15 @@ pub const DENIED: Rejection = |_| Some(NodeError::refused("NOPERM"));
 impl<R: Runtime> Picky<R> {
     pub fn new(rt: &R) -> [Self; 1] {
         let [node, ..] = three(rt, ms(0));
-        [Self { node, rejection: Arc::new(Mutex::new(|_| None)), unreadable: None }]
+        let rejection: Rejection = |_| None;
+        let rejection = Arc::new(Mutex::new(rejection));
+        [Self { node, rejection, unreadable: None, denies_all: Arc::default() }]
+    }
+
+    /// Starts or stops rejecting both reads and writes.
+    pub fn deny_all(&self, denies_all: bool) {
+        self.denies_all.store(denies_all, Ordering::Relaxed);
+        self.reject(if denies_all { DENIED } else { |_| None });
     }
 
     pub fn reject(&self, rejection: Rejection) {
@@ -44,6 +55,9 @@ impl<R: Runtime> Picky<R> {
 
 impl<R: Runtime> CacheNode for Picky<R> {
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
+        if self.denies_all.load(Ordering::Relaxed) {
+            return Box::pin(async { Err(NodeError::refused("WRONGPASS")) });
+        }
         match self.unreadable.filter(|(unreadable, _)| *unreadable == key) {
             Some((_, error)) => Box::pin(async move { Err(error()) }),
             None => self.node.get(key),

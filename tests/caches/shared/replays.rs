@@ -18,32 +18,32 @@ use mtaio_test::{Hooked, Hooks, in_virtual_time, ms, on_every_real_runtime, poll
 use crate::shared::picky::{DENIED, FULL, Picky, READ_ONLY, ReadError};
 use crate::shared::{NAMES, alone, three};
 
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+pub const SECOND: Duration = Duration::from_secs(1);
+pub const HOUR: Duration = Duration::from_secs(3_600);
 
 /// How long a node takes to get what it has missed.
-const REPLAY: Duration = Duration::from_secs(5);
+pub const REPLAY: Duration = Duration::from_secs(5);
 
 /// A cache with the guide's TTL, in which only key 1 has a tag.
-fn builder<N: CacheNode + Clone>(nodes: &[N]) -> DistributedCacheBuilder<u32, u64> {
+pub fn builder<N: CacheNode + Clone>(nodes: &[N]) -> DistributedCacheBuilder<u32, u64> {
     let builder =
         DistributedCache::<u32, u64>::builder().replication(nodes.len()).default_ttl(HOUR);
     let builder = builder.tags_of(|key, _| (*key == 1).then_some("one"));
     nodes.iter().zip(NAMES).fold(builder, |builder, (node, name)| builder.node(name, node.clone()))
 }
 
-fn cache<N: CacheNode + Clone>(rt: &impl Runtime, nodes: &[N]) -> DistributedCache<u32, u64> {
+pub fn cache<N: CacheNode + Clone>(rt: &impl Runtime, nodes: &[N]) -> DistributedCache<u32, u64> {
     let builder = builder(nodes);
     let builder = if nodes.len() == 2 { builder.high_availability() } else { builder };
     builder.build(rt).expect("valid settings")
 }
 
-async fn fill(cache: &DistributedCache<u32, u64>) {
+pub async fn fill(cache: &DistributedCache<u32, u64>) {
     cache.insert_many([(&0, &7), (&1, &7), (&2, &7)]).await.expect("`insert` should succeed");
     cache.settled().await;
 }
 
-async fn values(cache: &DistributedCache<u32, u64>) -> Vec<Option<u64>> {
+pub async fn values(cache: &DistributedCache<u32, u64>) -> Vec<Option<u64>> {
     cache.get_many(&[0, 1, 2]).await.expect("`get_many` should succeed")
 }
 
@@ -503,6 +503,22 @@ fn replays_resume_on_a_runtime_that_was_replaced() {
 
         rt.sleep(REPLAY).await;
         assert_eq!(values(&cache(&rt, nodes)).await, [None, Some(7), None]);
+    });
+}
+
+#[test]
+fn waiting_resumes_the_replays_on_a_runtime_that_was_replaced() {
+    Sim::run(0, |rt| async move {
+        let nodes = &three(&rt, ms(0))[..1];
+        let is_gone = IsGone::default();
+        let remover = cache(&Hooked { rt: rt.clone(), hooks: is_gone.clone() }, nodes);
+        nodes[0].set_link(Link::Down);
+        is_gone.0.store(true, Ordering::Relaxed);
+        remover.remove(&0).await.unwrap_err();
+        is_gone.0.store(false, Ordering::Relaxed);
+        nodes[0].set_link(Link::Up);
+
+        assert_eq!(timeout(&rt, REPLAY, remover.replayed()).await.unwrap(), Ok(()));
     });
 }
 

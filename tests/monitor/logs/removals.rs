@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use mtaio::cache::{CacheNode, DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
+use mtaio::cache::{
+    CacheNode, DistributedCache, FaultNode, Link, MemoryNode, NodeError, NodeFaults, NodeFuture,
+};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::log::set_subscriber;
@@ -102,4 +104,47 @@ fn a_runtime_that_has_shut_down_is_logged_on_tokio() {
 #[test]
 fn a_runtime_that_has_shut_down_is_logged_on_smol() {
     a_runtime_that_has_shut_down_is_logged::<SmolOwn>();
+}
+
+/// Rejects every call, as after a failed login.
+struct Locked;
+
+impl Locked {
+    fn reject<T: 'static>() -> NodeFuture<'static, T> {
+        Box::pin(async { Err(NodeError::refused("WRONGPASS")) })
+    }
+}
+
+impl CacheNode for Locked {
+    fn get<'a>(&'a self, _: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
+        Self::reject()
+    }
+
+    fn insert<'a>(&'a self, _: &'a [u8], _: &'a [u8], _: Option<Duration>) -> NodeFuture<'a, ()> {
+        Self::reject()
+    }
+
+    fn remove<'a>(&'a self, _: &'a [u8]) -> NodeFuture<'a, bool> {
+        Self::reject()
+    }
+
+    fn clear<'a>(&'a self, _: &'a [u8]) -> NodeFuture<'a, ()> {
+        Self::reject()
+    }
+
+    fn ping(&self) -> NodeFuture<'_, ()> {
+        Self::reject()
+    }
+}
+
+#[test]
+fn a_node_that_rejects_reads_is_logged_once() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let cache = cache(&rt, Locked);
+        cache.remove_many(&["a".into(), "b".into()]).await.unwrap_err();
+        rt.sleep(ms(60_000)).await;
+    });
+    let [first, _] = &lines[..] else { panic!("expected two warnings: {lines:#?}") };
+    assert!(first.starts_with("WARN [] a node rejects reads") && first.contains("WRONGPASS"));
+    assert_eq!(warnings(&lines), ["removals=2 reason=\"the cache was dropped\""]);
 }
