@@ -1,6 +1,7 @@
 //! The guide's recipes, on three hosts that crash.
 
 mod fan_in;
+mod invalidation;
 mod webhook;
 
 use std::time::Duration;
@@ -56,6 +57,7 @@ fn the_guide_shows_the_tested_code() {
     let guide = include_str!("../../../../docs/jobs/jobs_recipes.md");
     assert!(guide.contains(include_str!("webhook_recipe.rs")));
     assert!(guide.contains(include_str!("fan_in_recipe.rs")));
+    assert!(guide.contains(include_str!("invalidation_recipe.rs")));
 }
 
 #[test]
