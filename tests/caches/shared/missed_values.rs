@@ -130,7 +130,7 @@ fn texts(rt: &Sim, nodes: &[Node<Sim>]) -> DistributedCache<String, String> {
 }
 
 #[test]
-fn an_overflow_of_values_keeps_the_pending_removals() {
+fn an_overflow_of_values_keeps_the_pending_removals_and_later_values() {
     Sim::run(0, |rt| async move {
         let nodes = large_nodes(&rt);
         let [writer, reader] = [(); 2].map(|()| texts(&rt, &nodes));
@@ -140,6 +140,10 @@ fn an_overflow_of_values_keeps_the_pending_removals() {
 
         nodes[0].set_link(Link::Down);
         writer.remove(&keys[0]).await.unwrap();
+        let mut names = (0..).map(|number| format!("reinserted-{number}"));
+        let reinserted = names.find(|key| writer.nodes_of(key).unwrap()[0] == NAMES[0]).unwrap();
+        writer.remove(&reinserted).await.unwrap();
+        writer.insert(&reinserted, &value).await.unwrap();
         let large = "0".repeat(1 << 20);
         for number in 0..16 {
             writer.insert(&number.to_string(), &large).await.unwrap();
@@ -157,5 +161,7 @@ fn an_overflow_of_values_keeps_the_pending_removals() {
             assert_eq!(held, [None, Some(value.clone())], "{node}");
         }
         assert!(texts(&rt, &nodes[1..]).get(&"0".into()).await.unwrap().is_some());
+        assert_eq!(reader.get(&reinserted).await.unwrap(), Some(value));
+        reader.settled().await;
     });
 }
