@@ -50,8 +50,8 @@ async fn concurrent_inserts_after_a_failed_invalidation_all_remain<R: Runtime>(r
     }
 }
 
-/// One instance's invalidation stays pending while two instances insert, invalidate and read, and the
-/// node evicts the tag. Each value is its step's number.
+/// One instance's invalidation stays pending while two instances insert, invalidate and read, and
+/// the node evicts the tag. Each value is its step's number.
 #[test]
 fn a_pending_invalidation_never_resurrects_a_value() {
     Sim::explore(Explore::new().seeds(0..scaled(500)), |rt| async move {

@@ -1,8 +1,8 @@
 //! Tracks which removals are unfinished, so that `replayed` can wait for the earlier ones.
 //!
-//! A removal holds a [`Ticket`] while it is in flight or buffered for any node. All removals between
-//! two calls of `replayed` form a cohort and share one ticket, so a cohort is finished when the last
-//! clone of its ticket is dropped.
+//! A removal holds a [`Ticket`] while it is in flight or buffered for any node. All removals
+//! between two calls of `replayed` form a cohort and share one ticket, so a cohort is finished when
+//! the last clone of its ticket is dropped.
 
 use std::mem;
 use std::sync::{Arc, Mutex, Weak};
