@@ -12,6 +12,7 @@ mod ambient;
 mod blocking;
 mod cancel;
 mod context;
+mod detach_on_drop;
 mod panics;
 mod porting;
 mod runtime_shutdown;
