@@ -29,8 +29,8 @@ use super::error::Elapsed;
 ///
 /// # mtaio_sim::Sim::run(0, |rt| async move {
 /// let (start, second) = (rt.now(), Duration::from_secs(1));
-/// let slept = Deadline::after(&rt, second).run(&rt, async { sleep(&rt, 60 * second).await });
-/// assert!(slept.await.unwrap().is_err());
+/// let slept = Deadline::after(&rt, second).attach(async { sleep(&rt, 60 * second).await });
+/// assert!(slept.await.is_err());
 /// assert_eq!(rt.now(), start + second);
 /// assert!(sleep(&rt, 60 * second).await.is_ok());
 /// # });

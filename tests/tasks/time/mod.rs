@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
 mod allocations;
+mod attach;
 mod backoff;
 mod cascade;
 mod deadline;
