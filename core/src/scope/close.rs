@@ -43,7 +43,7 @@ impl<'scope, R: Runtime> Close<'scope, R> {
         let open = Open { resources, key, closing, limit };
         let closed = async {
             let (name, result) = open.close().await;
-            result.map_err(|failure| CloseError::new(name, failure))
+            result.map_err(|failure| CloseError::new(name.unwrap_or_default(), failure))
         };
         Self { closed: Box::pin(closed), runtime: PhantomData }
     }
@@ -69,8 +69,9 @@ pub(super) struct Open<'scope, R: Runtime> {
 }
 
 impl<R: Runtime> Open<'_, R> {
-    /// Closes the resource, and returns its name with the result.
-    pub(super) async fn close(mut self) -> (Cow<'static, str>, Result<(), CloseFailure>) {
+    /// Closes the resource, and returns its name with the result. There is no name if the resource
+    /// turned out not to exist, because it failed to open.
+    pub(super) async fn close(mut self) -> (Option<Cow<'static, str>>, Result<(), CloseFailure>) {
         Coop::new().await;
         if self.closing.is_none() {
             return (self.resources.remove(self.key), Err(CloseFailure::Forgotten));

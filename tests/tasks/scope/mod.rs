@@ -12,6 +12,7 @@ mod failures;
 mod limits;
 mod model;
 mod nested;
+mod opening;
 mod order;
 mod probe;
 mod runtime_shutdown;
