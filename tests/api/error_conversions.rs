@@ -18,6 +18,7 @@ use mtaio::pipeline::{PipelineError, ServeError};
 use mtaio::policy::{Batcher, BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
 use mtaio::queue::{Closed, PutError};
 use mtaio::scope::ScopeError;
+use mtaio::supervisor::TriggerError;
 use mtaio::time::{CascadeError, Elapsed, GroupError, timeout};
 use mtaio::{
     ConfigError, Error, JoinError, ResourceScope, RetryAfter, Retryable, Runtime, RuntimeExt,
@@ -122,6 +123,9 @@ fn errors_that_are_rarely_matched() {
     kept(Unsupported::new("memory", "no /proc"), false);
     kept(HandlerError::Failed(elapsed().into()), false);
     kept(ServeError::<Error>::Source(elapsed().into()), true);
+    kept(TriggerError::ShutDown, false);
+    kept(TriggerError::Failed(Arc::new(elapsed())), true);
+    unwrapped(TriggerError::Elapsed(elapsed()));
 
     let Error::Other(other) = Error::from(GaveUp::Budget) else {
         panic!("expected `Error::Other`")

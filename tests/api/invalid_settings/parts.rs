@@ -120,6 +120,12 @@ fn supervision(rt: &Sim, table: &mut Table) {
         Supervisor::new(rt, &CancellationToken::new())
             .try_spawn_every("job", d, async || Ok::<_, String>(()))
     });
+    table.period("supervisor::Supervisor::try_spawn_at_fixed_rate", "period", |d| {
+        let job = async || Ok::<_, String>(());
+        Supervisor::new(rt, &CancellationToken::new())
+            .try_spawn_at_fixed_rate("job", mtaio::Instant::ZERO, d, job)
+            .map(drop)
+    });
     let most = "at most 10000";
     table.each("supervisor::Supervisor::restart", "restarts", [10_001_usize], most, |n| {
         build(Restart::new().give_up_after(n, Duration::from_secs(1)))

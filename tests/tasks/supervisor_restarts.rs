@@ -1,0 +1,154 @@
+//! Tasks that are restarted until they succeed, or without a limit.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
+use std::future::ready;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use mtaio::monitor::{Page, Registry};
+use mtaio::supervisor::{NextStep, Restart, Supervisor};
+use mtaio::time::Backoff;
+use mtaio::{CancellationToken, Runtime, RuntimeExt};
+use mtaio_sim::Sim;
+use mtaio_test::{
+    Held, Host, LONG, TokioCurrentThread, TokioPaused, eventually, in_virtual_time, ms,
+    on_every_runtime, watched,
+};
+
+on_every_runtime!(
+    seeds = 20;
+    a_transient_task_is_restarted_until_it_succeeds,
+    a_transient_task_that_never_succeeds_stops_the_service,
+);
+
+in_virtual_time!(
+    seeds = 5;
+    unlimited_restarts_outlast_an_outage_and_keep_their_backoff,
+    a_periodic_task_survives_any_number_of_panics_with_unlimited_restarts,
+);
+
+const QUICK: Restart = Restart::new().backoff(Backoff::constant(ms(1)));
+const HOUR: Duration = Duration::from_secs(3_600);
+
+async fn a_transient_task_is_restarted_until_it_succeeds<R: Runtime>(rt: R) {
+    let stop = CancellationToken::new();
+    let (sender, ends) = mpsc::channel();
+    let tasks = Supervisor::new(&rt, &stop).restart(QUICK).unwrap();
+    let tasks = tasks.on_end(move |end| sender.send((end.reason.to_string(), end.next)).unwrap());
+    let (held, is_dropped) = Held::new();
+    let mut runs = 0;
+    tasks.try_spawn_until_ok("backfill", move || {
+        let _held = &held;
+        runs += 1;
+        assert!(runs != 2, "on purpose");
+        ready(if runs == 1 { Err("no connection") } else { Ok(()) })
+    });
+
+    eventually(&rt, "the task is dropped", is_dropped).await;
+    let stats = tasks.stats().tasks.remove(0);
+    assert_eq!((stats.restarts, stats.errors, stats.panics), (2, 1, 1));
+    assert!(stats.has_stopped && !stats.is_running && !stop.is_cancelled());
+    let restart = |reason: &str| (reason.to_owned(), NextStep::Restart(ms(1)));
+    let expected = [restart("it failed: no connection"), restart("it panicked: on purpose")];
+    assert_eq!(Vec::from_iter(ends.try_iter()), expected);
+
+    let report = tasks.shutdown(LONG).report().await;
+    assert!(report.failed.is_empty() && report.cut_off.is_empty());
+}
+
+async fn a_transient_task_that_never_succeeds_stops_the_service<R: Runtime>(rt: R) {
+    // The later of the two settings wins.
+    let restart = QUICK.unlimited_restarts().give_up_after(2, HOUR);
+    let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
+    tasks.try_spawn_until_ok("backfill", async || Err("no table"));
+
+    let error = tasks.run_until(rt.sleep(LONG), LONG).await.unwrap_err();
+    let expected = "task `backfill` was given up after 2 restarts: it failed: no table";
+    assert_eq!(error.to_string(), expected);
+    assert!(!tasks.stats().tasks[0].has_stopped);
+}
+
+async fn unlimited_restarts_outlast_an_outage_and_keep_their_backoff<R: Runtime>(rt: R) {
+    let stop = CancellationToken::new();
+    let tasks = Supervisor::new(&rt, &stop).restart(Restart::new().unlimited_restarts()).unwrap();
+    let (clock, recovery) = (rt.clone(), rt.now() + HOUR);
+    let connect = move || ready(if clock.now() < recovery { Err("down") } else { Ok(()) });
+    tasks.try_spawn_until_ok("import", connect);
+
+    rt.sleep(HOUR + Duration::from_secs(31)).await;
+    let stats = tasks.stats().tasks.remove(0);
+    assert!(stats.has_stopped && !stop.is_cancelled());
+    // The backoff soon reaches 15 to 30 s.
+    assert!((120..=250).contains(&stats.restarts), "{stats:?}");
+    tasks.shutdown(LONG).await.unwrap();
+}
+
+async fn a_periodic_task_survives_any_number_of_panics_with_unlimited_restarts<R: Runtime>(rt: R) {
+    async fn breaks() -> Result<(), String> {
+        panic!("on purpose")
+    }
+
+    let restart = QUICK.give_up_after(1, HOUR).unlimited_restarts();
+    let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
+    tasks.try_spawn_every("refresh", HOUR, breaks).unwrap();
+    eventually(&rt, "it has panicked 12 times", || tasks.stats().tasks[0].panics >= 12).await;
+
+    tasks.try_spawn_once("server", async { Err("no port") });
+    let error = tasks.run_until(rt.sleep(LONG), LONG).await.unwrap_err();
+    assert_eq!(error.to_string(), "task `server` ended: it failed: no port");
+}
+
+#[test]
+fn a_task_that_is_done_after_a_failure_is_not_down() {
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        let page = Page::new(&rt, "shop", &registry);
+        let tasks = Arc::new(Supervisor::new(&rt, &CancellationToken::new()));
+        let source = Arc::clone(&tasks);
+        registry.watch("jobs", move || source.stats()).unwrap();
+        let mut results = [Err("no connection"), Ok(())].into_iter();
+        tasks.try_spawn_until_ok("backfill", move || ready(results.next().unwrap()));
+        let is_down = || page.problems().iter().any(|it| it.to_string().contains("is down"));
+
+        rt.sleep(ms(1)).await;
+        assert!(is_down());
+        rt.sleep(LONG).await;
+        assert!(!is_down());
+    });
+}
+
+#[test]
+fn unlimited_restarts_keep_no_history() {
+    let peak_bytes = |restarts: u32| {
+        let run = || {
+            TokioPaused::run(async |rt| {
+                let tasks = Supervisor::new(&rt, &CancellationToken::new());
+                let tasks = tasks.restart(QUICK.unlimited_restarts()).unwrap();
+                tasks.spawn("worker", async || ());
+                rt.sleep(ms(1) * restarts).await;
+                assert!(tasks.stats().tasks[0].restarts >= u64::from(restarts) / 2);
+            });
+        };
+        allocation_counter::measure(run).bytes_max
+    };
+
+    let few = peak_bytes(10);
+    let many = peak_bytes(4_000);
+    assert!(many < few + 4_000, "{few} bytes, and then {many}");
+}
+
+#[test]
+fn unlimited_restarts_without_a_backoff_let_other_tasks_run() {
+    watched("restarts without a backoff", || {
+        TokioCurrentThread::run(async |rt| {
+            let restart = Restart::new().backoff(Backoff::constant(Duration::ZERO));
+            let tasks = Supervisor::new(&rt, &CancellationToken::new());
+            let tasks = tasks.restart(restart.unlimited_restarts()).unwrap();
+            tasks.spawn("worker", async || ());
+
+            eventually(&rt, "it restarts", || tasks.stats().tasks[0].restarts > 20).await;
+            assert!(tasks.shutdown(LONG).report().await.cut_off.is_empty());
+        });
+    });
+}
