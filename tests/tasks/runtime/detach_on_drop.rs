@@ -7,8 +7,8 @@ use std::future::pending;
 use mtaio::TaskExecutor;
 use mtaio_runtime::{JoinError, Runtime, RuntimeExt};
 use mtaio_test::{
-    Gate, Held, Host, TokioCurrentThread, WORKER, block_on, done_or_dropped, eventually, ms,
-    on_every_runtime, poll_once, survives,
+    Gate, Held, Host, TokioCurrentThread, WORKER, block_on, done_or_dropped, eventually,
+    in_virtual_time, ms, on_every_runtime, poll_once, survives,
 };
 
 on_every_runtime!(
@@ -16,8 +16,9 @@ on_every_runtime!(
     a_caller_that_stays_gets_the_result,
     the_task_finishes_after_its_caller_has_left,
     an_abort_handle_still_cancels_the_task,
-    an_executor_still_cancels_the_task_at_shutdown,
 );
+
+in_virtual_time!(seeds = 20; an_executor_still_cancels_the_task_at_shutdown);
 
 async fn a_caller_that_stays_gets_the_result<R: Runtime>(rt: R) {
     assert_eq!(rt.spawn(async { 7 }).detach_on_drop().await.unwrap(), 7);
