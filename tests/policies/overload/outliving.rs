@@ -2,8 +2,8 @@
 
 use futures::channel::oneshot;
 use mtaio::limit::{ConcurrencyLimiter, LimiterExt};
-use mtaio::time::Deadline;
-use mtaio::{Ambient, Runtime, RuntimeExt};
+use mtaio::time::{Deadline, sleep};
+use mtaio::{Ambient, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
 use mtaio_test::overload::{Disturbance, Profile, Shape, Traffic, callers, random};
@@ -23,8 +23,15 @@ const fn arrivals(rate: f64, seconds: usize) -> Traffic {
     }
 }
 
-/// Six loops keep the queue filled, and requests spawn tasks that nobody waits for.
-async fn lost_tasks(rt: &Sim, limiter: ConcurrencyLimiter) -> f64 {
+/// Where a call's deadline comes from.
+#[derive(Clone, Copy)]
+enum Source {
+    Spawner,
+    Attach,
+}
+
+/// Six loops keep the queue filled. Each request gives its call a deadline that doesn't cancel it.
+async fn lost_calls(rt: &Sim, limiter: ConcurrencyLimiter, source: Source) -> f64 {
     let (clock, shared) = (rt.clone(), limiter.clone());
     let _loops = callers(rt, 6, move || async move {
         let _permit = shared.acquire().await.unwrap();
@@ -34,7 +41,13 @@ async fn lost_tasks(rt: &Sim, limiter: ConcurrencyLimiter) -> f64 {
     let request = |_| {
         let (clock, limiter) = (rt.clone(), limiter.clone());
         let work = async move { limiter.run(async { clock.sleep(ms(700)).await }).await };
-        let task = Ambient::empty().with_deadline(rt.now() + ms(1_000)).enter(|| rt.spawn(work));
+        let deadline = Deadline::after(rt, ms(1_000));
+        let task = match source {
+            Source::Spawner => {
+                Ambient::empty().with_deadline(deadline.instant()).enter(|| rt.spawn(work))
+            }
+            Source::Attach => rt.spawn(deadline.attach(work)),
+        };
         async { task.await.unwrap().is_ok() }
     };
     1.0 - arrivals(1.0, 600).run(rt, request).await.success_rate(0..600)
@@ -45,9 +58,34 @@ fn tasks_that_outlive_their_inherited_deadline_are_not_rejected() {
     let names = ["outliving tasks: lost", "outliving tasks: lost with admit_late_calls"];
     let [lost, _] = measure_seeds(5, names, async |rt| {
         let limiter = || ConcurrencyLimiter::new(&rt, 4).unwrap();
-        [lost_tasks(&rt, limiter()).await, lost_tasks(&rt, limiter().admit_late_calls()).await]
+        let lost = |limiter| lost_calls(&rt, limiter, Source::Spawner);
+        [lost(limiter()).await, lost(limiter().admit_late_calls()).await]
     });
     assert!(lost.median() <= 0.1);
+}
+
+#[test]
+fn calls_that_outlive_an_attached_deadline_are_not_rejected() {
+    let [lost] = measure_seeds(5, ["outliving attached calls: lost"], async |rt| {
+        [lost_calls(&rt, ConcurrencyLimiter::new(&rt, 4).unwrap(), Source::Attach).await]
+    });
+    assert!(lost.median() <= 0.1);
+}
+
+#[test]
+fn calls_that_give_up_at_an_attached_deadline_count_as_cut_off() {
+    let [served] = measure_seeds(5, ["attached calls at twice the capacity: served"], async |rt| {
+        let limiter = ConcurrencyLimiter::new(&rt, 2).unwrap();
+        let request = |_| {
+            let (clock, limiter) = (rt.clone(), limiter.clone());
+            Deadline::after(&rt, ms(1_000)).attach(async move {
+                let Ok(_permit) = limiter.acquire().await else { return false };
+                sleep(&clock, ms(100)).await.is_ok()
+            })
+        };
+        [arrivals(40.0, 40).run(&rt, request).await.success_rate(0..40)]
+    });
+    assert!(served.median() >= 0.3);
 }
 
 #[test]
