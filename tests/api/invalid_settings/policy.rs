@@ -176,6 +176,10 @@ fn others(rt: &Sim, table: &mut Table) {
         bulk().concurrency(n).build()
     });
     table.period("policy::BatcherBuilder::max_delay", "max_delay", |d| bulk().max_delay(d).build());
+    table.period("policy::BatcherBuilder::timeout", "timeout", |d| bulk().timeout(d).build());
+    table.each("policy::BatcherBuilder::max_weight", "max_weight", [0_usize], SOME, |n| {
+        bulk().max_weight(n, |_| 1).build()
+    });
 }
 
 /// Other tests cover the order of stages.

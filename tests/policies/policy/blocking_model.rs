@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt;
-use mtaio::error::FlattenErr;
+use mtaio::error::{FlattenErr, is_timed_out};
 use mtaio::policy::Batcher;
-use mtaio::time::{Elapsed, timeout};
 use mtaio::{Runtime, TaskExecutor};
 use mtaio_test::{Gate, ms};
 use mtaio_tokio::Tokio;
@@ -18,15 +17,14 @@ fn model(
     infer: impl Fn(Vec<String>) -> Vec<anyhow::Result<usize>> + Clone + Send + Sync + 'static,
 ) -> anyhow::Result<Batcher<String, usize, anyhow::Error>> {
     let gpu = TaskExecutor::new(&rt).limit(1)?;
-    let batcher = Batcher::builder(&rt.clone(), async move |texts: Vec<String>| {
+    let batcher = Batcher::builder(&rt, async move |texts: Vec<String>| {
         let callers = 0..texts.len();
-        match timeout(&rt, Duration::from_secs(30), gpu.run_blocking(move || infer(texts))).await {
-            Ok(Ok(results)) => results,
-            Ok(Err(error)) => callers.map(|_| Err(anyhow::anyhow!("{error}"))).collect(),
-            Err(elapsed) => callers.map(|_| Err(elapsed.into())).collect(),
+        match gpu.run_blocking(move || infer(texts)).await {
+            Ok(results) => results,
+            Err(error) => callers.map(|_| Err(anyhow::anyhow!("{error}"))).collect(),
         }
     });
-    Ok(batcher.concurrency(1).build()?)
+    Ok(batcher.concurrency(1).timeout(Duration::from_secs(30)).build()?)
 }
 
 /// A paused clock doesn't advance by itself during a blocking call.
@@ -65,8 +63,8 @@ async fn no_call_overlaps_one_that_has_timed_out() {
 
     let slow = call("slow");
     begun.passed().await;
-    assert!(advance_until(slow).await.unwrap().unwrap_err().is::<Elapsed>());
-    assert!(advance_until(call("queued")).await.unwrap().unwrap_err().is::<Elapsed>());
+    assert!(is_timed_out(advance_until(slow).await.unwrap().unwrap_err().as_ref()));
+    assert!(is_timed_out(advance_until(call("queued")).await.unwrap().unwrap_err().as_ref()));
 
     drop(release);
     assert_eq!(call("tea").await.unwrap().unwrap(), 3);
