@@ -11,6 +11,7 @@ use std::time::Duration;
 use mtaio::cache::{CodecError, EnvelopeError, LayeredError, LoadError, NodeError};
 use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
+use mtaio::keyed::DebouncerError;
 use mtaio::limit::{AcquireError, WeightError};
 use mtaio::monitor::{Monitor, Unsupported};
 use mtaio::observable::Conflict;
@@ -76,6 +77,9 @@ fn errors_without_an_inner_one() {
     kept(AcquireError::Full { waiting: 3 }, true);
     kept(JoinError::Cancelled, false);
     kept(PutError::Full(7), true);
+    kept(DebouncerError::Full(7), true);
+    kept(DebouncerError::ShutDown(7), false);
+    kept(DebouncerError::RuntimeGone(7), false);
     kept(PublishError::Closed("news"), false);
     unwrapped(GroupError::Elapsed(elapsed()));
     check(GroupError::Join(JoinError::RuntimeGone), &JoinError::RuntimeGone.to_string(), false);
@@ -101,6 +105,7 @@ fn errors_with_an_inner_one() {
     unwrapped(BatcherError::Failed(inner()));
     unwrapped(ScopeError::Failed { error: inner(), close_errors: Vec::new() });
     kept(BatcherError::<Error>::RuntimeGone, false);
+    kept(BatcherError::<Error>::ShutDown, false);
     kept(GatherError::Failed { index: 4, error: inner() }, true);
     let unfinished = || RunError::from(JoinError::Cancelled);
     kept(GatherError::<Error>::Unfinished { index: 1, error: unfinished() }, false);

@@ -11,6 +11,7 @@ use mtaio::cache::{
 };
 use mtaio::event::{Event, Priority, Topics};
 use mtaio::executor::Drain;
+use mtaio::keyed::Debouncer;
 use mtaio::limit::{
     Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, KeyedRateLimiter, Limiter, Rate,
     RateLimiter, WeightError, Window, WindowLimiter,
@@ -50,6 +51,8 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("executor::Drain::grace", "no time is not to wait"),
     ("executor::Drain::within", "no time is not to wait"),
     ("executor::Run::timeout", "no time is one poll"),
+    ("keyed::Debouncer::flush", "zero doesn't wait"),
+    ("keyed::Debouncer::shutdown", "zero doesn't wait"),
     ("limit::AdaptiveConcurrency::max_waiting", "zero: nobody waits"),
     ("limit::AdaptiveConcurrency::waiting_room", "as `max_waiting`"),
     ("limit::ConcurrencyLimiter::acquire_many", "a weight has an error of its own"),
@@ -230,6 +233,21 @@ fn waits() {
         for most in [0, usize::MAX] {
             let topics = Topics::retaining(most);
             assert_eq!(topics.publish_retained("a", 1).await.is_ok(), most > 0);
+        }
+    });
+}
+
+#[test]
+fn debouncers() {
+    run(|rt| async move {
+        for limit in TIMES {
+            let clock = rt.clone();
+            let save = async move |_: (u32, u32)| sleep(&clock, Duration::from_secs(1)).await;
+            let debouncer = Debouncer::builder(&rt, Duration::from_secs(1)).build(save).unwrap();
+            debouncer.put(1, 1).unwrap();
+            assert_eq!(debouncer.flush(limit).await.is_empty(), limit == ALWAYS);
+            debouncer.put(1, 2).unwrap();
+            assert_eq!(debouncer.shutdown(limit).await.is_empty(), limit == ALWAYS);
         }
     });
 }

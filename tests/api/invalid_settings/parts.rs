@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use mtaio::executor::{CancellationToken, TaskExecutor};
-use mtaio::keyed::PerKey;
+use mtaio::keyed::{Debouncer, PerKey};
 use mtaio::pipeline::{Batch, Parallel, pipeline};
 use mtaio::scope::ResourceScope;
 use mtaio::settings::{
@@ -37,8 +37,21 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("keyed::PerKeyBuilder::idle_after", "idle_after", |d| {
         PerKey::<u32, _>::builder(rt).idle_after(d).build_with(|(): &()| false, part)
     });
+    debouncers(rt, table);
     pipelines(table);
     settings(rt, table);
+}
+
+fn debouncers(rt: &Sim, table: &mut Table) {
+    let save = async |_: (u32, u32)| Ok::<_, String>(());
+    let builder = || Debouncer::builder(rt, Duration::from_secs(1));
+    table.period("keyed::Debouncer::builder", "quiet", |d| Debouncer::builder(rt, d).build(save));
+    table.period("keyed::DebouncerBuilder::max_delay", "max_delay", |d| {
+        builder().max_delay(d).build(save)
+    });
+    for of in ["keyed::DebouncerBuilder::max_keys", "keyed::DebouncerBuilder::build"] {
+        table.each(of, "max_keys", [0_usize], SOME, |n| builder().max_keys(n).build(save));
+    }
 }
 
 fn settings(rt: &Sim, table: &mut Table) {

@@ -77,9 +77,10 @@ pub(super) fn emitters_and_near_caches_are_shown(browser: &mut Browser) {
 }
 
 /// These components describe their own `Section`.
-const DESCRIBED: [&str; 8] = [
+const DESCRIBED: [&str; 9] = [
     "broker_",
     "cache_node_",
+    "debouncer_",
     "endpoint_",
     "jobs_",
     "redis_",

@@ -1,0 +1,34 @@
+//! `Debouncer`.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
+mod failures;
+mod model;
+mod threads;
+mod waits;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A list that its clones share.
+#[derive(Clone)]
+struct Log<T>(Arc<Mutex<Vec<T>>>);
+
+impl<T: Clone> Log<T> {
+    fn new() -> Self {
+        Self(Arc::default())
+    }
+
+    /// Appends `item`, and returns the new length.
+    fn push(&self, item: T) -> usize {
+        let mut items = self.0.lock().unwrap();
+        items.push(item);
+        items.len()
+    }
+
+    fn all(&self) -> Vec<T> {
+        self.0.lock().unwrap().clone()
+    }
+}

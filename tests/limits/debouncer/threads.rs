@@ -1,0 +1,109 @@
+//! Invariants for any schedule: on real threads, and with faults and cancellations.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use mtaio::keyed::{Debouncer, DebouncerError};
+use mtaio::time::Backoff;
+use mtaio::{Runtime, RuntimeExt};
+use mtaio_test::{
+    Census, Host, LONG, Sim, SmolOwn, TokioCurrentThread, WORKER, block_on, done_or_dropped,
+    eventually, ms, on_every_runtime, survives, watched,
+};
+
+use super::Log;
+
+const KEYS: usize = 4;
+const MAX_KEYS: usize = 3;
+
+/// Puts rising values, and returns the last one that was accepted.
+async fn write(rt: impl Runtime, debouncer: Debouncer<usize, u32>, key: usize) -> Option<u32> {
+    let mut accepted = None;
+    for value in 0..12 {
+        match debouncer.put(key, value) {
+            Ok(()) => accepted = Some(value),
+            Err(error) => assert_eq!(error.into_inner(), value),
+        }
+        assert!(debouncer.stats().unsaved <= MAX_KEYS);
+        rt.sleep(ms(rt.entropy() % 4)).await;
+    }
+    accepted
+}
+
+async fn every_newest_value_is_saved_or_returned<R: Runtime>(rt: R) {
+    let running: Arc<[Census; KEYS]> = Arc::default();
+    let saved = Log::new();
+    let shared = (rt.clone(), Arc::clone(&running), saved.clone());
+    let builder = Debouncer::builder(&rt, ms(2)).max_delay(ms(5)).max_keys(MAX_KEYS);
+    let builder = builder.backoff(Backoff::constant(ms(2)));
+    let debouncer = builder.build(async move |(key, value): (usize, u32)| {
+        let (rt, running, saved) = shared;
+        let _running = running[key].enter();
+        rt.sleep(ms(rt.entropy() % 4)).await;
+        if rt.entropy() % 3 == 0 {
+            return Err("down");
+        }
+        saved.push((key, value));
+        Ok(())
+    });
+    let debouncer = debouncer.unwrap();
+
+    let writers = [0, 1, 2, 3].map(|key| rt.spawn(write(rt.clone(), debouncer.clone(), key)));
+    let (clock, closing) = (rt.clone(), debouncer.clone());
+    let closer = rt.spawn_named(WORKER, async move {
+        clock.sleep(ms(clock.entropy() % 15)).await;
+        let _ = closing.flush(ms(5)).await;
+        closing.shutdown(ms(clock.entropy() % 8)).await
+    });
+    let first = done_or_dropped(closer.await);
+    let unsaved = debouncer.shutdown(LONG).await;
+    assert!(first.is_none_or(|first| first == unsaved), "both shutdowns should agree");
+    assert!(running.iter().all(|calls| calls.now() == 0 && calls.most() <= 1));
+    let calls = debouncer.stats().calls;
+
+    let mut newest = BTreeMap::new();
+    for (key, value) in saved.all().into_iter().chain(unsaved) {
+        assert!(newest.insert(key, value) < Some(value), "key {key} went back to {value}");
+    }
+    for (key, accepted) in join_all(writers).await.into_iter().enumerate() {
+        assert_eq!(newest.get(&key).copied(), accepted.unwrap());
+    }
+    assert_eq!(debouncer.stats().calls, calls, "no call should start after the shutdown");
+}
+
+on_every_runtime!(every_newest_value_is_saved_or_returned);
+
+#[test]
+fn nothing_is_lost_under_faults_and_cancellation() {
+    survives(every_newest_value_is_saved_or_returned);
+}
+
+fn outlives<H: Host>(name: &'static str) {
+    let (busy, idle) = H::run(async |rt| {
+        let hang = async |_: (u32, u32)| std::future::pending::<anyhow::Result<()>>().await;
+        let busy = Debouncer::builder(&rt, LONG * 100).build(hang).unwrap();
+        busy.put(2, 20).unwrap();
+        assert_eq!(busy.flush(ms(1)).await, [2]);
+        eventually(&rt, "it is called", || busy.stats().calls == 1).await;
+        busy.put(1, 10).unwrap();
+        (busy, Debouncer::builder(&rt, ms(1)).build(hang).unwrap())
+    });
+
+    watched(name, move || {
+        assert_eq!(busy.put(1, 11), Err(DebouncerError::RuntimeGone(11)));
+        assert_eq!(block_on(busy.flush(LONG * 100)), [2, 1]);
+        assert_eq!(block_on(busy.shutdown(LONG * 100)), [(2, 20), (1, 10)]);
+
+        assert_eq!(idle.put(3, 30), Err(DebouncerError::RuntimeGone(30)));
+        assert_eq!(block_on(idle.shutdown(LONG * 100)), []);
+        assert_eq!(idle.stats().rejected, 1);
+    });
+}
+
+#[test]
+fn nothing_hangs_or_is_lost_once_the_runtime_is_gone() {
+    outlives::<TokioCurrentThread>("tokio");
+    outlives::<SmolOwn>("smol");
+    outlives::<Sim>("sim");
+}
