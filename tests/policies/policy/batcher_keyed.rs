@@ -1,34 +1,35 @@
 //! A batcher that matches results to callers by key.
 
+use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use futures::future::join_all;
-use mtaio::error::find_cause;
-use mtaio::policy::{Batcher, BatcherError};
-use mtaio::{GiveUp, Runtime};
-use mtaio_test::{LONG, on_every_runtime};
+use futures::future::{join_all, try_join_all};
+use mtaio::error::{FlattenErr, find_cause, is_timed_out};
+use mtaio::policy::{Batcher, BatcherError, Policy};
+use mtaio::{GiveUp, RetryAfter, Retryable, Runtime};
+use mtaio_test::{LONG, ms, on_every_runtime};
 
 async fn rows_reach_their_callers_in_any_order<R: Runtime>(rt: R) {
     let queries = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&queries);
     let load = async move |ids: Vec<u32>| {
         seen.lock().unwrap().push(ids);
-        Ok::<_, ()>([(1, "ada"), (9, "not asked for"), (3, "eve"), (1, "a second row")])
+        anyhow::Ok([(1, "ada"), (9, "not asked for"), (3, "eve"), (1, "a second row")])
     };
     let users = Batcher::builder_keyed(&rt, load).max_size(4).max_delay(LONG).build().unwrap();
 
-    let found = join_all([3, 2, 1, 3].map(|id| users.call(id))).await;
-    assert_eq!(found, [Ok(Some("eve")), Ok(None), Ok(Some("ada")), Ok(Some("eve"))]);
+    let found = try_join_all([3, 2, 1, 3].map(|id| users.call(id))).await.unwrap();
+    assert_eq!(found, [Some("eve"), None, Some("ada"), Some("eve")]);
     assert_eq!(*queries.lock().unwrap(), [[3, 2, 1]]);
     assert_eq!(users.stats().inputs, 4);
 }
 
 async fn every_caller_gets_the_error_and_nothing_is_cached<R: Runtime>(rt: R) {
     let calls = super::Count::default();
-    let load = async move |ids: Vec<u32>| -> Result<Vec<_>, Arc<io::Error>> {
+    let load = async move |ids: Vec<u32>| -> io::Result<Vec<_>> {
         if calls.up() == 1 {
-            Err(io::Error::other("down"))?;
+            return Err(io::Error::other("down"));
         }
         Ok(ids.into_iter().map(|id| (id, calls.get())).collect())
     };
@@ -45,32 +46,60 @@ async fn every_caller_gets_the_error_and_nothing_is_cached<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_shared_anyhow_error_is_still_a_give_up<R: Runtime>(rt: R) {
-    let load = async |_: Vec<u32>| {
-        let error = anyhow::Error::from(GiveUp::new("no such table"));
-        Err::<[(u32, u32); 0], Arc<dyn std::error::Error + Send + Sync>>(
-            error.into_boxed_dyn_error().into(),
-        )
+#[derive(Debug, thiserror::Error)]
+enum ShopError {
+    #[error("no such table")]
+    NoTable,
+    #[error(transparent)]
+    Mtaio(#[from] mtaio::Error),
+}
+
+async fn an_anyhow_error_keeps_its_type_and_its_meaning<R: Runtime>(rt: R) {
+    let load = async |ids: Vec<u32>| -> anyhow::Result<Vec<(u32, u32)>> {
+        Err(match ids[0] {
+            1 => ShopError::NoTable.into(),
+            2 => GiveUp::new(ShopError::NoTable).into(),
+            _ => RetryAfter::new(LONG, "busy").into(),
+        })
     };
-    let users = Batcher::builder_keyed(&rt, load).build().unwrap();
-    let error = anyhow::Error::from(users.call(1).await.unwrap_err());
-    assert!(GiveUp::is_in(error.as_ref()));
+    let users = Batcher::builder_keyed(&rt, load).max_size(1).build().unwrap();
+    let user = async |id| anyhow::Ok(users.call(id).await?);
+
+    for id in [1, 2] {
+        let error = user(id).await.unwrap_err();
+        assert!(matches!(find_cause(error.as_ref()), Some(ShopError::NoTable)));
+        assert_eq!(GiveUp::is_in(error.as_ref()), id == 2);
+    }
+    let error = users.call(3).await.unwrap_err();
+    assert_eq!(error.retry_after(), Some(LONG));
+    assert_eq!(format!("{error:#}"), "the value could not be loaded: busy");
+}
+
+async fn a_policy_inside_and_an_enum_outside_need_no_conversion<R: Runtime>(rt: R) {
+    let policy = Policy::builder(&rt).timeout(ms(1)).build().unwrap();
+    let load = async move |_: Vec<u32>| {
+        policy.run(async |_| pending::<anyhow::Result<Vec<(u32, u32)>>>().await).await
+    };
+    let users = Batcher::builder_keyed(&rt, load).max_size(1).build().unwrap();
+    let user = async |id| Ok::<_, ShopError>(users.call(id).await.flatten_err()?);
+    assert!(is_timed_out(&user(1).await.unwrap_err()));
 }
 
 async fn a_panic_among_the_rows_fails_only_its_batch<R: Runtime>(rt: R) {
     let decode = |id: u32| if id == 13 { panic!("a corrupt row") } else { (id, id) };
-    let load = async move |ids: Vec<u32>| Ok::<_, ()>(ids.into_iter().map(decode));
+    let load = async move |ids: Vec<u32>| anyhow::Ok(ids.into_iter().map(decode));
     let users = Batcher::builder_keyed(&rt, load).concurrency(1).build().unwrap();
 
-    let message = "a corrupt row".to_owned();
-    assert_eq!(users.call(13).await, Err(BatcherError::Panicked { message }));
-    assert_eq!(users.call(1).await, Ok(Some(1)));
+    let error = users.call(13).await.unwrap_err();
+    assert!(matches!(error, BatcherError::Panicked { message } if message == "a corrupt row"));
+    assert_eq!(users.call(1).await.unwrap(), Some(1));
 }
 
 on_every_runtime!(
     seeds = 5;
     rows_reach_their_callers_in_any_order,
     every_caller_gets_the_error_and_nothing_is_cached,
-    a_shared_anyhow_error_is_still_a_give_up,
+    an_anyhow_error_keeps_its_type_and_its_meaning,
+    a_policy_inside_and_an_enum_outside_need_no_conversion,
     a_panic_among_the_rows_fails_only_its_batch,
 );

@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt as _, stream};
-use mtaio::monitor::Registry;
+use mtaio::monitor::{Page, Registry};
 use mtaio::policy::{Batcher, BatcherBuilder, BatcherError};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt, StreamExt};
@@ -70,10 +70,25 @@ async fn a_timeout_fails_its_batch_and_frees_the_slot<R: Runtime>(rt: R) {
         let Err(BatcherError::Elapsed(elapsed)) = result else { panic!("{result:?}") };
         assert!(elapsed.is_retryable());
     }
+}
 
+async fn timeouts_are_a_problem_on_the_page_until_they_stop<R: Runtime>(rt: R) {
+    let batcher = echo(&rt).timeout(ms(5)).build().unwrap();
+    let watched = batcher.clone();
     let registry = Registry::new();
-    registry.watch("it", move || batcher.stats()).unwrap();
-    assert!(registry.render().contains("mtaio_bulk_timed_out_total{name=\"it\"} 1\n"));
+    registry.watch("users", move || watched.stats()).unwrap();
+    let page = Page::new(&rt, "shop", &registry);
+    let problems = || page.problems().iter().map(ToString::to_string).collect::<Vec<_>>();
+    assert_eq!(batcher.call(1).await, Ok(vec![1]));
+    assert!(problems().is_empty());
+
+    assert!(batcher.call(13).await.is_err());
+    rt.sleep(ms(5_000)).await;
+    assert_eq!(problems(), ["users has batches that time out: 1"]);
+    assert!(registry.render().contains("mtaio_bulk_timed_out_total{name=\"users\"} 1\n"));
+
+    rt.sleep(ms(120_000)).await;
+    assert!(problems().is_empty());
 }
 
 async fn only_the_call_itself_counts_against_the_timeout<R: Runtime>(rt: R) {
@@ -174,5 +189,6 @@ in_virtual_time!(
     seeds = 30;
     weights_split_batches_as_they_do_in_a_stream,
     a_timeout_fails_its_batch_and_frees_the_slot,
+    timeouts_are_a_problem_on_the_page_until_they_stop,
     only_the_call_itself_counts_against_the_timeout,
 );

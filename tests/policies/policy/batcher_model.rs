@@ -6,6 +6,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
+use mtaio::error::find_cause;
 use mtaio::policy::{Batcher, BatcherError};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
@@ -25,11 +26,19 @@ enum Fate {
 
 type Batches = Arc<Mutex<Vec<(Vec<u64>, Fate)>>>;
 
-/// A row has its key and the number of its batch. So does an error, but without the key.
-type Found = Result<Option<(u64, usize)>, BatcherError<usize>>;
+#[derive(Debug, thiserror::Error)]
+#[error("batch {0} failed")]
+struct BatchFailed(usize);
+
+/// A row has its key and the number of its batch.
+type Found = Result<Option<(u64, usize)>, BatcherError<mtaio::Error>>;
 
 fn has_row(key: u64) -> bool {
     key % 4 != 3
+}
+
+fn is_shut_down(found: &Found) -> bool {
+    matches!(found, Err(BatcherError::ShutDown))
 }
 
 fn draw(rt: &impl Runtime, below: u64) -> u64 {
@@ -40,7 +49,7 @@ async fn load(
     rt: &impl Runtime,
     batches: &Batches,
     keys: Vec<u64>,
-) -> Result<Vec<(u64, (u64, usize))>, usize> {
+) -> Result<Vec<(u64, (u64, usize))>, BatchFailed> {
     let fate = [Fate::Fails, Fate::Hangs].get(draw(rt, 6) as usize).map_or(Fate::Succeeds, |f| *f);
     let number = {
         let mut batches = batches.lock().unwrap();
@@ -52,7 +61,7 @@ async fn load(
     let rows = keys.into_iter().rev().filter(|key| has_row(*key));
     match fate {
         Fate::Succeeds => Ok(rows.map(|key| (key, (key, number))).collect()),
-        Fate::Fails => Err(number),
+        Fate::Fails => Err(BatchFailed(number)),
         Fate::Hangs => pending().await,
     }
 }
@@ -63,9 +72,11 @@ fn check_result(batches: &[(Vec<u64>, Fate)], key: u64, found: &Found) {
     let is_right = match found {
         Ok(Some((row, number))) => *row == key && had(&batches[*number], Fate::Succeeds),
         Ok(None) => !has_row(key) && any_had(Fate::Succeeds),
-        Err(BatcherError::Failed(number)) => had(&batches[*number], Fate::Fails),
+        Err(BatcherError::Failed(error)) => {
+            find_cause(error).is_some_and(|BatchFailed(number)| had(&batches[*number], Fate::Fails))
+        }
         Err(BatcherError::Elapsed(_)) => any_had(Fate::Hangs) || is_real_time(),
-        Err(error) => *error == BatcherError::ShutDown,
+        Err(_) => is_shut_down(found),
     };
     assert!(is_right, "key {key} got {found:?} from {batches:?}");
 }
@@ -107,7 +118,7 @@ async fn callers_get_what_their_batches_returned<R: Runtime>(rt: R) {
 
     let results = join_all(callers).await.into_iter().filter_map(done_or_dropped).flatten();
     let results: Vec<_> = results.collect();
-    assert_eq!(batcher.call(0).await, Err(BatcherError::ShutDown));
+    assert!(is_shut_down(&batcher.call(0).await));
     assert_eq!(batcher.stats(), stats, "no batch should start after the shutdown");
     assert!(running.most() <= concurrency);
 
@@ -121,7 +132,7 @@ async fn callers_get_what_their_batches_returned<R: Runtime>(rt: R) {
         check_result(&batches, *key, found);
     }
 
-    let served = results.iter().filter(|(_, found)| *found != Err(BatcherError::ShutDown)).count();
+    let served = results.iter().filter(|(_, found)| !is_shut_down(found)).count();
     let left = CALLERS - results.len();
     assert!((served..=served + left).contains(&(stats.inputs as usize)));
     assert_eq!(stats.batches, batches.len() as u64);
