@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use futures::stream;
 use mtaio::executor::{CancellationToken, TaskExecutor};
 use mtaio::keyed::PerKey;
 use mtaio::pipeline::{Batch, Parallel, pipeline};
@@ -38,6 +39,7 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
         PerKey::<u32, _>::builder(rt).idle_after(d).build_with(|(): &()| false, part)
     });
     pipelines(table);
+    runs(rt, table);
     settings(rt, table);
 }
 
@@ -170,4 +172,13 @@ fn pipelines(table: &mut Table) {
     table.period("pipeline::Batch::within", "within", |d| {
         pipeline::<String>().batch(Batch::size(9).within(d), batch).build()
     });
+}
+
+fn runs(rt: &Sim, table: &mut Table) {
+    let batch = async |items: Vec<u32>| Ok::<_, String>(items.len());
+    let batches = pipeline::<String>().batch(Batch::size(9), batch).build().unwrap();
+    let limit = |n| batches.run(rt, stream::empty()).max_in_flight(n).map(drop);
+    table.each("pipeline::Run::max_in_flight", "max_in_flight", [0_usize], SOME, limit);
+    let enough = "enough items to fill every batch that has no `within`";
+    table.each("pipeline::Run::max_in_flight", "max_in_flight", [1_usize, 8], enough, limit);
 }

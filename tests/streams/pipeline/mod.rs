@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
+mod abort;
 mod across_calls;
 mod arity;
 mod batch_each;
@@ -22,10 +23,12 @@ mod flat_map;
 mod ingestion;
 mod keep_source;
 mod many_outputs;
+mod max_in_flight;
 mod open;
 mod ordered_stop;
 mod panics;
 mod progress;
+mod run_options;
 mod serve;
 mod shared_pool;
 mod shutdown;

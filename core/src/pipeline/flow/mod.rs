@@ -1,8 +1,10 @@
 //! Shared by all stages: the state of a run, the items' tickets, and the streams between stages.
 
+mod abort;
 pub(super) mod context;
 pub(super) mod dispose;
 pub(super) mod follow;
+pub(super) mod holding;
 pub(super) mod link;
 pub(super) mod stream;
 pub(super) mod ticket;

@@ -28,7 +28,8 @@ pub struct StageReport {
     pub mean_latency: Duration,
     /// The time of the longest call.
     pub longest_latency: Duration,
-    /// The age of the oldest call that was still running when the drain timed out, or zero.
+    /// The age of the oldest call that was still running when the drain timed out or the run was
+    /// [aborted](crate::pipeline::Run::abort_at_failure), or zero.
     pub oldest_call: Duration,
     /// The number of calls that the stage may run concurrently.
     pub concurrency: usize,
