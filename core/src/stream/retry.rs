@@ -48,8 +48,9 @@ pin_project! {
     /// the same page. Returned by [`retry_stream`].
     ///
     /// The function that creates the stream receives the number of items yielded so far, so that it can resume from
-    /// there. After an error, the function is called again once the backoff has elapsed. Each item resets the backoff,
-    /// unless you set [`healthy_after`](Self::healthy_after).
+    /// there. After an error, the broken stream is dropped, and the function is called again once
+    /// the backoff has elapsed. Each item resets the backoff, unless you set
+    /// [`healthy_after`](Self::healthy_after).
     ///
     /// The stream returns an error and ends if
     /// - [`retry_if`](Self::retry_if) rejects the error,
@@ -107,6 +108,9 @@ struct Attempts<R: Runtime> {
 impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
     /// Sets how many attempts in a row may fail before the error is returned. A
     /// [recovery](Self::healthy_after) resets the count. Default: unlimited.
+    ///
+    /// The attempt that brought the last item counts as the first failure. So `max_attempts(5)`
+    /// reconnects four times after it, and `max_attempts(1)` never does.
     ///
     /// # Errors
     ///

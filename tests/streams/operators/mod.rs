@@ -11,6 +11,7 @@ mod allocations;
 mod broadcast;
 mod busy_sources;
 mod by_count;
+mod by_key_in_order;
 mod cancel_safety;
 mod clock;
 mod for_each;
