@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use futures::stream;
 use mtaio::executor::{CancellationToken, TaskExecutor};
 use mtaio::keyed::{Debouncer, PerKey};
 use mtaio::pipeline::{Batch, Parallel, pipeline};
@@ -39,6 +40,7 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     });
     debouncers(rt, table);
     pipelines(table);
+    runs(rt, table);
     settings(rt, table);
 }
 
@@ -189,4 +191,13 @@ fn pipelines(table: &mut Table) {
     table.period("pipeline::Batch::within", "within", |d| {
         pipeline::<String>().batch(Batch::size(9).within(d), batch).build()
     });
+}
+
+fn runs(rt: &Sim, table: &mut Table) {
+    let batch = async |items: Vec<u32>| Ok::<_, String>(items.len());
+    let batches = pipeline::<String>().batch(Batch::size(9), batch).build().unwrap();
+    let limit = |n| batches.run(rt, stream::empty()).max_in_flight(n).map(drop);
+    table.each("pipeline::Run::max_in_flight", "max_in_flight", [0_usize], SOME, limit);
+    let enough = "enough items to fill every batch that has no `within`";
+    table.each("pipeline::Run::max_in_flight", "max_in_flight", [1_usize, 8], enough, limit);
 }
