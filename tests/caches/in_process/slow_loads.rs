@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mtaio::cache::{LoadError, TtlCache};
 use mtaio::{Ambient, Runtime, RuntimeExt};
-use mtaio_test::{Gate, eventually, ms, on_every_runtime};
+use mtaio_test::{Census, Gate, eventually, ms, on_every_runtime};
 
 use super::loading::{Cache, Origin, held_load};
 
@@ -192,6 +192,76 @@ async fn a_superseding_leader_can_be_superseded_too<R: Runtime>(rt: R) {
     drop(hangs);
 }
 
+/// An origin that takes 70 s, and refuses a second call in that time.
+async fn exclusive_load<R: Runtime>(rt: R, running: Census) -> Result<u32, &'static str> {
+    if running.now() > 0 {
+        return Err("busy");
+    }
+    let _running = running.enter();
+    rt.sleep(ms(70_000)).await;
+    Ok(1)
+}
+
+async fn a_slow_load_is_cached_although_a_second_one_failed<R: Runtime>(rt: R) {
+    for owns_its_data in [false, true] {
+        let cache = patient(&rt, ms(60_000));
+        let running = Census::default();
+        let mut callers = Vec::new();
+        for _ in 0..40 {
+            let cache = Arc::clone(&cache);
+            let load = exclusive_load(rt.clone(), running.clone());
+            callers.push(rt.spawn(async move {
+                match owns_its_data {
+                    true => cache.get_or_refresh(&7, || load).await,
+                    false => cache.get_or_load(&7, || load).await,
+                }
+            }));
+            rt.sleep(ms(5_100)).await;
+        }
+
+        let mut failed = Vec::new();
+        for (number, caller) in callers.into_iter().enumerate() {
+            if caller.await.expect("the task should finish").is_err() {
+                failed.push(number);
+            }
+        }
+        assert_eq!(failed, Vec::from_iter(1..=13), "only calls before 70 s should fail");
+        assert_eq!((cache.stats().loads, cache.get(&7)), (1, Some(1)));
+    }
+}
+
+async fn a_change_keeps_a_slow_load_out_after_a_second_one_failed<R: Runtime>(rt: R) {
+    type Change<R> = fn(&Cache<R>);
+    let changes: [(Change<R>, _); 3] = [
+        (|cache| assert_eq!(cache.remove(&7), None), None),
+        (|cache| cache.clear(), None),
+        (|cache| cache.insert(7, 2), Some(2)),
+    ];
+    for (change, expected) in changes {
+        let cache = patient(&rt, ms(20));
+        let (gate, slow) = held_load(&rt, &cache, || Ok::<_, &str>(1)).await;
+        assert!(cache.get_or_load(&7, || async { Err("busy") }).await.is_err());
+        // The key now has two flights.
+        let lease = cache.lease(&7);
+
+        change(&cache);
+        gate.open();
+        assert_eq!(slow.await.expect("the task should finish").ok(), Some(1));
+        assert_eq!((cache.get(&7), lease.is_valid()), (expected, false));
+    }
+}
+
+async fn a_slow_load_does_not_replace_a_later_value<R: Runtime>(rt: R) {
+    let cache = patient(&rt, ms(20));
+    let (gate, slow) = held_load(&rt, &cache, || Ok::<_, &str>(1)).await;
+    assert!(cache.get_or_load(&7, || async { Err("busy") }).await.is_err());
+    assert_eq!(cache.get_or_load(&7, || async { Ok::<_, &str>(2) }).await.ok(), Some(2));
+
+    gate.open();
+    assert_eq!(slow.await.expect("the task should finish").ok(), Some(1));
+    assert_eq!(cache.get(&7), Some(2));
+}
+
 on_every_runtime!(
     seeds = 20;
     without_patience_a_leader_is_never_superseded,
@@ -205,4 +275,7 @@ mtaio_test::in_virtual_time!(
     a_leaked_leader_is_superseded,
     a_waiter_may_be_leaked_too,
     dropping_a_superseded_leader_starts_no_new_load,
+    a_slow_load_is_cached_although_a_second_one_failed,
+    a_change_keeps_a_slow_load_out_after_a_second_one_failed,
+    a_slow_load_does_not_replace_a_later_value,
 );
