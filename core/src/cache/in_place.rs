@@ -124,7 +124,8 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     }
 
     /// Removes the entries for which `keep` returns `false`. That includes expired entries that
-    /// could still be served as stale values. The results of in-flight loads are not cached.
+    /// could still be served as stale values. The results of in-flight loads are not cached, and
+    /// all [cached errors](super::TtlCacheBuilder::error_ttl) are forgotten.
     ///
     /// # Panics
     ///
@@ -135,7 +136,7 @@ impl<K: Hash + Eq, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
         for shard in 0..self.shards.len() {
             let kept = self.edit(shard, |entries, now| {
                 // `keep` might reject the values that are being loaded.
-                entries.flights.void_all();
+                entries.void_all_flights();
                 entries.sweep_some(now);
                 let _inside = Inside::enter(&self.shards);
                 contain(|| {

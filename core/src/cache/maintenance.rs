@@ -10,7 +10,8 @@ use super::ttl_cache::TtlCache;
 use crate::config::{ConfigError, check_period};
 
 impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
-    /// Removes all expired entries, a few at a time, so that no other call waits for long.
+    /// Removes all expired entries and [errors](super::TtlCacheBuilder::error_ttl), a few at a time,
+    /// so that no other call waits for long.
     ///
     /// A cache that is in use does this automatically. An idle cache needs this method, or
     /// [`maintain_every`](Self::maintain_every), to free the memory of its expired entries.
@@ -22,7 +23,13 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
 
     /// Removes some expired entries of a shard. Returns whether there may be more.
     fn sweep(&self, shard: usize) -> bool {
-        self.edit(shard, |entries, now| entries.sweep(now, 1_024))
+        self.edit(shard, |entries, now| {
+            // `now` isn't the time unless an entry can expire.
+            if !entries.errors.is_empty() {
+                entries.errors.forget_expired(self.rt.now());
+            }
+            entries.sweep(now, 1_024)
+        })
     }
 }
 

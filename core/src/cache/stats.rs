@@ -56,6 +56,9 @@ pub struct CacheStats {
     pub loads: u64,
     /// Loads that failed, panicked or were dropped.
     pub load_failures: u64,
+    /// Misses that got a [cached error](super::TtlCacheBuilder::error_ttl), or a stale value in its
+    /// place, instead of waiting for a load.
+    pub error_hits: u64,
     /// Calls of the removal listener that panicked.
     pub listener_panics: u64,
     /// The number of entries. It includes expired entries that have not been freed.
@@ -89,6 +92,7 @@ impl AddAssign for CacheStats {
         self.rejections += other.rejections;
         self.loads += other.loads;
         self.load_failures += other.load_failures;
+        self.error_hits += other.error_hits;
         self.listener_panics += other.listener_panics;
         self.len += other.len;
         self.weight += other.weight;

@@ -21,6 +21,7 @@ impl<K, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     ///
     /// In-flight loads continue, but a loaded value that has the tag is not cached, since it may predate the
     /// invalidation. Later callers then start a fresh load.
+    /// [Cached errors](super::TtlCacheBuilder::error_ttl) have no tags, so they stay.
     ///
     /// # Examples
     ///

@@ -77,6 +77,12 @@ fn in_process(rt: &Sim, table: &mut Table) {
     table.period("cache::TtlCacheBuilder::load_patience", "load_patience", |d| {
         cache().load_patience(d).build(rt)
     });
+    table.period("cache::TtlCacheBuilder::finish_loads_within", "finish_loads_within", |d| {
+        cache().finish_loads_within(d).build(rt)
+    });
+    table.period("cache::TtlCacheBuilder::error_ttl", "error_ttl", |d| {
+        cache().error_ttl(d).build(rt)
+    });
     table.each("cache::TtlCacheBuilder::max_refreshes", "max_refreshes", [0], "1 or more", |n| {
         cache().max_refreshes(n).build(rt)
     });

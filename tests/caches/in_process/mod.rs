@@ -10,6 +10,7 @@
 mod against_model;
 mod allocations;
 mod batch_loads;
+mod cached_errors;
 mod deadlines;
 mod extreme_values;
 mod fast_path;
@@ -17,6 +18,7 @@ mod hasher;
 mod hit_ratio;
 mod invalidation;
 mod listener;
+mod load_limit;
 mod loading;
 mod memory;
 mod model;

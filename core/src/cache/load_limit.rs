@@ -1,0 +1,107 @@
+//! Loads that outlive their callers, up to the limit of `finish_loads_within`.
+
+use std::any::type_name;
+use std::future::Future;
+use std::hash::{BuildHasher, Hash};
+use std::ops::ControlFlow::{Break, Continue};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mtaio_runtime::{DynRuntime, Runtime};
+
+use super::caller::Caller;
+use super::error::{LimitReached, LoadError};
+use super::load::{Loaded, do_nothing, without_deadline};
+use super::refresh_limit::RefreshPermit;
+use super::ttl_cache::TtlCache;
+use crate::log;
+use crate::sync::RunToCompletion;
+use crate::time::{timeout, until_deadline};
+
+/// A load whose type is erased, so that this file isn't compiled for each call site.
+type BoxedLoad<V, E> = Pin<Box<dyn Future<Output = Result<V, E>> + Send>>;
+
+impl<K, V, R, S> TtlCache<K, V, R, S>
+where
+    K: Hash + Eq + Clone + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    R: Runtime,
+    S: BuildHasher + Send + Sync + 'static,
+{
+    /// Like [`load`](Self::load), but if this caller leaves, a task continues its load.
+    pub(super) async fn load_to_end<E: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        key: K,
+        load: BoxedLoad<V, E>,
+        limit: Duration,
+    ) -> Loaded<V, E> {
+        let (key, mut caller) = match self.wait_for_turn(key, do_nothing).await {
+            Continue(turn) => turn,
+            Break(loaded) => return loaded,
+        };
+        if let Some(found) = self.begin_load(&mut caller, &key, false) {
+            return Ok(found);
+        }
+
+        // Dropped with this call, which tells the load that its error won't be returned.
+        let waiting = Arc::new(());
+        let starter = Arc::downgrade(&waiting);
+        let log_failure = move |kind: &str| match starter.strong_count() {
+            0 => log::abandoned_load_failed(kind),
+            _ => log::load_failed(false, kind),
+        };
+
+        let loading = Arc::clone(self).run_within(limit, caller, key.clone(), load, log_failure);
+        let loading = RunToCompletion::new(&DynRuntime::new(&self.rt), without_deadline(loading));
+        match until_deadline(&self.rt, loading).await {
+            Ok(Ok(loaded)) => Ok(loaded),
+            Ok(Err(error)) => self.stale_or(&key, error),
+            Err(elapsed) => self.stale_or(&key, elapsed.into()),
+        }
+    }
+
+    /// Runs a background refresh for up to `limit`.
+    pub(super) async fn refresh_within<E: Send + Sync + 'static>(
+        self: Arc<Self>,
+        limit: Duration,
+        _permit: RefreshPermit,
+        mut caller: Caller<K, V>,
+        key: K,
+        load: BoxedLoad<V, E>,
+    ) {
+        if self.begin_load(&mut caller, &key, true).is_none() {
+            let log_failure = |kind: &str| log::load_failed(true, kind);
+            drop(self.run_within(limit, caller, key, load, log_failure).await);
+        }
+    }
+
+    /// Runs `load` for all callers of a flight, and drops it at `limit`.
+    async fn run_within<E: Send + Sync + 'static>(
+        self: Arc<Self>,
+        limit: Duration,
+        mut caller: Caller<K, V>,
+        key: K,
+        load: BoxedLoad<V, E>,
+        log_failure: impl FnOnce(&str),
+    ) -> Loaded<V, E> {
+        // This drops the load before its waiters are woken, so that a retry can't overlap it.
+        let loaded = timeout(&self.rt, limit, load).await;
+
+        match loaded {
+            Ok(Ok(value)) => Ok(self.keep(&mut caller, key, value)),
+            Ok(Err(error)) => {
+                log_failure(type_name::<E>());
+                let error = Arc::new(error);
+                self.end_failed(&mut caller, &key, Arc::new(Err(Arc::clone(&error) as _)));
+                Err(LoadError::Failed(error))
+            }
+            Err(elapsed) => {
+                log_failure("timeout");
+                let error = Arc::new(LimitReached(elapsed));
+                self.end_failed(&mut caller, &key, Arc::new(Err(error as _)));
+                Err(elapsed.into())
+            }
+        }
+    }
+}
