@@ -7,6 +7,7 @@
     reason = "a test may fail, and is no library"
 )]
 
+mod access_token;
 mod against_model;
 mod allocations;
 mod batch_loads;
