@@ -1,4 +1,4 @@
-//! Endpoints without limits take a shortcut to their first choice, which must not change it.
+//! Endpoints with limits reach their first choice by another path, which must not change it.
 
 use futures_util::future::join_all;
 use mtaio::limit::ConcurrencyLimiter;

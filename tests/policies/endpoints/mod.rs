@@ -5,9 +5,11 @@
 mod budget;
 mod choice;
 mod failover;
+mod growth;
 mod health;
 mod limits;
 mod outages;
+mod sampling;
 mod waiting;
 
 use std::future::pending;

@@ -1,0 +1,197 @@
+//! `least_busy` scans a list of up to 16 endpoints, and samples a longer one.
+
+use std::future::pending;
+use std::sync::{Arc, Mutex};
+
+use futures::future::join_all;
+use mtaio::limit::ConcurrencyLimiter;
+use mtaio::policy::{BreakerSettings, Endpoints, EndpointsBuilder, Policy, Retry};
+use mtaio::{Runtime, RuntimeExt};
+use mtaio_sim::Sim;
+use mtaio_test::{Hooked, Hooks, ms, scaled};
+
+use super::{Calls, Fault, Mode, Servers, UP, retrying, throttles};
+
+/// Records the random numbers that a runtime returns.
+#[derive(Clone, Default)]
+struct Draws(Arc<Mutex<Vec<u64>>>);
+
+impl Draws {
+    fn take(&self) -> Vec<u64> {
+        std::mem::take(&mut self.0.lock().unwrap())
+    }
+}
+
+impl Hooks for Draws {
+    fn entropy(&self, rt: &impl Runtime) -> u64 {
+        let draw = rt.entropy();
+        self.0.lock().unwrap().push(draw);
+        draw
+    }
+}
+
+/// Endpoints that are never ejected, with a concurrency limit if `permits` is set.
+fn least_busy(count: usize, permits: Option<u32>) -> EndpointsBuilder<usize> {
+    let breaker =
+        BreakerSettings { window: 1_000, min_calls: Some(1_000), ..BreakerSettings::default() };
+    Endpoints::least_busy(0..count).breaker(breaker).configure(move |_, endpoint| {
+        let Some(permits) = permits else { return Ok(endpoint) };
+        let limiter = ConcurrencyLimiter::new(endpoint.runtime(), permits)?;
+        Ok(endpoint.concurrency_limit(&limiter))
+    })
+}
+
+fn plain(rt: &impl Runtime) -> Calls {
+    Policy::builder(rt).build().unwrap().boxed()
+}
+
+/// Starts `calls` that stay in flight until the result is dropped.
+async fn occupy(endpoints: &Endpoints<usize>, policy: &Calls, calls: usize) -> impl Sized {
+    let call = |_| Box::pin(endpoints.run(policy, async |_, _| pending().await));
+    let mut calls = Vec::from_iter((0..calls).map(call));
+    for call in &mut calls {
+        assert!(futures::poll!(call).is_pending());
+    }
+    calls
+}
+
+/// The load and the position of each endpoint that isn't paused, in ascending order.
+fn ranking(endpoints: &Endpoints<usize>) -> Vec<(u64, usize)> {
+    let stats = endpoints.stats().endpoints.into_iter().enumerate();
+    let unpaused = stats.filter(|(_, stats)| stats.paused_for.is_none());
+    let mut ranking = Vec::from_iter(unpaused.map(|(index, stats)| (stats.in_flight, index)));
+    ranking.sort_unstable();
+    ranking
+}
+
+/// The endpoint that two draws select. Users' seeded tests depend on this rule.
+fn pick(ranking: &[(u64, usize)], draws: &[u64]) -> usize {
+    let count = ranking.len() as u64;
+    let one = draws[0] % count;
+    let other = (one + 1 + draws[1] % (count - 1)) % count;
+    let [one, other] = [one, other].map(|rank| ranking[rank as usize]);
+    if other.0 < one.0 { other.1 } else { one.1 }
+}
+
+async fn check_picks(rt: Sim, count: usize, permits: Option<u32>) {
+    let rt = Hooked { rt, hooks: Draws::default() };
+    let endpoints = least_busy(count, permits).build(&rt).unwrap();
+    let policy = retrying(&rt);
+    let untimed = plain(&rt);
+    let _busy = occupy(&endpoints, &untimed, count).await;
+
+    for _ in 0..100 {
+        let mut ranking = ranking(&endpoints);
+        let picks = Mutex::new(Vec::new());
+        rt.take();
+        let call = endpoints.run(&policy, async |server, attempt| {
+            picks.lock().unwrap().push(*server);
+            if attempt.is_first() { Err(Fault::Down) } else { Ok(*server) }
+        });
+        call.await.unwrap();
+
+        // Between the attempts, the retry draws twice to see whether it needs a backoff.
+        let draws = rt.take();
+        assert_eq!(draws.len(), 6);
+        let first = pick(&ranking, &draws[..2]);
+        ranking.retain(|(_, index)| *index != first);
+        let second = pick(&ranking, &draws[4..]);
+        assert_eq!(picks.into_inner().unwrap(), [first, second], "{count} endpoints");
+    }
+}
+
+#[test]
+fn a_seed_keeps_its_picks_with_up_to_16_endpoints() {
+    for count in [3, 8, 16] {
+        for permits in [None, Some(1_000)] {
+            Sim::run(count as u64, |rt| check_picks(rt, count, permits));
+        }
+    }
+}
+
+async fn check_probabilities(rt: Sim, count: usize, paused: usize, permits: Option<u32>) {
+    let endpoints = least_busy(count, permits).build(&rt).unwrap();
+    let policy = retrying(&rt);
+    let untimed = plain(&rt);
+    for _ in 0..paused {
+        let call = endpoints.run_once(&policy, async |_, _| Err(Fault::Throttled(Some(ms(1_000)))));
+        call.await.unwrap_err();
+    }
+    let _busy = occupy(&endpoints, &untimed, count + 2).await;
+    let ranking = ranking(&endpoints);
+    assert_eq!(ranking.len(), count - paused);
+    assert!(ranking[0].0 < ranking[ranking.len() - 1].0, "the loads should differ");
+
+    let calls = scaled(15_000) as f64;
+    let mut picks = vec![0.0; count];
+    for _ in 0..calls as u64 {
+        picks[endpoints.run(&untimed, async |server, _| Ok(*server)).await.unwrap()] += 1.0;
+    }
+
+    // An endpoint wins both orders of a pair with a busier one, and one order of a tie.
+    let mut chances = vec![0.0; count];
+    for &(load, index) in &ranking {
+        let busier = ranking.iter().filter(|other| other.0 > load).count();
+        let tied = ranking.iter().filter(|other| other.0 == load).count() - 1;
+        chances[index] = (2 * busier + tied) as f64 / (ranking.len() * (ranking.len() - 1)) as f64;
+    }
+    for (picked, chance) in picks.iter().zip(&chances) {
+        let deviation = (calls * chance * (1.0 - chance)).sqrt();
+        let error = (picked - calls * chance).abs();
+        assert!(error <= 5.0 * deviation, "{picks:?} should match {chances:?}");
+    }
+}
+
+#[test]
+fn more_than_16_endpoints_are_picked_with_the_probabilities_of_two_random_choices() {
+    // With 17 paused, sampling often gives up and leaves the choice to a scan.
+    for (count, paused, permits) in [(17, 0, None), (20, 8, Some(1_000)), (20, 17, None)] {
+        Sim::run(0, |rt| check_probabilities(rt, count, paused, permits));
+    }
+}
+
+#[test]
+fn retries_find_the_only_working_endpoint_of_a_long_list_without_trying_one_twice() {
+    for seed in 0..scaled(25) {
+        Sim::run(seed, |rt| async move {
+            let servers = Servers::new(&rt, &[throttles(1_000); 40]);
+            servers.set(seed as usize, UP);
+            let endpoints = least_busy(40, (seed % 2 == 0).then_some(1)).build(&rt).unwrap();
+            let retry = Retry::constant(ms(100)).max_attempts(40).build().unwrap();
+            let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
+
+            assert_eq!(servers.call(&endpoints, &policy).await, Ok(seed as usize));
+            let mut asked = servers.asked();
+            asked.sort_unstable();
+            assert!(asked.is_sorted_by(|one, next| one < next), "{asked:?}");
+        });
+    }
+}
+
+#[test]
+fn a_long_list_serves_more_calls_than_it_has_permits_and_leaks_none_when_some_are_cancelled() {
+    for seed in 0..scaled(25) {
+        Sim::run(seed, |rt| async move {
+            let servers = Servers::new(&rt, &[Mode::Up(100); 20]);
+            let endpoints = least_busy(20, Some(1)).max_wait(ms(10)).build(&rt).unwrap();
+            let policy = plain(&rt);
+            let call = async |number: usize| {
+                let mut call = Box::pin(servers.call(&endpoints, &policy));
+                // Every other call is dropped after one to three polls.
+                if number % 2 == 1 {
+                    for _ in 0..=number % 3 {
+                        assert!(futures::poll!(&mut call).is_pending());
+                        rt.yield_now().await;
+                    }
+                } else {
+                    call.await.unwrap();
+                }
+            };
+            join_all((0..120).map(call)).await;
+
+            assert!(endpoints.stats().endpoints.iter().all(|endpoint| endpoint.in_flight == 0));
+            let last = servers.log().into_iter().map(|(_, at)| at).max().unwrap();
+            assert!(last < 500, "60 calls of 100 ms should share 20 permits, but took {last} ms");
+        });
+    }
+}
