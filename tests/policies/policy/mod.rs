@@ -14,6 +14,7 @@ mod batcher_concurrency;
 mod blocking_model;
 mod composition;
 mod cost;
+mod deadline;
 mod dynamic;
 mod events;
 mod fallback;
