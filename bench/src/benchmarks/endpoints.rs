@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use mtaio::policy::{Endpoints, Policy, Retry};
+use tokio::sync::Mutex;
 use tower::balance::p2c::Balance;
 use tower::discover::ServiceList;
 use tower::load::{CompleteOnResponse, PendingRequestsDiscover};
@@ -16,12 +17,12 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 const CONCURRENCY: usize = 64;
 
 pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
-    let benchmark = |(endpoints, target)| {
-        let name = format!("call through {endpoints} `Endpoints`");
+    let benchmark = |(endpoints, label)| {
+        let name = format!("call through {label} `Endpoints`");
         let benchmark = Benchmark::new(name, ours(host, endpoints)?);
-        Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(target)), tower(host, endpoints)))
+        Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(2.5)), tower(host, endpoints)))
     };
-    [(3, 3.0), (20, 4.0), (100, 7.5)].into_iter().map(benchmark).collect()
+    [(3, "3"), (20, "20"), (100, "100"), (1_000, "1,000")].into_iter().map(benchmark).collect()
 }
 
 fn ours(host: &TokioHost, endpoints: u32) -> Outcome<Side> {
@@ -46,18 +47,23 @@ fn ours(host: &TokioHost, endpoints: u32) -> Outcome<Side> {
 
 /// Like `least_busy`, it draws two endpoints and takes the one with fewer calls in flight.
 fn tower(host: &TokioHost, endpoints: u32) -> Side {
-    host.side(move |count| async move {
-        let services = Vec::from_iter((0..endpoints).map(|_| service_fn(|()| answer_later())));
-        let services = ServiceList::new(services);
-        let loads = PendingRequestsDiscover::new(services, CompleteOnResponse::default());
-        let mut balance = Balance::new(loads);
+    let services = Vec::from_iter((0..endpoints).map(|_| service_fn(|()| answer_later())));
+    let services = ServiceList::new::<()>(services);
+    let loads = PendingRequestsDiscover::new::<()>(services, CompleteOnResponse::default());
+    // Like ours, it is built once, so that no round pays for adding the endpoints.
+    let balance = Arc::new(Mutex::new(Balance::<_, ()>::new(loads)));
 
-        let mut calls = FuturesUnordered::new();
-        for _ in 0..count {
-            finish_until(CONCURRENCY - 1, &mut calls).await?;
-            calls.push(balance.ready().await?.call(()));
+    host.side(move |count| {
+        let balance = Arc::clone(&balance);
+        async move {
+            let mut balance = balance.lock().await;
+            let mut calls = FuturesUnordered::new();
+            for _ in 0..count {
+                finish_until(CONCURRENCY - 1, &mut calls).await?;
+                calls.push(balance.ready().await?.call(()));
+            }
+            finish_until(0, &mut calls).await
         }
-        finish_until(0, &mut calls).await
     })
 }
 
