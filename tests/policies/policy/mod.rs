@@ -17,6 +17,7 @@ mod batcher_model;
 mod blocking_model;
 mod composition;
 mod cost;
+mod deadline;
 mod dynamic;
 mod events;
 mod fallback;
