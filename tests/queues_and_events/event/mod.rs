@@ -12,6 +12,7 @@ mod allocations;
 mod batches;
 mod emitter_drop;
 mod emitting;
+mod history;
 mod journal;
 mod many_listeners;
 mod model;
