@@ -1,5 +1,6 @@
 //! Queues, event emitters and observables.
 
+mod call_order;
 mod event;
 mod observable;
 mod queue;

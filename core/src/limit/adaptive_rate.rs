@@ -141,7 +141,7 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
 
     /// Makes all resources share one time budget: while one resource's call uses its time slot, no other resource is
     /// admitted. At 20 calls per second, each call uses 50 ms. Two busy resources therefore take turns, in the order
-    /// their callers arrived. Default: each resource has its own budget.
+    /// their callers were queued. Default: each resource has its own budget.
     ///
     /// When a resource's rate changes, the rest of its current time slot shrinks or grows to match.
     ///

@@ -18,8 +18,8 @@ use crate::sync::{Supply, owns_all_handles};
 /// A token bucket that limits the rate of calls.
 ///
 /// The bucket holds `burst` tokens and starts full. Tokens are added at a constant [`Rate`], and each admitted call
-/// takes as many as its weight. If there are too few, calls wait in strict first-in, first-out order. Clones share the
-/// bucket.
+/// takes as many as its weight. If there are too few, calls wait. Once queued, they are served
+/// [first in, first out](super#fairness). Clones share the bucket.
 ///
 /// At most `burst + rate * (w + 3 ms)` tokens are handed out in any period `w`. Timers fire late, and the limiter
 /// compensates for up to 3 ms of that so that waiters get the full rate.

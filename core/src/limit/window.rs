@@ -18,7 +18,8 @@ use crate::sync::{Supply, owns_all_handles};
 /// sliding-window counter.
 ///
 /// The first window starts when the limiter is [created](Self::new), unless windows follow the
-/// [calendar](Self::aligned). Waiters are served first in, first out. Clones share the windows.
+/// [calendar](Self::aligned). Once queued, calls are served [first in, first out](super#fairness).
+/// Clones share the windows.
 ///
 /// Use it to match a quota that someone else enforces per window. A [`RateLimiter`](super::RateLimiter) is smoother: it
 /// spreads calls over the window instead of admitting them all at the start.

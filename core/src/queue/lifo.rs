@@ -9,7 +9,8 @@ use crate::sync::Shrink;
 
 /// A LIFO queue between tasks: an async stack, from which the newest item is taken first.
 ///
-/// Otherwise it behaves like a [`Queue`](super::Queue). Waiting callers are served first in, first out.
+/// Otherwise it behaves like a [`Queue`](super::Queue). Once queued, callers are served
+/// [first in, first out](super#fairness).
 ///
 /// # Examples
 ///

@@ -14,8 +14,8 @@ use crate::sync::Shrink;
 /// Priorities are ordered as in [`BinaryHeap`](std::collections::BinaryHeap). To take the lowest first, as with
 /// deadlines, use [`Reverse(priority)`](std::cmp::Reverse).
 ///
-/// Otherwise it behaves like a [`Queue`](super::Queue). Waiting callers are served first in, first out: priorities
-/// order items, not callers.
+/// Otherwise it behaves like a [`Queue`](super::Queue). Once queued, callers are served
+/// [first in, first out](super#fairness): priorities order items, not callers.
 ///
 /// # Examples
 ///
