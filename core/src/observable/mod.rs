@@ -19,6 +19,7 @@
 //! | --- | --- |
 //! | read the current value | [`get`](Observable::get), [`latest`](Observable::latest) |
 //! | wait for a newer value; values in between may be skipped | [`watch`](Observable::watch) |
+//! | wait until the value satisfies a condition | [`Watch::wait_for`] |
 //! | receive every change, or a notice that some were missed | [`changes`](Observable::changes) |
 //! | compute a value from others and keep it up to date | [`map`](Observable::map), [`zip`](Observable::zip) |
 //! | apply several changes atomically | [`transaction`](Observable::transaction) |

@@ -10,6 +10,7 @@
 
 mod into_watch;
 mod many_subscribers;
+mod wait_for;
 
 use std::cmp::Ordering;
 use std::pin::pin;
