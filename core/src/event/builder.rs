@@ -26,30 +26,8 @@ impl EmitterBuilder {
     /// [`Flow::Stop`](super::Flow::Stop) without awaiting anything keeps the later ones from starting.
     ///
     /// **An emit still waits for all handlers**, so a slow one delays the later events of its
-    /// caller. To give it a buffer, read the events as a [stream](super::View::stream) in a task
-    /// of its own, in place of the handler.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use futures::StreamExt;
-    /// use mtaio::queue::Overflow;
-    /// use mtaio::{EventEmitter, Runtime, RuntimeExt, Task};
-    ///
-    /// struct Order { id: u64 }
-    ///
-    /// impl mtaio::event::Event for Order {
-    ///     const NAME: &'static str = "order";
-    /// }
-    ///
-    /// # async fn send_mail(_order: u64) {}
-    /// /// Emits wait only once 1,000 orders are buffered. The task ends after the emitter is
-    /// /// dropped, so await it at shutdown.
-    /// fn mail_orders(rt: &impl Runtime, events: &EventEmitter) -> anyhow::Result<Task<()>> {
-    ///     let orders = events.of::<Order>().stream(Overflow::Block(1_000))?;
-    ///     Ok(rt.spawn(orders.for_each(|order| send_mail(order.id))))
-    /// }
-    /// ```
+    /// caller. Register such a handler with [`subscribe_buffered`](super::View::subscribe_buffered)
+    /// instead, which gives it its own task and buffer.
     pub const fn concurrent(mut self) -> Self {
         self.is_concurrent = true;
         self

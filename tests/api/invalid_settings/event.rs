@@ -45,6 +45,9 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
 
     let view = emitter.of::<Login>();
     table.each("event::View::stream", "overflow", NO_ROOM, ROOM, |room| view.stream(room));
+    table.each("event::View::subscribe_buffered", "overflow", NO_ROOM, ROOM, |room| {
+        view.subscribe_buffered(rt, room, async |_: &Login| {})
+    });
     let batch = async |_: &[SharedEvent<Login>]| {};
     table.each("event::View::batch", "size", [0_usize], SOME, |n| view.batch(n).on(rt, batch));
     table.each("event::Batched::on", "size", [0_usize], SOME, |n| view.batch(n).on(rt, batch));

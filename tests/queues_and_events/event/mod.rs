@@ -10,6 +10,7 @@
 
 mod allocations;
 mod batches;
+mod buffered;
 mod emitter_drop;
 mod emitting;
 mod history;
