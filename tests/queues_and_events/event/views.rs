@@ -15,6 +15,8 @@ on_every_runtime!(
     seeds = 20;
     a_map_runs_once_per_event_however_many_listen,
     views_of_views,
+    a_views_listeners_run_as_a_group,
+    an_event_arrives_once_per_route,
     a_filter_that_panics_is_a_failure_of_its_view,
     a_stream_has_its_own_buffer,
     dropping_a_stream_releases_a_waiting_emit,
@@ -62,6 +64,34 @@ async fn views_of_views<R: Runtime>(_rt: R) {
     });
     emitter.emit(Number(1)).await;
     assert_eq!(journal.take(), ["other Some(\"map\")"]);
+}
+
+async fn a_views_listeners_run_as_a_group<R: Runtime>(_rt: R) {
+    let emitter = EventEmitter::new();
+    let journal = Journal::default();
+    let note = |name: &'static str| {
+        let journal = journal.clone();
+        async move |_: &Number| journal.note(name)
+    };
+    let view = emitter.of::<Number>().filter(|_| true);
+    let joined = view.clone();
+    let late = note("added during the emit");
+    emitter.on(async move |_: &Number| drop(joined.on(late)));
+    view.on(note("first"));
+    emitter.on(note("second"));
+    view.on(note("third"));
+
+    emitter.emit(Number(1)).await;
+    assert_eq!(journal.take(), ["first", "third", "added during the emit", "second"]);
+}
+
+async fn an_event_arrives_once_per_route<R: Runtime>(_rt: R) {
+    let [source, detour, target] = [(); 3].map(|()| EventEmitter::new());
+    source.pipe(&target);
+    source.pipe(&detour);
+    detour.pipe(&target);
+    source.emit(Number(1)).await;
+    assert_eq!(target.stats().emitted, 2);
 }
 
 async fn a_filter_that_panics_is_a_failure_of_its_view<R: Runtime>(_rt: R) {

@@ -29,6 +29,21 @@ fn a_waiting_getter_is_never_overtaken() {
 }
 
 #[test]
+fn a_stream_keeps_its_turn_when_next_is_dropped() {
+    let queue = Queue::unbounded();
+    let wakes = Wakes::new();
+    let mut stream = queue.stream();
+    assert!(poll_with(Pin::new(&mut stream.next()), &wakes).is_pending());
+    let mut idle = queue.get();
+    assert!(poll_with(Pin::new(&mut idle), &wakes).is_pending());
+
+    assert_eq!(queue.try_put('a'), Ok(None));
+    assert!(poll_with(Pin::new(&mut idle), &wakes).is_pending());
+    drop(stream);
+    assert_eq!(poll_with(Pin::new(&mut idle), &wakes), Poll::Ready(Ok('a')));
+}
+
+#[test]
 fn a_waiting_putter_is_never_overtaken() {
     let queue = Queue::bounded(1).unwrap();
     assert_eq!(queue.try_put('a'), Ok(None));
