@@ -10,8 +10,10 @@
 
 mod allocations;
 mod batches;
+mod buffered;
 mod emitter_drop;
 mod emitting;
+mod history;
 mod journal;
 mod many_listeners;
 mod model;
