@@ -8,6 +8,7 @@ use mtaio_sim::Sim;
 use mtaio_test::ms;
 
 use crate::shared::replays::{HOUR, REPLAY, SECOND, builder, cache};
+use crate::shared::skewed::ahead_by;
 use crate::shared::{NAMES, Node, three};
 
 async fn store(cache: &DistributedCache<u32, u64>, keys: &[u32], value: u64) -> bool {
@@ -47,6 +48,24 @@ fn sessions_survive_an_update_that_reaches_neither_node() {
             }
         });
     }
+}
+
+#[test]
+fn a_missed_value_does_not_undo_a_removal_whose_clock_is_behind() {
+    Sim::run(0, |rt| async move {
+        let nodes = &three(&rt, ms(0))[..2];
+        let [writer, remover] = [cache(&ahead_by(&rt, 2), nodes), cache(&rt, nodes)];
+        nodes[0].set_link(Link::Down);
+        writer.insert(&0, &7).await.unwrap();
+        rt.sleep(ms(500)).await;
+        remover.remove(&0).await.unwrap();
+
+        nodes[0].set_link(Link::Up);
+        for cache in [&writer, &remover] {
+            assert_eq!(found(cache, &[0, 2]).await, 0);
+            rt.sleep(REPLAY).await;
+        }
+    });
 }
 
 /// Restarts each node in turn, and creates 120 sessions while the first is down. Returns the fewest

@@ -1,16 +1,17 @@
 //! The replay of a tag keeps later values, resurrects no earlier ones, and ends.
 
 use futures::future::join_all;
-use mtaio::cache::{CacheNode, DistributedCache, Link};
+use mtaio::cache::{CacheNode, DistributedCache, FaultNode, Link, NodeFaults};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{in_virtual_time, ms, scaled};
 
 use crate::shared::replays::{REPLAY, SECOND, builder};
+use crate::shared::skewed::ahead_by;
 use crate::shared::{Node, below, three};
 
 /// A cache in which all values have the tag `all`.
-fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64> {
+fn cache<R: Runtime>(rt: &impl Runtime, nodes: &[Node<R>]) -> DistributedCache<u32, u64> {
     builder(nodes).tags_of(|_, _| ["all"]).build(rt).expect("valid settings")
 }
 
@@ -51,12 +52,12 @@ async fn concurrent_inserts_after_a_failed_invalidation_all_remain<R: Runtime>(r
 }
 
 /// One instance's invalidation stays pending while two instances insert, invalidate and read, and
-/// the node evicts the tag. Each value is its step's number.
+/// the node evicts the tag. Either clock may be ahead. Each value is its step's number.
 #[test]
 fn a_pending_invalidation_never_resurrects_a_value() {
     Sim::explore(Explore::new().seeds(0..scaled(500)), |rt| async move {
         let nodes = &three(&rt, ms(2))[..1];
-        let caches = [(); 2].map(|()| cache(&rt, nodes));
+        let caches = [(); 2].map(|()| cache(&ahead_by(&rt, 60 * below(&rt, 2) as u64), nodes));
         if below(&rt, 2) == 0 {
             caches[1].insert(&0, &0).await.unwrap();
         }
@@ -83,6 +84,36 @@ fn a_pending_invalidation_never_resurrects_a_value() {
         }
         rt.sleep(REPLAY).await;
     });
+}
+
+/// First generations are ordered at random, so a later one can look older.
+#[test]
+fn a_missed_first_generation_never_resurrects_a_value() {
+    for (seed, witness) in (0..10).flat_map(|seed| [(seed, Link::Up), (seed, Link::Down)]) {
+        Sim::run(seed, |rt| async move {
+            let nodes = &three(&rt, ms(0))[..2];
+            let own = [0, 1]
+                .map(|node| FaultNode::new(&rt, nodes[node].clone(), NodeFaults::new()).unwrap());
+            let [writer, other] = [builder(&own), builder(nodes)].map(|builder| {
+                builder.high_availability().tags_of(|_, _| ["all"]).build(&rt).unwrap()
+            });
+            own[0].set_link(Link::Down);
+            writer.insert(&0, &7).await.unwrap();
+
+            other.invalidate_tag("all").await.unwrap();
+            join_all(nodes.iter().map(evict_tags)).await;
+            other.insert(&1, &8).await.unwrap();
+
+            own[0].set_link(Link::Up);
+            for link in [witness, Link::Up] {
+                own[1].set_link(link);
+                rt.sleep(REPLAY).await;
+                let values = other.get_many(&[0, 1]).await.unwrap();
+                assert_eq!(values, [None, Some(8)], "{seed}, {witness:?}");
+            }
+            other.settled().await;
+        });
+    }
 }
 
 #[test]

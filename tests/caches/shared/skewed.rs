@@ -15,6 +15,11 @@ use crate::shared::{over, three};
 #[derive(Clone)]
 struct Ahead(Arc<AtomicU64>);
 
+/// A runtime whose wall clock is ahead of `rt`'s.
+pub fn ahead_by(rt: &Sim, seconds: u64) -> impl Runtime + use<> {
+    Hooked { rt: rt.clone(), hooks: Ahead(Arc::new(AtomicU64::new(seconds))) }
+}
+
 impl Hooks for Ahead {
     fn wall_clock(&self, rt: &impl Runtime) -> SystemTime {
         rt.wall_clock() + Duration::from_secs(self.0.load(Ordering::Relaxed))
