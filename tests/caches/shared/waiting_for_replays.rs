@@ -170,6 +170,28 @@ fn a_rejected_removal_fails_every_wait_until_the_old_value_has_expired() {
 }
 
 #[test]
+fn a_discard_whose_old_value_has_expired_does_not_fail_a_shutdown() {
+    for (count, is_busy) in [(2, false), (1, true), (2, true)] {
+        Sim::run(0, |rt| async move {
+            let nodes = &[(); 2].map(|()| Picky::new(&rt)[0].clone())[..count];
+            let remover = cache(&rt, nodes);
+            nodes[0].reject(DENIED);
+            drop(remover.remove(&0).await);
+            rt.sleep(2 * HOUR).await;
+            nodes[0].reject(|_| None);
+            assert_eq!(remover.stats().removals_discarded, 1);
+
+            if is_busy {
+                nodes[0].node.set_link(Link::Down);
+                drop(remover.remove(&2).await);
+                nodes[0].node.set_link(Link::Up);
+            }
+            assert_eq!(remover.replayed().await, Ok(()), "{count}, {is_busy}");
+        });
+    }
+}
+
+#[test]
 fn an_outage_beyond_the_ttl_fails_it_and_shows_in_the_metrics() {
     Sim::run(0, |rt| async move {
         let nodes = &three(&rt, ms(0))[..1];
@@ -191,6 +213,7 @@ fn an_outage_beyond_the_ttl_fails_it_and_shows_in_the_metrics() {
         assert_eq!(metrics(), ["2", "0"]);
         assert!(matches!(remover.replayed().await, Err(ReplayError::Discarded { .. })));
         assert_eq!(metrics(), ["0", "2"]);
+        assert_eq!(remover.replayed().await, Ok(()), "the old values have expired");
     });
 }
 

@@ -22,7 +22,7 @@ struct State {
     current: Ticket,
     /// The earlier cohorts that were unfinished at the last cutoff.
     closed: Vec<ClosedCohort>,
-    /// The latest discard in any cohort.
+    /// Of all discarded removals, the one that was missed last, and when.
     last_loss: Option<(Instant, ReplayError)>,
 }
 
@@ -36,8 +36,8 @@ struct Cohort {
     loss: Loss,
 }
 
-/// The first discard in a cohort.
-type Loss = Arc<Mutex<Option<ReplayError>>>;
+/// The latest discard in a cohort, and the number of the cohort that was current then.
+type Loss = Arc<Mutex<Option<(u64, ReplayError)>>>;
 
 #[derive(Clone)]
 struct ClosedCohort {
@@ -48,6 +48,8 @@ struct ClosedCohort {
 /// The removals that began before a call of `replayed`.
 pub(super) struct Cutoff {
     cohorts: Vec<ClosedCohort>,
+    /// The number of the cohort that the call has started.
+    next: u64,
     /// A discard that preceded the call.
     earlier_loss: Option<ReplayError>,
 }
@@ -58,17 +60,21 @@ impl Tickets {
         lock(&self.0).current.clone()
     }
 
-    /// Records that a removal with this ticket will never reach a node.
-    pub(super) fn record_loss(&self, ticket: &Ticket, now: Instant, error: ReplayError) {
-        lock(&ticket.0.loss).get_or_insert_with(|| error.clone());
-        lock(&self.0).last_loss = Some((now, error));
+    /// Records that a removal with this ticket will never reach the node that has `missed` it.
+    pub(super) fn record_loss(&self, ticket: &Ticket, missed: Instant, error: ReplayError) {
+        let mut state = lock(&self.0);
+        *lock(&ticket.0.loss) = Some((state.current.0.number, error.clone()));
+        if state.last_loss.as_ref().is_none_or(|(last, _)| *last <= missed) {
+            state.last_loss = Some((missed, error));
+        }
     }
 
-    /// Starts a new cohort. An earlier discard counts if it is less than `max_age` old.
+    /// Starts a new cohort. An earlier discard counts if it was missed less than `max_age` ago.
     pub(super) fn cut_off(&self, now: Instant, max_age: Duration) -> Cutoff {
         let mut state = lock(&self.0);
-        let next = Cohort { number: state.current.0.number + 1, loss: Loss::default() };
-        let Ticket(last) = mem::replace(&mut state.current, Ticket(Arc::new(next)));
+        let next = state.current.0.number + 1;
+        let ticket = Ticket(Arc::new(Cohort { number: next, loss: Loss::default() }));
+        let Ticket(last) = mem::replace(&mut state.current, ticket);
         let loss = Arc::clone(&last.loss);
         state.closed.push(ClosedCohort { tickets: Arc::downgrade(&last), loss });
         drop(last);
@@ -76,7 +82,8 @@ impl Tickets {
 
         let loss = state.last_loss.as_ref();
         let loss = loss.filter(|(at, _)| now.saturating_duration_since(*at) < max_age);
-        Cutoff { cohorts: state.closed.clone(), earlier_loss: loss.map(|(_, error)| error.clone()) }
+        let earlier_loss = loss.map(|(_, error)| error.clone());
+        Cutoff { cohorts: state.closed.clone(), next, earlier_loss }
     }
 }
 
@@ -99,7 +106,9 @@ impl Cutoff {
     }
 
     pub(super) fn into_result(self) -> Result<(), ReplayError> {
-        let loss = self.cohorts.iter().find_map(|cohort| lock(&cohort.loss).clone());
+        // A cohort can span the life of the process, so only its discards since the call count.
+        let mut losses = self.cohorts.iter().filter_map(|cohort| lock(&cohort.loss).clone());
+        let loss = losses.find_map(|(current, error)| (current >= self.next).then_some(error));
         loss.or(self.earlier_loss).map_or(Ok(()), Err)
     }
 }
