@@ -1,5 +1,6 @@
 //! When calls start, and what limits them.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::Policy;
 use mtaio::time::sleep;
 use mtaio::{Ambient, Runtime, RuntimeExt};
-use mtaio_test::{Census, Held, LONG, eventually, in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{
+    Census, Held, LONG, eventually, in_virtual_time, ms, on_every_runtime, poll_once,
+};
 
 use super::{Log, SECOND};
 
@@ -105,8 +108,31 @@ async fn keys_and_values_are_dropped_once_saved<R: Runtime>(rt: R) {
     assert_eq!(debouncer.stats().unsaved, 0);
 }
 
+/// These loops use up the task's budget, so that an operation yields at its first poll.
+async fn one_poll_begins_a_flush_or_a_shutdown_in_a_busy_task<R: Runtime>(rt: R) {
+    let build = |_| {
+        let builder = Debouncer::builder(&rt, LONG * 100);
+        builder.build(async |_: (u32, u32)| anyhow::Ok(())).unwrap()
+    };
+    let debouncers: Vec<_> = (0..300).map(build).collect();
+
+    for debouncer in &debouncers {
+        debouncer.put(1, 1).unwrap();
+        let _ = poll_once(&mut pin!(debouncer.flush(LONG))).await;
+    }
+    rt.sleep(LONG).await;
+    let unsaved = debouncers.iter().filter(|debouncer| debouncer.stats().unsaved > 0).count();
+
+    for debouncer in &debouncers {
+        let _ = poll_once(&mut pin!(debouncer.shutdown(LONG))).await;
+    }
+    let open = debouncers.iter().filter(|debouncer| debouncer.put(1, 2).is_ok()).count();
+    assert_eq!((unsaved, open), (0, 0));
+}
+
 in_virtual_time!(
     seeds = 5;
+    one_poll_begins_a_flush_or_a_shutdown_in_a_busy_task,
     typing_is_saved_after_max_delay_and_after_a_pause,
     calls_and_shutdown_ignore_a_deadline_but_flush_does_not,
     a_policy_limits_the_calls_and_ends_those_that_hang,
