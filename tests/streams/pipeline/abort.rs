@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Parallel, RunEnd, Stage, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -112,5 +112,30 @@ fn a_dropped_call_that_panics_does_not_hide_the_error() {
         let report = stages.run(&rt, stream::iter(0..5)).abort_at_failure().await;
         assert_eq!((report.taken, report.failed, report.unprocessed), (2, 1, 1));
         assert_eq!(report.error.and_then(|error| error.into_failed()), Some(1));
+    });
+}
+
+#[test]
+fn a_panicking_key_function_aborts_the_run_while_the_body_is_busy() {
+    Sim::run(0, |rt| async move {
+        let key = |n: &u64| {
+            assert!(*n != 2, "on purpose");
+            *n
+        };
+        let call = async |n: u64| Ok::<_, String>(n);
+        let stages = pipeline::<String>().map_async(Parallel::by_key(8, key), call);
+        let stages = stages.build().unwrap();
+
+        let began = rt.now();
+        let source = stream::iter(0..6).then(async |n| {
+            rt.sleep(ms(1)).await;
+            n
+        });
+        let run = stages.run(&rt, source).abort_at_failure();
+        let report = run.for_each(async |_| rt.sleep(ms(1_000)).await).await;
+        assert_eq!(rt.now(), began + ms(3));
+        assert_eq!((report.end, report.taken, report.unprocessed), (RunEnd::Failed, 3, 3));
+        assert_eq!((report.stages[0].taken, report.stages[0].errors), (2, 1));
+        assert!(report.error.unwrap().to_string().contains("on purpose"));
     });
 }
