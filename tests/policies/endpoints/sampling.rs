@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
-use mtaio::limit::ConcurrencyLimiter;
+use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{BreakerSettings, Endpoints, EndpointsBuilder, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -192,6 +192,49 @@ fn a_long_list_serves_more_calls_than_it_has_permits_and_leaks_none_when_some_ar
             assert!(endpoints.stats().endpoints.iter().all(|endpoint| endpoint.in_flight == 0));
             let last = servers.log().into_iter().map(|(_, at)| at).max().unwrap();
             assert!(last < 500, "60 calls of 100 ms should share 20 permits, but took {last} ms");
+        });
+    }
+}
+
+/// When the last call of a burst is sent, in milliseconds, if every fourth endpoint is stuck.
+async fn last_start_of_a_burst(rt: Sim, count: usize) -> u128 {
+    let mode = |server| Mode::Up(if server % 4 == 3 { 60_000 } else { 100 });
+    let servers = Servers::new(&rt, &Vec::from_iter((0..count).map(mode)));
+    let endpoints = least_busy(count, Some(2)).build(&rt).unwrap();
+    let policy = plain(&rt);
+
+    let replies = join_all((0..count * 20).map(|_| servers.call(&endpoints, &policy))).await;
+    assert!(replies.iter().all(Result::is_ok));
+    servers.log().into_iter().map(|(_, at)| at).max().unwrap()
+}
+
+/// If its calls ranked the endpoints after they had all arrived, they would spill over to the same one.
+#[test]
+fn a_burst_spills_over_as_quickly_in_a_long_list_as_in_a_short_one() {
+    let total = |count| -> u128 {
+        (0..8).map(|seed| Sim::run(seed, |rt| last_start_of_a_burst(rt, count))).sum()
+    };
+    let (short, long) = (total(16), total(17));
+    assert!(long <= short * 5 / 4, "{long} ms should be close to {short} ms");
+}
+
+#[test]
+fn a_burst_that_waits_for_rate_limits_is_served_in_order() {
+    for count in [16, 17] {
+        Sim::run(0, |rt| async move {
+            let endpoints = Endpoints::in_order(0..count).configure(|_, endpoint| {
+                let rate = RateLimiter::new(endpoint.runtime(), Rate::per_minute(1)?, 1)?;
+                rate.try_acquire().unwrap();
+                Ok(endpoint.rate_limit(&rate))
+            });
+            let (endpoints, policy) = (endpoints.build(&rt).unwrap(), plain(&rt));
+
+            let call = async |_| {
+                endpoints.run(&policy, async |server, _| Ok(*server)).await.unwrap();
+                rt.now()
+            };
+            let times = join_all((0..25).map(call)).await;
+            assert!(times.is_sorted(), "{count} endpoints: {times:?}");
         });
     }
 }
