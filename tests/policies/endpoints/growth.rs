@@ -108,24 +108,27 @@ enum Trouble {
     FirstAttemptFails,
     FirstAttemptHangs,
     HalfAreEjected,
+    OneIsLeft,
 }
 
 fn work_of_calls(builder: EndpointsBuilder<usize>, trouble: Trouble) -> Work {
     Sim::run(0, |rt| async move {
         let rt = Hooked { rt, hooks: Meter::default() };
-        let min_calls = if trouble == Trouble::HalfAreEjected { 1 } else { 1_000 };
+        let has_ejections = matches!(trouble, Trouble::HalfAreEjected | Trouble::OneIsLeft);
+        let min_calls = if has_ejections { 1 } else { 1_000 };
         let endpoints = builder.breaker(visible(min_calls)).build(&rt).unwrap();
         let retry = Retry::constant(ms(100)).build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).hedge(Hedge::after(ms(10)).unwrap());
         let policy: Calls = policy.build().unwrap().boxed();
 
-        if trouble == Trouble::HalfAreEjected {
-            let half = endpoints.stats().endpoints.len() / 2;
-            for _ in 0..half {
+        if has_ejections {
+            let count = endpoints.stats().endpoints.len();
+            let ejected = if trouble == Trouble::OneIsLeft { count - 1 } else { count / 2 };
+            for _ in 0..ejected {
                 endpoints.run_once(&policy, async |_, _| Err(Fault::Down)).await.unwrap_err();
             }
             let stats = endpoints.stats().endpoints;
-            assert_eq!(stats.iter().filter(|endpoint| endpoint.is_ejected).count(), half);
+            assert_eq!(stats.iter().filter(|endpoint| endpoint.is_ejected).count(), ejected);
         }
 
         let calls = async {
@@ -175,6 +178,12 @@ fn the_work_of_a_hedged_call_is_flat() {
 #[test]
 fn the_work_of_a_call_is_flat_while_half_of_the_endpoints_are_ejected() {
     assert_flat(LEAST_BUSY, Trouble::HalfAreEjected);
+}
+
+#[test]
+fn a_call_that_has_only_one_endpoint_left_costs_little_more_than_a_scan() {
+    let work = work_of_calls(LEAST_BUSY(200), Trouble::OneIsLeft);
+    assert!(work.clock_reads <= CALLS * 250, "{work:?}");
 }
 
 /// The work of one call that finds every endpoint a minute away from its next token.
