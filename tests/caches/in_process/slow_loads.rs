@@ -232,10 +232,13 @@ async fn a_slow_load_is_cached_although_a_second_one_failed<R: Runtime>(rt: R) {
 
 async fn a_change_keeps_a_slow_load_out_after_a_second_one_failed<R: Runtime>(rt: R) {
     type Change<R> = fn(&Cache<R>);
-    let changes: [(Change<R>, _); 3] = [
+    let changes: [(Change<R>, _); 6] = [
         (|cache| assert_eq!(cache.remove(&7), None), None),
         (|cache| cache.clear(), None),
+        (|cache| cache.retain(|_, _| false), None),
+        (|cache| assert_eq!(cache.update(&7, |value| *value), None), None),
         (|cache| cache.insert(7, 2), Some(2)),
+        (|cache| assert!(cache.lease(&7).fill(2)), Some(2)),
     ];
     for (change, expected) in changes {
         let cache = patient(&rt, ms(20));
@@ -248,6 +251,21 @@ async fn a_change_keeps_a_slow_load_out_after_a_second_one_failed<R: Runtime>(rt
         gate.open();
         assert_eq!(slow.await.expect("the task should finish").ok(), Some(1));
         assert_eq!((cache.get(&7), lease.is_valid()), (expected, false));
+    }
+}
+
+async fn only_its_own_tag_keeps_a_slow_load_out<R: Runtime>(rt: R) {
+    for (tag, expected) in [("1", None), ("2", Some(1))] {
+        let builder = TtlCache::<u32, u32>::builder(100).load_patience(ms(20));
+        let builder = builder.tags_of(|_, value| [value.to_string()]);
+        let cache = Arc::new(builder.build_with_runtime(&rt).expect("valid settings"));
+        let (gate, slow) = held_load(&rt, &cache, || Ok::<_, &str>(1)).await;
+        assert!(cache.get_or_load(&7, || async { Err("busy") }).await.is_err());
+
+        cache.invalidate_tag(tag);
+        gate.open();
+        assert_eq!(slow.await.expect("the task should finish").ok(), Some(1));
+        assert_eq!(cache.get(&7), expected);
     }
 }
 
@@ -277,5 +295,6 @@ mtaio_test::in_virtual_time!(
     dropping_a_superseded_leader_starts_no_new_load,
     a_slow_load_is_cached_although_a_second_one_failed,
     a_change_keeps_a_slow_load_out_after_a_second_one_failed,
+    only_its_own_tag_keeps_a_slow_load_out,
     a_slow_load_does_not_replace_a_later_value,
 );

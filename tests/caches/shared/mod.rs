@@ -31,6 +31,7 @@ mod replays;
 mod scripted;
 mod short_deadlines;
 mod skewed;
+mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;
