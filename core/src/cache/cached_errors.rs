@@ -12,8 +12,11 @@ use super::single_flight::AnyError;
 use crate::contain::discard;
 use crate::sync::Numbered;
 
-/// The maximum number of errors that a shard remembers.
-const MAX_ERRORS: usize = 1_024;
+/// A shard has room for one error per entry, plus this many.
+const SPARE_ERRORS: usize = 1_024;
+
+/// The maximum number of expired errors that are removed under one lock.
+const MAX_STEPS: usize = 1_024;
 
 /// A shard's cached errors, at most one per key. It allocates nothing while there are none.
 ///
@@ -59,14 +62,17 @@ impl<K> CachedErrors<K> {
         (now < cached.expires_at).then(|| Arc::clone(&cached.error))
     }
 
-    /// Caches an error. If there is no room, the oldest one is forgotten.
-    pub(super) fn insert(&mut self, new: CachedError<K>)
+    /// Caches an error in a shard that has this many `entries`. If there is no room, the oldest
+    /// error is forgotten.
+    pub(super) fn insert(&mut self, new: CachedError<K>, entries: usize)
     where
         K: Eq,
     {
         self.forget(new.hash, &new.key);
         let table = self.0.get_or_insert_with(|| Box::new(Table::new()));
-        table.forget_oldest_while(|table, _| table.errors.len() >= MAX_ERRORS);
+        if table.errors.len() >= entries + SPARE_ERRORS {
+            table.forget_oldest(1, Instant::MAX);
+        }
 
         let hash = wide(new.hash);
         let number = table.errors.insert(new);
@@ -84,14 +90,15 @@ impl<K> CachedErrors<K> {
         }
     }
 
-    pub(super) fn forget_expired(&mut self, now: Instant) {
-        if let Some(table) = &mut self.0 {
-            table.forget_oldest_while(|_, oldest| oldest.expires_at <= now);
-        }
+    /// Forgets some expired errors. Returns whether there may be more.
+    pub(super) fn forget_expired(&mut self, now: Instant) -> bool {
+        self.0.as_mut().is_some_and(|table| table.forget_oldest(MAX_STEPS, now))
     }
 
     pub(super) fn forget_all(&mut self) {
-        self.forget_expired(Instant::MAX);
+        if let Some(table) = &mut self.0 {
+            table.forget_oldest(usize::MAX, Instant::MAX);
+        }
     }
 
     /// Returns the errors that were removed, if any, and frees the table once it is empty.
@@ -128,10 +135,15 @@ impl<K> Table<K> {
         self.forgotten.push(cached);
     }
 
-    fn forget_oldest_while(&mut self, is_due: impl Fn(&Self, &CachedError<K>) -> bool) {
-        while let Some((number, _)) = self.errors.first().filter(|(_, old)| is_due(self, old)) {
-            self.forget(number);
+    /// Forgets up to `max` errors that expire by `end`. Returns whether there may be more.
+    fn forget_oldest(&mut self, max: usize, end: Instant) -> bool {
+        for _ in 0..max {
+            match self.errors.first() {
+                Some((number, oldest)) if oldest.expires_at <= end => self.forget(number),
+                _ => return false,
+            }
         }
+        true
     }
 }
 

@@ -25,10 +25,9 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     fn sweep(&self, shard: usize) -> bool {
         self.edit(shard, |entries, now| {
             // `now` isn't the time unless an entry can expire.
-            if !entries.errors.is_empty() {
-                entries.errors.forget_expired(self.rt.now());
-            }
-            entries.sweep(now, 1_024)
+            let has_more =
+                !entries.errors.is_empty() && entries.errors.forget_expired(self.rt.now());
+            entries.sweep(now, 1_024) || has_more
         })
     }
 }

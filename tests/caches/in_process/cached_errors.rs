@@ -247,6 +247,24 @@ async fn a_shard_keeps_its_newest_errors<R: Runtime>(rt: R) {
     assert_eq!((get(&cache, 0, Ok(0)).await, get(&cache, 1, Ok(0)).await), (Ok(0), Err(1)));
 }
 
+async fn an_outage_reloads_each_stale_value_once<R: Runtime>(rt: R) {
+    let builder = TtlCache::builder(3_000).shards(1).default_ttl(ms(1)).stale_on_error(LONG);
+    let cache = build(&rt, builder.error_ttl(ERROR_TTL));
+    cache.insert_many((0..3_000).map(|key| (key, key)));
+    rt.sleep(ms(2)).await;
+
+    let error = Arc::new(());
+    for key in (0..3_000).chain(0..3_000) {
+        let got = cache.get_or_load(&key, || ready(Err(Arc::clone(&error)))).await;
+        assert_eq!(got.ok(), Some(key));
+    }
+    assert_eq!(cache.stats().load_failures, 3_000);
+
+    rt.sleep(ERROR_TTL).await;
+    cache.run_maintenance();
+    assert_eq!(Arc::strong_count(&error), 1, "maintenance should free all errors");
+}
+
 on_every_runtime!(seeds = 5; many_callers_cause_one_failed_load);
 
 mtaio_test::in_virtual_time!(
@@ -258,6 +276,7 @@ mtaio_test::in_virtual_time!(
     the_error_of_a_load_that_was_handed_over_is_cached,
     a_caller_with_another_error_type_loads_again,
     a_shard_keeps_its_newest_errors,
+    an_outage_reloads_each_stale_value_once,
 );
 
 /// An error whose destructor uses the cache, and then panics.
