@@ -8,9 +8,10 @@ use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio::cache::{CodecError, EnvelopeError, LayeredError, LoadError, NodeError};
+use mtaio::cache::{CodecError, EnvelopeError, LayeredError, LoadError, NodeError, ReplayError};
 use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
+use mtaio::keyed::DebouncerError;
 use mtaio::limit::{AcquireError, WeightError};
 use mtaio::monitor::{Monitor, Unsupported};
 use mtaio::observable::Conflict;
@@ -18,6 +19,7 @@ use mtaio::pipeline::{PipelineError, ServeError};
 use mtaio::policy::{Batcher, BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
 use mtaio::queue::{Closed, PutError};
 use mtaio::scope::ScopeError;
+use mtaio::supervisor::TriggerError;
 use mtaio::time::{CascadeError, Elapsed, GroupError, timeout};
 use mtaio::{
     ConfigError, Error, JoinError, ResourceScope, RetryAfter, Retryable, Runtime, RuntimeExt,
@@ -76,6 +78,9 @@ fn errors_without_an_inner_one() {
     kept(AcquireError::Full { waiting: 3 }, true);
     kept(JoinError::Cancelled, false);
     kept(PutError::Full(7), true);
+    kept(DebouncerError::Full(7), true);
+    kept(DebouncerError::ShutDown(7), false);
+    kept(DebouncerError::RuntimeGone(7), false);
     kept(PublishError::Closed("news"), false);
     unwrapped(GroupError::Elapsed(elapsed()));
     check(GroupError::Join(JoinError::RuntimeGone), &JoinError::RuntimeGone.to_string(), false);
@@ -85,6 +90,7 @@ fn errors_without_an_inner_one() {
 fn errors_of_shared_caches() {
     kept(NodeError::full("no memory"), true);
     kept(NodeError::refused("no"), false);
+    kept(ReplayError::RuntimeGone, false);
     kept(NodeError::from(elapsed()), true);
     kept(LayeredError::<Infallible>::from(elapsed()), true);
     kept(LayeredError::Failed(Arc::new(Error::from(elapsed()))), true);
@@ -101,6 +107,7 @@ fn errors_with_an_inner_one() {
     unwrapped(BatcherError::Failed(inner()));
     unwrapped(ScopeError::Failed { error: inner(), close_errors: Vec::new() });
     kept(BatcherError::<Error>::RuntimeGone, false);
+    kept(BatcherError::<Error>::ShutDown, false);
     kept(GatherError::Failed { index: 4, error: inner() }, true);
     let unfinished = || RunError::from(JoinError::Cancelled);
     kept(GatherError::<Error>::Unfinished { index: 1, error: unfinished() }, false);
@@ -122,6 +129,9 @@ fn errors_that_are_rarely_matched() {
     kept(Unsupported::new("memory", "no /proc"), false);
     kept(HandlerError::Failed(elapsed().into()), false);
     kept(ServeError::<Error>::Source(elapsed().into()), true);
+    kept(TriggerError::ShutDown, false);
+    kept(TriggerError::Failed(Arc::new(elapsed())), true);
+    unwrapped(TriggerError::Elapsed(elapsed()));
 
     let Error::Other(other) = Error::from(GaveUp::Budget) else {
         panic!("expected `Error::Other`")

@@ -1,7 +1,8 @@
 use std::time::Duration;
 
+use futures::stream;
 use mtaio::executor::{CancellationToken, TaskExecutor};
-use mtaio::keyed::PerKey;
+use mtaio::keyed::{Debouncer, PerKey};
 use mtaio::pipeline::{Batch, Parallel, pipeline};
 use mtaio::scope::ResourceScope;
 use mtaio::settings::{
@@ -37,8 +38,22 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("keyed::PerKeyBuilder::idle_after", "idle_after", |d| {
         PerKey::<u32, _>::builder(rt).idle_after(d).build_with(|(): &()| false, part)
     });
+    debouncers(rt, table);
     pipelines(table);
+    runs(rt, table);
     settings(rt, table);
+}
+
+fn debouncers(rt: &Sim, table: &mut Table) {
+    let save = async |_: (u32, u32)| Ok::<_, String>(());
+    let builder = || Debouncer::builder(rt, Duration::from_secs(1));
+    table.period("keyed::Debouncer::builder", "quiet", |d| Debouncer::builder(rt, d).build(save));
+    table.period("keyed::DebouncerBuilder::max_delay", "max_delay", |d| {
+        builder().max_delay(d).build(save)
+    });
+    for of in ["keyed::DebouncerBuilder::max_keys", "keyed::DebouncerBuilder::build"] {
+        table.each(of, "max_keys", [0_usize], SOME, |n| builder().max_keys(n).build(save));
+    }
 }
 
 fn settings(rt: &Sim, table: &mut Table) {
@@ -120,6 +135,12 @@ fn supervision(rt: &Sim, table: &mut Table) {
         Supervisor::new(rt, &CancellationToken::new())
             .try_spawn_every("job", d, async || Ok::<_, String>(()))
     });
+    table.period("supervisor::Supervisor::try_spawn_at_fixed_rate", "period", |d| {
+        let job = async || Ok::<_, String>(());
+        Supervisor::new(rt, &CancellationToken::new())
+            .try_spawn_at_fixed_rate("job", mtaio::Instant::ZERO, d, job)
+            .map(drop)
+    });
     let most = "at most 10000";
     table.each("supervisor::Supervisor::restart", "restarts", [10_001_usize], most, |n| {
         build(Restart::new().give_up_after(n, Duration::from_secs(1)))
@@ -170,4 +191,13 @@ fn pipelines(table: &mut Table) {
     table.period("pipeline::Batch::within", "within", |d| {
         pipeline::<String>().batch(Batch::size(9).within(d), batch).build()
     });
+}
+
+fn runs(rt: &Sim, table: &mut Table) {
+    let batch = async |items: Vec<u32>| Ok::<_, String>(items.len());
+    let batches = pipeline::<String>().batch(Batch::size(9), batch).build().unwrap();
+    let limit = |n| batches.run(rt, stream::empty()).max_in_flight(n).map(drop);
+    table.each("pipeline::Run::max_in_flight", "max_in_flight", [0_usize], SOME, limit);
+    let enough = "enough items to fill every batch that has no `within`";
+    table.each("pipeline::Run::max_in_flight", "max_in_flight", [1_usize, 8], enough, limit);
 }

@@ -24,17 +24,22 @@ mod invalid_settings;
 mod key_placement;
 mod kills;
 mod layered;
+mod missed_values;
 mod nodes;
 mod picky;
 mod refresh;
+mod rejections;
+mod replayed_tags;
 mod replays;
 mod scripted;
 mod short_deadlines;
 mod skewed;
+mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;
 mod unreachable;
+mod waiting_for_replays;
 
 use std::time::Duration;
 
