@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use futures::FutureExt;
 use futures::future::join_all;
 use mtaio::pipeline::{Broker, BrokerSource, Outcome, Parallel, Reply, Source, pipeline};
+use mtaio::time::timeout;
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt};
 use mtaio_runtime::DynRuntime;
 use mtaio_test::in_virtual_time;
@@ -19,6 +20,9 @@ in_virtual_time! { seeds = 1;
     a_passing_error_does_not_shrink_a_fetch,
     a_fetch_has_its_full_size_again_after_any_outage,
     a_broker_that_throttles_gets_full_fetches,
+    a_broker_that_limits_the_size_and_throttles_rejected_calls_is_served,
+    a_broker_that_throttles_gets_full_fetches_again_after_any_outage,
+    a_fetch_grows_to_the_limit_of_a_broker_that_throttles,
     a_buffer_hides_the_round_trip,
     several_sources_multiply_the_rate_of_small_fetches,
 }
@@ -42,6 +46,8 @@ struct State {
     errors: u32,
     /// A fetch fails if it comes sooner than this after the last one that succeeded.
     min_gap: Duration,
+    /// Whether a fetch that is too large starts that gap too.
+    counts_rejections: bool,
     throttled_until: Instant,
     requests: Vec<usize>,
     finished: Vec<Instant>,
@@ -53,6 +59,7 @@ impl Remote {
             limit: usize::MAX,
             errors: 0,
             min_gap: Duration::ZERO,
+            counts_rejections: false,
             throttled_until: Instant::ZERO,
             requests: Vec::new(),
             finished: Vec::new(),
@@ -105,9 +112,11 @@ impl Broker for Remote {
         let is_up = state.errors == 0;
         state.errors = state.errors.saturating_sub(1);
         ensure!(is_up, "connection refused");
-        ensure!(max <= state.limit, "the batch is too large");
         ensure!(self.rt.now() >= state.throttled_until, "too many requests");
-        state.throttled_until = self.rt.now() + state.min_gap;
+        if max <= state.limit || state.counts_rejections {
+            state.throttled_until = self.rt.now() + state.min_gap;
+        }
+        ensure!(max <= state.limit, "the batch is too large");
         Ok(vec![(); max.min(self.cap)])
     }
 
@@ -191,6 +200,48 @@ async fn a_broker_that_throttles_gets_full_fetches(rt: DynRuntime) {
         messages += 16;
     }
     assert!(messages >= 2_255, "{messages} messages in 30 s");
+}
+
+async fn a_broker_that_limits_the_size_and_throttles_rejected_calls_is_served(rt: DynRuntime) {
+    let remote = Remote::new(&rt, usize::MAX);
+    remote.state.lock().unwrap().limit = 10;
+    remote.state.lock().unwrap().min_gap = Duration::from_millis(30);
+    remote.state.lock().unwrap().counts_rejections = true;
+    let source = remote.source();
+
+    let mut messages = 0;
+    let consume = async {
+        while messages < 2_000 {
+            messages += take(&source, 32).await;
+        }
+    };
+    assert!(timeout(&rt, secs(180), consume).await.is_ok(), "{messages} messages in 3 minutes");
+}
+
+async fn a_broker_that_throttles_gets_full_fetches_again_after_any_outage(rt: DynRuntime) {
+    for errors in 1..=17 {
+        let remote = Remote::new(&rt, usize::MAX);
+        remote.state.lock().unwrap().min_gap = Duration::from_millis(100);
+        remote.state.lock().unwrap().errors = errors;
+        let source = remote.source();
+        take(&source, 16).await;
+
+        let end = rt.now() + secs(40);
+        while take(&source, 16).await < 16 {
+            assert!(rt.now() < end, "fetches are still small after {errors} errors");
+        }
+    }
+}
+
+async fn a_fetch_grows_to_the_limit_of_a_broker_that_throttles(rt: DynRuntime) {
+    let remote = Remote::new(&rt, usize::MAX);
+    remote.state.lock().unwrap().limit = 100;
+    remote.state.lock().unwrap().min_gap = Duration::from_millis(70);
+    let source = remote.source();
+
+    for expected in [2, 4, 8, 16, 32, 64, 64, 64] {
+        assert_eq!(take(&source, 256).await, expected);
+    }
 }
 
 async fn a_buffer_hides_the_round_trip(rt: DynRuntime) {
