@@ -24,7 +24,8 @@ usage: fleet [OPTIONS] small|large|idle|backlog|keyed
 
   --only TEXT  run only the queues whose names contain this
   --rounds N   default: 5
-  --seconds N  how long a round lasts, except for a backlog; default: 30";
+  --seconds N  how long a round lasts, except for a backlog; default: 30
+               CPU time is counted in ticks of 10 ms, so much shorter rounds are noisy";
 
 const QUEUES: [(&str, Queue); 6] = [
     ("mtaio on PostgreSQL", Queue::Postgres),

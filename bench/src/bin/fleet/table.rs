@@ -47,6 +47,9 @@ pub(crate) fn rows(trial: Trial, columns: &[Vec<Sample>]) {
             let Trial { instances, kinds, .. } = trial;
             let fleet = format!("{instances} instances and {kinds} kinds");
             medians(&format!("CPU per job with {fleet}, ms"), cpu_per_job);
+            row("first column ÷ this, and the range of the rounds", &|samples| {
+                cpu_ratio(&columns[0], samples)
+            });
             for (label, via) in [
                 ("pickup after `push`, ms: median; 95th percentile", Via::Push),
                 ("after committing `push_in`", Via::Transaction),
@@ -56,6 +59,16 @@ pub(crate) fn rows(trial: Trial, columns: &[Vec<Sample>]) {
             }
         }
     }
+}
+
+/// Compares the CPU time of two queues round by round.
+fn cpu_ratio(first: &[Sample], other: &[Sample]) -> Option<String> {
+    let rounds = first.iter().zip(other);
+    let ratios = Vec::from_iter(rounds.map(|(first, other)| first.cpu_millis / other.cpu_millis));
+    let low = ratios.iter().copied().reduce(f64::min)?;
+    let high = ratios.iter().copied().reduce(f64::max)?;
+    // The first column's own cell stays empty.
+    (!std::ptr::eq(first, other)).then(|| format!("{:.2} ({low:.2} to {high:.2})", median(ratios)))
 }
 
 fn pickup(samples: &[Sample], wanted: Via) -> Option<String> {
