@@ -85,23 +85,23 @@ fn main() -> Outcome {
     Ok(())
 }
 
-/// Runs `trial` on each queue in turn, and returns the samples of each.
+/// Runs `trial` on each queue in every round, and returns the samples of each.
 fn alternate(trial: Trial, queues: &[Queue], rounds: usize) -> Outcome<Vec<Vec<Sample>>> {
     let mut columns = Vec::from_iter(queues.iter().map(|_| Vec::new()));
     for _ in 0..rounds {
-        let mut idle = Vec::new();
+        let mut running = Vec::new();
         for (&queue, samples) in queues.iter().zip(&mut columns) {
             if trial.is_keyed && matches!(queue, Queue::River | Queue::Graphile) {
                 continue;
             }
             let child = spawn(Trial { queue, ..trial })?;
             match trial.load {
-                // Idle fleets don't disturb each other.
-                Load::Idle => idle.push((child, samples)),
-                _ => samples.push(finish(child)?),
+                Load::Backlog => samples.push(finish(child)?),
+                // These leave the cores mostly idle. Side by side, they all see the same noise.
+                Load::Idle | Load::Steady => running.push((child, samples)),
             }
         }
-        for (child, samples) in idle {
+        for (child, samples) in running {
             samples.push(finish(child)?);
         }
     }
