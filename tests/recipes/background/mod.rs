@@ -1,0 +1,3 @@
+//! Supervised tasks, scopes and shutdown.
+
+mod worker;

@@ -1,0 +1,1 @@
+//! Batchers and debouncers.

@@ -1,0 +1,1 @@
+//! Policies, retries, breakers, deadlines and errors.

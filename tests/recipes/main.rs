@@ -1,0 +1,28 @@
+//! Runs the guide's programs, as their pages show them, while the calls that they make fail or hang.
+//!
+//! To add one, write a module that includes it with `recipe!` and defines its stand-ins. To replace
+//! an item of another crate, such as a socket, define a module with that crate's name.
+
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
+
+/// Includes the first program under `PAGE#ANCHOR`, or the second for `PAGE#ANCHOR/2`.
+///
+/// `#[tokio::main]` is removed, and each listed stand-in `f` is renamed to `_f`, so that the test
+/// can define its own.
+macro_rules! recipe {
+    ($link:literal $(, $stand_in:ident)* $(,)?) => {
+        include!(concat!(env!("OUT_DIR"), "/", $link, $("-", stringify!($stand_in),)* ".rs"));
+    };
+}
+
+mod background;
+mod batching;
+mod caches;
+mod calls;
+mod http;
+mod jobs;
+mod limits;
+mod monitoring;
+mod start;
+mod streams;
+mod support;

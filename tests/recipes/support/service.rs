@@ -1,0 +1,93 @@
+//! A dependency that fails on demand.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
+use mtaio_tokio::StrictTokio;
+
+/// A named service that a stand-in calls. Its state is per thread, so each test has its own.
+#[derive(Clone, Copy)]
+pub(crate) struct Service(pub(crate) &'static str);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    /// A transient error.
+    Fail,
+    /// A permanent error, as a `GiveUp`.
+    Reject,
+    /// A `RetryAfter` with this delay.
+    Throttle(Duration),
+    Hang,
+    Delay(Duration),
+}
+
+impl Service {
+    /// Injects `fault` into the given calls, which are numbered from 1.
+    pub(crate) fn inject(self, fault: Fault, calls: RangeInclusive<usize>) {
+        self.with(|state| state.faults.push((calls, fault)));
+    }
+
+    /// Injects `fault` into every call until [`recover`](Self::recover).
+    pub(crate) fn start_incident(self, fault: Fault) {
+        self.inject(fault, 1..=usize::MAX);
+    }
+
+    /// Removes all faults. A call that already hangs never returns.
+    pub(crate) fn recover(self) {
+        self.with(|state| state.faults.clear());
+    }
+
+    /// Makes a call on tokio.
+    pub(crate) async fn call(self, argument: u64) -> anyhow::Result<()> {
+        self.call_on(&StrictTokio, argument).await
+    }
+
+    pub(crate) async fn call_on(self, rt: &impl Runtime, argument: u64) -> anyhow::Result<()> {
+        let fault = self.with(|state| {
+            state.called.push(argument);
+            let mut newest_first = state.faults.iter().rev();
+            let found = newest_first.find(|(calls, _)| calls.contains(&state.called.len()));
+            found.map(|(_, fault)| *fault)
+        });
+
+        let name = self.0;
+        match fault {
+            Some(Fault::Fail) => anyhow::bail!("{name} is down"),
+            Some(Fault::Reject) => anyhow::bail!(GiveUp::new(format!("{name} rejects the call"))),
+            Some(Fault::Throttle(delay)) => {
+                anyhow::bail!(RetryAfter::new(delay, format!("{name} is busy")))
+            }
+            Some(Fault::Hang) => pending().await,
+            Some(Fault::Delay(delay)) => rt.sleep(delay).await,
+            None => {}
+        }
+        self.with(|state| state.succeeded.push(argument));
+        Ok(())
+    }
+
+    /// The arguments of all calls, in the order in which they began.
+    pub(crate) fn called(self) -> Vec<u64> {
+        self.with(|state| state.called.clone())
+    }
+
+    /// The arguments of the calls that have succeeded, in the order in which they ended.
+    pub(crate) fn succeeded(self) -> Vec<u64> {
+        self.with(|state| state.succeeded.clone())
+    }
+
+    fn with<T>(self, f: impl FnOnce(&mut State) -> T) -> T {
+        thread_local!(static STATES: RefCell<BTreeMap<&'static str, State>> = RefCell::default());
+        STATES.with_borrow_mut(|states| f(states.entry(self.0).or_default()))
+    }
+}
+
+#[derive(Default)]
+struct State {
+    faults: Vec<(RangeInclusive<usize>, Fault)>,
+    called: Vec<u64>,
+    succeeded: Vec<u64>,
+}
