@@ -7,7 +7,7 @@ use std::time::Duration;
 use mtaio::monitor::{Alert, AlertState, Collection, Monitor, Registry, Rule, Severity, Signal};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{FAULTS, is_soak};
+use mtaio_test::{FAULTS, Rng, is_soak};
 
 use crate::profiler::by_hand;
 use crate::reference::{self, Seen, Told};
@@ -16,22 +16,6 @@ const PERIOD: Duration = Duration::from_secs(15);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const SERIES: usize = 4;
-
-/// A random number generator, `SplitMix64`.
-struct Noise(u64);
-
-impl Noise {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, most: u64) -> u64 {
-        self.next() % most
-    }
-}
 
 /// The values of all series at each reading.
 #[derive(Default)]
@@ -43,7 +27,7 @@ struct Log {
 
 /// Series that drift, stay constant, vanish, reappear, are NaN, and reset.
 struct World {
-    noise: Noise,
+    noise: Rng,
     levels: [f64; SERIES],
     requests: [u64; SERIES],
     seconds: [f64; SERIES],
@@ -54,7 +38,7 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         Self {
-            noise: Noise(seed),
+            noise: Rng::new(seed),
             levels: [50.0; SERIES],
             requests: [0; SERIES],
             seconds: [0.0; SERIES],

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use mtaio::cache::{Codec, Json};
+use mtaio_test::Rng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -137,10 +138,9 @@ fn keys_of_maps() {
 #[test]
 fn numbers_round_trip_exactly() {
     returns((u64::MAX, i64::MIN, u128::MAX, i128::MIN, -0.0_f64, f64::MAX, f32::MIN_POSITIVE));
-    // A linear congruential generator, by Knuth.
-    let mut bits = 7_u64;
+    let mut rng = Rng::new(7);
     for _ in 0..20_000 {
-        bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let bits = rng.next_u64();
         let (double, single) = (f64::from_bits(bits), f32::from_bits((bits >> 32) as u32));
         for value in [(double, 0.0), (0.0, single)] {
             if value.0.is_finite() && value.1.is_finite() {

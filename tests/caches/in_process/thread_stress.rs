@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mtaio::cache::{Eviction, TtlCache};
 use mtaio_smol::Smol;
-use mtaio_test::{Bomb, is_soak, watched};
+use mtaio_test::{Bomb, Rng, is_soak, watched};
 
 const THREADS: u64 = 4;
 
@@ -122,13 +122,6 @@ fn each_value_is_created_only_once() {
     });
 }
 
-fn random(state: &mut u64) -> u64 {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    *state
-}
-
 fn torture(eviction: Eviction) {
     let told = Arc::new(AtomicU64::new(0));
     let cache = TtlCache::<u64, (u64, Box<u64>)>::builder(200)
@@ -151,10 +144,10 @@ fn torture(eviction: Eviction) {
         for thread in 0..THREADS {
             let (cache, gets) = (&cache, &gets);
             scope.spawn(move || {
-                let mut state = thread + 1;
+                let mut rng = Rng::new(thread);
                 for _ in 0..turns() {
-                    let key = random(&mut state) % 400;
-                    match random(&mut state) % 16 {
+                    let key = rng.below(400);
+                    match rng.below(16) {
                         0..=3 => cache.insert(key, (key, Box::new(key))),
                         4 => drop(cache.remove(&key)),
                         5 => assert!(cache.touch(&key) || key < 400),
@@ -231,9 +224,9 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
             for thread in 0..THREADS {
                 let cache = &cache;
                 scope.spawn(move || {
-                    let mut state = thread + 1;
+                    let mut rng = Rng::new(thread);
                     for _ in 0..turns {
-                        let key = random(&mut state) % 100;
+                        let key = rng.below(100);
                         let load = || async {
                             cache.insert(key + 50, key);
                             Ok::<_, std::convert::Infallible>(key)

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use mtaio::policy::{BreakerConfig, BreakerSettings, BreakerState, PolicyEvent};
-use mtaio_test::{Host, TokioCurrentThread, watched};
+use mtaio_test::{Host, Rng, TokioCurrentThread, watched};
 use mtaio_tokio::Tokio;
 
 use crate::breaker::{breaker, call};
@@ -146,9 +146,9 @@ fn calls_of_all_ages() {
             let is_up = AtomicBool::new(true);
             at_once(|thread| {
                 let mut old = Vec::new();
-                let mut draw = thread + 1;
+                let mut rng = Rng::new(thread);
                 for number in 0..20_000 {
-                    draw = draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    let draw = rng.next_u64();
                     if number % 64 == 0 {
                         is_up.store(draw >> 60 & 1 == 0, Ordering::SeqCst);
                     }

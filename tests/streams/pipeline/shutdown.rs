@@ -14,7 +14,7 @@ use mtaio::time::timeout;
 use mtaio::{CancellationToken, EventEmitter, ResourceScope, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{
-    Census, Gate, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime,
+    Census, Gate, Rng, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime,
     poll_once, scaled, survives,
 };
 
@@ -203,11 +203,8 @@ impl Model<'_> {
 }
 
 async fn random_calls_and_shutdowns_follow_the_model<R: Runtime>(rt: R) {
-    for mut seed in 0..scaled(500) {
-        let mut random = |bound: u64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (seed >> 33) % bound
-        };
+    for seed in 0..scaled(500) {
+        let mut rng = Rng::new(seed);
         let flush = Gate::default();
         let flushes = Record::default();
         let reported = Record::default();
@@ -229,9 +226,9 @@ async fn random_calls_and_shutdowns_follow_the_model<R: Runtime>(rt: R) {
 
         // The guards in the order in which they left.
         let mut left = Vec::new();
-        while left.len() < 2 || random(8) > 0 {
-            let at = random(2) as usize;
-            models[at].step(random(8), random(8) as usize).await;
+        while left.len() < 2 || rng.below(8) > 0 {
+            let at = rng.below(2) as usize;
+            models[at].step(rng.below(8), rng.below(8) as usize).await;
             if models[at].has_left() && !left.contains(&at) {
                 left.push(at);
             }

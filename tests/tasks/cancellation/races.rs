@@ -9,7 +9,7 @@ use std::thread;
 
 use mtaio::executor::Cancelled;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
-use mtaio_test::{block_on, is_soak, on_every_runtime, waker_fn, watched};
+use mtaio_test::{Rng, block_on, is_soak, on_every_runtime, waker_fn, watched};
 
 on_every_runtime!(seeds = 300; tasks_that_cancel_add_children_and_wait_concurrently);
 
@@ -136,15 +136,11 @@ fn a_cancellation_reaches_all_that_is_left_of_a_tree() {
             let root = CancellationToken::new();
             let tree = Mutex::new(vec![root.child()]);
             let change = |thread: usize| {
-                let mut random = round * 4 + thread;
-                let mut below = |n: usize| {
-                    random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    (random >> 33) % n
-                };
+                let mut rng = Rng::new((round * 4 + thread) as u64);
                 for _ in 0..300 {
                     let mut tokens = tree.lock().unwrap();
-                    let at = below(tokens.len());
-                    if tokens.len() > 20 || (tokens.len() > 1 && below(2) == 0) {
+                    let at = rng.index(tokens.len());
+                    if tokens.len() > 20 || (tokens.len() > 1 && rng.index(2) == 0) {
                         let token = tokens.swap_remove(at);
                         drop(tokens);
                         drop(token);

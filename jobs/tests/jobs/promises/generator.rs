@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mtaio_jobs::{Overlap, Priority};
+use mtaio_test::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::kinds::KINDS;
@@ -13,24 +14,20 @@ pub(super) const GROUPS: [&str; 2] = ["group x", "group y"];
 pub(super) const CRON: &str = "*/10 * * * * *";
 pub(super) const PERIOD: Duration = secs(10);
 
-/// A SplitMix64 generator. Unlike the runtime's entropy, it is not shared with the code under test, so a seed keeps its
-/// settings and its jobs when that code changes.
-pub(super) struct Dice(u64);
+/// Draws the settings and the jobs of a seed.
+pub(super) struct Dice(Rng);
 
 impl Dice {
     pub(super) const fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(Rng::new(seed))
     }
 
     pub(super) fn fork(&mut self) -> Self {
-        Self(self.below(u64::MAX))
+        Self::new(self.below(u64::MAX))
     }
 
     pub(super) fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let bits = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (bits ^ (bits >> 31)) % limit
+        self.0.below(limit)
     }
 
     pub(super) fn percent(&mut self, chance: u64) -> bool {
@@ -38,7 +35,7 @@ impl Dice {
     }
 
     pub(super) fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len() as u64) as usize].clone()
+        self.0.pick(choices)
     }
 
     /// Picks one of the choices with a chance in percent.

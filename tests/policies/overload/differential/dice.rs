@@ -1,17 +1,19 @@
 use std::f64::consts::TAU;
 
-/// A stream of random numbers (SplitMix64). Unlike the simulator's, it doesn't depend on the
+use mtaio_test::Rng;
+
+/// A stream of random numbers. Unlike the simulator's, it doesn't depend on the
 /// schedule, so both runs of a scenario get the same calls.
-pub(super) struct Dice(u64);
+pub(super) struct Dice(Rng);
 
 impl Dice {
     pub(super) fn new(seed: u64, stream: u64) -> Self {
-        Self(Self(seed).next() ^ Self(!stream).next())
+        Self(Rng::new(Rng::new(seed).next_u64() ^ Rng::new(!stream).next_u64()))
     }
 
     /// More than 0, and less than 1.
     pub(super) fn fraction(&mut self) -> f64 {
-        ((self.next() >> 12) as f64 + 0.5) / (1_u64 << 52) as f64
+        ((self.0.next_u64() >> 12) as f64 + 0.5) / (1_u64 << 52) as f64
     }
 
     /// A log-normal sample with a mean of 1.
@@ -21,13 +23,6 @@ impl Dice {
     }
 
     pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[(self.next() % choices.len() as u64) as usize]
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let x = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^ (x >> 31)
+        self.0.pick(choices)
     }
 }

@@ -6,25 +6,21 @@ use std::time::Duration;
 use futures_util::future::join;
 use mtaio::scope::{Close, Scoped};
 use mtaio::{DynRuntime, ResourceScope, Runtime, RuntimeExt};
-use mtaio_test::{LONG, is_real_time, poll_once};
+use mtaio_test::{LONG, Rng, is_real_time, poll_once};
 
 use super::ledger::{Ledger, Resource, Way};
 
 /// Random choices of a body, determined by the seed.
-pub struct Chance(u64);
+pub struct Chance(Rng);
 
 impl Chance {
     pub const fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(Rng::new(seed))
     }
 
-    /// Returns a number below `n`. (SplitMix64, by Sebastiano Vigna.)
+    /// Returns a number below `n`.
     const fn pick(&mut self, n: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % n
+        self.0.below(n)
     }
 
     fn way(&mut self, hangs: bool) -> Way {

@@ -1,5 +1,6 @@
 //! Random calls, most of which are plain enough for a shortcut.
 
+use mtaio_test::Rng;
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000;
@@ -35,7 +36,7 @@ pub(super) enum Call {
 pub(super) struct Calls {
     pub(super) queue: String,
     pub(super) now: u64,
-    state: u64,
+    rng: Rng,
     oddities: u64,
     settings: Value,
     pushed: u64,
@@ -47,7 +48,7 @@ impl Calls {
         let mut calls = Self {
             queue: format!("queue {seed}"),
             now: 1_800_000_000 * SECOND,
-            state: seed,
+            rng: Rng::new(seed),
             oddities: 0,
             settings: Value::Null,
             pushed: 0,
@@ -207,15 +208,11 @@ impl Calls {
     }
 
     fn pick<T: Clone>(&mut self, values: &[T]) -> T {
-        values[self.below(values.len() as u64) as usize].clone()
+        self.rng.pick(values)
     }
 
     fn below(&mut self, end: u64) -> u64 {
-        self.state = self
-            .state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.state >> 32) % end
+        self.rng.below(end)
     }
 }
 
