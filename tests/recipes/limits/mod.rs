@@ -1,1 +1,9 @@
 //! Rate and concurrency limits.
+
+mod bounded_concurrency;
+mod coarse_timers;
+mod per_client;
+mod per_host;
+mod shared;
+mod urgent_calls;
+mod vendor_quota;

@@ -1,0 +1,99 @@
+//! Four instances that share a rate limit, on a simulated Redis.
+
+use std::cell::RefCell;
+
+use futures::future::join_all;
+use mtaio::RuntimeExt;
+use mtaio_sim::Sim;
+use mtaio_sim::net::{Host, Link, Net};
+use mtaio_sim::redis::Redis;
+use mtaio_test::ms;
+
+use crate::support::SECOND;
+
+recipe!("docs/components/shared_limits.md#usage");
+
+const INSTANCES: [&str; 4] = ["one", "two", "three", "four"];
+
+thread_local!(static HOST: RefCell<Option<Host>> = const { RefCell::new(None) });
+
+#[test]
+fn the_program_is_admitted_with_and_without_a_server() {
+    for has_server in [true, false] {
+        Sim::run(0, async |rt| {
+            let host = Net::new(&rt).host("laptop");
+            if has_server {
+                Redis::new(&rt).listen(&host, 6379).unwrap();
+            }
+            HOST.set(Some(host));
+            main().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn the_total_rate_holds_during_and_after_each_outage() {
+    Sim::run(0, async |rt| {
+        let net = Net::new(&rt);
+        net.set_all_links(Link::new().latency(ms(1)));
+        Redis::new(&rt).listen(&net.host("redis"), 6379).unwrap();
+        let limiters = INSTANCES.map(|host| {
+            let host = net.host(host);
+            let node = RedisNode::builder("redis://redis".parse().unwrap()).connect(&host);
+            partner(&host, &node.unwrap()).unwrap()
+        });
+        expect_rate(&rt, &limiters, 100).await;
+
+        for is_crash in [false, true, false] {
+            if is_crash {
+                net.host("redis").crash();
+            } else {
+                net.partition(["redis"], INSTANCES);
+            }
+            expect_rate(&rt, &limiters, 100).await;
+            expect_rate(&rt, &limiters[..1], 25).await;
+
+            if is_crash {
+                Redis::new(&rt).listen(&net.host("redis").restart(), 6379).unwrap();
+            } else {
+                net.heal();
+            }
+            rt.sleep(10 * SECOND).await;
+            // Only the shared limit lets one instance use the whole rate.
+            expect_rate(&rt, &limiters[..1], 100).await;
+            expect_rate(&rt, &limiters, 100).await;
+        }
+    });
+}
+
+/// Calls as often as the limiters allow for 5 s, with three callers each.
+async fn expect_rate(rt: &Sim, limiters: &[SharedRateLimiter], per_second: usize) {
+    let end = rt.now() + 5 * SECOND;
+    let callers = limiters.iter().flat_map(|limiter| [limiter; 3]).map(async |limiter| {
+        let mut admitted = 0;
+        while rt.now() < end {
+            limiter.acquire().await.unwrap();
+            admitted += usize::from(rt.now() < end);
+        }
+        admitted
+    });
+    let admitted: usize = join_all(callers).await.into_iter().sum();
+
+    // It takes 500 ms to notice an outage. The shared bucket and each fallback have a burst, and
+    // an instance that switches between them can be a call ahead.
+    let expected = 4 * per_second..=5 * per_second + 10 + 11 * limiters.len();
+    assert!(expected.contains(&admitted), "expected {expected:?} calls: {admitted}");
+}
+
+/// Runs the program on a simulated host, so that `localhost` is in the simulation too.
+mod mtaio_tokio {
+    use anyhow::Context;
+
+    pub(super) struct Tokio;
+
+    impl Tokio {
+        pub(super) fn current() -> anyhow::Result<super::Host> {
+            super::HOST.take().context("the test should have set a host")
+        }
+    }
+}
