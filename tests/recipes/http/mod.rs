@@ -1,1 +1,12 @@
 //! HTTP clients and servers.
+
+mod client;
+mod connect_proxy;
+mod failover;
+mod flush;
+mod hyper_client;
+mod idempotency;
+mod server;
+mod upstream;
+mod webhook_redirects;
+mod webhooks;

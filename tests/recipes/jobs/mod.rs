@@ -1,1 +1,13 @@
 //! Durable jobs and leases.
+
+mod application;
+mod at_most_once;
+mod export;
+mod leader_election;
+mod nightly;
+mod pipeline;
+mod postgres;
+mod readme;
+pub(crate) mod simulated;
+mod steps;
+mod tenants;

@@ -1,0 +1,47 @@
+//! A client that prefers one of two regions.
+
+use super::upstream::reqwest;
+use crate::jobs::simulated::{sim, simulate, sleep};
+use crate::support::{Fault, MINUTE, SECOND, Service};
+
+recipe!("docs/http/http.md#failover");
+
+const EU: Service = Service("https://eu.example/v1/users/1");
+const US: Service = Service("https://us.example/v1/users/1");
+
+/// Makes 50 requests, which must succeed, and returns how many calls the first region got.
+async fn calls_to_eu(client: &Client) -> usize {
+    let before = EU.called().len();
+    for _ in 0..50 {
+        assert_eq!(user(client).await.unwrap(), 200);
+        sleep(SECOND).await;
+    }
+    EU.called().len() - before
+}
+
+#[test]
+fn requests_avoid_a_region_during_each_outage_and_return_afterwards() {
+    simulate(async || {
+        let client = client(&sim()).unwrap();
+        for fault in [Fault::Hang, Fault::Fail, Fault::Delay(MINUTE)] {
+            EU.start_incident(fault);
+            let calls = calls_to_eu(&client).await;
+            assert!((1..25).contains(&calls), "{fault:?}: {calls} calls");
+
+            EU.recover();
+            sleep(10 * MINUTE).await;
+            assert_eq!(calls_to_eu(&client).await, 50, "{fault:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_404_does_not_fail_over() {
+    simulate(async || {
+        EU.start_incident(Fault::Reject);
+        assert_eq!(user(&client(&sim()).unwrap()).await.unwrap(), 404);
+        assert!(US.called().is_empty());
+        Ok(())
+    });
+}

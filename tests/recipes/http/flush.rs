@@ -1,0 +1,68 @@
+//! A server that is shut down while a request is in its pipeline.
+
+use std::sync::Arc;
+
+use http::Request;
+use mtaio::RuntimeExt;
+use mtaio::pipeline::{Stage, pipeline};
+use mtaio_hyper::{Client, DrainTimeout};
+
+use crate::jobs::simulated::{call, net, simulate, sleep};
+use crate::support::{Fault, SECOND, Service};
+
+recipe!("docs/http/networking.md#flushing-a-pipeline-at-shutdown");
+
+const DATABASE: Service = Service("database");
+const LOG: Service = Service("log");
+
+struct Store;
+
+impl Stage<String> for Store {
+    type Out = u64;
+    type Err = anyhow::Error;
+
+    async fn process(&self, _order: String) -> anyhow::Result<u64> {
+        call(DATABASE, 0).await.map(|()| 0)
+    }
+
+    async fn close(&self) -> anyhow::Result<()> {
+        call(LOG, 0).await
+    }
+}
+
+async fn shut_down_during_a_request() -> anyhow::Result<()> {
+    let host = net().host("shop");
+    let orders = pipeline::<anyhow::Error>().then(Store).open(&host).await?;
+    let orders: Arc<BoxOpened<_, _, _>> = Arc::new(orders);
+    let shared = Arc::clone(&orders);
+    let order = async move || shared.process("tea".to_owned()).await.is_ok().to_string();
+    let server = Server::builder().bind(&host, "0.0.0.0:80")?;
+
+    let request = Request::post("http://shop/").body(String::new())?;
+    let _response = host.spawn(Client::new(&host).send(request));
+    let stop = CancellationToken::new();
+    stop.cancel_on(&host, sleep(SECOND));
+    serve(server, axum::Router::new().fallback(order), &orders, &stop).await
+}
+
+#[test]
+fn the_pipeline_is_flushed_although_a_request_hangs() {
+    simulate(async || {
+        DATABASE.start_incident(Fault::Hang);
+        assert!(shut_down_during_a_request().await.unwrap_err().is::<DrainTimeout>());
+        assert_eq!(LOG.succeeded().len(), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_slow_request_finishes_and_a_failed_flush_is_reported() {
+    simulate(async || {
+        DATABASE.start_incident(Fault::Delay(5 * SECOND));
+        LOG.start_incident(Fault::Fail);
+        let error = shut_down_during_a_request().await.unwrap_err();
+        assert!(format!("{error:#}").contains("log is down"), "{error:#}");
+        assert_eq!(DATABASE.succeeded().len(), 1);
+        Ok(())
+    });
+}

@@ -1,0 +1,55 @@
+//! A client for two stock servers on the simulated network.
+
+use super::upstream::{BODIES, serve};
+use crate::jobs::simulated::{net, simulate, sleep};
+use crate::support::{Fault, MINUTE, SECOND, Service};
+
+recipe!("docs/http/networking.md#client");
+
+const FIRST: Service = Service("stock-a");
+const SECOND_CHOICE: Service = Service("stock-b");
+
+#[test]
+fn requests_avoid_a_server_during_each_outage_and_return_afterwards() {
+    simulate(async || {
+        serve(FIRST);
+        serve(SECOND_CHOICE);
+        let rt = net().host("shop");
+        let client = client(&rt)?;
+        let calls_to_the_first = async || {
+            let before = FIRST.called().len();
+            for _ in 0..30 {
+                print_stock(&rt, &client).await.unwrap();
+                sleep(SECOND).await;
+            }
+            FIRST.called().len() - before
+        };
+
+        for fault in [Fault::Hang, Fault::Fail] {
+            FIRST.start_incident(fault);
+            let calls = calls_to_the_first().await;
+            assert!((1..15).contains(&calls), "{fault:?}: {calls} calls");
+
+            FIRST.recover();
+            sleep(10 * MINUTE).await;
+            assert_eq!(calls_to_the_first().await, 30, "{fault:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_404_or_a_body_that_hangs_fails_only_its_own_request() {
+    simulate(async || {
+        serve(FIRST);
+        let rt = net().host("shop");
+        let client = client(&rt)?;
+        for (service, fault) in [(BODIES, Fault::Hang), (FIRST, Fault::Reject)].repeat(2) {
+            service.start_incident(fault);
+            assert!(print_stock(&rt, &client).await.is_err(), "{fault:?}");
+            service.recover();
+            print_stock(&rt, &client).await?;
+        }
+        Ok(())
+    });
+}

@@ -1,0 +1,79 @@
+//! A payment service, over connections in memory. It is shut down after an hour.
+
+use ::tokio::io::{AsyncReadExt, AsyncWriteExt};
+use ::tokio::time::sleep;
+
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/http/http.md#idempotency-keys", store);
+
+const DATABASE: Service = Service("database");
+
+async fn store(payment: &str) -> std::io::Result<()> {
+    DATABASE.call(payment.parse().unwrap()).await.map_err(std::io::Error::other)
+}
+
+/// Sends a payment whose key is its number. Returns the status, or disconnects after `patience`.
+async fn send(payment: u8, patience: Duration) -> Option<u16> {
+    let mut connection = tokio::net::connect();
+    let head = "POST /payments HTTP/1.0\r\nauthorization: Bearer ada-s-token\r\ncontent-length: 1";
+    let request = format!("{head}\r\nidempotency-key: \"{payment}\"\r\n\r\n{payment}");
+    connection.write_all(request.as_bytes()).await.unwrap();
+
+    let mut response = String::new();
+    tokio::time::timeout(patience, connection.read_to_string(&mut response)).await.ok()?.unwrap();
+    Some(response.split(' ').nth(1).unwrap().parse().unwrap())
+}
+
+async fn with_server(clients: impl Future<Output = ()>) {
+    let (exit, ()) = finish(futures::future::join(main(), clients)).await;
+    exit.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_pays_once_after_the_database_has_failed_or_hung() {
+    with_server(async {
+        for (payment, fault) in (1..).zip([Fault::Hang, Fault::Fail, Fault::Hang]) {
+            DATABASE.start_incident(fault);
+            assert_ne!(send(payment, SECOND).await, Some(200));
+            DATABASE.recover();
+            sleep(MINUTE).await;
+            for _ in 0..2 {
+                assert_eq!(send(payment, SECOND).await, Some(200), "{fault:?}");
+            }
+        }
+    })
+    .await;
+    assert_eq!(DATABASE.succeeded(), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_payment_finishes_once_although_its_client_leaves() {
+    DATABASE.start_incident(Fault::Delay(10 * SECOND));
+    with_server(async {
+        assert_eq!(send(1, SECOND).await, None);
+        assert_eq!(send(1, SECOND).await, Some(409));
+        sleep(MINUTE).await;
+        assert_eq!(send(1, SECOND).await, Some(200));
+
+        // This one is still running at the shutdown.
+        sleep(59 * MINUTE - 5 * SECOND).await;
+        assert_eq!(send(2, SECOND).await, None);
+    })
+    .await;
+    assert_eq!(DATABASE.succeeded(), [1, 2]);
+}
+
+mod mtaio_tokio {
+    pub(super) use mtaio_tokio::Tokio;
+
+    pub(super) fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
+        Ok(tokio::time::sleep(60 * crate::support::MINUTE))
+    }
+}
+
+mod tokio {
+    pub(super) use tokio::*;
+
+    pub(super) use crate::support::net;
+}

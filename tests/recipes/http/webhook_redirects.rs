@@ -1,0 +1,34 @@
+//! The webhook client with the real reqwest, and a customer whose URL has moved.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{any, post};
+use http::StatusCode;
+use mtaio_tokio::Tokio;
+use tokio::net::TcpListener;
+
+recipe!("docs/http/http.md#webhooks");
+
+#[tokio::test(start_paused = true)]
+async fn a_redirect_is_not_a_delivery() {
+    // A blocking task keeps the paused clock from skipping ahead while a socket is awaited.
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv());
+
+    let moved = async |Path(status)| (StatusCode::from_u16(status).unwrap(), [("location", "/")]);
+    let router = Router::new().route("/", any(async || "welcome")).route("/{status}", post(moved));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(axum::serve(listener, router).into_future());
+
+    let client = client(&Tokio::current().unwrap()).unwrap();
+    let send = async |path| {
+        let url = format!("http://{address}/{path}");
+        deliver(&client, &url, Customer("acme".into()), "key", Bytes::from("event")).await
+    };
+    for status in ["301", "302", "303"] {
+        let error = send(status).await.expect_err("the event was not delivered");
+        assert!(error.to_string().contains(status), "{error}");
+    }
+    send("").await.unwrap();
+}

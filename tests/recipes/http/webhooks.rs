@@ -1,0 +1,67 @@
+//! A job queue that delivers to two customers on one host.
+
+use mtaio::{RuntimeExt, Task};
+use mtaio_jobs::{Job, JobExt, JobQueue, RunReport};
+
+use super::upstream::reqwest;
+use crate::jobs::simulated::{HOUR, sim, simulate, sleep, store};
+use crate::support::{Fault, MINUTE, SECOND, Service};
+
+recipe!("docs/http/http.md#webhooks");
+
+const BROKEN: Service = Service("https://hooks.example/broken");
+const HEALTHY: Service = Service("https://hooks.example/healthy");
+
+/// Each job is the URL of its customer.
+fn start() -> anyhow::Result<(JobQueue<String>, Task<RunReport>)> {
+    let queue = JobQueue::<String>::builder("webhooks").snooze_when_rejected().max_age(24 * HOUR);
+    let queue = queue.build(&sim(), store())?;
+    let client = client(&sim()).unwrap();
+    let handler = move |job: Job<String>| {
+        let client = client.clone();
+        async move {
+            let key = job.idempotency_key_with_kind();
+            deliver(&client, &job, Customer(job.to_string()), &key, Bytes::new()).await
+        }
+    };
+    let workers = queue.clone();
+    Ok((queue, sim().spawn(async move { workers.run(64, handler).await })))
+}
+
+#[test]
+fn an_outage_affects_one_customer_who_gets_every_event_afterwards() {
+    simulate(async || {
+        let (queue, _workers) = start()?;
+        for (incident, fault) in (1..).zip([Fault::Hang, Fault::Fail, Fault::Reject]) {
+            BROKEN.start_incident(fault);
+            for _ in 0..30 {
+                queue.push(&BROKEN.0.to_owned()).await?;
+            }
+            sleep(MINUTE).await;
+            queue.push(&HEALTHY.0.to_owned()).await?;
+            sleep(SECOND).await;
+            assert_eq!(HEALTHY.succeeded().len(), incident, "{fault:?}");
+
+            BROKEN.recover();
+            sleep(20 * MINUTE).await;
+            assert_eq!(BROKEN.succeeded().len(), 30 * incident, "{fault:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn retry_after_is_honored_for_up_to_an_hour() {
+    simulate(async || {
+        let (queue, _workers) = start()?;
+        BROKEN.inject(Fault::Throttle(10 * MINUTE), 1..=1);
+        BROKEN.inject(Fault::Throttle(100_000 * HOUR), 2..=2);
+        queue.push(&BROKEN.0.to_owned()).await?;
+        for (wait, calls) in [(9 * MINUTE, 1), (HOUR, 2), (10 * MINUTE, 3)] {
+            sleep(wait).await;
+            assert_eq!(BROKEN.called().len(), calls);
+        }
+        assert_eq!(BROKEN.succeeded().len(), 1);
+        Ok(())
+    });
+}

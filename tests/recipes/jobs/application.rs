@@ -1,0 +1,72 @@
+//! An application that mails a welcome at each start, and a newsletter at 07:00.
+
+use std::time::UNIX_EPOCH;
+
+use super::simulated::{HOUR, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep};
+use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+
+recipe!("docs/jobs/jobs.md#an-application", send);
+
+const MAILER: Service = Service("mailer");
+const WELCOME: u64 = 0;
+const NEWS: u64 = 1;
+
+async fn send(mail: Job<Mail>, _: Arc<App>) -> anyhow::Result<()> {
+    call(MAILER, if mail.text == "Welcome!" { WELCOME } else { NEWS }).await
+}
+
+/// Starts the application five minutes before the given day's newsletter.
+fn start(day: u32) -> Process {
+    sim().set_wall_clock(UNIX_EPOCH + (20_100 + day) * 24 * HOUR + 7 * HOUR - 5 * MINUTE);
+    Process::start_blocking("shop", main)
+}
+
+#[test]
+fn mails_arrive_once_and_in_order_after_each_outage() {
+    simulate(async || {
+        let faults = [Fault::Hang, Fault::Fail, Fault::Delay(2 * MINUTE), Fault::Hang];
+        for (day, fault) in (0..).zip(faults) {
+            let sent = MAILER.succeeded().len();
+            MAILER.start_incident(fault);
+            let process = start(day);
+            sleep(10 * MINUTE).await;
+            MAILER.recover();
+            sleep(20 * MINUTE).await;
+            assert_eq!(MAILER.succeeded()[sent..], [WELCOME, NEWS], "{fault:?}");
+            process.shut_down().await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_rejected_mail_is_not_retried_and_does_not_block_the_next() {
+    simulate(async || {
+        MAILER.inject(Fault::Reject, 1..=1);
+        let process = start(0);
+        sleep(10 * MINUTE).await;
+        assert_eq!(MAILER.called(), [WELCOME, NEWS]);
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn neither_a_shutdown_nor_a_crash_loses_a_mail_in_flight() {
+    simulate(async || {
+        MAILER.start_incident(Fault::Hang);
+        let process = start(0);
+        sleep(SECOND).await;
+        process.shut_down().await?;
+
+        let process = Process::start_blocking("shop", main);
+        sleep(SECOND).await;
+        assert_eq!(MAILER.called(), [WELCOME; 2]);
+        process.crash();
+
+        MAILER.recover();
+        let process = Process::start_blocking("shop", main);
+        sleep(2 * MINUTE).await;
+        assert_eq!(MAILER.succeeded(), [WELCOME; 3], "each start pushes one");
+        process.shut_down().await
+    });
+}

@@ -1,0 +1,41 @@
+//! A report that every instance tries to send.
+
+use super::simulated::{Current, Process, call, mtaio_redis, mtaio_tokio, net, simulate, sleep};
+use crate::support::{Fault, SECOND, Service};
+
+recipe!("docs/components/leases.md#at-most-once-work", send_report);
+
+const MAILER: Service = Service("mailer");
+
+async fn send_report() -> anyhow::Result<()> {
+    call(MAILER, 0).await
+}
+
+#[test]
+fn the_report_is_sent_once_after_two_failures() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        MAILER.inject(Fault::Fail, 1..=2);
+        for succeeds in [false, false, true, true] {
+            assert_eq!(Process::start("a", main()).exit().await.is_ok(), succeeds);
+        }
+        assert_eq!(MAILER.called().len(), 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_slow_report_keeps_its_claim_and_succeeds_without_the_server() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        MAILER.start_incident(Fault::Delay(30 * SECOND));
+        let slow = Process::start("a", main());
+        sleep(SECOND).await;
+        net().partition(["a"], ["redis"]);
+
+        Process::start("b", main()).exit().await?;
+        slow.exit().await?;
+        assert_eq!(MAILER.called().len(), 1);
+        Ok(())
+    });
+}

@@ -1,0 +1,71 @@
+//! An export of 100 pages, with the timeout that the guide's application sets in `defaults`.
+
+use mtaio::time::timeout;
+use mtaio::{RuntimeExt, Task};
+use mtaio_jobs::RunReport;
+
+use super::simulated::{call, sim, simulate, sleep, store};
+use crate::support::{Fault, MINUTE, SECOND, Service};
+
+recipe!("docs/jobs/jobs_features.md#status-and-control", write_page);
+
+const STORAGE: Service = Service("storage");
+
+async fn write_page(_account: u64, page: u32) -> anyhow::Result<()> {
+    call(STORAGE, page.into()).await
+}
+
+fn start() -> anyhow::Result<(Jobs, Task<RunReport>)> {
+    let jobs = Jobs::builder(&sim(), store()).defaults(|queue| queue.timeout(MINUTE));
+    let jobs = jobs.register(export).build()?;
+    let workers = sim().spawn(jobs.workers(1, ()).into_future());
+    Ok((jobs, workers))
+}
+
+#[test]
+fn the_caller_gets_the_result_after_a_retry_or_the_permanent_error() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        for fault in [Fault::Hang, Fault::Reject, Fault::Fail, Fault::Hang] {
+            let page = STORAGE.called().len() + 50;
+            STORAGE.inject(fault, page..=page);
+            let url = export_now(&jobs, 7).await.map_err(|error| format!("{error:#}"));
+            match fault {
+                Fault::Reject => assert!(url.unwrap_err().contains("storage rejects the call")),
+                _ => assert_eq!(url.unwrap(), "/exports/7.csv"),
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_export_goes_on_when_its_caller_leaves() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        STORAGE.start_incident(Fault::Delay(SECOND / 2));
+        assert!(timeout(&sim(), SECOND, export_now(&jobs, 7)).await.is_err());
+        sleep(MINUTE).await;
+        assert_eq!(STORAGE.succeeded(), Vec::from_iter(1..=100));
+        Ok(())
+    });
+}
+
+#[test]
+fn an_export_that_hangs_shows_its_progress_and_can_be_cancelled() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        for _ in 0..2 {
+            let page = STORAGE.called().len() + 51;
+            STORAGE.inject(Fault::Hang, page..=page);
+            let id = jobs.push(&Export { account: 7 }).await?.id;
+            sleep(20 * SECOND).await;
+            assert_eq!(progress(&jobs, &id).await?, (JobState::Running, Some(0.5)));
+
+            jobs.queue::<Export>()?.cancel(&id).await?;
+            sleep(10 * SECOND).await;
+            assert_eq!(progress(&jobs, &id).await?.0, JobState::Cancelled);
+        }
+        Ok(())
+    });
+}

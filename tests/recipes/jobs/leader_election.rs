@@ -1,0 +1,85 @@
+//! Two instances, of which `a` is elected first. The leader sends invoices once a minute.
+
+use mtaio::Runtime;
+
+use super::simulated::{
+    Current, Process, call, mtaio_redis, mtaio_tokio, net, sim, simulate, sleep,
+};
+use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+
+recipe!("docs/components/leases.md#leader-election", send_invoices);
+
+const MAILER: Service = Service("mailer");
+
+async fn send_invoices(fence: u64) -> anyhow::Result<()> {
+    call(MAILER, fence).await
+}
+
+async fn start() -> [Process; 2] {
+    mtaio_redis::start_server();
+    let leader = Process::start("a", main());
+    sleep(SECOND).await;
+    [leader, Process::start("b", main())]
+}
+
+/// Asserts that one instance sends invoices over the next two minutes, and returns its token.
+async fn sole_leader() -> u64 {
+    let sent = MAILER.succeeded().len();
+    sleep(2 * MINUTE).await;
+    let fences = MAILER.succeeded().split_off(sent);
+    assert!(matches!(fences[..], [first, second] if first == second), "{fences:?}");
+    fences[0]
+}
+
+#[test]
+fn invoices_resume_after_each_outage_of_the_mailer() {
+    simulate(async || {
+        let processes = start().await;
+        for fault in [Fault::Hang, Fault::Fail, Fault::Hang] {
+            MAILER.start_incident(fault);
+            sleep(5 * MINUTE).await;
+            MAILER.recover();
+            sleep(MINUTE).await;
+            sole_leader().await;
+        }
+        for process in processes {
+            process.shut_down().await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_other_instance_takes_over_after_a_partition_and_after_a_crash() {
+    simulate(async || {
+        let [_a, b] = start().await;
+        let first = sole_leader().await;
+
+        net().partition(["a"], ["redis"]);
+        sleep(15 * SECOND).await;
+        let second = sole_leader().await;
+
+        net().heal();
+        b.crash();
+        sleep(15 * SECOND).await;
+        let third = sole_leader().await;
+        assert!(first < second && second < third, "{first}, {second}, {third}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shutdown_lets_a_slow_call_finish_and_then_hands_over() {
+    simulate(async || {
+        MAILER.inject(Fault::Delay(3 * SECOND), 1..=1);
+        let [a, _b] = start().await;
+        let signalled = sim().now();
+        a.shut_down().await?;
+        assert!(sim().now() < signalled + 3 * SECOND, "it should exit when the call has ended");
+
+        sleep(2 * SECOND).await;
+        let fences = MAILER.succeeded();
+        assert!(matches!(fences[..], [first, second] if first < second), "{fences:?}");
+        Ok(())
+    });
+}

@@ -1,0 +1,83 @@
+//! A pipeline that fetches and stores the images of a job queue.
+
+use std::ops::Range;
+
+use super::simulated::{
+    self, Current, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep,
+};
+use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+
+recipe!("docs/jobs/jobs_features.md#pipelines", fetch, store);
+
+const ORIGIN: Service = Service("origin");
+const STORAGE: Service = Service("storage");
+
+async fn fetch(url: &str) -> std::io::Result<Vec<u8>> {
+    let image: u8 = url.trim_end_matches(".png").parse().unwrap();
+    call(ORIGIN, image.into()).await.map_err(std::io::Error::other)?;
+    Ok(vec![image])
+}
+
+async fn store(image: Vec<u8>) -> std::io::Result<()> {
+    call(STORAGE, image[0].into()).await.map_err(std::io::Error::other)
+}
+
+async fn push(images: Range<u64>) -> anyhow::Result<()> {
+    let queue = JobQueue::<String>::builder("images").build(&sim(), simulated::store())?;
+    for image in images {
+        queue.push(&format!("{image}.png")).await?;
+    }
+    Ok(())
+}
+
+#[track_caller]
+fn assert_stored_once(images: Range<u64>) {
+    let mut stored = STORAGE.succeeded();
+    stored.sort_unstable();
+    assert_eq!(stored, Vec::from_iter(images));
+}
+
+#[test]
+fn all_images_are_stored_after_each_outage() {
+    simulate(async || {
+        let process = Process::start("a", main());
+        let incidents = [(ORIGIN, Fault::Hang), (STORAGE, Fault::Fail), (STORAGE, Fault::Hang)];
+        for (start, (service, fault)) in (0..).step_by(20).zip(incidents) {
+            service.start_incident(fault);
+            push(start..start + 20).await?;
+            sleep(MINUTE).await;
+            service.recover();
+            sleep(10 * MINUTE).await;
+            assert_stored_once(0..start + 20);
+        }
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn a_backlog_does_not_time_out_in_front_of_slow_storage() {
+    simulate(async || {
+        STORAGE.start_incident(Fault::Delay(10 * SECOND));
+        push(0..200).await?;
+        let process = Process::start("a", main());
+        sleep(20 * MINUTE).await;
+        assert_stored_once(0..200);
+        assert_eq!(ORIGIN.called().len(), 200);
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn a_shutdown_during_a_hang_leaves_the_image_for_the_next_process() {
+    simulate(async || {
+        STORAGE.inject(Fault::Hang, 1..=1);
+        push(0..5).await?;
+        for _ in 0..2 {
+            let process = Process::start("a", main());
+            sleep(5 * SECOND).await;
+            process.shut_down().await?;
+        }
+        assert_stored_once(0..5);
+        Ok(())
+    });
+}

@@ -1,0 +1,46 @@
+//! The README's program, which pushes one receipt at each start.
+
+use super::simulated::{
+    Open, Process, call, mtaio_jobs, mtaio_tokio as mtaio_smol, simulate, sleep,
+};
+use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+
+recipe!("README.md#background-jobs", send);
+
+const MAILER: Service = Service("mailer");
+
+async fn send(receipt: Job<Receipt>, _context: ()) -> anyhow::Result<()> {
+    call(MAILER, receipt.order).await
+}
+
+#[test]
+fn a_failed_receipt_is_retried_and_a_restart_does_not_send_it_again() {
+    simulate(async || {
+        MAILER.inject(Fault::Fail, 1..=3);
+        for _ in 0..2 {
+            let process = Process::start_blocking("shop", main);
+            sleep(5 * MINUTE).await;
+            assert_eq!(MAILER.succeeded(), [17]);
+            process.crash();
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_receipt_survives_two_crashes_during_its_call() {
+    simulate(async || {
+        MAILER.inject(Fault::Hang, 1..=2);
+        for attempts in 1..=2 {
+            let process = Process::start_blocking("shop", main);
+            sleep(45 * SECOND).await;
+            assert_eq!(MAILER.called().len(), attempts);
+            process.crash();
+        }
+
+        let _process = Process::start_blocking("shop", main);
+        sleep(5 * MINUTE).await;
+        assert_eq!(MAILER.succeeded(), [17]);
+        Ok(())
+    });
+}

@@ -1,0 +1,89 @@
+//! An order that is charged, and shipped an hour later unless it is cancelled.
+
+use mtaio::{RuntimeExt, Task};
+use mtaio_jobs::{JobState, RunReport};
+
+use super::simulated::{HOUR, call, mtaio_jobs, sim, simulate, sleep, store};
+use crate::support::{Fault, MINUTE, SECOND, Service};
+
+recipe!("docs/jobs/durable_steps.md#a-job-with-steps", charge, refund_if_charged, ship);
+
+const CHARGES: Service = Service("charges");
+const REFUNDS: Service = Service("refunds");
+const SHIPMENTS: Service = Service("shipments");
+
+impl App {
+    async fn charge(&self, _reference: &str, key: String) -> Result<()> {
+        call(CHARGES, number(&key)).await
+    }
+
+    async fn refund_if_charged(&self, _reference: &str, key: String) -> Result<()> {
+        call(REFUNDS, number(&key)).await
+    }
+
+    async fn ship(&self, _reference: &str, key: String) -> Result<()> {
+        call(SHIPMENTS, number(&key)).await
+    }
+}
+
+/// The first digits of a UUID.
+fn number(key: &str) -> u64 {
+    u64::from_str_radix(&key[..8], 16).unwrap()
+}
+
+fn start() -> Result<(Jobs<Arc<App>>, Task<RunReport>)> {
+    let jobs = jobs(&sim(), store())?;
+    let workers = sim().spawn(jobs.workers(1, Arc::new(App)).into_future());
+    Ok((jobs, workers))
+}
+
+#[test]
+fn a_step_that_fails_or_hangs_is_retried_with_its_key_and_no_other_step_is() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        CHARGES.inject(Fault::Hang, 1..=1);
+        CHARGES.inject(Fault::Fail, 2..=2);
+        SHIPMENTS.inject(Fault::Hang, 1..=2);
+        jobs.push(&Order { item: "tea".into() }).await?;
+        sleep(HOUR + 10 * MINUTE).await;
+
+        for service in [CHARGES, SHIPMENTS] {
+            assert_eq!(service.succeeded().len(), 1, "{}", service.0);
+            assert_eq!(service.called(), service.succeeded().repeat(3), "{}", service.0);
+        }
+        assert!(REFUNDS.called().is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn an_order_that_is_cancelled_while_its_charge_hangs_is_refunded() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        let orders = jobs.queue::<Order>()?;
+        CHARGES.start_incident(Fault::Hang);
+        REFUNDS.inject(Fault::Hang, 1..=1);
+        for incident in 1..=2 {
+            let id = jobs.push(&Order { item: "tea".into() }).await?.id;
+            sleep(SECOND).await;
+            orders.cancel(&id).await?;
+            sleep(5 * MINUTE).await;
+            assert_eq!(REFUNDS.succeeded().len(), incident);
+            assert_eq!(orders.status(&id).await?.state, JobState::Cancelled);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_declined_card_is_not_charged_again() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        CHARGES.start_incident(Fault::Reject);
+        let id = jobs.push(&Order { item: "tea".into() }).await?.id;
+        sleep(MINUTE).await;
+        assert_eq!(jobs.queue::<Order>()?.status(&id).await?.state, JobState::Dead);
+        assert_eq!(CHARGES.called().len(), 1);
+        Ok(())
+    });
+}

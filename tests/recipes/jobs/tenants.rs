@@ -1,0 +1,102 @@
+//! Deliveries to the servers of two tenants.
+
+use mtaio::{RetryAfter, Retryable, RuntimeExt, Task};
+use mtaio_jobs::{JobState, RunReport};
+
+use super::simulated::{HOUR, call, sim, simulate, sleep, store};
+use crate::support::{Fault, MINUTE, SECOND, Service};
+
+recipe!("docs/jobs/jobs_features.md#caps-and-rates");
+
+const BUSY: Service = Service("busy");
+const HEALTHY: Service = Service("healthy");
+const DECADES: Duration = Duration::from_secs(1_000_000_000);
+
+fn start() -> anyhow::Result<(Jobs, Task<RunReport>)> {
+    // `back_off` takes a `Jobs` without a context, so the handler gets a second handle.
+    let jobs = Jobs::builder(&sim(), store()).declare::<Delivery>().build()?;
+    let handle = jobs.clone();
+    let deliver = async move |job: Job<Delivery>, (): ()| {
+        let server = if job.url == BUSY.0 { BUSY } else { HEALTHY };
+        let Err(error) = call(server, 0).await else { return Ok(()) };
+        match error.downcast_ref().and_then(RetryAfter::retry_after) {
+            Some(delay) => back_off(&handle, &job, delay).await,
+            None => Err(error),
+        }
+    };
+    let workers = Jobs::builder(&sim(), store()).register(deliver).build()?.workers(16, ());
+    Ok((jobs, sim().spawn(workers.into_future())))
+}
+
+async fn push(jobs: &Jobs, Service(tenant): Service) -> anyhow::Result<String> {
+    Ok(jobs.push(&Delivery { url: tenant.into() }).group(tenant).await?.id)
+}
+
+#[test]
+fn a_tenant_that_asks_for_decades_is_paused_for_an_hour() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        for incident in 1..=2 {
+            BUSY.start_incident(Fault::Throttle(DECADES));
+            push(&jobs, BUSY).await?;
+            sleep(SECOND).await;
+            BUSY.recover();
+
+            push(&jobs, BUSY).await?;
+            push(&jobs, HEALTHY).await?;
+            sleep(59 * MINUTE).await;
+            assert_eq!(BUSY.succeeded().len(), 2 * incident - 2);
+            assert_eq!(HEALTHY.succeeded().len(), incident);
+
+            sleep(2 * MINUTE).await;
+            assert_eq!(BUSY.succeeded().len(), 2 * incident);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_tenant_that_asks_for_no_delay_gets_one_call_a_second() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        BUSY.start_incident(Fault::Throttle(Duration::ZERO));
+        push(&jobs, BUSY).await?;
+        sleep(MINUTE).await;
+        assert!((30..=61).contains(&BUSY.called().len()), "{} calls", BUSY.called().len());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_delivery_that_is_always_throttled_dies_after_a_day() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        BUSY.start_incident(Fault::Throttle(HOUR));
+        let id = push(&jobs, BUSY).await?;
+        sleep(25 * HOUR).await;
+        assert_eq!(jobs.queue::<Delivery>()?.status(&id).await?.state, JobState::Dead);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_server_that_hangs_delays_no_other_tenant_and_gets_its_deliveries_later() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        for incident in 1..=2 {
+            BUSY.start_incident(Fault::Hang);
+            for _ in 0..20 {
+                push(&jobs, BUSY).await?;
+            }
+            sleep(10 * SECOND).await;
+            push(&jobs, HEALTHY).await?;
+            sleep(SECOND).await;
+            assert_eq!(HEALTHY.succeeded().len(), incident);
+
+            BUSY.recover();
+            sleep(2 * MINUTE).await;
+            assert_eq!(BUSY.succeeded().len(), 20 * incident);
+        }
+        Ok(())
+    });
+}
