@@ -19,10 +19,13 @@ mod background;
 mod batching;
 mod caches;
 mod calls;
+mod coverage;
 mod http;
 mod jobs;
 mod limits;
 mod monitoring;
+#[allow(dead_code, reason = "the build script uses the rest")]
+mod pages;
 mod start;
 mod streams;
 mod support;
