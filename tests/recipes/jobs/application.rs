@@ -1,4 +1,4 @@
-//! An application that mails a welcome at each start, and a newsletter at 07:00.
+//! An application that mails a welcome at startup, and a newsletter at 07:00.
 
 use std::time::UNIX_EPOCH;
 

@@ -1,4 +1,4 @@
-//! The README's program, which pushes one receipt at each start.
+//! The README's program, which pushes one receipt at startup.
 
 use super::simulated::{
     Open, Process, call, mtaio_jobs, mtaio_tokio as mtaio_smol, simulate, sleep,
