@@ -44,3 +44,14 @@ fn a_receipt_survives_two_crashes_during_its_call() {
         Ok(())
     });
 }
+
+#[test]
+fn a_receipt_is_sent_after_two_calls_that_hang() {
+    simulate(async || {
+        MAILER.inject(Fault::Hang, 1..=2);
+        let _process = Process::start_blocking("shop", main);
+        sleep(10 * MINUTE).await;
+        assert_eq!(MAILER.succeeded(), [17]);
+        Ok(())
+    });
+}
