@@ -19,6 +19,7 @@ mod history;
 mod lag;
 #[cfg(feature = "tracing")]
 mod logs;
+mod matching;
 mod monitor;
 mod new_series;
 mod page;

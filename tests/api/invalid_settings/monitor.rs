@@ -298,4 +298,15 @@ fn rules(rt: &Sim, table: &mut Table) {
     table.each("monitor::Signal::percentile", "percent", percents, "0 to 100", |percent| {
         signal(Signal::percentile("a", percent))
     });
+
+    let allowed = "no regex syntax other than `.` and `|`, as in `5..|error`";
+    let patterns =
+        ["5.*", "5.+", "50?", "5[0-9].", r"5\d\d", "(500|503)", "^500", "500$", "5.{2}", "5.{,2}"];
+    table.each("monitor::Signal::matching", "pattern", patterns, allowed, |pattern| {
+        signal(errors().matching("status", pattern))
+    });
+    let allowed = "a label's name, such as `status`";
+    table.each("monitor::Signal::matching", "label", ["", "5..|error", "le"], allowed, |label| {
+        signal(errors().matching(label, "status"))
+    });
 }

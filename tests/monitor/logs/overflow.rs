@@ -54,7 +54,9 @@ fn a_rule_that_selects_by_a_dropped_label_warns_once() {
             .registry(&registry)
             .without_system()
             .rule(Rule::above("mean", mean.clone().having("path", "/pay").sum(), 9.0))
-            .rule(Rule::above("slowest", slowest.having("path", "/pay"), 9.0))
+            .rule(Rule::above("slowest", slowest.clone().having("path", "/pay"), 9.0))
+            .rule(Rule::above("pattern", slowest.clone().matching("path", "/pay|/cart"), 9.0))
+            .rule(Rule::above("kept", slowest.matching("status", "5.."), 9.0))
             .rule(Rule::above("failing", mean.having("status", "500"), 9.0))
             .start()
             .unwrap();
@@ -67,7 +69,7 @@ fn a_rule_that_selects_by_a_dropped_label_warns_once() {
         assert!(page.problems().is_empty());
         monitor.shutdown().await;
     });
-    let expected = ["mean", "slowest"]
+    let expected = ["mean", "slowest", "pattern"]
         .map(|rule| format!("rule=\"{rule}\" metric=\"reply_seconds\" label=\"path\""));
     assert_eq!(warnings(&lines), expected);
 }
