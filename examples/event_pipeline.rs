@@ -8,10 +8,12 @@
 mod common;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::pipeline;
+use mtaio::time::timeout;
 use mtaio::{EventEmitter, Runtime, with_causes};
 
 #[derive(Clone)]
@@ -23,6 +25,12 @@ struct UserAction {
 struct ProcessedAction {
     email: String,
     kind: &'static str,
+}
+
+/// Stands in for the requests of your users.
+fn incoming_actions() -> Vec<UserAction> {
+    let actions = [(Some(1), "login"), (None, "purchase"), (Some(2), "logout")];
+    actions.map(|(user_id, kind)| UserAction { user_id, kind }).into()
 }
 
 async fn validate(action: UserAction) -> anyhow::Result<(u32, &'static str)> {
@@ -46,7 +54,9 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     let results = emitter.downgrade();
     let handler = Arc::clone(&actions);
     emitter.named::<UserAction>("user_action").on(async move |action: &UserAction| {
-        let processed = handler.process(action.clone()).await.flatten_err()?;
+        // `emit` waits for its handlers, so a stage that hangs would hold up all later actions.
+        let processing = timeout(&rt, Duration::from_secs(5), handler.process(action.clone()));
+        let processed = processing.await?.flatten_err()?;
         results.emit_named("processed_action", processed).await;
         anyhow::Ok(())
     });
@@ -54,9 +64,9 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
         println!("  audit log: {} by {}", action.kind, action.email);
     });
 
-    for (user_id, kind) in [(Some(1), "login"), (None, "purchase"), (Some(2), "logout")] {
-        println!("received a {kind}");
-        emitter.emit_named("user_action", UserAction { user_id, kind }).await;
+    for action in incoming_actions() {
+        println!("received a {}", action.kind);
+        emitter.emit_named("user_action", action).await;
     }
     actions.shutdown().await.flatten_err()
 }

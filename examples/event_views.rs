@@ -1,5 +1,5 @@
 //! Filters a help desk's events for urgent tickets, transforms those into pages, and pipes them to
-//! the on-call team's emitter.
+//! the on-call team's emitter. A page that fails is reported, and doesn't affect other tickets.
 //!
 //! ```text
 //! cargo run --example event_views -- --runtime smol
@@ -7,9 +7,11 @@
 
 mod common;
 
-use anyhow::ensure;
+use std::time::Duration;
+
 use mtaio::event::Event;
-use mtaio::{EventEmitter, Runtime};
+use mtaio::time::timeout;
+use mtaio::{EventEmitter, Runtime, with_causes};
 
 struct TicketOpened {
     id: u32,
@@ -29,15 +31,32 @@ impl Event for Page {
     const NAME: &'static str = "page";
 }
 
-/// Handlers run in the task that emits, so events don't need the runtime.
-async fn run(_rt: impl Runtime) -> anyhow::Result<()> {
+/// Stands in for the tickets that customers open.
+fn incoming_tickets() -> Vec<TicketOpened> {
+    vec![
+        TicketOpened { id: 1, subject: "Typo on the pricing page", is_urgent: false },
+        TicketOpened { id: 2, subject: "Checkout is down", is_urgent: true },
+        TicketOpened { id: 3, subject: "Please add a dark mode", is_urgent: false },
+    ]
+}
+
+/// Stands in for a request to your paging service.
+async fn send_page(page: &Page) -> anyhow::Result<()> {
+    println!("  paging the on-call engineer: {}", page.text);
+    Ok(())
+}
+
+async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     let help_desk = EventEmitter::new();
     help_desk.on(async |ticket: &TicketOpened| {
         println!("ticket #{} opened: {}", ticket.id, ticket.subject);
     });
 
+    // Handlers run in the task that emits, so a page that hangs would hold up all later tickets.
     let on_call = EventEmitter::new();
-    on_call.on(async |page: &Page| println!("  paging the on-call engineer: {}", page.text));
+    on_call.on(async move |page: &Page| {
+        timeout(&rt, Duration::from_secs(10), send_page(page)).await?
+    });
 
     help_desk
         .of::<TicketOpened>()
@@ -45,14 +64,11 @@ async fn run(_rt: impl Runtime) -> anyhow::Result<()> {
         .map(|ticket| Page { text: format!("ticket #{} is urgent", ticket.id) })
         .pipe(&on_call);
 
-    for ticket in [
-        TicketOpened { id: 1, subject: "Typo on the pricing page", is_urgent: false },
-        TicketOpened { id: 2, subject: "Checkout is down", is_urgent: true },
-        TicketOpened { id: 3, subject: "Please add a dark mode", is_urgent: false },
-    ] {
+    for ticket in incoming_tickets() {
         // The report also covers the handlers behind the pipe.
-        let report = help_desk.emit(ticket).await;
-        ensure!(report.is_ok(), "a handler failed: {:?}", report.failures);
+        for failure in &help_desk.emit(ticket).await.failures {
+            println!("  a handler {}", with_causes(&failure.error));
+        }
     }
     Ok(())
 }

@@ -17,21 +17,35 @@ use mtaio::{Runtime, RuntimeExt};
 /// How often the rules are evaluated. It is short so that the example ends quickly.
 const INTERVAL: Duration = Duration::from_millis(50);
 
+/// How far back the rules look.
+const WINDOW: Duration = Duration::from_secs(15);
+
+async fn start_monitor(rt: &impl Runtime, registry: &Registry) -> anyhow::Result<Monitor> {
+    // A counter's total never falls, so a rule on its `value` would never resolve or fire again.
+    let errors = Signal::increase("errors_total", WINDOW);
+    let latency = Signal::mean("response_seconds", WINDOW);
+
+    // A rule fires once per incident, unless you set `repeat_every`.
+    let monitor = Monitor::builder(rt)
+        .registry(registry)
+        .without_system()
+        .interval(INTERVAL)
+        .rule(Rule::above("too_many_errors", errors, 100.0).severity(Severity::Critical))
+        .rule(Rule::above("slow_responses", latency, 0.5))
+        .start()?;
+
+    // The first reading is the baseline, so the rules miss whatever is counted before it.
+    while monitor.current().is_none() {
+        rt.sleep(INTERVAL).await;
+    }
+    Ok(monitor)
+}
+
 async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     let registry = Registry::new();
     let errors = registry.counter("errors_total", "Failed requests.")?;
     let latency = registry.histogram("response_seconds", "Response times.")?;
-
-    // A rule fires once per incident, unless you set `repeat_every`.
-    let too_many_errors = Rule::above("too_many_errors", Signal::value("errors_total"), 100.0)
-        .severity(Severity::Critical);
-    let mean_latency = Signal::mean("response_seconds", INTERVAL * 300);
-    let monitor = Monitor::builder(&rt)
-        .registry(&registry)
-        .interval(INTERVAL)
-        .rule(too_many_errors)
-        .rule(Rule::above("slow_responses", mean_latency, 0.5))
-        .start()?;
+    let monitor = start_monitor(&rt, &registry).await?;
 
     // To receive alerts in a callback instead, use the builder's `on_alert`.
     let mut alerts = monitor.alerts(Overflow::DropOldest(16))?;

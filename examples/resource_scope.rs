@@ -15,20 +15,19 @@ use mtaio::error::FlattenErr;
 use mtaio::scope::AsyncClose;
 use mtaio::{ResourceScope, Runtime};
 
-/// Stands in for a connection whose shutdown must be awaited, which `Drop` can't do.
+/// A connection whose shutdown must be awaited, which `Drop` can't do.
 struct Connection {
     server: &'static str,
 }
 
 impl Connection {
     async fn open(server: &'static str) -> io::Result<Self> {
-        println!("  {server}: connected");
+        request(server, "connect").await?;
         Ok(Self { server })
     }
 
     async fn send(&mut self, command: &str) -> io::Result<()> {
-        println!("  {}: {command}", self.server);
-        Ok(())
+        request(self.server, command).await
     }
 }
 
@@ -36,9 +35,14 @@ impl AsyncClose for Connection {
     type Error = io::Error;
 
     async fn close(self) -> io::Result<()> {
-        println!("  {}: closed", self.server);
-        Ok(())
+        request(self.server, "close").await
     }
+}
+
+/// Stands in for a round trip to a server.
+async fn request(server: &str, command: &str) -> io::Result<()> {
+    println!("  {server}: {command}");
+    Ok(())
 }
 
 async fn import_order(rt: &impl Runtime, quantity: &str) -> anyhow::Result<()> {
