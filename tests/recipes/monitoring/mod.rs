@@ -1,1 +1,5 @@
 //! Metrics and alerts.
+
+mod error_rate;
+mod metrics;
+mod pager;
