@@ -5,8 +5,8 @@ use crate::support::{SECOND, simulate};
 
 example!("metrics_alerts");
 
-/// Alternates between 20 s of normal traffic and 20 s of an incident, which has the given errors per
-/// second and response time. Only `rule` must fire, once for each incident.
+/// Alternates between 20 s of normal traffic and 20 s of an incident, which has the given errors
+/// per second and response time. Only `rule` must fire, once for each incident.
 async fn fires_in_each_incident(rt: impl Runtime, incident: (u64, f64), rule: &str) {
     let registry = Registry::new();
     let errors = registry.counter("errors_total", "Failed requests.").unwrap();

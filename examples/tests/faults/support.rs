@@ -1,4 +1,4 @@
-//! What the tests share. Its state is per thread, and each simulation has its own thread.
+//! Helpers for the tests. Their state is per thread, and each simulation has its own thread.
 
 use std::cell::RefCell;
 use std::time::Duration;
