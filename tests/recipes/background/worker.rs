@@ -1,20 +1,67 @@
-//! A periodic task under a supervisor, which is shut down after an hour.
+//! A worker and a periodic task under a supervisor, which is shut down after an hour.
 
-use crate::support::{Fault, Service, finish};
+use std::cell::Cell;
 
-recipe!("docs/components/supervision.md#usage", fetch_prices);
+use tokio::time::{Instant, sleep};
 
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/components/supervision.md#usage", next_order, ship, fetch_prices);
+
+const WAREHOUSE: Service = Service("warehouse");
 const SUPPLIER: Service = Service("supplier");
+
+const ORDERS: u64 = 20;
+
+// How many of the next shipments panic.
+thread_local!(static PANICS: Cell<u32> = const { Cell::new(0) });
+
+/// Delivers an order after 10 s, and again until it has been shipped. Then the queue goes quiet.
+async fn next_order() -> anyhow::Result<u64> {
+    sleep(10 * SECOND).await;
+    let shipped = WAREHOUSE.succeeded().len() as u64;
+    if shipped < ORDERS { Ok(shipped) } else { _next_order().await }
+}
+
+async fn ship(order: u64) -> anyhow::Result<()> {
+    assert_eq!(PANICS.replace(PANICS.get().saturating_sub(1)), 0, "the worker crashed");
+    WAREHOUSE.call(order).await
+}
 
 async fn fetch_prices() -> anyhow::Result<()> {
     SUPPLIER.call(0).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn refreshes_continue_after_one_hangs() {
-    SUPPLIER.inject(Fault::Hang, 3..=3);
+async fn the_worker_is_restarted_after_each_panic_error_and_hang() {
+    PANICS.set(2);
+    WAREHOUSE.inject(Fault::Hang, 3..=3);
+    WAREHOUSE.inject(Fault::Fail, 8..=9);
+    WAREHOUSE.inject(Fault::Hang, 15..=15);
+
+    let start = Instant::now();
     finish(main()).await.unwrap();
-    assert_eq!(SUPPLIER.succeeded().len(), 59);
+    assert_eq!(WAREHOUSE.succeeded(), Vec::from_iter(0..ORDERS));
+    assert!(start.elapsed() < 60 * MINUTE + SECOND, "an idle worker should not delay the shutdown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_keeps_failing_stops_the_service() {
+    WAREHOUSE.start_incident(Fault::Fail);
+    let error = format!("{:#}", finish(main()).await.unwrap_err());
+    assert!(error.contains("shipping") && error.contains("warehouse is down"), "{error}");
+    assert_eq!(WAREHOUSE.called().len(), 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refreshes_continue_after_each_hang_or_outage() {
+    SUPPLIER.inject(Fault::Hang, 3..=3);
+    SUPPLIER.inject(Fault::Fail, 10..=29);
+    SUPPLIER.inject(Fault::Hang, 40..=41);
+    finish(main()).await.unwrap();
+
+    // The three hangs take 90 s in all, which leaves time for 59 runs.
+    assert_eq!(SUPPLIER.succeeded().len(), 59 - 23);
 }
 
 mod mtaio_tokio {

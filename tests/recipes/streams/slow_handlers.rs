@@ -1,6 +1,8 @@
-//! A buffered event handler. Its `main` asserts that one of three receipts fails.
+//! A buffered event handler that sends receipts.
 
-use crate::support::{Fault, Service, finish};
+use tokio::time::{Instant, sleep};
+
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/events.md#slow-handlers", send_receipt);
 
@@ -11,8 +13,50 @@ async fn send_receipt(order: &Order) -> anyhow::Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn later_receipts_are_sent_after_one_hangs() {
+async fn later_receipts_are_sent_after_each_hang_or_error() {
+    MAIL.inject(Fault::Hang, 1..=1);
+    MAIL.inject(Fault::Fail, 3..=3);
+    MAIL.inject(Fault::Hang, 5..=5);
+    let emitter = EventEmitter::new();
+    let receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
+    for id in 1..=6 {
+        emitter.emit(Order { id }).await;
+        sleep(MINUTE).await;
+    }
+
+    assert_eq!(MAIL.succeeded(), [2, 4, 6]);
+    assert_eq!(finish(receipts.shutdown()).await.failed, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_handler_misses_old_events_and_never_delays_the_publisher() {
+    MAIL.start_incident(Fault::Delay(SECOND));
+    let emitter = EventEmitter::new();
+    let receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
+
+    let start = Instant::now();
+    for id in 1..=1_500 {
+        emitter.emit(Order { id }).await;
+    }
+    assert_eq!(start.elapsed(), Duration::ZERO);
+
+    let stats = finish(receipts.shutdown()).await;
+    assert!(stats.dropped >= 499, "expected the overflow to be counted: {stats:?}");
+    assert_eq!(MAIL.succeeded().len() as u64 + stats.dropped, 1_500);
+    assert_eq!(MAIL.succeeded().last(), Some(&1_500));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_sends_the_buffered_receipts() {
     MAIL.inject(Fault::Hang, 1..=1);
     finish(main()).await.unwrap();
     assert_eq!(MAIL.succeeded(), [2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_during_an_outage_fails_in_time() {
+    MAIL.start_incident(Fault::Hang);
+    let start = Instant::now();
+    finish(main()).await.unwrap_err();
+    assert!(start.elapsed() < 21 * SECOND);
 }

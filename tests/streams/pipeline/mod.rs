@@ -32,7 +32,6 @@ mod run_options;
 mod serve;
 mod shared_pool;
 mod shutdown;
-mod slow_tenant;
 mod source_end;
 mod stalling;
 mod transforms;

@@ -1,0 +1,53 @@
+//! A payment that must be recorded even if its caller leaves.
+
+use mtaio::time::Deadline;
+use tokio::time::sleep;
+
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/components/shutdown.md#finishing-work-after-its-caller-leaves", charge, record);
+
+const PROVIDER: Service = Service("provider");
+const DATABASE: Service = Service("database");
+
+async fn charge(order: u64) -> anyhow::Result<()> {
+    PROVIDER.call(order).await
+}
+
+async fn record(order: u64) -> anyhow::Result<()> {
+    DATABASE.call(order).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_charge_is_recorded_whenever_its_caller_leaves() {
+    PROVIDER.start_incident(Fault::Delay(2 * SECOND));
+    DATABASE.start_incident(Fault::Delay(2 * SECOND));
+    let rt = Tokio::current().unwrap();
+    for (order, patience) in [(1, SECOND), (2, 3 * SECOND)] {
+        tokio::time::timeout(patience, pay(&rt, order)).await.unwrap_err();
+        sleep(MINUTE).await;
+    }
+    assert_eq!(DATABASE.succeeded(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_charge_is_recorded_after_its_callers_deadline() {
+    PROVIDER.start_incident(Fault::Delay(2 * SECOND));
+    let rt = Tokio::current().unwrap();
+    Deadline::after(&rt, SECOND).run(&rt, pay(&rt, 1)).await.unwrap_err();
+    sleep(MINUTE).await;
+    assert_eq!(DATABASE.succeeded(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_stays_gets_each_failure() {
+    for service in [PROVIDER, DATABASE] {
+        for fault in [Fault::Hang, Fault::Fail] {
+            service.start_incident(fault);
+            finish(main()).await.unwrap_err();
+            service.recover();
+            finish(main()).await.unwrap();
+        }
+    }
+    assert_eq!(DATABASE.succeeded().len(), 4);
+}

@@ -1,0 +1,49 @@
+//! A conversion that is useless once a segment has failed.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/components/pipeline_stopping.md#failing-fast", encode, upload);
+
+const ENCODER: Service = Service("encoder");
+const STORAGE: Service = Service("storage");
+
+async fn encode(segment: u32) -> anyhow::Result<u32> {
+    ENCODER.call(segment.into()).await?;
+    _encode(segment).await
+}
+
+async fn upload(segment: u32) -> anyhow::Result<()> {
+    STORAGE.call(segment.into()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_ends_the_run_while_an_upload_hangs() {
+    STORAGE.start_incident(Fault::Hang);
+    ENCODER.inject(Fault::Delay(SECOND), 3..=3);
+    finish(main()).await.unwrap();
+    assert_eq!(STORAGE.called(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_failure_drops_the_running_calls_and_the_next_run_is_complete() {
+    let rt = Tokio::current().unwrap();
+    for _ in 0..2 {
+        let next = ENCODER.called().len() + 1;
+        ENCODER.inject(Fault::Delay(MINUTE), next + 1..=next + 1);
+        STORAGE.start_incident(Fault::Fail);
+        let start = Instant::now();
+        assert_eq!(finish(convert(&rt, 2)).await.unwrap_err().to_string(), "storage is down");
+        assert_eq!(start.elapsed(), Duration::ZERO);
+
+        let encoded = ENCODER.succeeded();
+        sleep(2 * MINUTE).await;
+        assert_eq!(ENCODER.succeeded(), encoded, "the slow call should be dropped");
+
+        STORAGE.start_incident(Fault::Delay(MINUTE));
+        assert_eq!(finish(convert(&rt, 2)).await.unwrap(), 2);
+    }
+}

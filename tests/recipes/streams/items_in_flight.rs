@@ -1,0 +1,48 @@
+//! A video of 100 segments, of which ten may be in memory.
+
+use std::cell::Cell;
+
+use crate::support::{Fault, SECOND, Service, finish};
+
+recipe!("docs/components/pipelines.md#limiting-the-items-in-flight", download, append);
+
+const ORIGIN: Service = Service("origin");
+const DISK: Service = Service("disk");
+
+thread_local!(static MAX_IN_FLIGHT: Cell<usize> = const { Cell::new(0) });
+
+async fn download(segment: u8) -> anyhow::Result<Vec<u8>> {
+    let in_flight = usize::from(segment) + 1 - DISK.succeeded().len();
+    MAX_IN_FLIGHT.set(MAX_IN_FLIGHT.get().max(in_flight));
+    ORIGIN.call(segment.into()).await?;
+    _download(segment).await
+}
+
+async fn append(encoded: Vec<u8>) -> anyhow::Result<()> {
+    DISK.call(encoded[0].into()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_disk_leaves_ten_segments_in_memory() {
+    DISK.start_incident(Fault::Delay(SECOND));
+    finish(main()).await.unwrap();
+    assert_eq!(MAX_IN_FLIGHT.get(), 10);
+    assert_eq!(DISK.succeeded(), Vec::from_iter(0..100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_run_continues_after_each_download_that_hangs_or_fails() {
+    ORIGIN.inject(Fault::Hang, 5..=5);
+    ORIGIN.inject(Fault::Fail, 40..=41);
+    ORIGIN.inject(Fault::Hang, 70..=70);
+    finish(main()).await.unwrap();
+    assert_eq!(MAX_IN_FLIGHT.get(), 10);
+    assert_eq!(DISK.succeeded(), Vec::from_iter(0..100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_appended_after_a_missing_segment() {
+    ORIGIN.inject(Fault::Reject, 5..=5);
+    finish(main()).await.unwrap_err();
+    assert_eq!(DISK.succeeded(), [0, 1, 2, 3]);
+}

@@ -1,0 +1,196 @@
+//! Replaces the parts of async-nats that the page uses, with a stream whose leases never expire.
+
+#![allow(dead_code, reason = "the page sets more than this reads")]
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::{Ready, ready};
+use std::io;
+use std::time::Duration;
+
+use futures::Stream;
+use tokio::time::Instant;
+
+use self::jetstream::consumer::pull;
+use crate::support::Service;
+
+pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Gets each fetch and each reply.
+pub(super) const SERVER: Service = Service("server");
+pub(super) const DEAD_LETTERS: Service = Service("dead letters");
+
+thread_local!(static ORDERS: RefCell<BTreeMap<u8, Order>> = RefCell::default());
+
+#[derive(Default)]
+struct Order {
+    /// `None` unless it waits for a delivery.
+    due: Option<Instant>,
+    delivered: i64,
+    is_acknowledged: bool,
+}
+
+pub(super) fn publish(id: u8) {
+    let order = Order { due: Some(Instant::now()), ..Order::default() };
+    ORDERS.with_borrow_mut(|orders| orders.insert(id, order));
+}
+
+pub(super) fn acknowledged() -> Vec<u8> {
+    ORDERS.with_borrow(|orders| {
+        orders.iter().filter(|(_, order)| order.is_acknowledged).map(|(id, _)| *id).collect()
+    })
+}
+
+pub(super) async fn connect(_address: &str) -> io::Result<Client> {
+    Ok(Client)
+}
+
+/// The client, its JetStream context and a stream.
+pub(crate) struct Client;
+
+impl Client {
+    pub(super) async fn get_or_create_stream(
+        &self,
+        _: jetstream::stream::Config,
+    ) -> io::Result<Self> {
+        Ok(Self)
+    }
+
+    pub(super) async fn create_consumer(&self, config: pull::Config) -> io::Result<PullConsumer> {
+        Ok(PullConsumer { config })
+    }
+
+    pub(super) fn client(&self) -> Self {
+        Self
+    }
+
+    pub(super) async fn publish(
+        &self,
+        subject: String,
+        payload: Vec<u8>,
+    ) -> Result<Ready<io::Result<()>>, Error> {
+        assert_eq!(subject, "dead.orders.new");
+        Ok(ready(DEAD_LETTERS.call(payload[0].into()).await.map_err(io::Error::other)))
+    }
+
+    pub(super) async fn request(&self, subject: String, kind: Box<AckKind>) -> Result<(), Error> {
+        SERVER.call(0).await?;
+        ORDERS.with_borrow_mut(|orders| {
+            let order = orders.entry(subject.parse()?).or_default();
+            match *kind {
+                AckKind::Ack => order.is_acknowledged = true,
+                AckKind::Nak(delay) => order.due = Some(Instant::now() + delay.unwrap_or_default()),
+                AckKind::Progress | AckKind::Term => {}
+            }
+            Ok(())
+        })
+    }
+}
+
+pub(crate) enum AckKind {
+    Ack,
+    Nak(Option<Duration>),
+    Progress,
+    Term,
+}
+
+pub(crate) struct Message {
+    pub(super) subject: &'static str,
+    pub(super) reply: Option<String>,
+    pub(super) payload: Vec<u8>,
+    pub(super) context: Client,
+    pub(super) delivered: i64,
+}
+
+impl Message {
+    pub(super) fn info(&self) -> Result<&Self, Error> {
+        Ok(self)
+    }
+}
+
+pub(crate) struct PullConsumer {
+    pub(super) config: pull::Config,
+}
+
+impl PullConsumer {
+    pub(super) fn cached_info(&self) -> &Self {
+        self
+    }
+
+    pub(super) fn fetch(&self) -> Fetch {
+        Fetch { max: 0 }
+    }
+}
+
+pub(super) struct Fetch {
+    max: usize,
+}
+
+impl Fetch {
+    pub(super) fn max_messages(self, max: usize) -> Self {
+        Self { max }
+    }
+
+    pub(super) fn expires(self, _: Duration) -> Self {
+        self
+    }
+
+    pub(super) async fn messages(
+        self,
+    ) -> Result<impl Stream<Item = Result<Message, Error>>, Error> {
+        SERVER.call(0).await?;
+        let messages: Vec<_> = ORDERS.with_borrow_mut(|orders| {
+            let is_due = |order: &Order| order.due.is_some_and(|due| due <= Instant::now());
+            let due = orders.iter_mut().filter(|(_, order)| is_due(order));
+            due.take(self.max).map(|(id, order)| Ok(order.deliver(*id))).collect()
+        });
+        Ok(futures::stream::iter(messages))
+    }
+}
+
+impl Order {
+    fn deliver(&mut self, id: u8) -> Message {
+        self.due = None;
+        self.delivered += 1;
+        Message {
+            subject: "orders.new",
+            reply: Some(id.to_string()),
+            payload: vec![id],
+            context: Client,
+            delivered: self.delivered,
+        }
+    }
+}
+
+pub(super) mod jetstream {
+    use super::Client;
+    pub(crate) use super::{AckKind, Message};
+
+    pub(crate) fn new(client: Client) -> Client {
+        client
+    }
+
+    pub(crate) mod stream {
+        #[derive(Default)]
+        pub(crate) struct Config {
+            pub(crate) name: String,
+            pub(crate) subjects: Vec<String>,
+            pub(crate) max_bytes: i64,
+        }
+    }
+
+    pub(crate) mod consumer {
+        pub(crate) use super::super::PullConsumer;
+
+        pub(crate) mod pull {
+            #[derive(Default)]
+            pub(crate) struct Config {
+                pub(crate) durable_name: Option<String>,
+                pub(crate) filter_subject: String,
+                pub(crate) ack_wait: std::time::Duration,
+                pub(crate) max_ack_pending: i64,
+                pub(crate) max_batch: i64,
+            }
+        }
+    }
+}

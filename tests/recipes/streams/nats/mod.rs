@@ -1,0 +1,67 @@
+//! The consumer for NATS, on a fake client. It is shut down after five minutes.
+
+mod async_nats;
+
+use self::async_nats::{DEAD_LETTERS, SERVER, acknowledged, publish};
+use crate::support::{Fault, Service, finish};
+
+recipe!("docs/components/brokers.md#a-consumer-for-nats-jetstream", bill);
+
+const BANK: Service = Service("bank");
+
+async fn bill(message: Arc<Message>) -> anyhow::Result<()> {
+    BANK.call(message.payload[0].into()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_order_is_billed_although_all_slots_hang_twice() {
+    BANK.inject(Fault::Hang, 1..=16);
+    BANK.inject(Fault::Hang, 40..=55);
+    consume(100).await;
+    assert_eq!(acknowledged(), Vec::from_iter(0..100));
+    assert_eq!(BANK.succeeded().len(), 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_order_is_billed_once_despite_two_outages_of_the_server() {
+    SERVER.inject(Fault::Fail, 2..=20);
+    SERVER.inject(Fault::Fail, 80..=100);
+    consume(100).await;
+    assert_eq!(acknowledged(), Vec::from_iter(0..100));
+    assert_eq!(BANK.succeeded().len(), 100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_order_becomes_a_dead_letter_and_a_failed_one_is_retried() {
+    BANK.inject(Fault::Reject, 1..=1);
+    BANK.inject(Fault::Fail, 2..=2);
+    DEAD_LETTERS.inject(Fault::Fail, 1..=2);
+    consume(3).await;
+    assert_eq!(DEAD_LETTERS.succeeded(), [0]);
+    assert_eq!(acknowledged(), [1, 2]);
+}
+
+async fn consume(orders: u8) {
+    (0..orders).for_each(publish);
+    finish(main()).await.unwrap();
+}
+
+mod mtaio_tokio {
+    pub(super) use mtaio_tokio::Tokio;
+
+    pub(super) fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
+        Ok(tokio::time::sleep(5 * crate::support::MINUTE))
+    }
+}
+
+mod tracing_subscriber {
+    pub(super) struct Builder;
+
+    pub(super) fn fmt() -> Builder {
+        Builder
+    }
+
+    impl Builder {
+        pub(super) fn init(self) {}
+    }
+}
