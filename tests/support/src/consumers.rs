@@ -36,7 +36,8 @@ pub fn slow_failing_and_malformed_orders(queue: &impl Queue) {
     let mut consumer = table.consume(queue);
     let order = |id| match id {
         0 => r#"{"id": 0, "delay_ms": 12000}"#.to_owned(),
-        100 | 200 | 300 => format!(r#"{{"id": {id}, "fails": "once"}}"#),
+        1 => r#"{"id": 1, "fails": "hangs_once"}"#.to_owned(),
+        100 | 200 => format!(r#"{{"id": {id}, "fails": "once"}}"#),
         498 | 499 => format!(r#"{{"id": {id}, "fails": "always"}}"#),
         // Its error quotes it, and would be too large for a header.
         500 => format!("{:?}", "x".repeat(600_000)),
