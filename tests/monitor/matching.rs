@@ -18,6 +18,7 @@ on_every_runtime!(seeds = 5; a_rule_counts_every_kind_of_failure_and_the_page_sh
 in_virtual_time!(seeds = 5;
     patterns_select_whole_values,
     a_pattern_selects_overflow_series_that_have_kept_its_label,
+    an_empty_pattern_selects_the_same_requests_after_an_overflow,
     a_full_history_prefers_matching_series_and_reports_those_that_do_not_fit,
 );
 
@@ -100,7 +101,10 @@ async fn patterns_select_whole_values<R: Runtime>(rt: R) {
         let selected = values(&firing, &format!("of {pattern}"));
         let selected = selected.iter().map(|(labels, _)| labels.get("of").unwrap());
         assert_eq!(selected.collect::<Vec<_>>(), expected, "{pattern:?}");
-        assert_eq!(values(&firing, &format!("no {pattern}")), [], "{pattern:?} without its label");
+
+        let unlabelled = values(&firing, &format!("no {pattern}")).len();
+        let expected = if expected.contains(&"") { all.len() } else { 0 };
+        assert_eq!(unlabelled, expected, "{pattern:?} without its label");
     }
     monitor.shutdown().await;
 }
@@ -111,7 +115,7 @@ async fn a_pattern_selects_overflow_series_that_have_kept_its_label<R: Runtime>(
     let growth = || Signal::increase("requests_total", 5 * SECOND);
     let monitor = monitor(&rt, &registry)
         .rule(probe("failed", growth().matching("status", FAILED).sum()))
-        .rule(probe("by path", growth().matching("path", "/orders|").sum()))
+        .rule(probe("by path", growth().matching("path", "/orders|/cart").sum()))
         .rule(probe("overflowed", growth().matching("overflow", "true").sum()))
         .start()
         .unwrap();
@@ -126,6 +130,26 @@ async fn a_pattern_selects_overflow_series_that_have_kept_its_label<R: Runtime>(
     assert_eq!(values(&firing, "failed"), [(Labels::NONE, 7.0)]);
     assert_eq!(values(&firing, "by path"), []);
     assert_eq!(values(&firing, "overflowed"), [(Labels::NONE, 47.0)]);
+    monitor.shutdown().await;
+}
+
+/// Overflow series leave out empty values, such as the `error_type` of a successful request.
+async fn an_empty_pattern_selects_the_same_requests_after_an_overflow<R: Runtime>(rt: R) {
+    let registry = Registry::with_max_series(10).unwrap();
+    let requests = registry.counters("requests_total", "Requests.", ["path", "error"]).unwrap();
+    let all = Signal::increase("requests_total", 5 * SECOND);
+    let availability = all.clone().matching("error", "").sum().over(all.sum());
+    let monitor = monitor(&rt, &registry).rule(Rule::below("down", availability, 0.9));
+    let monitor = monitor.start().unwrap();
+    rt.sleep(SECOND / 2).await;
+
+    (0..50).for_each(|number| requests.with([&format!("/items/{number}"), ""]).inc());
+    rt.sleep(SECOND).await;
+    assert_eq!(values(&monitor.firing(), "down"), []);
+
+    requests.with(["/orders", "timeout"]).add(50);
+    rt.sleep(SECOND).await;
+    assert_eq!(values(&monitor.firing(), "down"), [(Labels::NONE, 0.5)]);
     monitor.shutdown().await;
 }
 
@@ -227,8 +251,12 @@ impl Condition {
     }
 
     fn is_met_by(&self, labels: &Labels) -> bool {
-        let Some(value) = labels.get(self.label) else { return false };
-        if self.is_pattern { is_match(&self.text, value) } else { self.text == value }
+        let value = labels.get(self.label);
+        if self.is_pattern {
+            is_match(&self.text, value.unwrap_or_default())
+        } else {
+            value == Some(self.text.as_str())
+        }
     }
 }
 
