@@ -12,7 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 in_virtual_time! { seeds = 1;
-    the_rules_of_the_guide_report_each_incident_once,
+    an_error_rate_and_a_traffic_rule_report_each_incident_once,
     a_volume_is_matched_by_labels_unless_it_is_a_sum,
 }
 
@@ -143,7 +143,7 @@ async fn a_volume_is_matched_by_labels_unless_it_is_a_sum(rt: DynRuntime) {
     assert_eq!(firing, [("each", "/a"), ("all", "/a"), ("all", "/b"), ("all", "/c")]);
 }
 
-async fn the_rules_of_the_guide_report_each_incident_once(rt: DynRuntime) {
+async fn an_error_rate_and_a_traffic_rule_report_each_incident_once(rt: DynRuntime) {
     let registry = Registry::new();
     let replies = registry.counters("requests_total", "Requests.", ["status"]).unwrap();
     let requests = || Signal::increase("requests_total", MINUTE);
