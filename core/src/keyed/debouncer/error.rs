@@ -13,7 +13,7 @@ pub enum DebouncerError<V> {
     Full(V),
     /// The debouncer was [shut down](super::Debouncer::shutdown).
     ShutDown(V),
-    /// The runtime has shut down.
+    /// The runtime has shut down, or [this thread can't reach it](super::Debouncer::put).
     RuntimeGone(V),
 }
 
