@@ -1,1 +1,6 @@
 //! Batchers and debouncers.
+
+mod autosave;
+mod bad_id;
+mod limited_sync;
+mod lookups;

@@ -1,0 +1,50 @@
+//! A batcher that looks up users, of which only 0 to 2 exist.
+
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/components/batching.md#usage", load_users);
+
+/// Its argument is the number of ids in the query.
+const DATABASE: Service = Service("database");
+
+async fn load_users(ids: Vec<u32>) -> anyhow::Result<Vec<(u32, String)>> {
+    DATABASE.call(ids.len() as u64).await?;
+    _load_users(ids).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_lookups_share_one_query() {
+    finish(main()).await.unwrap();
+    assert_eq!(DATABASE.called(), [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_or_a_hang_fails_only_its_own_batch() {
+    let users = user_loader(&Tokio::current().unwrap()).unwrap();
+    let look_up = || timeout(MINUTE, join_all([1, 2, 1].map(|id| users.call(id))));
+
+    for fault in [Fault::Fail, Fault::Reject, Fault::Hang].repeat(2) {
+        DATABASE.start_incident(fault);
+        let results = look_up().await.expect("no caller should hang");
+        assert!(results.iter().all(Result::is_err), "{fault:?}");
+
+        DATABASE.recover();
+        let names = look_up().await.unwrap().into_iter().map(|name| name.unwrap().unwrap());
+        assert_eq!(Vec::from_iter(names), ["user 1", "user 2", "user 1"]);
+    }
+    assert_eq!(DATABASE.called(), [2; 12]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_leaves_a_slow_query_does_not_cancel_it() {
+    let users = user_loader(&Tokio::current().unwrap()).unwrap();
+    DATABASE.start_incident(Fault::Delay(2 * SECOND));
+
+    let (first, second) = tokio::join!(timeout(SECOND, users.call(1)), finish(users.call(2)));
+    assert!(first.is_err());
+    assert_eq!(second.unwrap().as_deref(), Some("user 2"));
+    assert_eq!(DATABASE.called(), [2]);
+}
