@@ -52,6 +52,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("executor::Drain::within", "no time is not to wait"),
     ("executor::Run::timeout", "no time is one poll"),
     ("keyed::Debouncer::flush", "zero doesn't wait"),
+    ("keyed::Debouncer::flush_key", "zero doesn't wait"),
     ("keyed::Debouncer::shutdown", "zero doesn't wait"),
     ("limit::AdaptiveConcurrency::max_waiting", "zero: nobody waits"),
     ("limit::AdaptiveConcurrency::waiting_room", "as `max_waiting`"),
@@ -247,6 +248,8 @@ fn debouncers() {
             debouncer.put(1, 1).unwrap();
             assert_eq!(debouncer.flush(limit).await.is_empty(), limit == ALWAYS);
             debouncer.put(1, 2).unwrap();
+            assert_eq!(debouncer.flush_key(&1, limit).await, limit == ALWAYS);
+            debouncer.put(1, 3).unwrap();
             assert_eq!(debouncer.shutdown(limit).await.is_empty(), limit == ALWAYS);
         }
     });

@@ -54,6 +54,9 @@ fn debouncers(rt: &Sim, table: &mut Table) {
     for of in ["keyed::DebouncerBuilder::max_keys", "keyed::DebouncerBuilder::build"] {
         table.each(of, "max_keys", [0_usize], SOME, |n| builder().max_keys(n).build(save));
     }
+    table.each("keyed::DebouncerBuilder::concurrency", "concurrency", [0_usize], SOME, |n| {
+        builder().concurrency(n).build(save)
+    });
 }
 
 fn settings(rt: &Sim, table: &mut Table) {

@@ -2,8 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+mod concurrency;
 mod failures;
 mod model;
+mod one_key;
+mod one_key_model;
+mod plain_threads;
 mod threads;
 mod waits;
 

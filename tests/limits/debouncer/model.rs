@@ -47,7 +47,7 @@ struct Call {
     outcome: Outcome,
 }
 
-fn time(rt: &Sim, max_millis: u64) -> Duration {
+pub(super) fn time(rt: &Sim, max_millis: u64) -> Duration {
     Duration::from_nanos(1 + rt.entropy() % (max_millis * 1_000_000))
 }
 

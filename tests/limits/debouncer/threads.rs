@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::SeqCst;
 
 use futures::future::join_all;
 use mtaio::keyed::{Debouncer, DebouncerError};
@@ -16,6 +18,15 @@ use super::Log;
 
 const KEYS: usize = 4;
 const MAX_KEYS: usize = 3;
+const DELETED: u32 = 0;
+
+type Rows = [Row; KEYS];
+
+#[derive(Default)]
+struct Row {
+    value: AtomicU32,
+    calls: Census,
+}
 
 /// Puts rising values, and returns the last one that was accepted.
 async fn write(rt: impl Runtime, debouncer: Debouncer<usize, u32>, key: usize) -> Option<u32> {
@@ -72,12 +83,84 @@ async fn every_newest_value_is_saved_or_returned<R: Runtime>(rt: R) {
     assert_eq!(debouncer.stats().calls, calls, "no call should start after the shutdown");
 }
 
-on_every_runtime!(every_newest_value_is_saved_or_returned);
-
 #[test]
 fn nothing_is_lost_under_faults_and_cancellation() {
     survives(every_newest_value_is_saved_or_returned);
 }
+
+/// Edits, saves and deletes one row.
+async fn edit(rt: impl Runtime, debouncer: Debouncer<usize, u32>, rows: Arc<Rows>, key: usize) {
+    let row = &rows[key];
+    for value in 1..=6 {
+        debouncer.put(key, value).unwrap();
+        rt.sleep(ms(rt.entropy() % 5)).await;
+
+        if rt.entropy() % 2 == 0 {
+            assert!(debouncer.flush_key(&key, LONG * 100).await);
+            assert_eq!(row.value.load(SeqCst), value);
+        } else {
+            delete(&rt, &debouncer, row, key, Some(value)).await;
+        }
+    }
+}
+
+async fn delete(
+    rt: &impl Runtime,
+    debouncer: &Debouncer<usize, u32>,
+    row: &Row,
+    key: usize,
+    newest: Option<u32>,
+) {
+    let removed = debouncer.remove(&key).await;
+    assert_eq!(row.calls.now(), 0, "the key's call should have ended");
+    let stored = row.value.swap(DELETED, SeqCst);
+    if let Some(newest) = newest {
+        assert_eq!(removed, (stored != newest).then_some(newest));
+    }
+
+    rt.sleep(ms(3)).await;
+    assert_eq!(row.value.load(SeqCst), DELETED, "no save should restore the row");
+}
+
+async fn saved_rows_are_current_and_deleted_rows_stay_deleted<R: Runtime>(rt: R) {
+    let rows = Arc::<Rows>::default();
+    let running = Census::default();
+    let shared = (rt.clone(), Arc::clone(&rows), running.clone());
+    let builder = Debouncer::builder(&rt, ms(2)).concurrency(2).backoff(Backoff::constant(ms(1)));
+    let debouncer = builder.build(async move |(key, value): (usize, u32)| {
+        let (rt, rows, running) = shared;
+        let _running = (running.enter(), rows[key].calls.enter());
+        rt.sleep(ms(rt.entropy() % 4)).await;
+        if rt.entropy() % 3 == 0 {
+            return Err("down");
+        }
+        rows[key].value.store(value, SeqCst);
+        Ok(())
+    });
+    let debouncer = debouncer.unwrap();
+
+    let editor = |key| edit(rt.clone(), debouncer.clone(), Arc::clone(&rows), key);
+    let others = [1, 2, 3].map(|key| rt.spawn(editor(key)));
+    done_or_dropped(rt.spawn_named(WORKER, editor(0)).await);
+
+    // Wherever the editor was dropped, its key works as before.
+    delete(&rt, &debouncer, &rows[0], 0, None).await;
+    editor(0).await;
+    join_all(others).await.into_iter().for_each(Result::unwrap);
+
+    assert_eq!(debouncer.shutdown(LONG * 100).await, []);
+    assert!(running.most() <= 2 && rows.iter().all(|row| row.calls.most() <= 1));
+}
+
+#[test]
+fn rows_stay_right_under_faults_and_cancellation() {
+    survives(saved_rows_are_current_and_deleted_rows_stay_deleted);
+}
+
+on_every_runtime!(
+    every_newest_value_is_saved_or_returned,
+    saved_rows_are_current_and_deleted_rows_stay_deleted,
+);
 
 fn outlives<H: Host>(name: &'static str) {
     let (busy, idle) = H::run(async |rt| {
@@ -93,7 +176,9 @@ fn outlives<H: Host>(name: &'static str) {
     watched(name, move || {
         assert_eq!(busy.put(1, 11), Err(DebouncerError::RuntimeGone(11)));
         assert_eq!(block_on(busy.flush(LONG * 100)), [2, 1]);
+        assert!(!block_on(busy.flush_key(&2, LONG * 100)));
         assert_eq!(block_on(busy.shutdown(LONG * 100)), [(2, 20), (1, 10)]);
+        assert_eq!(block_on(busy.remove(&2)), Some(20));
 
         assert_eq!(idle.put(3, 30), Err(DebouncerError::RuntimeGone(30)));
         assert_eq!(block_on(idle.shutdown(LONG * 100)), []);

@@ -52,7 +52,7 @@ async fn calls_and_shutdown_ignore_a_deadline_but_flush_does_not<R: Runtime>(rt:
     assert_eq!((debouncer.stats().calls, debouncer.stats().failed), (1, 0));
 }
 
-/// The guide's recipe, with a store on which every tenth call hangs.
+/// Every tenth call hangs.
 async fn a_policy_limits_the_calls_and_ends_those_that_hang<R: Runtime>(rt: R) {
     let slots = ConcurrencyLimiter::new(&rt, 8).unwrap();
     let policy =
