@@ -4,6 +4,7 @@ mod breaker;
 mod cache;
 mod cache_invalidation;
 mod cancellation;
+mod debouncer;
 mod distributed_cache;
 mod emitter;
 mod endpoints;

@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use mtaio::Runtime;
-use mtaio::policy::{Batcher, BudgetSettings, Endpoints, Policy, Retry, RetryBudget};
-use mtaio_threads::{check, on_threads, race};
+use mtaio::policy::{Batcher, BatcherError, BudgetSettings, Endpoints, Policy, Retry, RetryBudget};
+use mtaio_threads::{Counter, NEVER, check, on_threads, race, switch};
 
 #[test]
 fn calls_fail_over_while_the_endpoints_are_replaced() {
@@ -35,6 +35,29 @@ fn each_caller_of_a_batcher_gets_its_own_result() {
             batcher.call(3).now_or_never(),
         );
         assert_eq!(results, [1, 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_batchers_shutdown_sends_and_awaits_every_accepted_input() {
+    check(async |rt| {
+        let written = Counter::default();
+        let counted = written.clone();
+        let write = async move |ids: Vec<u32>| {
+            switch();
+            ids.iter().map(|_| Ok::<_, ()>(counted.increment())).collect::<Vec<_>>()
+        };
+        let batcher = Batcher::builder(&rt, write).max_size(2).max_delay(NEVER).concurrency(1);
+        let batcher = batcher.build()?;
+
+        let (results, by_the_end) =
+            race!(on_threads([1, 2, 3], async |id| batcher.call(id).await), {
+                batcher.shutdown().await;
+                written.get()
+            });
+        assert!(results.iter().all(|result| matches!(result, Ok(_) | Err(BatcherError::ShutDown))));
+        assert_eq!(results.iter().flatten().count(), by_the_end as usize);
         Ok(())
     });
 }
