@@ -1,4 +1,4 @@
-//! What a debouncer knows about one key.
+//! The state of one key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
