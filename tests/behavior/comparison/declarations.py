@@ -35,22 +35,21 @@ def since(base):
     """The declarations that the commit `base` doesn't have. An older one must not excuse a newer change."""
     earlier = subprocess.run(["git", "show", f"{base}:{FILE}"], cwd=ROOT, capture_output=True, encoding="utf-8").stdout
     try:
-        return parse(*((ROOT / file).read_text("utf-8-sig") for file in (FILE, "UPGRADING.md")), earlier)
+        return parse((ROOT / FILE).read_text("utf-8-sig"), earlier)
     except ValueError as error:
         sys.exit(f"error: {FILE}: {error}")
 
 
-def parse(text, upgrading, earlier=""):
+def parse(text, earlier=""):
     """Returns the declarations that `text` adds to `earlier`.
 
-    Raises `ValueError` if one is invalid, or has no row in `upgrading`. `earlier` may have an older format, so it isn't checked.
+    Raises `ValueError` if one is invalid. `earlier` may have an older format, so it isn't checked.
     """
-    rows = [line for line in upgrading.splitlines() if line.startswith("|")]
     known = {each for line, keys in read(earlier) for each in expand(line, keys)}
 
     declarations = []
     for line, keys in read(text):
-        check(line, keys, rows)
+        check(line, keys)
         declarations += [each for each in expand(line, keys) if each not in known]
     return declarations
 
@@ -61,7 +60,7 @@ def read(text):
         keys = {}
         lines = []
         for line in paragraph.splitlines():
-            if match := re.fullmatch(r"(who|row|accepted): (.+)", line):
+            if match := re.fullmatch(r"(who|accepted): (.+)", line):
                 if match[1] in keys:
                     raise ValueError(f"got a second `{match[1]}:` in one paragraph, expected an empty line before `{line}`")
                 keys[match[1]] = match[2]
@@ -76,7 +75,7 @@ def expand(line, keys):
     return [Declaration(keys.get("who"), SEEDS.sub("", line), seed) for seed in seeds]
 
 
-def check(line, keys, rows):
+def check(line, keys):
     words = SEEDS.sub("", line).split()
     if len(words) < 3 or not set(words[1].split("|")) <= set(GRADES):
         raise ValueError(f"got `{line}`, expected FAMILY GRADE KIND [CONDITION].., with a grade in {GRADES}")
@@ -86,8 +85,6 @@ def check(line, keys, rows):
         reason = "a `worse` can't be declared by conditions" if is_worse else "seeds name the programs of one family"
         raise ValueError(f"got `{line}`, expected FAMILY GRADE KIND seeds=N,N..: {reason}")
 
-    required = ["who", "row", "accepted"] if is_worse else ["who", "row"]
+    required = ["who", "accepted"] if is_worse else ["who"]
     if missing := [key for key in required if key not in keys]:
         raise ValueError(f"the paragraph of `{line}` lacks a line that starts with `{missing[0]}:`")
-    if (count := sum(keys["row"] in row for row in rows)) != 1:
-        raise ValueError(f"{count} rows of UPGRADING.md contain \"{keys['row']}\", expected 1")

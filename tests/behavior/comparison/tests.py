@@ -12,8 +12,7 @@ from .report import compare
 
 HISTORY = ["1.0 start a", "1.0 read b", "2.0 drop source", "3.0 .stages.taken 1", "3.0 .stages.taken 2"]
 HISTORY += ["- successes call 10", "- deliveries row 100", "- leak probe"]
-UPGRADING = "| abc | The source is dropped later |"
-HEADER = "who: Whoever owns a source.\nrow: dropped later\n"
+HEADER = "who: Whoever owns a source.\n"
 ACCEPTED = HEADER + "accepted: A row is lost.\n"
 
 
@@ -32,7 +31,7 @@ class Edited:
 
 def is_excused(lines, intended, seeds=1):
     with contextlib.redirect_stdout(io.StringIO()):
-        return compare(Edited(lines), "pipeline", seeds, declarations.parse(intended, UPGRADING))
+        return compare(Edited(lines), "pipeline", seeds, declarations.parse(intended))
 
 
 def losing_programs(programs, draw):
@@ -122,7 +121,7 @@ class Tests(unittest.TestCase):
 
     def test_the_declarations_of_the_base_excuse_nothing(self):
         earlier = ACCEPTED + "cost of: A key of an older format.\npipeline times -drop\npipeline worse row seeds=3"
-        declared = declarations.parse(ACCEPTED + "pipeline times -drop\npipeline worse row seeds=3,4", UPGRADING, earlier)
+        declared = declarations.parse(ACCEPTED + "pipeline times -drop\npipeline worse row seeds=3,4", earlier)
         self.assertEqual([(each.pattern, each.seed) for each in declared], [("pipeline worse row", 4)])
 
     def test_an_incomplete_declaration_is_rejected(self):
@@ -137,9 +136,8 @@ class Tests(unittest.TestCase):
             (HEADER + "cost of: A repair.", "expected FAMILY GRADE KIND"),
             (HEADER + HEADER + "pipeline times -drop", "a second `who:`"),
             (HEADER + "pipeline slower -drop", "expected FAMILY GRADE KIND"),
-            (HEADER.replace("later", "earlier") + "pipeline times -drop", "0 rows of UPGRADING.md"),
         ]:
-            self.assertRaisesRegex(ValueError, message, declarations.parse, text, UPGRADING)
+            self.assertRaisesRegex(ValueError, message, declarations.parse, text)
 
     def test_each_planted_fault_still_applies(self):
         conflicts = {name: fault.conflict() for name, fault in faults.load().items()}
