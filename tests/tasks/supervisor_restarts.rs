@@ -1,4 +1,4 @@
-//! Tasks that are restarted until they succeed, or without a limit.
+//! When tasks are restarted: until they succeed, up to a limit, or without one.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -12,7 +12,7 @@ use mtaio::time::Backoff;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{
-    Held, Host, LONG, TokioCurrentThread, TokioPaused, eventually, in_virtual_time, ms,
+    Bomb, Held, Host, LONG, TokioCurrentThread, TokioPaused, eventually, in_virtual_time, ms,
     on_every_runtime, watched,
 };
 
@@ -26,6 +26,7 @@ in_virtual_time!(
     seeds = 5;
     unlimited_restarts_outlast_an_outage_and_keep_their_backoff,
     a_periodic_task_survives_any_number_of_panics_with_unlimited_restarts,
+    a_task_is_restarted_even_if_dropping_its_error_panics,
 );
 
 const QUICK: Restart = Restart::new().backoff(Backoff::constant(ms(1)));
@@ -97,6 +98,38 @@ async fn a_periodic_task_survives_any_number_of_panics_with_unlimited_restarts<R
     tasks.try_spawn_once("server", async { Err("no port") });
     let error = tasks.run_until(rt.sleep(LONG), LONG).await.unwrap_err();
     assert_eq!(error.to_string(), "task `server` ended: it failed: no port");
+}
+
+async fn a_task_is_restarted_even_if_dropping_its_error_panics<R: Runtime>(rt: R) {
+    #[derive(Debug, thiserror::Error)]
+    #[error("no connection")]
+    struct Explosive(Bomb);
+
+    let stop = CancellationToken::new();
+    let tasks = Supervisor::new(&rt, &stop).restart(QUICK).unwrap();
+    let mut results = [Err(Explosive(Bomb("a destructor, on purpose"))), Ok(())].into_iter();
+    tasks.try_spawn_until_ok("backfill", move || ready(results.next().unwrap()));
+
+    rt.sleep(LONG).await;
+    let stats = tasks.stats().tasks.remove(0);
+    assert_eq!((stats.restarts, stats.errors, stats.panics), (1, 1, 0));
+    assert!(stats.has_stopped && !stop.is_cancelled());
+    tasks.shutdown(LONG).await.unwrap();
+}
+
+#[test]
+fn a_restart_counts_toward_the_limit_up_to_the_end_of_its_window() {
+    let gives_up = |delay| {
+        Sim::run(0, async |rt| {
+            let restart = Restart::new().backoff(Backoff::constant(delay)).give_up_after(1, ms(50));
+            let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
+            tasks.try_spawn("consumer", async || Err("no connection"));
+            tasks.run_until(rt.sleep(ms(500)), LONG).await.is_err()
+        })
+    };
+
+    assert!(gives_up(ms(50)));
+    assert!(!gives_up(ms(51)));
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Streams, batches and waits end when the last emitter is dropped.
 
+use std::sync::Arc;
+
 use futures_util::StreamExt;
 use mtaio::event::{AnyEvent, EventEmitter, SharedEvent, Topics};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_test::{eventually, on_every_runtime, poll_once};
+use mtaio_test::{eventually, on_every_runtime, poll_once, watched};
 
 use crate::event::journal::{Number, Text};
 
@@ -154,4 +156,23 @@ async fn a_wait_ends_if_its_emitter_is_already_gone<R: Runtime>(_rt: R) {
     assert!(poll_once(&mut revived).await.is_pending());
     from.emit(Number(3)).await;
     assert_eq!(revived.await.as_deref(), Some(&Number(3)));
+}
+
+#[test]
+fn a_pipe_target_may_unsubscribe_from_its_source_while_that_is_dropped() {
+    watched("dropping the source", || {
+        let source = EventEmitter::new();
+        let target = EventEmitter::new();
+        let subscription = Arc::new(source.subscribe(async |_: &Number| {}));
+        let weak = Arc::downgrade(&subscription);
+        target.on(async move |_: &Text| {
+            let _owned = &subscription;
+        });
+        source.of::<Number>().pipe(&target);
+
+        drop(target);
+        assert_eq!(weak.strong_count(), 1, "the pipe should keep its target alive");
+        drop(source);
+        assert_eq!(weak.strong_count(), 0);
+    });
 }

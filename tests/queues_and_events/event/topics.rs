@@ -1,6 +1,7 @@
 //! Topics: deliveries, full buffers, retained values and missed messages.
 
 use futures_util::StreamExt;
+use futures_util::future::join;
 use mtaio::event::{PublishError, Topics};
 use mtaio::queue::Overflow;
 use mtaio::{Retryable, Runtime, RuntimeExt};
@@ -13,6 +14,7 @@ on_every_runtime!(
     a_blocking_subscriber_makes_publishers_wait,
     retained_messages_come_first,
     batches_come_in_order,
+    a_batch_that_waits_counts_a_subscriber_that_refused_part_of_it,
     after_the_end,
 );
 
@@ -167,6 +169,17 @@ async fn batches_come_in_order<R: Runtime>(rt: R) {
         assert_eq!(*dropping.recv().await.unwrap(), number);
     }
     assert_eq!(topics.stats().published, 6);
+}
+
+async fn a_batch_that_waits_counts_a_subscriber_that_refused_part_of_it<R: Runtime>(_rt: R) {
+    let topics = Topics::new();
+    let mut blocking = topics.subscribe("t", Overflow::Block(1)).unwrap();
+    let _refusing = topics.subscribe("t", Overflow::Error(1)).unwrap();
+
+    // Both subscribers have room for the first message only.
+    let (delivery, _) = join(topics.publish_batch("t", vec![1, 2]), blocking.recv()).await;
+    let delivery = delivery.unwrap();
+    assert_eq!((delivery.taken, delivery.dropped, delivery.refused), (1, 0, 1));
 }
 
 async fn after_the_end<R: Runtime>(_rt: R) {

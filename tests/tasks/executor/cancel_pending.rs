@@ -20,7 +20,11 @@ on_every_runtime!(
     no_call_survives_a_race_with_the_cancellation,
 );
 
-in_virtual_time!(seeds = 20; no_mail_goes_out_after_the_cancellation);
+in_virtual_time!(
+    seeds = 20;
+    no_mail_goes_out_after_the_cancellation,
+    a_cancelled_call_leaves_the_queue_before_it_is_dropped,
+);
 
 /// One call of each method that can wait for a permit.
 fn calls(executor: &TaskExecutor) -> Vec<BoxFuture<'_, Result<(), RunError>>> {
@@ -70,6 +74,20 @@ async fn no_mail_goes_out_after_the_cancellation<R: Runtime>(rt: R) {
     later.expect("a later call should run");
     rt.sleep(LONG).await;
     assert_eq!(started.load(SeqCst), 3);
+}
+
+async fn a_cancelled_call_leaves_the_queue_before_it_is_dropped<R: Runtime>(rt: R) {
+    let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
+    let mut running = pin!(executor.run(pending::<()>()));
+    let mut waiting = pin!(executor.run(ready(())));
+    assert!(poll_once(&mut running).await.is_pending());
+    assert!(poll_once(&mut waiting).await.is_pending());
+
+    executor.cancel_all_and_pending();
+    assert_cancelled(&[waiting.as_mut().await, running.as_mut().await]);
+
+    // `waiting` still exists, but must not be given the permit.
+    executor.run(ready(())).timeout(LONG).await.expect("the permit should be free");
 }
 
 async fn waiting_calls_fail_without_a_free_permit<R: Runtime>(rt: R) {
