@@ -10,6 +10,8 @@ use mtaio::{RuntimeExt, with_causes};
 
 use crate::world::{Error, World, ms};
 
+const MAX_PATIENCE: Duration = ms(45_000);
+
 /// A call that describes its result. It is boxed so that this module is compiled only once.
 pub(crate) type Call<'a> = LocalBoxFuture<'a, Result<String, Error>>;
 
@@ -25,13 +27,18 @@ pub(crate) async fn send<'a>(w: &World, calls: u32, gap: Duration, call: &dyn Fn
     join_all(callers).await;
 }
 
-async fn wait(w: &World, call: Call<'_>) -> Result<String, Error> {
+/// Awaits a call for as long as the program's callers do, and turns its panic into an error.
+pub(crate) async fn wait(w: &World, call: Call<'_>) -> Result<String, Error> {
     let call = async { AssertUnwindSafe(call).catch_unwind().await.map_err(|_| "panicked")? };
     let patience = || ms(w.number("patience", "900 170 7000"));
 
     match w.choose("caller", "waits waits waits deadline leaves") {
+        "deadline" if w.flag("attach") => {
+            let call = Deadline::after(w, patience()).attach(call);
+            w.give_up_after(MAX_PATIENCE, call).await.ok_or("left")?
+        }
         "deadline" => Deadline::after(w, patience()).run(w, call).await?,
         "leaves" => w.give_up_after(patience(), call).await.ok_or("left")?,
-        _ => w.give_up_after(ms(45_000), call).await.ok_or("left")?,
+        _ => w.give_up_after(MAX_PATIENCE, call).await.ok_or("left")?,
     }
 }

@@ -38,6 +38,12 @@ fn cache(w: &World) -> Result<Cache, Error> {
     if w.flag("load_patience") {
         cache = cache.load_patience(ms(400));
     }
+    if let Some(ttl) = w.time("error_ttl", "none none 250 2000") {
+        cache = cache.error_ttl(ttl);
+    }
+    if let Some(limit) = w.time("finish_loads_within", "none none 600 5000") {
+        cache = cache.finish_loads_within(limit);
+    }
 
     let cache = match w.choose("stale", "never ahead revalidate on_error soft") {
         "ahead" => cache.refresh_ahead(0.5),

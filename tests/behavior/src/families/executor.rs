@@ -1,6 +1,7 @@
 //! Tasks on an executor, which is shut down, cancelled or dropped while they run.
 
 use futures_util::future::{join, join_all};
+use mtaio::time::Deadline;
 use mtaio::{RuntimeExt, TaskExecutor};
 
 use crate::service::Fault;
@@ -14,7 +15,12 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
 
     let submitting = join_all((0..w.number("tasks", "3 10")).map(async |id| {
         w.sleep(w.about(ms(200), id)).await;
-        w.outcome("result", id, &submit(&w, &executor, id).await);
+        let submitted = submit(&w, &executor, id);
+        let result = match w.time("deadline", "none none 500") {
+            Some(limit) => Deadline::after(&w, limit).attach(submitted).await,
+            None => submitted.await,
+        };
+        w.outcome("result", id, &result);
     }));
     let patience = ms(w.number("patience", "60000 60000 400"));
     join(w.give_up_after(patience, submitting), stop(&w, &executor)).await;
@@ -25,13 +31,19 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
 
 async fn submit(w: &World, executor: &TaskExecutor, id: u64) -> Result<u64, Error> {
     let work = task(w, id);
-    Ok(match w.choose("submit", "spawn run when_ready background gather") {
+    let methods = "spawn run when_ready gather detach_on_drop background try_spawn";
+    Ok(match w.choose("submit", methods) {
         "spawn" => executor.spawn_named("task", work).await??,
         "run" => executor.run(work).await??,
         "when_ready" => executor.spawn_when_ready(work).await?.await??,
         "gather" => executor.gather([work, task(w, id + 100)]).await?[0],
+        "detach_on_drop" => executor.spawn_named("task", work).detach_on_drop().await??,
+        "background" => {
+            executor.spawn_background("task", async { work.await.map(drop) });
+            id
+        }
         _ => {
-            #[allow(deprecated, reason = "the baseline has no `spawn_background`")]
+            #[allow(deprecated, reason = "unlike its replacement, it passes on the deadline")]
             executor.try_spawn("task", async { work.await.map(drop) });
             id
         }
@@ -44,6 +56,9 @@ fn task(w: &World, id: u64) -> impl Future<Output = Result<u64, Fault>> + use<> 
     let guard = w.guard(format_args!("task {id}"));
     async move {
         let _guard = guard;
+        if let Some(deadline) = Deadline::current() {
+            w.log("inherited", format_args!("{id} {:?}", deadline.remaining(&w)));
+        }
         w.call("task", id).await
     }
 }

@@ -1,17 +1,21 @@
 //! A family is a program whose shape and settings are choices.
 
+mod batcher;
 mod broker;
 mod cache;
+mod debouncer;
 mod endpoints;
 mod event;
 mod executor;
 mod jobs;
 mod load;
 mod monitor;
+mod observable;
 mod per_key;
 mod pipeline;
 mod policy;
 mod rate;
+mod scope;
 mod settings;
 mod shared_cache;
 mod stream;
@@ -27,21 +31,25 @@ pub(crate) struct Family {
 }
 
 pub(crate) const FAMILIES: &[Family] = &[
+    Family { name: "batcher", seeds: 300, run: |w| Box::pin(batcher::run(w)) },
     Family { name: "broker", seeds: 300, run: |w| Box::pin(broker::run(w)) },
-    Family { name: "cache", seeds: 300, run: |w| Box::pin(cache::run(w)) },
+    Family { name: "cache", seeds: 500, run: |w| Box::pin(cache::run(w)) },
     Family { name: "crowded", seeds: 80, run: |w| Box::pin(monitor::crowded(w)) },
+    Family { name: "debouncer", seeds: 1_000, run: |w| Box::pin(debouncer::run(w)) },
     Family { name: "drain", seeds: 400, run: |w| Box::pin(pipeline::drain::run(w)) },
     Family { name: "endpoints", seeds: 400, run: |w| Box::pin(endpoints::run(w)) },
-    Family { name: "event", seeds: 100, run: |w| Box::pin(event::run(w)) },
-    Family { name: "executor", seeds: 300, run: |w| Box::pin(executor::run(w)) },
+    Family { name: "event", seeds: 300, run: |w| Box::pin(event::run(w)) },
+    Family { name: "executor", seeds: 400, run: |w| Box::pin(executor::run(w)) },
     Family { name: "jobs", seeds: 200, run: |w| Box::pin(jobs::run(w)) },
     Family { name: "load", seeds: 300, run: |w| Box::pin(load::run(w)) },
     Family { name: "monitor", seeds: 100, run: |w| Box::pin(monitor::run(w)) },
+    Family { name: "observable", seeds: 100, run: |w| Box::pin(observable::run(w)) },
     Family { name: "per_key", seeds: 300, run: |w| Box::pin(per_key::run(w)) },
     Family { name: "pipeline", seeds: 4_000, run: |w| Box::pin(pipeline::run(w)) },
     Family { name: "policy", seeds: 500, run: |w| Box::pin(policy::run(w)) },
     Family { name: "rate", seeds: 200, run: |w| Box::pin(rate::run(w)) },
     Family { name: "redis_cache", seeds: 200, run: |w| Box::pin(shared_cache::on_redis(w)) },
+    Family { name: "scope", seeds: 400, run: |w| Box::pin(scope::run(w)) },
     Family { name: "sessions", seeds: 200, run: |w| Box::pin(shared_cache::sessions(w)) },
     Family { name: "settings", seeds: 300, run: |w| Box::pin(settings::run(w)) },
     Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::in_memory(w)) },

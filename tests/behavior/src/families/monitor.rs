@@ -23,6 +23,7 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
     }
 
     let rule = w.choose("rule", "none value rate increase misspelled");
+    let rule = named_rule(rule).map(|rule| refine(&w, rule));
     watch(&w, &registry, monitor, rule, w.optional("bad_minute", "none 0 1")).await
 }
 
@@ -38,7 +39,7 @@ pub(crate) async fn crowded(w: World) -> Result<(), Error> {
     }
 
     let monitor = Monitor::builder(&w).keep(10, w.number("history", "100 50 40 30"));
-    let rule = w.choose("rule", "rate increase value");
+    let rule = named_rule(w.choose("rule", "rate increase value"));
     watch(&w, &registry, monitor, rule, Some(w.number("bad_minute", "1 1 0"))).await
 }
 
@@ -46,7 +47,7 @@ async fn watch(
     w: &World,
     registry: &Registry,
     monitor: MonitorBuilder,
-    rule: &str,
+    rule: Option<Rule>,
     bad_minute: Option<u64>,
 ) -> Result<(), Error> {
     let errors = registry.counters("errors_total", "Errors.", ["route"])?;
@@ -63,7 +64,9 @@ async fn watch(
         let is_due = is_within(CHECKS_PER_MINUTE + CHECKS_TO_RECOVER);
         pager.state.lock().is_due = is_due;
 
-        depth.set(if is_bad { 9.0 } else { 1.0 });
+        // While it recovers, the depth is between the rule's bound and its recovery threshold.
+        let settled = if is_due { 4.0 } else { 0.0 };
+        depth.set(if is_bad { 9.0 } else { settled });
         if is_bad || w.choose("counter", "from_start on_error") == "from_start" {
             for route in 0..w.number::<u32>("routes", "2 20") {
                 errors.with([route.to_string().as_str()]).add(if is_bad { 20 } else { 0 });
@@ -83,18 +86,37 @@ async fn watch(
     Ok(())
 }
 
-fn start(w: &World, monitor: MonitorBuilder, rule: &str, pager: Pager) -> Result<Monitor, Error> {
+fn named_rule(name: &str) -> Option<Rule> {
     let window = ms(20_000);
-    let monitor = monitor.without_system().interval(ms(w.number("interval", "10000 3000")));
-    let monitor = match rule {
-        "value" => monitor.rule(Rule::above("deep", Signal::value("depth"), 5.0)),
-        "misspelled" => monitor.rule(Rule::above("deep", Signal::value("dept"), 5.0)),
-        "rate" => monitor.rule(Rule::above("failing", Signal::rate("errors_total", window), 0.5)),
-        "increase" => {
-            monitor.rule(Rule::above("failing", Signal::increase("errors_total", window), 10.0))
-        }
-        _ => monitor,
-    };
+    Some(match name {
+        "value" => Rule::above("deep", Signal::value("depth"), 5.0),
+        "misspelled" => Rule::above("deep", Signal::value("dept"), 5.0),
+        "rate" => Rule::above("failing", Signal::rate("errors_total", window), 0.5),
+        "increase" => Rule::above("failing", Signal::increase("errors_total", window), 10.0),
+        _ => return None,
+    })
+}
+
+fn refine(w: &World, mut rule: Rule) -> Rule {
+    if w.flag("recovery_threshold") {
+        rule = rule.recovery_threshold(0.0);
+    }
+    if let Some(min) = w.optional("min_volume", "none none none 5 20") {
+        rule = rule.min_volume(Signal::value("depth"), min);
+    }
+    rule
+}
+
+fn start(
+    w: &World,
+    monitor: MonitorBuilder,
+    rule: Option<Rule>,
+    pager: Pager,
+) -> Result<Monitor, Error> {
+    let mut monitor = monitor.without_system().interval(ms(w.number("interval", "10000 3000")));
+    if let Some(rule) = rule {
+        monitor = monitor.rule(rule);
+    }
     Ok(monitor.on_alert(async move |alert: &Alert| pager.receive(alert)).start()?)
 }
 

@@ -52,6 +52,7 @@ async fn call(w: &World, policy: &BoxPolicy<u64, Fault>, id: u64) -> Result<u64,
 
     let caught = match w.choose("caller", "waits waits deadline leaves") {
         "waits" => call.await,
+        "deadline" if w.flag("attach") => Deadline::after(w, ms(900)).attach(call).await,
         "deadline" => Deadline::after(w, ms(900)).run(w, call).await.map_err(|_| "cut off")?,
         _ => w.give_up_after(ms(900), call).await.ok_or("left")?,
     };

@@ -95,12 +95,16 @@ fn timed(w: &World) -> Result<Output<'_>, Error> {
 fn mapped(w: &World) -> Result<Output<'_>, Error> {
     let limit = w.number("limit", "1 2 4");
     let calls = source(w, 0).map_async(limit, |item| call(w, item).boxed())?;
+    let key = |item: &u64| key_of(w, *item);
 
-    Ok(match w.choose("order", "in_order lookahead unordered by_key") {
+    let orders = "in_order lookahead unordered by_key by_key_in_order by_key_with_lookahead";
+    Ok(match w.choose("order", orders) {
         "in_order" => describe(calls),
         "lookahead" => describe(calls.lookahead(6)?),
         "unordered" => describe(calls.unordered()),
-        _ => describe(calls.by_key(|item| key_of(w, *item))),
+        "by_key" => describe(calls.by_key(key)),
+        "by_key_in_order" => describe(calls.by_key_in_order(key)),
+        _ => describe(calls.lookahead(6)?.by_key_in_order(key)),
     })
 }
 

@@ -1,17 +1,17 @@
-//! Long-running, periodic and one-time tasks that fail, and the end of their service.
+//! Long-running, periodic, triggered and one-time tasks that fail, and the end of their service.
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
-use futures_util::future::{join, join3};
+use futures_util::future::{join, join4};
+use futures_util::{FutureExt, TryFutureExt};
 use mtaio::monitor::Registry;
-use mtaio::supervisor::{Restart, Supervisor, SupervisorReport};
+use mtaio::supervisor::{Restart, Supervisor, SupervisorReport, Trigger};
 use mtaio::time::Backoff;
-use mtaio::{CancellationToken, RuntimeExt};
+use mtaio::{CancellationToken, Runtime, RuntimeExt};
 
-use crate::health;
 use crate::service::Fault;
 use crate::world::{Error, World, ms};
+use crate::{caller, health};
 
 pub(crate) async fn run(w: World) -> Result<(), Error> {
     let stop = CancellationToken::new();
@@ -21,21 +21,24 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
     });
     let tasks = Arc::new(tasks);
     spawn_tasks(&w, &tasks, &stop)?;
+    let trigger = spawn_at_fixed_rate(&w, &tasks, &stop)?;
 
     let registry = Registry::new();
     let watched = Arc::clone(&tasks);
     registry.watch("tasks", move || watched.stats())?;
 
     let ending = end(&w, &tasks, &stop).map(|report| log_report(&w, report));
-    join3(ending, after_stop(&w, &tasks, &stop), health::check(&w, &registry)).await;
+    let requests = request_runs(&w, trigger);
+    join4(ending, requests, after_stop(&w, &tasks, &stop), health::check(&w, &registry)).await;
     w.fields("tasks", &tasks.stats());
     Ok(())
 }
 
 fn restart(w: &World) -> Restart {
-    let mut restart = match w.choose("restart", "default default few never") {
+    let mut restart = match w.choose("restart", "default default few never unlimited") {
         "few" => Restart::new().give_up_after(2, ms(2_000)),
         "never" => Restart::never(),
+        "unlimited" => Restart::new().unlimited_restarts(),
         _ => Restart::new(),
     };
     if w.flag("backoff") {
@@ -58,7 +61,29 @@ fn spawn_tasks(w: &World, tasks: &Supervisor, stop: &CancellationToken) -> Resul
     if w.flag("server") {
         tasks.try_spawn_once("server", Worker::new(w, stop, "server", 20).run().boxed());
     }
+    if w.flag("backfill") {
+        let backfill = Worker::new(w, stop, "backfill", 3);
+        tasks.try_spawn_until_ok("backfill", move || backfill.clone().run().boxed());
+    }
     Ok(())
+}
+
+fn spawn_at_fixed_rate(
+    w: &World,
+    tasks: &Supervisor,
+    stop: &CancellationToken,
+) -> Result<Option<Trigger>, Error> {
+    let Some(period) = w.time("fixed_rate", "none none 430 1900") else { return Ok(None) };
+    let start = w.now() + ms(w.number("first_run", "0 770"));
+    let export = Worker::new(w, stop, "export", 1);
+    Ok(Some(tasks.try_spawn_at_fixed_rate("export", start, period, move || export.run().boxed())?))
+}
+
+async fn request_runs(w: &World, trigger: Option<Trigger>) {
+    let Some(trigger) = &trigger else { return };
+    let run_now = |_| trigger.run_now().map_ok(|()| String::new()).err_into().boxed_local();
+    let gap = ms(w.number("request_ms", "400 60"));
+    caller::send(w, w.number("requests", "0 2 5"), gap, &run_now).await;
 }
 
 async fn end(w: &World, tasks: &Supervisor, stop: &CancellationToken) -> SupervisorReport {
@@ -103,7 +128,7 @@ fn log_report(w: &World, report: SupervisorReport) {
     for name in &report.stuck {
         w.log("stuck_task", name);
     }
-    w.outcome("result", 0, &report.into_result());
+    w.outcome("report", 0, &report.into_result());
 }
 
 /// Calls the service of its name, until it has made all calls, fails, or is asked to stop.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use futures_util::stream::BoxStream;
-use mtaio::pipeline::{Arity, BoxOpened, Maybe};
+use mtaio::pipeline::{Arity, BoxOpened, Maybe, RunReport};
 use mtaio::{CancellationToken, RuntimeExt, Task};
 
 use super::sources::{Broker, items, stream};
@@ -61,9 +61,20 @@ async fn run<A: Arity + 'static>(
     if w.flag("stop_at_failure") {
         run = run.stop_at_failure();
     }
+    if w.choose("abort_at_failure", "no no no yes") == "yes" {
+        run = run.abort_at_failure();
+    }
+    if let Some(items) = w.optional("max_in_flight", "none none none none none none 2 12") {
+        match run.max_in_flight(items) {
+            Ok(limited) => run = limited,
+            Err(error) => return w.log("invalid", error),
+        }
+    }
 
     let run = run.for_each(|item| consume(w, item));
-    w.fields("report", &w.give_up_after(stop.drop_after, run).await);
+    let report = w.give_up_after(stop.drop_after, run).await;
+    w.fields("report", &report);
+    w.fields("is_complete", &report.as_ref().map(RunReport::is_complete));
 }
 
 async fn consume(w: &World, item: u64) {

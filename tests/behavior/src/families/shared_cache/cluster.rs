@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use mtaio::cache::{CacheNode, DistributedCache, DistributedCacheBuilder, Invalidations};
+use mtaio::cache::{
+    CacheNode, DistributedCache, DistributedCacheBuilder, Invalidations, ReplayError,
+};
 
 use crate::world::{Error, World, ms};
 
@@ -82,4 +84,17 @@ pub(super) fn builder(w: &World, nodes: &[Connection]) -> DistributedCacheBuilde
         builder = builder.keep_removals(period);
     }
     builder
+}
+
+/// Waits for an instance's pending removals, as a process does before it exits.
+pub(super) async fn await_replay(
+    w: &World,
+    replayed: impl Future<Output = Result<(), ReplayError>>,
+) {
+    let Some(patience) = w.time("replayed", "none none 15000 500") else { return };
+    w.log("await_replay", "");
+    match w.give_up_after(patience, replayed).await {
+        Some(result) => w.outcome("replayed", 0, &result),
+        None => w.log("replayed", "left"),
+    }
 }

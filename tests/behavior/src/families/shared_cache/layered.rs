@@ -30,6 +30,7 @@ pub(super) async fn run(w: &World, cluster: Cluster) -> Result<(), Error> {
     let operate = |id| instances[w.pick(("instance", id)) as usize % 2].operate(id).boxed_local();
     let callers = caller::send(w, operations, gap, &operate);
     let work = async {
+        let callers = callers.then(|()| cluster::await_replay(w, instances[0].cache.replayed()));
         let (injected, ..) = join3(outages, callers, instances[0].update_hot_key()).await;
         // Without it, the program can end while a removal is pending.
         if let Some(delay) = w.time("final_read", "none 100 11000") {
@@ -134,6 +135,10 @@ impl Instance {
             1 if w.flag("tags") => {
                 truth.invalidate(all_keys(w).filter(|other| tag_of(*other) == tag_of(key)));
                 Ok(cache.invalidate_tag(tag_of(key)).await?)
+            }
+            2 if w.flag("remove_many") => {
+                truth.invalidate([key, key + 1]);
+                Ok(cache.remove_many(&[key, key + 1]).await?)
             }
             2 | 3 => {
                 truth.invalidate([key]);

@@ -1,5 +1,6 @@
 //! Values that exist only in a `DistributedCache`, so a miss logs a user out.
 
+use futures_util::FutureExt;
 use futures_util::future::{join, join_all};
 use mtaio::RuntimeExt;
 use mtaio::cache::DistributedCache;
@@ -28,7 +29,8 @@ pub(super) async fn run(w: &World, cluster: Cluster) -> Result<(), Error> {
     let sessions = Sessions { w, instances: [first, start(1)?], truth: Truth::new(w) };
 
     let users = join_all((0..SESSIONS).map(|key| sessions.live(key)));
-    let (injected, _) = join(cluster.outages, users).await;
+    let users = users.then(|_| cluster::await_replay(w, sessions.instances[0].replayed()));
+    let (injected, ()) = join(cluster.outages, users).await;
 
     w.sleep(ms(SETTLE_MS)).await;
     for cache in &sessions.instances {
