@@ -5,8 +5,5 @@ mod executor;
 mod runtime;
 mod scope;
 mod supervisor;
-mod supervisor_fixed_rate;
-mod supervisor_reports;
-mod supervisor_restarts;
 mod time;
 mod tokio_adapter;

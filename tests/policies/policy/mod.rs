@@ -10,10 +10,6 @@
 
 mod allocations;
 mod batcher;
-mod batcher_concurrency;
-mod batcher_keyed;
-mod batcher_limits;
-mod batcher_model;
 mod blocking_model;
 mod composition;
 mod cost;

@@ -26,7 +26,7 @@ async fn rows_reach_their_callers_in_any_order<R: Runtime>(rt: R) {
 }
 
 async fn every_caller_gets_the_error_and_nothing_is_cached<R: Runtime>(rt: R) {
-    let calls = super::Count::default();
+    let calls = crate::policy::Count::default();
     let load = async move |ids: Vec<u32>| -> io::Result<Vec<_>> {
         if calls.up() == 1 {
             return Err(io::Error::other("down"));

@@ -1,0 +1,4 @@
+//! The components that keep state per key.
+
+mod debouncer;
+mod per_key;

@@ -1,0 +1,6 @@
+//! `PerKey`.
+
+mod lookups;
+mod quotas;
+mod reload;
+mod sharing;

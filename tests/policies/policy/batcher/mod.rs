@@ -1,0 +1,7 @@
+//! `Batcher`.
+
+mod calls;
+mod concurrency;
+mod keyed;
+mod limits;
+mod model;

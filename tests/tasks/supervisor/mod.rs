@@ -1,0 +1,6 @@
+//! `Supervisor`.
+
+mod fixed_rate;
+mod lifecycle;
+mod reports;
+mod restarts;
