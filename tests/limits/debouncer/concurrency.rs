@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use mtaio::keyed::Debouncer;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::time::{Backoff, timeout};
+use mtaio::time::{Backoff, Jitter, timeout};
 use mtaio::{RetryAfter, Runtime, RuntimeExt};
 use mtaio_test::{Census, Host, LONG, TokioPaused, in_virtual_time, ms};
 
@@ -131,8 +131,40 @@ async fn a_shutdown_returns_the_keys_whose_turn_did_not_come<R: Runtime>(rt: R) 
     assert_eq!(calls.all(), [1, 2]);
 }
 
+async fn a_flush_restarts_the_backoff_of_a_key_that_waits_for_its_turn<R: Runtime>(rt: R) {
+    for is_one_key in [false, true] {
+        let shared = (rt.clone(), Log::new());
+        let save = async move |(key, ()): (u32, ())| {
+            let (rt, calls) = shared;
+            if key == 0 {
+                return if calls.push(()) <= 6 { Err("down") } else { Ok(()) };
+            }
+            rt.sleep(15 * SECOND).await;
+            Ok(())
+        };
+        let backoff = Backoff::exponential(SECOND).with_jitter(Jitter::None);
+        let builder = Debouncer::builder(&rt, SECOND).concurrency(1).backoff(backoff);
+        let debouncer = builder.build(save).unwrap();
+
+        // Key 0 fails at 1, 2, 4, 8 and 16 s. From 32 s to 36 s, it waits for the call of key 1.
+        debouncer.put(0, ()).unwrap();
+        rt.sleep(20 * SECOND).await;
+        debouncer.put(1, ()).unwrap();
+        rt.sleep(14 * SECOND).await;
+        assert_eq!(debouncer.stats().calls, 6);
+
+        // Its sixth failure would be followed by a delay of 32 s.
+        if is_one_key {
+            assert!(debouncer.flush_key(&0, 5 * SECOND).await);
+        } else {
+            assert_eq!(debouncer.flush(5 * SECOND).await, [0_u32; 0]);
+        }
+    }
+}
+
 in_virtual_time!(
     seeds = 5;
+    a_flush_restarts_the_backoff_of_a_key_that_waits_for_its_turn,
     keys_take_turns_and_finish_after_the_last_handle_is_dropped,
     a_shutdown_returns_the_keys_whose_turn_did_not_come,
 );
