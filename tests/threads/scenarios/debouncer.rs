@@ -150,7 +150,7 @@ fn a_removed_key_passes_its_turn_on() {
 fn a_failed_spawn_affects_only_its_own_put() {
     check(async |rt| {
         let row = Row::default();
-        let rt = DropsFirstTask { rt, spawns: Counter::default() };
+        let rt = LikeCurrentTokio { rt, spawns: Counter::default() };
         let autosave = row.autosave(Debouncer::builder(&rt, NEVER))?;
 
         let puts = on_threads([1, 2], async |value| autosave.put(7, value).map(|()| value));
@@ -164,13 +164,14 @@ fn a_failed_spawn_affects_only_its_own_put() {
 }
 
 /// Acts like `CurrentTokio` when its first caller is a thread outside tokio.
+/// The debouncer recognizes it by its name.
 #[derive(Clone)]
-struct DropsFirstTask {
+struct LikeCurrentTokio {
     rt: Rt,
     spawns: Counter,
 }
 
-impl Runtime for DropsFirstTask {
+impl Runtime for LikeCurrentTokio {
     type Sleep = <Rt as Runtime>::Sleep;
 
     fn now(&self) -> Instant {
