@@ -150,7 +150,7 @@ fn a_removed_key_passes_its_turn_on() {
 fn a_failed_spawn_affects_only_its_own_put() {
     check(async |rt| {
         let row = Row::default();
-        let rt = LikeCurrentTokio { rt, spawns: Counter::default() };
+        let rt = DropsFirstTask { rt, spawns: Counter::default() };
         let autosave = row.autosave(Debouncer::builder(&rt, NEVER))?;
 
         let puts = on_threads([1, 2], async |value| autosave.put(7, value).map(|()| value));
@@ -164,14 +164,13 @@ fn a_failed_spawn_affects_only_its_own_put() {
 }
 
 /// Acts like `CurrentTokio` when its first caller is a thread outside tokio.
-/// The debouncer recognizes it by its name.
 #[derive(Clone)]
-struct LikeCurrentTokio {
+struct DropsFirstTask {
     rt: Rt,
     spawns: Counter,
 }
 
-impl Runtime for LikeCurrentTokio {
+impl Runtime for DropsFirstTask {
     type Sleep = <Rt as Runtime>::Sleep;
 
     fn now(&self) -> Instant {

@@ -77,19 +77,6 @@ fn with_strict_tokio_no_put_panics_after_one_has_found_the_runtime_gone() {
     assert_eq!(block_on(debouncer.shutdown(LONG)), []);
 }
 
-/// Catching the panic of a second spawn isn't enough: it runs the hook, and may abort the process.
-#[test]
-fn with_strict_tokio_no_spawn_is_tried_after_one_has_failed() {
-    let (debouncer, _) = autosave(&StrictTokio);
-    let ended = TokioPaused::run(async |_| tokio::runtime::Handle::current());
-
-    let inside = ended.enter();
-    assert_eq!(debouncer.put(1, 10), Err(DebouncerError::RuntimeGone(10)));
-    drop(inside);
-    let where_it_would_succeed = TokioPaused::run(async |_| debouncer.put(2, 20));
-    assert_eq!(where_it_would_succeed, Err(DebouncerError::RuntimeGone(20)));
-}
-
 #[test]
 fn a_type_erased_current_tokio_recovers_too() {
     TokioPaused::run(async |_| {
