@@ -5,6 +5,7 @@
 mod budget;
 mod costs;
 mod deadline;
+mod give_up_if;
 mod listener;
 mod retry_after;
 mod run;

@@ -8,6 +8,7 @@
     reason = "these are tests, with real time"
 )]
 
+mod give_up_if;
 mod grpc;
 mod idempotency;
 mod rejections;
