@@ -6,6 +6,7 @@ mod allocations;
 mod attach;
 mod backoff;
 mod cascade;
+mod clamped_delays;
 mod deadline;
 mod group;
 mod interval;
