@@ -37,7 +37,7 @@ pub struct BreakerSettings {
 }
 
 impl BreakerConfig {
-    /// Returns the legacy default settings, with which the breaker opens for 30 s.
+    /// Returns settings with which the breaker opens for 30 s.
     /// [`CircuitBreaker::builder`](super::CircuitBreaker::builder) defaults to 5 s.
     pub const fn new() -> Self {
         let settings = BreakerSettings {
