@@ -12,6 +12,9 @@ use crate::sync::KeyedState;
 
 /// Caches the results of the function `f`. `key` returns the cache key for an argument.
 ///
+/// `f` is cloned for each call, so keep any state that it changes
+/// [in a mutex](crate::callback::Callback#keeping-state).
+///
 /// ```
 /// use std::sync::Arc;
 /// use mtaio::TtlCache;

@@ -15,8 +15,8 @@ use crate::callback::Callback;
 ///
 /// **A closure's captures are cloned for each call.** A captured map is copied for every item, and
 /// a change to it is lost when the call ends: `seen.insert(id)` compiles, but remembers nothing.
-/// Put whatever is large in an `Arc`, and whatever is mutable in an `Arc<Mutex<_>>` or an atomic.
-/// See `mtaio::guide::pipelines#state-in-a-stage` for an example.
+/// Put whatever is large in an `Arc`, and keep any state that it changes
+/// [in a mutex](crate::callback::Callback#keeping-state).
 ///
 /// # Examples
 ///
