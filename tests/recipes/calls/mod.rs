@@ -1,1 +1,39 @@
 //! Policies, retries, breakers, deadlines and errors.
+
+mod classify;
+mod deadline;
+mod error_enum;
+mod failover;
+mod five_failures;
+mod hedging;
+mod hot_reload;
+mod keeping_state;
+mod optional_parts;
+mod other_errors;
+mod own_loop;
+mod policy;
+mod reconnect;
+mod retryable;
+mod wait_for_breaker;
+mod wait_with_settings;
+
+use std::time::Duration;
+
+use mtaio_tokio::Tokio;
+use tokio::time::Instant;
+
+use crate::support::finish;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn rt() -> Tokio {
+    Tokio::current().unwrap()
+}
+
+/// Returns the output of `future`, and the virtual time that it took.
+async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
+    let start = Instant::now();
+    (finish(future).await, start.elapsed())
+}

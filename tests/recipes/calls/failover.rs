@@ -1,0 +1,66 @@
+//! Two regions, of which the first is preferred.
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::{rt, timed};
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/components/failover.md#usage", get);
+
+const EU: Service = Service("eu.example");
+const US: Service = Service("us.example");
+
+async fn get(host: &'static str, _path: &str) -> anyhow::Result<u32> {
+    Service(host).call(0).await?;
+    Ok(if host == EU.0 { 1 } else { 2 })
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_fails_over_without_a_backoff() {
+    EU.start_incident(Fault::Fail);
+    let (result, took) = timed(main()).await;
+    result.unwrap();
+    assert_eq!((US.succeeded().len(), took), (1, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_fails_during_an_outage_and_traffic_returns_after_it() {
+    let client = Client::new(&rt()).unwrap();
+    for fault in [Fault::Fail, Fault::Hang, Fault::Throttle(30 * SECOND), Fault::Delay(MINUTE)] {
+        EU.start_incident(fault);
+        for result in finish(join_all((0..50).map(|_| client.price()))).await {
+            assert_eq!(result.unwrap(), 2, "{fault:?}");
+        }
+        let calls = EU.called().len();
+        assert_eq!(finish(client.price()).await.unwrap(), 2);
+        assert_eq!(EU.called().len(), calls, "{fault:?}: the region should be skipped");
+
+        EU.recover();
+        sleep(2 * MINUTE).await;
+        assert_eq!(finish(client.price()).await.unwrap(), 1, "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_requests_neither_fail_over_nor_eject_a_region() {
+    let client = Client::new(&rt()).unwrap();
+    EU.inject(Fault::Reject, 1..=20);
+    for _ in 0..20 {
+        client.price().await.unwrap_err();
+    }
+    assert_eq!((client.price().await.unwrap(), US.called().len()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_recovers_as_soon_as_one_of_two_failed_regions_does() {
+    let client = Client::new(&rt()).unwrap();
+    EU.start_incident(Fault::Hang);
+    US.start_incident(Fault::Fail);
+    for _ in 0..20 {
+        finish(client.price()).await.unwrap_err();
+    }
+
+    US.recover();
+    assert_eq!(finish(client.price()).await.unwrap(), 2);
+}

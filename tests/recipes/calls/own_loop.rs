@@ -1,0 +1,45 @@
+//! A retry loop in a method that takes `&mut self`.
+
+use mtaio::error::is_timed_out;
+use mtaio::time::Deadline;
+
+use super::timed;
+use crate::support::{Fault, SECOND, Service, finish};
+
+recipe!("docs/components/retries.md#your-own-loop", send);
+
+const DATABASE: Service = Service("database");
+
+async fn send(_connection: &mut Connection, _sql: &str) -> anyhow::Result<u32> {
+    DATABASE.call(0).await.map(|()| 3)
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_and_a_hang_are_retried() {
+    DATABASE.inject(Fault::Fail, 1..=2);
+    DATABASE.inject(Fault::Hang, 3..=3);
+    finish(tokio::spawn(main())).await.unwrap().unwrap();
+    assert_eq!(DATABASE.called().len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_query_has_its_own_attempts() {
+    let mut client = Client { connection: Connection };
+    for (fault, attempts) in [(Fault::Fail, 4), (Fault::Reject, 1), (Fault::Hang, 4)] {
+        let before = DATABASE.called().len();
+        DATABASE.start_incident(fault);
+        finish(client.query("")).await.unwrap_err();
+        assert_eq!(DATABASE.called().len() - before, attempts, "{fault:?}");
+
+        DATABASE.recover();
+        assert_eq!(client.query("").await.unwrap(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_ends_at_the_deadline_of_its_caller() {
+    DATABASE.start_incident(Fault::Hang);
+    let (result, took) = timed(Deadline::after(&StrictTokio, SECOND).attach(main())).await;
+    assert!(is_timed_out(result.unwrap_err().as_ref()));
+    assert_eq!((DATABASE.called().len(), took), (1, SECOND));
+}
