@@ -26,7 +26,8 @@ pub trait Broker: Send + Sync + 'static {
     /// **If the broker limits the size of a fetch, cap `max` at that limit**, such as `max_batch`
     /// on NATS or 10 on SQS. If the size may be the cause of an error, the source follows the
     /// failed fetch with a smaller one. That prevents a stall, but each such fetch costs an error,
-    /// and may cost a backoff.
+    /// and may cost a backoff. If the broker also throttles its clients, those backoffs can cost
+    /// most of the throughput. Capping `max` avoids that.
     ///
     /// It may wait indefinitely. It may also return no messages, and is then called again, at most
     /// every 100 ms.

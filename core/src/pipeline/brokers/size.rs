@@ -41,8 +41,8 @@ enum Mode {
     Growing,
     /// A larger size has just failed, so retries ask for what is known to work.
     Holding(u32),
-    /// Only a probe got through, which always waits. The broker may reject whatever immediately
-    /// follows a rejected call, so every retry waits.
+    /// Only a single-message probe succeeded, and probes always follow a backoff. The broker may
+    /// reject whatever immediately follows a rejected call, so every retry waits.
     Spaced(u32),
 }
 
