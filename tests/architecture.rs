@@ -17,7 +17,7 @@ type Order = &'static [&'static [&'static str]];
 const CORE: Order = &[
     &["causes", "macros"],
     &["retryable"],
-    &["callback", "config", "contain", "liveness"],
+    &["callback", "config", "contain", "large", "liveness"],
     &["log", "sync", "format"],
     &["error_reason", "http", "time"],
     &["queue"],

@@ -238,21 +238,9 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
     fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Option<IndexedResult<I>>> {
         while self.rejected.is_none() && !self.must_yield() && self.has_next() {
             let Poll::Ready(permit) = self.poll_permit(cx) else { break };
-            let Some((index, future)) = self.next.take() else {
-                break;
-            };
-            let launch = |permit| self.launch.launch(Limited::admitted(future, permit));
-            let running = match permit.and_then(launch) {
-                Ok(running) => running,
-                Err(rejection) => {
-                    self.rejected = Some((index, rejection));
-                    break;
-                }
-            };
-            if let Poll::Ready(result) = self.in_flight.start(index, || running) {
-                return Poll::Ready(Some(ended(result)));
+            if let Some(result) = self.start_next(permit) {
+                return Poll::Ready(Some(result));
             }
-            self.started += 1;
         }
 
         match self.in_flight.poll_next(cx) {
@@ -274,6 +262,32 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
         }
         self.started = 0;
         Poll::Pending
+    }
+
+    /// Starts the next future, and returns its result if it is ready immediately.
+    ///
+    /// A separate function, so that its copies of the future are off the stack while the iterator
+    /// makes the next one.
+    #[inline]
+    fn start_next(
+        &mut self,
+        permit: Result<Option<Permit>, Rejection>,
+    ) -> Option<IndexedResult<I>> {
+        let (index, future) = self.next.take()?;
+        let launch = |permit| self.launch.launch(Limited::admitted(future, permit));
+        let running = match permit.and_then(launch) {
+            Ok(running) => running,
+            Err(rejection) => {
+                self.rejected = Some((index, rejection));
+                return None;
+            }
+        };
+
+        if let Poll::Ready(result) = self.in_flight.start(index, || running) {
+            return Some(ended(result));
+        }
+        self.started += 1;
+        None
     }
 
     const fn must_yield(&self) -> bool {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::future::{Future, poll_fn};
 use std::hash::Hash;
-use std::pin::pin;
+use std::pin::Pin;
 use std::ptr;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
@@ -65,14 +65,13 @@ impl<K> KeyLocks<K> {
 }
 
 impl<K: Hash + Eq> Claim<'_, K> {
-    /// Waits for the key, and holds it while `work` runs.
-    pub(super) async fn run<F: Future>(mut self, work: F) -> F::Output {
+    /// Waits for the key, and runs `work`. The key is held until the claim is dropped.
+    pub(super) async fn run<F: Future>(&mut self, mut work: Pin<&mut F>) -> F::Output {
         // A shared borrow would require `K: Sync`.
-        let claim = &mut self;
+        let claim = &mut *self;
         poll_fn(move |cx| claim.poll_acquire(cx)).await;
 
         let id = self.locks.id(self.number);
-        let mut work = pin!(work);
         poll_fn(|cx| {
             let _polling = Polling::enter(id);
             work.as_mut().poll(cx)
