@@ -11,6 +11,7 @@ mod deadline;
 mod endpoints;
 mod hosts;
 mod idempotency;
+mod large_futures;
 #[cfg(feature = "tracing")]
 mod log;
 mod overload;

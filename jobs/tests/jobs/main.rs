@@ -8,6 +8,7 @@ mod cron;
 mod durable;
 mod file;
 mod kinds;
+mod large_futures;
 mod promises;
 mod queue;
 mod recipes;

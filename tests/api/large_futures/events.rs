@@ -1,0 +1,58 @@
+//! Event handlers of every kind.
+
+use mtaio::EventEmitter;
+use mtaio::event::{AnyEvent, Event, SharedEvent};
+use mtaio::monitor::{Alert, Monitor, Severity};
+use mtaio::queue::Overflow;
+use mtaio_test::on_a_small_stack;
+use mtaio_test::stack::{Tokio, large, runs};
+
+struct Login;
+
+impl Event for Login {
+    const NAME: &'static str = "login";
+}
+
+async fn handlers(_: Tokio) {
+    let emitter = EventEmitter::new();
+    emitter.on(|_: &Login| large(()));
+    emitter.on_pattern("*", |_: &AnyEvent| large(())).unwrap();
+    emitter.of::<Login>().filter(|_| true).map_value(|_| 1).on(|_: &i32| large(()));
+    let _subscription = emitter.subscribe(|_: &Login| large(()));
+    emitter.emit(Login).await;
+    assert_eq!(runs(), 4);
+}
+
+async fn replayed_handler(_: Tokio) {
+    let emitter = EventEmitter::new();
+    let _listener = emitter.on_replayed(|_: &Login| large(())).await;
+    emitter.emit(Login).await;
+}
+
+async fn buffered_handler(rt: Tokio) {
+    let emitter = EventEmitter::new();
+    let handler = |_: &Login| large(());
+    let logins = emitter.of::<Login>().subscribe_buffered(&rt, Overflow::Latest, handler).unwrap();
+    emitter.emit(Login).await;
+    logins.shutdown().await;
+}
+
+async fn batch_handler(rt: Tokio) {
+    let emitter = EventEmitter::new();
+    let handler = |_: &[SharedEvent<Login>]| large(());
+    let batches = emitter.of::<Login>().batch(2).on(&rt, handler).unwrap();
+    for _ in 0..3 {
+        emitter.emit(Login).await;
+    }
+    batches.shutdown().await;
+    assert_eq!(runs(), 2);
+}
+
+async fn alert_handler(rt: Tokio) {
+    let monitor = Monitor::builder(&rt).without_system().on_alert(|_: &Alert| large(()));
+    let monitor = monitor.start().unwrap();
+    monitor.alert(Severity::Warning, "the disk is full");
+    monitor.delivered().await;
+}
+
+on_a_small_stack!(handlers, replayed_handler, buffered_handler, batch_handler, alert_handler,);
