@@ -31,7 +31,7 @@ const THREAD_NAME: &str = "small stack";
 
 static RUNS: AtomicU32 = AtomicU32::new(0);
 
-/// Declares a test for each scenario. It runs with [`on_tokio`].
+/// Declares a test for each scenario. It runs with `on_tokio`.
 #[macro_export]
 macro_rules! on_a_small_stack {
     ($($scenario:ident),+ $(,)?) => {$(
