@@ -102,10 +102,15 @@ fn calls_can_be_followed_in_one_direction() {
             let source = read(&workspace().join("core/src").join(part).join(file));
             for above in &files[..place] {
                 let module = above.trim_end_matches(".rs").replace('/', "::");
+                let sibling = module.rsplit("::").next().unwrap_or_default();
+                let is_sibling = Path::new(above).parent() == Path::new(file).parent();
+                let paths = [
+                    format!("use super::{}", if is_sibling { sibling } else { &module }),
+                    format!("use crate::{}::{module}", part.replace('/', "::")),
+                ];
                 let is_import = |line: &str| {
-                    let path = line.strip_prefix(&format!("use super::{module}"));
-                    path.is_some_and(|rest| rest.starts_with([':', ';']))
-                        || line.starts_with(&format!("use crate::{part}::{module}::"))
+                    let mut rests = paths.iter().filter_map(|path| line.strip_prefix(path));
+                    rests.any(|rest| rest.starts_with([':', ';']))
                 };
                 assert!(!source.lines().any(is_import), "{part}/{file} imports from {above}");
             }

@@ -7,8 +7,8 @@ use mtaio_runtime::Runtime;
 
 pub use super::distributed::{DistributedStats, NodeStats};
 pub use super::layered::LayeredStats;
+use super::local::ttl_cache::TtlCache;
 pub use super::node::FaultNodeStats;
-use super::ttl_cache::TtlCache;
 
 /// Counters for a cache since it was built, and its current size, returned by
 /// [`TtlCache::stats`](super::TtlCache::stats).

@@ -21,9 +21,9 @@ use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task};
 use super::layered_cache::Inner;
 use super::near::{Near, Stored};
 use crate::cache::distributed::Suspect;
-use crate::cache::expiry::Lifetime;
-use crate::cache::listener::RemovalCause;
-use crate::cache::shard::Entries;
+use crate::cache::local::expiry::Lifetime;
+use crate::cache::local::listener::RemovalCause;
+use crate::cache::local::shard::Entries;
 use crate::sync::{KeyedState, lock};
 
 /// How early an expiry may seem to be, because the clocks of writers and nodes differ from ours.

@@ -14,12 +14,12 @@ pub(super) struct RecentTags<T> {
 }
 
 impl<T: Copy + Ord> RecentTags<T> {
-    pub(super) const fn new() -> Self {
+    pub(in crate::cache) const fn new() -> Self {
         Self { by_number: Numbered::new(), numbers: BTreeMap::new() }
     }
 
     /// Records an invalidation. If that displaces the oldest one, returns its number.
-    pub(super) fn record(&mut self, tag: T, number: u64) -> Option<u64> {
+    pub(in crate::cache) fn record(&mut self, tag: T, number: u64) -> Option<u64> {
         if let Some(earlier) = self.numbers.insert(tag, number) {
             self.by_number.remove(earlier);
         }

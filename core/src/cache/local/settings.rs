@@ -147,7 +147,7 @@ impl<K: Hash + Eq, V, R: Runtime, S> TtlCache<K, V, R, S> {
 pub(crate) const SIZE_NEEDS: &str = "a number of entries, or a `weigher` that returns bytes";
 
 /// Small enough that sums of weights fit into 64 bits.
-pub(super) const MAX_CAPACITY: u64 = 1 << 48;
+pub(in crate::cache) const MAX_CAPACITY: u64 = 1 << 48;
 
 #[cfg(feature = "serde")]
 serde_by_setting! { CacheSettings = CacheSettings::default(); }

@@ -7,11 +7,11 @@ use std::{mem, ptr};
 
 use smallvec::SmallVec;
 
-use super::MIN_CAPACITY;
+use crate::cache::MIN_CAPACITY;
 use crate::contain::{contain, discard};
 use crate::sync::lock;
 
-/// Why an entry was removed from a cache, as passed to the [`on_removed`](super::TtlCacheBuilder::on_removed) listener.
+/// Why an entry was removed from a cache, as passed to the [`on_removed`](crate::cache::TtlCacheBuilder::on_removed) listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RemovalCause {
@@ -102,7 +102,7 @@ impl<K, V> Notifier<K, V> {
         Some(Turn { owner: &self.owner, _locked })
     }
 
-    pub(super) fn report(&self, removed: Removed<K, V>) {
+    pub(in crate::cache) fn report(&self, removed: Removed<K, V>) {
         let _turn = self.turn();
         let mut queue = lock(&self.queue);
         queue.entries.extend(removed);

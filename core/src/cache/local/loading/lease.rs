@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::caller::Caller;
-use super::ttl_cache::TtlCache;
+use crate::cache::local::ttl_cache::TtlCache;
 use crate::macros::debug_shows;
 use crate::sync::KeyedState;
 

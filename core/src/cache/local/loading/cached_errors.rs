@@ -7,8 +7,8 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use mtaio_runtime::Instant;
 
-use super::index::wide;
 use super::single_flight::AnyError;
+use crate::cache::local::index::wide;
 use crate::contain::discard;
 use crate::sync::Numbered;
 
@@ -25,15 +25,15 @@ const MAX_STEPS: usize = 1_024;
 pub(crate) struct CachedErrors<K>(Option<Box<Table<K>>>);
 
 /// The error of a key's last load.
-pub(super) struct CachedError<K> {
-    pub(super) hash: u32,
-    pub(super) key: K,
-    pub(super) error: AnyError,
-    pub(super) expires_at: Instant,
+pub(in crate::cache) struct CachedError<K> {
+    pub(in crate::cache) hash: u32,
+    pub(in crate::cache) key: K,
+    pub(in crate::cache) error: AnyError,
+    pub(in crate::cache) expires_at: Instant,
 }
 
 /// Errors that are no longer cached. Dropping them contains the panics of their destructors.
-pub(super) struct Forgotten<K>(Vec<CachedError<K>>);
+pub(in crate::cache) struct Forgotten<K>(Vec<CachedError<K>>);
 
 struct Table<K> {
     /// The oldest error comes first. All have the same time to live, so it expires first.
@@ -44,16 +44,16 @@ struct Table<K> {
 }
 
 impl<K> CachedErrors<K> {
-    pub(super) const fn new() -> Self {
+    pub(in crate::cache) const fn new() -> Self {
         Self(None)
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
+    pub(in crate::cache) const fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
     /// Returns the error of `key`, unless it has expired.
-    pub(super) fn get(&self, hash: u32, key: &K, now: Instant) -> Option<AnyError>
+    pub(in crate::cache) fn get(&self, hash: u32, key: &K, now: Instant) -> Option<AnyError>
     where
         K: Eq,
     {
@@ -64,7 +64,7 @@ impl<K> CachedErrors<K> {
 
     /// Caches an error in a shard that has this many `entries`. If there is no room, the oldest
     /// error is forgotten.
-    pub(super) fn insert(&mut self, new: CachedError<K>, entries: usize)
+    pub(in crate::cache) fn insert(&mut self, new: CachedError<K>, entries: usize)
     where
         K: Eq,
     {
@@ -80,7 +80,7 @@ impl<K> CachedErrors<K> {
     }
 
     #[inline]
-    pub(super) fn forget<Q: Eq + ?Sized>(&mut self, hash: u32, key: &Q)
+    pub(in crate::cache) fn forget<Q: Eq + ?Sized>(&mut self, hash: u32, key: &Q)
     where
         K: Borrow<Q>,
     {
@@ -91,11 +91,11 @@ impl<K> CachedErrors<K> {
     }
 
     /// Forgets some expired errors. Returns whether there may be more.
-    pub(super) fn forget_expired(&mut self, now: Instant) -> bool {
+    pub(in crate::cache) fn forget_expired(&mut self, now: Instant) -> bool {
         self.0.as_mut().is_some_and(|table| table.forget_oldest(MAX_STEPS, now))
     }
 
-    pub(super) fn forget_all(&mut self) {
+    pub(in crate::cache) fn forget_all(&mut self) {
         if let Some(table) = &mut self.0 {
             table.forget_oldest(usize::MAX, Instant::MAX);
         }
@@ -103,7 +103,7 @@ impl<K> CachedErrors<K> {
 
     /// Returns the errors that were removed, if any, and frees the table once it is empty.
     #[inline]
-    pub(super) fn take_forgotten(&mut self) -> Option<Forgotten<K>> {
+    pub(in crate::cache) fn take_forgotten(&mut self) -> Option<Forgotten<K>> {
         let table = self.0.as_mut().filter(|table| !table.forgotten.is_empty())?;
         let forgotten = Forgotten(mem::take(&mut table.forgotten));
         if table.numbers.is_empty() {

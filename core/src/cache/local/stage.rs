@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use super::error::LoadError;
 use super::ttl_cache::TtlCache;
+use crate::cache::error::LoadError;
 use crate::macros::{clone_fields, debug_shows};
 use crate::policy::{
     Around, Attempt, Builder, KeyStage, Listener, Next, Once, Plan, PolicyError, StageKind,

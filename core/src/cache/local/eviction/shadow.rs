@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::Eviction;
 use super::order::Order;
 use super::queue::Link;
-use crate::cache::index::Index;
+use crate::cache::local::index::Index;
 
 /// An index into the [shares](SHARES). All shards of a cache use the same index, and one shard [chooses](Shadows) it.
 pub(crate) type Share = Arc<AtomicUsize>;
