@@ -1,15 +1,17 @@
 //! Delays for hand-written loops: `clamped_delays`, `next_delay` and `reset`.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use mtaio::time::{Backoff, Jitter};
+use futures::poll;
+use mtaio::time::{Backoff, Jitter, sleep};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{Probe, on_every_runtime};
 
 use crate::time::{CENTURY, HOUR, ms};
 
-on_every_runtime!(seeds = 3; the_longest_delay_can_be_slept);
+on_every_runtime!(seeds = 3; the_longest_delay_can_be_slept, a_loop_with_zero_delays_yields);
 
 const JITTERS: [Jitter; 4] = [Jitter::None, Jitter::Full, Jitter::Equal, Jitter::Decorrelated];
 const ZERO: Duration = Duration::ZERO;
@@ -118,4 +120,14 @@ fn after_a_reset_next_delay_repeats_the_iterator() {
 async fn the_longest_delay_can_be_slept<R: Runtime>(rt: R) {
     let delay = Backoff::constant(Duration::MAX).clamped_delays(&rt).next_delay();
     assert!(mtaio::time::timeout(&rt, ms(1), rt.sleep(delay)).await.is_err());
+}
+
+async fn a_loop_with_zero_delays_yields<R: Runtime>(rt: R) {
+    let mut delays = Backoff::constant(ZERO).clamped_delays(&rt);
+    let polling = async {
+        for _ in 0..10_000 {
+            sleep(&rt, delays.next_delay()).await.expect("no deadline");
+        }
+    };
+    assert!(poll!(pin!(polling)).is_pending(), "the loop should let other tasks run");
 }
