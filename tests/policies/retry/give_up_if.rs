@@ -36,6 +36,7 @@ in_virtual_time!(seeds = 20;
     the_predicate_survives_a_reload,
     a_stream_is_retried_until_a_permanent_error,
     a_delay_that_a_stream_requests_pauses_its_endpoint,
+    a_permanent_error_midway_is_a_failure_but_requests_no_delay,
 );
 
 fn is_missing(error: &io::Error) -> bool {
@@ -241,6 +242,22 @@ async fn a_delay_that_a_stream_requests_pauses_its_endpoint<R: Runtime>(rt: R) {
     let items = endpoints.run_stream(&policy, open).await.expect("the first item");
     assert!(items.try_collect::<Vec<u32>>().await.is_err());
     assert_eq!(endpoints.stats().endpoints[0].paused_for, Some(5 * SECOND));
+}
+
+async fn a_permanent_error_midway_is_a_failure_but_requests_no_delay<R: Runtime>(rt: R) {
+    let retry = Retry::builder().give_up_if(is_missing).build().expect("valid settings");
+    let boxed = Policy::builder(&rt).retry(retry).build().expect("valid settings").into_dyn();
+    let both = || io::Error::new(ErrorKind::NotFound, RetryAfter::new(SECOND, "busy"));
+
+    for policy in [boxed, policy(&rt, &PolicySettings::default())] {
+        let endpoints = Endpoints::in_order(["a"]).build(&rt).expect("valid settings");
+        let open = async move |_, _| Ok(stream::iter([Ok(1), Err(both())]));
+        let items = endpoints.run_stream(&policy, open).await.expect("the first item");
+        assert!(items.try_collect::<Vec<u32>>().await.is_err());
+
+        let stats = endpoints.stats().endpoints.remove(0);
+        assert_eq!((stats.failures, stats.paused_for), (1, None));
+    }
 }
 
 #[test]
