@@ -16,9 +16,10 @@ struct Client {
 impl Client {
     fn new(settings: &PolicySettings) -> Self {
         let classify = give_up_if(|error: &reqwest::Error| {
-            error.status().is_some_and(|status| {
-                status.is_client_error() && ![408, 429].contains(&status.as_u16())
-            })
+            error.is_builder()
+                || error.status().is_some_and(|status| {
+                    status.is_client_error() && ![408, 429].contains(&status.as_u16())
+                })
         });
         let policy = Policy::builder(&Tokio::current().unwrap()).settings(settings, classify);
         let policy = policy.unwrap().build().unwrap().into_dyn();
@@ -51,6 +52,18 @@ async fn client_errors_are_sent_once_and_leave_the_breaker_closed() {
         (client.put(&server).await.unwrap(), server.count())
     });
     assert_eq!(calls.await.unwrap(), ("hello".to_owned(), 21));
+}
+
+#[tokio::test]
+async fn invalid_requests_leave_the_breaker_closed() {
+    let client = Client::new(&untimed());
+    for _ in 0..20 {
+        let request = async |_attempt| client.http.get("not a URL").send().await;
+        let error = client.policy.run(request).await.unwrap_err();
+        assert_eq!(error.attempts(), 1);
+        assert!(error.failed().unwrap().is_builder());
+    }
+    assert_eq!(client.put(&Server::new(&[])).await.unwrap(), "hello");
 }
 
 #[tokio::test]
