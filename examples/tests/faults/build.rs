@@ -1,4 +1,5 @@
-//! Copies each example under "Patterns" in the README, in a form that a test can include.
+//! Copies each example under "Patterns" in the README, and the Redis version of one, in a form that
+//! a test can include.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -15,16 +16,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     let names: Vec<_> = names.collect();
     println!("cargo::rustc-env=PATTERNS={}", names.join(" "));
 
-    for name in names {
-        let file = format!("{name}.rs");
+    let patterns = names.iter().map(|name| (".", *name));
+    for (folder, name) in patterns.chain([("../store-redis/examples", "layered_redis")]) {
+        let file = format!("{folder}/{name}.rs");
         println!("cargo::rerun-if-changed={file}");
         let source = fs::read_to_string(&file).map_err(|error| format!("{file}: {error}"))?;
-        fs::write(out.join(&file), for_tests(&source))?;
+        fs::write(out.join(format!("{name}.rs")), for_tests(&source))?;
     }
     Ok(())
 }
 
-/// Removes `main` and `common`, and renames each stand-in `f` to `_f`. Lines keep their numbers.
+/// Removes `main`, `common` and the example's own tests, and renames each stand-in `f` to `_f`.
+/// Lines keep their numbers.
 fn for_tests(source: &str) -> String {
     let mut copy = String::new();
     let mut is_stand_in = false;
@@ -34,6 +37,8 @@ fn for_tests(source: &str) -> String {
         } else if is_stand_in {
             copy += &line.replacen("fn ", "fn _", 1);
             is_stand_in = false;
+        } else if line == "#[cfg(test)]" {
+            copy += "#[cfg(any())]";
         } else if !line.starts_with("//!") && line != "mod common;" {
             copy += line;
         }

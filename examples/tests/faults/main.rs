@@ -28,6 +28,7 @@ mod error_recovery;
 mod event_pipeline;
 mod event_views;
 mod layered_cache;
+mod layered_redis;
 mod metrics_alerts;
 mod resource_scope;
 #[path = "../../../tests/recipes/support/service.rs"]

@@ -192,7 +192,7 @@ impl Source for OneMessage {
 
     async fn lost(&self, (): &()) {
         large(()).await;
-        pending().await
+        pending::<()>().await;
     }
 }
 

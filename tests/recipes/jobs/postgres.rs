@@ -2,6 +2,8 @@
 //!
 //! `store-postgres/tests/postgres/jobs/push_in.rs` tests the transaction on a real server.
 
+#![allow(clippy::explicit_auto_deref, reason = "sqlx needs it, unlike its stand-in")]
+
 use mtaio::RuntimeExt;
 
 use self::mtaio_postgres::Migrate;
