@@ -2,5 +2,6 @@
 
 mod autosave;
 mod bad_id;
+mod deletion;
 mod limited_sync;
 mod lookups;
