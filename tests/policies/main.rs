@@ -6,6 +6,7 @@ mod breaker;
 mod endpoints;
 mod healthy_service;
 mod overload;
+mod platform;
 mod policy;
 mod retry;
 mod streams;

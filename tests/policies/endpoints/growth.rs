@@ -121,8 +121,9 @@ fn work_of_calls(builder: EndpointsBuilder<usize>, trouble: Trouble) -> Work {
         let policy = Policy::builder(&rt).retry(retry).hedge(Hedge::after(ms(10)).unwrap());
         let policy: Calls = policy.build().unwrap().boxed();
 
+        // This also locks each endpoint's mutex, which on macOS allocates the first time.
+        let count = endpoints.stats().endpoints.len();
         if has_ejections {
-            let count = endpoints.stats().endpoints.len();
             let ejected = if trouble == Trouble::OneIsLeft { count - 1 } else { count / 2 };
             for _ in 0..ejected {
                 endpoints.run_once(&policy, async |_, _| Err(Fault::Down)).await.unwrap_err();

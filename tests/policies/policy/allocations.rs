@@ -13,6 +13,8 @@ use mtaio::policy::{
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, ms};
 
+use crate::platform::mutex_allocations;
+
 /// Counts the allocations of 100 calls, after a few others.
 fn in_the_steady_state<F: Future<Output = Result<u32, PolicyError<String>>>>(
     call: impl Fn() -> F,
@@ -59,7 +61,8 @@ fn a_boxed_policy_allocates_once_per_call_and_attempt() {
         let policy = whole_policy(&rt).boxed();
         let allocations =
             in_the_steady_state(|| policy.run(async |_: Attempt| Ok::<u32, String>(1)));
-        assert_eq!(allocations, 200);
+        // Each call also creates a mutex.
+        assert_eq!(allocations, 100 * (2 + mutex_allocations()));
     });
 }
 
@@ -68,6 +71,8 @@ fn a_dyn_policy_allocates_no_more_than_a_boxed_one() {
     Sim::run(0, async |rt| {
         let policy = Policy::builder(&rt).retry(Retry::default()).timeout(LONG).build().unwrap();
         let policy = policy.into_dyn();
-        assert_eq!(in_the_steady_state(|| policy.run(async |_| Ok(1))), 200);
+        let allocations = in_the_steady_state(|| policy.run(async |_| Ok(1)));
+        // Each call also creates two mutexes.
+        assert_eq!(allocations, 100 * (2 + 2 * mutex_allocations()));
     });
 }

@@ -10,6 +10,7 @@ use mtaio::policy::{Attempt, Retry, RetryBudget};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_test::{Host, LONG, Probe, SmolGlobal, TokioCurrentThread, on_every_runtime};
 
+use crate::platform::mutex_allocations;
 use crate::retry::ms;
 
 on_every_runtime!(seeds = 3; a_successful_first_attempt_never_calls_the_runtime);
@@ -55,10 +56,18 @@ fn allocations<R: Runtime>(rt: &R, fails: bool) -> u64 {
 #[test]
 fn a_success_allocates_nothing_and_a_backoff_only_its_runtime_check() {
     // A task, and a flag that it shares. An erased runtime boxes the task and the timer too.
-    for (fails, expected) in [(false, (0, 0, 0)), (true, (2, 2, 4))] {
+    for (fails, expected) in [(false, [0, 0, 0]), (true, [2, 2, 4])] {
         let tokio = TokioCurrentThread::run(async |rt| allocations(&rt, fails));
         let smol = SmolGlobal::run(async |rt| allocations(&rt, fails));
         let erased = SmolGlobal::run(async |rt| allocations(&DynRuntime::new(&rt), fails));
-        assert_eq!((tokio, smol, erased), expected, "fails at first: {fails}");
+
+        // The task's mutex counts only if this thread locks it before a worker thread does.
+        let mutex = if fails { mutex_allocations() } else { 0 };
+        let allowed = expected.map(|count| count..=count + mutex);
+        let counts = [tokio, smol, erased];
+        assert!(
+            allowed.iter().zip(&counts).all(|(range, count)| range.contains(count)),
+            "{counts:?} allocations, expected {allowed:?}"
+        );
     }
 }

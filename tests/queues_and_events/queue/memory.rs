@@ -97,6 +97,7 @@ fn a_waiter_list_frees_its_memory() {
     assert_remains("getters, but for one", 11_000, || drop(wait(|| queue.get())));
 
     let latch = Latch::new(1);
+    assert!(!latch.is_open()); // On macOS, a mutex allocates when it is first locked.
     assert_remains("those who waited at a latch", 0, || {
         let waits = wait(|| latch.wait());
         latch.count_down();
