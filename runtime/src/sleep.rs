@@ -30,8 +30,10 @@ pub trait Sleep: Future<Output = ()> + Send + 'static {
     /// only at the old deadline. For a later deadline no poll is needed.
     fn reset(self: Pin<&mut Self>, deadline: Instant);
 
-    /// Returns whether the timer will never fire because its runtime has shut down. Ask after a poll
-    /// that returned `Pending`. Default: `false`, for an adapter that can't tell.
+    /// Returns whether the timer will never fire because its runtime has shut down. Default:
+    /// `false`, for an adapter that can't tell.
+    ///
+    /// An adapter may report it before the first poll, but needn't until one has returned `Pending`.
     ///
     /// Policies use this to log a warning. They ask on every wait, so it must be cheap.
     #[inline]
