@@ -1,9 +1,13 @@
+use std::future::ready;
 use std::io;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use mtaio::Runtime;
-use mtaio::policy::{Batcher, BatcherError, BudgetSettings, Endpoints, Policy, Retry, RetryBudget};
+use mtaio::policy::{
+    Always, Batcher, BatcherError, BudgetSettings, Endpoints, Policy, PolicySettings, Retry,
+    RetryBudget, RetrySettings,
+};
 use mtaio_threads::{Counter, NEVER, check, on_threads, race, switch};
 
 #[test]
@@ -20,6 +24,33 @@ fn calls_fail_over_while_the_endpoints_are_replaced() {
             on_threads([(); 2], async |()| hosts.run(&policy, call).await.unwrap()),
             hosts.replace(["down", "new"]).unwrap(),
         );
+        Ok(())
+    });
+}
+
+#[test]
+fn a_call_gets_the_first_or_the_new_settings_and_a_later_one_the_new() {
+    check(async |rt| {
+        let settings = |max_attempts| PolicySettings {
+            deadline: None,
+            retry: Some(RetrySettings { max_attempts, ..RetrySettings::default() }),
+            budget: None,
+            timeout: None,
+            ..PolicySettings::default()
+        };
+        let policy = Policy::builder(&rt).settings(&settings(1), Always)?.build()?;
+        let count_attempts = async || {
+            let attempts = Counter::default();
+            policy.run(|_| ready(Err::<(), _>(attempts.increment()))).await.unwrap_err();
+            attempts.get()
+        };
+
+        let (during, after) = race!(count_attempts().await, {
+            policy.apply(&settings(3)).unwrap();
+            count_attempts().await
+        });
+        assert!(matches!(during, 1 | 3), "{during} attempts");
+        assert_eq!(after, 3);
         Ok(())
     });
 }
