@@ -192,6 +192,13 @@ impl TokioHost {
         ])
     }
 
+    /// One with two worker threads, however many cores there are.
+    pub(crate) fn two_threads() -> Outcome<Self> {
+        let mut runtime = Builder::new_multi_thread();
+        runtime.worker_threads(2);
+        Self::new("two threads", runtime)
+    }
+
     fn new(name: &'static str, mut runtime: Builder) -> Outcome<Self> {
         let runtime = Arc::new(runtime.enable_all().build()?);
         let adapter = Tokio::new(runtime.handle().clone())?;

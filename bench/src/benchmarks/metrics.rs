@@ -9,9 +9,13 @@ use mtaio::monitor::Registry;
 use mtaio_http::server::MetricsLayer;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
 use tower::{Layer, Service, service_fn};
 
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
+
+/// Like a struct that derives `EncodeLabelSet`, this key hashes only the values.
+pub(super) type PeerCounters = Family<(&'static str, &'static str), Counter>;
 
 pub(super) fn benchmarks(host: &TokioHost) -> Outcome<[Benchmark; 2]> {
     Ok([counter()?, server_layer(host)?])
@@ -22,8 +26,7 @@ fn counter() -> Outcome<Benchmark> {
     let ours = Registry::new().counters("replies_total", "Replies.", ["method", "status"])?;
     let ours = repeated(move || ours.with(labels()).inc());
 
-    // Like a struct that derives `EncodeLabelSet`, this key hashes only the values.
-    let theirs = Family::<(&str, &str), Counter>::default();
+    let theirs = PeerCounters::default();
     let theirs = repeated(move || theirs.get_or_create(&labels().into()).inc());
 
     let benchmark = Benchmark::new("counter with two labels", ours);
@@ -52,4 +55,20 @@ fn requests(host: &TokioHost, layer: MetricsLayer) -> Side {
             Ok(())
         }
     })
+}
+
+/// Has Prometheus' default buckets.
+pub(super) fn peer_histogram() -> Histogram {
+    Histogram::new([0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0])
+}
+
+/// The method and status of a call: one of four series.
+pub(super) fn labels(call: u64) -> [&'static str; 2] {
+    const STATUSES: [&str; 4] = ["200", "204", "404", "500"];
+    ["GET", STATUSES[call as usize % STATUSES.len()]]
+}
+
+/// The duration of a call: up to a second.
+pub(super) fn latency(call: u64) -> f64 {
+    (call * 7_919 % 1_000) as f64 / 1e3
 }

@@ -11,6 +11,7 @@ mod pipelines;
 mod policies;
 mod queue;
 mod redis;
+mod request;
 mod streams;
 mod tasks;
 mod threads;
@@ -51,14 +52,24 @@ pub(crate) const TABLES: [Table; 3] = [
     },
     Table {
         name: "threads",
-        columns: &["operation", "one thread", "two threads", "speedup"],
+        columns: &[
+            "operation",
+            "one thread",
+            "two threads",
+            "speedup",
+            "alternative",
+            "one thread",
+            "two threads",
+            "speedup",
+        ],
         benchmarks: threads::benchmarks,
-        print: print_speedup,
+        print: threads::print,
     },
 ];
 
 fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
-    let mut benchmarks = tasks::benchmarks(hosts);
+    let mut benchmarks = Vec::from(request::benchmarks(&hosts[0])?);
+    benchmarks.extend(tasks::benchmarks(hosts));
     benchmarks.extend(cache::benchmarks(&hosts[0])?);
     benchmarks.extend(limits::benchmarks(&hosts[0])?);
     benchmarks.extend(policies::benchmarks(&hosts[0])?);
@@ -83,11 +94,4 @@ fn print_peers_side_by_side(rows: &[Row]) {
     let Some(Row { benchmark, ours, .. }) = rows.first() else { return };
     let ratios = rows.iter().map(|row| format!("{}; {}", Number(row.wall), Number(row.cpu)));
     println!("| {benchmark} | {} ns | {} |", Number(*ours), Vec::from_iter(ratios).join(" | "));
-}
-
-fn print_speedup(rows: &[Row]) {
-    for Row { benchmark, ours: two, theirs: one, wall, .. } in rows {
-        let [one, two] = [one, two].map(|nanos| Number(1e3 / nanos));
-        println!("| {benchmark} | {one} | {two} | {:.2} |", 1.0 / wall);
-    }
 }

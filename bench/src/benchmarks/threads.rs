@@ -10,15 +10,25 @@ use mtaio::cache::TtlCache;
 use mtaio::event::{Event, EventEmitter};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::Registry;
-use mtaio::policy::{Attempt, CircuitBreaker, Endpoints, Policy, Retry, RetryBudget};
+use mtaio::policy::{
+    Attempt, CircuitBreaker, Endpoints, Policy, PolicySettings, Retry, RetryBudget, UnlessPermanent,
+};
+use mtaio_bench::measure;
+use tower::BoxError;
+use tower::retry::budget::{Budget, TpsBudget};
 
-use super::policies::{LONG, MANY, PERMITS, answer};
-use crate::harness::{Benchmark, Outcome, Side, TokioHost};
+use super::metrics::{PeerCounters, labels, latency, peer_histogram};
+use super::policies::{LONG, MANY, PERMITS, answer, call_service, default_layers};
+use crate::harness::{Benchmark, Outcome, Row, Side, TokioHost};
 
-const KEYS: u64 = 10_000;
+pub(super) const KEYS: u64 = 10_000;
+pub(super) const CAPACITY: usize = 2 * KEYS as usize;
 
 /// Long enough for the scheduler to give each thread a core.
-const ROUND: Duration = Duration::from_millis(50);
+pub(super) const ROUND: Duration = Duration::from_millis(50);
+
+/// Makes the calls with these numbers on the current thread. Each thread gets different numbers.
+type Calls = Arc<dyn Fn(Range<u64>) -> Outcome + Send + Sync>;
 
 struct Number(u64);
 
@@ -28,41 +38,75 @@ impl Event for Number {
 
 pub(super) fn benchmarks([_, host]: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
     let mut all = vec![nothing_shared(host)];
-    all.extend(cache_hits(host)?);
+    all.push(cache_hits(host, "cache hit, no TTL, 10,000 keys", key)?);
+    all.push(cache_hits(host, "cache hit, no TTL, one key", |_| 0)?);
+    all.push(default_policy(host)?);
     all.extend([policy(host)?, budget(host)?, timed_breaker(host)?, endpoints(host)?, emit(host)]);
-    all.extend(counters(host)?);
-    all.push(histogram(host)?);
+    all.extend([counter(host)?, kept_counter(host)?, histogram(host)?]);
     Ok(all)
+}
+
+/// Prints millions of calls per second. The rows are in the order of [`alone`] and [`beside`].
+pub(super) fn print(rows: &[Row]) {
+    let cells = |one: f64, two: f64| {
+        let [on_one, on_two] = [one, two].map(|nanos| measure::Number(1e3 / nanos));
+        format!("{on_one} | {on_two} | {:.2}", one / two)
+    };
+    let [own, peer @ ..] = rows else { return };
+
+    print!("| {} | {} |", own.benchmark, cells(own.theirs, own.ours));
+    match peer {
+        [two, one] => println!(" {} | {} |", two.peer, cells(one.theirs, two.theirs)),
+        _ => println!(" | | | |"),
+    }
+}
+
+/// The key that a call looks up. A prime step visits every key once before it repeats any.
+pub(super) fn key(call: u64) -> u64 {
+    call * 7_919 % KEYS
 }
 
 /// Shows what the machine allows: two virtual CPUs may share a core.
 fn nothing_shared(host: &TokioHost) -> Benchmark {
-    compare(host, "formatting a number, which shares nothing", async |call| {
+    alone(host, "formatting a number, which shares nothing", async |call| {
         black_box(black_box(call).to_string());
         Ok(())
     })
 }
 
-fn cache_hits(host: &TokioHost) -> Outcome<[Benchmark; 3]> {
-    let room = usize::try_from(2 * KEYS)?;
-    let ours = TtlCache::builder(room).default_ttl(None).build(&host.adapter)?;
-    let quick = quick_cache::sync::Cache::new(room);
+fn cache_hits(
+    host: &TokioHost,
+    name: &str,
+    key: impl Fn(u64) -> u64 + Copy + Send + Sync + 'static,
+) -> Outcome<Benchmark> {
+    let ours = TtlCache::builder(CAPACITY).default_ttl(None).build(&host.adapter)?;
+    let theirs = quick_cache::sync::Cache::new(CAPACITY);
     for key in 0..KEYS {
         ours.insert(key, key);
-        quick.insert(key, key);
+        theirs.insert(key, key);
     }
 
     let hit = |value: Option<u64>| Ok(black_box(value).map(drop).ok_or("a lookup missed")?);
-    let spread = |call: u64| call * 7_919 % KEYS;
-    let ours = Arc::new(ours);
-    let hot = Arc::clone(&ours);
-    Ok([
-        compare(host, "cache hit, no TTL, 10,000 keys", async move |call| {
-            hit(ours.get(&spread(call)))
-        }),
-        compare(host, "the same in quick_cache", async move |call| hit(quick.get(&spread(call)))),
-        compare(host, "cache hit, no TTL, one key", async move |_| hit(hot.get(&0))),
-    ])
+    let ours = alone(host, name, async move |call| hit(ours.get(&key(call))));
+    Ok(beside(ours, "quick_cache", calls(host, async move |call| hit(theirs.get(&key(call))))))
+}
+
+fn default_policy(host: &TokioHost) -> Outcome<Benchmark> {
+    let call = || async { answer().await.map_err(BoxError::from) };
+    let settings = PolicySettings::default();
+    let policy = Policy::builder(&host.adapter).settings(&settings, UnlessPermanent)?.build()?;
+    let ours = alone(host, "default policy", async move |_| {
+        black_box(policy.run(|_: Attempt| call()).await.map_err(|error| format!("{error:?}"))?);
+        Ok(())
+    });
+
+    // Each thread needs its own clone of the service. The clones share their budget.
+    let service = default_layers(call);
+    let runtime = Arc::clone(&host.runtime);
+    let theirs: Calls = Arc::new(move |calls| {
+        runtime.block_on(call_service(service.clone(), calls.end - calls.start))
+    });
+    Ok(beside(ours, "tower with two timeouts", theirs))
 }
 
 fn policy(host: &TokioHost) -> Outcome<Benchmark> {
@@ -74,7 +118,7 @@ fn policy(host: &TokioHost) -> Outcome<Benchmark> {
         .concurrency_limit(&ConcurrencyLimiter::new(rt, PERMITS)?)
         .timeout(LONG)
         .build()?;
-    Ok(compare(host, "policy of five stages", async move |_| {
+    Ok(alone(host, "policy of five stages", async move |_| {
         black_box(policy.run(|_: Attempt| answer()).await?);
         Ok(())
     }))
@@ -82,17 +126,24 @@ fn policy(host: &TokioHost) -> Outcome<Benchmark> {
 
 fn budget(host: &TokioHost) -> Outcome<Benchmark> {
     let budget = RetryBudget::builder(0.2).build()?;
-    Ok(compare(host, "deposit in a retry budget", async move |_| {
+    let ours = alone(host, "deposit in a retry budget", async move |_| {
         budget.deposit();
         Ok(())
-    }))
+    });
+
+    let budget = TpsBudget::default();
+    let theirs = calls(host, async move |_| {
+        budget.deposit();
+        Ok(())
+    });
+    Ok(beside(ours, "tower's `TpsBudget`", theirs))
 }
 
 fn timed_breaker(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let breaker = CircuitBreaker::builder(rt).time_window(LONG).build()?;
     let policy = Policy::builder(rt).breaker(&breaker).build()?;
-    Ok(compare(host, "breaker with a time window", async move |_| {
+    Ok(alone(host, "breaker with a time window", async move |_| {
         black_box(policy.run(|_: Attempt| answer()).await?);
         Ok(())
     }))
@@ -102,7 +153,7 @@ fn endpoints(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let endpoints = Endpoints::least_busy(["a", "b", "c"]).build(rt)?;
     let policy = Policy::builder(rt).retry(Retry::builder().build()?).build()?;
-    Ok(compare(host, "the least busy of three `Endpoints`, with a retry", async move |_| {
+    Ok(alone(host, "the least busy of three `Endpoints`, with a retry", async move |_| {
         black_box(endpoints.run(&policy, |_, _| answer()).await?);
         Ok(())
     }))
@@ -113,56 +164,92 @@ fn emit(host: &TokioHost) -> Benchmark {
     for _ in 0..10 {
         emitter.on(async |number: &Number| _ = black_box(number.0));
     }
-    compare(host, "emit to 10 empty handlers", async move |call| {
+    alone(host, "emit to 10 empty handlers", async move |call| {
         emitter.emit(Number(call)).await;
         Ok(())
     })
 }
 
-fn counters(host: &TokioHost) -> Outcome<[Benchmark; 2]> {
-    const STATUSES: [&str; 4] = ["200", "204", "404", "500"];
+fn counter(host: &TokioHost) -> Outcome<Benchmark> {
+    let replies = Registry::new().counters("replies_total", "Replies.", ["method", "status"])?;
+    let ours = alone(host, "labelled counter, looked up each time", async move |call| {
+        replies.with(labels(call)).inc();
+        Ok(())
+    });
+
+    let replies = PeerCounters::default();
+    let theirs = calls(host, async move |call| {
+        replies.get_or_create(&labels(call).into()).inc();
+        Ok(())
+    });
+    Ok(beside(ours, "prometheus-client", theirs))
+}
+
+fn kept_counter(host: &TokioHost) -> Outcome<Benchmark> {
     let replies = Registry::new().counters("replies_total", "Replies.", ["method", "status"])?;
     let ok = replies.with(["GET", "200"]);
-    Ok([
-        compare(host, "labelled counter, looked up each time", async move |call| {
-            replies.with(["GET", STATUSES[call as usize % STATUSES.len()]]).inc();
-            Ok(())
-        }),
-        compare(host, "labelled counter, through a kept handle", async move |_| {
-            ok.inc();
-            Ok(())
-        }),
-    ])
+    let ours = alone(host, "labelled counter, through a kept handle", async move |_| {
+        ok.inc();
+        Ok(())
+    });
+
+    let ok = PeerCounters::default().get_or_create_owned(&("GET", "200"));
+    let theirs = calls(host, async move |_| {
+        ok.inc();
+        Ok(())
+    });
+    Ok(beside(ours, "prometheus-client", theirs))
 }
 
 fn histogram(host: &TokioHost) -> Outcome<Benchmark> {
     let seconds = Registry::new().histogram("seconds", "Latency.")?;
-    Ok(compare(host, "histogram", async move |call| {
-        seconds.record((call * 7_919 % 1_000) as f64 / 1e3);
+    let ours = alone(host, "histogram", async move |call| {
+        seconds.record(latency(call));
         Ok(())
-    }))
+    });
+
+    let seconds = peer_histogram();
+    let theirs = calls(host, async move |call| {
+        seconds.observe(latency(call));
+        Ok(())
+    });
+    Ok(beside(ours, "prometheus-client", theirs))
 }
 
-/// `operation` gets the number of the call. The threads get different numbers.
-fn compare(
+/// Runs our operation on two threads, and on one.
+fn alone(
     host: &TokioHost,
     name: &str,
     operation: impl AsyncFn(u64) -> Outcome + Send + Sync + 'static,
 ) -> Benchmark {
+    let ours = calls(host, operation);
+    let benchmark = Benchmark::new(name, on_threads(2, Arc::clone(&ours)));
+    benchmark.round(ROUND).max_rounds(15).peer("one thread", None, on_threads(1, ours))
+}
+
+/// Adds a peer on two threads, and on one.
+fn beside(ours: Benchmark, peer: &'static str, theirs: Calls) -> Benchmark {
+    let benchmark = ours.peer(peer, None, on_threads(2, Arc::clone(&theirs)));
+    benchmark.peer("the peer on one thread", None, on_threads(1, theirs))
+}
+
+/// `operation` gets the number of the call.
+fn calls(
+    host: &TokioHost,
+    operation: impl AsyncFn(u64) -> Outcome + Send + Sync + 'static,
+) -> Calls {
     let runtime = Arc::clone(&host.runtime);
-    let repeat = Arc::new(move |calls: Range<u64>| {
+    Arc::new(move |calls| {
         runtime.block_on(async {
             for call in calls {
                 operation(call).await?;
             }
             Ok(())
         })
-    });
-    let benchmark = Benchmark::new(name, on_threads(2, repeat.clone()));
-    benchmark.round(ROUND).max_rounds(15).peer("one thread", None, on_threads(1, repeat))
+    })
 }
 
-fn on_threads(threads: u64, repeat: Arc<dyn Fn(Range<u64>) -> Outcome + Send + Sync>) -> Side {
+fn on_threads(threads: u64, repeat: Calls) -> Side {
     Box::new(move |count| {
         let start = Instant::now();
         thread::scope(|scope| {
