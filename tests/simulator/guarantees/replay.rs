@@ -3,17 +3,18 @@
 use std::cell::Cell;
 use std::env;
 use std::future::pending;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::thread;
 
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Sim};
+use mtaio_test::process::this_binary;
 
 use crate::guarantees::common::{ms, seed_factor};
 
 /// Runs the test `name` of this file in another process.
 fn child(name: &str, variables: &[(&str, &str)]) -> (bool, String) {
-    let mut command = Command::new(env::current_exe().unwrap());
+    let mut command = this_binary();
     let test = format!("guarantees::replay::{name}");
     command.args(["--exact", &test, "--nocapture"]);
     for variable in ["MTAIO_SIM_SEED", "MTAIO_SIM_SEEDS", "MTAIO_SIM_REPLAY"] {

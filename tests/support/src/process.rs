@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
-use std::{array, thread};
+use std::{array, env, thread};
 
 use crate::TempDir;
 
@@ -76,6 +76,19 @@ impl Drop for Process {
             eprintln!("--- {}\n{}", self.name, lines[lines.len().saturating_sub(40)..].join("\n"));
         }
     }
+}
+
+/// A command that starts the running test binary again, through the emulator that `.ci/emulate`
+/// names if the kernel can't run it.
+pub fn this_binary() -> Command {
+    let binary = env::current_exe().expect("the test binary should exist");
+    let Some(emulator) = env::var_os("MTAIO_EMULATOR") else {
+        return Command::new(binary);
+    };
+
+    let mut command = Command::new(emulator);
+    command.arg(binary);
+    command
 }
 
 /// A port of 127.0.0.1 that is free now.

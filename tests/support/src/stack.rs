@@ -8,13 +8,15 @@
 //! `--nocapture`.
 
 use std::hint::black_box;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Poll;
 use std::{env, future, thread};
 
 pub use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
+
+use crate::process::this_binary;
 
 const KIB: usize = 1024;
 
@@ -102,7 +104,7 @@ fn needed_kib(test: &str) -> usize {
 }
 
 fn rerun(test: &str, stack_kib: usize) -> Output {
-    let mut child = Command::new(env::current_exe().unwrap());
+    let mut child = this_binary();
     child.args(["--exact", test]).env(CHILD_STACK_KIB, stack_kib.to_string());
     child.output().unwrap()
 }

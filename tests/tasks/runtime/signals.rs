@@ -4,6 +4,7 @@ use std::future::Future;
 use std::process::{self, Command};
 use std::{env, io, thread};
 
+use mtaio_test::process::this_binary;
 use mtaio_test::{LONG, block_on, watched};
 
 const IS_COPY: &str = "MTAIO_SIGNALS";
@@ -22,7 +23,7 @@ fn signals_end_the_futures_and_then_the_process<F: Future<Output = ()>>(
     signal: impl Fn() -> io::Result<F> + Send + 'static,
 ) {
     if env::var_os(IS_COPY).is_none() {
-        let mut copy = Command::new(env::current_exe().expect("the test binary should exist"));
+        let mut copy = this_binary();
         let ended = copy.args(["--exact", test, "--nocapture"]).env(IS_COPY, "1").output();
         let ended = ended.expect("the process should start");
         let text = String::from_utf8_lossy(&ended.stdout);

@@ -157,7 +157,7 @@ impl Host for Sim {
         F: Future<Output = ()> + 'static,
         S: Fn(Self::Rt) -> F + Send + 'static,
     {
-        mtaio_sim::Sim::explore(Explore::new().seeds(0..seeds), scenario);
+        mtaio_sim::Sim::explore(Explore::new().seeds(super::first_seeds(seeds)), scenario);
     }
 }
 

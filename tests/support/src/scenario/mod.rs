@@ -27,6 +27,7 @@ pub use wakers::{Wakes, panicking_waker, poll_with, waker_fn};
 pub use watch::watched;
 pub use yielding::lets_others_run;
 
+use std::ops::Range;
 use std::time::Duration;
 
 /// A time limit that no successful test reaches.
@@ -42,6 +43,12 @@ pub fn is_soak() -> bool {
 pub fn scaled(seeds: u64) -> u64 {
     let wants_all = std::env::var_os("MTAIO_ALL_SEEDS").is_some_and(|value| value == "1");
     if wants_all { seeds } else { seeds.div_ceil(5) }
+}
+
+/// The first `count` seeds, or a tenth of them with `MTAIO_FEW_SEEDS=1`, which `.ci/emulate` sets.
+fn first_seeds(count: u64) -> Range<u64> {
+    let wants_few = std::env::var_os("MTAIO_FEW_SEEDS").is_some_and(|value| value == "1");
+    0..if wants_few { count.div_ceil(10) } else { count }
 }
 
 /// Creates a `#[test]` for each scenario on each runtime: `sim::scenario` and those of

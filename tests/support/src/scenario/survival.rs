@@ -8,6 +8,8 @@ use std::time::Duration;
 use mtaio::JoinError;
 use mtaio_sim::{Cancel, Explore, Faults, Schedule, Sim};
 
+use super::first_seeds;
+
 /// The name of the task that is dropped.
 pub const WORKER: &str = "worker";
 
@@ -24,12 +26,16 @@ pub fn survives<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
     let limited = || Explore::new().max_polls(50_000);
     let cancel = Cancel::AtEveryAwait(WORKER);
     for explore in [
-        limited().seeds(0..50),
-        limited().seeds(0..50).schedule(Schedule::Pct(3)).faults(FAULTS),
-        limited().seeds(0..50).faults(FAULTS).rescue_before_time(),
-        limited().seeds(0..5).cancel(cancel),
-        limited().seeds(0..5).schedule(Schedule::Pct(2)).cancel(cancel).faults(FAULTS),
-        limited().seeds(0..2).schedule(Schedule::Lifo).cancel(cancel).rescue_before_time(),
+        limited().seeds(first_seeds(50)),
+        limited().seeds(first_seeds(50)).schedule(Schedule::Pct(3)).faults(FAULTS),
+        limited().seeds(first_seeds(50)).faults(FAULTS).rescue_before_time(),
+        limited().seeds(first_seeds(5)).cancel(cancel),
+        limited().seeds(first_seeds(5)).schedule(Schedule::Pct(2)).cancel(cancel).faults(FAULTS),
+        limited()
+            .seeds(first_seeds(2))
+            .schedule(Schedule::Lifo)
+            .cancel(cancel)
+            .rescue_before_time(),
     ] {
         Sim::explore(explore, &scenario);
     }
