@@ -13,6 +13,7 @@ mod blocking;
 mod cancel;
 mod context;
 mod detach_on_drop;
+mod epoch;
 mod panics;
 mod porting;
 mod runtime_shutdown;
