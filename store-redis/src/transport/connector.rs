@@ -48,8 +48,12 @@ use super::endpoint::Address;
 /// ```
 /// use std::io;
 /// use mtaio_redis::{Address, RedisNode};
+/// # #[cfg(unix)]
 /// use smol::net::unix::UnixStream; // On tokio, `tokio::net::UnixStream` with `compat()`.
 ///
+/// # #[cfg(not(unix))]
+/// # fn main() {}
+/// # #[cfg(unix)]
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # mtaio_smol::block_on(async |rt| {
 /// let connect = async |to: Address| {

@@ -58,7 +58,8 @@ async fn ticks_are_due_a_period_apart_and_never_early<R: Runtime>(rt: R) {
 
 /// Repeatedly cancels waits for ticks before the ticks are due.
 async fn a_dropped_tick_is_taken_by_the_next_call<R: Runtime>(rt: R) {
-    let period = ms(5);
+    // On Windows, the timeout can be 16 ms late, and would never come before a shorter period ends.
+    let period = ms(40);
     let mut ticks = interval(&rt, period).expect("valid period");
     let start = ticks.tick().await;
     let (mut taken, mut given_up) = (0, 0);
