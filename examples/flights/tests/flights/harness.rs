@@ -141,7 +141,8 @@ fn is_up_to_date(binary: &Path) -> bool {
     let Ok(sources) = fs::read_to_string(binary.with_extension("d")) else {
         return false;
     };
-    let is_ours = sources.contains(concat!(env!("CARGO_MANIFEST_DIR"), "/src/"));
+    let own_sources = concat!(env!("CARGO_MANIFEST_DIR"), "/src/").replace('\\', "/");
+    let is_ours = sources.replace('\\', "/").contains(&own_sources);
     let mut sources = sources.split_whitespace().skip(1);
     is_ours
         && sources.all(|source| modified(Path::new(source)).is_ok_and(|modified| modified <= built))
