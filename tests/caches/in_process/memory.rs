@@ -108,10 +108,14 @@ fn churn_does_not_make_it_grow() {
 /// small caches totaling up to 8 KiB. That overhead may matter in a small cache, but not in a large one.
 #[test]
 fn adaptive_eviction_uses_little_memory() {
+    // At 6,000 entries, tombstones make each index grow once, and the cache ends up at 263 KiB.
+    // That happens sooner on ARM, where hashbrown probes 8 buckets at a time instead of 16.
+    let grown_indexes = if cfg!(target_feature = "sse2") { 0 } else { 6 * KIB };
+
     for (capacity, most) in [
         (100, 6_244 + 8 * KIB),
         (1_000, 46_680 + 8 * KIB),
-        (6_000, 257_328 + 8 * KIB),
+        (6_000, 257_328 + 8 * KIB + grown_indexes),
         (10_000, 443_600),
         (100_000, 4_855_584),
     ] {

@@ -139,6 +139,9 @@ fn a_static_limiter_serves_one_runtime_after_the_other() {
                 }
             });
         }
+
+        // No new token may arrive between the two calls, however slow this thread is.
+        API.set_rate(Rate::per_day(1).unwrap()).unwrap();
         told(async {
             API.try_acquire().ok();
             API.acquire().await
