@@ -23,7 +23,7 @@ use crate::sync::lock;
 ///
 /// `T` and `E` are the value and error types that calls return. `Q` is the key type, if the policy was boxed with
 /// [`Policy::boxed_for`] and is [run for](Policy::run_for) a key. Clones share the policy. Boxing costs one allocation
-/// per call and one per attempt.
+/// per call and one per attempt. On macOS, where a mutex allocates, a call costs one more.
 ///
 /// # Examples
 ///
