@@ -4,7 +4,7 @@ use std::fs;
 use std::thread;
 
 /// Fails if ten times the work takes far more than ten times the CPU time, as quadratic work does.
-/// Checks nothing on systems that don't report per-thread CPU time.
+/// Checks nothing except on Linux, which reports per-thread CPU time.
 #[track_caller]
 pub fn grows_with_the_work(what: &str, mut work: impl FnMut(usize)) {
     const FEW: usize = 1_000;
@@ -22,6 +22,10 @@ pub fn grows_with_the_work(what: &str, mut work: impl FnMut(usize)) {
 
 /// This thread's CPU time, in nanoseconds.
 fn processor_time() -> Option<u64> {
+    // Under Wine the file exists too, but it describes Wine's server.
+    if !cfg!(target_os = "linux") {
+        return None;
+    }
     // The system updates the time when the thread yields.
     thread::yield_now();
     fs::read_to_string("/proc/thread-self/schedstat").ok()?.split(' ').next()?.parse().ok()
