@@ -9,8 +9,7 @@ use std::time::Duration;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use mtaio::time::Instant;
-use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
+use mtaio_runtime::{DynRuntime, Instant, Runtime, RuntimeExt};
 
 /// A steady stream of callers. Like a client that disconnects, each one drops its call when its
 /// patience ends, without a deadline that the component could read.
