@@ -4,3 +4,4 @@ mod fixed_rate;
 mod lifecycle;
 mod reports;
 mod restarts;
+mod run_age;
