@@ -1,156 +1,88 @@
-//! A server and its worker, which get the shutdown signal after 5 s.
+//! A server behind a load balancer, which gets the shutdown signal.
 
-use ::tokio::io::{AsyncReadExt, AsyncWriteExt};
-use ::tokio::runtime::Builder;
-use ::tokio::time::{Instant, sleep};
 use mtaio_test::ms;
 
-use crate::support::{Fault, SECOND, Service, finish};
+use super::deploy::{Client, SIGNAL, deploy, mtaio_tokio, pass, tokio};
+use crate::support::{Fault, SECOND, Service};
 
-recipe!("docs/components/shutdown.md#draining-a-server", fulfill);
+recipe!("docs/components/shutdown.md#draining-a-server", place_order);
 
-const WAREHOUSE: Service = Service("warehouse");
-const SIGNAL: Duration = Duration::from_secs(5);
+const SHOP: Service = Service("shop");
 
-thread_local! {
-    static RUNTIME: tokio::runtime::Runtime =
-        Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-}
-
-async fn fulfill(order: &str) -> anyhow::Result<()> {
-    assert_ne!(order, "poison");
-    WAREHOUSE.call(order.parse()?).await
+async fn place_order(order: String) -> StatusCode {
+    let placed = SHOP.call(order.parse().unwrap()).await;
+    placed.map_or(StatusCode::BAD_GATEWAY, |()| StatusCode::OK)
 }
 
 #[test]
-fn every_order_is_accepted_and_handled_until_the_listener_closes() {
-    WAREHOUSE.start_incident(Fault::Delay(ms(150)));
-    let (result, accepted) = run_with(place_orders());
-    result.unwrap();
-    assert_eq!(accepted, Vec::from_iter(0..140));
-    assert_eq!(WAREHOUSE.succeeded(), accepted);
-}
+fn busy_keep_alive_clients_lose_no_request() {
+    let (result, sent) = deploy(main, async {
+        let mut pool = Vec::new();
+        let mut sent = 0_u64;
+        for round in 0..70_u32 {
+            // The load balancer routes connections, so those that are open stay in use.
+            let is_listed = round * ms(200) < SIGNAL + 4 * SECOND;
+            while is_listed && pool.len() < 4 {
+                pool.push(Client::connect().await);
+            }
 
-#[test]
-fn later_orders_are_handled_after_each_hang_or_error() {
-    WAREHOUSE.inject(Fault::Hang, 1..=1);
-    WAREHOUSE.inject(Fault::Fail, 70..=70);
-    WAREHOUSE.inject(Fault::Hang, 130..=130);
-    let (result, accepted) = run_with(place_orders());
-    result.unwrap();
-    assert_eq!(WAREHOUSE.called(), accepted);
-    assert_eq!(WAREHOUSE.succeeded().len(), 140 - 3);
-}
-
-#[test]
-fn the_worker_continues_after_each_panic() {
-    let (result, ()) = run_with(async {
-        for order in ["poison", "1", "poison", "2"] {
-            assert_eq!(request("POST /orders", order).await, 200);
+            for mut client in std::mem::take(&mut pool) {
+                let reply = client.order(&sent.to_string()).await;
+                let reply = reply.expect("no connection should close unannounced");
+                assert_eq!(reply.status, 200);
+                assert!(!reply.is_last || round * ms(200) >= SIGNAL);
+                pool.extend((!reply.is_last).then_some(client));
+                sent += 1;
+            }
+            pass(ms(200)).await;
         }
+        sent
     });
     result.unwrap();
-    assert_eq!(WAREHOUSE.succeeded(), [1, 2]);
-}
-
-#[test]
-fn a_backlog_that_outlasts_the_limit_is_an_error() {
-    WAREHOUSE.start_incident(Fault::Delay(4 * SECOND));
-    let (result, accepted) = run_with(place_orders());
-    assert!(accepted.len() < 140, "a full queue should reject orders");
-
-    let left = accepted.len() - WAREHOUSE.called().len();
-    assert_eq!(
-        result.unwrap_err().to_string(),
-        format!("{left} accepted orders were never started")
-    );
+    assert_eq!(sent, 180);
+    assert_eq!(SHOP.succeeded(), Vec::from_iter(0..sent));
 }
 
 #[test]
 fn the_readiness_check_fails_from_the_signal_on() {
-    let (result, statuses) = run_with(async {
-        let before = request("GET /ready", "").await;
-        sleep(SIGNAL + SECOND).await;
-        [before, request("GET /ready", "").await]
+    let status =
+        async || Client::connect().await.send("GET /ready HTTP/1.1\r\n\r\n").await.unwrap().status;
+    let (result, statuses) = deploy(main, async move {
+        let before = status().await;
+        pass(SIGNAL + SECOND).await;
+        [before, status().await]
     });
     result.unwrap();
     assert_eq!(statuses, [200, 503]);
 }
 
 #[test]
-fn a_request_in_flight_is_finished_and_a_stalled_one_is_cut_off() {
-    let start = RUNTIME.with(|runtime| runtime.block_on(async { Instant::now() }));
-    let (result, _connections) = run_with(async {
-        let mut connections = [tokio::net::connect(), tokio::net::connect()];
-        for connection in &mut connections {
-            connection
-                .write_all(b"POST /orders HTTP/1.0\r\ncontent-length: 1\r\n\r\n")
-                .await
-                .unwrap();
-        }
-        sleep(SIGNAL + 12 * SECOND).await;
-        connections[0].write_all(b"7").await.unwrap();
-        connections
+fn a_request_in_flight_outlasts_the_listener() {
+    let (result, reply) = deploy(main, async {
+        let mut client = Client::begin_order().await;
+        pass(SIGNAL + DELAY + 3 * SECOND).await;
+        client.send("7").await.unwrap()
     });
     result.unwrap();
-    assert_eq!(WAREHOUSE.succeeded(), [7]);
-
-    let elapsed = RUNTIME.with(|runtime| runtime.block_on(async { start.elapsed() }));
-    assert!(elapsed < SIGNAL + 26 * SECOND, "{elapsed:?}");
+    assert_eq!(reply.status, 200);
 }
 
-/// Runs `main` beside its clients, and returns the results of both.
-fn run_with<T: Send + 'static>(
-    clients: impl Future<Output = T> + Send + 'static,
-) -> (anyhow::Result<()>, T) {
-    let clients = RUNTIME.with(|runtime| runtime.spawn(clients));
-    let result = main();
-    (result, RUNTIME.with(|runtime| runtime.block_on(finish(clients))).unwrap())
-}
-
-/// Places ten orders a second until 9 s after the signal, and returns those that were accepted.
-async fn place_orders() -> Vec<u64> {
-    let mut accepted = Vec::new();
-    for order in 0..140_u64 {
-        if request("POST /orders", &order.to_string()).await == 200 {
-            accepted.push(order);
+#[test]
+fn failed_requests_do_not_fail_the_deploy() {
+    SHOP.inject(Fault::Fail, 1..=1);
+    SHOP.inject(Fault::Fail, 3..=3);
+    let (result, ()) = deploy(main, async {
+        for status in [502, 200, 502, 200] {
+            assert_eq!(Client::connect().await.order("7").await.unwrap().status, status);
+            pass(3 * SECOND).await;
         }
-        sleep(ms(100)).await;
-    }
-    accepted
+    });
+    result.unwrap();
 }
 
-/// Returns the status of the response.
-async fn request(line: &str, body: &str) -> u16 {
-    let mut connection = tokio::net::connect();
-    let request = format!("{line} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    connection.write_all(request.as_bytes()).await.unwrap();
-
-    let mut response = String::new();
-    connection.read_to_string(&mut response).await.unwrap();
-    response.split(' ').nth(1).expect("the server should respond").parse().unwrap()
-}
-
-mod mtaio_tokio {
-    use std::io;
-
-    pub(super) use mtaio_tokio::Tokio;
-
-    use super::{RUNTIME, SIGNAL};
-    use crate::support::finish;
-
-    pub(super) fn block_on<T>(main: impl AsyncFnOnce(Tokio) -> T) -> io::Result<T> {
-        let main = async { Ok(main(Tokio::current().map_err(io::Error::other)?).await) };
-        RUNTIME.with(|runtime| runtime.block_on(finish(main)))
-    }
-
-    pub(super) fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
-        Ok(tokio::time::sleep(SIGNAL))
-    }
-}
-
-mod tokio {
-    pub(super) use tokio::*;
-
-    pub(super) use crate::support::net;
+#[test]
+fn a_request_that_is_cut_off_fails_the_deploy() {
+    let (result, _client) = deploy(main, Client::begin_order());
+    let error = result.unwrap_err().to_string();
+    assert!(error.ends_with("the shutdown timed out while waiting for `server`"), "{error}");
 }

@@ -1,8 +1,10 @@
 //! Supervised tasks, scopes and shutdown.
 
+mod deploy;
 mod draining;
 mod machines;
 mod payments;
+mod phases;
 mod schedule;
 mod tokio_token;
 mod worker;
