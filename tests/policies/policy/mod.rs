@@ -32,6 +32,7 @@ mod reported_outcomes;
 mod runtime_shutdown;
 #[cfg(feature = "serde")]
 mod settings;
+mod standard;
 #[cfg(feature = "tower")]
 mod tower;
 mod waits_and_defaults;
