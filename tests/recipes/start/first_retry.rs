@@ -1,4 +1,4 @@
-//! The tutorial's first program: one call under the default policy.
+//! The tutorial's first program: one call under the standard policy.
 
 use mtaio::error::is_timed_out;
 use tokio::time::Instant;
