@@ -30,7 +30,7 @@ async fn a_missing_row_is_queried_once() {
 #[tokio::test(start_paused = true)]
 async fn every_caller_of_a_load_gets_its_variant() {
     let cache = TtlCache::new(&StrictTokio, 100).unwrap();
-    let policy = policy().unwrap();
+    let policy = policy();
     for (id, fault, expected) in [
         (1, Fault::Reject, AppError::NotFound),
         (2, Fault::Hang, AppError::TimedOut),
@@ -49,7 +49,7 @@ async fn every_caller_of_a_load_gets_its_variant() {
 #[tokio::test(start_paused = true)]
 async fn an_open_breaker_is_busy() {
     let cache = TtlCache::new(&StrictTokio, 100).unwrap();
-    let policy = policy().unwrap();
+    let policy = policy();
     for id in 1..=2 {
         DATABASE.start_incident(Fault::Fail);
         finish(async {

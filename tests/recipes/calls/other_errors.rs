@@ -29,7 +29,7 @@ async fn an_error_and_a_hang_are_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn missing_files_are_not_retried_and_leave_the_breaker_closed() {
-    let policy = policy(&rt()).unwrap();
+    let policy = policy(&rt());
     STORAGE.inject(Fault::Fail, 1..=1);
     STORAGE.inject(Fault::Reject, 2..=51);
     for _ in 0..50 {
@@ -40,7 +40,7 @@ async fn missing_files_are_not_retried_and_leave_the_breaker_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn each_outage_opens_the_breaker_until_it_ends() {
-    let policy = policy(&rt()).unwrap();
+    let policy = policy(&rt());
     for fault in [Fault::Fail, Fault::Hang] {
         STORAGE.start_incident(fault);
         finish(async {

@@ -32,7 +32,7 @@ async fn a_requested_delay_is_honored() {
 
 #[tokio::test(start_paused = true)]
 async fn permanent_errors_are_not_retried_and_leave_the_breaker_closed() {
-    let policy = policy(&rt()).unwrap();
+    let policy = policy(&rt());
     SUPPLIER.inject(Fault::Reject, 1..=50);
     for _ in 0..50 {
         assert!(price(&policy).await.unwrap_err().is::<GiveUp>());
@@ -43,7 +43,7 @@ async fn permanent_errors_are_not_retried_and_leave_the_breaker_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn each_outage_opens_the_breaker_until_it_ends() {
-    let policy = policy(&rt()).unwrap();
+    let policy = policy(&rt());
     for fault in [Fault::Fail, Fault::Hang] {
         SUPPLIER.start_incident(fault);
         let (first, took) = timed(price(&policy)).await;

@@ -41,7 +41,7 @@ async fn it_retries_after_a_requested_delay_and_after_a_hang() {
 
 #[tokio::test(start_paused = true)]
 async fn only_outages_open_the_breaker() {
-    let policy = policy(&rt()).unwrap();
+    let policy = policy(&rt());
     for fault in [Fault::Fail, Fault::Reject, Fault::Throttle(ms(10)), Fault::Fail] {
         SUPPLIER.start_incident(fault);
         let mut has_opened = false;
