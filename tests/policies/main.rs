@@ -9,4 +9,5 @@ mod overload;
 mod platform;
 mod policy;
 mod retry;
+mod silence;
 mod streams;

@@ -17,3 +17,4 @@ mod log;
 mod overload;
 mod proxies;
 mod server;
+mod silence;

@@ -12,7 +12,8 @@ use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, UPGRADE};
 use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency};
-use mtaio::policy::{Endpoints, Limit, Policy, PolicySettings};
+use mtaio::policy::{CircuitBreaker, Endpoints, Limit, Policy, PolicySettings};
+use mtaio::time::timeout;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::{BaseUrl, Failure};
@@ -246,6 +247,47 @@ fn a_timeout_lowers_an_adaptive_limit_unless_the_upload_has_stalled() {
                 client.send(Request::post("http://api/").body(body)?).await.unwrap_err();
             }
             assert_eq!(limiter.limit() >= 10, is_stalled, "the limit is {}", limiter.limit());
+            Ok(())
+        });
+    }
+}
+
+/// The connection's task reads the body, and a caller that disconnects polls nothing first.
+#[test]
+fn max_silence_excludes_the_time_in_a_stalled_upload() {
+    // Callers leave after 2 s, so they wait 1.5 s for the host, or 0.1 s, or not at all.
+    for (stall, is_noticed) in [(millis(500), true), (millis(1_900), false), (secs(9), false)] {
+        simulate(1, async |net| {
+            let hang = Router::new().fallback(async |_: Bytes| std::future::pending::<()>().await);
+            let _api = Running::simulated(&net, "api", Server::builder(), hang);
+            let host = net.host("gateway");
+
+            let limit = secs(5);
+            let urls: [BaseUrl; 1] = ["http://api".parse()?];
+            let endpoints = Endpoints::in_order(urls).max_silence(limit).build(&host)?;
+            let layers = [
+                ClientLayer::new(&host)?.max_silence(limit)?,
+                ClientLayer::with_policy(&host, move |rt, _| {
+                    let breaker = CircuitBreaker::builder(rt).max_silence(limit).build()?;
+                    Policy::builder(rt).breaker(&breaker).build()
+                })?,
+                ClientLayer::new(&host)?.upstream_endpoints(&endpoints),
+            ];
+
+            for (index, layer) in layers.into_iter().enumerate() {
+                let client = layer.streaming().wrap(Client::new(&host));
+                let mut is_rejected = false;
+                for _ in 0..20 {
+                    let chunks = stream::once(host.sleep(stall)).map(|()| io::Result::Ok("last"));
+                    let request = Request::post("http://api/").body(Body::from_stream(chunks))?;
+                    let client = client.clone();
+                    let call = host.spawn(async move { client.send(request).await.map(drop) });
+                    is_rejected |= timeout(&host, secs(2), call).await.is_ok();
+                }
+
+                let is_ejected = endpoints.stats().endpoints[0].ejections > 0;
+                assert_eq!(is_rejected || is_ejected, is_noticed, "layer {index}, {stall:?}");
+            }
             Ok(())
         });
     }

@@ -116,6 +116,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("policy::Cost::on_failure", "any cost: the debt saturates"),
     ("policy::Cost::settle", "any cost: the debt saturates"),
     ("policy::Cost::settle_by_ref", "any cost: the debt saturates"),
+    ("policy::Endpoints::set_max_silence", "hidden, and checked by `mtaio-http`"),
     ("policy::Holds::add_idle_timeout", "hidden, and checked by `mtaio-http`"),
     ("policy::Holds::pause_for", "hidden; capped at the endpoint's `max_pause`"),
     ("queue::Channel::get_batch", "zero waits for none"),

@@ -142,6 +142,9 @@ fn breaker_builders(rt: &Sim, table: &mut Table) {
     table.period("policy::BreakerBuilder::time_window", "time_window", |d| {
         of().time_window(d).build()
     });
+    table.period("policy::BreakerBuilder::max_silence", "max_silence", |limit| {
+        of().max_silence(limit).build()
+    });
     table.period("policy::BreakerBuilder::open_for", "open_for", |d| of().open_for(d).build());
     table.period("policy::BreakerBuilder::slow_calls", "slow_calls", |d| {
         of().slow_calls(d, 0.5).build()
@@ -201,6 +204,11 @@ fn policies(rt: &Sim, table: &mut Table) {
     table.refused(of, "settings", "retry.max_attempts = 0", SOME, refused);
     let in_use = Policy::builder(rt).settings(&PolicySettings::default(), Always).unwrap();
     let in_use = in_use.build().unwrap();
+    let of = "policy::Policy::max_silence";
+    table.period(of, "max_silence", |limit| in_use.clone().max_silence(limit));
+    let custom = Policy::builder(rt).build().unwrap().max_silence(Duration::from_secs(1));
+    let expected = "one that was built with `standard` or `settings`";
+    table.refused(of, "max_silence", "a policy with other stages", expected, custom);
     let of = "policy::Policy::apply";
     table.refused(of, "settings", "retry.max_attempts = 0", SOME, in_use.apply(&settings));
     // A private type.

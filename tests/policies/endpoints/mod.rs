@@ -6,6 +6,7 @@ mod budget;
 mod choice;
 mod failover;
 mod growth;
+mod handles;
 mod health;
 mod limits;
 mod outages;

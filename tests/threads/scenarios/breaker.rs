@@ -67,3 +67,46 @@ fn a_failure_counts_after_concurrent_changes_to_the_kind_of_window() {
         Ok(())
     });
 }
+
+#[test]
+fn a_success_ends_a_silence_that_began_in_a_race() {
+    check(async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).window(1).max_silence(10 * MS).build()?;
+        // Successes skip the lock from here on, except during a silence.
+        breaker.try_begin()?.success();
+        let early = breaker.try_begin()?;
+
+        race!(drop(breaker.try_begin()), breaker.try_begin().unwrap().success());
+        early.success();
+
+        for state in [BreakerState::Closed, BreakerState::Open] {
+            let call = breaker.try_begin()?;
+            rt.sleep(10 * MS).await;
+            drop(call);
+            assert_eq!(breaker.state(), state);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn calls_that_are_abandoned_concurrently_add_their_time_once() {
+    check(async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).window(1).max_silence(10 * MS).build()?;
+        drop(breaker.try_begin()?);
+        let [a, b, c, last] = [(); 4].map(|()| breaker.try_begin().unwrap());
+        rt.sleep(5 * MS).await;
+
+        race!(drop(a), {
+            rt.sleep(4 * MS).await;
+            drop(b);
+        });
+        drop(c);
+        assert_eq!(breaker.state(), BreakerState::Closed);
+
+        rt.sleep(MS).await;
+        drop(last);
+        assert_eq!(breaker.state(), BreakerState::Open);
+        Ok(())
+    });
+}

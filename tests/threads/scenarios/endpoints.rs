@@ -101,3 +101,20 @@ fn a_success_ends_a_streak_of_abandoned_attempts_that_began_in_a_race() {
         Ok(())
     });
 }
+
+#[test]
+fn concurrent_attempts_do_not_hide_an_ejection_on_request() {
+    check(async |rt| {
+        let hosts = Endpoints::in_order(['a', 'b']).build(&rt)?;
+        let first = &hosts.handles()[0];
+        let outage = Err(Failure { retry_after: None });
+
+        race!(first.eject(), first.eject(), call(&rt, &hosts, outage).await);
+        assert_eq!(first.stats().ejections, 1);
+        assert_eq!(call(&rt, &hosts, Ok(())).await, Some('b'));
+
+        first.restore();
+        assert_eq!(call(&rt, &hosts, Ok(())).await, Some('a'));
+        Ok(())
+    });
+}

@@ -26,10 +26,11 @@ pub struct EndpointStats {
     pub failures: u64,
     /// Attempts that failed with a retryable error other than an outage.
     pub throttled: u64,
-    /// How often it was ejected.
+    /// How often it was ejected, by failures or [on request](super::EndpointHandle::eject).
     pub ejections: u64,
     /// Attempts that the caller or a deadline cancelled, and that didn't count as failures. Hedges that lost are
-    /// excluded.
+    /// excluded. Those that [`max_silence`](super::EndpointsBuilder::max_silence) counts toward an
+    /// ejection are included here, and not in `failures`.
     pub abandoned: u64,
 }
 
