@@ -17,6 +17,7 @@ mod extreme_values;
 mod fast_path;
 mod hasher;
 mod hit_ratio;
+mod hot_key;
 mod invalidation;
 mod listener;
 mod load_limit;

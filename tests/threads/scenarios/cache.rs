@@ -46,6 +46,53 @@ fn a_waiter_takes_over_from_a_cancelled_load() {
     });
 }
 
+/// Drops loads of key 1 for 4 s. Returns a caller that is running the next load, which hangs.
+async fn keep_dropping_loads(rt: &Rt, cache: &Cache) -> impl Send {
+    let call = || Box::pin(cache.get_or_load(&1, pending::<Result<u32, ()>>));
+    let mut loading = call();
+    for _ in 0..5 {
+        let mut waiting = call();
+        assert!(loading.as_mut().now_or_never().is_none());
+        assert!(waiting.as_mut().now_or_never().is_none());
+        rt.sleep(2_000 * MS).await;
+        loading = waiting;
+    }
+
+    assert!(loading.as_mut().now_or_never().is_none());
+    loading
+}
+
+#[test]
+fn concurrent_callers_of_a_collapsed_key_share_one_extra_load() {
+    check(async |rt| {
+        let cache = cache(&rt);
+        let loads = Counter::default();
+        let _hung = keep_dropping_loads(&rt, &cache).await;
+
+        let values = on_threads([(); 2], async |()| {
+            cache.get_or_load(&1, || load(loads.increment())).await.unwrap()
+        });
+        assert_eq!(values, [1; 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_waiter_takes_over_while_an_extra_load_is_cancelled() {
+    check(async |rt| {
+        let cache = cache(&rt);
+        let hung = keep_dropping_loads(&rt, &cache).await;
+
+        let (_, _, value) = race!(
+            drop(hung),
+            cache.get_or_load(&1, pending::<Result<u32, ()>>).now_or_never(),
+            cache.get_or_load(&1, || load(7)).await
+        );
+        assert_eq!(value.unwrap(), 7);
+        Ok(())
+    });
+}
+
 #[test]
 fn a_waiter_continues_an_abandoned_refresh() {
     check(async |rt| {
