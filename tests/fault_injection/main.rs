@@ -7,6 +7,7 @@ mod cache;
 mod event;
 mod event_batches;
 mod executor;
+mod leaving_callers;
 mod policy;
 mod tasks;
 mod time;

@@ -12,6 +12,7 @@ mod endpoints;
 mod hosts;
 mod idempotency;
 mod large_futures;
+mod leaving_callers;
 #[cfg(feature = "tracing")]
 mod log;
 mod overload;
