@@ -6,6 +6,7 @@ mod pictures;
 mod server;
 mod shop;
 mod stages;
+mod tasks;
 mod trouble;
 
 use std::fs;
@@ -84,6 +85,7 @@ fn the_page_works_in_a_browser() {
     panels::job_latencies_are_not_requests(&mut browser);
     panels::the_share_of_time_blocked_is_shown(&mut browser);
     stages::the_bottleneck_and_its_oldest_call_are_shown(&mut browser);
+    tasks::the_age_of_a_periodic_run_is_shown(&mut browser);
     pictures::it_fits_phones_and_large_screens(&mut browser);
     pictures::names_have_room_beside_many_columns(&mut browser);
 }
