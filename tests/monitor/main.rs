@@ -32,6 +32,7 @@ mod proc;
 mod process;
 mod profiler;
 mod python;
+mod recent_percentile;
 mod recurring;
 mod reference;
 mod registry;

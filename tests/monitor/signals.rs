@@ -234,3 +234,42 @@ fn an_alert_is_resolved_when_the_value_becomes_nan() {
         assert_eq!(told, [firing, resolved, firing]);
     });
 }
+
+fn requests_by(signal: Signal) -> Vec<String> {
+    let change = |registry: &Registry, reading| {
+        let requests = registry.counters("requests_total", "", ["method", "route", "status"]);
+        let requests = requests.unwrap();
+        requests.with(["GET", "/home", "200"]).add(1_000);
+        requests.with(["GET", "/pay", "200"]).add(1);
+        if reading == 2 {
+            requests.with(["GET", "/pay", "500"]).add(4);
+            requests.with(["PUT", "/pay", "503"]).add(5);
+        }
+    };
+    values(signal, change).iter().map(|(labels, value)| format!("{labels}{value}")).collect()
+}
+
+#[test]
+fn sum_by_adds_the_series_that_agree_on_its_labels() {
+    let by = |labels: &[&str]| Signal::value("requests_total").sum_by(labels);
+    let routes = [r#"{route="/home"}3000"#, r#"{route="/pay"}12"#];
+    assert_eq!(requests_by(by(&["route"])), routes);
+    assert_eq!(requests_by(by(&["route", "unknown"])), routes);
+    assert_eq!(requests_by(by(&["status", "route"]).sum_by(&["route"])), routes);
+    assert_eq!(requests_by(by(&[])), ["3012"]);
+    assert_eq!(requests_by(by(&["route"]).having("status", "404")), [""; 0]);
+
+    let two = by(&["route", "method"]).having("route", "/pay");
+    assert_eq!(two.to_string(), r#"sum by (route, method) (requests_total{route="/pay"})"#);
+    assert_eq!(
+        requests_by(two),
+        [r#"{method="GET",route="/pay"}7"#, r#"{method="PUT",route="/pay"}5"#]
+    );
+}
+
+#[test]
+fn sum_by_gives_each_route_its_own_error_rate() {
+    let requests = || Signal::increase("requests_total", 10 * SECOND).sum_by(&["route"]);
+    let error_rate = requests().matching("status", "5..").over(requests());
+    assert_eq!(requests_by(error_rate), [r#"{route="/pay"}0.75"#]);
+}

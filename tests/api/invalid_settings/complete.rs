@@ -71,6 +71,8 @@ const OTHERS: &[(&str, &str)] = &[
     ("settings::ServiceSettings::rate_limit", "rate_limits"),
     ("settings::ServiceSettings::resource_limit", "resource_limits"),
     ("settings::ServiceSettings::window_limit", "window_limits"),
+    // The histogram's name.
+    ("monitor::Signal::recent_percentile", "name"),
     // The kind of value that is read from the text.
     ("settings::ByteSize::from_str", "size"),
     ("settings::HumanDuration::from_str", "duration"),

@@ -299,6 +299,21 @@ fn rules(rt: &Sim, table: &mut Table) {
         signal(Signal::percentile("a", percent))
     });
 
+    let of = "monitor::Signal::recent_percentile";
+    let recent = |name: &str, percent, window| {
+        signal(Signal::recent_percentile(name, percent, window).sum_by(&["route"]))
+    };
+    let window = Duration::from_secs(10);
+    table.each(of, "name", NO_NAMES, NAME, |name| recent(name, 99.0, window));
+    table.each(of, "percent", percents, "0 to 100", |percent| recent("a", percent, window));
+    table.each(of, "window", windows, allowed, |window| recent("a", 99.0, window));
+
+    let of = "monitor::Signal::sum_by";
+    table
+        .each(of, "labels", ["", "a, b", "/pay"], LABEL, |label| signal(errors().sum_by(&[label])));
+    let twice = signal(errors().sum_by(&["a", "a"]));
+    table.refused(of, "labels", "\"a\" and \"a\"", "each name once", twice);
+
     let allowed = "no regex syntax other than `.` and `|`, as in `5..|error`";
     let patterns =
         ["5.*", "5.+", "50?", "5[0-9].", r"5\d\d", "(500|503)", "^500", "500$", "5.{2}", "5.{,2}"];

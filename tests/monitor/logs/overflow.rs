@@ -49,6 +49,7 @@ fn a_rule_that_selects_by_a_dropped_label_warns_once() {
         let times = registry.histograms("reply_seconds", "Replies.", ["path", "status"], &options);
         let times = times.unwrap();
         let mean = Signal::mean("reply_seconds", ms(60_000));
+        let recent = Signal::recent_percentile("reply_seconds", 99.0, ms(60_000));
         let slowest = Signal::percentile("reply_seconds", 99.0);
         let monitor = Monitor::builder(&rt)
             .registry(&registry)
@@ -56,6 +57,8 @@ fn a_rule_that_selects_by_a_dropped_label_warns_once() {
             .rule(Rule::above("mean", mean.clone().having("path", "/pay").sum(), 9.0))
             .rule(Rule::above("slowest", slowest.clone().having("path", "/pay"), 9.0))
             .rule(Rule::above("pattern", slowest.clone().matching("path", "/pay|/cart"), 9.0))
+            .rule(Rule::above("by path", recent.clone().sum_by(&["path"]), 9.0))
+            .rule(Rule::above("by status", recent.sum_by(&["status"]), 9.0))
             .rule(Rule::above("kept", slowest.matching("status", "5.."), 9.0))
             .rule(Rule::above("failing", mean.having("status", "500"), 9.0))
             .start()
@@ -69,7 +72,7 @@ fn a_rule_that_selects_by_a_dropped_label_warns_once() {
         assert!(page.problems().is_empty());
         monitor.shutdown().await;
     });
-    let expected = ["mean", "slowest", "pattern"]
+    let expected = ["mean", "slowest", "pattern", "by path"]
         .map(|rule| format!("rule=\"{rule}\" metric=\"reply_seconds\" label=\"path\""));
     assert_eq!(warnings(&lines), expected);
 }

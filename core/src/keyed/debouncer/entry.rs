@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use mtaio_runtime::Instant;
 
+use super::running::Call;
 use crate::sync::Signal;
 
 /// A key with an unsaved value or a running call.
@@ -14,8 +15,7 @@ pub(super) struct Entry<K, V> {
     /// `None` if the value was removed during a call. The entry stays until that ends, so that the
     /// call for a later put can't overlap it.
     pub(super) unsaved: Option<Unsaved<V>>,
-    /// The number of the put whose value the running call has.
-    pub(super) running: Option<u64>,
+    pub(super) running: Option<Call>,
 }
 
 impl<K, V> Entry<K, V> {

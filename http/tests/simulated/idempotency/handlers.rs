@@ -77,3 +77,25 @@ fn a_drain_waits_for_the_response_to_be_stored_but_not_past_its_limit() {
         assert_eq!(ask(&service, post("a", "book")).await, "201 /1 order 1");
     });
 }
+
+#[cfg(feature = "tracing")]
+#[test]
+fn a_handler_that_holds_its_key_for_ten_leases_is_logged_once() {
+    use mtaio_test::log::{Recorder, set_subscriber};
+
+    // The handler takes 300 s, whether or not its client waits.
+    for (lease, patience, expected) in [(33, 400, &[][..]), (9, 400, &["90s"]), (9, 2, &["90s"])] {
+        let log = Recorder::warnings();
+        let _guard = set_subscriber(log.clone());
+        Sim::run(0, |rt| async move {
+            let service = Orders::new(&rt).under(&layer(&rt).lease(seconds(lease)).unwrap());
+            let _ = timeout(&rt, seconds(patience), ask(&service, post("a", "slow"))).await;
+            rt.sleep(seconds(600)).await;
+            assert_eq!(ask(&service, post("a", "slow")).await, "201 /1 order 1");
+        });
+
+        let events = log.events();
+        let ages: Vec<_> = events.iter().map(|event| event.field("running_for").unwrap()).collect();
+        assert_eq!(ages, expected, "a lease of {lease} s, and a client that waits {patience} s");
+    }
+}
