@@ -1,5 +1,10 @@
 //! Metrics and alerts.
 
+#[macro_use]
+mod printed;
+
 mod error_rate;
+mod hang;
 mod metrics;
 mod pager;
+mod routes;

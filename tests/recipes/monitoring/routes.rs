@@ -1,0 +1,91 @@
+//! The alerts of a server with a busy, healthy route, and a quiet one that gets slow or fails.
+
+use std::cell::RefCell;
+use std::future::pending;
+use std::io;
+use std::time::Duration;
+
+use axum::http::{Request, Response};
+use mtaio::monitor::Registry;
+use mtaio_http::server::MetricsLayer;
+use mtaio_tokio::Tokio;
+use tokio::time::{sleep, timeout};
+use tower::{Layer, ServiceExt, service_fn};
+
+use super::printed::{NOTHING, alerts};
+use crate::support::{MINUTE, SECOND};
+
+/// The status of a response, and how long it takes. A client gives up after 10 s.
+type Reply = (u16, Duration);
+
+const OK: Reply = (200, Duration::from_millis(50));
+const SLOW: Reply = (200, Duration::from_secs(5));
+const HANG: Reply = (200, Duration::MAX);
+const FAIL: Reply = (503, Duration::ZERO);
+
+thread_local! {
+    static LAYER: RefCell<Option<MetricsLayer>> = const { RefCell::new(None) };
+}
+
+async fn serve(rt: &Tokio, registry: &Registry) -> anyhow::Result<()> {
+    LAYER.set(Some(MetricsLayer::new(rt, registry, |request| request.uri.path())?));
+    pending().await
+}
+
+async fn handle(request: Request<Reply>) -> io::Result<Response<()>> {
+    let (status, latency) = *request.body();
+    sleep(latency).await;
+    Ok(Response::builder().status(status).body(()).unwrap())
+}
+
+/// Every 3 s, sends one request to `/pay`, whose `replies` repeat, and 15 to `/home`. Returns the
+/// alerts of that time.
+async fn traffic(time: Duration, replies: &[Reply]) -> Vec<String> {
+    let service = LAYER.with_borrow(Clone::clone).unwrap().layer(service_fn(handle));
+    for reply in replies.iter().cycle().take(time.as_secs() as usize / 3) {
+        for (route, reply) in [("/home", OK); 15].into_iter().chain([("/pay", *reply)]) {
+            let request = Request::get(route).body(reply).unwrap();
+            tokio::spawn(timeout(10 * SECOND, service.clone().oneshot(request)));
+        }
+        sleep(3 * SECOND).await;
+    }
+    alerts()
+}
+
+/// Checks that each incident raises one alert for its route, unless it is over after 30 s.
+async fn check(rule: &str, incidents: &[&[Reply]]) {
+    let alert = |state: &str| [format!("[warning] {rule}{{route=\"/pay\"}} {state}")];
+    sleep(SECOND).await;
+
+    for replies in incidents {
+        assert_eq!(traffic(30 * SECOND, replies).await, NOTHING, "{replies:?}");
+        assert_eq!(traffic(3 * MINUTE, &[OK]).await, NOTHING, "{replies:?}");
+
+        assert_eq!(traffic(3 * MINUTE, replies).await, alert("firing"), "{replies:?}");
+        assert_eq!(traffic(3 * MINUTE, &[OK]).await, alert("resolved"), "{replies:?}");
+    }
+}
+
+mod latency {
+    use super::{HANG, OK, SLOW, check, serve};
+
+    recipe!("docs/components/monitoring.md#alerting-when-requests-get-slow", serve);
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_responses_and_clients_that_give_up_raise_an_alert() {
+        tokio::spawn(main());
+        check("slow", &[&[SLOW], &[HANG], &[SLOW, OK, OK, OK, OK]]).await;
+    }
+}
+
+mod errors {
+    use super::{FAIL, HANG, OK, check, serve};
+
+    recipe!("docs/components/monitoring.md#alerting-when-one-route-fails", serve);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failing_route_raises_an_alert_among_healthy_requests() {
+        tokio::spawn(main());
+        check("route_errors", &[&[FAIL, FAIL, FAIL, OK], &[HANG]]).await;
+    }
+}
