@@ -3,8 +3,9 @@
 use futures::join;
 use mtaio::RuntimeExt;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::Endpoints;
+use mtaio::policy::{EndpointHandle, Endpoints};
 use mtaio_sim::Sim;
+use mtaio_test::callers::Callers;
 use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::ms;
 
@@ -55,6 +56,50 @@ fn an_ejected_endpoint_is_the_last_resort_but_a_success_does_not_restore_it() {
 }
 
 #[test]
+fn a_check_that_ejects_every_endpoint_does_not_change_where_calls_go() {
+    let requests = |mode, is_balanced, ejects| {
+        Sim::run(0, |rt| async move {
+            let servers = Servers::new(&rt, &[mode, Mode::Up(210), Mode::Up(210)]);
+            let builder = if is_balanced { Endpoints::least_busy(0..3) } else { servers.builder() };
+            let endpoints = builder.max_silence(ms(2_000)).build(&rt).unwrap();
+            let policy = retrying(&rt);
+            if ejects {
+                endpoints.handles().iter().for_each(EndpointHandle::eject);
+            }
+
+            let callers = Callers { every: ms(100), leave_after: ms(550), during: ms(20_000) };
+            callers.run(&rt, async |_| servers.call(&endpoints, &policy).await).await;
+            servers.log()
+        })
+    };
+
+    for mode in [Mode::Up(210), DOWN, Mode::Hangs, throttles(3_000)] {
+        for is_balanced in [false, true] {
+            let expected = requests(mode, is_balanced, false);
+            assert_eq!(requests(mode, is_balanced, true), expected, "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn ejections_apply_again_once_an_endpoint_is_restored_or_added() {
+    Sim::run(0, |rt| async move {
+        let servers = Servers::new(&rt, &[UP, UP, UP]);
+        let endpoints = Endpoints::in_order(0..2).build(&rt).unwrap();
+        let policy = retrying(&rt);
+        let handles = endpoints.handles();
+
+        handles.iter().for_each(EndpointHandle::eject);
+        handles[1].restore();
+        assert_eq!(servers.call(&endpoints, &policy).await, Ok(1));
+
+        handles[1].eject();
+        endpoints.replace(0..3).unwrap();
+        assert_eq!(servers.call(&endpoints, &policy).await, Ok(2));
+    });
+}
+
+#[test]
 fn a_flapping_check_erases_no_failure_ejection_or_pause() {
     for mode in [DOWN, Mode::Hangs, throttles(30_000)] {
         let requests = |flaps: bool| {
@@ -100,6 +145,10 @@ fn a_waiting_call_reacts_immediately_to_eject_and_restore() {
         handles[1].eject();
         assert_eq!(two_calls_and(&|| handles[1].restore()).await, [(0, 0), (1, 30)]);
         assert_eq!(two_calls_and(&|| handles[0].eject()).await, [(0, 500), (1, 530)]);
+
+        servers.set(1, Mode::Up(500));
+        // This ejects the last endpoint, so both take calls again.
+        assert_eq!(two_calls_and(&|| handles[1].eject()).await, [(1, 1_000), (0, 1_030)]);
     });
 }
 
