@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::stream;
-use mtaio::Runtime;
 use mtaio::policy::{CircuitBreaker, Endpoints, Policy, PolicySettings};
 use mtaio::time::Deadline;
+use mtaio::{Runtime, TtlCache};
 use mtaio_sim::Sim;
 use mtaio_test::callers::{Callers, Dependency, Tally};
 use mtaio_test::{in_virtual_time, ms};
@@ -143,4 +143,21 @@ fn a_stream_is_silent_only_until_its_first_item() {
         CALLERS.run(&rt, async |_| open(&dependency).await).await.assert_served(secs(48)..);
         assert!(breaker.stats().opened > 0);
     });
+}
+
+#[test]
+fn a_hang_is_noticed_behind_get_or_load() {
+    for (keys, every) in [(1, ms(50)), (1, ms(500)), (1_000, ms(500))] {
+        Sim::run(0, |rt| async move {
+            let cache = TtlCache::<u64, ()>::new(&rt, 1_000).unwrap();
+            let policy = standard(&rt).max_silence(LIMIT).unwrap();
+            let dependency = hanging(&rt);
+
+            let load = || policy.run(|_| dependency.call());
+            let call = async |number: u64| cache.get_or_load(&(number % keys), load).await;
+            let visits = Callers { every, ..CALLERS }.run(&rt, call).await;
+            visits.assert_served(secs(48)..);
+            assert!(policy.breaker_stats().unwrap().opened > 0, "{keys} keys, every {every:?}");
+        });
+    }
 }
