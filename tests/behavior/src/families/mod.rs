@@ -18,6 +18,7 @@ mod rate;
 mod scope;
 mod settings;
 mod shared_cache;
+mod shared_limit;
 mod stream;
 mod supervisor;
 
@@ -53,6 +54,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "sessions", seeds: 200, run: |w| Box::pin(shared_cache::sessions(w)) },
     Family { name: "settings", seeds: 300, run: |w| Box::pin(settings::run(w)) },
     Family { name: "shared_cache", seeds: 250, run: |w| Box::pin(shared_cache::in_memory(w)) },
+    Family { name: "shared_limit", seeds: 150, run: |w| Box::pin(shared_limit::run(w)) },
     Family { name: "slowdown", seeds: 100, run: |w| Box::pin(load::slowdown(w)) },
     Family { name: "stream", seeds: 2_000, run: |w| Box::pin(stream::run(w)) },
     Family { name: "supervisor", seeds: 1_000, run: |w| Box::pin(supervisor::run(w)) },
