@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use mtaio::Retryable;
-use mtaio::limit::{AcquireError, Rate};
+use mtaio::limit::{AcquireError, Limiter, Rate};
 use mtaio_redis::ScriptNode;
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_runtime::Runtime;
@@ -43,4 +44,37 @@ pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
     drop(two);
     drop((theirs.acquire_many(2).await.expect("should be admitted"), third));
+}
+
+/// Runs a `buffered` loop whose body uses the same limiter, on each kind of limiter.
+pub async fn buffered_loops_finish<R: Runtime, N: ScriptNode + Clone>(
+    rt: &R,
+    node: &N,
+) -> Result<(), mtaio::Error> {
+    let rate = SharedRateLimiter::builder(node, "pages", Rate::per_second(1_000)?, 100);
+    buffered_loop(&rate.timeout(PATIENCE).build(rt)?).await?;
+
+    let permits = SharedConcurrencyLimiter::builder(node, "pages", 100);
+    buffered_loop(&permits.timeout(PATIENCE).build(rt)?).await
+}
+
+async fn buffered_loop(limiter: &impl Limiter) -> Result<(), mtaio::Error> {
+    let fetch = async |page| {
+        // The first page is cached, and arrives while the others wait for the limiter.
+        if page == 0 {
+            smol::future::yield_now().await;
+        } else {
+            limiter.acquire_many(1).await?;
+        }
+        Ok::<_, AcquireError>(page)
+    };
+
+    let mut saved = Vec::new();
+    let mut pages = stream::iter(0..10).map(fetch).buffered(4);
+    while let Some(page) = pages.next().await {
+        let _permit = limiter.acquire_many(1).await?;
+        saved.push(page?);
+    }
+    assert_eq!(saved, Vec::from_iter(0..10));
+    Ok(())
 }

@@ -17,7 +17,7 @@ use mtaio_test::redis::Server;
 
 use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
-use crate::common::limits::limits_are_shared;
+use crate::common::limits::{buffered_loops_finish, limits_are_shared};
 
 on_tokio_and_smol!(
     keys_expire_and_scripts_are_cached,
@@ -29,7 +29,13 @@ on_tokio_and_smol!(
     a_missing_permission_is_an_outage,
     a_server_that_evicts_keys_is_reported,
     instances_of_the_first_release_share_the_limits,
+    the_body_of_a_buffered_loop_can_use_the_same_limiter,
 );
+
+async fn the_body_of_a_buffered_loop_can_use_the_same_limiter(on: On) {
+    let server = Server::start();
+    buffered_loops_finish(&on.rt, &on.node(&server)).await.expect("all calls should be admitted");
+}
 
 async fn keys_expire_and_scripts_are_cached(on: On) {
     let server = Server::start();

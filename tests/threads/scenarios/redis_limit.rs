@@ -87,3 +87,27 @@ fn nobody_overtakes_a_waiter() {
         Ok(())
     });
 }
+
+#[test]
+fn a_waiter_that_is_not_polled_blocks_nobody() {
+    check(async |rt| {
+        let limiter = limiter(&rt, 1)?;
+        let section = Counter::default();
+        let held = limiter.acquire().await?;
+        let mut idle = pin!(limiter.acquire());
+        assert!(idle.as_mut().now_or_never().is_none());
+        drop(held);
+
+        let call = async |()| {
+            let _permit = limiter.acquire().await.unwrap();
+            section.assert_exclusive();
+        };
+        race!(call(()).await, {
+            call(()).await;
+            let _permit = idle.await.unwrap();
+            section.assert_exclusive();
+        });
+        assert_eq!((limiter.stats().in_use, limiter.stats().waiting), (Some(0), 0));
+        Ok(())
+    });
+}
