@@ -4,9 +4,9 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use allocation_counter::measure;
-use futures::{Stream, stream};
-use mtaio::StreamExt;
+use futures::{FutureExt, Stream, StreamExt as _, stream};
 use mtaio::queue::Overflow;
+use mtaio::{RuntimeExt, StreamExt};
 use mtaio_test::ms;
 
 /// The allocations for `items` items, after the first thousand.
@@ -71,4 +71,28 @@ fn others() {
     let mut copies = numbers().broadcast(1, Overflow::Block(128)).unwrap();
     let burst = in_the_steady_state(copies.remove(0), 6_400);
     assert!(burst <= 100 + 10, "expected one allocation per 64 items: {burst}");
+}
+
+/// Returns the capacity of each batch, for bursts of 256-byte rows with these lengths.
+fn capacities(max_size: usize, bursts: &[usize]) -> Vec<usize> {
+    mtaio_sim::Sim::run(0, async |rt| {
+        let burst = |&len| rt.sleep(ms(10)).map(move |()| stream::repeat([0_u8; 256]).take(len));
+        let rows = stream::iter(bursts).then(burst).flatten();
+        let batches = rows.timed(&rt).batch_within(max_size, ms(1)).expect("valid settings");
+        batches.map(|batch| batch.capacity()).collect().await
+    })
+}
+
+#[test]
+fn timed_batches_hold_little_more_than_their_items() {
+    assert_eq!(capacities(usize::MAX, &[1; 200]), [1; 200]);
+    assert_eq!(capacities(usize::MAX, &[500, 500, 2, 20]), [512, 500, 2, 32]);
+    assert_eq!(capacities(100, &[201]), [100, 100, 1]);
+}
+
+#[test]
+fn even_batches_of_large_items_allocate_once() {
+    let clock = crate::operators::clock::Clock::default();
+    let batches = stream::repeat([0_u8; 1_024]).timed(&clock).batch_within(20, ms(1)).unwrap();
+    assert_eq!(in_the_steady_state(batches, 100), 100);
 }
