@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use mtaio::Runtime;
-use mtaio::cache::Link;
+use mtaio::cache::{LayeredCache, Link};
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
+use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::{Hooked, Hooks, ms};
 
 use crate::shared::{over, three};
@@ -73,5 +74,50 @@ fn a_write_is_newer_than_any_version_its_writer_has_seen() {
             assert_eq!(cache.get(&1).await.ok(), Some(Some(expected)), "{second:?}, {seconds}");
             cache.settled().await;
         }
+    });
+}
+
+#[test]
+fn timestamps_that_lead_the_clock_are_logged_once_until_it_catches_up() {
+    const HOUR: u64 = 60 * 60;
+    let log = Recorder::warnings();
+    let _guard = set_subscriber(log.clone());
+    let leads = || -> Vec<_> {
+        log.events().iter().map(|event| event.field("lead").unwrap().to_owned()).collect()
+    };
+
+    Sim::run(0, async |rt| {
+        let nodes = three(&rt, ms(0));
+        let skew = Arc::new(AtomicU64::new(0));
+        let skewed = Hooked { rt: rt.clone(), hooks: Ahead(Arc::clone(&skew)) };
+        let cache = over(&nodes, 3).build(&skewed).unwrap();
+        let glitch = async |seconds| {
+            skew.store(seconds, Ordering::Relaxed);
+            cache.insert(&1, &1).await.unwrap();
+            skew.store(0, Ordering::Relaxed);
+            for _ in 0..3 {
+                rt.sleep(ms(1_000)).await;
+                cache.insert(&1, &2).await.unwrap();
+            }
+        };
+
+        glitch(30).await;
+        assert_eq!(leads().len(), 0, "a small lead should not be logged");
+        glitch(8 * HOUR).await;
+        assert_eq!(leads(), ["28799.000000001s"]);
+
+        // Another instance adopts the timestamp that it reads, and uses it for its next load.
+        let other = LayeredCache::builder(&over(&nodes, 3).build(&rt).unwrap()).build().unwrap();
+        for key in [1, 2] {
+            other.get_or_load(&key, async || std::io::Result::Ok(Some(1))).await.unwrap();
+        }
+        assert_eq!(leads().len(), 2);
+
+        rt.sleep(Duration::from_secs(8 * HOUR)).await;
+        glitch(0).await;
+        assert_eq!(leads().len(), 2);
+        glitch(HOUR).await;
+        assert_eq!(leads().len(), 3, "a new lead should be logged");
+        cache.settled().await;
     });
 }
