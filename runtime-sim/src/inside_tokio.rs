@@ -37,13 +37,14 @@ pub(crate) fn needs_tokio(message: &str) -> bool {
 /// stripped binary, but it only affects what is printed.
 pub(crate) fn is_inside_tokio(root: &TaskName) -> bool {
     thread_local!(static LAST: RefCell<Option<(TaskName, bool)>> = const { RefCell::new(None) });
-    LAST.with_borrow_mut(|last| match last {
+    let is_inside = LAST.try_with(|last| match &mut *last.borrow_mut() {
         Some((name, is_inside)) if name == root => *is_inside,
-        _ => {
+        last => {
             let stack = Backtrace::force_capture().to_string();
             let is_inside = POLLING_MODULES.iter().any(|module| stack.contains(module));
             *last = Some((root.clone(), is_inside));
             is_inside
         }
-    })
+    });
+    is_inside.unwrap_or(false)
 }

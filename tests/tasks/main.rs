@@ -2,8 +2,10 @@
 
 mod cancellation;
 mod executor;
+mod memory;
 mod runtime;
 mod scope;
 mod supervisor;
+mod task_names;
 mod time;
 mod tokio_adapter;

@@ -5,12 +5,15 @@
 //! deserializer adds the line number.
 
 use std::cell::RefCell;
+use std::mem::ManuallyDrop;
 
 use super::Refusal;
 
 thread_local! {
     /// `None` unless this thread is reading a file.
-    static NOTES: RefCell<Option<Notes>> = const { RefCell::new(None) };
+    /// It has no destructor, so that those of other thread-locals can use it.
+    static NOTES: ManuallyDrop<RefCell<Option<Notes>>> =
+        const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
 #[derive(Default)]
@@ -57,13 +60,13 @@ fn noting<T>(notes: Notes, parse: impl Fn() -> T) -> (T, Notes) {
 
     impl Drop for Earlier {
         fn drop(&mut self) {
-            NOTES.set(self.0.take());
+            NOTES.with(|current| current.replace(self.0.take()));
         }
     }
 
-    let earlier = Earlier(NOTES.replace(Some(notes)));
+    let earlier = Earlier(NOTES.with(|current| current.replace(Some(notes))));
     let parsed = parse();
-    let notes = NOTES.take().unwrap_or_default();
+    let notes = NOTES.with(|current| current.take()).unwrap_or_default();
     drop(earlier);
     (parsed, notes)
 }
@@ -78,8 +81,10 @@ pub(crate) struct Part {
 #[cfg(feature = "serde")]
 impl Part {
     pub(crate) fn next() -> Self {
-        NOTES.with_borrow_mut(|notes| {
-            let Some(notes) = notes else { return Self { number: 0, mistake: None } };
+        NOTES.with(|notes| {
+            let Some(notes) = &mut *notes.borrow_mut() else {
+                return Self { number: 0, mistake: None };
+            };
             notes.parts += 1;
             let number = notes.parts;
             let sought = notes.sought.take_if(|(part, _)| *part == number);
@@ -88,8 +93,8 @@ impl Part {
     }
 
     pub(crate) fn refuse(&self, mistake: Mistake) {
-        NOTES.with_borrow_mut(|notes| {
-            if let Some(notes) = notes {
+        NOTES.with(|notes| {
+            if let Some(notes) = &mut *notes.borrow_mut() {
                 notes.refused = Some((self.number, mistake));
             }
         });
@@ -113,8 +118,8 @@ impl Part {
 /// Records that the number at `path` was written as a size.
 #[cfg(feature = "serde")]
 pub(crate) fn record_size(path: &str) {
-    NOTES.with_borrow_mut(|notes| {
-        if let Some(notes) = notes {
+    NOTES.with(|notes| {
+        if let Some(notes) = &mut *notes.borrow_mut() {
             notes.sizes.push(path.to_owned());
         }
     });

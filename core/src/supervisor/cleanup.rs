@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
+use std::mem::ManuallyDrop;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use futures_util::future::select;
 use mtaio_runtime::{DynRuntime, RuntimeExt};
 
 use crate::executor::CancellationToken;
-use crate::sync::lock;
+use crate::sync::{Shrink, lock};
 
 /// How long a shutdown waits for cleanup after its tasks have ended.
 const MAX_WAIT: Duration = Duration::from_secs(2);
@@ -22,17 +23,20 @@ pub(super) struct Cleanups(Arc<Mutex<Vec<CancellationToken>>>);
 
 thread_local! {
     /// Set while a supervised task is polled.
-    static CURRENT: RefCell<Option<Cleanups>> = const { RefCell::new(None) };
+    /// It has no destructor, so that those of other thread-locals can use it.
+    static CURRENT: ManuallyDrop<RefCell<Option<Cleanups>>> =
+        const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
 /// Makes the current task's supervisor wait for `done` at the end of its shutdown. Does nothing in other tasks.
 #[doc(hidden)]
 pub fn delay_shutdown(done: &CancellationToken) {
-    if let Some(cleanups) = CURRENT.with_borrow(Clone::clone) {
+    if let Some(cleanups) = CURRENT.with(|current| current.borrow().clone()) {
         let mut pending = lock(&cleanups.0);
         // Pruning only before the vector would grow keeps this O(1) amortized.
         if pending.len() == pending.capacity() {
             pending.retain(|done| !done.is_cancelled());
+            pending.shrink_after_peak();
         }
         pending.push(done.clone());
     }
@@ -45,13 +49,13 @@ impl Cleanups {
 
         impl Drop for Restore {
             fn drop(&mut self) {
-                CURRENT.set(self.0.take());
+                CURRENT.with(|current| current.replace(self.0.take()));
             }
         }
 
         let mut task = pin!(task);
         poll_fn(|cx| {
-            let _restore = Restore(CURRENT.replace(Some(self.clone())));
+            let _restore = Restore(CURRENT.with(|current| current.replace(Some(self.clone()))));
             task.as_mut().poll(cx)
         })
         .await;

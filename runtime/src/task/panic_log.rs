@@ -1,13 +1,15 @@
 //! Lets the simulator see the panics that are caught on its thread.
 
 use std::cell::{Cell, RefCell};
-use std::mem;
+use std::mem::{self, ManuallyDrop};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 thread_local! {
     /// `None` outside a simulation.
-    static LOG: RefCell<Option<Vec<Arc<LoggedPanic>>>> = const { RefCell::new(None) };
+    /// It has no destructor, so that those of other thread-locals can use it.
+    static LOG: ManuallyDrop<RefCell<Option<Vec<Arc<LoggedPanic>>>>> =
+        const { ManuallyDrop::new(RefCell::new(None)) };
     static SKIP_NEXT: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -27,12 +29,12 @@ pub struct LoggedPanic {
 impl PanicLog {
     /// Starts logging.
     pub fn start() -> Self {
-        Self { outer: LOG.replace(Some(Vec::new())) }
+        Self { outer: LOG.with(|log| log.replace(Some(Vec::new()))) }
     }
 
     /// Removes and returns the entries that were logged since the last call.
     pub fn take() -> Vec<Arc<LoggedPanic>> {
-        LOG.with_borrow_mut(|log| log.as_mut().map(mem::take).unwrap_or_default())
+        LOG.with(|log| log.borrow_mut().as_mut().map(mem::take).unwrap_or_default())
     }
 
     /// Leaves the next panic out of the log, because the caller has already reported it.
@@ -44,19 +46,18 @@ impl PanicLog {
         if SKIP_NEXT.replace(false) {
             return None;
         }
-        let push = |log: &RefCell<Option<Vec<_>>>| {
+        LOG.with(|log| {
             let mut log = log.borrow_mut();
             let log = log.as_mut()?;
             log.push(Arc::new(LoggedPanic { message: message.into(), is_lost: false.into() }));
             log.last().cloned()
-        };
-        LOG.try_with(push).ok()?
+        })
     }
 }
 
 impl Drop for PanicLog {
     fn drop(&mut self) {
-        LOG.set(self.outer.take());
+        LOG.with(|log| log.replace(self.outer.take()));
     }
 }
 
