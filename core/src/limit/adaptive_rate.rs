@@ -145,6 +145,9 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     ///
     /// When a resource's rate changes, the rest of its current time slot shrinks or grows to match.
     ///
+    /// A waiter that is no longer polled holds up the others; see
+    /// `mtaio::guide::streams#unpolled-calls`.
+    ///
     /// Only [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) use the shared budget; the limiters
     /// returned by [`resource`](Self::resource) don't.
     ///

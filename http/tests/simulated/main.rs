@@ -19,3 +19,4 @@ mod overload;
 mod proxies;
 mod server;
 mod silence;
+mod unpolled;

@@ -15,3 +15,4 @@ mod recipes;
 mod running;
 mod support;
 mod together;
+mod unpolled;

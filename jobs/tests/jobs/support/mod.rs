@@ -10,5 +10,6 @@ pub(crate) mod proxy;
 pub(crate) mod scenarios;
 pub(crate) mod simulated;
 pub(crate) mod stores;
+pub(crate) mod unpolled;
 #[allow(dead_code, reason = "the Redis tests use the rest")]
 pub(crate) mod witness;
