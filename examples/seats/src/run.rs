@@ -13,15 +13,16 @@ use crate::{Args, Service, self_test};
 /// How long requests in flight get at shutdown.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// How long the resources get to close.
-const CLOSE: Duration = Duration::from_secs(10);
+/// How long the resources get to close. With `DRAIN`, that is within Docker's 10 s, so extend the
+/// grace period by `--pause`.
+const CLOSE: Duration = Duration::from_secs(6);
 
 /// Runs the service according to the command line: until `signal`, or through its self-test.
 ///
 /// # Errors
 ///
-/// If an option is invalid, the port is taken, the self-test fails, the server ends early, or the
-/// shutdown has to cancel requests.
+/// If an option is invalid, the port is taken, the self-test fails, the server ends early, or a
+/// task fails or is cut off during the shutdown.
 pub async fn run(
     rt: &impl Network,
     signal: impl Future + Send + 'static,
@@ -53,11 +54,7 @@ pub async fn run(
             self_test(rt, &service, connector(rt.clone(), address), &stop).await?;
         }
         closing.cancel();
-        let report = tasks.shutdown(DRAIN).report().await;
-        if !report.cut_off.is_empty() {
-            return Err("some requests in flight were cancelled".into());
-        }
-        report.into_result()?;
+        tasks.shutdown(DRAIN).strict().await?;
         println!("no requests in flight");
         Ok::<_, Box<dyn Error>>(())
     });

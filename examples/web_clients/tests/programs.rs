@@ -167,3 +167,60 @@ fn the_proxy_answers_reloads_and_stops() {
     assert!(proxy.wait().unwrap().success());
     std::fs::remove_file(&file).unwrap();
 }
+
+#[cfg(unix)]
+mod sigterm {
+    use std::io::{Write, read_to_string};
+    use std::net::{TcpListener, TcpStream};
+    use std::process::Command;
+
+    use mtaio_test::process::Process;
+
+    #[test]
+    fn the_proxy_responds_and_exits_while_its_upstream_hangs() {
+        let (upstream, url) = silent_site();
+        let (mut proxy, mut client) = start_proxy(&url);
+        let _refresh = upstream.accept().unwrap();
+        client.write_all(b"GET /rates/USD HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+
+        assert_eq!(proxy.stop("TERM").code(), Some(0));
+        let response = read_to_string(client).unwrap();
+        assert!(response.starts_with("HTTP/1.1 50"), "{response}");
+    }
+
+    #[test]
+    fn the_proxy_fails_if_it_cuts_off_a_request() {
+        let (mut proxy, mut client) = start_proxy(&super::site());
+        client.write_all(b"GET /rates/EUR HTTP/1.1\r\nhost: a\r\n").unwrap();
+
+        assert_eq!(proxy.stop("TERM").code(), Some(1));
+        assert!(proxy.output().contains("timed out while waiting for `server`"));
+    }
+
+    #[test]
+    fn the_crawler_does_not_wait_for_a_page_that_hangs() {
+        let (site, url) = silent_site();
+        let mut crawler = Process::spawn(Command::new(env!("CARGO_BIN_EXE_crawler")).arg(url));
+        let _page = site.accept().unwrap();
+
+        assert_eq!(crawler.stop("TERM").code(), Some(0));
+        assert_eq!(crawler.output(), "", "the page should not have timed out");
+    }
+
+    fn silent_site() -> (TcpListener, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        (listener, url)
+    }
+
+    fn start_proxy(upstream: &str) -> (Process, TcpStream) {
+        let arguments = ["127.0.0.1:0", upstream, "exchange_rates.toml"];
+        let mut command = Command::new(env!("CARGO_BIN_EXE_exchange_rates"));
+        let mut proxy = Process::spawn(command.args(arguments));
+        proxy.wait_for_output("listening on ");
+
+        let output = proxy.output();
+        let address = output.lines().find_map(|line| line.strip_prefix("listening on ")).unwrap();
+        (proxy, TcpStream::connect(address).unwrap())
+    }
+}

@@ -60,7 +60,10 @@ async fn run(
     let server = Server::bounded_builder()
         .drain_within(Duration::from_secs(10))
         .bind(rt, &service.listen)?;
+    println!("listening on {}", server.local_addr());
+
+    // Accepted events are in the store, so the workers don't have to outlast the server.
     tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
     tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
-    Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)
+    Ok(tasks.run_until(signal, Duration::from_secs(15)).strict().await?)
 }

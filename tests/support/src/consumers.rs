@@ -73,6 +73,19 @@ pub fn ctrl_c_and_a_second_run(queue: &impl Queue) {
     wait_until("every message is acknowledged", || queue.backlog() == 0);
 }
 
+pub fn sigterm_while_a_call_hangs(queue: &impl Queue) {
+    let table = Table::new();
+    let mut consumer = table.consume(queue);
+    queue.publish(vec![r#"{"id": 10, "delay_ms": 3600000}"#.to_owned()]);
+    queue.publish(orders(0..10));
+    table.wait_for(10, &mut consumer);
+
+    let status = consumer.stop("TERM");
+    assert!(status.success(), "a shutdown that loses nothing should succeed, got {status}");
+    table.assert_complete(10, queue);
+    wait_until("only the unfinished order is left", || queue.backlog() == 1);
+}
+
 pub fn kill_and_a_second_run(queue: &impl Queue) {
     two_runs(queue, |consumer| assert!(!consumer.stop("KILL").success()));
 }

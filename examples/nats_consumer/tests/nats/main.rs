@@ -31,6 +31,12 @@ fn ctrl_c_neither_loses_nor_duplicates_an_order() {
 
 #[test]
 #[ignore = "needs nats-server"]
+fn sigterm_leaves_an_order_that_hangs_with_the_broker() {
+    consumers::sigterm_while_a_call_hangs(&Server::new().stream(30));
+}
+
+#[test]
+#[ignore = "needs nats-server"]
 fn a_killed_consumer_loses_no_order() {
     consumers::kill_and_a_second_run(&Server::new().stream(SHORT_LEASE_SECS));
 }

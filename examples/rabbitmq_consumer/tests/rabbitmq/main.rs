@@ -39,8 +39,11 @@ fn each_order_is_stored_once_or_becomes_a_dead_letter() {
 
 #[test]
 #[ignore = "needs rabbitmq-server"]
-fn ctrl_c_neither_loses_nor_duplicates_an_order() {
-    on_each_runtime(consumers::ctrl_c_and_a_second_run);
+fn a_signal_neither_loses_nor_duplicates_an_order() {
+    on_each_runtime(|queue| {
+        consumers::ctrl_c_and_a_second_run(queue);
+        consumers::sigterm_while_a_call_hangs(queue);
+    });
 }
 
 #[test]

@@ -152,6 +152,32 @@ fn requests_in_flight_are_answered_after_a_signal() {
     assert!(service.has_succeeded());
 }
 
+/// Handlers have a timeout, so it takes a client that stops reading to hold up the drain.
+#[test]
+fn a_response_that_is_cut_off_fails_the_shutdown() {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    const ZERO_WINDOW: &[u8] = b"\0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0";
+    const GET_LIVE: &[u8] = b"\0\0\x10\x01\x05\0\0\0\x01\x82\x86\x04\x05/live\x01\x05seats";
+    const HEADERS: u8 = 1;
+
+    let mut service = Served::start(PROGRAM, 256);
+    let mut stream = service.connect();
+    stream.write_all(&[PREFACE, ZERO_WINDOW, GET_LIVE].concat()).unwrap();
+
+    // Skip frames until the response begins.
+    let mut head = [0; 9];
+    while head[3] != HEADERS {
+        stream.read_exact(&mut head).unwrap();
+        let length = u16::from_be_bytes([head[1], head[2]]);
+        stream.read_exact(&mut vec![0; length.into()]).unwrap();
+    }
+
+    service.terminate();
+    let output = std::io::read_to_string(service.program.stdout.take().unwrap()).unwrap();
+    assert!(output.contains("monitor: stopped"), "the resources should still close:\n{output}");
+    assert_eq!(service.program.wait().unwrap().code(), Some(1));
+}
+
 /// The first signal starts the graceful shutdown, including its delay. The second one ends the
 /// process.
 #[test]

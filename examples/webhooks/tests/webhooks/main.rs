@@ -9,6 +9,8 @@ mod postgres;
 mod rate;
 mod replicas;
 mod retry_after;
+#[cfg(unix)]
+mod shutdown;
 
 use axum::Router;
 use axum::body::Body;
