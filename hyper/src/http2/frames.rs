@@ -1,7 +1,7 @@
 //! Finds the frames in one direction of an HTTP/2 connection (RFC 9113, section 4.1). It skips their payloads, and
 //! leaves validation to hyper.
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const HEADER_SIZE: usize = 9;
 /// The last stream id of a `GOAWAY` is read as part of its header.
 const GOAWAY_HEADER_SIZE: usize = HEADER_SIZE + 4;

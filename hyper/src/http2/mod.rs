@@ -12,6 +12,7 @@ mod settings;
 mod stream;
 mod stream_ids;
 
+pub(crate) use self::frames::PREFACE;
 pub(crate) use self::settings::{Http2Settings, MIB};
 pub(crate) use self::stream::WatchedStream;
 pub(crate) use self::stream_ids::{StreamId, StreamIds};

@@ -12,7 +12,7 @@ use mtaio_runtime::Instant;
 use pin_project_lite::pin_project;
 
 use super::activity::{Activity, InFlight, Mode, Protocol, Unsent};
-use crate::http2::WatchedStream;
+use crate::http2::{PREFACE, WatchedStream};
 
 pub(super) struct TrackedStream {
     stream: WatchedStream,
@@ -20,6 +20,8 @@ pub(super) struct TrackedStream {
     delivered_by: Instant,
     is_write_blocked: bool,
     is_lingering: bool,
+    /// How much of the HTTP/2 preface has arrived. `None` once hyper has seen the first bytes.
+    held_back: Option<usize>,
 }
 
 impl TrackedStream {
@@ -30,7 +32,17 @@ impl TrackedStream {
             delivered_by: Instant::ZERO,
             is_write_blocked: false,
             is_lingering: false,
+            held_back: Some(0),
         }
+    }
+
+    fn track_read(&mut self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+        let count = ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        if count > 0 {
+            self.activity.on_read();
+            self.track_delivery();
+        }
+        Poll::Ready(Ok(count))
     }
 
     fn track_write<T>(&mut self, poll: Poll<T>) -> Poll<T> {
@@ -68,17 +80,24 @@ impl TrackedStream {
 }
 
 impl AsyncRead for TrackedStream {
+    /// Returns the HTTP/2 preface in one piece, because hyper-util 0.1.23 takes a partial one for
+    /// a malformed HTTP/1.1 request. hyper's first buffer has room for all of it.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let count = ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        if count > 0 {
-            self.activity.on_read();
-            self.track_delivery();
+        while let Some(held) = self.held_back {
+            let length = held + ready!(self.track_read(cx, &mut buf[held..]))?;
+            buf[..held].copy_from_slice(&PREFACE[..held]);
+
+            let is_partial = length < PREFACE.len() && PREFACE.starts_with(&buf[..length]);
+            self.held_back = (is_partial && length > held).then_some(length);
+            if self.held_back.is_none() {
+                return Poll::Ready(Ok(length));
+            }
         }
-        Poll::Ready(Ok(count))
+        self.track_read(cx, buf)
     }
 }
 

@@ -195,3 +195,27 @@ fn invalid_settings_and_a_taken_port_are_reported() {
         Ok(())
     });
 }
+
+#[test]
+fn the_protocol_is_detected_wherever_the_first_bytes_are_split() {
+    const SETTINGS_FRAME: &str = "\x04\0\0\0\0\0";
+    let http2 = ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", SETTINGS_FRAME);
+    let http1 = ("PRINT / HTTP/1.1\r\nhost: api\r\n\r\n", "HTTP/1.1 405");
+
+    simulate(1, async |net| {
+        let _api = Running::simulated(&net, "api", Server::builder(), hello());
+        let host = net.host("client");
+        for (greeting, expected) in [http2, http1] {
+            for size in 1..=greeting.len() {
+                let mut stream = host.dial("api", 80).await?;
+                for piece in greeting.as_bytes().chunks(size) {
+                    stream.write_all(piece).await?;
+                    host.sleep(millis(10)).await;
+                }
+                let reply = read_until(&mut stream, expected).await;
+                assert!(reply.len() <= 12, "the reply should start with it: {reply:?}");
+            }
+        }
+        Ok(())
+    });
+}
