@@ -1,14 +1,17 @@
 //! The client. `pools.rs` picks the pool for a request's origin (`origin.rs`), and the pool (`pool.rs`) opens
 //! connections with `connector.rs`. If a connect is slow, `stall.rs` decides whether the request
 //! should go elsewhere, and `spare.rs` keeps the connections that this leaves without a request.
+//! Requests that require HTTP/2 share one connect, in `opener.rs`.
 
 mod builder;
 mod connector;
 mod error;
 mod failure;
+mod opener;
 mod origin;
 mod pool;
 mod pools;
+mod preface;
 mod protocol;
 mod spare;
 mod stall;
