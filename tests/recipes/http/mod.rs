@@ -5,6 +5,7 @@ mod connect_proxy;
 mod failover;
 mod flush;
 mod hyper_client;
+mod hyper_drain;
 mod idempotency;
 mod server;
 mod upstream;
