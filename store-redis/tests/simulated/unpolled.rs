@@ -3,6 +3,8 @@
 use mtaio::RuntimeExt;
 use mtaio::cache::CacheNode;
 use mtaio::lease::{Lease, Once};
+use mtaio::limit::Rate;
+use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_redis::{Endpoint, RedisNode};
 use mtaio_sim::net::{Link, Net};
 use mtaio_sim::redis::Redis;
@@ -44,6 +46,28 @@ fn commands_and_leases() {
             .with("Once::claim", once, async |it| it.claim("id").await)
             .with("Lease::try_acquire", lease, async |it| it.try_acquire().await)
             .with("Lease::run", lease, async |it| it.run(|_| rt.sleep(ms(1))).await)
+            .run()
+            .await;
+    });
+}
+
+#[test]
+fn shared_limiters() {
+    simulate(async |rt, node| {
+        let tokens = async || {
+            let rate = Rate::per_second(100).unwrap();
+            SharedRateLimiter::builder(&node(), new_name(rt), rate, 1).build(rt).unwrap()
+        };
+        let permits = async || {
+            SharedConcurrencyLimiter::builder(&node(), new_name(rt), 100).build(rt).unwrap()
+        };
+
+        Sweep::new(rt, LONG)
+            .with("SharedRateLimiter::acquire", tokens, async |it| it.acquire().await)
+            .with("SharedRateLimiter::reserve", tokens, async |it| {
+                it.reserve(1).await.map(|cost| cost.settle(1))
+            })
+            .with("SharedConcurrencyLimiter", permits, async |it| it.acquire().await.map(drop))
             .run()
             .await;
     });
