@@ -15,6 +15,7 @@ fn requests_to_one_host() {
 
         Sweep::new(&host, secs(1))
             .with("HTTP/1.1", client, async |it| fetch(it, Version::HTTP_11, "http://api/").await)
+            .with("HTTP/2", client, async |it| fetch(it, Version::HTTP_2, "http://api/").await)
             .run()
             .await;
         Ok(())
