@@ -62,6 +62,9 @@ fn debouncer(w: &World, store: Store) -> Result<Debouncer<u64, Arc<Version>>, Er
     if let Some(keys) = w.optional("max_keys", "none none 1 2") {
         builder = builder.max_keys(keys);
     }
+    if let Some(calls) = w.optional("concurrency", "none none none none 1 2") {
+        builder = builder.concurrency(calls);
+    }
     builder = match w.choose("backoff", "default constant exponential") {
         "constant" => builder.backoff(Backoff::constant(ms(700))),
         "exponential" => builder.backoff(Backoff::exponential(ms(70))),
@@ -163,7 +166,19 @@ impl Editor<'_> {
     async fn flush(&self, id: u64) {
         let w = self.w;
         w.sleep(w.about(ms(500 + 400 * id), ("flush", id))).await;
-        self.flush_now(id).await;
+
+        let key = w.pick(("flushed key", id)) % 3;
+        match w.choose("flush", "all all all all key remove") {
+            "key" => {
+                let is_saved = self.autosave.flush_key(&key, ms(1_000)).await;
+                w.log("flush_key", format_args!("{key} {is_saved}"));
+            }
+            "remove" => {
+                let removed = w.give_up_after(ms(1_000), self.autosave.remove(&key)).await;
+                w.log("remove", format_args!("{key} {removed:?}"));
+            }
+            _ => self.flush_now(id).await,
+        }
     }
 
     async fn flush_now(&self, id: u64) {

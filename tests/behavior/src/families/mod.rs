@@ -7,6 +7,7 @@ mod debouncer;
 mod endpoints;
 mod event;
 mod executor;
+mod impatient;
 mod jobs;
 mod load;
 mod monitor;
@@ -41,6 +42,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "endpoints", seeds: 400, run: |w| Box::pin(endpoints::run(w)) },
     Family { name: "event", seeds: 300, run: |w| Box::pin(event::run(w)) },
     Family { name: "executor", seeds: 400, run: |w| Box::pin(executor::run(w)) },
+    Family { name: "impatient", seeds: 120, run: |w| Box::pin(impatient::run(w)) },
     Family { name: "jobs", seeds: 200, run: |w| Box::pin(jobs::run(w)) },
     Family { name: "load", seeds: 300, run: |w| Box::pin(load::run(w)) },
     Family { name: "monitor", seeds: 100, run: |w| Box::pin(monitor::run(w)) },

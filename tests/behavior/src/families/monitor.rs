@@ -23,7 +23,7 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
     }
 
     let rule = w.choose("rule", "none value rate increase misspelled");
-    let rule = named_rule(rule).map(|rule| refine(&w, rule));
+    let rule = named_rule(&w, rule).map(|rule| refine(&w, rule));
     watch(&w, &registry, monitor, rule, w.optional("bad_minute", "none 0 1")).await
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn crowded(w: World) -> Result<(), Error> {
     }
 
     let monitor = Monitor::builder(&w).keep(10, w.number("history", "100 50 40 30"));
-    let rule = named_rule(w.choose("rule", "rate increase value"));
+    let rule = named_rule(&w, w.choose("rule", "rate increase value"));
     watch(&w, &registry, monitor, rule, Some(w.number("bad_minute", "1 1 0"))).await
 }
 
@@ -86,12 +86,17 @@ async fn watch(
     Ok(())
 }
 
-fn named_rule(name: &str) -> Option<Rule> {
+fn named_rule(w: &World, name: &str) -> Option<Rule> {
     let window = ms(20_000);
+    let select = |signal: Signal| match w.choose("matching", "all all all all 1*") {
+        "all" => signal,
+        pattern => signal.matching("route", pattern),
+    };
+
     Some(match name {
         "value" => Rule::above("deep", Signal::value("depth"), 5.0),
         "misspelled" => Rule::above("deep", Signal::value("dept"), 5.0),
-        "rate" => Rule::above("failing", Signal::rate("errors_total", window), 0.5),
+        "rate" => Rule::above("failing", select(Signal::rate("errors_total", window)), 0.5),
         "increase" => Rule::above("failing", Signal::increase("errors_total", window), 10.0),
         _ => return None,
     })
