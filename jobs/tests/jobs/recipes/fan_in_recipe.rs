@@ -1,34 +1,53 @@
 use std::sync::Arc;
 use std::time::Duration;
+
 use mtaio_jobs::{Job, JobExt, JobKind, JobState, Jobs};
 use serde::{Deserialize, Serialize};
 
-struct App { jobs: Jobs<Arc<Self>> }
+struct App {
+    jobs: Jobs<Arc<Self>>,
+}
 
 #[derive(Serialize, Deserialize)]
-struct Import { rows: u32 }
-impl JobKind for Import { const NAME: &str = "import"; }
+struct Import {
+    rows: u32,
+}
+impl JobKind for Import {
+    const NAME: &str = "import";
+}
 
 #[derive(Serialize, Deserialize)]
 struct Row(u32);
-impl JobKind for Row { const NAME: &str = "row"; }
+impl JobKind for Row {
+    const NAME: &str = "row";
+}
 
 #[derive(Default, Serialize, Deserialize)]
-struct Mail { succeeded: u32, failed: u32, unknown: u32 }
-impl JobKind for Mail { const NAME: &str = "mail"; }
+struct Mail {
+    succeeded: u32,
+    failed: u32,
+    unknown: u32,
+}
+impl JobKind for Mail {
+    const NAME: &str = "mail";
+}
 
 async fn import(job: Job<Import>, app: Arc<App>) -> anyhow::Result<()> {
     let jobs = &app.jobs;
-    let batch = job.step("fan out", async |step| {
-        let batch = step.idempotency_key();
-        let rows: Vec<_> = (0..job.rows).map(Row).collect();
-        jobs.push_all(rows.iter().map(|row| jobs.push(row).id(format!("{batch} {}", row.0)))).await?;
-        anyhow::Ok(batch)
-    }).await?;
+    let batch = job
+        .step("fan out", async |step| {
+            let batch = step.idempotency_key();
+            let rows: Vec<_> = (0..job.rows).map(Row).collect();
+            jobs.push_all(rows.iter().map(|row| jobs.push(row).id(format!("{batch} {}", row.0))))
+                .await?;
+            anyhow::Ok(batch)
+        })
+        .await?;
 
     let start = || (Vec::from_iter(0..job.rows), Mail::default());
     let (rows, mut mail) = job.cursor()?.unwrap_or_else(start);
-    let statuses = jobs.queue::<Row>()?.statuses(rows.iter().map(|row| format!("{batch} {row}"))).await?;
+    let statuses =
+        jobs.queue::<Row>()?.statuses(rows.iter().map(|row| format!("{batch} {row}"))).await?;
     let mut pending = Vec::new();
     for (row, status) in rows.into_iter().zip(statuses) {
         match status.state {

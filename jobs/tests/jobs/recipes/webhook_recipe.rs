@@ -1,10 +1,13 @@
 use std::sync::Arc;
 use std::time::Duration;
+
 use anyhow::{Context, Result};
 use mtaio_jobs::{Job, JobExt, JobKind, JobQueueBuilder, JobState, Jobs};
 use serde::{Deserialize, Serialize};
 
-struct App { jobs: Jobs<Arc<Self>> }
+struct App {
+    jobs: Jobs<Arc<Self>>,
+}
 
 #[derive(Serialize, Deserialize)]
 struct Order;
@@ -15,7 +18,10 @@ impl JobKind for Order {
 
 /// `order` is the id of the order's job.
 #[derive(Serialize, Deserialize)]
-struct Signal { order: String, is_paid: bool }
+struct Signal {
+    order: String,
+    is_paid: bool,
+}
 
 impl JobKind for Signal {
     const NAME: &str = "signal";

@@ -1,24 +1,43 @@
 use std::sync::Arc;
 use std::time::Duration;
+
 use anyhow::Result;
 use mtaio_jobs::{Job, JobKind, Jobs};
 use mtaio_postgres::PushInTx;
 use serde::{Deserialize, Serialize};
 
-struct App { jobs: Jobs<Arc<Self>>, pool: sqlx::PgPool }
+struct App {
+    jobs: Jobs<Arc<Self>>,
+    pool: sqlx::PgPool,
+}
 
 /// The webhook pushes this with `is_paid: true`.
 #[derive(Serialize, Deserialize)]
-struct Settle { order: i64, is_paid: bool }
-impl JobKind for Settle { const NAME: &str = "settle"; }
+struct Settle {
+    order: i64,
+    is_paid: bool,
+}
+impl JobKind for Settle {
+    const NAME: &str = "settle";
+}
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Action { RequestPayment(i64), Ship(i64), Restock(i64), Refund(i64) }
-impl JobKind for Action { const NAME: &str = "action"; }
+enum Action {
+    RequestPayment(i64),
+    Ship(i64),
+    Restock(i64),
+    Refund(i64),
+}
+impl JobKind for Action {
+    const NAME: &str = "action";
+}
 
 async fn place_order(app: &App, order: i64, window: Duration) -> Result<()> {
     let mut tx = app.pool.begin().await?;
-    sqlx::query("insert into orders (id, state) values ($1, 'open')").bind(order).execute(&mut *tx).await?;
+    sqlx::query("insert into orders (id, state) values ($1, 'open')")
+        .bind(order)
+        .execute(&mut *tx)
+        .await?;
     app.jobs.push(&Action::RequestPayment(order)).in_tx(&mut tx).await?;
     app.jobs.push(&Settle { order, is_paid: false }).delay(window).in_tx(&mut tx).await?;
     Ok(tx.commit().await?)
