@@ -44,6 +44,17 @@ fn busy_keep_alive_clients_lose_no_request() {
 }
 
 #[test]
+fn a_websocket_handshake_during_the_delay_keeps_its_connection_header() {
+    let stop = CancellationToken::new();
+    stop.cancel();
+
+    let handshake = Response::builder().status(101).header("connection", "upgrade");
+    let handshake = handshake.body(axum::body::Body::empty()).unwrap();
+    let response = futures::executor::block_on(end_keep_alive(State(stop), handshake));
+    assert_eq!(response.headers()["connection"], "upgrade");
+}
+
+#[test]
 fn the_readiness_check_fails_from_the_signal_on() {
     let status =
         async || Client::connect().await.send("GET /ready HTTP/1.1\r\n\r\n").await.unwrap().status;
