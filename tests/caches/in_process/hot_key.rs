@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{join, join_all};
-use mtaio::policy::{Always, Policy, PolicySettings};
+use mtaio::policy::{Always, Policy};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_test::callers::{Callers, Dependency};
@@ -39,8 +39,7 @@ fn origin(rt: &impl Runtime, latency: Duration) -> Dependency {
 
 async fn a_key_behind_the_default_policy_recovers_when_the_hang_ends<R: Runtime>(rt: R) {
     let cache = Cache::new(&rt, 10).unwrap();
-    let policy =
-        Policy::builder(&rt).settings(&PolicySettings::default(), Always).unwrap().build().unwrap();
+    let policy = Policy::standard(&rt, Always);
     let origin = Dependency::new(&rt, ms(50), Duration::ZERO..ms(5_000));
 
     let read = async |_| cache.get_or_load(&1, || policy.run(|_| origin.call())).await;
