@@ -76,6 +76,8 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     shop.show_prices(&database).await?;
     shop.show_prices(&database).await?;
 
+    // A request handler can be dropped between a write and its event, so it should run both in a
+    // task, like `rename_user` in the `layered_cache` example.
     println!("the price of coffee rises");
     database.insert("coffee", 14);
     let report = emitter.emit(PricesChanged::Products(vec!["coffee".to_owned()])).await;

@@ -1,5 +1,5 @@
 //! An import whose connections are closed asynchronously and in reverse order, whether it succeeds,
-//! fails or panics.
+//! fails, hangs or panics.
 //!
 //! ```text
 //! cargo run --example resource_scope -- --runtime smol
@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::Context;
 use mtaio::error::FlattenErr;
 use mtaio::scope::AsyncClose;
+use mtaio::time::timeout;
 use mtaio::{ResourceScope, Runtime};
 
 /// A connection whose shutdown must be awaited, which `Drop` can't do.
@@ -46,8 +47,7 @@ async fn request(server: &str, command: &str) -> io::Result<()> {
 }
 
 async fn import_order(rt: &impl Runtime, quantity: &str) -> anyhow::Result<()> {
-    let scope = ResourceScope::new(rt).close_within(Duration::from_secs(30))?;
-    let outcome = scope.run(async |scope| {
+    let import = async |scope: &ResourceScope| {
         let mut database = scope.add("database", Connection::open("database").await?);
         let mut mail = scope.add("mail", Connection::open("mail server").await?);
 
@@ -55,7 +55,12 @@ async fn import_order(rt: &impl Runtime, quantity: &str) -> anyhow::Result<()> {
         database.send(&format!("insert an order for {quantity} items")).await?;
         mail.send("send the confirmation").await?;
         anyhow::Ok(())
-    });
+    };
+
+    // `close_within` limits only the closing, so the import needs its own timeout.
+    let scope = ResourceScope::new(rt).close_within(Duration::from_secs(30))?;
+    let limit = Duration::from_secs(60);
+    let outcome = scope.run(async |scope| timeout(rt, limit, import(scope)).await?);
 
     // The import's error, or else the scope's, such as a failure to close.
     outcome.await.into_result().flatten_err()

@@ -1,3 +1,5 @@
+use mtaio::time::Elapsed;
+
 use crate::support::{Fault, Service, call, elapsed, simulate};
 
 example!("adaptive_limit");
@@ -51,6 +53,15 @@ fn a_failed_write_is_reported_and_does_not_stop_the_other_backfill() {
     simulate(async |rt| {
         DATABASE.inject(Fault::Fail, 15..=15);
         assert_eq!(run(rt).await.unwrap_err().to_string(), "database is down");
+        assert_eq!(rates(INDEX).len(), 700);
+    });
+}
+
+#[test]
+fn a_write_that_hangs_is_reported_and_does_not_stop_the_other_backfill() {
+    simulate(async |rt| {
+        DATABASE.inject(Fault::Hang, 15..=15);
+        assert!(run(rt).await.unwrap_err().is::<Elapsed>());
         assert_eq!(rates(INDEX).len(), 700);
     });
 }

@@ -2,7 +2,9 @@ use std::cell::Cell;
 
 use futures::StreamExt;
 
-use crate::support::{Fault, MINUTE, SECOND, Service, call, elapsed, printed, simulate, sleep};
+use crate::support::{
+    Caller, Fault, MINUTE, SECOND, Service, call, elapsed, printed, simulate, sleep,
+};
 
 example!("batch_stage");
 
@@ -71,5 +73,19 @@ fn the_views_of_a_quiet_log_are_inserted_within_a_minute() {
         run(rt).await.unwrap();
         // The third view is a bot's, and the last one is flushed when the log ends.
         assert_eq!(DATABASE.succeeded(), [11, 21, 41, 51, 61, 71, 80].map(|minute| minute * 60));
+    });
+}
+
+#[test]
+fn an_import_whose_caller_leaves_stops_and_a_rerun_inserts_every_view() {
+    simulate(async |rt| {
+        DATABASE.start_incident(Fault::Delay(3 * SECOND));
+        for caller in Caller::IMPATIENT {
+            assert!(!caller.is_served(run(rt.clone())).await);
+            sleep(MINUTE).await;
+        }
+
+        run(rt).await.unwrap();
+        assert_eq!(printed("inserting a batch of "), BATCHES);
     });
 }

@@ -2,7 +2,7 @@ use std::cell::Cell;
 
 use futures::future::join;
 
-use crate::support::{Fault, SECOND, Service, call, simulate, sleep};
+use crate::support::{Caller, Fault, MILLISECOND, SECOND, Service, call, simulate, sleep};
 
 example!("cache_invalidation");
 
@@ -74,4 +74,20 @@ fn prices_return_after_queries_have_failed() {
 #[test]
 fn prices_return_after_queries_have_hung() {
     simulate(|rt| recovers_without_serving_an_old_price(rt, Fault::Hang));
+}
+
+#[test]
+fn customers_that_leave_are_served_again_after_queries_have_hung() {
+    simulate(async |rt| {
+        let emitter = EventEmitter::new();
+        let shop = Shop::new(rt, &emitter).unwrap();
+        let database = Database::new();
+
+        for caller in Caller::IMPATIENT {
+            raise_price(&emitter, PricesChanged::All).await;
+            DATABASE.start_incident(Fault::Hang);
+            let recover = || DATABASE.start_incident(Fault::Delay(300 * MILLISECOND));
+            caller.assert_recovery(async || shop.price(&database, "coffee").await, recover).await;
+        }
+    });
 }

@@ -1,4 +1,4 @@
-use mtaio::time::timeout;
+use mtaio::time::{Deadline, timeout};
 
 use crate::support::{Fault, MILLISECOND, Service, call, elapsed, simulate};
 
@@ -44,6 +44,16 @@ fn a_caller_that_leaves_ends_the_cascade() {
         assert!(timeout(&rt, 100 * MILLISECOND, quote(&rt, "Fast Freight")).await.is_err());
         rt.sleep(1_000 * MILLISECOND).await;
         assert_eq!(CARRIER.called().len(), 2);
+        assert_eq!(timed_quote(&rt).await, (Some(PRICE), 0));
+    });
+}
+
+#[test]
+fn a_deadline_ends_the_cascade_without_the_fallback() {
+    simulate(async |rt| {
+        CARRIER.inject(Fault::Hang, 1..=2);
+        let deadline = Deadline::after(&rt, 100 * MILLISECOND);
+        assert_eq!(deadline.attach(timed_quote(&rt)).await, (None, 100));
         assert_eq!(timed_quote(&rt).await, (Some(PRICE), 0));
     });
 }

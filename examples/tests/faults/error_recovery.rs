@@ -1,4 +1,8 @@
-use crate::support::{Fault, SECOND, Service, call, elapsed, printed, simulate};
+use mtaio::time::Deadline;
+
+use crate::support::{
+    Caller, Fault, MINUTE, SECOND, Service, call, elapsed, printed, simulate, sleep,
+};
 
 example!("error_recovery");
 
@@ -48,5 +52,28 @@ fn tasks_that_hang_time_out_and_release_their_slots() {
         assert_eq!(printed("giving up after attempt 3: ").len(), 2);
         assert_eq!(ORDERS.succeeded(), [3]);
         assert!((240 * SECOND..241 * SECOND).contains(&elapsed()), "{:?}", elapsed());
+    });
+}
+
+#[test]
+fn a_caller_that_leaves_cancels_its_task_and_its_retries() {
+    simulate(async |rt| {
+        ORDERS.start_incident(Fault::Delay(3 * SECOND));
+        assert!(!Caller::Leaves.is_served(run(rt)).await);
+        sleep(MINUTE).await;
+
+        assert_eq!(ORDERS.called(), [1]);
+        assert!(ORDERS.succeeded().is_empty());
+    });
+}
+
+#[test]
+fn nothing_is_retried_after_the_deadline() {
+    simulate(async |rt| {
+        ORDERS.start_incident(Fault::Hang);
+        Deadline::after(&rt, 2 * SECOND).attach(run(rt)).await.unwrap();
+
+        assert_eq!(printed("giving up after attempt 1: ").len(), 3);
+        assert_eq!(elapsed(), 2 * SECOND);
     });
 }

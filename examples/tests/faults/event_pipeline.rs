@@ -1,4 +1,6 @@
-use crate::support::{Fault, Service, call, printed, simulate};
+use mtaio::time::Deadline;
+
+use crate::support::{Fault, SECOND, Service, call, printed, simulate};
 
 example!("event_pipeline");
 
@@ -37,4 +39,13 @@ fn a_failed_lookup_is_reported_and_later_actions_succeed() {
 #[test]
 fn a_lookup_that_hangs_is_reported_and_later_actions_succeed() {
     simulate(|rt| only_affects_its_own_action(rt, Fault::Hang, "not done within"));
+}
+
+#[test]
+fn each_action_that_misses_the_deadline_is_reported() {
+    simulate(async |rt| {
+        USERS.start_incident(Fault::Delay(3 * SECOND));
+        Deadline::after(&rt, 2 * SECOND).attach(run(rt)).await.unwrap();
+        assert_eq!(printed("user_action failed: ").len(), 12);
+    });
 }

@@ -1,4 +1,6 @@
-use crate::support::{Fault, Service, call, printed, simulate};
+use mtaio::time::Deadline;
+
+use crate::support::{Fault, SECOND, Service, call, printed, simulate};
 
 example!("event_views");
 
@@ -33,4 +35,13 @@ fn a_failed_page_is_reported_and_later_ones_are_sent() {
 #[test]
 fn a_page_that_hangs_is_reported_and_later_ones_are_sent() {
     simulate(|rt| only_affects_its_own_page(rt, Fault::Hang, "not done within"));
+}
+
+#[test]
+fn each_page_that_misses_the_deadline_is_reported() {
+    simulate(async |rt| {
+        PAGER.start_incident(Fault::Delay(3 * SECOND));
+        Deadline::after(&rt, 2 * SECOND).attach(run(rt)).await.unwrap();
+        assert_eq!(printed("a handler failed: ").len(), 5);
+    });
 }

@@ -1,4 +1,5 @@
-//! Runs the examples under "Patterns" in the README while their dependencies fail or hang.
+//! Runs the examples under "Patterns" in the README while their dependencies fail or hang, and
+//! their callers leave.
 //!
 //! Each module includes an example with `example!`, and defines its own version of each function
 //! whose doc comment starts with "Stands in for". The example's version of `f` remains as `_f`.
@@ -20,9 +21,16 @@ macro_rules! println {
     };
 }
 
+macro_rules! eprintln {
+    ($($argument:tt)+) => {
+        println!($($argument)+)
+    };
+}
+
 mod adaptive_limit;
 mod batch_stage;
 mod cache_invalidation;
+mod caller;
 mod cascading_timeout;
 mod error_recovery;
 mod event_pipeline;

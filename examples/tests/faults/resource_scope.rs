@@ -2,9 +2,9 @@ use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
-use mtaio::time::timeout;
 
-use crate::support::{Fault, MINUTE, SECOND, Service, call, elapsed, printed, simulate, sleep};
+use crate::support::{Caller, Fault, MINUTE, SECOND, Service};
+use crate::support::{call, elapsed, printed, simulate, sleep};
 
 example!("resource_scope");
 
@@ -19,6 +19,11 @@ const STEPS: [&str; 6] = [
     "mail server: close",
     "database: close",
 ];
+
+const ALL: &[usize] = &[0, 1, 2, 3, 4, 5];
+
+/// For each step, the steps of an import that is interrupted there.
+const INTERRUPTED: [&[usize]; 6] = [&[0], &[0, 1, 5], &[0, 1, 2, 4, 5], ALL, ALL, ALL];
 
 thread_local!(static PANICS: Cell<bool> = const { Cell::new(false) });
 
@@ -51,9 +56,7 @@ async fn assert_next_import_succeeds(rt: &impl Runtime) {
 #[test]
 fn whichever_step_fails_it_is_reported_and_the_open_connections_are_closed() {
     simulate(async |rt| {
-        let all = [0, 1, 2, 3, 4, 5];
-        let expected = [&[0][..], &[0, 1, 5], &[0, 1, 2, 4, 5], &all, &all, &all];
-        for (step, expected) in expected.into_iter().enumerate() {
+        for (step, expected) in INTERRUPTED.into_iter().enumerate() {
             inject(Fault::Fail, step);
             let (result, steps) = trace(import_order(&rt, "3")).await;
             let error = format!("{:#}", result.unwrap_err());
@@ -79,21 +82,6 @@ fn a_close_that_hangs_is_reported_and_does_not_keep_the_other_connection_open() 
 }
 
 #[test]
-fn the_connections_are_closed_if_the_caller_leaves() {
-    simulate(async |rt| {
-        for _incident in 0..2 {
-            inject(Fault::Hang, 2);
-            let abandoned = async {
-                assert!(timeout(&rt, SECOND, import_order(&rt, "3")).await.is_err());
-                sleep(MINUTE).await;
-            };
-            assert_eq!(trace(abandoned).await.1, [0, 1, 2, 4, 5]);
-            assert_next_import_succeeds(&rt).await;
-        }
-    });
-}
-
-#[test]
 fn the_connections_are_closed_if_the_import_panics() {
     simulate(async |rt| {
         for _incident in 0..2 {
@@ -105,6 +93,36 @@ fn the_connections_are_closed_if_the_import_panics() {
 
             PANICS.set(false);
             assert_next_import_succeeds(&rt).await;
+        }
+    });
+}
+
+#[test]
+fn a_request_that_hangs_is_reported_and_the_open_connections_are_closed() {
+    simulate(async |rt| {
+        for (step, expected) in INTERRUPTED.into_iter().enumerate().take(4) {
+            inject(Fault::Hang, step);
+            let (result, steps) = trace(import_order(&rt, "3")).await;
+            assert!(result.unwrap_err().to_string().contains("not done within"));
+            assert_eq!(steps, expected);
+            assert_next_import_succeeds(&rt).await;
+        }
+    });
+}
+
+#[test]
+fn at_whichever_step_the_caller_leaves_the_open_connections_are_closed() {
+    simulate(async |rt| {
+        for caller in Caller::IMPATIENT {
+            for (step, expected) in INTERRUPTED.into_iter().enumerate() {
+                inject(Fault::Hang, step);
+                let abandoned = async {
+                    assert!(!caller.is_served(import_order(&rt, "3")).await);
+                    sleep(MINUTE).await;
+                };
+                assert_eq!(trace(abandoned).await.1, expected, "{caller:?} at step {step}");
+                assert_next_import_succeeds(&rt).await;
+            }
         }
     });
 }

@@ -8,6 +8,7 @@ use futures::future::{FutureExt, LocalBoxFuture};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
+pub(crate) use crate::caller::Caller;
 pub(crate) use crate::service::{Fault, Service};
 
 pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
