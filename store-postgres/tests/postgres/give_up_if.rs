@@ -1,24 +1,84 @@
 //! A policy for sqlx's errors, with the predicate from the guide's page on retries.
 
-use mtaio::policy::{Policy, PolicySettings, give_up_if};
+use std::io::ErrorKind;
+
+use mtaio::policy::{Policy, give_up_if};
 use mtaio_sim::Sim;
+use sqlx::{Connection, PgConnection, Row};
+
+use crate::server::Server;
 
 fn is_permanent(error: &sqlx::Error) -> bool {
-    matches!(error, sqlx::Error::RowNotFound)
-        || error.as_database_error().is_some_and(|it| it.kind() != sqlx::error::ErrorKind::Other)
+    use sqlx::Error::*;
+
+    // SQLSTATE classes: too many rows, invalid data, a violated constraint, a bad query, an
+    // exceeded size limit, and `RAISE EXCEPTION`.
+    let classes = ["21", "22", "23", "42", "54", "P0"];
+    match error {
+        Database(error) => {
+            error.code().is_some_and(|code| classes.iter().any(|class| code.starts_with(class)))
+        }
+        RowNotFound | ColumnNotFound(_) | ColumnIndexOutOfBounds { .. } => true,
+        ColumnDecode { .. } | Decode(_) | Encode(_) | TypeNotFound { .. } => true,
+        _ => false,
+    }
 }
 
 #[test]
-fn a_pool_timeout_is_retried_but_a_missing_row_is_not() {
-    Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt)
-            .settings(&PolicySettings::default(), give_up_if(is_permanent))
-            .and_then(|policy| policy.build())
-            .expect("valid settings");
+fn the_guide_shows_the_tested_code() {
+    let guide = include_str!("../../../docs/components/retries.md");
+    let block = guide.split("```").find(|block| block.contains("&sqlx::Error"));
+    let code = block.and_then(|block| block.strip_prefix("rs")).expect("the guide should have it");
+    assert!(include_str!("give_up_if.rs").contains(code));
+}
 
-        let busy = policy.run(async |_| Err::<(), _>(sqlx::Error::PoolTimedOut)).await;
-        assert_eq!(busy.map_err(|error| error.attempts()), Err(3));
-        let missing = policy.run(async |_| Err::<(), _>(sqlx::Error::RowNotFound)).await;
-        assert_eq!(missing.map_err(|error| error.attempts()), Err(1));
+#[test]
+fn only_outages_are_retried_and_count_as_failures() {
+    Sim::run(0, async |rt| {
+        let attempts_and_failures = async |error: fn() -> sqlx::Error| {
+            let policy = Policy::standard(&rt, give_up_if(is_permanent));
+            let result = policy.run(async |_| Err::<(), _>(error())).await;
+            let stats = policy.breaker_stats().expect("the policy should have a breaker");
+            (result.expect_err("the call should fail").attempts(), stats.failures)
+        };
+
+        let reset = || sqlx::Error::Io(ErrorKind::ConnectionReset.into());
+        assert_eq!(attempts_and_failures(reset).await, (3, 3));
+        assert_eq!(attempts_and_failures(|| sqlx::Error::PoolTimedOut).await, (3, 3));
+        assert_eq!(attempts_and_failures(|| sqlx::Error::RowNotFound).await, (1, 0));
+        assert_eq!(attempts_and_failures(|| sqlx::Error::Decode("bad JSON".into())).await, (1, 0));
     });
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn only_the_errors_that_a_query_causes_are_permanent() -> anyhow::Result<()> {
+    let mut connection = PgConnection::connect(&Server::shared().url()).await?;
+    sqlx::query("create temp table users (id int primary key)").execute(&mut connection).await?;
+
+    let queries = [
+        ("select id from users", true),
+        ("select 'seven' as id", true),
+        ("select null::int as id", true),
+        ("select 7 as other", true),
+        ("select from where", true),
+        ("select missing from users", true),
+        ("select 'seven'::int", true),
+        ("select (select generate_series(1, 2))", true),
+        ("select '{{{{{{{7}}}}}}}'::int[]", true),
+        ("insert into users values (7), (7)", true),
+        ("do $$ begin raise 'overdrawn'; end $$", true),
+        ("do $$ begin raise serialization_failure; end $$", false),
+        ("do $$ begin raise deadlock_detected; end $$", false),
+        ("do $$ begin raise read_only_sql_transaction; end $$", false),
+        ("do $$ begin raise too_many_connections; end $$", false),
+        ("select pg_terminate_backend(pg_backend_pid()), pg_sleep(60)", false),
+        ("select 7 as id", false), // The connection is closed now.
+    ];
+    for (query, expected) in queries {
+        let row = sqlx::query(query).fetch_one(&mut connection).await;
+        let error = row.and_then(|row| row.try_get::<i32, _>("id")).expect_err(query);
+        assert_eq!(is_permanent(&error), expected, "{query}: {error:?}");
+    }
+    Ok(())
 }
