@@ -1,5 +1,6 @@
 //! What the recipes' tests share.
 
+pub(crate) mod callers;
 pub(crate) mod net;
 mod service;
 

@@ -36,7 +36,18 @@ impl Service {
         self.inject(fault, 1..=usize::MAX);
     }
 
-    /// Removes all faults. A call that already hangs never returns.
+    /// Makes the next call hang.
+    pub(crate) fn hang_once(self) {
+        let next = self.with(|state| state.called.len()) + 1;
+        self.inject(Fault::Hang, next..=next);
+    }
+
+    /// Injects `fault` into every call with one of these arguments, even after a recovery.
+    pub(crate) fn poison(self, fault: Fault, arguments: impl IntoIterator<Item = u64>) {
+        self.with(|state| state.poisoned.extend(arguments.into_iter().map(|item| (item, fault))));
+    }
+
+    /// Ends all incidents and injected faults. A call that already hangs never returns.
     pub(crate) fn recover(self) {
         self.with(|state| state.faults.clear());
     }
@@ -51,7 +62,7 @@ impl Service {
             state.called.push(argument);
             let mut newest_first = state.faults.iter().rev();
             let found = newest_first.find(|(calls, _)| calls.contains(&state.called.len()));
-            found.map(|(_, fault)| *fault)
+            found.map(|(_, fault)| fault).or(state.poisoned.get(&argument)).copied()
         });
 
         let name = self.0;
@@ -88,6 +99,7 @@ impl Service {
 #[derive(Default)]
 struct State {
     faults: Vec<(RangeInclusive<usize>, Fault)>,
+    poisoned: BTreeMap<u64, Fault>,
     called: Vec<u64>,
     succeeded: Vec<u64>,
 }
