@@ -97,3 +97,16 @@ fn a_request_that_is_cut_off_fails_the_deploy() {
     let error = result.unwrap_err().to_string();
     assert!(error.ends_with("the shutdown timed out while waiting for `server`"), "{error}");
 }
+
+#[test]
+fn neither_an_idle_connection_nor_a_cancelled_request_fails_the_deploy() {
+    let (result, _idle) = deploy(main, async {
+        drop(Client::begin_order().await);
+        let mut idle = Client::connect().await;
+        idle.order("7").await.unwrap();
+        pass(SIGNAL).await;
+        idle
+    });
+    result.unwrap();
+    assert_eq!(SHOP.succeeded(), [7]);
+}

@@ -2,6 +2,7 @@
 
 use tokio::time::sleep;
 
+use crate::support::callers::{hedged, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!(
@@ -68,4 +69,25 @@ async fn a_creation_or_deletion_that_never_succeeds_is_an_error() {
         }
     }
     assert_eq!(DELETE.succeeded(), [1, 3, 5, 7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_machine_is_deleted_if_its_tests_hang() {
+    TESTS.hang_once();
+    finish(main()).await.unwrap_err();
+    assert_eq!(DELETE.succeeded(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_machine_is_deleted_after_a_deadline_in_any_phase_and_after_a_hedge() {
+    for service in [CREATE, TESTS, DELETE] {
+        service.start_incident(Fault::Delay(10 * SECOND));
+    }
+    for seconds in [5, 15, 25] {
+        with_deadline(seconds * SECOND, main()).await;
+    }
+    hedged(25 * SECOND, main).await.unwrap();
+
+    sleep(MINUTE).await;
+    assert_eq!(DELETE.succeeded(), [0, 1, 2, 3, 4]);
 }

@@ -81,6 +81,19 @@ fn a_port_that_is_taken_is_an_error() {
     assert_fails(result, "task `server` ended: it failed: address in use");
 }
 
+#[test]
+fn neither_an_idle_connection_nor_a_cancelled_request_fails_the_deploy() {
+    let (result, _idle) = deploy(main, async {
+        drop(Client::begin_order().await);
+        let mut idle = Client::connect().await;
+        idle.order("7").await.unwrap();
+        pass(SIGNAL).await;
+        idle
+    });
+    result.unwrap();
+    assert_eq!(WAREHOUSE.succeeded(), [7]);
+}
+
 #[track_caller]
 fn assert_fails(result: anyhow::Result<()>, expected: &str) {
     let error = result.unwrap_err().to_string();

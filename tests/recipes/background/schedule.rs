@@ -2,6 +2,7 @@
 
 use tokio::time::sleep;
 
+use crate::support::callers::with_deadline;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/supervision.md#fixed-schedules-and-runs-on-demand", sync_stock);
@@ -55,6 +56,16 @@ async fn a_shutdown_finishes_the_current_run_and_starts_no_other() {
 
     finish(sync.run_now()).await.unwrap_err();
     assert_eq!(WAREHOUSE.succeeded().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requests_deadline_does_not_cut_its_run_short() {
+    let (_tasks, sync) = start().await;
+    WAREHOUSE.start_incident(Fault::Delay(10 * SECOND));
+    with_deadline(SECOND, sync.run_now()).await;
+
+    sleep(10 * SECOND).await;
+    assert_eq!(WAREHOUSE.succeeded().len(), 2);
 }
 
 /// Returns once the first run has begun.

@@ -9,6 +9,7 @@ use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 recipe!("docs/components/supervision.md#usage", next_order, ship, fetch_prices);
 
 const WAREHOUSE: Service = Service("warehouse");
+const QUEUE: Service = Service("queue");
 const SUPPLIER: Service = Service("supplier");
 
 const ORDERS: u64 = 20;
@@ -16,11 +17,16 @@ const ORDERS: u64 = 20;
 // How many of the next shipments panic.
 thread_local!(static PANICS: Cell<u32> = const { Cell::new(0) });
 
-/// Delivers an order after 10 s, and again until it has been shipped. Then the queue goes quiet.
+/// Delivers the unshipped orders in turn, one every 10 s. Then the queue goes quiet.
 async fn next_order() -> anyhow::Result<u64> {
     sleep(10 * SECOND).await;
-    let shipped = WAREHOUSE.succeeded().len() as u64;
-    if shipped < ORDERS { Ok(shipped) } else { _next_order().await }
+    QUEUE.call(0).await?;
+
+    let next = WAREHOUSE.called().last().map_or(0, |last| last + 1);
+    match (next..ORDERS).chain(0..next).find(|order| !WAREHOUSE.succeeded().contains(order)) {
+        Some(order) => Ok(order),
+        None => _next_order().await,
+    }
 }
 
 async fn ship(order: u64) -> anyhow::Result<()> {
@@ -33,24 +39,25 @@ async fn fetch_prices() -> anyhow::Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_worker_is_restarted_after_each_panic_error_and_hang() {
+async fn every_order_is_shipped_despite_panics_errors_and_hangs() {
     PANICS.set(2);
+    QUEUE.inject(Fault::Fail, 5..=6);
     WAREHOUSE.inject(Fault::Hang, 3..=3);
     WAREHOUSE.inject(Fault::Fail, 8..=9);
     WAREHOUSE.inject(Fault::Hang, 15..=15);
 
     let start = Instant::now();
     finish(main()).await.unwrap();
-    assert_eq!(WAREHOUSE.succeeded(), Vec::from_iter(0..ORDERS));
+    assert_eq!(WAREHOUSE.succeeded().len() as u64, ORDERS);
     assert!(start.elapsed() < 60 * MINUTE + SECOND, "an idle worker should not delay the shutdown");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_keeps_failing_stops_the_service() {
-    WAREHOUSE.start_incident(Fault::Fail);
+    QUEUE.start_incident(Fault::Fail);
     let error = format!("{:#}", finish(main()).await.unwrap_err());
-    assert!(error.contains("shipping") && error.contains("warehouse is down"), "{error}");
-    assert_eq!(WAREHOUSE.called().len(), 11);
+    assert!(error.contains("shipping") && error.contains("queue is down"), "{error}");
+    assert_eq!(QUEUE.called().len(), 11);
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,6 +69,13 @@ async fn refreshes_continue_after_each_hang_or_outage() {
 
     // The three hangs take 90 s in all, which leaves time for 59 runs.
     assert_eq!(SUPPLIER.succeeded().len(), 59 - 23);
+}
+
+#[tokio::test(start_paused = true)]
+async fn orders_that_always_fail_do_not_stop_the_service() {
+    WAREHOUSE.poison(Fault::Fail, 0..3);
+    finish(main()).await.unwrap();
+    assert_eq!(WAREHOUSE.succeeded(), Vec::from_iter(3..ORDERS));
 }
 
 mod mtaio_tokio {

@@ -2,6 +2,7 @@
 
 use tokio::time::sleep;
 
+use crate::support::callers::with_deadline;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/debouncing.md#usage", save);
@@ -78,4 +79,14 @@ async fn an_outage_at_the_exit_is_reported() {
         let error = finish(main()).await.unwrap_err();
         assert_eq!(error.to_string(), "1 documents were not saved");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_save_outlasts_the_deadline_of_its_edit() {
+    let autosave = start();
+    DATABASE.start_incident(Fault::Delay(2 * SECOND));
+    with_deadline(SECOND, async { autosave.put(7, "x".to_owned()).unwrap() }).await;
+
+    sleep(5 * SECOND).await;
+    assert_eq!(DATABASE.succeeded(), [1]);
 }

@@ -42,3 +42,15 @@ async fn a_rejected_record_is_reported_and_holds_up_no_other() {
     assert!(error.to_string().starts_with("not synced"), "{error}");
     assert_eq!((CRM.called().len(), CRM.succeeded().len()), (100, 99));
 }
+
+#[tokio::test(start_paused = true)]
+async fn records_that_always_hang_do_not_keep_the_slots() {
+    let crm = start_sync(&Tokio::current().unwrap()).unwrap();
+    CRM.poison(Fault::Hang, [3]);
+    (0..10).for_each(|id| crm.put(id, "bad".to_owned()).unwrap());
+    for edits in 1..=30 {
+        crm.put(10, "good".to_owned()).unwrap();
+        sleep(10 * SECOND).await;
+        assert_eq!(CRM.succeeded().len(), edits);
+    }
+}

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use tokio::time::timeout;
 
+use crate::support::callers::{impatient, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/batching.md#usage", load_users);
@@ -47,4 +48,22 @@ async fn a_caller_that_leaves_a_slow_query_does_not_cancel_it() {
     assert!(first.is_err());
     assert_eq!(second.unwrap().as_deref(), Some("user 2"));
     assert_eq!(DATABASE.called(), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_callers_deadline_does_not_fail_the_batch() {
+    let users = user_loader(&Tokio::current().unwrap()).unwrap();
+    DATABASE.start_incident(Fault::Delay(2 * SECOND));
+
+    let (_, patient) = tokio::join!(with_deadline(SECOND, users.call(1)), finish(users.call(1)));
+    assert_eq!(patient.unwrap().as_deref(), Some("user 1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn impatient_callers_are_served_after_each_hang() {
+    let users = user_loader(&Tokio::current().unwrap()).unwrap();
+    for _incident in 0..2 {
+        DATABASE.hang_once();
+        impatient(MINUTE, async |_| users.call(1).await).await.assert_served(5 * SECOND..);
+    }
 }

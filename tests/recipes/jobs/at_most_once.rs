@@ -39,3 +39,27 @@ fn a_slow_report_keeps_its_claim_and_succeeds_without_the_server() {
         Ok(())
     });
 }
+
+#[test]
+fn a_report_that_hangs_is_an_error_and_is_not_sent_again() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        MAILER.hang_once();
+        Process::start("a", main()).exit().await.unwrap_err();
+        Process::start("b", main()).exit().await?;
+        assert_eq!(MAILER.called().len(), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn three_instances_that_start_together_send_one_report() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        for process in ["a", "b", "c"].map(|host| Process::start(host, main())) {
+            process.exit().await?;
+        }
+        assert_eq!(MAILER.called().len(), 1);
+        Ok(())
+    });
+}

@@ -69,3 +69,13 @@ fn an_export_that_hangs_shows_its_progress_and_can_be_cancelled() {
         Ok(())
     });
 }
+
+#[test]
+fn another_instance_gets_the_result() {
+    simulate(async || {
+        let _running = start()?;
+        let other = Jobs::builder(&sim(), store()).declare::<Export>().build()?;
+        assert_eq!(export_now(&other, 7).await?, "/exports/7.csv");
+        Ok(())
+    });
+}

@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use super::simulated::{
-    Current, HOUR, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep,
+    Current, HOUR, Process, call, mtaio_redis, mtaio_tokio, sim, simulate, sleep,
 };
 use crate::support::{Fault, MINUTE, Service, tracing_subscriber};
 
@@ -26,10 +26,11 @@ fn skip_to(number: u32) {
 }
 
 #[test]
-fn two_instances_write_each_report_once_although_attempts_fail_or_hang() {
+fn three_instances_write_each_report_once_although_attempts_fail_or_hang() {
     simulate(async || {
         skip_to(0);
-        let _processes = ["a", "b"].map(|host| Process::start(host, main()));
+        mtaio_redis::start_server();
+        let _processes = ["a", "b", "c"].map(|host| Process::start(host, main()));
         for (number, fault) in (0..).zip([Fault::Hang, Fault::Fail, Fault::Hang]) {
             skip_to(number);
             DATABASE.start_incident(fault);
@@ -46,6 +47,7 @@ fn two_instances_write_each_report_once_although_attempts_fail_or_hang() {
 fn a_report_that_keeps_failing_makes_way_for_the_next() {
     simulate(async || {
         skip_to(0);
+        mtaio_redis::start_server();
         DATABASE.start_incident(Fault::Fail);
         let process = Process::start("a", main());
         for number in 0..2 {
@@ -64,6 +66,7 @@ fn a_report_that_keeps_failing_makes_way_for_the_next() {
 fn a_shutdown_does_not_wait_for_a_slow_report_and_a_missed_one_is_made_up() {
     simulate(async || {
         skip_to(0);
+        mtaio_redis::start_server();
         DATABASE.inject(Fault::Delay(30 * MINUTE), 1..=1);
         let process = Process::start("a", main());
         sleep(10 * MINUTE).await;

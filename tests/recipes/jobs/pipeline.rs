@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::simulated::{
-    self, Current, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep,
+    Current, Open, Process, call, file, mtaio_jobs, mtaio_tokio, sim, simulate, sleep,
 };
 use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
@@ -22,8 +22,9 @@ async fn store(image: Vec<u8>) -> std::io::Result<()> {
     call(STORAGE, image[0].into()).await.map_err(std::io::Error::other)
 }
 
+/// Pushes as the process on host `a` would.
 async fn push(images: Range<u64>) -> anyhow::Result<()> {
-    let queue = JobQueue::<String>::builder("images").build(&sim(), simulated::store())?;
+    let queue = JobQueue::<String>::builder("images").build(&sim(), file("a", "jobs.db"))?;
     for image in images {
         queue.push(&format!("{image}.png")).await?;
     }
@@ -79,5 +80,22 @@ fn a_shutdown_during_a_hang_leaves_the_image_for_the_next_process() {
         }
         assert_stored_once(0..5);
         Ok(())
+    });
+}
+
+#[test]
+fn a_few_images_that_always_fail_or_hang_do_not_keep_the_others_from_being_stored() {
+    simulate(async || {
+        ORIGIN.poison(Fault::Fail, 0..2);
+        STORAGE.poison(Fault::Hang, 2..5);
+        let process = Process::start("a", main());
+        for image in 0..30 {
+            push(image..image + 1).await?;
+            sleep(MINUTE).await;
+        }
+
+        sleep(10 * MINUTE).await;
+        assert_stored_once(5..30);
+        process.shut_down().await
     });
 }

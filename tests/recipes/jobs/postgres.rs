@@ -13,6 +13,7 @@ use crate::support::{Fault, MINUTE, Service};
 recipe!("docs/jobs/postgres.md#postgresql", send);
 
 const MAILER: Service = Service("mailer");
+const COMMITS: Service = Service("commits");
 
 async fn send(receipt: Job<Receipt>, _pool: PgPool) -> anyhow::Result<()> {
     call(MAILER, receipt.order.unsigned_abs()).await
@@ -31,6 +32,22 @@ fn each_receipt_is_sent_after_an_outage_of_the_mailer() {
             sleep(5 * MINUTE).await;
         }
         assert_eq!(MAILER.succeeded(), [1, 2, 3]);
+        assert_eq!(COMMITS.succeeded().len(), 3, "a real push only takes effect at the commit");
+        Ok(())
+    });
+}
+
+#[test]
+fn receipts_that_always_fail_delay_no_other() {
+    simulate(async || {
+        MAILER.poison(Fault::Fail, 0..5);
+        let jobs = open(&sim(), "postgres://shop").await?;
+        let _workers = sim().spawn(jobs.workers(1, PgPool::new()).into_future());
+        for order in 0..10 {
+            place_order(&jobs, &PgPool::new(), order).await?;
+            sleep(MINUTE).await;
+        }
+        assert_eq!(MAILER.succeeded(), [5, 6, 7, 8, 9]);
         Ok(())
     });
 }
@@ -76,7 +93,7 @@ mod sqlx {
         }
 
         pub(super) async fn commit(self) -> Result<()> {
-            Ok(())
+            super::call(super::COMMITS, 0).await
         }
     }
 }

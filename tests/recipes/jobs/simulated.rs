@@ -3,6 +3,7 @@
 //! Jobs follow the wall clock, which tokio can't pause.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::time::Duration;
@@ -21,6 +22,7 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 thread_local! {
     static WORLD: RefCell<Option<(Sim, Net, MemoryStore)>> = const { RefCell::new(None) };
+    static FILES: RefCell<BTreeMap<[String; 2], MemoryStore>> = RefCell::default();
     static BLOCKED_ON: RefCell<Option<BoxFuture<'static, Result<()>>>> = const { RefCell::new(None) };
 }
 
@@ -34,6 +36,7 @@ pub(crate) fn simulate(scenario: impl AsyncFnOnce() -> Result<()>) {
         WORLD.set(Some((sim.clone(), Net::new(&sim), MemoryStore::new())));
         let outcome = timeout(&sim, 100 * HOUR, scenario()).await;
         WORLD.take();
+        FILES.take();
         outcome
     });
     outcome.expect("the scenario should not hang").unwrap();
@@ -51,9 +54,15 @@ pub(crate) fn net() -> Net {
     world().1
 }
 
-/// The store that all processes get from `FileStore::open`.
+/// A store that all hosts share, as on Redis or PostgreSQL.
 pub(crate) fn store() -> MemoryStore {
     world().2
+}
+
+/// What `FileStore::open` returns. It survives a restart, but no other host sees it.
+pub(crate) fn file(host: &str, path: &str) -> MemoryStore {
+    let key = [host, path].map(str::to_owned);
+    FILES.with_borrow_mut(|files| files.entry(key).or_default().clone())
 }
 
 pub(crate) async fn sleep(time: Duration) {
@@ -130,8 +139,8 @@ pub(crate) trait Open: Sized {
 }
 
 impl Open for MemoryStore {
-    fn open(_path: &str) -> io::Result<Self> {
-        Ok(store())
+    fn open(path: &str) -> io::Result<Self> {
+        Ok(file(HOST.get().name(), path))
     }
 }
 
@@ -167,6 +176,18 @@ pub(crate) mod mtaio_redis {
         /// Connects to the simulated host `redis`, because each process has its own `localhost`.
         pub(crate) fn builder(_localhost: Endpoint) -> RedisBuilder {
             mtaio_redis::RedisNode::builder("redis://redis".parse().unwrap())
+        }
+    }
+
+    pub(crate) mod jobs {
+        pub(crate) enum RedisJobs {}
+
+        impl RedisJobs {
+            /// Shares the jobs in memory, because hours of polling a simulated Redis take seconds.
+            #[allow(clippy::new_ret_no_self, reason = "it has the name of the real constructor")]
+            pub(crate) fn new(_node: &mtaio_redis::RedisNode) -> mtaio_jobs::MemoryStore {
+                crate::jobs::simulated::store()
+            }
         }
     }
 

@@ -6,13 +6,29 @@ use mtaio_jobs::{JobState, RunReport};
 use super::simulated::{HOUR, call, mtaio_jobs, sim, simulate, sleep, store};
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/jobs/durable_steps.md#a-job-with-steps", charge, refund_if_charged, ship);
+recipe!(
+    "docs/jobs/durable_steps.md#a-job-with-steps",
+    charge,
+    refund_if_charged,
+    ship,
+    is_in_stock,
+    has_shipped
+);
 
 const CHARGES: Service = Service("charges");
 const REFUNDS: Service = Service("refunds");
 const SHIPMENTS: Service = Service("shipments");
+const LOOKUPS: Service = Service("lookups");
 
 impl App {
+    async fn is_in_stock(&self, _item: &str) -> Result<bool> {
+        call(LOOKUPS, 0).await.map(|()| true)
+    }
+
+    async fn has_shipped(&self, _reference: &str) -> Result<bool> {
+        call(LOOKUPS, 0).await.map(|()| !SHIPMENTS.succeeded().is_empty())
+    }
+
     async fn charge(&self, _reference: &str, key: String) -> Result<()> {
         call(CHARGES, number(&key)).await
     }
@@ -43,6 +59,7 @@ fn a_step_that_fails_or_hangs_is_retried_with_its_key_and_no_other_step_is() {
         let (jobs, _workers) = start()?;
         CHARGES.inject(Fault::Hang, 1..=1);
         CHARGES.inject(Fault::Fail, 2..=2);
+        LOOKUPS.hang_once();
         SHIPMENTS.inject(Fault::Hang, 1..=2);
         jobs.push(&Order { item: "tea".into() }).await?;
         sleep(HOUR + 10 * MINUTE).await;
@@ -62,6 +79,7 @@ fn an_order_that_is_cancelled_while_its_charge_hangs_is_refunded() {
         let (jobs, _workers) = start()?;
         let orders = jobs.queue::<Order>()?;
         CHARGES.start_incident(Fault::Hang);
+        LOOKUPS.hang_once();
         REFUNDS.inject(Fault::Hang, 1..=1);
         for incident in 1..=2 {
             let id = jobs.push(&Order { item: "tea".into() }).await?.id;

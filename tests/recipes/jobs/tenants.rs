@@ -100,3 +100,19 @@ fn a_server_that_hangs_delays_no_other_tenant_and_gets_its_deliveries_later() {
         Ok(())
     });
 }
+
+#[test]
+fn three_instances_share_a_tenants_cap() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        let _others = [start()?, start()?];
+        BUSY.start_incident(Fault::Hang);
+        for _ in 0..30 {
+            push(&jobs, BUSY).await?;
+        }
+
+        sleep(20 * SECOND).await;
+        assert_eq!(BUSY.called().len(), 8);
+        Ok(())
+    });
+}

@@ -22,6 +22,10 @@ const OK: Reply = (200, Duration::from_millis(50));
 const SLOW: Reply = (200, Duration::from_secs(5));
 const HANG: Reply = (200, Duration::MAX);
 const FAIL: Reply = (503, Duration::ZERO);
+/// Its client hedges or cancels, and leaves after 50 ms.
+const CANCELLED: Reply = (200, Duration::from_millis(100));
+
+const HEALTHY: [Reply; 7] = [CANCELLED, OK, OK, OK, OK, OK, OK];
 
 thread_local! {
     static LAYER: RefCell<Option<MetricsLayer>> = const { RefCell::new(None) };
@@ -45,7 +49,8 @@ async fn traffic(time: Duration, replies: &[Reply]) -> Vec<String> {
     for reply in replies.iter().cycle().take(time.as_secs() as usize / 3) {
         for (route, reply) in [("/home", OK); 15].into_iter().chain([("/pay", *reply)]) {
             let request = Request::get(route).body(reply).unwrap();
-            tokio::spawn(timeout(10 * SECOND, service.clone().oneshot(request)));
+            let patience = if reply == CANCELLED { SECOND / 20 } else { 10 * SECOND };
+            tokio::spawn(timeout(patience, service.clone().oneshot(request)));
         }
         sleep(3 * SECOND).await;
     }
@@ -59,10 +64,10 @@ async fn check(rule: &str, incidents: &[&[Reply]]) {
 
     for replies in incidents {
         assert_eq!(traffic(30 * SECOND, replies).await, NOTHING, "{replies:?}");
-        assert_eq!(traffic(3 * MINUTE, &[OK]).await, NOTHING, "{replies:?}");
+        assert_eq!(traffic(3 * MINUTE, &HEALTHY).await, NOTHING, "{replies:?}");
 
         assert_eq!(traffic(3 * MINUTE, replies).await, alert("firing"), "{replies:?}");
-        assert_eq!(traffic(3 * MINUTE, &[OK]).await, alert("resolved"), "{replies:?}");
+        assert_eq!(traffic(3 * MINUTE, &HEALTHY).await, alert("resolved"), "{replies:?}");
     }
 }
 
@@ -86,6 +91,7 @@ mod errors {
     #[tokio::test(start_paused = true)]
     async fn a_failing_route_raises_an_alert_among_healthy_requests() {
         tokio::spawn(main());
-        check("route_errors", &[&[FAIL, FAIL, FAIL, OK], &[HANG]]).await;
+        check("route_errors", &[&[FAIL, FAIL, FAIL, OK]]).await;
+        check("route_dropped", &[&[HANG]]).await;
     }
 }

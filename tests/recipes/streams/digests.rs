@@ -24,7 +24,7 @@ async fn send_mail(digest: &[Notice]) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn set_aside(letter: Letter<Vec<Notice>, anyhow::Error>) -> anyhow::Result<()> {
+async fn set_aside(letter: &Letter<Vec<Notice>, anyhow::Error>) -> anyhow::Result<()> {
     DEAD_LETTERS.call(letter.item[0].user).await
 }
 
@@ -84,7 +84,21 @@ async fn a_digest_that_cannot_be_set_aside_fails_the_run() {
     DEAD_LETTERS.start_incident(Fault::Fail);
     let (notices, running) = start();
     notify(&notices, &[1], 10);
-    assert_eq!(finish(running).await.unwrap().unwrap_err().to_string(), "dead letters is down");
+    let error = format!("{:#}", finish(running).await.unwrap().unwrap_err());
+    assert!(error.contains("dead letters is down"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn mail_continues_after_each_hang_of_the_dead_letter_table() {
+    MAIL.poison(Fault::Fail, [1]);
+    let (notices, _running) = start();
+    for incidents in 1..=2 {
+        DEAD_LETTERS.hang_once();
+        notify(&notices, &[1, 2], 10);
+        sleep(20 * MINUTE).await;
+        assert_eq!(take_sent(), [(2, 1)]);
+        assert_eq!(DEAD_LETTERS.succeeded().len(), incidents);
+    }
 }
 
 fn start() -> (UnboundedSender<Notice>, JoinHandle<anyhow::Result<()>>) {

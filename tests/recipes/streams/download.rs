@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::future::pending;
 
 use futures::stream::BoxStream;
+use mtaio::time::Deadline;
 
 recipe!("docs/components/streams.md#a-download-that-resumes", get_from);
 
@@ -79,6 +80,13 @@ fn an_error_after_the_last_byte_is_ignored() {
 fn it_gives_up_after_ten_failures_in_a_row() {
     assert_eq!(download_with(&[Response::Refused; 9]).unwrap(), FILE);
     download_with(&[Response::Refused; 10]).unwrap_err();
+}
+
+#[test]
+fn a_deadline_fails_the_download_instead_of_truncating_it() {
+    mtaio_sim::Sim::run(0, async |rt| {
+        Deadline::after(&rt, STALL / 2).attach(download(&rt, FILE.len())).await.unwrap_err();
+    });
 }
 
 fn download_with(responses: &[Response]) -> anyhow::Result<Vec<u8>> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mtaio::time::Deadline;
 use tokio::time::{Instant, sleep};
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
@@ -45,5 +46,15 @@ async fn each_failure_drops_the_running_calls_and_the_next_run_is_complete() {
 
         STORAGE.start_incident(Fault::Delay(MINUTE));
         assert_eq!(finish(convert(&rt, 2)).await.unwrap(), 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conversion_that_a_deadline_stops_is_an_error() {
+    let rt = Tokio::current().unwrap();
+    STORAGE.start_incident(Fault::Delay(MINUTE));
+    for limit in [Duration::ZERO, 90 * SECOND] {
+        let result = finish(Deadline::after(&rt, limit).attach(convert(&rt, 2))).await;
+        assert!(matches!(result, Ok(2) | Err(_)), "{result:?} within {limit:?}");
     }
 }

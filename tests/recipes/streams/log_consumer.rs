@@ -77,6 +77,17 @@ async fn a_panic_ends_the_consumer_before_its_offset_is_committed() {
     assert_eq!(BROKER.succeeded().last(), Some(&(POISON - 1)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn events_that_always_fail_hold_up_only_their_accounts_and_the_commits() {
+    DATABASE.poison(Fault::Fail, [5, 6]);
+    let (log, _consumer) = start();
+    append(&log, 1..=70);
+
+    sleep(MINUTE).await;
+    assert_eq!(DATABASE.succeeded().len(), 50);
+    assert_eq!(BROKER.succeeded().last(), Some(&4));
+}
+
 fn start() -> (UnboundedSender<Event>, JoinHandle<anyhow::Result<()>>) {
     let (log, events) = unbounded();
     (log, tokio::spawn(consume(Tokio::current().unwrap(), events)))

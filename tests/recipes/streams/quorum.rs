@@ -2,6 +2,7 @@
 
 use tokio::time::sleep;
 
+use crate::support::callers::leave;
 use crate::support::{SECOND, finish};
 
 recipe!("docs/components/events.md#waiting-for-a-condition");
@@ -36,4 +37,15 @@ async fn the_end_of_the_discovery_is_an_error() {
     let mut watch = Observable::new(2).watch();
     let error = wait_for_quorum(&Tokio::current().unwrap(), &mut watch).await.unwrap_err();
     assert_eq!(error.to_string(), "the discovery has ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_still_works_after_its_caller_has_left() {
+    let rt = Tokio::current().unwrap();
+    let replicas = Observable::new(2);
+    let mut watch = replicas.watch();
+    assert!(leave(wait_for_quorum(&rt, &mut watch)).await.is_none());
+
+    replicas.set(3);
+    assert_eq!(wait_for_quorum(&rt, &mut watch).await.unwrap(), 3);
 }

@@ -2,6 +2,7 @@
 
 use tokio::time::{Instant, sleep};
 
+use crate::support::callers::with_deadline;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/events.md#slow-handlers", send_receipt);
@@ -59,4 +60,15 @@ async fn a_shutdown_during_an_outage_fails_in_time() {
     let start = Instant::now();
     finish(main()).await.unwrap_err();
     assert!(start.elapsed() < 21 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receipt_outlasts_its_publishers_deadline() {
+    MAIL.start_incident(Fault::Delay(5 * SECOND));
+    let emitter = EventEmitter::new();
+    let _receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
+    with_deadline(SECOND, emitter.emit(Order { id: 1 })).await;
+
+    sleep(MINUTE).await;
+    assert_eq!(MAIL.succeeded(), [1]);
 }

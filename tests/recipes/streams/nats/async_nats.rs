@@ -1,4 +1,4 @@
-//! Replaces the parts of async-nats that the page uses, with a stream whose leases never expire.
+//! Replaces the parts of async-nats that the page uses.
 
 #![allow(dead_code, reason = "the page sets more than this reads")]
 
@@ -9,10 +9,10 @@ use std::io;
 use std::time::Duration;
 
 use futures::Stream;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::jetstream::consumer::pull;
-use crate::support::Service;
+use crate::support::{SECOND, Service};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -24,8 +24,9 @@ thread_local!(static ORDERS: RefCell<BTreeMap<u8, Order>> = RefCell::default());
 
 #[derive(Default)]
 struct Order {
-    /// `None` unless it waits for a delivery.
+    /// Its next delivery, as when its lease expires. `None` once it has an outcome.
     due: Option<Instant>,
+    ack_wait: Duration,
     delivered: i64,
     is_acknowledged: bool,
 }
@@ -78,9 +79,14 @@ impl Client {
         ORDERS.with_borrow_mut(|orders| {
             let order = orders.entry(subject.parse()?).or_default();
             match *kind {
-                AckKind::Ack => order.is_acknowledged = true,
+                _ if order.due.is_none() => {}
+                AckKind::Ack => {
+                    order.is_acknowledged = true;
+                    order.due = None;
+                }
                 AckKind::Nak(delay) => order.due = Some(Instant::now() + delay.unwrap_or_default()),
-                AckKind::Progress | AckKind::Term => {}
+                AckKind::Progress => order.due = Some(Instant::now() + order.ack_wait),
+                AckKind::Term => order.due = None,
             }
             Ok(())
         })
@@ -118,39 +124,48 @@ impl PullConsumer {
     }
 
     pub(super) fn fetch(&self) -> Fetch {
-        Fetch { max: 0 }
+        Fetch { max: 0, expires: Duration::MAX, ack_wait: self.config.ack_wait }
     }
 }
 
 pub(super) struct Fetch {
     max: usize,
+    expires: Duration,
+    ack_wait: Duration,
 }
 
 impl Fetch {
     pub(super) fn max_messages(self, max: usize) -> Self {
-        Self { max }
+        Self { max, ..self }
     }
 
-    pub(super) fn expires(self, _: Duration) -> Self {
-        self
+    pub(super) fn expires(self, expires: Duration) -> Self {
+        Self { expires, ..self }
     }
 
     pub(super) async fn messages(
         self,
     ) -> Result<impl Stream<Item = Result<Message, Error>>, Error> {
-        SERVER.call(0).await?;
+        // If the server doesn't respond, the real client also returns an empty batch.
+        let limit = self.expires.saturating_add(5 * SECOND);
+        let Ok(response) = timeout(limit, SERVER.call(0)).await else {
+            return Ok(futures::stream::iter(Vec::new()));
+        };
+        response?;
+
         let messages: Vec<_> = ORDERS.with_borrow_mut(|orders| {
             let is_due = |order: &Order| order.due.is_some_and(|due| due <= Instant::now());
             let due = orders.iter_mut().filter(|(_, order)| is_due(order));
-            due.take(self.max).map(|(id, order)| Ok(order.deliver(*id))).collect()
+            due.take(self.max).map(|(id, order)| Ok(order.deliver(*id, self.ack_wait))).collect()
         });
         Ok(futures::stream::iter(messages))
     }
 }
 
 impl Order {
-    fn deliver(&mut self, id: u8) -> Message {
-        self.due = None;
+    fn deliver(&mut self, id: u8, ack_wait: Duration) -> Message {
+        self.due = Some(Instant::now() + ack_wait);
+        self.ack_wait = ack_wait;
         self.delivered += 1;
         Message {
             subject: "orders.new",

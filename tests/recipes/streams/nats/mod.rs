@@ -41,6 +41,25 @@ async fn a_rejected_order_becomes_a_dead_letter_and_a_failed_one_is_retried() {
     assert_eq!(acknowledged(), [1, 2]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_order_that_outlasts_its_lease_is_billed_once() {
+    BANK.start_incident(Fault::Delay(Duration::from_secs(50)));
+    consume(1).await;
+    assert_eq!(BANK.called(), [0]);
+    assert_eq!(acknowledged(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_orders_become_dead_letters_although_the_server_and_their_stream_hang() {
+    BANK.poison(Fault::Reject, 0..3);
+    SERVER.hang_once();
+    SERVER.inject(Fault::Hang, 10..=12);
+    DEAD_LETTERS.hang_once();
+    consume(20).await;
+    assert!((0..3).all(|order| DEAD_LETTERS.succeeded().contains(&order)));
+    assert_eq!(acknowledged(), Vec::from_iter(3..20));
+}
+
 async fn consume(orders: u8) {
     (0..orders).for_each(publish);
     finish(main()).await.unwrap();

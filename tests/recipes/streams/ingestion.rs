@@ -1,0 +1,55 @@
+//! An ingestion of more files than its stages can hold. Each file has one chunk.
+
+#![allow(dead_code, reason = "only a real API and table would read the chunks")]
+
+use mtaio::time::Deadline;
+use mtaio_tokio::Tokio;
+
+use crate::support::{Fault, SECOND, Service, finish};
+
+recipe!("docs/components/pipeline_batches.md#keeping-a-slow-api-busy", embed, upsert);
+
+const API: Service = Service("api");
+/// Its argument is the number of rows.
+const DATABASE: Service = Service("database");
+
+const FILES: u64 = 8_000;
+
+async fn embed(chunks: Vec<Chunk>) -> Vec<anyhow::Result<(Chunk, Vec<f32>)>> {
+    match API.call(0).await {
+        Ok(()) => _embed(chunks).await,
+        Err(error) => chunks.iter().map(|_| Err(anyhow::anyhow!("{error:#}"))).collect(),
+    }
+}
+
+async fn upsert(rows: Vec<(Chunk, Vec<f32>)>) -> anyhow::Result<()> {
+    DATABASE.call(rows.len() as u64).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_chunk_is_stored_although_requests_hang_or_fail() {
+    API.hang_once();
+    API.inject(Fault::Fail, 20..=22);
+    API.inject(Fault::Hang, 40..=40);
+    ingest_all().await.unwrap();
+    assert_eq!(DATABASE.succeeded().iter().sum::<u64>(), FILES);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_insert_that_hangs_fails_the_run() {
+    DATABASE.hang_once();
+    let error = ingest_all().await.unwrap_err();
+    assert!(error.is::<mtaio::time::Elapsed>(), "{error:#}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ingestion_that_a_deadline_stops_is_an_error() {
+    API.start_incident(Fault::Delay(SECOND));
+    let deadline = Deadline::after(&Tokio::current().unwrap(), 2 * SECOND);
+    deadline.attach(ingest_all()).await.unwrap_err();
+}
+
+async fn ingest_all() -> anyhow::Result<()> {
+    let paths = (0..FILES).map(|file| file.to_string()).collect();
+    finish(ingest(&Tokio::current()?, paths, &CancellationToken::new())).await
+}
