@@ -7,6 +7,7 @@ use mtaio_test::{Hooked, Hooks};
 use mtaio_tokio::StrictTokio;
 use tokio::time::sleep;
 
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/caches.md#an-access-token", fetch_token);
@@ -117,6 +118,15 @@ async fn a_provider_that_is_down_is_called_once_per_second_until_it_recovers() {
         valid_token(&tokens).await;
         sleep(60 * MINUTE).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let caches: Vec<_> = (0..20).map(|_| tokens(&RT).unwrap()).collect();
+    assert_survives_callers(PROVIDER, 6 * SECOND, async |id| {
+        current(&RT, &caches[id as usize]).await
+    })
+    .await;
 }
 
 /// Returns the current token, which must outlast a request of 10 s.

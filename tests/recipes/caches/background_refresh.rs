@@ -2,16 +2,18 @@
 
 use mtaio_tokio::StrictTokio;
 
-use crate::support::{Fault, SECOND, Service, finish};
+use crate::support::callers::impatient;
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/caches.md#background-refresh", fetch_rate);
 
 const BANK: Service = Service("bank");
 
 /// The rate is the number of the call.
-async fn fetch_rate(_currency: String) -> anyhow::Result<u32> {
+async fn fetch_rate(currency: String) -> anyhow::Result<u32> {
     let number = BANK.called().len() + 1;
-    BANK.call(0).await?;
+    BANK.call(currency.parse().unwrap_or(0)).await?;
     Ok(number.try_into()?)
 }
 
@@ -78,4 +80,28 @@ async fn refreshes_that_hang_are_limited_and_then_make_room() {
     BANK.recover();
     read_all().await;
     assert!(BANK.succeeded().len() >= 20 + 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let rates = Rates::new(&StrictTokio).unwrap();
+    assert_survives_callers(BANK, 5 * SECOND, async |id| rates.get(&id.to_string()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let rates = Rates::new(&StrictTokio).unwrap();
+    assert_survives_bad_items(BANK, async |id| rates.get(&id.to_string()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_always_hang_do_not_stop_the_refreshes_of_others() {
+    let rates = Rates::new(&StrictTokio).unwrap();
+    BANK.poison(Fault::Hang, 1..=5);
+    rates.get("USD").await.unwrap();
+    BANK.poison(Fault::Delay(3 * SECOND), [0]);
+
+    let bad = impatient(5 * MINUTE, async |number| rates.get(&(1 + number % 5).to_string()).await);
+    let good = impatient(5 * MINUTE, async |_| rates.get("USD").await);
+    futures::join!(bad, good).1.assert_served(..);
 }

@@ -3,6 +3,7 @@
 use mtaio_tokio::StrictTokio;
 use tokio::time::sleep;
 
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/caches.md#caching-errors", fetch_profile);
@@ -40,4 +41,10 @@ async fn a_key_that_fails_or_hangs_is_reloaded_rarely_until_it_recovers() {
         assert_eq!(finish(profile(&profiles, 7)).await.unwrap(), "user 7");
         sleep(10 * MINUTE).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let profiles = profiles(&StrictTokio).unwrap();
+    assert_survives_callers(ORIGIN, 7 * SECOND, async |id| profile(&profiles, id).await).await;
 }

@@ -3,6 +3,7 @@
 use mtaio::error::is_timed_out;
 use mtaio_tokio::StrictTokio;
 
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/caches.md#loads-that-outlast-their-callers", build_report);
@@ -46,4 +47,16 @@ async fn a_load_that_hangs_or_fails_does_not_block_its_key() {
         assert_eq!(finish(report(&reports, 7)).await.unwrap(), "report 7");
         tokio::time::sleep(10 * MINUTE).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let reports = reports(&StrictTokio).unwrap();
+    assert_survives_callers(DATABASE, 30 * SECOND, async |id| report(&reports, id).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let reports = reports(&StrictTokio).unwrap();
+    assert_survives_bad_items(DATABASE, async |id| report(&reports, id).await).await;
 }

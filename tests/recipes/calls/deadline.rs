@@ -3,7 +3,8 @@
 use mtaio::error::is_timed_out;
 
 use super::{ms, rt, timed};
-use crate::support::{Fault, Service};
+use crate::support::sweeps::assert_survives_callers;
+use crate::support::{Fault, SECOND, Service};
 
 recipe!("docs/components/time.md#timeouts-and-deadlines", look_up);
 
@@ -45,4 +46,9 @@ async fn the_fallback_arrives_by_the_deadline() {
         SUPPLIER.recover();
         assert_eq!(price(&rt()).await, 4);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    assert_survives_callers(SUPPLIER, SECOND, async |_| total(&rt()).await).await;
 }

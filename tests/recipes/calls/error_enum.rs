@@ -4,6 +4,8 @@ use futures::future::join_all;
 use mtaio::GiveUp;
 use tokio::time::sleep;
 
+use super::rt;
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/reference/errors.md#your-own-error-enum", query);
@@ -29,8 +31,8 @@ async fn a_missing_row_is_queried_once() {
 
 #[tokio::test(start_paused = true)]
 async fn every_caller_of_a_load_gets_its_variant() {
-    let cache = TtlCache::new(&StrictTokio, 100).unwrap();
-    let policy = policy();
+    let cache = TtlCache::new(&rt(), 100).unwrap();
+    let policy = policy(&rt());
     for (id, fault, expected) in [
         (1, Fault::Reject, AppError::NotFound),
         (2, Fault::Hang, AppError::TimedOut),
@@ -48,8 +50,8 @@ async fn every_caller_of_a_load_gets_its_variant() {
 
 #[tokio::test(start_paused = true)]
 async fn an_open_breaker_is_busy() {
-    let cache = TtlCache::new(&StrictTokio, 100).unwrap();
-    let policy = policy();
+    let cache = TtlCache::new(&rt(), 100).unwrap();
+    let policy = policy(&rt());
     for id in 1..=2 {
         DATABASE.start_incident(Fault::Fail);
         finish(async {
@@ -62,5 +64,31 @@ async fn an_open_breaker_is_busy() {
         DATABASE.recover();
         sleep(MINUTE).await;
         assert_eq!(price(&cache, &policy, id).await, Ok(4));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let cache = TtlCache::new(&rt(), 100).unwrap();
+    let policy = policy(&rt());
+    assert_survives_callers(DATABASE, 5 * SECOND, async |id| {
+        price(&cache, &policy, id.into()).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let cache = TtlCache::new(&rt(), 100).unwrap();
+    let policy = policy(&rt());
+    assert_survives_bad_items(DATABASE, async |id| price(&cache, &policy, id.into()).await).await;
+}
+
+mod with_another_crates_error {
+    recipe!("docs/reference/errors.md#your-own-error-enum/2");
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_that_hangs_becomes_its_own_variant() {
+        super::finish(main()).await.unwrap();
     }
 }

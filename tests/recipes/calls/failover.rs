@@ -4,6 +4,8 @@ use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::{rt, timed};
+use crate::support::callers::{impatient, with_deadline};
+use crate::support::sweeps::assert_survives_bad_items;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/failover.md#usage", get);
@@ -63,4 +65,30 @@ async fn it_recovers_as_soon_as_one_of_two_failed_regions_does() {
 
     US.recover();
     assert_eq!(finish(client.price()).await.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_wait_two_seconds_are_served_while_a_region_hangs() {
+    let client = Client::new(&rt()).unwrap();
+    US.start_incident(Fault::Delay(SECOND / 10));
+    for deadline in [MINUTE, 2 * SECOND] {
+        let price =
+            async |_| with_deadline(deadline, client.price()).await.and_then(Result::ok).ok_or(());
+        EU.start_incident(Fault::Hang);
+        impatient(MINUTE, price).await.assert_served(..);
+
+        EU.recover();
+        sleep(2 * MINUTE).await;
+        assert_eq!(client.price().await.unwrap(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_fail_in_both_regions_harm_no_others() {
+    let client = Client::new(&rt()).unwrap();
+    US.poison(Fault::Fail, 1_000..1_005);
+    let get = async |id: u32| {
+        client.regions.run(&client.policy, |host, _| Service(*host).call(id.into())).await
+    };
+    assert_survives_bad_items(EU, get).await;
 }

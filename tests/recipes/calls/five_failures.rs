@@ -4,6 +4,8 @@ use mtaio::policy::{BreakerState, PolicyError};
 use tokio::time::sleep;
 
 use super::rt;
+use crate::support::callers::leave;
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/circuit_breakers.md#five-failures-in-a-row", charge);
@@ -62,4 +64,29 @@ async fn errors_and_hangs_open_it_until_a_probe_succeeds() {
         assert_eq!((stats.state, stats.is_rejecting), (BreakerState::Open, false));
         assert_eq!(admitted(&policy, 20).await, 20);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = policy(&rt()).unwrap();
+    assert_survives_callers(PROVIDER, SECOND, async |id| policy.run(|_| charge(id.into())).await)
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let policy = policy(&rt()).unwrap();
+    assert_survives_bad_items(PROVIDER, async |id| policy.run(|_| charge(id.into())).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_whose_caller_leaves_makes_room_for_the_next() {
+    let policy = policy(&rt()).unwrap();
+    PROVIDER.inject(Fault::Fail, 1..=5);
+    assert_eq!(admitted(&policy, 20).await, 5);
+
+    sleep(30 * SECOND).await;
+    PROVIDER.hang_once();
+    assert!(leave(policy.run(|_| charge(0))).await.is_none());
+    assert_eq!(admitted(&policy, 20).await, 20);
 }

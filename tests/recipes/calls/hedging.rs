@@ -1,7 +1,8 @@
 //! A second request when the first is slow.
 
 use super::{ms, rt, timed};
-use crate::support::{Fault, Service, finish};
+use crate::support::sweeps::assert_survives_callers;
+use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/hedging.md#hedging", search);
 
@@ -45,4 +46,10 @@ async fn it_times_out_if_both_calls_hang() {
     assert!(result.unwrap_err().elapsed().is_some());
     assert_eq!(took, ms(1_050));
     assert_eq!(policy.run(|_| search("tea")).await.unwrap(), 42);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = policy(&rt()).unwrap();
+    assert_survives_callers(INDEX, SECOND, async |_| policy.run(|_| search("tea")).await).await;
 }

@@ -7,6 +7,7 @@ use mtaio_test::TempDir;
 use tokio::time::sleep;
 
 use super::{ms, rt, timed};
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/hot_reload.md#usage", settings_file, fetch_price);
@@ -77,4 +78,11 @@ async fn edits_apply_even_after_the_file_was_invalid_or_missing() {
     assert_eq!(timeout_after_a_check().await, 3 * SECOND);
     edit(&path, r#"{ "timeout": "4s" }"#);
     assert_eq!(timeout_after_a_check().await, 4 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = prices(&rt(), settings_file().unwrap()).unwrap();
+    assert_survives_callers(SUPPLIER, 10 * SECOND, async |_| policy.run(|_| fetch_price()).await)
+        .await;
 }

@@ -2,6 +2,8 @@
 
 use tokio::time::sleep;
 
+use super::rt;
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/retries.md#keeping-state-between-calls", get, export_after);
@@ -26,10 +28,13 @@ async fn each_attempt_uses_the_next_mirror() {
     for _ in 0..2 {
         EU.start_incident(Fault::Fail);
         US.start_incident(Fault::Hang);
-        assert_eq!(finish(tokio::spawn(download())).await.unwrap().unwrap(), "asia.example");
+        assert_eq!(
+            finish(tokio::spawn(async { download(&rt()).await })).await.unwrap().unwrap(),
+            "asia.example"
+        );
 
         EU.recover();
-        assert_eq!(download().await.unwrap(), "eu.example");
+        assert_eq!(download(&rt()).await.unwrap(), "eu.example");
     }
 }
 
@@ -39,8 +44,8 @@ async fn each_run_continues_after_the_last_success() {
     WAREHOUSE.inject(Fault::Hang, 5..=5);
     WAREHOUSE.inject(Fault::Hang, 7..=7);
     BUG.inject(Fault::Fail, 9..=9);
-    let tasks = Supervisor::new(&StrictTokio, &CancellationToken::new());
-    start_export(&tasks).unwrap();
+    let tasks = Supervisor::new(&rt(), &CancellationToken::new());
+    start_export(rt(), &tasks).unwrap();
     sleep(20 * MINUTE).await;
     tasks.shutdown(MINUTE).await.unwrap();
 
@@ -55,4 +60,9 @@ async fn the_shutdown_waits_for_the_running_export() {
     WAREHOUSE.start_incident(Fault::Delay(20 * SECOND));
     finish(main()).await.unwrap();
     assert_eq!(WAREHOUSE.succeeded(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    assert_survives_callers(EU, SECOND, async |_| download(&rt()).await).await;
 }

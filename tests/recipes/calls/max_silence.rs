@@ -3,6 +3,7 @@
 use mtaio_test::callers::Callers;
 
 use super::{ms, rt};
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/circuit_breakers.md#callers-that-leave-first", fetch_price);
@@ -35,4 +36,10 @@ async fn most_callers_fail_fast_during_each_outage_and_all_are_served_after_it()
         SUPPLIER.recover();
         callers.run(&rt, call).await.assert_served(5 * SECOND..);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let supplier = supplier(&rt()).unwrap();
+    assert_survives_callers(SUPPLIER, 10 * SECOND, async |_| price(&supplier).await).await;
 }

@@ -15,6 +15,7 @@ mod other_errors;
 mod own_loop;
 mod policy;
 mod reconnect;
+mod reqwest_errors;
 mod retryable;
 mod wait_for_breaker;
 mod wait_with_settings;

@@ -1,7 +1,8 @@
 //! A page that leaves out its slow parts.
 
 use super::{ms, rt, timed};
-use crate::support::{Fault, Service, finish};
+use crate::support::sweeps::assert_survives_callers;
+use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/hedging.md#optional-parts-of-a-page-within-one-budget", fetch);
 
@@ -48,4 +49,16 @@ async fn the_product_fails_the_page_within_the_budget() {
         PRODUCT.recover();
         finish(main()).await.unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    assert_survives_callers(PRODUCT, SECOND, async |_| page(&rt()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shorter_deadline_of_the_caller_costs_only_the_late_part() {
+    OFFERS.hang_once();
+    let page = Deadline::after(&rt(), ms(300)).attach(parts()).await;
+    assert_eq!(page, ("product reviews".to_owned(), ms(300)));
 }

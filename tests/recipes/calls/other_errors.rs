@@ -5,14 +5,15 @@ use mtaio::error::is_rejected;
 use tokio::time::sleep;
 
 use super::{ms, rt};
-use crate::support::{Fault, MINUTE, Service, finish};
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/retries.md#another-crates-errors", download);
 
 const STORAGE: Service = Service("storage");
 
 async fn download(name: &str) -> io::Result<String> {
-    match STORAGE.call(0).await {
+    match STORAGE.call(name.parse().unwrap_or(0)).await {
         Ok(()) => Ok(name.to_owned()),
         Err(error) if error.is::<GiveUp>() => Err(ErrorKind::NotFound.into()),
         Err(_) => Err(ErrorKind::ConnectionReset.into()),
@@ -56,4 +57,16 @@ async fn each_outage_opens_the_breaker_until_it_ends() {
             assert_eq!(load(&policy, "a").await.unwrap().unwrap(), "a");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = policy(&rt());
+    assert_survives_callers(STORAGE, SECOND, async |id| load(&policy, &id.to_string()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let policy = policy(&rt());
+    assert_survives_bad_items(STORAGE, async |id| load(&policy, &id.to_string()).await).await;
 }

@@ -3,7 +3,7 @@
 use mtaio::error::is_timed_out;
 use mtaio::time::Deadline;
 
-use super::timed;
+use super::{rt, timed};
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/retries.md#your-own-loop", send);
@@ -24,7 +24,7 @@ async fn errors_and_a_hang_are_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn each_query_has_its_own_attempts() {
-    let mut client = Client { connection: Connection };
+    let mut client = Client { rt: rt(), connection: Connection };
     for (fault, attempts) in [(Fault::Fail, 4), (Fault::Reject, 1), (Fault::Hang, 4)] {
         let before = DATABASE.called().len();
         DATABASE.start_incident(fault);
@@ -39,7 +39,7 @@ async fn each_query_has_its_own_attempts() {
 #[tokio::test(start_paused = true)]
 async fn it_ends_at_the_deadline_of_its_caller() {
     DATABASE.start_incident(Fault::Hang);
-    let (result, took) = timed(Deadline::after(&StrictTokio, SECOND).attach(main())).await;
+    let (result, took) = timed(Deadline::after(&rt(), SECOND).attach(main())).await;
     assert!(is_timed_out(result.unwrap_err().as_ref()));
     assert_eq!((DATABASE.called().len(), took), (1, SECOND));
 }

@@ -4,6 +4,7 @@ use mtaio::error::{is_rejected, is_timed_out};
 use tokio::time::sleep;
 
 use super::{ms, rt, timed};
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/policies.md#calling-a-service", get);
@@ -62,4 +63,10 @@ async fn each_outage_opens_the_breaker_until_it_ends() {
             assert_eq!(price(&policy).await.unwrap(), 42);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = policy(&rt());
+    assert_survives_callers(SUPPLIER, SECOND, async |_| price(&policy).await).await;
 }

@@ -1,5 +1,7 @@
 //! A loop that reconnects forever.
 
+use std::cell::Cell;
+
 use tokio::time::sleep;
 
 use super::{ms, rt};
@@ -10,12 +12,19 @@ recipe!("docs/components/retries.md#reconnecting-forever", connect, receive);
 const SERVER: Service = Service("server");
 const FEED: Service = Service("feed");
 
+thread_local!(static HAS_GREETED: Cell<bool> = const { Cell::new(false) });
+
 async fn connect() -> anyhow::Result<Connection> {
+    HAS_GREETED.set(false);
     SERVER.call(0).await.map(|()| Connection)
 }
 
-/// A healthy feed has a message every 10 s.
+/// After its greeting, a healthy feed has a message every 10 s.
 async fn receive(_connection: &mut Connection) -> anyhow::Result<String> {
+    if !HAS_GREETED.replace(true) {
+        return Ok("hello".to_owned());
+    }
+
     FEED.call(0).await?;
     sleep(10 * SECOND).await;
     Ok("message".to_owned())
@@ -43,7 +52,7 @@ async fn it_backs_off_during_each_outage_and_resumes_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_resets_the_backoff() {
+async fn a_message_on_a_stable_connection_resets_the_backoff() {
     SERVER.inject(Fault::Fail, 1..=8);
     FEED.inject(Fault::Fail, 2..=2);
     let _feed = rt().spawn(stay_connected(rt()));

@@ -5,14 +5,15 @@ use mtaio::{GiveUp, RetryAfter};
 use tokio::time::sleep;
 
 use super::{ms, rt, timed};
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/retries.md#which-errors-are-retried", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 
-async fn fetch_price(_item: &str) -> Result<u32, ApiError> {
-    let Err(error) = SUPPLIER.call(0).await else { return Ok(4) };
+async fn fetch_price(item: &str) -> Result<u32, ApiError> {
+    let Err(error) = SUPPLIER.call(item.parse().unwrap_or(0)).await else { return Ok(4) };
     Err(match error.downcast_ref().and_then(RetryAfter::retry_after) {
         Some(delay) => ApiError::Throttled(delay),
         None if error.is::<GiveUp>() => ApiError::NotFound,
@@ -55,4 +56,22 @@ async fn only_outages_open_the_breaker() {
         sleep(MINUTE).await;
         assert_eq!(policy.run(|_| fetch_price("tea")).await.unwrap(), 4);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = policy(&rt());
+    assert_survives_callers(SUPPLIER, SECOND, async |id| {
+        policy.run(async |_| fetch_price(&id.to_string()).await).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let policy = policy(&rt());
+    assert_survives_bad_items(SUPPLIER, async |id| {
+        policy.run(async |_| fetch_price(&id.to_string()).await).await
+    })
+    .await;
 }

@@ -4,7 +4,9 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{rt, timed};
-use crate::support::{Fault, MINUTE, Service, finish};
+use crate::support::callers::impatient;
+use crate::support::sweeps::assert_survives_callers;
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/circuit_breakers.md#waiting-out-an-outage", send_webhook);
 
@@ -73,4 +75,29 @@ async fn a_caller_that_leaves_stops_only_its_own_retries() {
     finish(policy.run(|_| send_webhook(2))).await.unwrap();
     sleep(MINUTE).await;
     assert_eq!(RECEIVER.succeeded(), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let policy = policy();
+    assert_survives_callers(RECEIVER, SECOND, async |id| {
+        policy.run(|_| send_webhook(id.into())).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn webhooks_that_always_fail_do_not_lock_out_user_requests() {
+    let breaker = CircuitBreaker::builder(&rt()).build().unwrap();
+    let policy = patient(&rt(), &breaker).unwrap();
+    let users = Policy::builder(&rt()).breaker(&breaker).build().unwrap();
+    RECEIVER.poison(Fault::Fail, 1..=5);
+    let webhooks = join_all((1..=5).map(|event| policy.run(move |_| send_webhook(event))));
+    let requests = impatient(10 * MINUTE, async |_| users.run(|_| send_webhook(0)).await);
+
+    let tally = tokio::select! {
+        visits = requests => visits.arrived(..),
+        results = webhooks => panic!("the webhooks should still be retried: {results:?}"),
+    };
+    assert!(tally.served >= 480, "{tally:?}");
 }

@@ -5,10 +5,11 @@ use futures::io::copy;
 use http::Request;
 use mtaio::RuntimeExt;
 use mtaio_sim::net::{Connection, Host};
+use mtaio_test::callers::Callers;
 
 use super::upstream::serve;
-use crate::jobs::simulated::{call, net, simulate};
-use crate::support::{Fault, Service};
+use crate::jobs::simulated::{call, net, sim, simulate};
+use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/networking.md#a-connect-proxy");
 
@@ -51,6 +52,15 @@ fn a_proxy_that_fails_or_hangs_fails_the_request_until_it_recovers() {
             PROXY.recover();
             assert_eq!(get().await?.status(), 200);
         }
+
+        // Callers leave while their tunnels hang, and later ones keep theirs alive.
+        let callers = Callers { every: SECOND, leave_after: 2 * SECOND, during: MINUTE };
+        let get =
+            async |_| client.send(Request::get("http://stock/").body(String::new()).unwrap()).await;
+        PROXY.start_incident(Fault::Hang);
+        assert_eq!(callers.run(&sim(), get).await.arrived(..).served, 0);
+        PROXY.recover();
+        callers.run(&sim(), get).await.assert_served(..);
         Ok(())
     });
 }

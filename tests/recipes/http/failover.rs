@@ -1,5 +1,7 @@
 //! A client that prefers one of two regions.
 
+use mtaio_test::callers::Callers;
+
 use super::upstream::reqwest;
 use crate::jobs::simulated::{sim, simulate, sleep};
 use crate::support::{Fault, MINUTE, SECOND, Service};
@@ -42,6 +44,26 @@ fn a_404_does_not_fail_over() {
         EU.start_incident(Fault::Reject);
         assert_eq!(user(&client(&sim()).unwrap()).await.unwrap(), 404);
         assert!(US.called().is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_host_that_hangs_is_avoided_although_callers_leave_after_two_seconds() {
+    simulate(async || {
+        let client = client(&sim()).unwrap();
+        let callers = Callers { every: SECOND, leave_after: 2 * SECOND, during: 2 * MINUTE };
+        let call = async |_| user(&client).await;
+        for _ in 0..2 {
+            EU.start_incident(Fault::Hang);
+            let tally = callers.run(&sim(), call).await.arrived(20 * SECOND..);
+            assert!(tally.served >= 85, "only probes should be lost: {tally:?}");
+
+            EU.recover();
+            let before = EU.succeeded().len();
+            callers.run(&sim(), call).await.assert_served(..);
+            assert!(EU.succeeded().len() > before + 30, "traffic should return");
+        }
         Ok(())
     });
 }

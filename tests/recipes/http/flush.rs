@@ -7,7 +7,7 @@ use mtaio::RuntimeExt;
 use mtaio::pipeline::{Stage, pipeline};
 use mtaio_hyper::{Client, DrainTimeout};
 
-use crate::jobs::simulated::{call, net, simulate, sleep};
+use crate::jobs::simulated::{call, net, sim, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
 
 recipe!("docs/http/networking.md#flushing-a-pipeline-at-shutdown");
@@ -42,7 +42,7 @@ async fn shut_down_during_a_request() -> anyhow::Result<()> {
     let _response = host.spawn(Client::new(&host).send(request));
     let stop = CancellationToken::new();
     stop.cancel_on(&host, sleep(SECOND));
-    serve(server, axum::Router::new().fallback(order), &orders, &stop).await
+    serve(&host, server, axum::Router::new().fallback(order), &orders, &stop).await
 }
 
 #[test]
@@ -63,6 +63,18 @@ fn a_slow_request_finishes_and_a_failed_flush_is_reported() {
         let error = shut_down_during_a_request().await.unwrap_err();
         assert!(format!("{error:#}").contains("log is down"), "{error:#}");
         assert_eq!(DATABASE.succeeded().len(), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_flush_that_hangs_is_reported() {
+    simulate(async || {
+        LOG.hang_once();
+        let start = sim().now();
+        let error = shut_down_during_a_request().await.unwrap_err();
+        assert!(mtaio::error::is_timed_out(error.as_ref()), "{error:#}");
+        assert!(sim().now() - start < 30 * SECOND);
         Ok(())
     });
 }

@@ -1,5 +1,7 @@
 //! A client for two stock servers on the simulated network.
 
+use mtaio_test::callers::Callers;
+
 use super::upstream::{BODIES, serve};
 use crate::jobs::simulated::{net, simulate, sleep};
 use crate::support::{Fault, MINUTE, SECOND, Service};
@@ -49,6 +51,30 @@ fn a_404_or_a_body_that_hangs_fails_only_its_own_request() {
             assert!(print_stock(&rt, &client).await.is_err(), "{fault:?}");
             service.recover();
             print_stock(&rt, &client).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_host_that_hangs_is_avoided_although_callers_leave_after_two_seconds() {
+    simulate(async || {
+        serve(FIRST);
+        serve(SECOND_CHOICE);
+        let rt = net().host("shop");
+        let client = client(&rt)?;
+
+        let callers = Callers { every: SECOND, leave_after: 2 * SECOND, during: 2 * MINUTE };
+        let call = async |_| print_stock(&rt, &client).await;
+        for _ in 0..2 {
+            FIRST.start_incident(Fault::Hang);
+            let tally = callers.run(&rt, call).await.arrived(20 * SECOND..);
+            assert!(tally.served >= 85, "only probes should be lost: {tally:?}");
+
+            FIRST.recover();
+            let before = FIRST.succeeded().len();
+            callers.run(&rt, call).await.assert_served(..);
+            assert!(FIRST.succeeded().len() > before + 30, "traffic should return");
         }
         Ok(())
     });

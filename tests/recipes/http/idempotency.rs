@@ -3,6 +3,7 @@
 use ::tokio::io::{AsyncReadExt, AsyncWriteExt};
 use ::tokio::time::sleep;
 
+use crate::support::callers::hedged;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/http/http.md#idempotency-keys", store);
@@ -62,6 +63,27 @@ async fn a_slow_payment_finishes_once_although_its_client_leaves() {
     })
     .await;
     assert_eq!(DATABASE.succeeded(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hedged_payment_is_made_once() {
+    DATABASE.start_incident(Fault::Delay(SECOND));
+    with_server(async {
+        assert_eq!(hedged(SECOND / 2, async || send(1, MINUTE).await).await, Some(409));
+        sleep(SECOND).await;
+        assert_eq!(send(1, SECOND).await, Some(200));
+    })
+    .await;
+    assert_eq!(DATABASE.called(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_is_kept_alive_does_not_delay_the_shutdown() {
+    let start = tokio::time::Instant::now();
+    let mut connection = tokio::net::connect();
+    connection.write_all(b"POST /payments HTTP/1.1\r\nhost: shop\r\n\r\n").await.unwrap();
+    finish(main()).await.unwrap();
+    assert_eq!(start.elapsed().as_secs(), 3_600);
 }
 
 mod mtaio_tokio {

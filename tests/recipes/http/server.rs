@@ -5,10 +5,11 @@
 use axum::body::Body;
 use futures::future::join_all;
 use http::Request;
+use mtaio_test::callers::Callers;
 use tower::ServiceExt;
 
 use crate::jobs::simulated::{call, sim, simulate, sleep};
-use crate::support::{Fault, MINUTE, Service};
+use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/http.md#server", user);
 
@@ -57,6 +58,21 @@ fn a_client_that_floods_the_server_limits_only_itself() {
             assert_eq!(rush(&router, [2]).await, [1, 0, 0, 0]);
             sleep(MINUTE).await;
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn clients_that_leave_during_a_hang_release_their_permits() {
+    simulate(async || {
+        let router = router(&sim(), &Registry::new())?;
+        let callers = Callers { every: SECOND, leave_after: 2 * SECOND, during: 10 * SECOND };
+        DATABASE.start_incident(Fault::Hang);
+        let visits = callers.run(&sim(), async |_| anyhow::Ok(rush(&router, 0..70).await)).await;
+        assert_eq!(visits.arrived(..).left, 10);
+
+        DATABASE.start_incident(Fault::Delay(SECOND));
+        assert_eq!(rush(&router, 0..150).await, [150, 0, 0, 0]);
         Ok(())
     });
 }

@@ -12,7 +12,7 @@ recipe!("docs/http/http.md#webhooks");
 const BROKEN: Service = Service("https://hooks.example/broken");
 const HEALTHY: Service = Service("https://hooks.example/healthy");
 
-/// Each job is the URL of its customer.
+/// Each job is the URL of its customer, with an optional query.
 fn start() -> anyhow::Result<(JobQueue<String>, Task<RunReport>)> {
     let queue = JobQueue::<String>::builder("webhooks").snooze_when_rejected().max_age(24 * HOUR);
     let queue = queue.build(&sim(), store())?;
@@ -21,7 +21,8 @@ fn start() -> anyhow::Result<(JobQueue<String>, Task<RunReport>)> {
         let client = client.clone();
         async move {
             let key = job.idempotency_key_with_kind();
-            deliver(&client, &job, Customer(job.to_string()), &key, Bytes::new()).await
+            let customer = Customer(job.split('?').next().unwrap().to_owned());
+            deliver(&client, &job, customer, &key, Bytes::new()).await
         }
     };
     let workers = queue.clone();
@@ -62,6 +63,26 @@ fn retry_after_is_honored_for_up_to_an_hour() {
             assert_eq!(BROKEN.called().len(), calls);
         }
         assert_eq!(BROKEN.succeeded().len(), 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn events_that_always_fail_do_not_hold_up_the_other_events_of_their_customer() {
+    simulate(async || {
+        let (queue, _workers) = start()?;
+        let bad = Service("https://hooks.example/healthy?bad");
+        bad.start_incident(Fault::Fail);
+        for _ in 0..5 {
+            queue.push(&bad.0.to_owned()).await?;
+        }
+
+        for sent in 1..=20 {
+            queue.push(&HEALTHY.0.to_owned()).await?;
+            sleep(MINUTE).await;
+            assert_eq!(HEALTHY.succeeded().len(), sent);
+        }
+        assert!(bad.called().len() > 10, "the bad events should have been retried");
         Ok(())
     });
 }

@@ -4,6 +4,7 @@ use mtaio::error::is_timed_out;
 use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/queues.md#bounded-concurrency", fetch_size);
@@ -46,6 +47,22 @@ async fn a_caller_that_leaves_cancels_its_calls() {
     assert_eq!((STORE.called().len(), STORE.succeeded().len()), (8, 0));
 
     expect_eight_at_a_time(&executor).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let executor = TaskExecutor::new(&StrictTokio).limit(8).unwrap();
+    assert_survives_callers(STORE, SECOND, async |id| {
+        sizes(StrictTokio, &executor, vec![id; 10]).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let executor = TaskExecutor::new(&StrictTokio).limit(8).unwrap();
+    assert_survives_bad_items(STORE, async |id| sizes(StrictTokio, &executor, vec![id; 10]).await)
+        .await;
 }
 
 /// Each call must take 2 s.

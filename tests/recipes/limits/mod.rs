@@ -1,5 +1,6 @@
 //! Rate and concurrency limits.
 
+mod accept_loop;
 mod bounded_concurrency;
 mod coarse_timers;
 mod per_client;

@@ -4,7 +4,9 @@ use futures::future::join_all;
 use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Fault, SECOND, Service, finish};
+use crate::support::callers::{impatient, with_deadline};
+use crate::support::sweeps::assert_survives_callers;
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/limits.md#limits-per-host-and-overall", post);
 
@@ -80,6 +82,25 @@ async fn callers_that_leave_release_their_permits() {
     }
     BAD.recover();
     assert_eq!(finish(deliver(&hosts, "bad")).await.unwrap(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let hosts = hosts(&StrictTokio).unwrap();
+    assert_survives_callers(BAD, SECOND, async |_| deliver(&hosts, "bad").await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn hosts_that_hang_for_longer_than_callers_wait_hold_up_no_others() {
+    let hosts = hosts(&StrictTokio).unwrap();
+    BAD.start_incident(Fault::Hang);
+    let flood = async |host: u32| {
+        impatient(MINUTE, async |_| deliver(&hosts, &format!("bad{}", host % 5)).await).await
+    };
+    let good = impatient(MINUTE, async |_| {
+        with_deadline(SECOND / 10, deliver(&hosts, "good")).await.unwrap()
+    });
+    futures::join!(join_all((0..20).map(flood)), good).1.assert_served(..);
 }
 
 /// Starts the deliveries immediately. The future returns how many have succeeded.

@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{join_all, select};
 use mtaio::RuntimeExt;
 use mtaio_sim::Sim;
 use mtaio_sim::net::{Host, Link, Net};
@@ -42,6 +43,14 @@ fn the_total_rate_holds_during_and_after_each_outage() {
             let node = RedisNode::builder("redis://redis".parse().unwrap()).connect(&host);
             partner(&host, &node.unwrap()).unwrap()
         });
+        expect_rate(&rt, &limiters, 100).await;
+
+        // Callers that leave before, during or after the round trip don't reduce the later rate.
+        let leaving = (0..400).zip(limiters.iter().cycle()).map(|(number, limiter)| {
+            select(Box::pin(limiter.acquire()), Box::pin(rt.sleep(ms(number % 50)))).map(drop)
+        });
+        join_all(leaving).await;
+        rt.sleep(SECOND).await;
         expect_rate(&rt, &limiters, 100).await;
 
         for is_crash in [false, true, false] {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mtaio_tokio::StrictTokio;
 use tokio::task::JoinHandle;
 
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/limits.md#urgent-calls-before-background-ones", execute);
@@ -56,6 +57,15 @@ async fn an_export_that_hangs_blocks_neither_kind_of_call() {
     finish(database.query("export", false)).await.unwrap();
     finish(database.query("checkout", true)).await.unwrap();
     assert_eq!(DATABASE.succeeded(), [EXPORT, CHECKOUT]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_or_hedge_harm_no_others() {
+    let database = Database::new(&StrictTokio).unwrap();
+    assert_survives_callers(DATABASE, SECOND, async |id| {
+        database.query("export", id % 2 == 1).await
+    })
+    .await;
 }
 
 fn spawn_export(database: &Arc<Database>) -> JoinHandle<anyhow::Result<()>> {

@@ -7,6 +7,7 @@ use mtaio::Retryable;
 use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
+use crate::support::callers::{leave, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/limits.md#a-vendors-quota", post);
@@ -105,6 +106,22 @@ async fn the_deadline_does_not_cancel_a_request_in_flight() {
     VENDOR.inject(Fault::Throttle(29 * SECOND), 1..=1);
     VENDOR.inject(Fault::Delay(5 * SECOND), 2..=2);
     assert_eq!(send_texts(&quota(&StrictTokio).unwrap(), 1).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_after_is_honored_although_its_caller_has_left() {
+    let quota = quota(&StrictTokio).unwrap();
+    LATENCY.set(3 * SECOND);
+    for deadline in [MINUTE, SECOND] {
+        VENDOR.start_incident(Fault::Throttle(MINUTE));
+        leave(with_deadline(deadline, send(&StrictTokio, &quota, "Your code is 1234"))).await;
+        sleep(5 * SECOND).await;
+
+        VENDOR.recover();
+        assert_eq!(send_texts(&quota, 1).await, 0, "the quota should be paused");
+        sleep(MINUTE).await;
+        assert_eq!(send_texts(&quota, 1).await, 1);
+    }
 }
 
 /// Sends each text from its own task, and returns how many were sent.
