@@ -192,6 +192,23 @@ fn a_second_signal_exits_immediately() {
     assert_eq!(service.program.wait().unwrap().code(), Some(1));
 }
 
+#[test]
+fn keep_alive_ends_while_the_listener_is_still_open() {
+    let service = Served::start(&format!("{PROGRAM} --pause 60"), 256);
+    let ask = || {
+        let mut stream = service.connect();
+        stream.write_all(b"GET /ready HTTP/1.1\r\nhost: seats\r\n\r\n").unwrap();
+        read_response(&mut stream)
+    };
+    assert!(!ask().contains("connection: close"));
+
+    service.terminate();
+    while !ask().starts_with("http/1.1 503") {
+        sleep(SOON);
+    }
+    assert!(ask().contains("connection: close"));
+}
+
 /// If the server stops, the process exits.
 #[test]
 fn it_ends_with_its_server() {
