@@ -26,6 +26,11 @@ impl StreamIds {
         StreamId { id: self.0.next.fetch_add(2, Ordering::Relaxed), connection: self }
     }
 
+    /// Whether the server has sent a `GOAWAY`.
+    pub(crate) fn is_going_away(&self) -> bool {
+        self.0.last_accepted.load(Ordering::Relaxed) != u64::MAX
+    }
+
     pub(super) fn on_go_away(&self, last_stream: u32) {
         self.0.last_accepted.fetch_min(last_stream.into(), Ordering::Relaxed);
     }

@@ -156,6 +156,28 @@ fn a_loop_body_may_outlast_the_timeouts_of_a_new_http2_connection() {
 }
 
 #[test]
+fn a_connection_that_ends_while_its_request_is_unpolled_is_replaced() {
+    Api::simulate(&[HTTP2, HTTP2_OVER_TLS], 2, async |mut api| {
+        // The server has sent its `GOAWAY`, but hasn't closed the connection yet.
+        let idle = api.begin("idle").await;
+        api.host.sleep(millis(10_500)).await;
+        idle.await.context("after a GOAWAY")?;
+
+        api.restart().await?;
+        let idle = api.begin("idle").await;
+        api.host.sleep(millis(100)).await;
+        api.server = None;
+        api.host.sleep(millis(100)).await;
+        api.restart().await?;
+
+        api.post("other").await.context("after a crash")?;
+        idle.await?;
+        assert_eq!(api.take_received(), ["idle", "other", "idle"]);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_request_that_stops_at_any_await_holds_up_no_other() {
     for polls in 1..=8 {
         Api::simulate(&PROTOCOLS, 1, async |api| {
