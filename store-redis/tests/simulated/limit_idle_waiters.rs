@@ -192,6 +192,36 @@ fn any_number_of_idle_waiters_delay_a_call_only_once() {
 }
 
 #[test]
+fn callers_that_leave_after_20_ms_get_past_an_idle_waiter() {
+    explore(async |rt, client| {
+        for limiter in Limiter::ample(rt, client) {
+            let _idle = limiter.start();
+
+            let mut served = 0;
+            for _ in 0..20 {
+                rt.sleep(ms(30)).await;
+                let result = timeout(rt, ms(20), limiter.acquire()).await;
+                served += u32::from(matches!(result, Ok(Ok(_))));
+            }
+            assert!(served >= 10, "{served}");
+        }
+    });
+}
+
+#[test]
+fn a_waiter_that_was_passed_over_has_no_claim_on_a_batch() {
+    explore(async |rt, client| {
+        let builder = SharedRateLimiter::builder(client, "calls", Rate::per_second(1).unwrap(), 10);
+        let limiter = builder.batch(10).build(rt).unwrap();
+        let _idle = Limiter::Rate(limiter.clone()).start();
+        limiter.acquire().await.unwrap();
+
+        let admitted = (0..20).filter(|_| limiter.try_acquire_many(1).is_ok());
+        assert_eq!(admitted.count(), 9);
+    });
+}
+
+#[test]
 fn a_waiter_that_is_90_ms_late_keeps_its_turn() {
     explore(async |rt, client| {
         for limiter in Limiter::ample(rt, client) {

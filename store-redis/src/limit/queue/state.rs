@@ -12,7 +12,7 @@ use super::Ticket;
 
 /// The time between the watcher's checks. Counting checks instead of reading the clock keeps the
 /// order when the whole process stalls.
-pub(super) const TICK: Duration = Duration::from_millis(25);
+const TICK: Duration = Duration::from_millis(25);
 /// For how many ticks a first waiter may ignore a wakeup.
 const PATIENCE: u64 = 4;
 /// How many times in a row that patience doubles.
@@ -52,6 +52,8 @@ struct First {
     is_being_polled: bool,
     /// The ticks since the wakeup that it hasn't responded to.
     ticks: u64,
+    /// Outlives the watcher, so that waiters that leave before a tick don't keep postponing it.
+    next_tick: Option<Instant>,
 }
 
 pub(super) struct Waiter {
@@ -111,6 +113,7 @@ impl State {
         mem::swap(&mut first.waiter.waker, waker);
         first.is_being_polled = true;
         first.ticks = 0;
+        first.next_tick = None;
         true
     }
 
@@ -146,6 +149,12 @@ impl State {
         is_needed
     }
 
+    pub(super) fn schedule_tick(&mut self, now: Instant) -> Instant {
+        let time = now.saturating_add(TICK);
+        let first = self.first.as_mut().filter(|first| first.is_poll_due());
+        first.map_or(time, |first| *first.next_tick.get_or_insert(time))
+    }
+
     /// Checks on the first waiter, and sets what the watcher does next.
     pub(super) fn tick(&mut self, now: Instant) -> Vec<Waker> {
         let Some(first) = self.first.as_mut().filter(|first| first.is_poll_due()) else {
@@ -154,6 +163,7 @@ impl State {
         };
 
         first.ticks += 1;
+        first.next_tick = None;
         match first.ticks.cmp(&first.waiter.patience()) {
             Ordering::Less => Vec::new(),
             // Wake the others, to see by the next tick which of them are being polled.
@@ -210,7 +220,8 @@ impl State {
         if self.first.is_some() {
             self.behind.insert(ticket, waiter);
         } else {
-            self.first = Some(First { ticket, waiter, is_being_polled: false, ticks: 0 });
+            self.first =
+                Some(First { ticket, waiter, is_being_polled: false, ticks: 0, next_tick: None });
         }
     }
 

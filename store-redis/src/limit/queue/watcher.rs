@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use futures_util::future::{Either, select};
-use mtaio_runtime::{Runtime, RuntimeExt, TaskName};
+use mtaio_runtime::{Runtime, TaskName};
 
 use super::Queue;
-use super::state::{TICK, Watch};
+use super::state::Watch;
 
 const TASK: TaskName = TaskName::new("mtaio-redis waiters");
 
@@ -38,7 +38,9 @@ impl Watcher {
     async fn next_tick(&self) -> bool {
         self.wait_while(Watch::Parked).await;
 
-        let tick = pin!(self.queue.rt.sleep(TICK));
+        let now = self.queue.rt.now();
+        let time = self.queue.state.lock().schedule_tick(now);
+        let tick = pin!(self.queue.rt.sleep_until(time));
         matches!(select(self.wait_while(Watch::Ticking), tick).await, Either::Right(_))
     }
 
