@@ -305,7 +305,7 @@ fn a_waiter_that_is_polled_once_a_second_is_served_among_busy_ones() {
     explore(async |rt, client| {
         // A call of this client takes several polls.
         let rate = SharedRateLimiter::builder(client, "calls", Rate::per_second(10).unwrap(), 1);
-        let rate = Limiter::Rate(rate.timeout(ms(60_000)).build(rt).unwrap());
+        let rate = Limiter::Rate(rate.build(rt).unwrap());
 
         for limiter in [rate, Limiter::permits(rt, client, 1)] {
             let is_served = Cell::new(false);
@@ -319,6 +319,21 @@ fn a_waiter_that_is_polled_once_a_second_is_served_among_busy_ones() {
             let seldom = poll_once_a_second(rt, limiter.acquire());
             join(join_all(busy), seldom.map(|()| is_served.set(true))).await;
         }
+    });
+}
+
+#[test]
+fn a_waiter_that_is_polled_once_a_second_starts_only_a_real_outage() {
+    explore(async |rt, client| {
+        let limiter = Limiter::rate(rt, client, 1_000, 100);
+        poll_once_a_second(rt, limiter.acquire()).await;
+        assert_eq!(limiter.stats().failed, 0);
+
+        client.set(Condition::Silent);
+        let mut call = limiter.start();
+        rt.sleep(ms(1_000)).await;
+        let result = timeout(rt, ms(600), &mut call).await.unwrap();
+        assert!(matches!(result, Err(AcquireError::Unavailable { .. })), "{result:?}");
     });
 }
 
