@@ -1,5 +1,7 @@
 //! A busy key recovers from a hang although its callers leave.
 
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
 use std::cell::Cell;
 use std::future::pending;
 use std::io;

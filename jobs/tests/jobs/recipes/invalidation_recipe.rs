@@ -19,7 +19,7 @@ async fn invalidate(job: Job<Invalidate>, app: Arc<App>) -> Result<()> {
     match app.names.remove(&job.user).await {
         // Don't leave a dead job: at `max_dead`, they would make every push fail.
         Err(error) if job.is_last_attempt() => {
-            eprintln!("user {} has expired instead: {error}", job.user)
+            eprintln!("user {} has expired instead: {error}", job.user);
         }
         removed => removed?,
     }
