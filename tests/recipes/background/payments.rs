@@ -3,6 +3,7 @@
 use mtaio::time::Deadline;
 use tokio::time::sleep;
 
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/shutdown.md#finishing-work-after-its-caller-leaves", charge, record);
@@ -50,4 +51,12 @@ async fn a_caller_that_stays_gets_each_failure() {
         }
     }
     assert_eq!(DATABASE.succeeded().len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_and_orders_that_always_fail_harm_no_other() {
+    let rt = Tokio::current().unwrap();
+    assert_survives_bad_items(PROVIDER, async |id| pay(&rt, id.into()).await).await;
+    assert_survives_callers(PROVIDER, Duration::ZERO, async |id| pay(&rt, id.into()).await).await;
+    assert_eq!(DATABASE.succeeded(), PROVIDER.succeeded());
 }

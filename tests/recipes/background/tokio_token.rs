@@ -74,3 +74,12 @@ async fn a_failed_server_stops_the_worker_gracefully() {
     assert!(error.to_string().contains("server"), "{error}");
     assert_eq!(FLUSH.succeeded().len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_hangs_at_startup_does_not_prevent_the_stop() {
+    for (stops, service) in (1..).zip([LISTENER, QUEUE]) {
+        service.hang_once();
+        finish(main()).await.unwrap();
+        assert_eq!(FLUSH.succeeded().len(), stops, "the other task should stop gracefully");
+    }
+}

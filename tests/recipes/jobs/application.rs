@@ -70,3 +70,16 @@ fn neither_a_shutdown_nor_a_crash_loses_a_mail_in_flight() {
         process.shut_down().await
     });
 }
+
+#[test]
+fn a_mail_that_always_fails_holds_up_its_recipient_only_until_its_last_attempt() {
+    simulate(async || {
+        MAILER.poison(Fault::Fail, [WELCOME]);
+        let process = start(0);
+        while MAILER.succeeded().is_empty() {
+            sleep(10 * MINUTE).await;
+        }
+        assert_eq!(MAILER.called().iter().position(|&mail| mail == NEWS), Some(25));
+        process.shut_down().await
+    });
+}

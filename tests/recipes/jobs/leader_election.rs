@@ -83,3 +83,16 @@ fn a_shutdown_lets_a_slow_call_finish_and_then_hands_over() {
         Ok(())
     });
 }
+
+#[test]
+fn a_shutdown_during_a_hang_still_hands_over() {
+    simulate(async || {
+        MAILER.hang_once();
+        let [a, _b] = start().await;
+        a.shut_down().await?;
+
+        sleep(15 * SECOND).await;
+        assert!(sole_leader().await > MAILER.called()[0]);
+        Ok(())
+    });
+}

@@ -5,10 +5,11 @@
 #![allow(clippy::explicit_auto_deref, reason = "sqlx needs it, unlike its stand-in")]
 
 use mtaio::RuntimeExt;
+use mtaio::time::timeout;
 
 use self::mtaio_postgres::Migrate;
-use super::simulated::{call, sim, simulate, sleep};
-use crate::support::{Fault, MINUTE, Service};
+use super::simulated::{call, sim, simulate, sleep, store};
+use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/postgres.md#postgresql", send);
 
@@ -32,7 +33,6 @@ fn each_receipt_is_sent_after_an_outage_of_the_mailer() {
             sleep(5 * MINUTE).await;
         }
         assert_eq!(MAILER.succeeded(), [1, 2, 3]);
-        assert_eq!(COMMITS.succeeded().len(), 3, "a real push only takes effect at the commit");
         Ok(())
     });
 }
@@ -52,10 +52,34 @@ fn receipts_that_always_fail_delay_no_other() {
     });
 }
 
+#[test]
+fn no_receipt_is_sent_for_an_order_that_is_rolled_back() {
+    simulate(async || {
+        let jobs = open(&sim(), "postgres://shop").await?;
+        let _workers = sim().spawn(jobs.workers(1, PgPool::new()).into_future());
+        let pool = PgPool::new();
+
+        COMMITS.inject(Fault::Fail, 1..=1);
+        place_order(&jobs, &pool, 1).await.unwrap_err();
+        COMMITS.hang_once();
+        timeout(&sim(), 2 * SECOND, place_order(&jobs, &pool, 2)).await.unwrap_err();
+        place_order(&jobs, &pool, 3).await?;
+
+        sleep(MINUTE).await;
+        assert_eq!(MAILER.called(), [3]);
+        Ok(())
+    });
+}
+
 mod sqlx {
     use anyhow::Result;
+    use mtaio_jobs::store::{JobStore, NewJob, QueueInfo};
 
-    /// The pool, its options, a transaction and a query, all of which succeed.
+    /// Holds its pushes until the commit, so dropping it rolls them back.
+    #[derive(Default)]
+    pub(crate) struct Transaction(pub(super) Vec<(QueueInfo, NewJob)>);
+
+    /// The pool, its options and a query, all of which succeed.
     #[derive(Clone)]
     pub(crate) struct Database;
 
@@ -80,29 +104,36 @@ mod sqlx {
             Ok(self)
         }
 
-        pub(super) async fn begin(&self) -> Result<Box<Self>> {
-            Ok(Box::new(Self))
+        pub(super) async fn begin(&self) -> Result<Box<Transaction>> {
+            Ok(Box::default())
         }
 
         pub(super) fn bind(self, _value: i64) -> Self {
             self
         }
 
-        pub(super) async fn execute(self, _transaction: &mut Self) -> Result<()> {
+        pub(super) async fn execute(self, _transaction: &mut Transaction) -> Result<()> {
             Ok(())
         }
+    }
 
+    impl Transaction {
         pub(super) async fn commit(self) -> Result<()> {
-            super::call(super::COMMITS, 0).await
+            super::call(super::COMMITS, 0).await?;
+            for (queue, job) in self.0 {
+                super::store().push(&queue, job).await?;
+            }
+            Ok(())
         }
     }
 }
 
 mod mtaio_postgres {
     use anyhow::Result;
-    use mtaio_jobs::MemoryStore;
+    use mtaio_jobs::{MemoryStore, Push};
 
-    use super::PgPool;
+    use super::sqlx::Transaction;
+    use super::{PgPool, Receipt};
 
     pub(super) struct PostgresJobs;
 
@@ -116,7 +147,7 @@ mod mtaio_postgres {
         }
 
         pub(super) fn build<R>(self, _rt: &R) -> Result<MemoryStore> {
-            Ok(MemoryStore::new())
+            Ok(super::store())
         }
     }
 
@@ -128,11 +159,15 @@ mod mtaio_postgres {
 
     impl Migrate for MemoryStore {}
 
-    pub(super) trait PushInTx: IntoFuture + Sized {
-        fn in_tx(self, _transaction: &mut PgPool) -> Self::IntoFuture {
-            self.into_future()
-        }
+    pub(super) trait PushInTx {
+        async fn in_tx(self, transaction: &mut Transaction) -> Result<()>;
     }
 
-    impl<T: IntoFuture> PushInTx for T {}
+    impl PushInTx for Push<'_, Receipt> {
+        async fn in_tx(self, transaction: &mut Transaction) -> Result<()> {
+            let (queue, job) = self.into_new_job()?;
+            transaction.0.push((queue.clone(), job));
+            Ok(())
+        }
+    }
 }

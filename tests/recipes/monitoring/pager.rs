@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use mtaio::monitor::{Registry, Rule, Signal};
 use tokio::time::{Instant, sleep};
 
+use crate::support::callers::with_deadline;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/monitoring.md#alerts-that-survive-an-outage-of-the-pager", send_page);
@@ -83,4 +84,18 @@ async fn the_shutdown_waits_for_a_retry_but_not_for_the_end_of_an_outage() {
     let start = Instant::now();
     finish(main()).await.unwrap();
     assert!(start.elapsed() < 6 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_outlives_the_deadline_of_the_request_that_raised_it() {
+    PAGER.hang_once();
+    let monitor = monitor_with_pager(&Tokio::current().unwrap()).unwrap().build().unwrap();
+    let request = async {
+        monitor.alert(Severity::Critical, "1");
+        monitor.delivered().await;
+    };
+    assert_eq!(with_deadline(SECOND, request).await, None);
+
+    sleep(MINUTE).await;
+    assert_eq!(PAGES.take(), ["[critical] alert by hand: 1"]);
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
 
+use crate::support::callers::leave;
 use crate::support::{Fault, MINUTE, Service, finish};
 
 recipe!("docs/start/porting.md#flushing-a-channel-by-size-or-time", insert);
@@ -66,6 +67,18 @@ async fn the_seventh_failure_is_returned_and_closes_the_channel() {
     assert_eq!(finish(writer).await.unwrap().unwrap_err().to_string(), "database is down");
     assert_eq!(DATABASE.called().len(), 7);
     assert!(sender.is_closed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn senders_that_leave_during_a_hang_lose_no_accepted_row() {
+    DATABASE.hang_once();
+    let (sender, writer) = start();
+    send(&sender, 0..1_500).await;
+    assert_eq!(leave(sender.send(1_500)).await, None);
+
+    drop(sender);
+    finish(writer).await.unwrap().unwrap();
+    assert_stored(1_500);
 }
 
 fn start() -> (Sender<u64>, JoinHandle<anyhow::Result<()>>) {

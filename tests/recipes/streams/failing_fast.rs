@@ -1,7 +1,5 @@
 //! A conversion that is useless once a segment has failed.
 
-use std::time::Duration;
-
 use mtaio::time::Deadline;
 use tokio::time::{Instant, sleep};
 
@@ -25,7 +23,9 @@ async fn upload(segment: u32) -> anyhow::Result<()> {
 async fn an_error_ends_the_run_while_an_upload_hangs() {
     STORAGE.start_incident(Fault::Hang);
     ENCODER.inject(Fault::Delay(SECOND), 3..=3);
+    let start = Instant::now();
     finish(main()).await.unwrap();
+    assert_eq!(start.elapsed(), SECOND);
     assert_eq!(STORAGE.called(), [0]);
 }
 
@@ -57,4 +57,18 @@ async fn a_conversion_that_a_deadline_stops_is_an_error() {
         let result = finish(Deadline::after(&rt, limit).attach(convert(&rt, 2))).await;
         assert!(matches!(result, Ok(2) | Err(_)), "{result:?} within {limit:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_ends_the_run_while_an_earlier_segment_hangs_in_the_encoder() {
+    ENCODER.hang_once();
+    finish(main()).await.unwrap();
+    assert!(STORAGE.called().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_hangs_fails_the_run() {
+    STORAGE.hang_once();
+    let error = finish(convert(&Tokio::current().unwrap(), 2)).await.unwrap_err();
+    assert!(error.is::<mtaio::time::Elapsed>(), "{error:#}");
 }

@@ -8,6 +8,7 @@ use futures::channel::mpsc::unbounded;
 use mtaio::time::Deadline;
 use tokio::time::sleep;
 
+use crate::support::callers::leave;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/pipelines.md#an-import-that-rides-out-an-outage", insert);
@@ -91,6 +92,14 @@ async fn an_import_that_a_deadline_stops_is_an_error() {
     let importing = import(rt.clone(), rows(0..250).chain(stream::pending()));
     let error = finish(Deadline::after(&rt, MINUTE).attach(importing)).await.unwrap_err();
     assert_eq!(error.to_string(), "resume after 250 rows");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_inserts_nothing_after_its_caller_has_left() {
+    DATABASE.inject(Fault::Delay(5 * SECOND), 2..=2);
+    assert!(leave(import(Tokio::current().unwrap(), rows(0..1_000))).await.is_none());
+    sleep(5 * MINUTE).await;
+    assert_stored(100);
 }
 
 fn rows(range: Range<u64>) -> impl Stream<Item = io::Result<u64>> {

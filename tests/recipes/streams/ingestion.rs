@@ -7,13 +7,19 @@ use mtaio_tokio::Tokio;
 
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/pipeline_batches.md#keeping-a-slow-api-busy", embed, upsert);
+recipe!("docs/components/pipeline_batches.md#keeping-a-slow-api-busy", read, embed, upsert);
 
+const DISK: Service = Service("disk");
 const API: Service = Service("api");
 /// Its argument is the number of rows.
 const DATABASE: Service = Service("database");
 
 const FILES: u64 = 8_000;
+
+async fn read(path: String) -> anyhow::Result<Vec<Chunk>> {
+    DISK.call(0).await?;
+    _read(path).await
+}
 
 async fn embed(chunks: Vec<Chunk>) -> Vec<anyhow::Result<(Chunk, Vec<f32>)>> {
     match API.call(0).await {
@@ -47,6 +53,17 @@ async fn an_ingestion_that_a_deadline_stops_is_an_error() {
     API.start_incident(Fault::Delay(SECOND));
     let deadline = Deadline::after(&Tokio::current().unwrap(), 2 * SECOND);
     deadline.attach(ingest_all()).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_that_hangs_does_not_prevent_a_stop() {
+    DISK.inject(Fault::Hang, 2..=2);
+    let rt = Tokio::current().unwrap();
+    let stop = CancellationToken::new();
+    stop.cancel_on(&rt, tokio::time::sleep(5 * SECOND));
+
+    finish(ingest(&rt, vec!["a".into(), "b".into()], &stop)).await.unwrap_err();
+    assert_eq!(DATABASE.succeeded(), [1]);
 }
 
 async fn ingest_all() -> anyhow::Result<()> {

@@ -46,3 +46,12 @@ async fn nothing_is_appended_after_a_missing_segment() {
     finish(main()).await.unwrap_err();
     assert_eq!(DISK.succeeded(), [0, 1, 2, 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_always_fails_or_hangs_ends_the_run() {
+    for fault in [Fault::Fail, Fault::Hang] {
+        ORIGIN.poison(fault, [0]);
+        finish(main()).await.unwrap_err();
+        assert!(DISK.called().is_empty(), "with {fault:?}");
+    }
+}

@@ -1,6 +1,6 @@
 //! A score that changes faster than its client can receive it.
 
-use crate::support::{Fault, MINUTE, Service};
+use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/components/streams.md#the-latest-value-for-a-slow-sink", send);
 
@@ -31,5 +31,27 @@ fn a_client_that_fails_or_stalls_catches_up_when_it_reconnects() {
             timeout(&rt, MINUTE, forward(&rt, score.watch())).await.unwrap_err();
             assert_eq!(CLIENT.succeeded().last(), Some(&points.into()));
         }
+    });
+}
+
+#[test]
+fn a_client_that_stalls_and_leaves_does_not_hold_up_another() {
+    mtaio_sim::Sim::run(0, async |rt| {
+        CLIENT.hang_once();
+        let score = Observable::new(0);
+        let leaving = timeout(&rt, 2 * SECOND, forward(&rt, score.watch()));
+        let staying = forward(&rt, score.watch());
+        let feed = async {
+            for points in 1..=3 {
+                rt.sleep(SECOND).await;
+                score.set(points);
+            }
+            drop(score);
+        };
+
+        let (left, stayed, ()) = futures::join!(leaving, staying, feed);
+        left.unwrap_err();
+        stayed.unwrap();
+        assert_eq!(CLIENT.succeeded(), [0, 1, 2, 3]);
     });
 }

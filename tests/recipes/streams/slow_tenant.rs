@@ -91,6 +91,17 @@ async fn malformed_lines_lose_only_their_own_batches() {
     assert!((5..=5 * batch).contains(&lost), "expected five lost batches, got {lost} lines");
 }
 
+#[tokio::test(start_paused = true)]
+async fn tenants_that_always_fail_on_a_quiet_service_lose_only_their_own_lines() {
+    ENDPOINT.poison(Fault::Fail, 0..5);
+    let lines = stream::iter(0..300).then(|number: u64| async move {
+        sleep(SECOND).await;
+        Line { tenant: number % 6, text: number.to_string() }
+    });
+    assert_eq!(finish(ship(&Tokio::current().unwrap(), lines)).await.unwrap(), 250);
+    assert_eq!(WRITTEN.take().len(), 50);
+}
+
 /// Returns the median and the longest delay of the healthy tenants, while the first `down` tenants
 /// have two outages of 40 s.
 async fn healthy_delays(down: u64, tenant_of: fn(u64) -> u64) -> (Duration, Duration) {
