@@ -4,6 +4,7 @@ use mtaio::policy::Policy;
 use tokio::time::sleep;
 
 use super::rt;
+use crate::support::callers::impatient;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/failover.md#your-own-health-check", ping, serve);
@@ -16,7 +17,7 @@ async fn ping(host: &str) -> anyhow::Result<()> {
     service.call(0).await
 }
 
-/// Real calls always succeed here, so only the check can move them.
+/// No real call fails here, so only the check can move them.
 async fn serve(hosts: Endpoints<String>) -> anyhow::Result<()> {
     let policy = Policy::builder(&rt()).build()?;
     let host_after = async |delay| {
@@ -37,6 +38,13 @@ async fn serve(hosts: Endpoints<String>) -> anyhow::Result<()> {
         assert_eq!(host_after(8 * SECOND).await, EU.0);
         assert!(hosts.stats().endpoints.iter().all(|host| host.is_available()));
     }
+
+    // Callers leave a hung host before it can count as failed.
+    EU.start_incident(Fault::Hang);
+    let call = async |_| hosts.run(&policy, async |host, _| ping(&host).await).await;
+    let visits = impatient(MINUTE, call).await;
+    assert_eq!(visits.arrived(..SECOND).left, 1);
+    visits.assert_served(8 * SECOND..);
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use mtaio::error::is_timed_out;
 use mtaio::time::Deadline;
 
 use super::{rt, timed};
+use crate::support::callers::leave_at;
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/retries.md#your-own-loop", send);
@@ -42,4 +43,19 @@ async fn it_ends_at_the_deadline_of_its_caller() {
     let (result, took) = timed(Deadline::after(&rt(), SECOND).attach(main())).await;
     assert!(is_timed_out(result.unwrap_err().as_ref()));
     assert_eq!((DATABASE.called().len(), took), (1, SECOND));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_leaves_at_any_await_uses_no_attempts_of_the_next() {
+    let mut client = Client { rt: rt(), connection: Connection };
+    DATABASE.start_incident(Fault::Hang);
+    for nth in 1.. {
+        let has_finished = leave_at(nth, client.query("")).await.is_some();
+        let before = DATABASE.called().len();
+        finish(client.query("")).await.unwrap_err();
+        assert_eq!(DATABASE.called().len() - before, 4, "after await {nth}");
+        if has_finished {
+            break;
+        }
+    }
 }

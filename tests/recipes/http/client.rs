@@ -1,7 +1,10 @@
 //! A program that fetches one user.
 
+use mtaio::Runtime;
+use mtaio::time::Deadline;
+
 use super::upstream::{BODIES, reqwest};
-use crate::jobs::simulated::{Current, Process, mtaio_tokio, simulate};
+use crate::jobs::simulated::{Current, Process, mtaio_tokio, sim, simulate};
 use crate::support::{Fault, SECOND, Service};
 
 recipe!("docs/http/http.md#client");
@@ -45,6 +48,31 @@ fn a_lasting_outage_or_a_broken_body_is_an_error() {
                 service.recover();
                 run().await?;
             }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_request_is_retried_after_a_refused_connection_and_a_lost_response() {
+    simulate(async || {
+        Service("users.internal").inject(Fault::Fail, 1..=1);
+        USERS.inject(Fault::LoseResponse, 1..=1);
+        run().await?;
+        assert_eq!(USERS.succeeded().len(), 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_hung_request_or_body_ends_at_the_deadline_of_its_caller() {
+    simulate(async || {
+        for service in [USERS, BODIES] {
+            service.hang_once();
+            let start = sim().now();
+            let program = Deadline::after(&sim(), SECOND).attach(main());
+            assert!(Process::start("shop", program).exit().await.is_err());
+            assert_eq!((sim().now() - start).as_secs(), 1, "{}", service.0);
         }
         Ok(())
     });

@@ -67,3 +67,31 @@ fn a_host_that_hangs_is_avoided_although_callers_leave_after_two_seconds() {
         Ok(())
     });
 }
+
+async fn post() -> Option<u16> {
+    let request = Request::post("/users/1").body(Bytes::new()).unwrap();
+    let response = client(&sim()).unwrap().send(request).await.ok()?;
+    Some(response.status().as_u16())
+}
+
+#[test]
+fn a_post_fails_over_if_connecting_fails_or_hangs() {
+    simulate(async || {
+        for fault in [Fault::Fail, Fault::Hang] {
+            Service("eu.example").start_incident(fault);
+            assert_eq!(post().await, Some(200), "{fault:?}");
+        }
+        assert_eq!((EU.called().len(), US.called().len()), (0, 2));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_post_whose_response_is_lost_takes_effect_once() {
+    simulate(async || {
+        EU.start_incident(Fault::LoseResponse);
+        assert_eq!(post().await, None);
+        assert_eq!((EU.succeeded().len(), US.called().len()), (1, 0));
+        Ok(())
+    });
+}

@@ -1,5 +1,7 @@
 //! A payment service, over connections in memory. It is shut down after an hour.
 
+use std::cell::RefCell;
+
 use ::tokio::io::{AsyncReadExt, AsyncWriteExt};
 use ::tokio::time::sleep;
 
@@ -9,6 +11,11 @@ use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 recipe!("docs/http/http.md#idempotency-keys", store);
 
 const DATABASE: Service = Service("database");
+
+thread_local! {
+    /// If set, it stands in for Redis. Otherwise, each instance has its own node, as on the page.
+    static SHARED: RefCell<Option<::mtaio::cache::MemoryNode>> = const { RefCell::new(None) };
+}
 
 async fn store(payment: &str) -> std::io::Result<()> {
     DATABASE.call(payment.parse().unwrap()).await.map_err(std::io::Error::other)
@@ -84,6 +91,58 @@ async fn a_connection_that_is_kept_alive_does_not_delay_the_shutdown() {
     connection.write_all(b"POST /payments HTTP/1.1\r\nhost: shop\r\n\r\n").await.unwrap();
     finish(main()).await.unwrap();
     assert_eq!(start.elapsed().as_secs(), 3_600);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_reaches_the_database_again_if_its_confirmation_was_lost() {
+    DATABASE.inject(Fault::LoseResponse, 1..=1);
+    with_server(async {
+        assert_eq!(send(1, MINUTE).await, Some(503));
+        assert_eq!(send(1, MINUTE).await, Some(200));
+    })
+    .await;
+    assert_eq!(DATABASE.succeeded(), [1, 1], "the page asks for a unique constraint");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_instances_pay_once_only_if_they_share_their_node() {
+    let node = MemoryNode::new(&Tokio::current().unwrap(), 64 << 20).unwrap();
+    DATABASE.start_incident(Fault::Delay(10 * SECOND));
+    for (payment, shared, duplicate) in [(1, None, None), (2, Some(node), Some(409))] {
+        SHARED.set(shared);
+        // The instances take turns accepting connections.
+        with_server(with_server(async {
+            assert_eq!(send(payment, SECOND).await, None);
+            assert_eq!(send(payment, SECOND).await, duplicate);
+            sleep(MINUTE).await;
+            for _ in 0..2 {
+                assert_eq!(send(payment, SECOND).await, Some(200));
+            }
+        }))
+        .await;
+    }
+    assert_eq!(DATABASE.succeeded(), [1, 1, 2]);
+}
+
+mod mtaio {
+    pub(super) mod cache {
+        use mtaio::{ConfigError, Runtime, cache};
+
+        use crate::http::idempotency::SHARED;
+
+        pub(crate) struct MemoryNode;
+
+        impl MemoryNode {
+            #[allow(clippy::new_ret_no_self, reason = "it replaces only the constructor")]
+            pub(crate) fn new(
+                rt: &impl Runtime,
+                capacity: usize,
+            ) -> Result<cache::MemoryNode, ConfigError> {
+                let shared = SHARED.with_borrow(Clone::clone);
+                shared.map_or_else(|| cache::MemoryNode::new(rt, capacity), Ok)
+            }
+        }
+    }
 }
 
 mod mtaio_tokio {

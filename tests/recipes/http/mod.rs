@@ -8,6 +8,7 @@ mod hyper_client;
 mod hyper_drain;
 mod idempotency;
 mod server;
+mod server_connections;
 mod upstream;
 mod webhook_redirects;
 mod webhooks;

@@ -40,33 +40,58 @@ pub(super) fn serve(service: Service) {
 }
 
 /// Replaces reqwest's client with one that calls the `Service` that is named after the URL.
+///
+/// To connect, it first calls the one that is named after the host.
 pub(super) mod reqwest {
     use std::task::{Context, Poll};
     use std::time::Duration;
 
     use futures::future::BoxFuture;
-    pub(crate) use reqwest::{Body, Error, Request, Response, redirect};
+    pub(crate) use reqwest::{Body, Request, Response, redirect};
 
+    use crate::jobs::simulated::{call, sleep};
     use crate::support::Service;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("error sending request")]
+    pub(crate) enum Error {
+        Connect,
+        Builder(#[from] reqwest::Error),
+    }
+
+    impl Error {
+        pub(crate) const fn is_connect(&self) -> bool {
+            matches!(self, Self::Connect)
+        }
+
+        /// Responses are real, and so are their errors.
+        pub(crate) fn without_url(error: reqwest::Error) -> reqwest::Error {
+            error.without_url()
+        }
+    }
 
     /// Also serves as its own builder.
     #[derive(Clone)]
-    pub(crate) struct Client;
+    pub(crate) struct Client {
+        connect_timeout: Duration,
+    }
 
     impl Client {
         pub(crate) const fn new() -> Self {
-            Self
+            // The operating system gives up eventually.
+            Self { connect_timeout: Duration::from_secs(127) }
         }
 
         pub(crate) const fn builder() -> Self {
-            Self
+            Self::new()
         }
 
         pub(crate) fn redirect(self, _policy: redirect::Policy) -> Self {
             self
         }
 
-        pub(crate) const fn connect_timeout(self, _limit: Duration) -> Self {
+        pub(crate) const fn connect_timeout(mut self, limit: Duration) -> Self {
+            self.connect_timeout = limit;
             self
         }
 
@@ -86,7 +111,16 @@ pub(super) mod reqwest {
 
         fn call(&mut self, request: Request) -> Self::Future {
             let service = Service(request.url().to_string().leak());
-            Box::pin(async move { Ok(super::respond(service).await.into()) })
+            let host = Service(request.url().host_str().unwrap().to_owned().leak());
+            let limit = self.connect_timeout;
+            Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    connected = call(host, 0) => connected.or(Err(Error::Connect))?,
+                    () = sleep(limit) => return Err(Error::Connect),
+                }
+                Ok(super::respond(service).await.into())
+            })
         }
     }
 }

@@ -78,7 +78,7 @@ async fn callers_that_leave_release_their_permits() {
     let hosts = hosts(&StrictTokio).unwrap();
     BAD.start_incident(Fault::Hang);
     for _ in 0..30 {
-        assert!(tokio::time::timeout(SECOND, deliver(&hosts, "bad")).await.is_err());
+        assert!(tokio::time::timeout(SECOND / 10, deliver(&hosts, "bad")).await.is_err());
     }
     BAD.recover();
     assert_eq!(finish(deliver(&hosts, "bad")).await.unwrap(), 200);
@@ -87,7 +87,7 @@ async fn callers_that_leave_release_their_permits() {
 #[tokio::test(start_paused = true)]
 async fn callers_that_leave_or_hedge_harm_no_others() {
     let hosts = hosts(&StrictTokio).unwrap();
-    assert_survives_callers(BAD, SECOND, async |_| deliver(&hosts, "bad").await).await;
+    assert_survives_callers(BAD, 10 * SECOND, async |_| deliver(&hosts, "bad").await).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,6 +101,21 @@ async fn hosts_that_hang_for_longer_than_callers_wait_hold_up_no_others() {
         with_deadline(SECOND / 10, deliver(&hosts, "good")).await.unwrap()
     });
     futures::join!(join_all((0..20).map(flood)), good).1.assert_served(..);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hang_opens_the_breaker_although_callers_leave_first() {
+    let hosts = hosts(&StrictTokio).unwrap();
+    let call = async |_| deliver(&hosts, "bad").await;
+    for _incident in 0..2 {
+        BAD.start_incident(Fault::Hang);
+        let tally = impatient(2 * MINUTE, call).await.arrived(MINUTE..);
+        assert!(tally.failed >= 20, "the breaker should reject calls between probes: {tally:?}");
+        assert_eq!(deliver(&hosts, "good").await.unwrap(), 200);
+
+        BAD.recover();
+        impatient(MINUTE, call).await.assert_served(10 * SECOND..);
+    }
 }
 
 /// Starts the deliveries immediately. The future returns how many have succeeded.

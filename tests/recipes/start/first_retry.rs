@@ -3,6 +3,7 @@
 use mtaio::error::is_timed_out;
 use tokio::time::Instant;
 
+use crate::support::sweeps::assert_stops_with_its_caller;
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/start/getting_started.md#retry-the-supplier", fetch_price);
@@ -44,4 +45,9 @@ async fn a_supplier_that_always_hangs_times_out() {
     let start = Instant::now();
     assert!(is_timed_out(finish(main()).await.unwrap_err().as_ref()));
     assert_eq!(start.elapsed().as_secs(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_stops_when_its_caller_leaves_or_runs_out_of_time() {
+    assert_stops_with_its_caller(SUPPLIER, main).await;
 }

@@ -2,6 +2,7 @@
 
 use mtaio_tokio::StrictTokio;
 
+use crate::support::sweeps::assert_stops_with_its_caller;
 use crate::support::{Fault, Service, finish, tracing_subscriber};
 
 recipe!("README.md#one-function-any-runtime", fetch_price);
@@ -35,4 +36,9 @@ async fn the_second_order_is_handled_after_the_first_has_failed() {
         finish(shop(StrictTokio)).await.unwrap();
         assert_eq!(SUPPLIER.called()[before + attempts..], [1, 2], "{fault:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_stops_when_its_caller_leaves_or_runs_out_of_time() {
+    assert_stops_with_its_caller(SUPPLIER, async || shop(StrictTokio).await).await;
 }

@@ -22,6 +22,8 @@ pub(crate) enum Fault {
     /// A `RetryAfter` with this delay.
     Throttle(Duration),
     Hang,
+    /// The call takes effect, and counts as succeeded, but its caller waits forever.
+    LoseResponse,
     Delay(Duration),
 }
 
@@ -74,9 +76,13 @@ impl Service {
             }
             Some(Fault::Hang) => pending().await,
             Some(Fault::Delay(delay)) => rt.sleep(delay).await,
-            None => {}
+            Some(Fault::LoseResponse) | None => {}
         }
         self.with(|state| state.succeeded.push(argument));
+
+        if matches!(fault, Some(Fault::LoseResponse)) {
+            pending::<()>().await;
+        }
         Ok(())
     }
 

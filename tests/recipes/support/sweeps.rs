@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use mtaio::time::Deadline;
+use mtaio_tokio::StrictTokio;
+use tokio::time::sleep;
 
 use super::callers::{hedged, impatient, leave, leave_at, with_deadline};
 use super::{Fault, MINUTE, SECOND, Service};
@@ -34,6 +37,24 @@ pub(crate) async fn assert_survives_bad_items<T, E>(
     let item = |number| if number % 10 == 9 { 1_000 + number / 10 % 5 } else { number };
     let visits = impatient(5 * MINUTE, async |number| call(item(number as u32)).await).await;
     assert_eq!(visits.arrived(..).served, 270);
+}
+
+/// Asserts that a whole program whose first call hangs ends at its caller's deadline, and makes no
+/// more calls once it has ended or its caller has left.
+pub(crate) async fn assert_stops_with_its_caller<T>(
+    service: Service,
+    program: impl AsyncFn() -> T,
+) {
+    service.start_incident(Fault::Hang);
+    let limited = Deadline::after(&StrictTokio, SECOND).attach(program());
+    assert!(leave(limited).await.is_some(), "it should end at the deadline");
+    let calls = service.called().len();
+    sleep(MINUTE).await;
+    assert_eq!(service.called().len(), calls, "after the deadline");
+
+    assert!(leave(program()).await.is_none());
+    sleep(MINUTE).await;
+    assert_eq!(service.called().len(), calls + 1, "after the caller has left");
 }
 
 async fn during_hangs(service: Service, recovery: Duration, call: &Call<'_>) {
