@@ -64,7 +64,7 @@ enum Outcome {
     Left,
 }
 
-/// What happened to each of the [`Callers`].
+/// The outcome for each of the [`Callers`].
 #[derive(Debug)]
 pub struct Visits(Vec<(Duration, Outcome)>);
 
