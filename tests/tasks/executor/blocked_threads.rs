@@ -24,7 +24,7 @@ async fn a_blocked_thread_is_reported_as_stuck<R: Runtime>(rt: R) {
     let report = executor.shutdown(drain).await;
     assert_eq!((report.finished, report.cancelled), (0, 0));
     assert_eq!(report.stuck.len(), 1);
-    assert!(report.stuck[0].to_string().contains("task_executor.rs"), "{:?}", report.stuck);
+    assert!(report.stuck[0].to_string().starts_with(file!()), "{:?}", report.stuck);
     drop(release);
     job.await.expect("the task should finish").expect_err("the call should fail");
 }
