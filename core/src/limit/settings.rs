@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use mtaio_runtime::Runtime;
 
-use super::adaptive_concurrency::{Adaptation, AdaptiveConcurrency};
-use super::adaptive_rate::{AdaptiveRateLimiter, RateRule};
-use super::bucket::Quota;
-use super::concurrency::ConcurrencyLimiter;
-use super::keyed::KeyedRateLimiter;
-use super::rate::Rate;
-use super::rate_limiter::RateLimiter;
+use super::adaptive_concurrency::adaptive_concurrency::{Adaptation, AdaptiveConcurrency};
+use super::adaptive_rate::adaptive_rate_limiter::{AdaptiveRateLimiter, RateRule};
+use super::concurrency::concurrency_limiter::ConcurrencyLimiter;
+use super::rate::bucket::Quota;
+use super::rate::keyed::KeyedRateLimiter;
+use super::rate::rate::Rate;
+use super::rate::rate_limiter::RateLimiter;
 use super::resource::ResourceLimiter;
-use super::window::{Window, WindowLimiter};
+use super::window::window_limiter::{Window, WindowLimiter};
 use crate::config::{ConfigError, check, check_period};
 #[cfg(feature = "serde")]
 use crate::format::Mistake;
@@ -266,7 +266,7 @@ serde_by_setting! {
 }
 
 #[cfg(feature = "serde")]
-values! { Rate: super::rate::FORM, Value::parse, |rate: &Rate| Value::Text(rate.to_string()); }
+values! { Rate: super::rate::rate::FORM, Value::parse, |rate: &Rate| Value::Text(rate.to_string()); }
 
 #[cfg(feature = "serde")]
 sections! {

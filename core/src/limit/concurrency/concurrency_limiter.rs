@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime};
 
-use super::core::{Core, State};
-use super::error::{AcquireError, TryAcquireError};
-use super::limiter::Limiter;
 use super::permit::{AcquireOwnedPermit, AcquirePermit, OwnedPermit, Permit};
-use super::settings::ConcurrencySettings;
-use super::wait::{Acquire, Patience};
 use crate::config::{ConfigError, check, check_period};
+use crate::limit::core::{Core, State};
+use crate::limit::error::{AcquireError, TryAcquireError};
+use crate::limit::limiter::Limiter;
+use crate::limit::settings::ConcurrencySettings;
+use crate::limit::wait::{Acquire, Patience};
 use crate::macros::debug_shows;
 use crate::sync::Capacity;
 
@@ -85,10 +85,10 @@ use crate::sync::Capacity;
 #[doc(alias = "backpressure")]
 #[derive(Clone)]
 pub struct ConcurrencyLimiter<R: Runtime = DynRuntime> {
-    pub(super) core: Arc<Core<Capacity, R>>,
+    pub(in crate::limit) core: Arc<Core<Capacity, R>>,
     rank: u64,
-    pub(super) patience: Patience,
-    pub(super) rejects_late: bool,
+    pub(in crate::limit) patience: Patience,
+    pub(in crate::limit) rejects_late: bool,
 }
 
 /// A snapshot of a [`ConcurrencyLimiter`].
@@ -126,7 +126,7 @@ impl<R: Runtime> ConcurrencyLimiter<R> {
     }
 
     /// A limiter that also admits weights above the limit, up to `heaviest`, when no permits are held.
-    pub(super) fn with_heaviest(rt: &R, limit: u32, heaviest: u32) -> Self {
+    pub(in crate::limit) fn with_heaviest(rt: &R, limit: u32, heaviest: u32) -> Self {
         // The rank is random, so that no two limiters share one, but reproducible in a simulation. The highest rank is
         // reserved for rate limiters.
         let rank = rt.entropy() >> 1;
@@ -286,7 +286,7 @@ impl<R: Runtime> ConcurrencyLimiter<R> {
 
     /// Fails if a permit is held. It takes none itself, so concurrent checks don't reject each
     /// other.
-    pub(super) fn check_idle(&self) -> Result<(), TryAcquireError> {
+    pub(in crate::limit) fn check_idle(&self) -> Result<(), TryAcquireError> {
         let is_idle = self.core.lock().semaphore.supply.in_use == 0;
         if is_idle { Ok(()) } else { Err(TryAcquireError::Limited { retry_after: None }) }
     }
@@ -331,7 +331,7 @@ impl<R: Runtime> Limiter for ConcurrencyLimiter<R> {
 }
 
 impl<T> State<Capacity, T> {
-    pub(super) fn apply(&mut self, settings: &ConcurrencySettings) {
+    pub(in crate::limit) fn apply(&mut self, settings: &ConcurrencySettings) {
         self.patience = Patience::of(settings.max_waiting, settings.longest_wait);
         let capacity = &mut self.semaphore.supply;
         (capacity.limit, capacity.heaviest) = (settings.limit, settings.limit);

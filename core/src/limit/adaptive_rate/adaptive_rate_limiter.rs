@@ -8,14 +8,14 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::bucket::Quota;
-use super::error::{AcquireError, TryAcquireError};
-use super::rate::Rate;
-use super::rate_limiter::RateLimiter;
-use super::settings::AdaptiveRateSettings;
 use super::shared_budget::SharedBudget;
-use super::wait::with_max_wait_or_warn;
 use crate::config::{ConfigError, check, check_period};
+use crate::limit::error::{AcquireError, TryAcquireError};
+use crate::limit::rate::bucket::Quota;
+use crate::limit::rate::rate::Rate;
+use crate::limit::rate::rate_limiter::RateLimiter;
+use crate::limit::settings::AdaptiveRateSettings;
+use crate::limit::wait::with_max_wait_or_warn;
 use crate::log::MaxWaitWarning;
 use crate::macros::{clone_fields, debug_shows};
 use crate::sync::{KeyedState, Shrink, lock};
@@ -497,7 +497,7 @@ impl RateRule {
         Self::Aimd { threshold: 0.8, increase, factor: 0.5 }
     }
 
-    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+    pub(in crate::limit) fn validate(&self) -> Result<(), ConfigError> {
         let Self::Aimd { threshold, factor, .. } = *self else { return Ok(()) };
         let is_threshold = threshold > 0.0 && threshold.is_finite();
         check(is_threshold, "threshold", threshold, "more than 0 and finite")?;

@@ -29,7 +29,7 @@ use crate::format::parse_duration;
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Rate {
     /// The time per event, in units of 2^-[`FRACTION`](Self::FRACTION) ns.
-    pub(super) period: u128,
+    pub(in crate::limit) period: u128,
 }
 
 /// The units of [`Rate::period`] in a nanosecond.
@@ -38,7 +38,8 @@ const UNITS: u128 = 1 << Rate::FRACTION;
 const NANOS_A_SECOND: u128 = 1_000_000_000;
 const MAX_NANOS: u128 = crate::config::MAX_DURATION.as_nanos();
 /// The expected format of a rate, for error messages.
-pub(super) const FORM: &str = "a number per time, such as \"100/s\", \"5/min\" or \"1/20s\"";
+pub(in crate::limit) const FORM: &str =
+    "a number per time, such as \"100/s\", \"5/min\" or \"1/20s\"";
 const ALLOWED: &str = "1 in 100 years to 1000000000/s";
 
 impl Rate {
@@ -93,7 +94,7 @@ impl Rate {
     }
 
     /// One event in `nanos` nanoseconds, which must not be zero.
-    pub(super) const fn one_in(nanos: u64) -> Self {
+    pub(in crate::limit) const fn one_in(nanos: u64) -> Self {
         Self { period: nanos as u128 * UNITS }
     }
 
@@ -113,7 +114,7 @@ impl Rate {
     }
 
     /// The number of fractional bits in a period. Without them, 700 million per second would round to 1,000 million.
-    pub(super) const FRACTION: u32 = 32;
+    pub(in crate::limit) const FRACTION: u32 = 32;
 }
 
 /// Parses a rate such as `100/s`, `2.5/s`, `5/min` or `1/20s`.

@@ -9,14 +9,14 @@ use hashbrown::HashMap;
 use mtaio_runtime::{Coop, DynRuntime, Instant, Runtime};
 
 use super::bucket::{Quota, TokenBucket};
-use super::core::Core;
-use super::error::{AcquireError, TryAcquireError, WeightError, limited};
-use super::metered::Reservation;
 use super::rate::Rate;
 use super::rate_limiter::RateLimiter;
-use super::settings::RateSettings;
-use super::wait::{Acquire, Patience};
 use crate::config::{ConfigError, check_period};
+use crate::limit::core::Core;
+use crate::limit::error::{AcquireError, TryAcquireError, WeightError, limited};
+use crate::limit::metered::Reservation;
+use crate::limit::settings::RateSettings;
+use crate::limit::wait::{Acquire, Patience};
 use crate::macros::{clone_fields, debug_shows};
 use crate::sync::{KeyedState, Shards, Supply, lock, owns_all_handles};
 
@@ -200,7 +200,7 @@ impl<K, R: Runtime> KeyedRateLimiter<K, R> {
         stats
     }
 
-    /// Like [`Limiter::is_recovering`](super::Limiter::is_recovering), for all keys. It may have to
+    /// Like [`Limiter::is_recovering`](crate::limit::Limiter::is_recovering), for all keys. It may have to
     /// visit each of them.
     pub(crate) fn is_recovering(&self) -> bool {
         let now = self.rt.now();

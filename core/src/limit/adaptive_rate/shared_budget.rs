@@ -5,17 +5,17 @@ use std::time::Duration;
 use futures_util::future::select;
 use mtaio_runtime::{Coop, Instant, Runtime};
 
-use super::bucket::{GRACE, TokenBucket};
-use super::concurrency::ConcurrencyLimiter;
-use super::core::Core;
-use super::error::{AcquireError, TryAcquireError, limited};
-use super::rate::Rate;
-use super::rate_limiter::RateLimiter;
+use crate::limit::concurrency::concurrency_limiter::ConcurrencyLimiter;
+use crate::limit::core::Core;
+use crate::limit::error::{AcquireError, TryAcquireError, limited};
+use crate::limit::rate::bucket::{GRACE, TokenBucket};
+use crate::limit::rate::rate::Rate;
+use crate::limit::rate::rate_limiter::RateLimiter;
 use crate::liveness::has_ended;
 use crate::sync::{Signal, lock};
 use crate::time::WaitLimit;
 
-/// The time budget shared by all resources of an [`AdaptiveRateLimiter`](super::AdaptiveRateLimiter). A call to a
+/// The time budget shared by all resources of an [`AdaptiveRateLimiter`](crate::limit::AdaptiveRateLimiter). A call to a
 /// resource limited to 20 calls per second uses 50 ms of it.
 pub(super) struct SharedBudget<R: Runtime> {
     /// A single wait queue for the callers of all resources. The first waiter holds the permit.

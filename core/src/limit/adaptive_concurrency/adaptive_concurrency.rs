@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::concurrency::{ConcurrencyLimiter, ConcurrencyStats};
 use super::controller::{Controller, Load};
-use super::error::{AcquireError, TryAcquireError};
-use super::limiter::{Limiter, Outcome};
-use super::margin::is_cut_off;
-use super::permit::Permit;
-use super::settings::AdaptiveConcurrencySettings;
-use super::wait::Patience;
 use crate::config::{ConfigError, check, check_period};
+use crate::limit::concurrency::concurrency_limiter::{ConcurrencyLimiter, ConcurrencyStats};
+use crate::limit::concurrency::permit::Permit;
+use crate::limit::error::{AcquireError, TryAcquireError};
+use crate::limit::limiter::{Limiter, Outcome};
+use crate::limit::margin::is_cut_off;
+use crate::limit::settings::AdaptiveConcurrencySettings;
+use crate::limit::wait::Patience;
 use crate::macros::debug_shows;
 use crate::sync::lock;
 use crate::time::Deadline;
@@ -21,7 +21,7 @@ use crate::time::Deadline;
 /// A concurrency limit that adapts to measured latency, for a service whose capacity is unknown or changes.
 ///
 /// It learns from the outcomes reported through [`complete`](Limiter::complete) or
-/// [`run_judged`](super::LimiterExt::run_judged): the latency of each [`Success`](Outcome::Success), and each
+/// [`run_judged`](crate::limit::LimiterExt::run_judged): the latency of each [`Success`](Outcome::Success), and each
 /// [`Overload`](Outcome::Overload). Permits that are dropped or [ignored](Outcome::Ignore) never raise the limit. If that
 /// happens under a [`Deadline`] that has passed, the call counts as *cut off*.
 ///
@@ -121,7 +121,7 @@ pub struct AdaptiveConcurrency<R: Runtime = DynRuntime> {
 /// How an [`AdaptiveConcurrency`] finds its limit.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "it does nothing by itself: pass it to `AdaptiveConcurrency::new`"]
-pub struct Adaptation(pub(super) AdaptiveConcurrencySettings);
+pub struct Adaptation(pub(in crate::limit) AdaptiveConcurrencySettings);
 
 impl Adaptation {
     /// Returns the default settings.

@@ -1,4 +1,4 @@
-//! Finds the limit of an [`AdaptiveConcurrency`](super::AdaptiveConcurrency).
+//! Finds the limit of an [`AdaptiveConcurrency`](crate::limit::AdaptiveConcurrency).
 //!
 //! The limit is the lower of two: `latency.rs` keeps the service's queue short, and `overload.rs`
 //! backs off when calls are rejected or time out. `window.rs` measures the latency, and `reading.rs`
@@ -21,8 +21,8 @@ use self::cut_off::CutOffs;
 use self::latency::LatencyLimit;
 use self::overload::OverloadLimit;
 pub(super) use self::window::Load;
-use super::limiter::Outcome;
-use super::settings::AdaptiveConcurrencySettings;
+use crate::limit::limiter::Outcome;
+use crate::limit::settings::AdaptiveConcurrencySettings;
 
 /// A round is as many calls as the limit, but at least this many.
 const MIN_ROUND: u32 = 10;

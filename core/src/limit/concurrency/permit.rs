@@ -4,25 +4,25 @@ use std::sync::Arc;
 
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::core::Core;
 use super::drop_hint;
-use super::error::AcquireError;
-use super::margin::{Waited, has_outlived_deadline, is_cut_off};
-use super::wait::{Acquire, Admit, Turn};
+use crate::limit::core::Core;
+use crate::limit::error::AcquireError;
+use crate::limit::margin::{Waited, has_outlived_deadline, is_cut_off};
+use crate::limit::wait::{Acquire, Admit, Turn};
 use crate::macros::debug_shows;
 use crate::sync::{Capacity, Supply};
 use crate::time::{Deadline, Elapsed};
 
-/// Permits from a [`ConcurrencyLimiter`](super::ConcurrencyLimiter), which are released on drop.
+/// Permits from a [`ConcurrencyLimiter`](crate::limit::ConcurrencyLimiter), which are released on drop.
 pub type Permit<'a, R = DynRuntime> = PermitOf<&'a Arc<Core<Capacity, R>>, R>;
 
 /// An owned [`Permit`], which can be moved into a task or stored in a struct.
 pub type OwnedPermit<R = DynRuntime> = PermitOf<Arc<Core<Capacity, R>>, R>;
 
-/// The future returned by [`ConcurrencyLimiter::acquire`](super::ConcurrencyLimiter::acquire).
+/// The future returned by [`ConcurrencyLimiter::acquire`](crate::limit::ConcurrencyLimiter::acquire).
 pub type AcquirePermit<'a, R = DynRuntime> = Acquire<&'a Arc<Core<Capacity, R>>, Capacity, R>;
 
-/// The future returned by [`ConcurrencyLimiter::acquire_owned`](super::ConcurrencyLimiter::acquire_owned).
+/// The future returned by [`ConcurrencyLimiter::acquire_owned`](crate::limit::ConcurrencyLimiter::acquire_owned).
 pub type AcquireOwnedPermit<R = DynRuntime> = Acquire<Arc<Core<Capacity, R>>, Capacity, R>;
 
 /// Permits that are released on drop.
@@ -35,13 +35,13 @@ pub struct PermitOf<C: AsRef<Core<Capacity, R>>, R: Runtime> {
     core: C,
     weight: u32,
     /// Set if the limiter's margin should learn how the call ends.
-    pub(super) waited: Option<Waited>,
+    pub(in crate::limit) waited: Option<Waited>,
     of: PhantomData<fn() -> R>,
 }
 
 impl<C: AsRef<Core<Capacity, R>>, R: Runtime> PermitOf<C, R> {
     #[inline]
-    pub(super) const fn new(core: C, weight: u32) -> Self {
+    pub(in crate::limit) const fn new(core: C, weight: u32) -> Self {
         Self { core, weight, waited: None, of: PhantomData }
     }
 
@@ -51,7 +51,7 @@ impl<C: AsRef<Core<Capacity, R>>, R: Runtime> PermitOf<C, R> {
     }
 
     /// Forgets the permits, which lowers the limit by their weight until it is
-    /// [set](super::ConcurrencyLimiter::set_limit) again. Waiters whose weight exceeds the new limit get an error.
+    /// [set](crate::limit::ConcurrencyLimiter::set_limit) again. Waiters whose weight exceeds the new limit get an error.
     pub fn forget(mut self) {
         let weight = mem::take(&mut self.weight);
         self.core.as_ref().lower(|capacity| {
@@ -65,7 +65,7 @@ impl<C: AsRef<Core<Capacity, R>>, R: Runtime> PermitOf<C, R> {
     /// waiter. Its wait `began` then, and may last `until` then. `queued_until` is the last deadline
     /// in any queue besides the limiter's own.
     #[cold]
-    pub(super) fn check_time_left(
+    pub(in crate::limit) fn check_time_left(
         &mut self,
         began: Instant,
         until: Option<Instant>,
@@ -101,14 +101,14 @@ impl<C: AsRef<Core<Capacity, R>>, R: Runtime> PermitOf<C, R> {
     }
 
     /// Releases permits that no call has used.
-    pub(super) fn refund(&mut self) {
+    pub(in crate::limit) fn refund(&mut self) {
         self.waited = None;
         self.give_back();
     }
 
     /// Releases the permits, and returns the total weight that was in use just before.
     #[inline]
-    pub(super) fn give_back(&mut self) -> u64 {
+    pub(in crate::limit) fn give_back(&mut self) -> u64 {
         if let Some(call) = self.waited.take() {
             record_end(self.core.as_ref(), call);
         }

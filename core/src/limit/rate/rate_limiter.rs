@@ -4,14 +4,14 @@ use std::time::Duration;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use super::bucket::{Quota, TokenBucket};
-use super::core::Core;
-use super::error::{AcquireError, TryAcquireError};
-use super::limiter::Limiter;
-use super::metered::{Metered, Reservation, log_pause};
 use super::rate::Rate;
-use super::settings::RateSettings;
-use super::wait::{Acquire, Admit, Patience};
 use crate::config::{ConfigError, check_period};
+use crate::limit::core::Core;
+use crate::limit::error::{AcquireError, TryAcquireError};
+use crate::limit::limiter::Limiter;
+use crate::limit::metered::{Metered, Reservation, log_pause};
+use crate::limit::settings::RateSettings;
+use crate::limit::wait::{Acquire, Admit, Patience};
 use crate::macros::debug_shows;
 use crate::sync::{Supply, owns_all_handles};
 
@@ -55,8 +55,8 @@ use crate::sync::{Supply, owns_all_handles};
 #[doc(alias = "throttle")]
 #[derive(Clone)]
 pub struct RateLimiter<R: Runtime = DynRuntime> {
-    pub(super) core: Arc<Core<TokenBucket, R>>,
-    pub(super) max_wait: Option<Duration>,
+    pub(in crate::limit) core: Arc<Core<TokenBucket, R>>,
+    pub(in crate::limit) max_wait: Option<Duration>,
 }
 
 /// A snapshot of a [`RateLimiter`].
@@ -90,7 +90,7 @@ impl<R: Runtime> RateLimiter<R> {
         Ok(Self::with_quota(rt.clone(), Quota::new(rate, burst)?))
     }
 
-    pub(super) fn with_quota(rt: R, quota: Quota) -> Self {
+    pub(in crate::limit) fn with_quota(rt: R, quota: Quota) -> Self {
         Self { core: Core::new(rt, TokenBucket::new(quota)), max_wait: None }
     }
 
@@ -202,7 +202,7 @@ impl<R: Runtime> RateLimiter<R> {
 
     /// Admits no calls before `until`, not even existing waiters. Use it when the server responds with `Retry-After`.
     ///
-    /// The pause is capped at [`MAX_PAUSE`](super::MAX_PAUSE), and nothing shortens it. It empties the bucket, so calls
+    /// The pause is capped at [`MAX_PAUSE`](crate::limit::MAX_PAUSE), and nothing shortens it. It empties the bucket, so calls
     /// resume at the rate rather than in a burst.
     #[doc(alias = "Retry-After")]
     pub fn pause_until(&self, until: Instant) {

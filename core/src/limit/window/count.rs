@@ -1,12 +1,12 @@
 use mtaio_runtime::{Instant, Runtime};
 
-use super::fixed_window::FixedWindow;
-use super::metered::pause_end;
-use super::settings::WindowSettings;
-use super::sliding_log::SlidingLog;
+use super::fixed::FixedWindow;
+use super::sliding::SlidingLog;
+use crate::limit::metered::pause_end;
+use crate::limit::settings::WindowSettings;
 use crate::sync::Supply;
 
-/// The weight that a [`WindowLimiter`](super::WindowLimiter) has admitted, and its limit.
+/// The weight that a [`WindowLimiter`](crate::limit::WindowLimiter) has admitted, and its limit.
 #[allow(unnameable_types, reason = "internal: users name it through a type alias")]
 pub struct WindowCount<R> {
     pub(super) settings: WindowSettings,

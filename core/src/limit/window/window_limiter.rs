@@ -3,14 +3,14 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::core::Core;
-use super::error::{AcquireError, TryAcquireError};
-use super::limiter::Limiter;
-use super::metered::{Metered, Reservation, log_pause};
-use super::settings::WindowSettings;
-use super::wait::{Acquire, Admit, Patience};
-use super::window_count::WindowCount;
+use super::count::WindowCount;
 use crate::config::{ConfigError, check, check_period};
+use crate::limit::core::Core;
+use crate::limit::error::{AcquireError, TryAcquireError};
+use crate::limit::limiter::Limiter;
+use crate::limit::metered::{Metered, Reservation, log_pause};
+use crate::limit::settings::WindowSettings;
+use crate::limit::wait::{Acquire, Admit, Patience};
 use crate::macros::debug_shows;
 use crate::sync::{Supply, owns_all_handles};
 
@@ -21,7 +21,7 @@ use crate::sync::{Supply, owns_all_handles};
 /// [calendar](Self::aligned). Once queued, calls are served [first in, first out](super#fairness).
 /// Clones share the windows.
 ///
-/// Use it to match a quota that someone else enforces per window. A [`RateLimiter`](super::RateLimiter) is smoother: it
+/// Use it to match a quota that someone else enforces per window. A [`RateLimiter`](crate::limit::RateLimiter) is smoother: it
 /// spreads calls over the window instead of admitting them all at the start.
 ///
 /// **Set [`max_wait`](Self::max_wait)**, unless callers can wait indefinitely. Otherwise, a call
@@ -160,7 +160,7 @@ impl<R: Runtime> WindowLimiter<R> {
         Ok(Self { core: Core::new(rt.clone(), WindowCount::new(rt, settings)), max_wait: None })
     }
 
-    /// Limits how long callers of this handle wait. See [`RateLimiter::max_wait`](super::RateLimiter::max_wait). Default: no limit.
+    /// Limits how long callers of this handle wait. See [`RateLimiter::max_wait`](crate::limit::RateLimiter::max_wait). Default: no limit.
     ///
     /// # Errors
     ///
@@ -190,11 +190,11 @@ impl<R: Runtime> WindowLimiter<R> {
     ///
     /// # Errors
     ///
-    /// The same as [`RateLimiter::acquire`](super::RateLimiter::acquire).
+    /// The same as [`RateLimiter::acquire`](crate::limit::RateLimiter::acquire).
     ///
     /// # Cancel safety
     ///
-    /// The same as [`RateLimiter::acquire`](super::RateLimiter::acquire).
+    /// The same as [`RateLimiter::acquire`](crate::limit::RateLimiter::acquire).
     pub const fn acquire(&self) -> WindowAcquire<'_, R> {
         self.acquire_many(1)
     }
@@ -242,7 +242,7 @@ impl<R: Runtime> WindowLimiter<R> {
 
     /// Admits no calls before `until`, not even existing waiters. Use it when the server responds with `Retry-After`.
     ///
-    /// The pause is capped at [`MAX_PAUSE`](super::MAX_PAUSE), and nothing shortens it.
+    /// The pause is capped at [`MAX_PAUSE`](crate::limit::MAX_PAUSE), and nothing shortens it.
     #[doc(alias = "Retry-After")]
     pub fn pause_until(&self, until: Instant) {
         let now = self.core.update(|state, now| {

@@ -3,9 +3,9 @@ use std::time::Duration;
 
 use mtaio_runtime::Instant;
 
-use super::metered::pause_end;
 use super::rate::Rate;
 use crate::config::{ConfigError, MAX_DURATION, check};
+use crate::limit::metered::pause_end;
 use crate::sync::Supply;
 
 /// The rate and the size of token buckets, with their arithmetic: GCRA (generic cell rate algorithm, ITU-T
@@ -19,9 +19,9 @@ use crate::sync::Supply;
 /// between 1 and 2 parts. So each token is a whole number of parts, no rate suffers rounding errors, and 64 bits last
 /// for at least 292 years.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Quota {
-    pub(super) rate: Rate,
-    pub(super) burst: u32,
+pub(in crate::limit) struct Quota {
+    pub(in crate::limit) rate: Rate,
+    pub(in crate::limit) burst: u32,
     token: u32,
     /// The number of parts per nanosecond minus 1, in units of 2^-64.
     fraction: u64,
@@ -29,10 +29,10 @@ pub(super) struct Quota {
 
 /// How late a waiter may be without losing tokens. A timer fires up to one runtime tick late, and the task is polled
 /// later still. Without this allowance, waiters at one token per tick would get only half the rate.
-pub(super) const GRACE: Duration = Duration::from_millis(3);
+pub(in crate::limit) const GRACE: Duration = Duration::from_millis(3);
 
 impl Quota {
-    pub(super) fn new(rate: Rate, burst: u32) -> Result<Self, ConfigError> {
+    pub(in crate::limit) fn new(rate: Rate, burst: u32) -> Result<Self, ConfigError> {
         check(burst > 0, "burst", burst, "1 or more")?;
         let refill = (rate.period * u128::from(burst)) >> Rate::FRACTION;
         let allowed = "at most what comes in 100 years at this rate";
@@ -41,7 +41,7 @@ impl Quota {
     }
 
     /// The caller must ensure that [`new`](Self::new) would accept this burst at this rate.
-    pub(super) fn unchecked(rate: Rate, burst: u32) -> Self {
+    pub(in crate::limit) fn unchecked(rate: Rate, burst: u32) -> Self {
         let last = rate.period - 1;
         let bits = u128::BITS - last.leading_zeros();
         // Truncate the time per token to 64 bits, and round it up to the next power of two.
@@ -54,7 +54,7 @@ impl Quota {
 
     /// Converts an instant to parts of a token.
     #[inline]
-    pub(super) const fn parts(&self, instant: Instant) -> u64 {
+    pub(in crate::limit) const fn parts(&self, instant: Instant) -> u64 {
         let nanos = instant.as_nanos();
         nanos.saturating_add(((nanos as u128 * self.fraction as u128) >> 64) as u64)
     }
@@ -72,7 +72,11 @@ impl Quota {
 
     /// Runs `change` on the bucket whose state is `tat`.
     #[inline]
-    pub(super) fn change<T>(self, tat: &mut u64, change: impl FnOnce(&mut TokenBucket) -> T) -> T {
+    pub(in crate::limit) fn change<T>(
+        self,
+        tat: &mut u64,
+        change: impl FnOnce(&mut TokenBucket) -> T,
+    ) -> T {
         let mut bucket = TokenBucket::at(self, *tat);
         let changed = change(&mut bucket);
         *tat = bucket.tat;
@@ -83,8 +87,8 @@ impl Quota {
 /// A bucket that starts full.
 #[allow(unnameable_types, reason = "internal: users name it through a type alias")]
 pub struct TokenBucket {
-    pub(super) quota: Quota,
-    pub(super) tat: u64,
+    pub(in crate::limit) quota: Quota,
+    pub(in crate::limit) tat: u64,
     /// The end of the latest pause. A pause moves `tat` so that the next token arrives at its end, which means that
     /// taking tokens needs no extra check. This field only stops refunds and new settings from moving it back.
     paused_until: Option<Instant>,
@@ -95,17 +99,17 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    pub(super) const fn new(quota: Quota) -> Self {
+    pub(in crate::limit) const fn new(quota: Quota) -> Self {
         Self::at(quota, 0)
     }
 
     #[inline]
-    pub(super) const fn at(quota: Quota, tat: u64) -> Self {
+    pub(in crate::limit) const fn at(quota: Quota, tat: u64) -> Self {
         Self { quota, tat, paused_until: None, suspended_until: Instant::ZERO, was_charged: false }
     }
 
     /// Replaces an `estimate` that was taken earlier with the real `cost`, which may leave the bucket in debt.
-    pub(super) fn settle(&mut self, estimate: u32, cost: u32, now: Instant) {
+    pub(in crate::limit) fn settle(&mut self, estimate: u32, cost: u32, now: Instant) {
         if cost > estimate {
             let extra = u64::from(cost - estimate).saturating_mul(self.quota.tokens(1));
             self.tat = self.tat.max(self.quota.parts(now)).saturating_add(extra);
@@ -116,7 +120,7 @@ impl TokenBucket {
     }
 
     /// Empties the bucket, so that its next token arrives no earlier than `until`.
-    pub(super) fn pause(&mut self, until: Instant, now: Instant) {
+    pub(in crate::limit) fn pause(&mut self, until: Instant, now: Instant) {
         self.paused_until = self.paused_until.max(pause_end(until, now));
         if self.is_paused(now) {
             self.tat = self.tat.max(self.min_tat());
@@ -124,24 +128,24 @@ impl TokenBucket {
     }
 
     /// Hands out no tokens before `until`, but keeps them.
-    pub(super) fn suspend(&mut self, until: Instant, now: Instant) {
+    pub(in crate::limit) fn suspend(&mut self, until: Instant, now: Instant) {
         if let Some(end) = pause_end(until, now) {
             self.suspended_until = self.suspended_until.max(end);
         }
     }
 
     #[inline]
-    pub(super) fn is_suspended(&self, now: Instant) -> bool {
+    pub(in crate::limit) fn is_suspended(&self, now: Instant) -> bool {
         now < self.suspended_until
     }
 
     /// Whether the bucket is full, and not suspended.
-    pub(super) fn is_fresh(&self, now: Instant) -> bool {
+    pub(in crate::limit) fn is_fresh(&self, now: Instant) -> bool {
         self.available(now) >= self.quota.burst && !self.is_suspended(now)
     }
 
     /// Whether `tat` alone doesn't describe the bucket.
-    pub(super) fn is_paused_or_in_debt(&self, now: Instant) -> bool {
+    pub(in crate::limit) fn is_paused_or_in_debt(&self, now: Instant) -> bool {
         self.is_paused(now) || self.is_suspended(now) || self.debt(now) > 0
     }
 
@@ -162,7 +166,7 @@ impl TokenBucket {
         self.paused_until.map_or(0, |until| self.quota.parts(until).saturating_add(rest))
     }
 
-    pub(super) fn available(&self, now: Instant) -> u32 {
+    pub(in crate::limit) fn available(&self, now: Instant) -> u32 {
         let Self { quota, tat, .. } = self;
         let end = quota.end(now).saturating_add(quota.tokens(quota.burst)) - 1;
         let free = end.saturating_sub(quota.parts(now).max(*tat)) >> quota.token;
@@ -170,7 +174,7 @@ impl TokenBucket {
     }
 
     /// Changes the rate and the burst, preserving the token deficit, any debt and any pause.
-    pub(super) fn set(&mut self, quota: Quota, now: Instant) {
+    pub(in crate::limit) fn set(&mut self, quota: Quota, now: Instant) {
         self.paused_until = self.paused_until.filter(|until| now < *until);
         let from = self.paused_until.unwrap_or(now);
         let debt = self.debt(from);

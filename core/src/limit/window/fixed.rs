@@ -2,7 +2,7 @@ use std::time::{Duration, SystemTime};
 
 use mtaio_runtime::{Instant, Runtime};
 
-use super::settings::WindowSettings;
+use crate::limit::settings::WindowSettings;
 
 /// The weight that was admitted in the current fixed window.
 pub(super) struct FixedWindow<R> {

@@ -1,0 +1,4 @@
+//! A rate limiter that follows the load that its resources report.
+
+pub(super) mod adaptive_rate_limiter;
+mod shared_budget;
