@@ -1,0 +1,170 @@
+//! A shard's table of [flights](super::single_flight).
+//!
+//! Each shard keeps a table of its flights, under the same lock as its entries. Any change to a key unlists its
+//! flights, that is, removes them from the table. Existing waiters still get the loaded value, but it is not cached,
+//! since it may be older than the change.
+
+use std::borrow::Borrow;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use hashbrown::HashTable;
+use mtaio_runtime::Instant;
+use smallvec::SmallVec;
+
+use super::recent_tags::RecentTags;
+use super::single_flight::{FIRST_LOAD, Flight, LoadId, Member};
+use crate::cache::local::index::wide;
+use crate::sync::{lock, shrunk_to};
+
+/// The minimum capacity of a shard's flight table. Loads come in bursts, and shrinking after each one would cause
+/// constant reallocation.
+const MIN_CAPACITY: usize = 112;
+
+/// A shard's flights, of which at most one per key is [open](Flight::is_open). The keys must be
+/// dropped outside the shard lock.
+pub(crate) struct Flights<K, V> {
+    listed: HashTable<(K, Arc<Flight<V>>)>,
+    /// The keys of unlisted flights, for the caller to [drop](crate::cache::TtlCache::finish). Usually there is one: the key
+    /// of a load that has finished.
+    pub(crate) void_keys: SmallVec<[K; 1]>,
+    /// How many tags were invalidated.
+    invalidations: u64,
+    /// The tags most recently invalidated while flights were running.
+    invalidated: Option<Box<RecentTags<u64>>>,
+    /// The sequence number of the last invalidation dropped from `invalidated`. Flights that started before it can't
+    /// tell which tags have been invalidated since.
+    forgotten: u64,
+}
+
+impl<K, V> Flights<K, V> {
+    pub(crate) fn new() -> Self {
+        Self {
+            listed: HashTable::new(),
+            void_keys: SmallVec::new(),
+            invalidations: 0,
+            invalidated: None,
+            forgotten: 0,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.listed.is_empty()
+    }
+
+    /// Adds a caller to the flight for `key`, or starts one. Hands `key` back if it wasn't stored.
+    ///
+    /// With `loads_at`, a caller that starts the flight also takes the turn, without locking it.
+    #[inline]
+    pub(in crate::cache) fn join(
+        &mut self,
+        hash: u32,
+        key: K,
+        loads_at: Option<Instant>,
+    ) -> (Member<V>, Option<K>)
+    where
+        K: Eq,
+    {
+        let now = self.invalidations;
+        let is_it = |(known, flight): &(K, Arc<Flight<V>>)| *known == key && flight.is_open();
+        if let Some((_, flight)) = self.listed.find(wide(hash), is_it) {
+            lock(&flight.state).callers += 1;
+            // If any tag was invalidated since the flight began, the value may be outdated for this caller. That can
+            // only be checked once the value is loaded and its tags are known.
+            return (Member::new(Arc::clone(flight), flight.since != now), Some(key));
+        }
+        let flight = Arc::new(Flight::new(hash, now, loads_at));
+        self.listed.insert_unique(wide(hash), (key, Arc::clone(&flight)), hash_of);
+        (
+            Member {
+                load: loads_at.map(|_| LoadId::Regular(FIRST_LOAD)),
+                ..Member::new(flight, false)
+            },
+            None,
+        )
+    }
+
+    pub(crate) fn leave(&mut self, flight: &Arc<Flight<V>>) -> Option<K> {
+        let callers = &mut lock(&flight.state).callers;
+        *callers -= 1;
+        if *callers == 0 { self.remove(flight) } else { None }
+    }
+
+    pub(crate) fn remove(&mut self, flight: &Arc<Flight<V>>) -> Option<K> {
+        self.take(flight.hash, |(_, listed)| Arc::ptr_eq(listed, flight))
+    }
+
+    /// Closes a failed flight to new callers. If another of its loads may still be running, it stays
+    /// listed until its callers have left, so that this load can cache its value.
+    pub(crate) fn close(&mut self, flight: &Arc<Flight<V>>) -> Option<K> {
+        if lock(&flight.state).has_overlapped {
+            flight.is_retired.store(true, Ordering::Relaxed);
+            return None;
+        }
+        self.remove(flight)
+    }
+
+    /// Unlists the flights of a key that is being changed.
+    #[inline]
+    pub(crate) fn void<Q: Eq + ?Sized>(&mut self, hash: u32, key: &Q)
+    where
+        K: Borrow<Q>,
+    {
+        if !self.is_empty() {
+            while let Some(key) = self.take(hash, |(known, _)| known.borrow() == key) {
+                self.void_keys.push(key);
+            }
+        }
+    }
+
+    pub(crate) fn void_all(&mut self) {
+        let all = mem::take(&mut self.listed);
+        self.void_keys.extend(all.into_iter().map(void));
+    }
+
+    /// Records that `tag` was invalidated, so that running flights don't cache values with it.
+    pub(crate) fn void_tag(&mut self, tag: u64) {
+        self.invalidations += 1;
+        if self.listed.is_empty() {
+            // An unlisted flight may still have waiters.
+            self.forgotten = self.invalidations;
+            self.invalidated = None;
+            return;
+        }
+
+        let recent = self.invalidated.get_or_insert_with(|| Box::new(RecentTags::new()));
+        if let Some(displaced) = recent.record(tag, self.invalidations) {
+            self.forgotten = displaced;
+        }
+    }
+
+    /// Whether `flight` may cache a value with these tags: since it began, the key must not have changed and none of
+    /// the tags may have been invalidated.
+    pub(crate) fn may_cache(&self, flight: &Flight<V>, tags: &[u64]) -> bool {
+        let is_void = |recent: &RecentTags<u64>| recent.has_any_after(flight.since, tags);
+        let may_be_forgotten = flight.since < self.forgotten && !tags.is_empty();
+        let has_void_tag = may_be_forgotten || self.invalidated.as_deref().is_some_and(is_void);
+        if has_void_tag {
+            flight.exclude_late_callers();
+        }
+        flight.is_listed() && !has_void_tag
+    }
+
+    fn take(&mut self, hash: u32, is_it: impl Fn(&(K, Arc<Flight<V>>)) -> bool) -> Option<K> {
+        let (listed, _) = self.listed.find_entry(wide(hash), is_it).ok()?.remove();
+        if let Some(capacity) = shrunk_to(self.listed.len(), self.listed.capacity(), MIN_CAPACITY) {
+            self.listed.shrink_to(capacity, hash_of);
+        }
+        Some(void(listed))
+    }
+}
+
+fn hash_of<K, V>((_, flight): &(K, Arc<Flight<V>>)) -> u64 {
+    wide(flight.hash)
+}
+
+fn void<K, V>((key, flight): (K, Arc<Flight<V>>)) -> K {
+    flight.is_listed.store(false, Ordering::Release);
+    key
+}
