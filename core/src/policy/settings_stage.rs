@@ -1,0 +1,316 @@
+//! The stage that runs a policy from its settings, and reloads them.
+
+use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use mtaio_runtime::{DynRuntime, Runtime};
+
+use super::breaker::{BreakerConfig, BreakerStage, CircuitBreaker, IsFailure};
+use super::builder::Builder;
+use super::error::PolicyError;
+use super::hedge::{Hedge, HedgeStage};
+use super::listener::Listener;
+use super::plan::{Plan, Request, TakeSettings};
+use super::retry::{
+    Always, Classify, Retry, RetryBudget, RetryBudgetBuilder, RetryBuilder, RetryStage, Verdict,
+};
+use super::settings::PolicySettings;
+use super::stage::{Again, Around, Attempt, Inner, Next, Stage, Stageable};
+use super::stream::ErrorWatch;
+use super::timeout::{DeadlineStage, TimeoutStage};
+use crate::config::ConfigError;
+use crate::large::in_place;
+use crate::macros::{clone_fields, debug_shows};
+use crate::sync::lock;
+use crate::time::OrphanWarning;
+
+/// The stage added by [`Builder::settings`]: a deadline, a retry, a hedge, a breaker and a timeout. `I` is the type of
+/// the extra stages added by [`Builder::settings_with`].
+///
+/// Each call keeps the stages it started with, even if the settings change while it runs. The breaker and the budget
+/// are never replaced, so they keep their counts.
+pub struct SettingsStage<R: Runtime = DynRuntime, C = Always, L = (), I = Inner>(
+    Arc<Shared<R, C, L, I>>,
+);
+
+struct Shared<R: Runtime, C, L, I> {
+    parts: Parts<R, C, L, I>,
+    stages: Mutex<Arc<Stages<R, C, L, I>>>,
+    /// Until the first `apply`, calls borrow these stages, so that threads contend for neither
+    /// the lock nor the reference count. In return, they live as long as the policy.
+    first: Arc<Stages<R, C, L, I>>,
+    has_changed: AtomicBool,
+}
+
+/// The components that are kept when the settings change.
+struct Parts<R: Runtime, C, L, I> {
+    rt: R,
+    classify: C,
+    listener: L,
+    warning: OrphanWarning,
+    budget: RetryBudget,
+    breaker: CircuitBreaker<R>,
+    inner: Arc<I>,
+    /// Whether the deadline may rely on the attempts' timers. That requires an empty `inner`. It
+    /// also reorders tasks that are due at the same instant, so only the standard policy does it.
+    saves_timer: bool,
+}
+
+/// `None` means that the stage is disabled.
+type Stages<R, C, L, I> = Around<
+    Option<DeadlineStage<R, L>>,
+    Around<
+        Option<RetryStage<R, C, (), L>>,
+        Around<
+            Option<HedgeStage<R>>,
+            Around<
+                Option<BreakerStage<R, IsOutage<C>>>,
+                Around<Arc<I>, Option<TimeoutStage<R, L>>>,
+            >,
+        >,
+    >,
+>;
+
+/// Lets the classifier decide which errors the breaker counts.
+struct IsOutage<C>(C);
+
+impl<E, C: Classify<E>> IsFailure<E> for IsOutage<C> {
+    fn is_failure(&self, error: &E) -> bool {
+        self.0.is_outage(error)
+    }
+}
+
+impl<S, R: Runtime, L: Listener + Clone + 'static> Builder<S, R, L> {
+    /// Adds the stages of `settings`: deadline, retry, hedge, breaker and timeout, in this order.
+    /// [`Policy::apply`](super::Policy::apply) changes the settings while the policy is in use.
+    /// For just the defaults, use [`Policy::standard`](super::Policy::standard).
+    ///
+    /// `classify` decides which errors are worth another attempt: [`OnlyRetryable`](super::OnlyRetryable),
+    /// [`UnlessPermanent`](super::UnlessPermanent), [`Always`], or a function `|error: &E| -> Verdict`.
+    /// With a function, the breaker counts every error, and timeouts are never retried, so prefer
+    /// [`give_up_if`](super::give_up_if).
+    ///
+    /// A limiter added after this is inside the timeout, so waiting for it uses up the attempt's time. Add it with
+    /// [`settings_with`](Self::settings_with) instead.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] with the path of the invalid setting.
+    #[expect(clippy::type_complexity, reason = "it is long, and named nowhere")]
+    pub fn settings<C: Clone>(
+        self,
+        settings: &PolicySettings,
+        classify: C,
+    ) -> Result<Builder<Around<S, SettingsStage<R, C, L>>, R, L>, ConfigError> {
+        self.settings_with(settings, classify, |attempt| attempt)
+    }
+
+    /// Like [`settings`](Self::settings), but with extra per-attempt stages, which `add` inserts between the breaker
+    /// and the timeout. Put limiters here, so that an attempt's timeout starts only once it is admitted.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`settings`](Self::settings). [`build`](Self::build) checks the order of all stages.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
+    /// use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let at_once = ConcurrencyLimiter::new(&rt, 32)?;
+    /// let rate = RateLimiter::new(&rt, Rate::per_second(200)?, 20)?.max_wait(Duration::from_secs(1))?;
+    /// let policy = Policy::builder(&rt)
+    ///     .settings_with(&PolicySettings::default(), UnlessPermanent, |attempt| {
+    ///         attempt.concurrency_limit(&at_once).rate_limit(&rate)
+    ///     })?
+    ///     .build()?;
+    /// assert_eq!(policy.run(async |_| anyhow::Ok(42)).await.ok(), Some(42));
+    /// # Ok::<(), mtaio::ConfigError>(())
+    /// # }).unwrap();
+    /// ```
+    #[expect(clippy::type_complexity, reason = "it is long, and named nowhere")]
+    pub fn settings_with<C: Clone, I>(
+        self,
+        settings: &PolicySettings,
+        classify: C,
+        add: impl FnOnce(Builder<Inner, R, L>) -> Builder<I, R, L>,
+    ) -> Result<Builder<Around<S, SettingsStage<R, C, L, I>>, R, L>, ConfigError> {
+        settings.validate()?;
+        // The breaker itself tells the listener when it opens, and when it rejects a call.
+        let breaker = BreakerConfig::from(settings.breaker.unwrap_or_default());
+        let breaker = breaker.listener(self.listener.clone());
+        let rt = self.rt.clone();
+        let listener = self.listener.clone();
+        let warning = self.warning.clone();
+        let inner = add(Builder { stage: Inner, rt, listener, budget: None, warning });
+        let parts = Parts {
+            inner: Arc::new(inner.stage),
+            rt: self.rt.clone(),
+            classify,
+            listener: self.listener.clone(),
+            warning: self.warning.clone(),
+            budget: RetryBudgetBuilder(settings.budget.unwrap_or_default()).build()?,
+            breaker: CircuitBreaker::with_runtime(&self.rt, breaker)?,
+            saves_timer: false,
+        };
+
+        let first = parts.stages(settings)?;
+        Ok(self.stage(SettingsStage::new(parts, first)))
+    }
+}
+
+impl<C: Clone> SettingsStage<DynRuntime, C> {
+    /// Creates the stage of [`Policy::standard`](super::Policy::standard).
+    pub(super) fn standard(rt: DynRuntime, classify: C) -> Self {
+        let settings = PolicySettings::default();
+        let budget = RetryBudgetBuilder(settings.budget.unwrap_or_default()).build_valid();
+        let retry = settings.retry.map(|retry| retry.builder(classify.clone(), Some(&budget)));
+        let breaker = CircuitBreaker::from_valid(&rt, settings.breaker.unwrap_or_default(), ());
+        let parts = Parts {
+            rt,
+            classify,
+            listener: (),
+            warning: OrphanWarning::default(),
+            budget,
+            breaker,
+            inner: Arc::new(Inner),
+            saves_timer: true,
+        };
+
+        let first = parts.assemble(&settings, retry.map(RetryBuilder::build_valid), None);
+        Self::new(parts, first)
+    }
+}
+
+impl<R: Runtime, C, L, I> SettingsStage<R, C, L, I> {
+    fn new(parts: Parts<R, C, L, I>, first: Arc<Stages<R, C, L, I>>) -> Self {
+        let stages = Mutex::new(Arc::clone(&first));
+        Self(Arc::new(Shared { parts, stages, first, has_changed: AtomicBool::new(false) }))
+    }
+}
+
+impl<R: Runtime, C: Clone, L: Listener + Clone, I> Parts<R, C, L, I> {
+    fn stages(&self, settings: &PolicySettings) -> Result<Arc<Stages<R, C, L, I>>, ConfigError> {
+        let budget = settings.budget.map(|_| &self.budget);
+        let (retry, hedge) = settings.repeats(self.classify.clone(), budget)?;
+        Ok(self.assemble(settings, retry, hedge))
+    }
+
+    fn assemble(
+        &self,
+        settings: &PolicySettings,
+        retry: Option<Retry<C>>,
+        hedge: Option<Hedge>,
+    ) -> Arc<Stages<R, C, L, I>> {
+        let Self { rt, classify, listener, warning, breaker, inner, .. } = self;
+
+        // A call waits either in an attempt, whose timeout ends at the deadline at the latest, or
+        // in a backoff, which the retry starts only if it ends before the deadline.
+        let is_covered = self.saves_timer && settings.timeout.is_some();
+        let deadline = settings
+            .deadline
+            .map(|time| DeadlineStage::new(rt, time, listener, warning).covered(is_covered));
+        let retry = retry.map(|retry| RetryStage::new(rt, retry, listener.clone()));
+        let hedge = hedge.map(|hedge| HedgeStage { rt: rt.clone(), hedge });
+        let breaker =
+            settings.breaker.map(|_| BreakerStage::new(breaker, IsOutage(classify.clone()), ()));
+        let timeout = settings.timeout.map(|time| TimeoutStage::new(rt, time, listener, warning));
+
+        let attempt = Around { outer: Arc::clone(inner), inner: timeout };
+        let inner = Around { outer: breaker, inner: attempt };
+        let inner = Around { outer: retry, inner: Around { outer: hedge, inner } };
+        Arc::new(Around { outer: deadline, inner })
+    }
+}
+
+impl<R, C, L, I> Stageable for SettingsStage<R, C, L, I>
+where
+    R: Runtime,
+    C: Clone + Send + Sync + 'static,
+    L: Listener + Clone + 'static,
+    I: Stageable + 'static,
+{
+    type Calls = Again;
+
+    fn describe(&self, plan: &mut Plan) {
+        if let Request::SetMaxSilence { limit, is_set } = &mut plan.request {
+            self.0.parts.breaker.0.set_max_silence(*limit);
+            *is_set = true;
+        }
+
+        // New settings are first checked against the policy's other stages, and only then applied.
+        if let Request::NewSettings { settings, takers } = &mut plan.request {
+            takers.push(Arc::clone(&self.0) as _);
+            let new = PolicySettings::clone(settings);
+            new.describe(plan, &self.0.parts.inner);
+        } else {
+            let stages = Arc::clone(&lock(&self.0.stages));
+            stages.describe(plan);
+        }
+    }
+}
+
+impl<R, C, L, I> TakeSettings for Shared<R, C, L, I>
+where
+    R: Runtime,
+    C: Clone + Send + Sync,
+    L: Listener + Clone,
+    I: Send + Sync,
+{
+    fn take(&self, settings: &PolicySettings) -> Result<(), ConfigError> {
+        let Self { parts, stages, has_changed, .. } = self;
+        let new = parts.stages(settings)?;
+        let now = parts.rt.now();
+        // Hold one lock throughout, so that concurrent updates don't interleave. Drop the old stages after unlocking.
+        let mut stages = lock(stages);
+        // Set this first, so that a call that starts after the breaker has changed gets the new stages.
+        has_changed.store(true, Ordering::Release);
+        if let Some(breaker) = &settings.breaker {
+            parts.breaker.0.change(breaker, now);
+        }
+        settings.budget.map_or(Ok(()), |budget| parts.budget.apply(&budget))?;
+        let old = mem::replace(&mut *stages, new);
+        drop(stages);
+        drop(old);
+        Ok(())
+    }
+}
+
+impl<T, E, R, C, L, I> Stage<T, E> for SettingsStage<R, C, L, I>
+where
+    T: Send,
+    E: Send,
+    R: Runtime,
+    C: Classify<E> + Clone + Send + Sync + 'static,
+    L: Listener + Clone + 'static,
+    I: Stage<T, E> + 'static,
+{
+    async fn call<N: Next<T, E>>(&self, attempt: Attempt, next: N) -> Result<T, PolicyError<E>> {
+        // The call keeps these stages, even if the settings change in the meantime.
+        let has_changed = self.0.has_changed.load(Ordering::Acquire);
+        let changed = has_changed.then(|| Arc::clone(&lock(&self.0.stages)));
+        let stages = changed.as_ref().unwrap_or(&self.0.first);
+        in_place!(stages.call(attempt, next)).await
+    }
+
+    fn diagnose(&self, error: &E) -> Option<(Verdict, bool)> {
+        let classify = &self.0.parts.classify;
+        Some((classify.classify(error), classify.is_outage(error)))
+    }
+
+    fn watch_stream(&self, watch: &mut ErrorWatch<E>) {
+        watch.add_owned_retry(self.0.parts.classify.clone());
+        self.0.parts.inner.watch_stream(watch);
+    }
+
+    fn stream_failed(&self, error: &E) {
+        self.0.parts.inner.stream_failed(error);
+    }
+}
+
+clone_fields! { [R: Runtime, C, L, I] SettingsStage[R, C, L, I] { 0 } }
+debug_shows! { [R: Runtime, C, L, I] SettingsStage[R, C, L, I] { breaker: 0.parts.breaker } }
