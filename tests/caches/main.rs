@@ -1,6 +1,3 @@
-//! The in-process cache, shared caches, and their codecs.
+//! Caches.
 
-mod codec;
-mod in_process;
-mod max_refreshes;
-mod shared;
+mod cache;

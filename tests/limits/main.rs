@@ -1,5 +1,4 @@
 //! Rate limits, concurrency limits, and components per key.
 
-mod concurrency;
 mod keyed;
-mod rate;
+mod limit;

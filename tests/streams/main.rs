@@ -1,4 +1,4 @@
 //! Stream operators and pipelines.
 
-mod operators;
 mod pipeline;
+mod stream;

@@ -1,6 +1,5 @@
 //! Tasks and time: spawning, timeouts, deadlines, executors, cancellation, scopes and supervisors.
 
-mod cancellation;
 mod executor;
 mod memory;
 mod runtime;

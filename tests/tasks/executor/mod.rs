@@ -10,6 +10,7 @@
 mod backpressure;
 mod blocked_threads;
 mod cancel_pending;
+mod cancellation;
 mod failures;
 mod gather;
 mod in_flight;

@@ -4,8 +4,8 @@
 //! backs off when calls are rejected or time out. `window.rs` measures the latency, and `reading.rs`
 //! interprets it. `cut_off.rs` decides when calls that miss their deadline count as overloads.
 //!
-//! The constants are empirical. After changing one, run `tests/limits/concurrency/goodput.rs` and
-//! `tests/policies/overload` with `MTAIO_SOAK=1`.
+//! The constants are empirical. After changing one, run `tests/limits/limit/concurrency/goodput.rs`
+//! and `tests/policies/overload` with `MTAIO_SOAK=1`.
 
 mod cut_off;
 mod latency;

@@ -1,0 +1,4 @@
+//! Rate limits and concurrency limits.
+
+mod concurrency;
+mod rate;

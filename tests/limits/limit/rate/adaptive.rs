@@ -1,0 +1,375 @@
+//! Rates that follow the reported load.
+
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::{join, join_all};
+use mtaio::limit::{AdaptiveRateLimiter, AdaptiveRateSettings, Rate, RateRule};
+use mtaio::time::{Deadline, timeout};
+use mtaio::{Retryable, Runtime, RuntimeExt};
+use mtaio_sim::Sim;
+use mtaio_test::{WORKER, done_or_dropped, on_every_runtime, survives, watched};
+
+use crate::limit::rate::{at, ms, per_second};
+
+type Adaptive<R> = AdaptiveRateLimiter<String, R>;
+
+fn adaptive<R: Runtime>(rt: &R) -> Adaptive<R> {
+    let limiter = Adaptive::with_runtime(rt).initial(per_second(100)).expect("valid settings");
+    limiter.between(per_second(50), per_second(200)).expect("valid range")
+}
+
+fn hertz<R: Runtime>(limiter: &Adaptive<R>, id: &str, load: f64) -> f64 {
+    (limiter.adjust_rate(id, load).expect("valid load").to_hertz() * 1e3).round() / 1e3
+}
+
+#[test]
+fn the_guides_rule() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt);
+        assert_eq!(limiter.rate("database"), per_second(100));
+        // At 0.5 and 0.9 the rate stays.
+        let steps = [(0.5, 100.0), (0.9, 100.0), (0.91, 80.0), (0.49, 96.0), (2.0, 76.8)];
+        for (load, rate) in steps {
+            assert_eq!(hertz(&limiter, "database", load), rate);
+            let part = if load > 0.8 { 0.5 } else { 1.0 };
+            assert_eq!(limiter.stats().part, part);
+            let granted = limiter.resource("database").rate().to_hertz();
+            assert!((granted - rate * part).abs() < 1e-3, "rate {granted} at load {load}");
+        }
+        // It stays within the range.
+        for _ in 0..20 {
+            hertz(&limiter, "database", 1.0);
+        }
+        assert_eq!(limiter.rate("database"), per_second(50));
+        for _ in 0..20 {
+            hertz(&limiter, "database", 0.0);
+        }
+        assert_eq!(limiter.rate("database"), per_second(200));
+        assert_eq!(limiter.rate("mail"), per_second(100), "each resource should have its own rate");
+        assert_eq!(AdaptiveRateLimiter::<String>::new(&rt).rate("x"), per_second(1));
+
+        // A bound that is not a whole number of nanoseconds is reached exactly, too.
+        let limiter = limiter.between(per_second(50), per_second(300)).unwrap();
+        for _ in 0..20 {
+            hertz(&limiter, "database", 0.0);
+        }
+        assert_eq!(limiter.rate("database"), per_second(300));
+    });
+}
+
+#[test]
+fn a_reported_load_applies_to_current_and_future_resources() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt);
+        limiter.try_acquire("mail").unwrap();
+        hertz(&limiter, "database", 0.85);
+        for id in ["database", "mail", "new"] {
+            assert_eq!(limiter.resource(id).rate(), per_second(50), "{id}");
+        }
+        // A waiter is served sooner once the load is gone.
+        let waits = rt.spawn({
+            let limiter = limiter.clone();
+            async move { limiter.acquire("mail").await }
+        });
+        rt.sleep(ms(10)).await;
+        hertz(&limiter, "database", 0.6);
+        assert!(matches!(waits.await, Ok(Ok(()))));
+        assert_eq!(rt.now(), at(15));
+    });
+}
+
+#[test]
+fn aimd() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).rule(RateRule::aimd(per_second(5))).unwrap();
+        let rates = [0.1, 0.8, 0.81, 0.5].map(|load| hertz(&limiter, "database", load));
+        assert_eq!(rates, [105.0, 110.0, 55.0, 60.0]);
+        assert_eq!(limiter.stats().part, 1.0);
+    });
+}
+
+/// A resource at 100/s takes 10 ms for a call, one at 200/s takes 5 ms.
+#[test]
+fn with_one_budget_the_resources_share_the_time() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).one_budget().burst(1).unwrap();
+        for _ in 0..20 {
+            hertz(&limiter, "quick", 0.0);
+        }
+        let begun = Arc::new(Mutex::new(Vec::new()));
+        let callers: Vec<_> = ["quick", "slow", "slow", "quick", "quick"]
+            .into_iter()
+            .map(|id| {
+                let (clock, limiter, begun) = (rt.clone(), limiter.clone(), Arc::clone(&begun));
+                async move {
+                    limiter.acquire(id).await.unwrap();
+                    begun.lock().unwrap().push((id, (clock.now() - at(0)).as_millis()));
+                }
+            })
+            .collect();
+        join_all(callers).await;
+        // First in, first out, whatever the resource.
+        let expected = [("quick", 0), ("slow", 5), ("slow", 15), ("quick", 25), ("quick", 30)];
+        assert_eq!(*begun.lock().unwrap(), expected);
+
+        let refused = limiter.try_acquire("slow").unwrap_err();
+        assert_eq!(refused.retry_after(), Some(ms(5)));
+        let late = Deadline::after(&rt, ms(4)).run(&rt, limiter.acquire("slow")).await;
+        assert!(late.expect("the call should return immediately").is_err());
+        assert_eq!(rt.now(), at(30));
+        // A waiter that times out doesn't delay the others.
+        assert!(timeout(&rt, ms(2), limiter.acquire("slow")).await.is_err());
+        limiter.acquire("slow").await.unwrap();
+        assert_eq!((rt.now(), limiter.stats().waiting), (at(35), 0));
+    });
+}
+
+/// The callers arrive together, and the rate changes after 5 ms. A single resource behaves the same
+/// with and without a shared budget.
+#[test]
+fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
+    let cases = [(1, 50, [0, 15_000, 35_000, 55_000]), (2, 200, [0, 0, 7_500, 12_500])];
+    for ((burst, rate, expected), is_shared) in
+        cases.into_iter().flat_map(|case| [(case, true), (case, false)])
+    {
+        Sim::run(0, |rt| async move {
+            let limiter = adaptive(&rt).burst(burst).unwrap();
+            let limiter = if is_shared { limiter.one_budget() } else { limiter };
+            let callers = (0..4).map(|_| async {
+                limiter.acquire("database").await.unwrap();
+                (rt.now() - at(0)).as_micros()
+            });
+            let change = async {
+                rt.sleep(ms(5)).await;
+                let (min, initial) = (per_second(rate), per_second(rate));
+                let settings = AdaptiveRateSettings { min, max: initial, ..Default::default() };
+                let settings = AdaptiveRateSettings { initial, burst, ..settings };
+                limiter.apply(&settings).unwrap();
+            };
+            let (begun, ()) = join(join_all(callers), change).await;
+            assert_eq!(begun, expected, "wrong start times (shared: {is_shared})");
+        });
+    }
+}
+
+#[test]
+fn a_higher_rate_shortens_only_that_resources_slot_in_a_shared_budget() {
+    for (raised, expected) in [("database", 1_090..1_100), ("mail", 59_999..60_001)] {
+        Sim::run(0, |rt| async move {
+            let limiter =
+                Adaptive::with_runtime(&rt).initial(Rate::per_minute(1).unwrap()).unwrap();
+            let limiter = limiter.rule(RateRule::aimd(per_second(10))).unwrap().one_budget();
+            limiter.try_acquire("database").unwrap();
+
+            let raise = async {
+                rt.sleep(ms(1_000)).await;
+                limiter.adjust_rate(raised, 0.0).unwrap();
+            };
+            join(limiter.acquire("mail"), raise).await.0.unwrap();
+            let waited = (rt.now() - at(0)).as_millis();
+            assert!(expected.contains(&waited), "waited {waited} ms after raising {raised}");
+        });
+    }
+}
+
+#[test]
+fn callers_of_one_budget_can_be_dropped_at_any_await() {
+    survives(|rt| async move {
+        let limiter = adaptive(&rt).one_budget();
+        let callers: Vec<_> = (0..4_u32)
+            .map(|number| {
+                let (name, limiter) = (if number < 2 { WORKER } else { "other" }, limiter.clone());
+                rt.spawn_named(name, async move { limiter.acquire("database").await })
+            })
+            .collect();
+        rt.sleep(ms(5)).await;
+        hertz(&limiter, "database", 0.0);
+        for caller in callers {
+            done_or_dropped(caller.await);
+        }
+        assert_eq!(limiter.stats().waiting, 0);
+        rt.sleep(ms(10)).await;
+        limiter.try_acquire("mail").unwrap();
+    });
+}
+
+#[test]
+fn new_settings_clamp_the_rates_even_for_waiters() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt);
+        limiter.try_acquire("database").unwrap();
+        let waits = rt.spawn({
+            let limiter = limiter.clone();
+            async move { limiter.acquire("database").await }
+        });
+        rt.sleep(ms(5)).await;
+        let settings = AdaptiveRateSettings { min: per_second(500), ..Default::default() };
+        let initial = AdaptiveRateSettings { initial: per_second(500), ..settings };
+        limiter.apply(&initial).unwrap();
+        // Half of the token is missing, which takes 1 ms at the new rate.
+        assert!(matches!(waits.await, Ok(Ok(()))));
+        assert_eq!((rt.now(), limiter.rate("database")), (at(6), per_second(500)));
+    });
+}
+
+#[test]
+fn invalid_settings_are_rejected() {
+    Sim::run(0, |rt| async move {
+        let limiter = || adaptive(&rt);
+        for load in [f64::NAN, -0.1, f64::INFINITY] {
+            let refused = limiter().adjust_rate("x", load).unwrap_err();
+            assert_eq!((refused.field(), refused.value()), ("load", load.to_string().as_str()));
+        }
+        let field = |refused: Result<Adaptive<Sim>, mtaio::ConfigError>| {
+            refused.map(drop).unwrap_err().field()
+        };
+        assert_eq!(field(limiter().initial(per_second(10))), "initial");
+        assert_eq!(field(limiter().between(per_second(2), per_second(1))), "min");
+        assert_eq!(field(limiter().between(per_second(1), per_second(2))), "initial");
+        assert_eq!(field(limiter().burst(0)), "burst");
+        assert_eq!(field(limiter().max_resources(0)), "max_resources");
+        let increase = per_second(1);
+        for (threshold, factor, name) in [
+            (f64::NAN, 0.5, "threshold"),
+            (0.0, 0.5, "threshold"),
+            (0.8, f64::NAN, "factor"),
+            (0.8, 1.0, "factor"),
+        ] {
+            let rule = RateRule::Aimd { threshold, increase, factor };
+            assert_eq!(field(limiter().rule(rule)), name);
+        }
+        let slow = Rate::new(1, std::time::Duration::from_secs(1 << 31)).unwrap();
+        let wide = limiter().between(slow, per_second(200)).unwrap();
+        // At half of that rate, two tokens take more than 100 years.
+        assert_eq!(field(wide.burst(1).and_then(|wide| wide.burst(2))), "burst");
+    });
+}
+
+#[test]
+fn resources_do_not_pile_up() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).max_resources(10).unwrap();
+        for number in 0..1_000 {
+            limiter.try_acquire("stays").ok();
+            limiter.try_acquire(&format!("{number}")).unwrap();
+            assert!(limiter.stats().resources <= 10);
+        }
+        hertz(&limiter, "stays", 0.0);
+        assert!(limiter.try_acquire("999").is_err(), "a recent resource should be remembered");
+        assert!(limiter.try_acquire("1").is_ok(), "an old resource should be evicted");
+        assert!(limiter.remove("stays") && !limiter.remove("stays"));
+        assert_eq!(limiter.rate("stays"), per_second(100));
+    });
+}
+
+/// All values are equal. Cloning one uses the limiter, and so does dropping one.
+struct Sly {
+    is_known: Arc<AtomicBool>,
+    limiter: AdaptiveRateLimiter<Self, Sim>,
+}
+
+impl Clone for Sly {
+    fn clone(&self) -> Self {
+        if !self.is_known.swap(true, Ordering::SeqCst) {
+            self.limiter.resource(self);
+        }
+        Self { is_known: Arc::clone(&self.is_known), limiter: self.limiter.clone() }
+    }
+}
+
+impl PartialEq for Sly {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Sly {}
+
+impl Hash for Sly {
+    fn hash<H: Hasher>(&self, _state: &mut H) {}
+}
+
+impl Drop for Sly {
+    fn drop(&mut self) {
+        self.limiter.rate(self);
+    }
+}
+
+#[test]
+fn a_key_that_is_not_needed_is_dropped_without_the_lock() {
+    watched("a_key_that_is_not_needed", || {
+        Sim::run(0, |rt| async move {
+            let limiter = AdaptiveRateLimiter::<Sly, Sim>::with_runtime(&rt);
+            let key = Sly { is_known: Arc::default(), limiter: limiter.clone() };
+            limiter.try_acquire(&key).unwrap();
+            assert_eq!(limiter.stats().resources, 1);
+            assert!(limiter.remove(&key));
+        });
+    });
+}
+
+#[test]
+fn no_one_is_left_waiting() {
+    survives(|rt| async move {
+        let limiter = adaptive(&rt);
+        let workers: Vec<_> = (0..4_u64)
+            .map(|number| {
+                let (rt, limiter) = (rt.clone(), limiter.clone());
+                rt.clone().spawn_named(WORKER, async move {
+                    let id = if number % 2 == 0 { "even" } else { "odd" };
+                    for load in [0.95, 0.1, 0.85] {
+                        limiter.acquire(id).await.unwrap();
+                        limiter.adjust_rate(id, load).unwrap();
+                        rt.sleep(ms(number)).await;
+                    }
+                })
+            })
+            .collect();
+        for worker in workers {
+            done_or_dropped(worker.await);
+        }
+        let part = limiter.stats().part;
+        for id in ["even", "odd"] {
+            let (rate, granted) = (limiter.rate(id), limiter.resource(id).rate());
+            assert!((rate.to_hertz() * part - granted.to_hertz()).abs() < 1e-3);
+        }
+        assert_eq!(limiter.stats().waiting, 0);
+    });
+}
+
+async fn works_everywhere<R: Runtime>(rt: R) {
+    let limiter =
+        AdaptiveRateLimiter::<u32>::new(&rt).initial(per_second(2_000)).expect("valid rate");
+    for load in [0.95, 0.2, 0.85, 0.5] {
+        for id in 0..3 {
+            limiter.acquire(&id).await.expect("should be admitted");
+            limiter.adjust_rate(&id, load).expect("valid load");
+        }
+    }
+    assert_eq!(limiter.stats().resources, 3);
+}
+
+async fn a_higher_rate_wakes_the_waiters_of_a_shared_budget<R: Runtime>(rt: R) {
+    let hourly = Rate::new(1, ms(3_600_000)).expect("valid rate");
+    let limiter = adaptive(&rt).between(hourly, per_second(200)).expect("valid range");
+    let limiter = limiter.initial(hourly).expect("valid settings");
+    let limiter = limiter.rule(RateRule::aimd(per_second(1_000))).expect("valid rule").one_budget();
+    limiter.try_acquire("database").expect("the tokens should be unspent");
+
+    let waiters = [(); 3].map(|()| {
+        let limiter = limiter.clone();
+        rt.spawn(async move { limiter.acquire("database").await })
+    });
+    while limiter.stats().waiting < waiters.len() {
+        rt.sleep(ms(1)).await;
+    }
+    limiter.adjust_rate("database", 0.0).expect("valid load");
+
+    let results =
+        timeout(&rt, ms(60_000), join_all(waiters)).await.expect("the new rate should apply");
+    assert!(results.iter().all(|result| matches!(result, Ok(Ok(())))), "{results:?}");
+}
+
+on_every_runtime!(seeds = 10; works_everywhere, a_higher_rate_wakes_the_waiters_of_a_shared_budget);
