@@ -12,7 +12,6 @@ mod cache;
 mod complete;
 mod endpoints;
 mod event;
-mod files;
 mod lease;
 mod limit;
 mod monitor;

@@ -13,7 +13,7 @@ use mtaio::policy::{
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, ms};
 
-use crate::platform::mutex_allocations;
+use crate::policy::platform::mutex_allocations;
 
 /// Counts the allocations of 100 calls, after a few others.
 fn in_the_steady_state<F: Future<Output = Result<u32, PolicyError<String>>>>(

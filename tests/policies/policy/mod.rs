@@ -1,4 +1,4 @@
-//! Policies and their stages.
+//! Policies and their stages, retries, circuit breakers, endpoints and batchers.
 
 #![allow(
     clippy::expect_used,
@@ -11,28 +11,32 @@
 mod allocations;
 mod batcher;
 mod blocking_model;
+mod breaker;
 mod composition;
 mod cost;
 mod deadline;
 mod dynamic;
+mod endpoints;
 mod events;
 mod fallback;
+mod healthy_service;
 mod hedge;
-mod hot_reload;
 mod invalid_settings;
 mod keyed;
 mod local;
 mod model;
 mod once;
+mod overload;
 mod panics;
+mod platform;
 mod queues;
 mod rejected_retries;
-mod reload_every;
 mod reported_outcomes;
+mod retry;
 mod runtime_shutdown;
-#[cfg(feature = "serde")]
-mod settings;
+mod silence;
 mod standard;
+mod streams;
 #[cfg(feature = "tower")]
 mod tower;
 mod waits_and_defaults;

@@ -5,7 +5,7 @@
 //! interprets it. `cut_off.rs` decides when calls that miss their deadline count as overloads.
 //!
 //! The constants are empirical. After changing one, run `tests/limits/limit/concurrency/goodput.rs`
-//! and `tests/policies/overload` with `MTAIO_SOAK=1`.
+//! and `tests/policies/policy/overload` with `MTAIO_SOAK=1`.
 
 mod cut_off;
 mod latency;

@@ -8,7 +8,7 @@ use mtaio::policy::{Attempt, Policy, Retry, RetryBuilder, Verdict};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{Probe, on_every_runtime};
 
-use crate::retry::ms;
+use crate::policy::retry::ms;
 
 on_every_runtime!(seeds = 10;
     no_delay_needs_no_timer,

@@ -8,7 +8,7 @@ use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::on_every_runtime;
 
-use crate::retry::{SECOND, ms};
+use crate::policy::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10; it_stops_immediately_if_the_next_attempt_would_be_too_late);
 

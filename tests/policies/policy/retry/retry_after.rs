@@ -11,7 +11,7 @@ use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::on_every_runtime;
 
-use crate::retry::{SECOND, ms};
+use crate::policy::retry::{SECOND, ms};
 
 on_every_runtime!(
     seeds = 10;

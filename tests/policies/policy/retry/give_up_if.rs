@@ -19,7 +19,7 @@ use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{Census, WORKER, done_or_dropped, in_virtual_time, on_every_runtime, scaled};
 
-use crate::retry::{SECOND, ms};
+use crate::policy::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10;
     a_retry_stops_at_the_first_permanent_error,

@@ -7,7 +7,7 @@ use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::in_virtual_time;
 
-use crate::breaker::{SECOND, SMALL, call, ms, open};
+use crate::policy::breaker::{SECOND, SMALL, call, ms, open};
 
 in_virtual_time!(seeds = 10; a_listener_receives_every_state_change);
 

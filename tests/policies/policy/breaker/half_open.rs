@@ -8,7 +8,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{Census, Gate, in_virtual_time};
 
-use crate::breaker::{SECOND, SMALL, breaker, call, ms, open};
+use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms, open};
 
 in_virtual_time!(seeds = 3; of_a_thousand_callers_so_many_and_no_more);
 

@@ -4,7 +4,7 @@ use mtaio::policy::BreakerState;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::breaker::{SECOND, SMALL, breaker, ms};
+use crate::policy::breaker::{SECOND, SMALL, breaker, ms};
 
 #[test]
 fn successes_that_are_slow_open_it() {
@@ -50,7 +50,7 @@ fn slow_and_failed_calls_are_counted_separately() {
 fn a_slow_probe_opens_it_again() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.slow_calls(ms(100), 1.0));
-        crate::breaker::open(&breaker);
+        crate::policy::breaker::open(&breaker);
         rt.sleep(SECOND).await;
         let probe = breaker.try_begin().unwrap();
         rt.sleep(ms(100)).await;

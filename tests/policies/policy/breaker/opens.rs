@@ -7,7 +7,7 @@ use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, in_virtual_time, on_every_runtime};
 
-use crate::breaker::{SECOND, SMALL, breaker, call, ms};
+use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms};
 
 on_every_runtime!(seeds = 10; a_wrapped_function_is_protected);
 
@@ -171,7 +171,7 @@ fn it_opens_after_a_century() {
     Sim::run(0, |rt| async move {
         rt.sleep(Duration::from_secs(100 * 365 * 24 * 3_600)).await;
         for config in [SMALL.slow_calls(SECOND, 1.0), SMALL.time_window(SECOND)] {
-            crate::breaker::open(&breaker(&rt, config));
+            crate::policy::breaker::open(&breaker(&rt, config));
         }
     });
 }
@@ -198,7 +198,7 @@ fn only_the_configured_errors_count() {
 fn a_rejection_has_a_retry_after() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
-        crate::breaker::open(&breaker);
+        crate::policy::breaker::open(&breaker);
         rt.sleep(ms(400)).await;
         let refused = breaker.try_begin().map(drop).expect_err("the breaker should be open");
         assert_eq!(refused.retry_after(), Some(ms(600)));
@@ -214,7 +214,7 @@ fn a_rejection_has_a_retry_after() {
 fn a_retry_waits_for_it() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
-        crate::breaker::open(&breaker);
+        crate::policy::breaker::open(&breaker);
         let retry = mtaio::policy::Retry::constant(Duration::from_secs(60)).only_retryable();
         let retry = retry.build().unwrap();
         let answer = retry.run(&rt, async |_: mtaio::policy::Attempt| {

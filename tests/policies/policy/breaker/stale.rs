@@ -4,7 +4,7 @@ use mtaio::policy::{BreakerConfig, BreakerState, CircuitBreaker};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::breaker::{SECOND, SMALL, breaker, call, open};
+use crate::policy::breaker::{SECOND, SMALL, breaker, call, open};
 
 const MINUTE: std::time::Duration = std::time::Duration::from_secs(60);
 

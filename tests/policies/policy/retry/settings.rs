@@ -6,7 +6,7 @@ use mtaio::ConfigError;
 use mtaio::policy::{Retry, RetryBudget, RetryBuilder};
 use mtaio::time::Backoff;
 
-use crate::retry::{SECOND, ms};
+use crate::policy::retry::{SECOND, ms};
 
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 

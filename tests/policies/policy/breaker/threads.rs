@@ -9,7 +9,7 @@ use mtaio::policy::{BreakerConfig, BreakerSettings, BreakerState, PolicyEvent};
 use mtaio_test::{Host, Rng, TokioCurrentThread, watched};
 use mtaio_tokio::Tokio;
 
-use crate::breaker::{breaker, call};
+use crate::policy::breaker::{breaker, call};
 
 const THREADS: u64 = 4;
 const NANO: Duration = Duration::from_nanos(1);
@@ -104,7 +104,7 @@ fn probes_are_bounded_and_it_never_gets_stuck() {
                 ..BreakerSettings::default()
             };
             let breaker = breaker(&rt, settings.into());
-            crate::breaker::open(&breaker);
+            crate::policy::breaker::open(&breaker);
             while breaker.try_begin().map(drop).is_err() {
                 thread::yield_now();
             }

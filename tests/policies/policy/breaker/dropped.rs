@@ -11,7 +11,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::in_virtual_time;
 
-use crate::breaker::{SECOND, SMALL, breaker, call, ms, open};
+use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms, open};
 
 in_virtual_time!(seeds = 10; a_dropped_probe_frees_its_slot);
 

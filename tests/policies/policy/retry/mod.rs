@@ -11,7 +11,6 @@ mod retry_after;
 mod run;
 mod settings;
 mod without_delay;
-mod wrapped;
 
 use std::time::Duration;
 

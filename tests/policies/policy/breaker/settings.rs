@@ -6,7 +6,7 @@ use mtaio::RuntimeExt;
 use mtaio::policy::{BreakerConfig, BreakerSettings, BreakerState, CircuitBreaker};
 use mtaio_sim::Sim;
 
-use crate::breaker::{SECOND, SMALL, breaker, call, ms};
+use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms};
 
 #[test]
 fn invalid_settings_are_named_with_their_value() {
@@ -119,7 +119,7 @@ fn new_settings_keep_the_counts() {
 fn a_half_open_breaker_may_get_fewer_probes_than_have_ended() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL.probes(4));
-        crate::breaker::open(&breaker);
+        crate::policy::breaker::open(&breaker);
         rt.sleep(SECOND).await;
         assert!(call(&breaker, true) && call(&breaker, true));
         let fewer = BreakerSettings { probes: 2, ..BreakerSettings::default() };

@@ -16,10 +16,8 @@ use mtaio::{
     ConfigError, Error, JoinError, ResourceScope, Retryable, Runtime, RuntimeExt, TaskExecutor,
 };
 use mtaio_sim::Sim;
-use mtaio_test::on_every_runtime;
+use mtaio_test::{ms, on_every_runtime};
 use thiserror::Error as DeriveError;
-
-use crate::retry::ms;
 
 on_every_runtime!(seeds = 10; an_enum_can_delegate_its_verdict, a_boxed_error_is_classified_by_its_sources);
 

@@ -6,7 +6,7 @@ use mtaio::Runtime;
 use mtaio::policy::BreakerConfig;
 use mtaio_test::{Host, Probe, SmolGlobal, TokioCurrentThread, on_every_runtime};
 
-use crate::breaker::{SECOND, breaker, call};
+use crate::policy::breaker::{SECOND, breaker, call};
 
 on_every_runtime!(seeds = 3; the_clock_is_read_only_for_time_based_settings);
 

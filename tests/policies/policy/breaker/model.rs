@@ -8,7 +8,7 @@ use mtaio::policy::{BreakerConfig, BreakerState, Call};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
-use crate::breaker::{breaker, ms};
+use crate::policy::breaker::{breaker, ms};
 
 const WINDOW: usize = 20;
 const TENTH: Duration = ms(10);

@@ -11,7 +11,7 @@ use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::on_every_runtime;
 
-use crate::retry::{SECOND, ms};
+use crate::policy::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 3; callers_share_it);
 

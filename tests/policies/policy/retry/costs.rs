@@ -10,8 +10,8 @@ use mtaio::policy::{Attempt, Retry, RetryBudget};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_test::{Host, LONG, Probe, SmolGlobal, TokioCurrentThread, on_every_runtime};
 
-use crate::platform::mutex_allocations;
-use crate::retry::ms;
+use crate::policy::platform::mutex_allocations;
+use crate::policy::retry::ms;
 
 on_every_runtime!(seeds = 3; a_successful_first_attempt_never_calls_the_runtime);
 

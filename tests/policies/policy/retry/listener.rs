@@ -8,7 +8,7 @@ use mtaio::policy::{Attempt, GaveUp, Listener, PolicyEvent, Retry};
 use mtaio_sim::Sim;
 use mtaio_test::on_every_runtime;
 
-use crate::retry::{SECOND, ms};
+use crate::policy::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10; a_listener_receives_each_attempt_and_its_verdict);
 

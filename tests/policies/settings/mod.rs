@@ -1,0 +1,9 @@
+//! Settings files: parsing and hot reload.
+
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
+
+mod files;
+mod hot_reload;
+#[cfg(feature = "serde")]
+mod parsing;
+mod reload_every;
