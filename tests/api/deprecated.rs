@@ -1,4 +1,4 @@
-//! Deprecated names keep their behavior. `error_conversions.rs` has the former constructors.
+//! Deprecated names keep their behavior. `error/conversions.rs` has the former constructors.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 #![expect(deprecated, reason = "they have to work")]

@@ -1,7 +1,7 @@
 //! Invalid settings: the builder rejects each one with the setting's name, its value, and the expected
 //! range.
 //!
-//! `cargo test -p mtaio --test api invalid_settings -- --nocapture` shows all messages side by side. A test
+//! `cargo test -p mtaio --test api config:: -- --nocapture` shows all messages side by side. A test
 //! [compares](complete) the table with the sources, so that no function is left out.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test may fail")]

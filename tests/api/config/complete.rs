@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use mtaio_test::source::{Token, tokens};
 
-use crate::invalid_settings::any_number::ANY;
-use crate::invalid_settings::table;
+use crate::config::any_number::ANY;
+use crate::config::table;
 
 /// The parameters of a function by name, and its return type.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use mtaio::observable::{Observable, ObservableMap};
 use mtaio::queue::{LifoQueue, Overflow, PriorityQueue, Queue};
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 #[derive(Clone, Default)]
 struct Login;

@@ -7,7 +7,7 @@ use mtaio::limit::{
 };
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 const CENTURY: &str = "at most what comes in 100 years at this rate";
 

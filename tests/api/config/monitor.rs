@@ -10,7 +10,7 @@ use mtaio::monitor::{
 use mtaio::queue::Overflow;
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 const NAME: &str = "letters, digits, underscores and colons, no digit first";
 const TOTAL: &str = "a name that ends with `_total` for counters, and only for them";

@@ -5,7 +5,7 @@ use mtaio::pipeline::{Broker, BrokerSource, Reply};
 use mtaio::time::Backoff;
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 struct Empty;
 

@@ -4,7 +4,7 @@ use mtaio::limit::{MAX_PAUSE, Rate, RateLimiter};
 use mtaio::policy::{BreakerSettings, Endpoints, Policy, Retry, Verdict};
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 const PAUSE: &str = "more than zero and at most 1 hour";
 

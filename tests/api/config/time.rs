@@ -4,7 +4,7 @@ use mtaio::ConfigError;
 use mtaio::time::{Backoff, Interval, Step, TimeoutGroup, Timeouts, cascade, interval};
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("time::interval", "period", |d| interval(rt, d));

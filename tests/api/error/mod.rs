@@ -4,6 +4,7 @@
 
 mod application;
 mod causes;
+mod conversions;
 mod first_policy;
 mod flatten;
 mod inspect;

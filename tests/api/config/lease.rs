@@ -4,7 +4,7 @@ use mtaio::cache::{NodeError, NodeFuture};
 use mtaio::lease::{Lease, LeaseReply, LeaseRequest, LeaseStore, Once};
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::Table;
+use crate::config::table::Table;
 
 /// Building makes no calls.
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use mtaio::policy::{
 use mtaio::time::Jitter;
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{NO_PARTS, SOME, Table};
+use crate::config::table::{NO_PARTS, SOME, Table};
 
 const CALLS: &str = "1 to 1000000";
 const SHARE: &str = "more than 0 and at most 1";

@@ -7,7 +7,7 @@ use mtaio::stream::{Timed, retry_stream};
 use mtaio::time::Backoff;
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     let none = stream::empty::<u32>;

@@ -11,7 +11,7 @@ use mtaio::settings::{
 use mtaio::supervisor::{Restart, Supervisor};
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{SOME, Table};
+use crate::config::table::{SOME, Table};
 
 pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.each("executor::TaskExecutor::limit", "limit", [0_usize], SOME, |n| {

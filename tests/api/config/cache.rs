@@ -11,7 +11,7 @@ use mtaio::policy::BreakerConfig;
 use mtaio::settings::CacheSettings;
 use mtaio_sim::Sim;
 
-use crate::invalid_settings::table::{NO_PARTS, NO_PERIODS, PERIOD, SOME, Table};
+use crate::config::table::{NO_PARTS, NO_PERIODS, PERIOD, SOME, Table};
 
 pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     in_process(rt, table);
