@@ -18,7 +18,7 @@ use crate::policy::retry::{SECOND, ms};
 on_every_runtime!(seeds = 10;
     it_tries_until_it_succeeds,
     it_waits_before_each_further_attempt,
-    captures_are_shared_by_all_attempts,
+    a_captured_arc_is_shared_by_all_attempts,
     a_wrapped_function_is_tried_again,
     dropping_it_drops_the_attempt_and_ends_it,
 );
@@ -42,7 +42,7 @@ async fn it_waits_before_each_further_attempt<R: Runtime>(rt: R) {
     assert!(error.elapsed <= rt.now() - begun, "{error}");
 }
 
-async fn captures_are_shared_by_all_attempts<R: Runtime>(rt: R) {
+async fn a_captured_arc_is_shared_by_all_attempts<R: Runtime>(rt: R) {
     struct Database(AtomicU32);
 
     impl Database {
