@@ -1,6 +1,7 @@
-//! Tasks and time: spawning, timeouts, deadlines, executors, cancellation, scopes and supervisors.
+//! Tasks and time: spawning, timeouts, deadlines, executors, scopes, supervisors and leases.
 
 mod executor;
+mod lease;
 mod memory;
 mod runtime;
 mod scope;
