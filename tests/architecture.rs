@@ -1,5 +1,5 @@
 //! Checks the rules of ARCHITECTURE.md for the source tree: the order of imports, the length of files,
-//! the list of thread-locals, and exports by name.
+//! the list of thread-locals, and exports by name. Also checks the map in tests/README.md.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -252,6 +252,70 @@ fn exports_are_by_name() {
         })
         .collect();
     assert!(globbed.is_empty(), "\n{}", globbed.join("\n"));
+}
+
+#[test]
+fn each_public_module_has_one_test_folder_on_the_map() {
+    let root = workspace().join("tests");
+    let mut binaries = names_in(&root);
+    binaries.retain(|name| root.join(name).join("main.rs").exists());
+
+    let mut expected = Vec::new();
+    for module in documented_modules() {
+        let rows = binaries.iter().filter_map(|binary| row_for(&module, binary));
+        let rows: Vec<String> = rows.collect();
+        assert_eq!(rows.len(), 1, "expected one `tests/*/{module}`, declared with `mod`: {rows:?}");
+        expected.extend(rows);
+    }
+    assert!(test_map("module") == expected, "tests/README.md needs:\n{}", expected.join("\n"));
+}
+
+#[test]
+fn the_test_map_has_every_folder_and_no_outdated_path() {
+    let root = workspace().join("tests");
+    let cell = |row: String, index| PathBuf::from(row.split('`').nth(index).unwrap());
+    let mut listed: Vec<_> = test_map("module").into_iter().map(|row| cell(row, 3)).collect();
+    listed.extend(test_map("path").into_iter().map(|row| cell(row, 1)));
+
+    for path in &listed {
+        assert!(root.join(path).exists(), "tests/README.md: `{}` doesn't exist", path.display());
+    }
+    for name in names_in(&root).iter().filter(|name| root.join(name).is_dir()) {
+        assert!(listed.iter().any(|path| path.starts_with(name)), "tests/README.md lacks `{name}`");
+    }
+}
+
+/// The core's public modules, except the hidden ones.
+fn documented_modules() -> Vec<String> {
+    let source = read(&workspace().join("core/src/lib.rs"));
+    let items = source.split(';').filter_map(|item| item.split_once("\npub mod "));
+    let documented = items.filter(|(attributes, _)| !attributes.contains("\n#[doc(hidden)]"));
+    documented.map(|(_, name)| name.to_owned()).collect()
+}
+
+/// The row that tests/README.md needs for `module`, if `binary` has its folder or is that folder.
+fn row_for(module: &str, binary: &str) -> Option<String> {
+    if module == binary {
+        return Some(format!("| `{module}` | `{binary}` | `cargo test --test {binary}` |"));
+    }
+    let folder = workspace().join("tests").join(binary);
+    let is_declared = read(&folder.join("main.rs")).contains(&format!("\nmod {module};"));
+    let row =
+        format!("| `{module}` | `{binary}/{module}` | `cargo test --test {binary} {module}::` |");
+    (is_declared && folder.join(module).is_dir()).then_some(row)
+}
+
+/// The rows of the table in tests/README.md that starts with `column`.
+fn test_map(column: &str) -> Vec<String> {
+    let page = read(&workspace().join("tests/README.md"));
+    let (_, table) = page.split_once(&format!("\n| {column} |")).expect("the table should exist");
+    table.lines().skip(2).take_while(|line| line.starts_with('|')).map(str::to_owned).collect()
+}
+
+fn names_in(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(folder).expect("the folder should be readable");
+    let names = entries.map(|entry| entry.expect("the folder should be readable").file_name());
+    names.map(|name| name.to_string_lossy().into_owned()).collect()
 }
 
 /// The forbidden imports in `source`, the file at `within` a crate's source tree. `names` are the exports
