@@ -8,6 +8,26 @@ use mtaio_runtime::Coop;
 use super::registry::{Entry, Registry};
 
 /// The order in which handlers are called: by descending priority, then by registration.
+///
+/// # Examples
+///
+/// A check runs ahead of a handler that was registered before it:
+///
+/// ```
+/// use mtaio::event::{EventEmitter, Flow, Priority};
+///
+/// # mtaio_sim::Sim::run(0, |_rt| async move {
+/// let emitter = EventEmitter::new();
+/// let refunds = emitter.named::<u32>("refund");
+/// refunds.on(async |cents: &u32| println!("refunding {cents} cents"));
+/// let check = async |cents: &u32| if *cents > 50_000 { Flow::Stop } else { Flow::Continue };
+/// refunds.on_with(Priority::HIGH, check);
+///
+/// let report = emitter.emit_named("refund", 90_000_u32).await;
+/// assert!(report.stopped);
+/// assert_eq!(report.ran, 1);
+/// # });
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Priority(i32);
 
@@ -33,6 +53,21 @@ impl Priority {
 }
 
 /// Listener options: the priority, and whether the listener is one-shot.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::event::{EventEmitter, Listen};
+///
+/// # mtaio_sim::Sim::run(0, |_rt| async move {
+/// let emitter = EventEmitter::new();
+/// let orders = emitter.named::<u32>("order");
+/// orders.on_with(Listen::once(), async |id: &u32| println!("the first order is {id}"));
+///
+/// assert_eq!(emitter.emit_named("order", 7_u32).await.ran, 1);
+/// assert_eq!(emitter.emit_named("order", 8_u32).await.ran, 0);
+/// # });
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use = "pass it to `on_with` or `subscribe_with`"]
 pub struct Listen {

@@ -85,6 +85,9 @@ impl HeldLease {
     }
 
     /// Returns whether this instance is still guaranteed to be the only holder.
+    ///
+    /// On Linux and macOS, the monotonic clock stops while the machine is suspended. So after a
+    /// suspend, an expired lease can appear valid, and its work continue, until the next renewal.
     pub fn is_valid(&self) -> bool {
         let valid_until = *lock(&self.0.valid_until);
         self.0.client.rt.now() < valid_until && !self.0.lost.is_cancelled()

@@ -20,19 +20,32 @@ use crate::config::ConfigError;
 /// # Examples
 ///
 /// ```
-/// use std::error::Error;
 /// use std::time::Duration;
-/// use mtaio::Runtime;
-/// use mtaio::lease::{LeaseStore, Once};
+/// use mtaio::lease::Once;
 ///
-/// /// All instances call this at about the same time.
-/// async fn remind(rt: &impl Runtime, store: &(impl LeaseStore + Clone)) -> Result<(), Box<dyn Error>> {
-///     let reminders = Once::builder(store, "reminders").ttl(Duration::from_secs(86_400)).build(rt)?;
-///     if reminders.claim("2026-12-24").await?.is_some() {
-///         println!("this instance sends them");
-///     }
-///     Ok(())
+/// # use mtaio::{cache::NodeFuture, lease::{LeaseReply, LeaseRequest, LeaseStore}};
+/// # struct FirstWins(std::sync::Mutex<std::collections::BTreeSet<String>>);
+/// # impl LeaseStore for FirstWins {
+/// #     fn hold<'a>(&'a self, request: LeaseRequest<'a>) -> NodeFuture<'a, LeaseReply> {
+/// #         let is_first = self.0.lock().unwrap().insert(request.key.to_owned());
+/// #         let taken = LeaseReply::Taken(std::time::Duration::from_secs(10));
+/// #         Box::pin(async move { Ok(if is_first { LeaseReply::Held(1) } else { taken }) })
+/// #     }
+/// # }
+/// # let store = std::sync::Arc::new(FirstWins(Default::default()));
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// // `store` is a `RedisNode` or a `PostgresNode`, for example.
+/// let reminders =
+///     Once::builder(&store, "reminders").ttl(Duration::from_secs(86_400)).build(&rt)?;
+/// if reminders.claim("2026-12-24").await?.is_some() {
+///     println!("this instance sends them");
 /// }
+///
+/// // No instance can claim that day again, but the next one is free.
+/// assert!(reminders.claim("2026-12-24").await?.is_none());
+/// assert!(reminders.claim("2026-12-25").await?.is_some());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[doc(alias = "idempotency key")]
 #[doc(alias = "deduplication")]

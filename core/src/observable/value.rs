@@ -92,6 +92,23 @@ impl<T: Send + Sync + 'static> Observable<T> {
     }
 
     /// Subscribes to the newest value, from now on.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::observable::Observable;
+    ///
+    /// # mtaio_sim::Sim::run(0, |_rt| async move {
+    /// let replicas = Observable::new(1);
+    /// let mut watch = replicas.watch();
+    /// replicas.set(2);
+    /// replicas.set(3);
+    /// assert_eq!(watch.changed().await.as_deref(), Some(&3)); // It skips the 2.
+    ///
+    /// drop(replicas);
+    /// assert_eq!(watch.changed().await, None);
+    /// # });
+    /// ```
     pub fn watch(&self) -> Watch<T> {
         Watch::new(self.shared())
     }
@@ -138,6 +155,17 @@ impl<T: Clone + Send + Sync + 'static> Observable<T> {
     ///
     /// If another caller sets the value in the meantime, `change` is called again with the newer value. No lock is
     /// held, so `change` may use this observable.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::observable::Observable;
+    ///
+    /// let replicas = Observable::new(2);
+    /// // Unlike `set(get() + 1)`, this can't overwrite a concurrent change.
+    /// replicas.update(|count| *count += 1);
+    /// assert_eq!(replicas.get(), 3);
+    /// ```
     pub fn update(&self, mut change: impl FnMut(&mut T)) {
         loop {
             let mut draft = self.transaction();

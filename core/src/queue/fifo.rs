@@ -128,6 +128,17 @@ impl<T> Queue<T> {
 
     /// Puts `item` into the queue like [`put`](Self::put), but without waiting.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::queue::{PutError, Queue};
+    ///
+    /// let uploads = Queue::bounded(1)?;
+    /// uploads.try_put("cover.png")?;
+    /// assert_eq!(uploads.try_put("logo.png"), Err(PutError::Full("logo.png")));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`PutError::Full`] if `put` would wait, which includes when all free room is reserved for waiting producers.

@@ -9,6 +9,16 @@ use crate::config::{ConfigError, check};
 use crate::macros::debug_shows;
 
 /// The progress of a stream. See [`StreamExt::progress`](super::StreamExt::progress).
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::stream::Progress;
+///
+/// let import = Progress::new(250, Some(1_000));
+/// assert_eq!(import.fraction(), Some(0.25));
+/// assert!(!import.is_finished);
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {

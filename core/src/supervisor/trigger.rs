@@ -44,6 +44,9 @@ impl Trigger {
     ///
     /// The task itself must not await this, because it would wait for its own end.
     ///
+    /// To request a run without waiting for it, poll the future once and drop it, for example with
+    /// `now_or_never` from the `futures` crate.
+    ///
     /// # Errors
     ///
     /// [`TriggerError`] if the run failed or panicked, or if a shutdown or the caller's deadline came

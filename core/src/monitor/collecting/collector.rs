@@ -202,6 +202,25 @@ impl Registry {
     /// registry from holding the component alive, capture a [`Weak`](std::sync::Weak) and return `None` once the
     /// component is gone.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use mtaio::monitor::Registry;
+    /// use mtaio::queue::Queue;
+    ///
+    /// let registry = Registry::new();
+    /// let mails = Arc::new(Queue::bounded(100)?);
+    /// let weak = Arc::downgrade(&mails);
+    /// registry.watch("mails", move || weak.upgrade().map(|mails| mails.stats()))?;
+    ///
+    /// mails.try_put("welcome")?;
+    /// assert!(registry.render().contains("mtaio_queue_items{name=\"mails\"} 1\n"));
+    /// drop(mails);
+    /// assert!(!registry.render().contains("mails"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     ///
     /// The same as [`register`](Self::register), in particular if another component of the same type has this name.

@@ -11,7 +11,28 @@ use crate::monitor::problems::problem::Problem;
 use crate::policy::{Listener, PolicyEvent};
 
 /// Counts the events of a policy, a retry or a breaker, so that [`watch`](crate::monitor::Registry::watch) can export them.
-/// Clones share the counts. See `mtaio::guide::monitoring#metrics` for an example.
+/// Clones share the counts.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio::monitor::{PolicyCounts, Registry};
+/// use mtaio::policy::Policy;
+///
+/// # async fn fetch_price() -> std::io::Result<u32> { std::future::pending().await }
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let registry = Registry::new();
+/// let counts = PolicyCounts::new();
+/// let prices =
+///     Policy::builder(&rt).listener(counts.clone()).timeout(Duration::from_secs(1)).build()?;
+/// registry.watch("prices", move || counts.clone())?;
+///
+/// assert!(prices.run(|_| fetch_price()).await.is_err()); // The supplier hangs.
+/// assert!(registry.render().contains("mtaio_policy_timed_out_total{name=\"prices\"} 1\n"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct PolicyCounts {
     counts: Arc<Counts>,

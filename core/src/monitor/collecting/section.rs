@@ -32,6 +32,7 @@ use std::sync::Arc;
 ///
 /// let registry = Registry::new();
 /// registry.watch("ada", || Mailbox { unread: 2, received: 7 })?;
+/// assert!(registry.render().contains("app_unread_mails{name=\"ada\"} 2\n"));
 /// # Ok::<(), mtaio::ConfigError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]

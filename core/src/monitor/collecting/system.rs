@@ -36,6 +36,20 @@ impl<F: FnMut() -> System + Send + 'static> SystemSource for F {
 /// The state of the machine and of this process, as far as it is available.
 ///
 /// New fields may be added to this struct. The field types won't change, so custom sources can construct them.
+///
+/// # Examples
+///
+/// A custom [`SystemSource`] fills in the fields that it can read:
+///
+/// ```
+/// use mtaio::monitor::{Memory, System};
+///
+/// let mut system = System::unsupported("the sandbox reports only memory");
+/// system.memory = Ok(Memory { total: 512 << 20, available: 128 << 20, ..Memory::default() });
+///
+/// assert!(system.cpu.is_err());
+/// assert!(system.missing().all(|field| field.what() != "memory"));
+/// ```
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct System {
