@@ -185,6 +185,10 @@ pub trait Ask: Send + Sync {
     fn try_acquire(&self) -> Result<Self::Permit, TryAcquireError>;
 
     /// Waits for the weight.
+    ///
+    /// # Cancel safety
+    ///
+    /// The same as [`Limiter::acquire_many`].
     fn acquire(&self) -> impl Future<Output = Result<Self::Permit, AcquireError>> + Send;
 
     /// Refunds an unused permit.

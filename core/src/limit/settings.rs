@@ -73,8 +73,23 @@ impl RateSettings {
     }
 }
 
-/// The settings of a [`ConcurrencyLimiter`], as plain data. With the `serde` feature they can be read from a file. See
-/// [`RateSettings`] for an example.
+/// The settings of a [`ConcurrencyLimiter`], as plain data. With the `serde` feature they can be
+/// read from a file.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::limit::ConcurrencySettings;
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let settings = ConcurrencySettings { limit: 8, max_waiting: Some(100), ..Default::default() };
+/// let connections = settings.build(&rt)?;
+///
+/// connections.apply(&ConcurrencySettings { limit: 16, ..settings })?; // While it is in use.
+/// assert_eq!(connections.limit(), 16);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConcurrencySettings {
     /// The maximum total weight in use at any time. Required in a settings file. Default: 1.
@@ -107,6 +122,22 @@ impl ConcurrencySettings {
 
 /// The settings of a [`ResourceLimiter`], as plain data. With the `serde` feature they can be read from a file, which
 /// must set both fields.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::limit::{ConcurrencySettings, RateSettings, ResourceSettings};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let settings = ResourceSettings {
+///     concurrency: ConcurrencySettings { limit: 8, ..Default::default() },
+///     rate: RateSettings { rate: "100/s".parse()?, burst: 10 },
+/// };
+/// let database = settings.build(&rt)?;
+/// assert_eq!(database.concurrency().limit(), 8);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourceSettings {
     /// The number of concurrent calls.
@@ -128,6 +159,21 @@ impl ResourceSettings {
 }
 
 /// The settings of an [`AdaptiveConcurrency`], as plain data. With the `serde` feature they can be read from a file.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::limit::AdaptiveConcurrencySettings;
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let settings = AdaptiveConcurrencySettings { start: 40, ..Default::default() };
+/// let queries = settings.build(&rt)?;
+///
+/// queries.apply(&AdaptiveConcurrencySettings { max: 10, ..settings })?; // While it is in use.
+/// assert_eq!(queries.limit(), 10);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, PartialEq)]
 pub struct AdaptiveConcurrencySettings {
     /// The minimum limit. Default: 1.
@@ -169,7 +215,20 @@ impl AdaptiveConcurrencySettings {
 }
 
 /// The settings of an [`AdaptiveRateLimiter`], as plain data. With the `serde` feature they can be read from a file.
-/// See [`RateSettings`] for an example.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::limit::{AdaptiveRateLimiter, AdaptiveRateSettings, Rate};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let max = Rate::per_second(50)?;
+/// let settings = AdaptiveRateSettings { initial: max, max, ..Default::default() };
+/// let limiter: AdaptiveRateLimiter = settings.build(&rt)?;
+/// assert_eq!(limiter.adjust_rate("database", 0.0)?, max); // Even if it is idle.
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, PartialEq)]
 pub struct AdaptiveRateSettings {
     /// The initial rate of each resource. Default: 1 per second.
@@ -214,7 +273,28 @@ impl AdaptiveRateSettings {
     }
 }
 
-/// The settings of a [`WindowLimiter`], as plain data. See [`RateSettings`] for an example.
+/// The settings of a [`WindowLimiter`], as plain data.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio::settings::WindowSettings;
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// // 1,000 calls per day, from midnight UTC.
+/// let settings = WindowSettings {
+///     limit: 1_000,
+///     window: Duration::from_secs(24 * 60 * 60),
+///     sliding: false,
+///     offset: Some(Duration::ZERO),
+/// };
+/// let quota = settings.build(&rt)?;
+/// quota.try_acquire_many(1_000)?;
+/// assert!(quota.try_acquire().is_err());
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(not(feature = "settings"), allow(unnameable_types, reason = "`settings` exports it"))]
 pub struct WindowSettings {

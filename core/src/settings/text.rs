@@ -42,6 +42,17 @@ impl fmt::Display for HumanDuration {
 
 /// A number of bytes that is written with its unit: `64 MiB`. Like [`HumanDuration`], it is meant for your own
 /// settings.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::settings::ByteSize;
+///
+/// let max_upload: ByteSize = "64 MiB".parse()?;
+/// assert_eq!(max_upload, ByteSize(64 * 1024 * 1024));
+/// assert_eq!(max_upload.to_string(), "64 MiB");
+/// # Ok::<(), mtaio::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(pub u64);
 

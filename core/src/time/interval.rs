@@ -112,6 +112,24 @@ impl<R: Runtime> Interval<R> {
 
     /// Waits for the next tick and returns the instant at which it was due.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::time::interval;
+    /// use mtaio::{Runtime, RuntimeExt};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let mut heartbeat = interval(&rt, Duration::from_secs(10))?;
+    /// let start = heartbeat.tick().await;
+    ///
+    /// rt.sleep(Duration::from_secs(3)).await; // Work between ticks doesn't shift the schedule.
+    /// heartbeat.tick().await;
+    /// assert_eq!(rt.now() - start, Duration::from_secs(10));
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future loses no tick: the next call waits for the same one.

@@ -7,6 +7,8 @@ use super::error::CodecError;
 
 /// Stores bytes and strings as they are, and integers as decimal digits, so they are readable in the backend.
 ///
+/// # Examples
+///
 /// ```
 /// use mtaio::cache::{Codec, Plain};
 ///

@@ -15,6 +15,8 @@ use crate::sync::KeyedState;
 /// `f` is cloned for each call, so keep any state that it changes
 /// [in a mutex](crate::callback::Callback#keeping-state).
 ///
+/// # Examples
+///
 /// ```
 /// use std::sync::Arc;
 /// use mtaio::TtlCache;

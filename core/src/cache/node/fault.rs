@@ -196,6 +196,22 @@ clone_fields! { [N, R: Runtime] FaultNode[N, R] { 0 } }
 debug_shows! { [N: CacheNode, R: Runtime] FaultNode[N, R] { link: link(), stats: stats() } }
 
 /// The random faults of a [`FaultNode`]. Default: none.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::cache::{CacheNode, FaultNode, MemoryNode, NodeFaults};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let outage = NodeFaults::new().errors(1.0);
+/// let node = FaultNode::new(&rt, MemoryNode::new(&rt, 1 << 20)?, outage)?;
+/// assert!(node.get(b"tea").await.is_err());
+///
+/// node.set_faults(NodeFaults::new())?;
+/// assert_eq!(node.get(b"tea").await?, None);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[must_use = "faults do nothing unless passed to a `FaultNode`"]
 pub struct NodeFaults {

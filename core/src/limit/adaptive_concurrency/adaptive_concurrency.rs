@@ -119,6 +119,19 @@ pub struct AdaptiveConcurrency<R: Runtime = DynRuntime> {
 }
 
 /// How an [`AdaptiveConcurrency`] finds its limit.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::limit::{Adaptation, AdaptiveConcurrency};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// // A small database: start low, and never exceed its 50 connections.
+/// let queries = AdaptiveConcurrency::new(&rt, Adaptation::new().range(2..=50).start(4))?;
+/// assert_eq!(queries.limit(), 4);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "it does nothing by itself: pass it to `AdaptiveConcurrency::new`"]
 pub struct Adaptation(pub(in crate::limit) AdaptiveConcurrencySettings);

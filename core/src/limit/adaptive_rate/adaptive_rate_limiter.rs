@@ -28,6 +28,9 @@ use crate::sync::{KeyedState, Shrink, lock};
 ///
 /// Each setter returns a limiter with no resources, so configure it before use.
 ///
+/// **Under the default rule, resources affect each other.** A high load halves every rate, and a
+/// low load on any other resource undoes that. To keep them independent, use [`RateRule::aimd`].
+///
 /// # Examples
 ///
 /// ```
@@ -151,6 +154,8 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     /// Only [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) use the shared budget; the limiters
     /// returned by [`resource`](Self::resource) don't.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use std::time::Duration;
     /// use mtaio::Runtime;
@@ -263,6 +268,27 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
 
     /// Waits for one token of the resource `id`.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::Runtime;
+    /// use mtaio::limit::{AdaptiveRateLimiter, Rate};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let limiter = AdaptiveRateLimiter::<String>::new(&rt)
+    ///     .initial(Rate::per_second(10)?)?
+    ///     .max_wait(Duration::from_secs(1))?;
+    ///
+    /// let start = rt.now();
+    /// limiter.acquire("database").await?;
+    /// limiter.acquire("mail").await?; // Has its own tokens, so it doesn't wait.
+    /// limiter.acquire("database").await?;
+    /// assert_eq!(rt.now() - start, Duration::from_millis(100));
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// The same as [`RateLimiter::acquire`].
@@ -344,6 +370,22 @@ impl<K: Hash + Eq, R: Runtime> AdaptiveRateLimiter<K, R> {
     ///
     /// With that rule, a load that crosses 0.8 changes the rates of all resources. This takes time proportional to the
     /// number of resources.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::limit::{AdaptiveRateLimiter, Rate, RateRule};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let limiter = AdaptiveRateLimiter::<String>::new(&rt)
+    ///     .initial(Rate::per_second(80)?)?
+    ///     .rule(RateRule::aimd(Rate::per_second(10)?))?;
+    ///
+    /// assert_eq!(limiter.adjust_rate("database", 0.95)?, Rate::per_second(40)?);
+    /// assert_eq!(limiter.adjust_rate("database", 0.4)?, Rate::per_second(50)?);
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///

@@ -186,6 +186,22 @@ impl<R: Runtime> ConcurrencyLimiter<R> {
     }
 
     /// Takes one permit if it is available and nobody is waiting. See [`try_acquire_many`](Self::try_acquire_many).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::limit::ConcurrencyLimiter;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let exports = ConcurrencyLimiter::new(&rt, 1)?;
+    /// let running = exports.try_acquire()?;
+    /// assert!(exports.try_acquire().is_err()); // Shed the second export.
+    ///
+    /// drop(running);
+    /// assert!(exports.try_acquire().is_ok());
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     pub fn try_acquire(&self) -> Result<Permit<'_, R>, TryAcquireError> {
         self.try_acquire_many(1)
@@ -215,6 +231,26 @@ impl<R: Runtime> ConcurrencyLimiter<R> {
 
     /// Waits for one permit.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::limit::ConcurrencyLimiter;
+    ///
+    /// # async fn query() -> std::io::Result<()> { Ok(()) }
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let connections = ConcurrencyLimiter::new(&rt, 8)?.max_wait(Duration::from_secs(1))?;
+    /// {
+    ///     // Name the permit: `let _ =` would release it immediately.
+    ///     let _permit = connections.acquire().await?;
+    ///     query().await?;
+    ///     assert_eq!(connections.stats().in_use, 1);
+    /// }
+    /// assert_eq!(connections.stats().in_use, 0);
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`AcquireError`] if too many callers are waiting, or if the wait times out or leaves
@@ -241,6 +277,30 @@ impl<R: Runtime> ConcurrencyLimiter<R> {
     }
 
     /// Waits for an owned permit, which can be moved into a task.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::RuntimeExt;
+    /// use mtaio::limit::ConcurrencyLimiter;
+    ///
+    /// # async fn upload(_: &str) -> std::io::Result<()> { Ok(()) }
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let uploads = ConcurrencyLimiter::new(&rt, 8)?;
+    ///
+    /// // Acquire before spawning, so that the limit also bounds the number of tasks.
+    /// let permit = uploads.acquire_owned().await?;
+    /// assert_eq!(uploads.stats().in_use, 1);
+    /// let task = rt.spawn(async move {
+    ///     let _permit = permit;
+    ///     upload("report.pdf").await
+    /// });
+    ///
+    /// task.await??;
+    /// assert_eq!(uploads.stats().in_use, 0);
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     pub fn acquire_owned(&self) -> AcquireOwnedPermit<R> {
         self.acquire_many_owned(1)
     }

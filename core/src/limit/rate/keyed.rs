@@ -216,6 +216,19 @@ impl<K, R: Runtime> KeyedRateLimiter<K, R> {
 impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
     /// Takes a token for `key` if one is available and nobody is waiting for it. See
     /// [`try_acquire_many`](Self::try_acquire_many).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::limit::{KeyedRateLimiter, Rate};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let clients = KeyedRateLimiter::<String>::new(&rt, Rate::per_second(1)?, 2)?;
+    /// let status = |client: &str| if clients.try_acquire(client).is_ok() { 200 } else { 429 };
+    /// assert_eq!(["ada", "ada", "ada", "bob"].map(status), [200, 200, 429, 200]);
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     pub fn try_acquire<Q>(&self, key: &Q) -> Result<(), TryAcquireError>
     where
         K: Borrow<Q>,
@@ -306,6 +319,26 @@ impl<K: Hash + Eq, R: Runtime> KeyedRateLimiter<K, R> {
     }
 
     /// Waits for a token for `key`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::Runtime;
+    /// use mtaio::limit::{KeyedRateLimiter, Rate};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let hosts = KeyedRateLimiter::<String>::new(&rt, Rate::per_second(1)?, 1)?
+    ///     .max_wait(Duration::from_secs(5))?;
+    ///
+    /// let start = rt.now();
+    /// for host in ["a.example", "b.example", "a.example"] {
+    ///     hosts.acquire(host).await?; // Only the second call to a host waits.
+    /// }
+    /// assert_eq!(rt.now() - start, Duration::from_secs(1));
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///

@@ -115,6 +115,22 @@ impl<R: Runtime> RateLimiter<R> {
     }
 
     /// Takes one token if it is available and nobody is waiting. See [`try_acquire_many`](Self::try_acquire_many).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::limit::{Rate, RateLimiter, TryAcquireError};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let emails = RateLimiter::new(&rt, Rate::per_minute(6)?, 1)?;
+    /// emails.try_acquire()?;
+    ///
+    /// let retry_after = Some(Duration::from_secs(10));
+    /// assert_eq!(emails.try_acquire(), Err(TryAcquireError::Limited { retry_after }));
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     #[inline]
     pub fn try_acquire(&self) -> Result<(), TryAcquireError> {
         self.core.try_acquire(1)
@@ -145,6 +161,24 @@ impl<R: Runtime> RateLimiter<R> {
 
     /// Waits for one token.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::limit::{AcquireError, Rate, RateLimiter};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let emails = RateLimiter::new(&rt, Rate::per_minute(6)?, 1)?;
+    /// let interactive = emails.clone().max_wait(Duration::from_secs(1))?;
+    /// interactive.acquire().await?;
+    ///
+    /// // The next token is 10 s away, so only a caller that can wait that long gets it.
+    /// assert!(matches!(interactive.acquire().await, Err(AcquireError::Elapsed(_))));
+    /// emails.acquire().await?;
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`AcquireError::Elapsed`] if the token would arrive after the inherited [`Deadline`](crate::time::Deadline) or
@@ -160,6 +194,25 @@ impl<R: Runtime> RateLimiter<R> {
 
     /// Waits for `weight` tokens, which are granted together. Callers behind it wait too, even if they need fewer
     /// tokens.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::Runtime;
+    /// use mtaio::limit::{Rate, RateLimiter};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let bytes = RateLimiter::new(&rt, Rate::per_second(1_000)?, 1_000)?;
+    ///
+    /// let start = rt.now();
+    /// for chunk_size in [1_000, 300, 200] {
+    ///     bytes.acquire_many(chunk_size).await?;
+    /// }
+    /// assert_eq!(rt.now() - start, Duration::from_millis(500));
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///

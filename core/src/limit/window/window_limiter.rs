@@ -111,6 +111,9 @@ impl WindowLimiter {
     /// goes back by less than half a window, or by less than a second, the limiter waits for it to catch up, so a small
     /// correction never starts a window twice.
     ///
+    /// After a system suspend, a waiter sleeps for the rest of its timer, even if the next window
+    /// has started. Any new call wakes it.
+    ///
     /// Pausing tokio's clock doesn't affect the wall clock, so a window still lasts its real length.
     /// To test the start of the next one, use the simulator.
     ///
@@ -172,6 +175,25 @@ impl<R: Runtime> WindowLimiter<R> {
     }
 
     /// Admits a call if the window has room and nobody is waiting. See [`try_acquire_many`](Self::try_acquire_many).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::RuntimeExt;
+    /// use mtaio::limit::{TryAcquireError, Window, WindowLimiter};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let minute = Duration::from_secs(60);
+    /// let exports = WindowLimiter::new(&rt, Window::Fixed(60 * minute), 1)?;
+    /// rt.sleep(45 * minute).await;
+    /// exports.try_acquire()?;
+    ///
+    /// let retry_after = Some(15 * minute); // When the next window starts.
+    /// assert_eq!(exports.try_acquire().err(), Some(TryAcquireError::Limited { retry_after }));
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     pub fn try_acquire(&self) -> Result<WindowPermit, TryAcquireError> {
         self.try_acquire_many(1)
     }
@@ -187,6 +209,26 @@ impl<R: Runtime> WindowLimiter<R> {
     }
 
     /// Waits until a call is admitted.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::limit::{Window, WindowLimiter};
+    /// use mtaio::{Runtime, RuntimeExt};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let minute = Duration::from_secs(60);
+    /// let exports = WindowLimiter::new(&rt, Window::Sliding(minute), 1)?.max_wait(2 * minute)?;
+    /// rt.sleep(minute / 2).await;
+    /// exports.acquire().await?;
+    ///
+    /// let start = rt.now();
+    /// exports.acquire().await?; // Waits until the first call has left the window.
+    /// assert_eq!(rt.now() - start, minute);
+    /// # anyhow::Ok(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///

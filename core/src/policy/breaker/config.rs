@@ -7,6 +7,22 @@ use crate::policy::listener::Listener;
 
 /// The settings of a [`CircuitBreaker`](super::CircuitBreaker), with a listener. The defaults match
 /// [`BreakerSettings`], except that the breaker opens for 30 s.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::policy::{BreakerConfig, CircuitBreaker};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let config = BreakerConfig::new().window(20).min_calls(2);
+/// let supplier = CircuitBreaker::with_runtime(&rt, config)?;
+///
+/// supplier.try_begin()?.failure();
+/// supplier.try_begin()?.failure();
+/// assert!(supplier.stats().is_rejecting);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Copy)]
 #[must_use = "settings do nothing by themselves"]
 pub struct BreakerConfig<L = ()> {
@@ -16,6 +32,22 @@ pub struct BreakerConfig<L = ()> {
 
 /// The settings of a [`CircuitBreaker`](super::CircuitBreaker) as plain data. They convert into a [`BreakerConfig`],
 /// which documents them.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::policy::{BreakerSettings, CircuitBreaker};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let supplier = CircuitBreaker::builder(&rt).build()?;
+/// supplier.try_begin()?.failure();
+///
+/// supplier.apply(&BreakerSettings { min_calls: Some(2), ..Default::default() })?;
+/// supplier.try_begin()?.failure(); // The earlier failure still counts.
+/// assert!(supplier.stats().is_rejecting);
+/// # anyhow::Ok(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BreakerSettings {
     /// The number of calls in the window. Default: 100.
@@ -25,6 +57,7 @@ pub struct BreakerSettings {
     /// The failure rate at which the breaker opens. Default: 0.5.
     pub failure_rate: f64,
     /// The duration at which a call counts as slow. Default: `None`.
+    /// Read the caveats of [`BreakerConfig::slow_calls`] before you set it.
     pub slow_after: Option<Duration>,
     /// The slow-call rate at which the breaker opens. Default: 0.5.
     pub slow_rate: f64,
@@ -77,6 +110,12 @@ impl<L> BreakerConfig<L> {
 
     /// Also opens the breaker when the fraction of slow calls in the window reaches `rate`. A call is slow if it took
     /// `after` or longer, whether or not it succeeded. Each call then reads the clock twice.
+    ///
+    /// The time includes sending the request, so a caller's stalled upload counts as a slow call.
+    ///
+    /// **Don't set this on the breaker of a policy that is used with
+    /// [`Endpoints`](crate::policy::Endpoints).** One hanging host would open it, and block the
+    /// healthy ones.
     pub const fn slow_calls(mut self, after: Duration, rate: f64) -> Self {
         self.settings.slow_after = Some(after);
         self.settings.slow_rate = rate;

@@ -36,6 +36,9 @@ pub struct EndpointStats {
 
 impl EndpointStats {
     /// Returns whether the endpoint is neither ejected nor paused.
+    ///
+    /// On a quiet service, a dead endpoint counts as available again once its ejection has ended.
+    /// To prevent that, [eject](super::EndpointHandle::eject) it from your own health check.
     pub const fn is_available(&self) -> bool {
         !self.is_ejected && self.paused_for.is_none()
     }
