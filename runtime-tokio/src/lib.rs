@@ -19,7 +19,9 @@
 //! affects both. Threads outside the paused runtime see the paused clock only with the `test-util` feature, which makes
 //! each call to `now` enter tokio's context.
 //!
-//! In a `static`, use [`CurrentTokio`], which looks up the runtime on each use.
+//! In a `static`, use [`CurrentTokio`], which looks up the runtime on each use. [`StrictTokio`] is
+//! like `CurrentTokio`, but panics outside tokio. It is the default runtime for a ported library
+//! (`mtaio::guide::porting`).
 //!
 //! After the runtime has shut down, new tasks return
 //! [`RuntimeGone`](mtaio_runtime::JoinError::RuntimeGone), and sleeps stay pending: see [`TokioSleep`].

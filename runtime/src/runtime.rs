@@ -21,7 +21,8 @@ use crate::{Ambient, Instant, Sleep, TaskName};
 /// # After the runtime is gone
 ///
 /// A handle may outlive its runtime. New futures and jobs are then dropped immediately, on the caller's thread. Sleeps
-/// stay pending forever. Nothing panics.
+/// stay pending forever. No panic reaches the caller. With `panic = "abort"`, see
+/// `mtaio_tokio::TokioSleep`.
 #[doc(alias = "executor")]
 #[doc(alias = "runtime-agnostic")]
 pub trait Runtime: Clone + Send + Sync + 'static {
