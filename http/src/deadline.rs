@@ -56,6 +56,28 @@ const HEADER: HeaderName = HeaderName::from_static("x-request-timeout-ms");
 ///
 /// Under a policy, this is the time remaining for all attempts. The per-attempt timeout isn't a deadline, so it isn't
 /// sent.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use http::{Request, Response};
+/// use mtaio::time::Deadline;
+/// use mtaio_http::SendDeadline;
+/// use tower::{Layer, ServiceExt};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let backend = tower::service_fn(async |request: Request<()>| {
+///     assert_eq!(request.headers()["x-request-timeout-ms"], "200");
+///     Response::builder().body(())
+/// });
+/// let client = SendDeadline::new(&rt).layer(backend);
+///
+/// let deadline = Deadline::after(&rt, Duration::from_millis(200));
+/// deadline.run(&rt, client.oneshot(Request::new(()))).await??;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug)]
 #[doc(alias = "deadline propagation")]
 #[doc(alias = "grpc-timeout")]
@@ -69,6 +91,28 @@ pub struct SendDeadline {
 /// At the deadline it drops the handler and responds with 504, or `DEADLINE_EXCEEDED` for gRPC. Whatever the handler is
 /// waiting for times out at the same moment. If the handler turns that timeout into another server error, such as 500
 /// or `INTERNAL`, the client still gets 504.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use http::Request;
+/// use mtaio_http::ReceiveDeadline;
+/// use tower::{Layer, ServiceExt};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let search = tower::service_fn(async |_: Request<()>| {
+/// #     mtaio::RuntimeExt::sleep(&rt, Duration::from_secs(1)).await;
+/// #     http::Response::builder().body(())
+/// # });
+/// let server = ReceiveDeadline::new(&rt, Duration::from_secs(5))?.layer(search);
+///
+/// // A search takes a second, but this caller has only 200 ms left.
+/// let request = Request::get("/").header("x-request-timeout-ms", "200").body(())?;
+/// assert_eq!(server.oneshot(request).await?.status(), 504);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Debug)]
 #[doc(alias = "deadline propagation")]
 #[doc(alias = "grpc-timeout")]

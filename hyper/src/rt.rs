@@ -38,6 +38,19 @@ const READ_BUFFER_SIZE: usize = 16 * 1024;
 /// Spawns hyper's background tasks.
 ///
 /// They inherit no deadline, because a connection outlives the request that opened it.
+///
+/// # Examples
+///
+/// ```
+/// use hyper::server::conn::http2::Builder;
+/// use mtaio::Runtime;
+/// use mtaio_hyper::rt::Executor;
+///
+/// /// Each HTTP/2 stream becomes a task of `rt`.
+/// fn http2_server(rt: &impl Runtime) -> Builder<Executor> {
+///     Builder::new(Executor::new(rt))
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Executor(DynRuntime);
 
@@ -55,6 +68,21 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
 }
 
 /// Gives hyper the runtime's clock and timers.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use hyper::server::conn::http1::Builder;
+/// use mtaio::Runtime;
+/// use mtaio_hyper::rt::Timer;
+///
+/// fn http1_server(rt: &impl Runtime) -> Builder {
+///     let mut builder = Builder::new();
+///     builder.timer(Timer::new(rt)).header_read_timeout(Duration::from_secs(10));
+///     builder
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Timer(DynRuntime);
 
@@ -96,6 +124,26 @@ impl Future for Sleep {
 }
 
 /// Adapts a `futures-io` stream to hyper's `Read` and `Write`.
+///
+/// # Examples
+///
+/// ```
+/// use futures_util::future::try_join;
+/// use http::{Request, StatusCode};
+/// use hyper::client::conn::http1::handshake;
+/// use mtaio::Network;
+/// use mtaio_hyper::rt::Io;
+///
+/// async fn health(rt: &impl Network) -> anyhow::Result<StatusCode> {
+///     let stream = Io::new(rt.dial("stock", 80).await?);
+///     let (mut sender, connection) = handshake(stream).await?;
+///
+///     let request = Request::get("/health").header("host", "stock").body(String::new())?;
+///     let status = async move { Ok(sender.send_request(request).await?.status()) };
+///     let (status, ()) = try_join(status, connection).await?;
+///     Ok(status)
+/// }
+/// ```
 pub struct Io<S> {
     stream: S,
     /// hyper's buffer is uninitialized, so safe code can only copy into it. This one holds no data between reads.

@@ -19,6 +19,22 @@ use crate::{Explore, Explored, Failure, RunUntilStalled, SimSleep};
 /// Other threads may call the handle while a poll waits for them, for example with `join`. The seed
 /// does not decide when such a call happens, so nothing else in the scenario should depend on its
 /// effects at that time.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio_runtime::{Runtime, RuntimeExt};
+/// use mtaio_sim::Sim;
+///
+/// const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+///
+/// Sim::run(1, |rt| async move {
+///     let start = rt.now();
+///     rt.sleep(DAY).await; // Takes no real time.
+///     assert_eq!(rt.now() - start, DAY);
+/// });
+/// ```
 #[derive(Clone)]
 #[doc(alias = "deterministic simulation")]
 #[doc(alias = "deterministic simulation testing")]

@@ -10,6 +10,18 @@ use crate::SmolSleep;
 
 /// A smol executor as a [`Runtime`]. Timers come from `async-io`. Blocking functions run on the `blocking` crate's
 /// thread pool.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio_runtime::RuntimeExt;
+/// use mtaio_smol::Smol;
+///
+/// let rt = Smol::global();
+/// let total = rt.spawn(async { 1_200 + 350 });
+/// assert_eq!(smol::block_on(total)?, 1_550);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Smol {
     executor: Handle,
@@ -36,6 +48,24 @@ impl Smol {
     /// progress while nothing drives it.
     ///
     /// The handle holds the executor weakly. When the last `Arc` is dropped, the runtime is gone.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use mtaio_runtime::{JoinError, RuntimeExt};
+    /// use mtaio_smol::Smol;
+    ///
+    /// let executor = Arc::new(smol::Executor::new());
+    /// let rt = Smol::new(&executor);
+    /// let total = rt.spawn(async { 1_200 + 350 });
+    /// assert_eq!(smol::block_on(executor.run(total))?, 1_550);
+    ///
+    /// drop(executor);
+    /// let late = smol::block_on(rt.spawn(async { 0 }));
+    /// assert!(matches!(late, Err(JoinError::RuntimeGone)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn new(executor: &Arc<Executor<'static>>) -> Self {
         Self::with_executor(Handle::Shared(Arc::downgrade(executor)))
     }

@@ -13,6 +13,21 @@ use crate::{InvalidRuntime, TokioSleep};
 /// tokio.
 ///
 /// It is the size of a pointer, because tasks often own one and smaller tasks are cheaper.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio_runtime::RuntimeExt;
+/// use mtaio_tokio::Tokio;
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let rt = Tokio::current()?;
+///     let total = rt.spawn(async { 1_200 + 350 });
+///     assert_eq!(total.await?, 1_550);
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Tokio(Arc<Parts>);
 
@@ -24,6 +39,21 @@ struct Parts {
 
 impl Tokio {
     /// Wraps the runtime behind `handle`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio_runtime::RuntimeExt;
+    /// use mtaio_tokio::Tokio;
+    ///
+    /// let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    /// let rt = Tokio::new(runtime.handle().clone())?;
+    ///
+    /// // Unlike `tokio::spawn`, this works outside the runtime.
+    /// let total = rt.spawn(async { 1_200 + 350 });
+    /// assert_eq!(runtime.block_on(total)?, 1_550);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
     ///

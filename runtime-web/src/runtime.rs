@@ -11,6 +11,20 @@ use crate::{WebSleep, js, tasks};
 ///
 /// On Cloudflare Workers, requests can't share every component, and a shared cache needs a
 /// precaution: see `mtaio::guide::web#cloudflare-workers`.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use mtaio_runtime::{Runtime, RuntimeExt};
+/// use mtaio_web::Web;
+///
+/// # async fn example() {
+/// let start = Web.now();
+/// Web.sleep(Duration::from_millis(300)).await;
+/// assert!(Web.now() - start >= Duration::from_millis(300));
+/// # }
+/// ```
 #[doc(alias = "browser")]
 #[doc(alias = "JavaScript")]
 #[doc(alias = "wasm")]

@@ -14,6 +14,18 @@ use crate::Instant;
 ///
 /// The `quanta` crate calibrates the counter. On a processor without a reliable counter, `quanta` reads the system's
 /// clock instead.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio_runtime::{FastClock, Instant};
+///
+/// let system = || Instant::from_std(std::time::Instant::now());
+/// let clock = FastClock::new(system);
+///
+/// let start = clock.now(system);
+/// assert!(clock.now(system) >= start);
+/// ```
 #[doc(alias = "TSC")]
 #[doc(alias = "rdtsc")]
 pub struct FastClock {

@@ -88,6 +88,28 @@ pin_project! {
 impl LimitLayer {
     /// Limits each key to `rate`, with bursts of up to `burst` requests.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use http::Request;
+    /// use http::request::Parts;
+    /// use mtaio::limit::Rate;
+    /// use mtaio_http::server::LimitLayer;
+    /// use tower::{Layer, ServiceExt};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let app = tower::service_fn(async |_: Request<()>| http::Response::builder().body(()));
+    /// let path = |request: &Parts| request.uri.path().to_owned();
+    /// let server = LimitLayer::rate(&rt, Rate::per_minute(1)?, 1, path)?.layer(app);
+    ///
+    /// for (path, status) in [("/export", 200), ("/export", 429), ("/import", 200)] {
+    ///     let response = server.clone().oneshot(Request::post(path).body(())?).await?;
+    ///     assert_eq!(response.status(), status);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] if `burst` is zero, or would take more than 100 years to refill.

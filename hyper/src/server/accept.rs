@@ -115,6 +115,32 @@ impl Server {
     /// At shutdown the port closes, clients are told to send no more requests, and those in flight finish. Idle
     /// connections close once they have been quiet for a second.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use axum::Router;
+    /// use axum::routing::get;
+    /// use http::Request;
+    /// use mtaio::{CancellationToken, RuntimeExt};
+    /// use mtaio_hyper::{Client, Server};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let rt = mtaio_sim::net::Net::new(&rt).host("shop");
+    /// let app = Router::new().route("/health", get(async || "ok"));
+    /// let stop = CancellationToken::new();
+    /// let server = Server::bounded_builder().bind(&rt, "0.0.0.0:8080")?;
+    /// let serving = rt.spawn(server.serve(app, &stop));
+    ///
+    /// let request = Request::get("http://shop:8080/health").body(String::new())?;
+    /// assert_eq!(Client::new(&rt).send(request).await?.status(), 200);
+    ///
+    /// // Wait for the requests in flight.
+    /// stop.cancel();
+    /// serving.await??;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`DrainTimeout`] if requests were still in flight after [`drain_within`](ServerBuilder::drain_within). That

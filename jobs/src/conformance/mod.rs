@@ -50,6 +50,21 @@ const ROUNDING: Duration = Duration::from_millis(2);
 /// The settings for testing a store.
 ///
 /// Each test creates queues with random names, and leaves them in the store.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio::Runtime;
+/// use mtaio_jobs::conformance::Suite;
+/// use mtaio_jobs::store::JobStore;
+///
+/// /// Panics if the store breaks a rule. A distant server needs a longer lease and delay.
+/// async fn check_remote(rt: &impl Runtime, store: impl JobStore) {
+///     let suite = Suite::new(rt).times(Duration::from_secs(5), Duration::from_secs(1));
+///     suite.check_rules(store).await;
+/// }
+/// ```
 #[must_use = "nothing is tested before `check` is awaited"]
 pub struct Suite {
     rt: DynRuntime,

@@ -88,6 +88,29 @@ impl<C> Jobs<C> {
     /// Pushes a job to the queue of its kind, with the options that the kind [prepares](JobKind::prepare). It is stored once
     /// the returned [`Push`] has been awaited successfully.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio_jobs::{JobKind, Jobs, MemoryStore, Push};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct Invoice(u32);
+    ///
+    /// impl JobKind for Invoice {
+    ///     const NAME: &str = "invoice";
+    ///
+    ///     fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
+    ///         push.id(format!("order-{}", self.0))
+    ///     }
+    /// }
+    ///
+    /// let jobs = Jobs::<()>::builder(&rt, MemoryStore::new()).declare::<Invoice>().build()?;
+    /// assert_eq!(jobs.push(&Invoice(17)).await?.id, "order-17");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// As for [`JobQueue::push`], and [`PushError::Invalid`](crate::PushError::Invalid) if the kind is not registered.

@@ -36,6 +36,29 @@ use crate::{JobQueueBuilder, JobStats, Push};
 /// A durable queue of jobs of type `T`. Clones refer to the same queue.
 ///
 /// Queues with the same name in the same store also share their jobs, even across processes if the store is a server.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio_jobs::{Job, JobQueue, MemoryStore};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// async fn send(address: Job<String>) -> std::io::Result<()> {
+///     println!("welcome, {}", *address);
+///     Ok(())
+/// }
+///
+/// let mails = JobQueue::<String>::builder("mails")
+///     .timeout(Duration::from_secs(30))
+///     .build(&rt, MemoryStore::new())?;
+/// mails.push(&"ada@example.com".to_owned()).await?;
+///
+/// let summary = mails.run(4, send).until_empty().await.into_result()?;
+/// assert_eq!(summary.succeeded, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[doc(alias = "background jobs")]
 #[doc(alias = "task queue")]
 #[doc(alias = "outbox")]
@@ -56,6 +79,23 @@ impl<T: 'static> JobQueue<T> {
     }
 
     /// Pushes a job. It is stored once the returned [`Push`] has been awaited successfully.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let store = mtaio_jobs::MemoryStore::new();
+    /// # let invoices = mtaio_jobs::JobQueue::<u32>::builder("invoices").build(&rt, store)?;
+    /// invoices.push(&17).await?;
+    /// invoices.push(&18).delay(Duration::from_secs(3_600)).await?;
+    ///
+    /// let counts = invoices.counts().await?;
+    /// assert_eq!((counts.waiting, counts.delayed), (1, 1));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///
@@ -124,6 +164,24 @@ impl<T> JobQueue<T> {
     /// Requeues a dead job with a fresh set of attempts. Returns `false` if there is no dead job with this id.
     ///
     /// The job resumes after its completed [steps](crate::JobExt::step). To start over, use [`restart`](Self::restart).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let store = mtaio_jobs::MemoryStore::new();
+    /// # let invoices = mtaio_jobs::JobQueue::<u32>::builder("invoices").build(&rt, store)?;
+    /// # invoices.push(&17).id("order-17").await?;
+    /// # let fail = async |_: mtaio_jobs::Job<u32>| Err::<(), _>(mtaio::GiveUp::new("no address"));
+    /// # invoices.run(1, fail).until_empty().await.into_result()?;
+    /// let dead = invoices.dead(0, 100).await?;
+    /// assert_eq!(dead[0].id, "order-17");
+    ///
+    /// assert!(invoices.retry("order-17").await?);
+    /// assert_eq!(invoices.counts().await?.waiting, 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///

@@ -110,6 +110,21 @@ impl<'a, T: 'static> Push<'a, T> {
     ///
     /// A generated id is kept for at most 10 minutes after its job has ended, so set an id if you
     /// want to look the job up later.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let store = mtaio_jobs::MemoryStore::new();
+    /// # let invoices = mtaio_jobs::JobQueue::<u32>::builder("invoices").build(&rt, store)?;
+    /// let first = invoices.push(&17).id("order-17").await?;
+    /// let duplicate = invoices.push(&17).id("order-17").await?;
+    ///
+    /// assert!(first.is_new);
+    /// assert!(!duplicate.is_new);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[doc(alias = "deduplication")]
     #[doc(alias = "unique")]
     pub fn id(mut self, id: impl ToString) -> Self {

@@ -197,6 +197,26 @@ impl Host {
     /// crash.
     ///
     /// One of the host's own tasks may call this too, and then ends at its next await.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::io::ErrorKind;
+    /// use futures_util::AsyncReadExt;
+    /// use mtaio_sim::net::Net;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let net = Net::new(&rt);
+    /// let database = net.host("database");
+    /// let _listener = database.listen(5432)?;
+    /// let mut connection = net.host("api").connect("database:5432").await?;
+    ///
+    /// database.crash();
+    /// let read = connection.read(&mut [0; 64]).await;
+    /// assert!(read.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     #[doc(alias = "kill")]
     pub fn crash(&self) {
         let process = self.net.change(|network| {

@@ -160,6 +160,26 @@ impl Net {
     }
 
     /// Changes the link between two hosts, in both directions.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio_runtime::Runtime;
+    /// use mtaio_sim::net::{Link, Net};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let net = Net::new(&rt);
+    /// net.set_link("eu", "us", Link::new().latency(Duration::from_millis(40)));
+    /// let _listener = net.host("us").listen(443)?;
+    ///
+    /// // Connecting takes one round trip.
+    /// let start = rt.now();
+    /// let _connection = net.host("eu").connect("us:443").await?;
+    /// assert_eq!(rt.now() - start, Duration::from_millis(80));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     pub fn set_link(&self, one: &str, other: &str, link: Link) {
         self.shared.change(|network| {
             let (one, other) = (network.host(one), network.host(other));

@@ -105,6 +105,23 @@ pub use script::ScriptCall;
 ///
 /// To simulate a restart without persistence, create a new server. A [snapshot](Self::snapshot) simulates a
 /// failover.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio_runtime::RuntimeExt;
+/// use mtaio_sim::redis::{Redis, Reply};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let redis = Redis::new(&rt);
+/// redis.call(&[b"SET", b"session:7", b"ada", b"EX", b"60"]);
+/// assert_eq!(redis.call(&[b"GET", b"session:7"]), Reply::Bulk(b"ada".into()));
+///
+/// rt.sleep(Duration::from_secs(61)).await;
+/// assert_eq!(redis.call(&[b"GET", b"session:7"]), Reply::Null);
+/// # });
+/// ```
 #[derive(Clone)]
 #[doc(alias = "mock")]
 #[doc(alias = "fake")]
@@ -143,6 +160,8 @@ impl Redis {
     /// To simulate a failover that loses the last writes, take a snapshot and replace the server with it later. This
     /// also simulates a restart from an RDB file. The new server keeps the [script functions](Self::script), but
     /// clients have to send all scripts again, and commands are not [intercepted](Self::intercept).
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
@@ -187,6 +206,8 @@ impl Redis {
     /// Like a script, the function runs atomically. It must access the server only through its argument: any other call
     /// would deadlock.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use mtaio_sim::Sim;
     /// use mtaio_sim::redis::{Redis, Reply};
@@ -217,6 +238,8 @@ impl Redis {
 
     /// Calls `f` with each command that a client sends. If it returns a reply, the client gets that, and the command is
     /// not executed.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use mtaio_sim::redis::{Redis, Reply};

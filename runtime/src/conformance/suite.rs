@@ -17,6 +17,19 @@ use crate::{Detached, Panic, Runtime, RuntimeExt};
 ///
 /// Default: all checks, with 10 s each. Most take a few milliseconds; the limit is for those that
 /// hang.
+///
+/// # Examples
+///
+/// The [module docs](super) show how to write the [`Host`].
+///
+/// ```
+/// use mtaio_runtime::conformance::{Host, Suite};
+///
+/// fn check_timers(host: impl Host) {
+///     let report = Suite::new().strict().only("sleep_").only("reset_").run(host);
+///     assert!(report.conforms(), "{report}");
+/// }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a suite checks nothing until `run` or `verify` is called"]
 pub struct Suite {

@@ -49,6 +49,16 @@ impl fmt::Display for JoinError {
 impl Error for JoinError {}
 
 /// A caught panic: its message, and the payload to resume it.
+///
+/// # Examples
+///
+/// ```
+/// use std::panic::catch_unwind;
+/// use mtaio_runtime::Panic;
+///
+/// let result = catch_unwind(|| panic!("the plugin failed")).map_err(Panic::new);
+/// assert!(result.is_err_and(|panic| panic.message() == "the plugin failed"));
+/// ```
 pub struct Panic(Box<Caught>);
 
 /// Boxed, so that each task's `Result` stays small.

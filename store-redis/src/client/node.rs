@@ -42,22 +42,23 @@ use crate::transport::endpoint::Endpoint;
 ///
 /// # Examples
 ///
-/// ```no_run
+/// ```
 /// use std::time::Duration;
 /// use mtaio::cache::CacheNode;
 /// use mtaio_redis::RedisNode;
 ///
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # mtaio_smol::block_on(async |rt| {
-/// let node = RedisNode::builder("redis://127.0.0.1:6379".parse()?)
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// let node = RedisNode::builder("redis://cache:6379".parse()?)
 ///     .timeout(Duration::from_millis(500))
 ///     .connect(&rt)?;
 ///
 /// node.insert(b"ada", b"36", Some(Duration::from_secs(60))).await?;
 /// assert_eq!(node.get(b"ada").await?.as_deref(), Some(&b"36"[..]));
-/// # Ok(())
-/// # })?
-/// # }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[doc(alias = "multiplexed connection")]
 pub struct RedisNode<R: Runtime = DynRuntime>(Arc<Handle<R>>);
@@ -95,6 +96,28 @@ impl<R: Runtime> RedisNode<R> {
     /// Without RESP3 or permission for `CLIENT TRACKING`, the server reports nothing. The node then emits `Lost` on
     /// every `ping` and every [`near_ttl`](RedisBuilder::near_ttl), which bounds how stale a near cache can be.
     /// [`RedisStats::is_tracking`] shows the current mode.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use futures_util::StreamExt;
+    /// use mtaio::cache::{CacheNode, Invalidation};
+    /// use mtaio_redis::RedisNode;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let net = mtaio_sim::net::Net::new(&rt);
+    /// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+    /// # let rt = net.host("api");
+    /// # let other_client = RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+    /// let node = RedisNode::builder("redis://cache".parse()?).track("users:").connect(&rt)?;
+    /// node.ping().await?;
+    /// let mut changes = node.invalidations(1_000)?;
+    ///
+    /// other_client.insert(b"users:ada", b"37", None).await?;
+    /// assert_eq!(changes.next().await, Some(Invalidation::Key(b"users:ada"[..].into())));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     ///

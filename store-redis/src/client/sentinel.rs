@@ -14,6 +14,19 @@ use crate::transport::endpoint::{Address, Endpoint};
 ///
 /// Use it to wrap a [custom connector](Connector). Otherwise call
 /// [`RedisBuilder::sentinels`](crate::RedisBuilder::sentinels).
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::{ConfigError, Runtime};
+/// use mtaio_redis::{Connector, RedisNode, Sentinel};
+///
+/// fn primary(rt: &impl Runtime, proxy: impl Connector) -> Result<RedisNode, ConfigError> {
+///     let sentinels = ["redis://east:26379".parse()?, "redis://west:26379".parse()?];
+///     let connector = Sentinel::new(sentinels, proxy);
+///     RedisNode::builder("redis://mymaster".parse()?).build(rt, connector)
+/// }
+/// ```
 pub struct Sentinel<C> {
     sentinels: Arc<[Endpoint]>,
     connector: Arc<C>,

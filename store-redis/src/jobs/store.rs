@@ -50,18 +50,23 @@ use crate::protocol::script::ScriptNode;
 /// # Examples
 ///
 /// ```
-/// use mtaio::Runtime;
 /// use mtaio_jobs::JobQueue;
-/// use mtaio_redis::RedisNode;
 /// use mtaio_redis::jobs::RedisJobs;
 ///
-/// # fn open<R: Runtime>(rt: &R, node: &RedisNode) -> Result<(), Box<dyn std::error::Error>> {
-/// let store = RedisJobs::new(node);
-/// let mails = JobQueue::<String>::builder("mails").build(rt, store.clone())?;
-/// let images = JobQueue::<String>::builder("images").build(rt, store)?;
-/// # drop((mails, images));
-/// # Ok(())
-/// # }
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// # let node = mtaio_redis::RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+/// # let other_node = mtaio_redis::RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+/// let invoices = JobQueue::<u32>::builder("invoices").build(&rt, RedisJobs::new(&node))?;
+/// invoices.push(&17).await?;
+///
+/// // In another instance:
+/// let invoices = JobQueue::<u32>::builder("invoices").build(&rt, RedisJobs::new(&other_node))?;
+/// assert_eq!(invoices.counts().await?.waiting, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[doc(alias = "job queue")]
 #[doc(alias = "task queue")]

@@ -71,6 +71,28 @@ pub trait ScriptNode: Send + Sync + 'static {
 }
 
 /// A Lua script for a [`ScriptNode`] that returns an array of integers or strings.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio_redis::{Script, ScriptNode};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// # let node = mtaio_redis::RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+/// const ADD: Script = Script::new(
+///     "return {redis.call('INCRBY', KEYS[1], ARGV[1])}",
+///     "d7922a2aff7a9b45ba63497ab343163d02503966",
+/// );
+///
+/// # assert_ne!(ADD.sha1(), "0".repeat(40));
+/// assert_eq!(node.run_script(&ADD, b"visits", &[b"3"]).await?, [3]);
+/// assert_eq!(node.run_script(&ADD, b"visits", &[b"4"]).await?, [7]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Script {
     text: &'static str,

@@ -24,7 +24,8 @@ use crate::eviction::Eviction;
 /// A member of a Redis Streams consumer group, and a source for a [pipeline](mtaio_core::pipeline).
 ///
 /// Instances that use the same stream and group share its entries. An entry is acknowledged when the pipeline
-/// finishes it, and retried if it fails. The guide (`mtaio::guide::redis_streams`) has an example and the guarantees.
+/// finishes it, and retried if it fails. The guide (`mtaio::guide::redis_streams`) has the
+/// guarantees.
 ///
 /// Clones refer to the same consumer. Once the last one is dropped, its entries are no longer renewed.
 ///
@@ -42,6 +43,35 @@ use crate::eviction::Eviction;
 ///   of up to 10 s.
 /// - **A wrong key type** ends the run with the server's error. If only the acknowledgement fails,
 ///   the entry counts as lost and is redelivered after its lease.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio::pipeline::pipeline;
+/// use mtaio_redis::stream::{Consumer, Entry, Publisher};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// # let node = mtaio_redis::RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+/// # let stop = mtaio::CancellationToken::new();
+/// # stop.cancel_on(&rt, mtaio::RuntimeExt::sleep(&rt, Duration::from_secs(1)));
+/// async fn bill(order: Entry) -> anyhow::Result<()> {
+///     println!("billing {}", order.text("customer")?);
+///     Ok(())
+/// }
+///
+/// Publisher::new(&node, "orders", 1_000_000)?.publish([("customer", "ada")]).await?;
+///
+/// let orders = Consumer::builder(&node, "orders", "billing").build(&rt)?;
+/// let billing = pipeline::<anyhow::Error>().then(bill).build()?;
+/// let run = billing.serve(&rt, &orders).until(&stop).drain_within(Duration::from_secs(10));
+/// assert_eq!(run.await.into_result()?.finished, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[doc(alias = "XREADGROUP")]
 #[doc(alias = "consumer group")]
 #[doc(alias = "subscriber")]

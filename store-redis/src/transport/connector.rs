@@ -68,23 +68,8 @@ use super::endpoint::Address;
 ///
 /// # TLS
 ///
-/// The `rustls` feature works on any runtime. The certificate must be valid for the URL's host.
-///
-#[cfg_attr(feature = "rustls", doc = "```")]
-#[cfg_attr(not(feature = "rustls"), doc = "```ignore")]
-/// use std::sync::Arc;
-/// use mtaio::{ConfigError, Runtime};
-/// use mtaio_redis::{Address, RedisNode, Tls};
-/// use rustls::ClientConfig;
-/// use smol::net::TcpStream;
-///
-/// /// `config` has the certificates that you trust: rustls shows how to create it.
-/// fn node(rt: &impl Runtime, config: Arc<ClientConfig>) -> Result<RedisNode, ConfigError> {
-///     let connect = async |to: Address| TcpStream::connect((to.host(), to.port())).await;
-///     let endpoint = "rediss://app:secret@cache.example".parse()?;
-///     RedisNode::builder(endpoint).build(rt, Tls::new(connect, config))
-/// }
-/// ```
+/// With the `rustls` feature, wrap the connector in `Tls`, which works on any runtime. The
+/// certificate must be valid for the URL's host.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a connector",
     label = "not an async callback from an `Address` to a stream",
@@ -128,6 +113,8 @@ where
 /// Marks a connector whose connections are encrypted, so that a `rediss://` URL accepts it.
 ///
 /// Without this, a closure that ignores TLS would send the password in plain text.
+///
+/// # Examples
 ///
 /// ```
 /// # use mtaio_redis::{Address, Encrypted, RedisNode};

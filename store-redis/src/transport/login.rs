@@ -10,6 +10,28 @@ use mtaio_core::callback::Callback;
 use super::endpoint::{Address, DEFAULT_USER};
 
 /// A user and password for [`RedisBuilder::login`](crate::RedisBuilder::login). `Debug` never shows the password.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::cache::CacheNode;
+/// use mtaio_redis::{Address, Login, RedisNode};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// # async fn current_password() -> std::io::Result<String> { Ok("secret".into()) }
+/// /// Each new connection logs in with the latest password.
+/// async fn login(_: Address) -> std::io::Result<Login> {
+///     Ok(Login::new("default", current_password().await?))
+/// }
+///
+/// let node = RedisNode::builder("redis://cache".parse()?).login(login).connect(&rt)?;
+/// assert!(node.ping().await.is_ok());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
 #[doc(alias = "credentials")]
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {

@@ -10,11 +10,28 @@ use futures_rustls::rustls::ClientConfig;
 use super::connector::{Connecting, Connector, Io};
 use super::endpoint::Address;
 
-/// A connector that wraps another one in TLS, using rustls on any runtime. Requires the `rustls` feature. See
-/// [`Connector`](Connector#tls) for an example.
+/// A connector that wraps another one in TLS, using rustls on any runtime. Requires the `rustls`
+/// feature.
 ///
 /// The server's certificate must be valid for the address's host. `config` provides the trusted roots and any client
 /// certificate.
+///
+/// # Examples
+///
+/// ```
+/// use std::sync::Arc;
+/// use mtaio::{ConfigError, Runtime};
+/// use mtaio_redis::{Address, RedisNode, Tls};
+/// use rustls::ClientConfig;
+/// use smol::net::TcpStream;
+///
+/// /// `config` has the certificates that you trust: rustls shows how to create it.
+/// fn node(rt: &impl Runtime, config: Arc<ClientConfig>) -> Result<RedisNode, ConfigError> {
+///     let connect = async |to: Address| TcpStream::connect((to.host(), to.port())).await;
+///     let endpoint = "rediss://app:secret@cache.example".parse()?;
+///     RedisNode::builder(endpoint).build(rt, Tls::new(connect, config))
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Tls<C> {
     connector: C,

@@ -57,6 +57,23 @@ use super::signal::Signals;
 ///   reserve may not be enough.
 ///
 /// The space of finished jobs is reused. Use a local disk: network file systems often don't lock or sync reliably.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use mtaio_jobs::{FileStore, JobQueue};
+///
+/// # async fn example(rt: mtaio::DynRuntime) -> anyhow::Result<()> {
+/// let store = FileStore::open("jobs.db")?;
+/// let invoices =
+///     JobQueue::<u32>::builder("invoices").timeout(Duration::from_secs(30)).build(&rt, store)?;
+///
+/// // The job is on disk when this returns.
+/// assert!(invoices.push(&17).await?.is_new);
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct FileStore {
     writer: Arc<CloseOnDrop>,
