@@ -22,6 +22,23 @@ use crate::process::Process;
 ///
 /// At the end of the scenario all hosts stop, so a server that is still running is not a
 /// [`Leak`](crate::Diagnosis::Leak).
+///
+/// # Examples
+///
+/// ```
+/// use mtaio_runtime::{JoinError, RuntimeExt};
+/// use mtaio_sim::Sim;
+/// use mtaio_sim::net::Net;
+///
+/// Sim::run(1, |rt| async move {
+///     let api = Net::new(&rt).host("api");
+///     let worker = api.spawn(std::future::pending::<()>());
+///
+///     let api = api.restart();
+///     assert!(matches!(worker.await, Err(JoinError::RuntimeGone)));
+///     assert!(api.spawn(async {}).await.is_ok());
+/// });
+/// ```
 #[derive(Clone)]
 #[doc(alias = "node")]
 #[doc(alias = "machine")]
