@@ -131,3 +131,19 @@ fn a_failed_job_returns_its_error_and_releases_the_lease() {
         assert!(is_free(&lease).await);
     });
 }
+
+#[test]
+fn a_stopped_task_cleans_up_before_it_returns_even_without_a_supervisor() {
+    Sim::run(0, async |rt| {
+        let server = Server::new(&rt);
+        let store = server.connect();
+        store.set(Mode::SlowReply(ms(10)));
+        let stop = CancellationToken::new();
+        let task = rt.spawn(store.lease().leading(&stop, async |_: u64| Err("should not run"))());
+        rt.sleep(ms(5)).await;
+
+        stop.cancel();
+        assert_eq!(task.await.unwrap(), Ok(()));
+        assert!(is_free(&server.connect().lease()).await);
+    });
+}
