@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 ///
 /// # Examples
 ///
-/// The loop publishes all counters and gauges every 10 s:
+/// The loop publishes all counters and gauges every 10 s. Here, `recorder` stands in for your
+/// exporter's, and keeps each series as text:
 ///
 /// ```
 /// use std::time::Duration;
@@ -22,6 +23,11 @@ use parking_lot::Mutex;
 /// use mtaio_telemetry::MetricsBridge;
 ///
 /// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # mod recorder {
+/// #     include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bridges/recorder.rs"));
+/// # }
+/// # let recorder = recorder::TextRecorder::default();
+/// metrics::set_global_recorder(recorder.clone())?;
 /// let registry = Registry::new();
 /// let bridge = MetricsBridge::new(&registry)?;
 /// let clock = rt.clone();
@@ -31,8 +37,12 @@ use parking_lot::Mutex;
 ///         clock.sleep(Duration::from_secs(10)).await;
 ///     }
 /// });
+///
+/// registry.counter("logins_total", "Logins.")?.inc();
+/// rt.sleep(Duration::from_secs(15)).await;
+/// assert_eq!(recorder.get("logins_total{}").as_deref(), Some("counter 1"));
 /// # drop(publishing);
-/// # Ok::<(), mtaio::ConfigError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 #[doc(alias = "facade")]
@@ -62,6 +72,27 @@ impl MetricsBridge {
     }
 
     /// Sets the recorder's counters and gauges to the current values. Call it before each scrape, or at an interval.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use mtaio::monitor::Registry;
+    /// # use mtaio_telemetry::MetricsBridge;
+    /// # mod recorder {
+    /// #     include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bridges/recorder.rs"));
+    /// # }
+    /// # let recorder = recorder::TextRecorder::default();
+    /// metrics::set_global_recorder(recorder.clone())?; // Your exporter's recorder.
+    /// let registry = Registry::new();
+    /// let bridge = MetricsBridge::new(&registry)?;
+    ///
+    /// registry.gauge("connections", "Open connections.")?.set(3.0);
+    /// assert_eq!(recorder.get("connections{}"), None);
+    ///
+    /// bridge.publish();
+    /// assert_eq!(recorder.get("connections{}").as_deref(), Some("gauge 3"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn publish(&self) {
         let metrics = self.registry.gather();
         metrics::with_recorder(|recorder| {

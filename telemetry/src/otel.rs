@@ -16,6 +16,8 @@ use parking_lot::{Mutex, RwLock};
 ///
 /// # Examples
 ///
+/// Here, `exporter` stands in for yours, and keeps each series as text:
+///
 /// ```
 /// use mtaio::monitor::Registry;
 /// use mtaio_telemetry::OpenTelemetryBridge;
@@ -24,10 +26,17 @@ use parking_lot::{Mutex, RwLock};
 ///
 /// let registry = Registry::new();
 /// let logins = registry.counter("logins_total", "Logins.")?;
-/// let provider = SdkMeterProvider::builder().build(); // With your exporter.
+/// # mod exporter {
+/// #     include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bridges/exporter.rs"));
+/// # }
+/// # let exporter = exporter::TextExporter::default();
+/// let provider = SdkMeterProvider::builder().with_periodic_exporter(exporter.clone()).build();
 /// let _bridge = OpenTelemetryBridge::new(&registry, &provider.meter("my-service"))?;
+///
 /// logins.inc();
-/// # Ok::<(), mtaio::ConfigError>(())
+/// provider.force_flush()?;
+/// assert_eq!(exporter.get("logins_total{}").as_deref(), Some("counter 1"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[doc(alias = "OTLP")]
 pub struct OpenTelemetryBridge {
@@ -77,6 +86,29 @@ impl OpenTelemetryBridge {
     ///
     /// Don't call it from a [`Collector`](mtaio_core::monitor::Collector), because the SDK holds its lock while it
     /// calls collectors.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use mtaio::monitor::Registry;
+    /// # use mtaio_telemetry::OpenTelemetryBridge;
+    /// # use opentelemetry::metrics::MeterProvider;
+    /// # use opentelemetry_sdk::metrics::SdkMeterProvider;
+    /// # mod exporter {
+    /// #     include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bridges/exporter.rs"));
+    /// # }
+    /// # let exporter = exporter::TextExporter::default();
+    /// let provider = SdkMeterProvider::builder().with_periodic_exporter(exporter.clone()).build();
+    /// let registry = Registry::new();
+    /// let bridge = OpenTelemetryBridge::new(&registry, &provider.meter("my-service"))?;
+    ///
+    /// registry.counter("logins_total", "Logins.")?.inc(); // Newer than the bridge.
+    /// bridge.update();
+    ///
+    /// provider.force_flush()?;
+    /// assert_eq!(exporter.get("logins_total{}").as_deref(), Some("counter 1"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn update(&self) {
         for family in self.readings.registry.gather().families {
             if self.known.lock().insert(Arc::clone(&family.name)) {

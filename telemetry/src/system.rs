@@ -24,7 +24,7 @@ use sysinfo::{DiskRefreshKind, Disks, Networks, ProcessRefreshKind, ProcessesToU
 /// # Examples
 ///
 /// ```
-/// use mtaio::monitor::Monitor;
+/// use mtaio::monitor::{Monitor, SystemSource};
 /// use mtaio::{ConfigError, Runtime};
 /// use mtaio_telemetry::Sysinfo;
 ///
@@ -35,6 +35,11 @@ use sysinfo::{DiskRefreshKind, Disks, Networks, ProcessRefreshKind, ProcessesToU
 ///     }
 ///     builder.start()
 /// }
+///
+/// // Or take a single reading:
+/// let memory = Sysinfo::new().read().memory?;
+/// assert!(memory.total > 0);
+/// # Ok::<(), mtaio::monitor::Unsupported>(())
 /// ```
 #[derive(Debug, Default)]
 pub struct Sysinfo {
@@ -55,7 +60,7 @@ impl Sysinfo {
 
     /// `sysinfo` reports only the utilization since its last refresh, so this adds it up over time.
     fn cpu(&mut self) -> Option<Cpu> {
-        #[expect(clippy::disallowed_methods, reason = "the real machine runs in real time")]
+        #[expect(clippy::disallowed_methods, reason = "the real CPU runs in real time")]
         let now = Instant::now();
         let elapsed = self.cpu_read_at.map(|before| now - before);
         if elapsed.is_none_or(|elapsed| elapsed > sysinfo::MINIMUM_CPU_UPDATE_INTERVAL) {

@@ -3,7 +3,9 @@
 #![cfg(all(feature = "metrics", feature = "opentelemetry"))]
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 
+mod exporter;
 mod facade;
 mod otel;
+mod recorder;
 #[cfg(all(feature = "sysinfo", target_os = "linux"))]
 mod system;

@@ -1,76 +1,16 @@
 //! OpenTelemetry's SDK exports our metrics, while the only thread of the runtime waits for it.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio::TaskExecutor;
 use mtaio::monitor::{Collection, HistogramOptions, Registry};
 use mtaio_telemetry::OpenTelemetryBridge;
-use opentelemetry::KeyValue;
 use opentelemetry::metrics::MeterProvider;
-use opentelemetry_sdk::error::OTelSdkResult;
-use opentelemetry_sdk::metrics::data::{AggregatedMetrics, MetricData, ResourceMetrics};
-use opentelemetry_sdk::metrics::exporter::PushMetricExporter;
-use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream, Temporality};
+use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 
-/// Keeps the last export: each series with its value as text.
-#[derive(Clone, Default)]
-struct Exported(Arc<Mutex<BTreeMap<String, String>>>);
-
-impl Exported {
-    fn get(&self, series: &str) -> Option<String> {
-        self.0.lock().unwrap().get(series).cloned()
-    }
-}
-
-fn labels<'a>(attributes: impl Iterator<Item = &'a KeyValue>) -> String {
-    let pairs: Vec<_> = attributes.map(|pair| format!("{}={}", pair.key, pair.value)).collect();
-    format!("{{{}}}", pairs.join(","))
-}
-
-impl PushMetricExporter for Exported {
-    async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
-        let mut series = self.0.lock().unwrap();
-        series.clear();
-        for metric in metrics.scope_metrics().flat_map(|scope| scope.metrics()) {
-            let name = metric.name();
-            let AggregatedMetrics::F64(data) = metric.data() else { panic!("{metric:?}") };
-            let mut add = |labels: String, value: String| {
-                series.insert(format!("{name}{labels}"), value + metric.unit());
-            };
-            match data {
-                MetricData::Gauge(gauge) => gauge.data_points().for_each(|point| {
-                    add(labels(point.attributes()), format!("gauge {}", point.value()));
-                }),
-                MetricData::Sum(sum) => sum.data_points().for_each(|point| {
-                    assert!(sum.is_monotonic());
-                    add(labels(point.attributes()), format!("counter {}", point.value()));
-                }),
-                MetricData::Histogram(histogram) => histogram.data_points().for_each(|point| {
-                    let buckets = point.bounds().zip(point.bucket_counts()).collect::<Vec<_>>();
-                    let text = format!("{} in {}, {buckets:?}", point.sum(), point.count());
-                    add(labels(point.attributes()), text);
-                }),
-                other => panic!("{other:?}"),
-            }
-        }
-        Ok(())
-    }
-
-    fn force_flush(&self) -> OTelSdkResult {
-        Ok(())
-    }
-
-    fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
-        Ok(())
-    }
-
-    fn temporality(&self) -> Temporality {
-        Temporality::Cumulative
-    }
-}
+use crate::exporter::TextExporter;
 
 #[test]
 fn the_sdk_reads_all_metrics_on_a_runtime_with_one_thread() {
@@ -96,7 +36,7 @@ fn the_sdk_reads_all_metrics_on_a_runtime_with_one_thread() {
             })
             .unwrap();
 
-        let exported = Exported::default();
+        let exported = TextExporter::default();
         let provider = SdkMeterProvider::builder().with_periodic_exporter(exported.clone()).build();
         let bridge = OpenTelemetryBridge::new(&registry, &provider.meter("test")).unwrap();
         let before = reads.load(Ordering::Relaxed);
@@ -136,7 +76,7 @@ fn seconds_and_bytes_get_bounds_that_suit_them() {
         let window = HistogramOptions::new().window(&rt, Duration::from_secs(60));
         let seconds = registry.histogram_with("reply_seconds", "Time.", &window).unwrap();
         let bytes = registry.histogram_with("reply_bytes", "Size.", &window).unwrap();
-        let exported = Exported::default();
+        let exported = TextExporter::default();
         let provider = SdkMeterProvider::builder().with_periodic_exporter(exported.clone()).build();
         let _bridge = OpenTelemetryBridge::new(&registry, &provider.meter("test")).unwrap();
 
@@ -155,14 +95,14 @@ fn seconds_and_bytes_get_bounds_that_suit_them() {
     });
 }
 
-/// The limit is that of the SDK. The README shows how to raise it.
+/// The limit is the SDK's. The README shows how to raise it.
 #[test]
 fn a_view_raises_the_limit_of_series() {
     for (is_raised, expected) in [(true, 2_500), (false, 2_000)] {
         let registry = Registry::with_max_series(5_000).unwrap();
         let customers = registry.counters("orders_total", "Orders.", ["customer"]).unwrap();
         (0..2_500).for_each(|customer| customers.with([&customer.to_string()]).inc());
-        let exported = Exported::default();
+        let exported = TextExporter::default();
         let mut provider = SdkMeterProvider::builder().with_periodic_exporter(exported.clone());
         if is_raised {
             provider = provider.with_view(|_: &Instrument| {
