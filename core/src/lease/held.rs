@@ -93,8 +93,8 @@ impl HeldLease {
         self.0.client.rt.now() < valid_until && !self.0.lost.is_cancelled()
     }
 
-    /// Returns a token that is cancelled when the lease is lost, for work that can't run in
-    /// [`run`](Self::run).
+    /// Returns a token that is cancelled when the lease is lost or has been released, for work that
+    /// can't run in [`run`](Self::run).
     pub fn lost(&self) -> &CancellationToken {
         &self.0.lost
     }
@@ -122,8 +122,9 @@ impl HeldLease {
         .await
     }
 
-    /// Releases the lease and waits for the server to confirm, up to the call timeout. Call this before the process
-    /// exits, because dropping a lease only releases it in the background.
+    /// Releases the lease and waits for the server to confirm, up to the call timeout, or twice
+    /// that if a renewal is in flight. Call this before the process exits, because dropping a lease
+    /// only releases it in the background.
     ///
     /// # Cancel safety
     ///

@@ -48,6 +48,7 @@ pub(crate) async fn assert_stops_with_its_caller<T>(
     service.start_incident(Fault::Hang);
     let limited = Deadline::after(&StrictTokio, SECOND).attach(program());
     assert!(leave(limited).await.is_some(), "it should end at the deadline");
+    // There can be several, since a timeout polls its future once even if no time is left.
     let calls = service.called().len();
     sleep(MINUTE).await;
     assert_eq!(service.called().len(), calls, "after the deadline");
