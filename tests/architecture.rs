@@ -121,10 +121,7 @@ fn calls_can_be_followed_in_one_direction() {
 #[test]
 fn dependencies_are_explained() {
     let root = workspace();
-    let architecture = read(&root.join("ARCHITECTURE.md"));
-    let (_, section) =
-        architecture.split_once("\n## Dependencies\n").expect("expected a Dependencies section");
-    let section = section.split("\n## ").next().unwrap_or_default();
+    let page = read(&root.join("docs/internals/dependencies.md"));
     let packages = [
         "core",
         "runtime",
@@ -132,10 +129,13 @@ fn dependencies_are_explained() {
         "runtime-smol",
         "runtime-sim",
         "runtime-web",
+        "http",
         "hyper",
+        "jobs",
         "store-postgres",
         "store-redis",
         "store-redis-rs",
+        "telemetry",
     ];
     for package in packages {
         let manifest = read(&root.join(package).join("Cargo.toml"));
@@ -145,18 +145,17 @@ fn dependencies_are_explained() {
         let is_foreign =
             |name: &&str| !name.is_empty() && !name.starts_with("mtaio") && *name != "#";
         for name in names.filter(is_foreign) {
-            let explained = section.contains(&format!("`{name}`"));
-            assert!(explained, "{package}/Cargo.toml: `{name}` is missing in ARCHITECTURE.md");
+            let explained = page.contains(&format!("`{name}`"));
+            assert!(explained, "docs/internals/dependencies.md: missing: `{name}` of {package}");
         }
     }
 }
 
 #[test]
 fn thread_locals_are_listed() {
-    let architecture = read(&workspace().join("ARCHITECTURE.md"));
-    let (_, section) = architecture.split_once("\n## Thread-locals\n").unwrap();
+    let page = read(&workspace().join("docs/internals/thread_locals.md"));
     for folder in WITH_THREAD_LOCALS {
-        let (_, table) = section.split_once(&format!("| file of `{folder}`")).unwrap();
+        let (_, table) = page.split_once(&format!("| file of `{folder}`")).unwrap();
         let mut listed = Vec::new();
         for row in table.lines().skip(2).take_while(|line| line.starts_with('|')) {
             let cells: Vec<&str> = row.split('|').collect();
@@ -170,7 +169,7 @@ fn thread_locals_are_listed() {
         let outdated: Vec<_> = listed.iter().filter(|one| !declared.contains(one)).collect();
         assert!(
             missing.is_empty() && outdated.is_empty(),
-            "ARCHITECTURE.md, thread-locals of {folder}: missing: {missing:?}, outdated: {outdated:?}"
+            "docs/internals/thread_locals.md: {folder}: missing: {missing:?}, outdated: {outdated:?}"
         );
     }
 }
