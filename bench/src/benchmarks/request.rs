@@ -9,35 +9,65 @@ use std::time::Instant;
 use futures::future::try_join_all;
 use mtaio::cache::TtlCache;
 use mtaio::monitor::Registry;
-use mtaio::policy::{Attempt, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Attempt, Policy, Stage, UnlessPermanent};
 use mtaio::settings::CacheSettings;
-use tower::{Service, ServiceExt};
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, ServiceExt};
 
 use super::metrics::{PeerCounters, labels, latency, peer_histogram};
-use super::policies::{answer_later_or_any_error, default_layers};
+use super::policies::{
+    SharedService, answer_later_or_any_error, default_layers, default_layers_with_breaker,
+};
 use super::threads::{CAPACITY, KEYS, ROUND, key};
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const TASKS: u64 = 16;
-const PEER: &str = "quick_cache, tower and prometheus-client";
+const WITH_BREAKER: &str = "other crates, with a breaker";
+const WITHOUT_BREAKER: &str = "other crates, without a breaker";
 
-pub(super) fn benchmarks(one_thread: &TokioHost) -> Outcome<[Benchmark; 2]> {
-    let compare = |name, host, target| -> Outcome<Benchmark> {
-        let benchmark = Benchmark::new(name, ours(host)?).round(ROUND);
-        Ok(benchmark.peer(PEER, Some(target), theirs(host)?))
-    };
-    let two_threads = TokioHost::two_threads()?;
+pub(super) fn benchmarks(one_thread: &TokioHost) -> Outcome<[Benchmark; 4]> {
+    let two_threads = &TokioHost::two_threads()?;
+    let targets =
+        Targets { with_breaker: Some(Target::Cpu(0.85)), without_breaker: Some(Target::Cpu(1.25)) };
     Ok([
-        compare("a whole request, one thread", one_thread, Target::Cpu(1.4))?,
-        compare("a whole request, two threads", &two_threads, Target::Wall(1.0))?,
+        typed("a whole request, one thread", one_thread, targets)?,
+        typed("a whole request, two threads", two_threads, Targets::default())?,
+        stored("a whole request, stored policy, one thread", one_thread)?,
+        stored("a whole request, stored policy, two threads", two_threads)?,
     ])
 }
 
-fn ours(host: &TokioHost) -> Outcome<Side> {
-    let rt = &host.adapter;
-    let cache = TtlCache::new(rt, CAPACITY)?;
-    let policy =
-        Policy::builder(rt).settings(&PolicySettings::default(), UnlessPermanent)?.build()?;
+#[derive(Default)]
+struct Targets {
+    with_breaker: Option<Target>,
+    without_breaker: Option<Target>,
+}
+
+fn typed(name: &str, host: &TokioHost, targets: Targets) -> Outcome<Benchmark> {
+    let policy = Policy::standard(&host.adapter, UnlessPermanent);
+    let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
+    let without_breaker = default_layers(answer_later_or_any_error);
+
+    Ok(Benchmark::new(name, ours(host, policy)?)
+        .round(ROUND)
+        .peer(WITH_BREAKER, targets.with_breaker, theirs(host, with_breaker)?)
+        .peer(WITHOUT_BREAKER, targets.without_breaker, theirs(host, without_breaker)?))
+}
+
+/// Every side erases the type of its policy, as it would for a struct field.
+fn stored(name: &str, host: &TokioHost) -> Outcome<Benchmark> {
+    let policy = Policy::standard(&host.adapter, UnlessPermanent).into_dyn::<BoxError>();
+    let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
+    let without_breaker = default_layers(answer_later_or_any_error);
+
+    Ok(Benchmark::new(name, ours(host, policy)?)
+        .round(ROUND)
+        .peer(WITH_BREAKER, None, theirs(host, BoxCloneSyncService::new(with_breaker))?)
+        .peer(WITHOUT_BREAKER, None, theirs(host, BoxCloneSyncService::new(without_breaker))?))
+}
+
+fn ours<S: Stage<u64, BoxError> + 'static>(host: &TokioHost, policy: Policy<S>) -> Outcome<Side> {
+    let cache = TtlCache::new(&host.adapter, CAPACITY)?;
     let registry = Registry::new();
     let replies = registry.counters("replies_total", "Replies.", ["method", "status"])?;
     let seconds = registry.histogram("seconds", "Latency.")?;
@@ -63,10 +93,9 @@ fn ours(host: &TokioHost) -> Outcome<Side> {
 }
 
 /// `quick_cache` has no expiry, so its values carry one.
-fn theirs(host: &TokioHost) -> Outcome<Side> {
+fn theirs(host: &TokioHost, service: impl SharedService) -> Outcome<Side> {
     let ttl = CacheSettings::default().default_ttl.ok_or("there is no default TTL")?;
     let cache = quick_cache::sync::Cache::new(CAPACITY);
-    let service = default_layers(answer_later_or_any_error);
     for key in 0..KEYS {
         cache.insert(key, (key, Instant::now() + ttl));
     }

@@ -11,14 +11,17 @@ use mtaio::event::{Event, EventEmitter};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::Registry;
 use mtaio::policy::{
-    Attempt, CircuitBreaker, Endpoints, Policy, PolicySettings, Retry, RetryBudget, UnlessPermanent,
+    Attempt, CircuitBreaker, Endpoints, Policy, Retry, RetryBudget, UnlessPermanent,
 };
 use mtaio_bench::measure;
 use tower::BoxError;
 use tower::retry::budget::{Budget, TpsBudget};
 
 use super::metrics::{PeerCounters, labels, latency, peer_histogram};
-use super::policies::{LONG, MANY, PERMITS, answer, call_service, default_layers};
+use super::policies::{
+    LONG, MANY, PERMITS, SharedService, TOWER, TOWER_WITH_BREAKER, answer, call_service,
+    default_layers, default_layers_with_breaker,
+};
 use crate::harness::{Benchmark, Outcome, Row, Side, TokioHost};
 
 pub(super) const KEYS: u64 = 10_000;
@@ -52,12 +55,14 @@ pub(super) fn print(rows: &[Row]) {
         let [on_one, on_two] = [one, two].map(|nanos| measure::Number(1e3 / nanos));
         format!("{on_one} | {on_two} | {:.2}", one / two)
     };
-    let [own, peer @ ..] = rows else { return };
+    let [own, peers @ ..] = rows else { return };
+    let ours = format!("{} | {}", own.benchmark, cells(own.theirs, own.ours));
 
-    print!("| {} | {} |", own.benchmark, cells(own.theirs, own.ours));
-    match peer {
-        [two, one] => println!(" {} | {} |", two.peer, cells(one.theirs, two.theirs)),
-        _ => println!(" | | | |"),
+    if peers.is_empty() {
+        println!("| {ours} | | | | |");
+    }
+    for [two, one] in peers.as_chunks().0 {
+        println!("| {ours} | {} | {} |", two.peer, cells(one.theirs, two.theirs));
     }
 }
 
@@ -93,20 +98,15 @@ fn cache_hits(
 
 fn default_policy(host: &TokioHost) -> Outcome<Benchmark> {
     let call = || async { answer().await.map_err(BoxError::from) };
-    let settings = PolicySettings::default();
-    let policy = Policy::builder(&host.adapter).settings(&settings, UnlessPermanent)?.build()?;
+    let policy = Policy::standard(&host.adapter, UnlessPermanent);
     let ours = alone(host, "default policy", async move |_| {
         black_box(policy.run(|_: Attempt| call()).await.map_err(|error| format!("{error:?}"))?);
         Ok(())
     });
 
-    // Each thread needs its own clone of the service. The clones share their budget.
-    let service = default_layers(call);
-    let runtime = Arc::clone(&host.runtime);
-    let theirs: Calls = Arc::new(move |calls| {
-        runtime.block_on(call_service(service.clone(), calls.end - calls.start))
-    });
-    Ok(beside(ours, "tower with two timeouts", theirs))
+    let benchmark = beside(ours, TOWER, service_calls(host, default_layers(call)));
+    let with_breaker = service_calls(host, default_layers_with_breaker(call)?);
+    Ok(beside(benchmark, TOWER_WITH_BREAKER, with_breaker))
 }
 
 fn policy(host: &TokioHost) -> Outcome<Benchmark> {
@@ -247,6 +247,12 @@ fn calls(
             Ok(())
         })
     })
+}
+
+/// Each thread needs its own clone of the service. The clones share their budget and their breaker.
+fn service_calls(host: &TokioHost, service: impl SharedService) -> Calls {
+    let runtime = Arc::clone(&host.runtime);
+    Arc::new(move |calls| runtime.block_on(call_service(service.clone(), calls.end - calls.start)))
 }
 
 fn on_threads(threads: u64, repeat: Calls) -> Side {
