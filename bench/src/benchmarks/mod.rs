@@ -20,6 +20,9 @@ use mtaio_bench::measure::Number;
 
 use crate::harness::{Benchmark, Outcome, Row, TokioHost};
 
+/// A wall ratio is printed only if it is further than this from the CPU ratio.
+const WALL_TOLERANCE: f64 = 0.02;
+
 /// A table of `docs/reference/benchmarks.md`.
 pub(crate) struct Table {
     pub(crate) name: &'static str,
@@ -32,15 +35,7 @@ pub(crate) struct Table {
 pub(crate) const TABLES: [Table; 3] = [
     Table {
         name: "components",
-        columns: &[
-            "benchmark",
-            "mtaio",
-            "alternative",
-            "its time",
-            "wall ratio",
-            "CPU ratio",
-            "middle half",
-        ],
+        columns: &["benchmark", "mtaio", "alternative", "its time", "CPU ratio", "middle half"],
         benchmarks: components,
         print: print_each_peer,
     },
@@ -85,8 +80,11 @@ fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
 
 fn print_each_peer(rows: &[Row]) {
     for Row { benchmark, peer, ours, theirs, wall, cpu, cpu_quartiles: [low, high], .. } in rows {
-        print!("| {benchmark} | {} ns | {peer} | {} ns |", Number(*ours), Number(*theirs));
-        println!(" {wall:.2} | {cpu:.2} | {low:.2} to {high:.2} |");
+        print!("| {benchmark} | {} ns | {peer} | {} ns", Number(*ours), Number(*theirs));
+        if (wall - cpu).abs() > WALL_TOLERANCE {
+            print!(" (wall ratio {wall:.2})");
+        }
+        println!(" | {cpu:.2} | {low:.2} to {high:.2} |");
     }
 }
 
