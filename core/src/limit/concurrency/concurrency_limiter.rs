@@ -19,7 +19,7 @@ use crate::sync::Capacity;
 /// Clones share the permits. How many callers may wait, and for how long, is set per handle and inherited by its
 /// clones. You can give low-priority callers a handle with tighter limits.
 ///
-/// Once queued, calls are served [first in, first out](super#fairness). They can be overtaken
+/// Once queued, calls are served [first in, first out](crate::limit#fairness). They can be overtaken
 /// before that, so a limit of 1 doesn't keep items in order. A wait also ends at the inherited
 /// [`Deadline`](crate::time::Deadline).
 ///

@@ -27,7 +27,7 @@ use crate::sync::{KeyedState, Shards, Supply, lock, owns_all_handles};
 /// bytes more. Every lookup evicts a few idle keys, so while the limiter is in use, memory tracks the number of active
 /// keys, up to [`max_keys`](Self::max_keys). There is no background task.
 ///
-/// Once queued, a key's calls are served [first in, first out](super#fairness), and share one timer.
+/// Once queued, a key's calls are served [first in, first out](crate::limit#fairness), and share one timer.
 ///
 /// **Set [`max_wait`](Self::max_wait)**, unless callers can wait indefinitely. Otherwise, an
 /// overload makes a key's queue grow until its callers have no time left for the call itself.

@@ -19,7 +19,7 @@ use crate::sync::{Supply, owns_all_handles};
 ///
 /// The bucket holds `burst` tokens and starts full. Tokens are added at a constant [`Rate`], and each admitted call
 /// takes as many as its weight. If there are too few, calls wait. Once queued, they are served
-/// [first in, first out](super#fairness). Clones share the bucket.
+/// [first in, first out](crate::limit#fairness). Clones share the bucket.
 ///
 /// At most `burst + rate * (w + 3 ms)` tokens are handed out in any period `w`. Timers fire late, and the limiter
 /// compensates for up to 3 ms of that so that waiters get the full rate.

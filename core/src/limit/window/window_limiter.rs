@@ -18,7 +18,7 @@ use crate::sync::{Supply, owns_all_handles};
 /// sliding-window counter.
 ///
 /// The first window starts when the limiter is [created](Self::new), unless windows follow the
-/// [calendar](Self::aligned). Once queued, calls are served [first in, first out](super#fairness).
+/// [calendar](Self::aligned). Once queued, calls are served [first in, first out](crate::limit#fairness).
 /// Clones share the windows.
 ///
 /// Use it to match a quota that someone else enforces per window. A [`RateLimiter`](crate::limit::RateLimiter) is smoother: it
