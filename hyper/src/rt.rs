@@ -42,14 +42,28 @@ const READ_BUFFER_SIZE: usize = 16 * 1024;
 /// # Examples
 ///
 /// ```
-/// use hyper::server::conn::http2::Builder;
-/// use mtaio::Runtime;
-/// use mtaio_hyper::rt::Executor;
+/// use futures_util::future::try_join;
+/// use http::Request;
+/// use hyper::client::conn::http2::handshake;
+/// use mtaio::Network;
+/// use mtaio_hyper::rt::{Executor, Io};
 ///
-/// /// Each HTTP/2 stream becomes a task of `rt`.
-/// fn http2_server(rt: &impl Runtime) -> Builder<Executor> {
-///     Builder::new(Executor::new(rt))
-/// }
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let rt = mtaio_sim::net::Net::new(&rt).host("stock");
+/// # let app = axum::Router::new().route("/health", axum::routing::get(async || "ok"));
+/// # let stop = mtaio::CancellationToken::new();
+/// # let server = mtaio_hyper::Server::bounded_builder().bind(&rt, "0.0.0.0:80")?;
+/// # let _serving = mtaio::RuntimeExt::spawn(&rt, server.serve(app, &stop));
+/// // HTTP/2 needs background tasks, which run on `rt`.
+/// let stream = Io::new(rt.dial("stock", 80).await?);
+/// let (mut sender, connection) = handshake(Executor::new(&rt), stream).await?;
+///
+/// let request = Request::get("http://stock/health").body(String::new())?;
+/// let status = async move { Ok(sender.send_request(request).await?.status()) };
+/// let (status, ()) = try_join(status, connection).await?;
+/// assert_eq!(status, 200);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]
 pub struct Executor(DynRuntime);
@@ -74,14 +88,24 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Executor {
 /// ```
 /// use std::time::Duration;
 /// use hyper::server::conn::http1::Builder;
-/// use mtaio::Runtime;
-/// use mtaio_hyper::rt::Timer;
+/// use mtaio_hyper::rt::{Io, Timer};
 ///
-/// fn http1_server(rt: &impl Runtime) -> Builder {
-///     let mut builder = Builder::new();
-///     builder.timer(Timer::new(rt)).header_read_timeout(Duration::from_secs(10));
-///     builder
-/// }
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let rt = mtaio_sim::net::Net::new(&rt).host("shop");
+/// # let listener = rt.listen(80)?;
+/// # let _client = mtaio::Network::dial(&rt, "shop", 80).await?;
+/// # let (stream, _) = mtaio_runtime::Accept::accept(&listener).await?;
+/// # let service = hyper::service::service_fn(async |_| {
+/// #     http::Response::builder().body(String::new())
+/// # });
+/// let mut builder = Builder::new();
+/// builder.timer(Timer::new(&rt)).header_read_timeout(Duration::from_secs(10));
+///
+/// // The client has connected, but sends nothing.
+/// let result = builder.serve_connection(Io::new(stream), service).await;
+/// assert!(result.is_err_and(|error| error.is_timeout()));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[derive(Clone, Debug)]
 pub struct Timer(DynRuntime);
@@ -129,20 +153,26 @@ impl Future for Sleep {
 ///
 /// ```
 /// use futures_util::future::try_join;
-/// use http::{Request, StatusCode};
+/// use http::Request;
 /// use hyper::client::conn::http1::handshake;
 /// use mtaio::Network;
 /// use mtaio_hyper::rt::Io;
 ///
-/// async fn health(rt: &impl Network) -> anyhow::Result<StatusCode> {
-///     let stream = Io::new(rt.dial("stock", 80).await?);
-///     let (mut sender, connection) = handshake(stream).await?;
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let rt = mtaio_sim::net::Net::new(&rt).host("stock");
+/// # let app = axum::Router::new().route("/health", axum::routing::get(async || "ok"));
+/// # let stop = mtaio::CancellationToken::new();
+/// # let server = mtaio_hyper::Server::bounded_builder().bind(&rt, "0.0.0.0:80")?;
+/// # let _serving = mtaio::RuntimeExt::spawn(&rt, server.serve(app, &stop));
+/// let stream = Io::new(rt.dial("stock", 80).await?);
+/// let (mut sender, connection) = handshake(stream).await?;
 ///
-///     let request = Request::get("/health").header("host", "stock").body(String::new())?;
-///     let status = async move { Ok(sender.send_request(request).await?.status()) };
-///     let (status, ()) = try_join(status, connection).await?;
-///     Ok(status)
-/// }
+/// let request = Request::get("/health").header("host", "stock").body(String::new())?;
+/// let status = async move { Ok(sender.send_request(request).await?.status()) };
+/// let (status, ()) = try_join(status, connection).await?;
+/// assert_eq!(status, 200);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 pub struct Io<S> {
     stream: S,

@@ -13,6 +13,7 @@ use crate::choice::{Chance, Choices, Stream};
 ///
 /// ```
 /// use std::time::Duration;
+/// use mtaio_runtime::{Runtime, RuntimeExt};
 /// use mtaio_sim::{Explore, Faults, Sim};
 ///
 /// const HARSH: Faults = Faults::new()
@@ -20,7 +21,13 @@ use crate::choice::{Chance, Choices, Stream};
 ///     .late_timers(Duration::from_millis(5))
 ///     .wall_clock_jumps(Duration::from_secs(60));
 ///
-/// Sim::explore(Explore::new().faults(HARSH), |_rt| async { /* the scenario */ });
+/// Sim::explore(Explore::new().faults(HARSH), |rt| async move {
+///     let start = rt.now();
+///     rt.sleep(Duration::from_millis(100)).await;
+///
+///     // The timer may be late, but never early.
+///     assert!((100..=105).contains(&(rt.now() - start).as_millis()));
+/// });
 /// ```
 #[derive(Clone, Copy, Debug)]
 #[doc(alias = "fault injection")]

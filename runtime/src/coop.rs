@@ -33,7 +33,7 @@ thread_local! {
 ///
 /// /// Takes a number from the list. It never waits.
 /// struct Draw<'a> {
-///     numbers: &'a std::sync::Mutex<Vec<u32>>,
+///     numbers: &'a mut Vec<u32>,
 ///     coop: Coop,
 /// }
 ///
@@ -42,9 +42,20 @@ thread_local! {
 ///
 ///     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<u32>> {
 ///         ready!(self.coop.poll_proceed(cx));
-///         Poll::Ready(self.numbers.lock().unwrap().pop())
+///         Poll::Ready(self.numbers.pop())
 ///     }
 /// }
+///
+/// # struct Task;
+/// # impl std::task::Wake for Task { fn wake(self: std::sync::Arc<Self>) {} }
+/// # let waker = std::task::Waker::from(std::sync::Arc::new(Task));
+/// # let cx = &mut Context::from_waker(&waker);
+/// # Coop::begin_task();
+/// // Within one poll of a task, 128 draws complete, and the next one yields.
+/// let mut numbers = vec![7; 1_000];
+/// let mut draw = || Pin::new(&mut Draw { numbers: &mut numbers, coop: Coop::new() }).poll(cx);
+/// assert!((0..128).all(|_| draw().is_ready()));
+/// assert!(draw().is_pending());
 /// ```
 #[derive(Debug, Default)]
 #[doc(alias = "cooperative scheduling")]

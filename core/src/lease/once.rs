@@ -109,6 +109,37 @@ impl Once {
 
     /// Claims `id`. Returns `None` if it is already claimed.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::lease::Once;
+    ///
+    /// # use mtaio::cache::NodeFuture;
+    /// # use mtaio::lease::{LeaseAction, LeaseReply, LeaseRequest, LeaseStore};
+    /// # struct OneKey(std::sync::Mutex<bool>);
+    /// # impl LeaseStore for OneKey {
+    /// #     fn hold<'a>(&'a self, request: LeaseRequest<'a>) -> NodeFuture<'a, LeaseReply> {
+    /// #         let acquires = matches!(request.action, LeaseAction::Acquire { .. });
+    /// #         let held = std::mem::replace(&mut *self.0.lock().unwrap(), acquires);
+    /// #         let taken = LeaseReply::Taken(std::time::Duration::from_secs(10));
+    /// #         let reply = if held && acquires { taken } else { LeaseReply::Held(1) };
+    /// #         Box::pin(async move { Ok(reply) })
+    /// #     }
+    /// # }
+    /// # let store = std::sync::Arc::new(OneKey(false.into()));
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// # let one_day = std::time::Duration::from_secs(86_400);
+    /// let receipts = Once::builder(&store, "receipts").ttl(one_day).build(&rt)?;
+    /// let claim = receipts.claim("order-17").await?.ok_or("already claimed")?;
+    /// assert!(receipts.claim("order-17").await?.is_none());
+    ///
+    /// // If the work fails and has had no effect, release the claim to allow a retry.
+    /// claim.release().await?;
+    /// assert!(receipts.claim("order-17").await?.is_some());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// [`LeaseError::Server`] if `id` is longer than 256 bytes, or the server is unreachable or rejects the call. If

@@ -64,6 +64,20 @@ impl<T: Send + Sync + 'static> Observable<T> {
     }
 
     /// Sets the value and notifies all subscribers, even if the new value equals the old one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mtaio::observable::Observable;
+    ///
+    /// let log_level = Observable::new("info");
+    /// let before = log_level.latest();
+    /// log_level.set("debug");
+    ///
+    /// // A reader keeps the snapshot that it took.
+    /// assert_eq!(*before, "info");
+    /// assert_eq!(*log_level.latest(), "debug");
+    /// ```
     pub fn set(&self, value: T) {
         let set = self.shared().set_if(value, |version| Some(version + 1));
         debug_assert!(set.is_ok(), "there is always a next version");

@@ -59,6 +59,24 @@ impl Latch {
 
     /// Waits until the latch is open.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::queue::Latch;
+    /// use mtaio::time::timeout;
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let caches_warm = Latch::new(2);
+    /// caches_warm.count_down();
+    /// assert!(timeout(&rt, Duration::from_secs(5), caches_warm.wait()).await.is_err());
+    ///
+    /// // The latch stays open, so a late caller doesn't wait.
+    /// caches_warm.count_down();
+    /// assert!(timeout(&rt, Duration::from_secs(5), caches_warm.wait()).await.is_ok());
+    /// # });
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// This method is cancel safe: dropping the future has no effect on the latch.

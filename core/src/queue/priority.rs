@@ -49,6 +49,22 @@ pub type PriorityQueue<P, T> = Channel<Ranked<P, T>>;
 impl<P: Ord, T> PriorityQueue<P, T> {
     /// Puts `item` into the queue. Waits while the queue is full.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::cmp::Reverse;
+    /// use mtaio::queue::PriorityQueue;
+    ///
+    /// # mtaio_sim::Sim::run(0, |_rt| async move {
+    /// // With `Reverse`, the lowest number comes first.
+    /// let tickets = PriorityQueue::bounded(100)?;
+    /// tickets.put(Reverse(3), "typo").await?;
+    /// tickets.put(Reverse(1), "outage").await?;
+    /// assert_eq!(tickets.get().await?, (Reverse(1), "outage"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
     /// # Errors
     ///
     /// The same as [`Queue::put`](super::Queue::put).

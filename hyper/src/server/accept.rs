@@ -42,16 +42,26 @@ const HEADROOM_PERIOD: Duration = Duration::from_secs(60);
 /// ```
 /// use axum::Router;
 /// use axum::routing::get;
-/// use mtaio::CancellationToken;
-/// use mtaio_hyper::Server;
-/// use mtaio::Network;
+/// use http::{Request, Version};
+/// use mtaio::{CancellationToken, RuntimeExt};
+/// use mtaio_hyper::{Client, Server};
 ///
-/// async fn run(rt: &impl Network, stop: &CancellationToken) -> anyhow::Result<()> {
-///     let server = Server::bounded_builder().bind(rt, "0.0.0.0:8080")?;
-///     println!("listening on {}", server.local_addr());
-///     server.serve(Router::new().route("/", get(async || "hello")), stop).await?;
-///     Ok(())
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let rt = mtaio_sim::net::Net::new(&rt).host("shop");
+/// let stop = CancellationToken::new();
+/// let server = Server::bounded_builder().bind(&rt, "0.0.0.0:8080")?;
+/// let serving = rt.spawn(server.serve(Router::new().route("/", get(async || "hello")), &stop));
+///
+/// let client = Client::new(&rt);
+/// for version in [Version::HTTP_11, Version::HTTP_2] {
+///     let request = Request::get("http://shop:8080/").version(version).body(String::new())?;
+///     assert_eq!(client.send(request).await?.version(), version);
 /// }
+///
+/// stop.cancel();
+/// serving.await??;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[must_use = "a server handles no requests until `serve` is awaited"]
 pub struct Server {

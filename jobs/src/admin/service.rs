@@ -31,16 +31,24 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// # Examples
 ///
 /// ```
+/// use http::Request;
 /// use mtaio_jobs::admin::Admin;
 /// use mtaio_jobs::{JobQueue, MemoryStore};
+/// use tower_service::Service;
 ///
 /// # mtaio_sim::Sim::run(0, |rt| async move {
 /// let store = MemoryStore::new();
 /// let mails = JobQueue::<String>::builder("mails").build(&rt, store.clone())?;
 /// let exports = JobQueue::<u64>::builder("exports").build(&rt, store)?;
-/// let admin = Admin::builder().queue(&mails).queue(&exports).allow_actions().build()?;
+/// let mut admin = Admin::builder().queue(&mails).queue(&exports).allow_actions().build()?;
 /// // With axum: `router.nest_service("/admin", admin)`
-/// # anyhow::Ok(()) }).unwrap();
+///
+/// exports.push(&17).await?;
+/// let response = admin.call(Request::get("/queues/exports").body(())?).await?;
+/// let queue: serde_json::Value = serde_json::from_str(response.body())?;
+/// assert_eq!(queue["counts"]["waiting"], 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[doc(alias("dashboard", "web ui"))]
 #[derive(Clone)]

@@ -33,8 +33,9 @@ macro_rules! chance {
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio_sim::net::{Link, Net};
+/// use mtaio_runtime::{Network, Runtime};
 /// use mtaio_sim::Sim;
+/// use mtaio_sim::net::{Link, Net};
 ///
 /// const HARSH: Link = Link::new()
 ///     .latency(Duration::from_millis(2))
@@ -48,8 +49,15 @@ macro_rules! chance {
 /// Sim::run(1, |rt| async move {
 ///     let net = Net::new(&rt);
 ///     net.set_all_links(HARSH);
-///     net.set_link("api", "redis", Link::new().bandwidth(1_000_000));
-/// });
+///     net.set_link("api", "redis", Link::new().latency(Duration::from_millis(40)));
+///
+///     let _listener = net.host("redis").listen(6379)?;
+///     let start = rt.now();
+///     net.host("api").dial("redis", 6379).await?;
+///     assert_eq!(rt.now() - start, Duration::from_millis(80)); // One round trip.
+///     std::io::Result::Ok(())
+/// })?;
+/// # Ok::<(), std::io::Error>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[doc(alias = "fault injection")]

@@ -22,13 +22,22 @@ const HOLD: Script =
 ///
 /// ```
 /// use mtaio::lease::Lease;
-/// use mtaio::{ConfigError, Runtime};
-/// use mtaio_redis::ScriptNode;
 /// use mtaio_redis::lease::RedisLeases;
 ///
-/// fn leader(rt: &impl Runtime, cluster: &(impl ScriptNode + Clone)) -> Result<Lease, ConfigError> {
-///     Lease::builder(&RedisLeases::new(cluster), "invoices").build(rt)
-/// }
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// # let cluster = mtaio_redis::RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+/// let store = RedisLeases::new(&cluster);
+/// let held = Lease::builder(&store, "invoices").build(&rt)?.acquire().await?;
+///
+/// // Another instance can't take the lease while it is held.
+/// let standby = Lease::builder(&store, "invoices").build(&rt)?;
+/// assert!(standby.try_acquire().await?.is_none());
+/// held.release().await;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[derive(Clone)]
 pub struct RedisLeases(Arc<dyn ScriptNode>);

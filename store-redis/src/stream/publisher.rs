@@ -13,15 +13,22 @@ use crate::protocol::commands::Frame;
 /// # Examples
 ///
 /// ```
-/// use mtaio_redis::RedisNode;
 /// use mtaio_redis::stream::Publisher;
 ///
-/// async fn order(node: &RedisNode, customer: &str, cents: u64) -> Result<(), Box<dyn std::error::Error>> {
-///     // Keeps at least the last million entries.
-///     let orders = Publisher::new(node, "orders", 1_000_000)?;
-///     orders.publish([("customer", customer), ("cents", &cents.to_string())]).await?;
-///     Ok(())
-/// }
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// # let net = mtaio_sim::net::Net::new(&rt);
+/// # mtaio_sim::redis::Redis::new(&rt).listen(&net.host("cache"), 6379)?;
+/// # let rt = net.host("api");
+/// # let node = mtaio_redis::RedisNode::builder("redis://cache".parse()?).connect(&rt)?;
+/// // Keeps at least the last million entries.
+/// let orders = Publisher::new(&node, "orders", 1_000_000)?;
+/// let order = [("customer", "ada"), ("cents", "1200")];
+/// let id = orders.publish(order).await?;
+///
+/// // There is no deduplication: the same fields make another entry.
+/// assert_ne!(orders.publish(order).await?, id);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
 /// ```
 #[doc(alias = "XADD")]
 #[doc(alias = "producer")]
