@@ -54,6 +54,8 @@ use crate::{JobQueueBuilder, JobStats, Push};
 ///     .build(&rt, MemoryStore::new())?;
 /// mails.push(&"ada@example.com".to_owned()).await?;
 ///
+/// // `until_empty` suits a script or a test. A service keeps waiting for new jobs, with
+/// // `.until(&stop).drain_within(Duration::from_secs(10))` instead.
 /// let summary = mails.run(4, send).until_empty().await.into_result()?;
 /// assert_eq!(summary.succeeded, 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -62,7 +62,8 @@ where
     /// cache.invalidate_on(&emitter, |event: &DataUpdated| Invalidate::keys(&event.affected_keys));
     ///
     /// cache.insert_many([("a".to_owned(), 1), ("b".to_owned(), 2)]);
-    /// emitter.emit(DataUpdated { affected_keys: vec!["a".into()] }).await;
+    /// let report = emitter.emit(DataUpdated { affected_keys: vec!["a".into()] }).await;
+    /// assert_eq!((report.ran, report.failed()), (1, 0));
     /// assert_eq!((cache.get("a"), cache.get("b")), (None, Some(2)));
     /// # Ok::<(), mtaio::ConfigError>(())
     /// # }).unwrap();

@@ -31,11 +31,12 @@ use crate::sync::lock;
 /// let (registry, totals) = (Registry::new(), RunTotals::new());
 /// registry.watch("numbers", { let totals = totals.clone(); move || totals.clone() })?;
 ///
-/// let numbers = pipeline::<()>().filter(|number: &u32| number % 2 == 1).build()?;
-/// let (_, report) = numbers.run(&rt, stream::iter(1..4)).collect().await;
-/// totals.add(&report);
+/// let numbers = pipeline::<std::io::Error>().filter(|number: &u32| number % 2 == 1).build()?;
+/// let report = numbers.run(&rt, stream::iter(1..4)).await;
+/// totals.add(&report); // Before `?`, so that a failed run counts too.
+/// assert!(report.into_result()?.is_complete());
 /// assert!(registry.render().contains(r#"items_total{name="numbers",outcome="filtered"} 1"#));
-/// # Ok::<(), mtaio::ConfigError>(())
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
 #[derive(Clone, Debug, Default)]
