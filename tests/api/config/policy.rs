@@ -223,7 +223,7 @@ fn policies(rt: &Sim, table: &mut Table) {
         budget.apply(&BudgetSettings { ratio, ..BudgetSettings::default() })
     });
     let names = "none, full, equal or decorrelated";
-    table.each("policy::Jitter::from_str", "jitter", ["some"], names, str::parse::<Jitter>);
+    table.each("time::Jitter::from_str", "jitter", ["some"], names, str::parse::<Jitter>);
     let limiter = ConcurrencyLimiter::new(rt, 8).unwrap();
     table.each("policy::Limit::weight", "weight", [0_u32], SOME, |n| {
         Policy::builder(rt).limit(Limit::new(&limiter).weight(n)).build()
