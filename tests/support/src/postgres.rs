@@ -3,7 +3,8 @@
 //! The programs are those in the folder `MTAIO_POSTGRES_BIN`, or else the newest in Debian's
 //! `/usr/lib/postgresql`, or else those on the `PATH`.
 
-use std::fs;
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
@@ -40,8 +41,7 @@ impl Server {
 
     pub fn start() -> Self {
         let mut server = Self::without_data();
-        let options = ["--no-sync", "--auth=trust", "--username=postgres", "--no-locale", "-EUTF8"];
-        run(server.command("initdb").args(options));
+        server.create_cluster();
         let file = server.folder.join("postgresql.conf");
         fs::write(file, SETTINGS).expect("`write` should succeed");
         server.start_on_free_port();
@@ -72,6 +72,29 @@ impl Server {
             .spawn()
             .expect("the process should start");
         Self { folder, port: 0, janitor }
+    }
+
+    /// `initdb` is slow, and nextest runs each test in its own process. So its result is cached beside the test binary.
+    fn create_cluster(&self) {
+        let options = ["--no-sync", "--auth=trust", "--username=postgres", "--no-locale", "-EUTF8"];
+        let version = run(self.command("initdb").arg("--version"));
+        let mut key = DefaultHasher::new();
+        (version, options).hash(&mut key);
+        let binary = std::env::current_exe().expect("the test binary should have a path");
+        let archive = binary.with_file_name(format!("initdb-{:x}.tar", key.finish()));
+
+        // Pass it as input, because `nobody` may have no access to its folder.
+        if let Ok(input) = File::open(&archive) {
+            let unpack = r#"mkdir -m 700 "$0" && tar -xf - -C "$0""#;
+            run(unprivileged(Path::new("sh")).args(["-c", unpack]).arg(&self.folder).stdin(input));
+            return;
+        }
+
+        run(self.command("initdb").args(options));
+        // Other tests must not see a partial archive.
+        let partial = archive.with_extension(unique_name("partial"));
+        run(Command::new("tar").arg("-cf").arg(&partial).arg(".").current_dir(&self.folder));
+        fs::rename(partial, archive).expect("`rename` should succeed");
     }
 
     fn start_on_free_port(&mut self) {
