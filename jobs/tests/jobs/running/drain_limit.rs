@@ -51,7 +51,7 @@ fn drain(first: &Work) -> Result<RunSummary> {
 }
 
 #[test]
-#[ignore = "needs several seconds"]
+#[ignore = "needs up to a minute"]
 fn a_job_that_keeps_pushing_itself_is_an_error() {
     let error = drain(&Work::Endless).unwrap_err();
     assert!(
