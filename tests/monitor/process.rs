@@ -68,9 +68,11 @@ fn a_programs_own_process_metrics_are_never_duplicated() {
 #[cfg(target_os = "linux")]
 fn descriptors_are_reported_when_they_run_out() {
     if std::env::var_os("MTAIO_FEW_DESCRIPTORS").is_none() {
+        let binary = mtaio_test::process::this_binary();
         let output = std::process::Command::new("sh")
-            .args(["-c", r#"ulimit -n 64 && exec "$0" descriptors_are_reported_when"#])
-            .arg(std::env::current_exe().unwrap())
+            .args(["-c", r#"ulimit -n 64 && exec "$0" "$@" descriptors_are_reported_when"#])
+            .arg(binary.get_program())
+            .args(binary.get_args())
             .env("MTAIO_FEW_DESCRIPTORS", "1")
             .output()
             .unwrap();

@@ -1,6 +1,5 @@
 //! One axum application that uses Redis and calls a second service, on all three runtimes.
 
-use std::process::Command;
 use std::time::Duration;
 
 use axum::Router;
@@ -19,6 +18,7 @@ use mtaio_runtime::{Accept, DynNetwork, Network};
 use mtaio_sim::net::{Host, Net};
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::process::this_binary;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
@@ -190,7 +190,7 @@ fn every_seed_recovers_with_the_same_trace_in_two_processes() {
         return println!("\n{}", ours.join("\n"));
     }
     let name = "application::every_seed_recovers_with_the_same_trace_in_two_processes";
-    let mut child = Command::new(std::env::current_exe().unwrap());
+    let mut child = this_binary();
     let output = child.args(["--exact", name, "--nocapture"]).env(CHILD, "1").output().unwrap();
     let output = String::from_utf8(output.stdout).unwrap();
     let theirs: Vec<_> = output.lines().filter(|line| line.starts_with("trace ")).collect();

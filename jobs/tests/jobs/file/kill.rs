@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use mtaio::CancellationToken;
 use mtaio_jobs::{FileStore, Job, JobQueue};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_test::LONG;
+use mtaio_test::process::this_binary;
 
 use crate::file::files::Folder;
 use crate::support::stores::builder;
@@ -67,7 +68,7 @@ fn child() {
 /// Runs this test as a child process and kills it, again and again. `note` gets each line that it prints.
 pub(crate) fn kill_repeatedly(test: &str, folder: &Folder, mut note: impl FnMut(String)) {
     for kill in 0..KILLS {
-        let mut child = Command::new(std::env::current_exe().unwrap())
+        let mut child = this_binary()
             .args(["--exact", test, "--nocapture", "--test-threads=1"])
             .env(FILE, folder.file())
             .env(FIRST, (u64::from(kill) * 1_000_000).to_string())
