@@ -22,9 +22,10 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
         monitor = monitor.keep(10, 8);
     }
 
-    let rule = w.choose("rule", "none value rate increase misspelled");
+    let rule = w.choose("rule", "none value rate increase misspelled sum_by percentile");
+    let has_latency = rule == "percentile";
     let rule = named_rule(&w, rule).map(|rule| refine(&w, rule));
-    watch(&w, &registry, monitor, rule, w.optional("bad_minute", "none 0 1")).await
+    watch(&w, &registry, monitor, rule, has_latency, w.optional("bad_minute", "none 0 1")).await
 }
 
 /// Junk paths overflow three metrics, whose series leave little room in the history.
@@ -40,7 +41,7 @@ pub(crate) async fn crowded(w: World) -> Result<(), Error> {
 
     let monitor = Monitor::builder(&w).keep(10, w.number("history", "100 50 40 30"));
     let rule = named_rule(&w, w.choose("rule", "rate increase value"));
-    watch(&w, &registry, monitor, rule, Some(w.number("bad_minute", "1 1 0"))).await
+    watch(&w, &registry, monitor, rule, false, Some(w.number("bad_minute", "1 1 0"))).await
 }
 
 async fn watch(
@@ -48,10 +49,13 @@ async fn watch(
     registry: &Registry,
     monitor: MonitorBuilder,
     rule: Option<Rule>,
+    has_latency: bool,
     bad_minute: Option<u64>,
 ) -> Result<(), Error> {
     let errors = registry.counters("errors_total", "Errors.", ["route"])?;
     let depth = registry.gauge("depth", "Depth.")?;
+    // Only for its rule, since it takes room in the history.
+    let latency = has_latency.then(|| registry.histogram("call_seconds", "Calls.")).transpose()?;
     let pager = Pager { w: w.clone(), state: Arc::default() };
     let monitor = start(w, monitor.registry(registry), rule, pager.clone())?;
     let page = Page::new(w, "shop", registry).monitor(&monitor);
@@ -67,6 +71,9 @@ async fn watch(
         // While it recovers, the depth is between the rule's bound and its recovery threshold.
         let settled = if is_due { 4.0 } else { 0.0 };
         depth.set(if is_bad { 9.0 } else { settled });
+        if let Some(latency) = &latency {
+            latency.record(if is_bad { 3.0 } else { 0.1 });
+        }
         if is_bad || w.choose("counter", "from_start on_error") == "from_start" {
             for route in 0..w.number::<u32>("routes", "2 20") {
                 errors.with([route.to_string().as_str()]).add(if is_bad { 20 } else { 0 });
@@ -98,6 +105,12 @@ fn named_rule(w: &World, name: &str) -> Option<Rule> {
         "misspelled" => Rule::above("deep", Signal::value("dept"), 5.0),
         "rate" => Rule::above("failing", select(Signal::rate("errors_total", window)), 0.5),
         "increase" => Rule::above("failing", Signal::increase("errors_total", window), 10.0),
+        "sum_by" => {
+            Rule::above("failing", Signal::rate("errors_total", window).sum_by(&["route"]), 0.5)
+        }
+        "percentile" => {
+            Rule::above("slow", Signal::recent_percentile("call_seconds", 99.0, window), 1.0)
+        }
         _ => return None,
     })
 }

@@ -117,6 +117,9 @@ fn breaker(w: &World) -> Result<CircuitBreaker, Error> {
     if w.flag("slow_calls") {
         breaker = breaker.slow_calls(ms(500), 0.5);
     }
+    if w.flag("max_silence") {
+        breaker = breaker.max_silence(ms(1_200));
+    }
     Ok(breaker.listener(w.clone()).build()?)
 }
 

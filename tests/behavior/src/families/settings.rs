@@ -1,4 +1,4 @@
-//! A policy from `PolicySettings`, as the README builds it, with an optional hot reload.
+//! The standard policy or one from `PolicySettings`, with an optional hot reload.
 
 use futures_util::FutureExt;
 use futures_util::future::join;
@@ -42,6 +42,14 @@ async fn call(w: &World, policy: &BoxPolicy<u64, Error>, id: u64) -> Result<Stri
 }
 
 fn policy(w: &World, settings: &PolicySettings) -> Result<BoxPolicy<u64, Error>, Error> {
+    if w.choose("built_by", "settings settings settings standard") == "standard" {
+        let mut policy = Policy::standard(w, UnlessPermanent);
+        if w.flag("max_silence") {
+            policy = policy.max_silence(ms(1_200))?;
+        }
+        return Ok(policy.boxed());
+    }
+
     let builder = Policy::builder(w).listener(w.clone());
     let Some(permits) = w.optional("permits", "none none 2") else {
         return Ok(builder.settings(settings, UnlessPermanent)?.build()?.boxed());

@@ -111,7 +111,9 @@ async fn after_stop(w: &World, tasks: &Supervisor, stop: &CancellationToken) {
         tasks.try_spawn_once("late", Worker::new(w, stop, "late", 1).run().boxed());
     }
     if w.flag("second_shutdown") {
-        w.outcome("second_shutdown", 0, &tasks.shutdown(ms(1_000)).await);
+        let shutdown = tasks.shutdown(ms(1_000));
+        let result = if w.flag("strict") { shutdown.strict().await } else { shutdown.await };
+        w.outcome("second_shutdown", 0, &result);
     }
 }
 

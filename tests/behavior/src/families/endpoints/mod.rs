@@ -5,7 +5,7 @@ mod http;
 
 use mtaio::ConfigError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{BreakerSettings, EndpointBuilder, Endpoints};
+use mtaio::policy::{BreakerSettings, EndpointBuilder, EndpointHandle, Endpoints};
 
 use crate::world::{Error, World, ms};
 
@@ -40,9 +40,17 @@ fn endpoints<V: Send + Sync + 'static>(
     if let Some(limit) = w.time("endpoint_timeout", "none none 800") {
         builder = builder.timeout(limit);
     }
+    if w.flag("max_silence") {
+        builder = builder.max_silence(ms(1_200));
+    }
 
     let world = w.clone();
-    builder.configure(move |value, endpoint| limit(&world, endpoint.name(name_of(value)))).build(w)
+    let endpoints = builder
+        .configure(move |value, endpoint| limit(&world, endpoint.name(name_of(value))))
+        .build(w)?;
+    let ejected = w.number("ejected", "0 0 0 0 1 3");
+    endpoints.handles().iter().take(ejected).for_each(EndpointHandle::eject);
+    Ok(endpoints)
 }
 
 fn quick_breaker() -> BreakerSettings {
