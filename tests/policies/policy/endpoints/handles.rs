@@ -3,7 +3,7 @@
 use futures::join;
 use mtaio::RuntimeExt;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{EndpointHandle, Endpoints};
+use mtaio::policy::{EndpointHandle, Endpoints, Hedge, Policy};
 use mtaio_sim::Sim;
 use mtaio_test::callers::Callers;
 use mtaio_test::log::{Recorder, set_subscriber};
@@ -52,6 +52,24 @@ fn an_ejected_endpoint_is_the_last_resort_but_a_success_does_not_restore_it() {
         endpoints.handles()[1].eject();
         assert_eq!(servers.call_once(&endpoints, &policy).await, Ok(0));
         assert!(endpoints.stats().endpoints.iter().all(|endpoint| endpoint.is_ejected));
+    });
+}
+
+#[test]
+fn a_hedge_reaches_an_ejected_endpoint_but_not_a_removed_one() {
+    Sim::run(0, |rt| async move {
+        let servers = Servers::new(&rt, &[Mode::Up(500), UP]);
+        let endpoints = servers.endpoints();
+        let hedge = Hedge::after(ms(100)).unwrap();
+        let policy = Policy::builder(&rt).hedge(hedge).build().unwrap().boxed();
+
+        endpoints.handles()[1].eject();
+        assert_eq!(servers.call(&endpoints, &policy).await, Ok(1));
+        assert_eq!(servers.log(), [(0, 0), (1, 100)]);
+
+        endpoints.replace([0]).unwrap();
+        assert_eq!(servers.call(&endpoints, &policy).await, Ok(0));
+        assert!(!servers.asked().contains(&1));
     });
 }
 
