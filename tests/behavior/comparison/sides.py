@@ -4,12 +4,15 @@ import signal
 import subprocess
 import sys
 
+from . import rewordings
+
 # A real deadlock blocks the thread, so the simulator can't report it.
 MAX_SECONDS = 600
 
 
 class Sides:
     def __init__(self, old, new):
+        self.rewordings = rewordings.parse(rewordings.FILE.read_text())
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8", "bufsize": 1}
         self.processes = [subprocess.Popen([binary], **pipes) for binary in (old, new)]
 
@@ -28,7 +31,7 @@ class Sides:
         """Returns the lines that each side prints: its choices, and then its history."""
         for process in self.processes:
             print(program, file=process.stdin)
-        return [read(process, program) for process in self.processes]
+        return [rewordings.undo(self.rewordings, read(process, program)) for process in self.processes]
 
 
 def read(process, program):

@@ -6,7 +6,7 @@ import random
 import unittest
 from collections import Counter
 
-from . import declarations, faults, losses
+from . import declarations, faults, losses, rewordings
 from .difference import Difference
 from .report import compare
 
@@ -143,3 +143,14 @@ class Tests(unittest.TestCase):
         conflicts = {name: fault.conflict() for name, fault in faults.load().items()}
         self.assertTrue(conflicts)
         self.assertEqual({name: conflict for name, conflict in conflicts.items() if conflict}, {})
+
+
+class Rewordings(unittest.TestCase):
+    def test_only_the_listed_text_is_restored(self):
+        pairs = rewordings.parse('# A comment.\n\n"is refused" was "timed out"\n", by a limiter" was ""')
+        lines = ["stop=token", "1.0 result 7 is refused, by a limiter", "2.0 result 8 failed"]
+        self.assertEqual(rewordings.undo(pairs, lines), ["stop=token", "1.0 result 7 timed out", lines[2]])
+
+    def test_a_malformed_line_is_rejected(self):
+        with self.assertRaises(SystemExit):
+            rewordings.parse('"" was "timed out"')

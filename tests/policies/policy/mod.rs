@@ -31,6 +31,7 @@ mod panics;
 mod platform;
 mod queues;
 mod rejected_retries;
+mod rejection_messages;
 mod reported_outcomes;
 mod retry;
 mod runtime_shutdown;
