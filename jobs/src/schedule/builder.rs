@@ -11,7 +11,7 @@ use super::retried::RetriedRuns;
 use super::task::{Make, ScheduleTask};
 use super::{Control, Name, Overlap, Schedule};
 use crate::queue::push::Prepare;
-use crate::{JobQueue, Priority};
+use crate::{JobQueue, Priority, log};
 
 /// The minimum `skip_after`. With a lower value, a single failed store call could cause a run to be skipped.
 const MIN_SKIP_AFTER: Duration = Duration::from_secs(30);
@@ -31,6 +31,10 @@ const MIN_SKIP_AFTER: Duration = Duration::from_secs(30);
 /// - `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`.
 /// - `5/15` for `5-59/15`, `L` for the last day of the month, and `MON#2` for its second Monday.
 /// - A leading `CRON_TZ=Europe/Berlin` instead of `time_zone`.
+///
+/// A step starts over with its field. So `*/45` minutes are :00 and :45, and `*/90` minutes are
+/// hourly. A step that is larger than its field logs a warning. For every 90 minutes, use two
+/// schedules: `0 0-21/3 * * *` and `30 1-22/3 * * *`.
 ///
 /// An expression with six fields starts with the second, as in the `cron` and
 /// `tokio-cron-scheduler` crates: `0 30 9 * * MON-FRI`. Libraries disagree about the days of such
@@ -172,6 +176,10 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
         options.validate(queue.shared.features)?;
         let (control, triggers) = Control::new(&name, &calendar);
         let reserved = Name::reserve(&queue.shared, &name, control)?;
+        for meaning in calendar.oversized_steps() {
+            log::schedule_step_too_large(queue.name(), &name, meaning);
+        }
+
         let task = ScheduleTask {
             queue,
             name: name.clone(),

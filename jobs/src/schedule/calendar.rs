@@ -11,6 +11,7 @@ pub(super) struct Calendar {
     cron: Cron,
     zone: TimeZone,
     version: String,
+    oversized_steps: Vec<String>,
 }
 
 /// The fields of an expression, with the values that each accepts. The first one is optional.
@@ -21,6 +22,16 @@ const FIELDS: [(&str, &str); 6] = [
     ("day of the month", "1 to 31, as in 1, 1-7, 1,15 or */2, or L for the last day"),
     ("month", "1 to 12 or JAN to DEC, as in 1, 4-9, JAN,JUL or */3"),
     ("day of the week", "0 to 7 or SUN to SAT, as in 1, MON-FRI or SAT,SUN"),
+];
+
+/// For each field, how many values it has, their unit, and the period after which they start over.
+const CYCLES: [(u32, &str, &str); 6] = [
+    (60, "seconds", "a minute"),
+    (60, "minutes", "an hour"),
+    (24, "hours", "a day"),
+    (31, "days", "a month"),
+    (12, "months", "a year"),
+    (7, "days", "a week"),
 ];
 
 /// The maximum length of an expression in bytes, which leaves room for a list in every field.
@@ -47,7 +58,7 @@ impl Calendar {
             let expected = "a name of the IANA time zone database, such as Europe/Berlin";
             ConfigError::new("time_zone", escaped(zone), expected)
         })?;
-        let calendar = Self { cron, zone, version };
+        let calendar = Self { cron, zone, version, oversized_steps: oversized_steps(expression) };
         match calendar.next(now) {
             Some(_) => Ok(calendar),
             None => Err(ConfigError::new("expression", escaped(expression), "a day that exists")),
@@ -57,6 +68,11 @@ impl Calendar {
     /// Returns the expression and the time zone. The store keeps this text to detect a changed schedule.
     pub(super) fn version(&self) -> &str {
         &self.version
+    }
+
+    /// Says what each step means that is larger than its field, such as `*/90` minutes.
+    pub(super) fn oversized_steps(&self) -> &[String] {
+        &self.oversized_steps
     }
 
     /// Returns the first match after `time`.
@@ -158,6 +174,22 @@ fn check_unambiguous(expression: &str) -> Result<(), ConfigError> {
         return Err(ConfigError::new("expression", escaped(expression), expected));
     }
     Ok(())
+}
+
+/// A step starts over with its field, so one that is larger than the field matches only once.
+fn oversized_steps(expression: &str) -> Vec<String> {
+    let mut meanings = Vec::new();
+    // From the end, since the first field is optional.
+    let fields = expression.split_whitespace().rev().zip(CYCLES.iter().rev());
+    for (field, (values, unit, period)) in fields {
+        for item in field.split(',') {
+            let step = item.split_once('/').and_then(|(_, step)| step.parse::<u32>().ok());
+            if let Some(step) = step.filter(|step| step > values) {
+                meanings.push(format!("`{item}` means once {period}, not every {step} {unit}"));
+            }
+        }
+    }
+    meanings
 }
 
 /// Builds the error for an invalid expression, by parsing each field on its own.

@@ -133,3 +133,36 @@ fn an_orphaned_queue_with_parentheses_is_not_taken_for_an_internal_one() {
         Ok(())
     });
 }
+
+#[test]
+fn a_step_that_is_larger_than_its_field_is_explained_and_keeps_its_meaning() {
+    let cases = [
+        ("*/90 * * * *", "0 * * * *", "`*/90` means once an hour, not every 90 minutes"),
+        ("0 */48 * * *", "0 0 * * *", "`*/48` means once a day, not every 48 hours"),
+        ("0 1,5/36 * * *", "0 1,5 * * *", "`5/36` means once a day, not every 36 hours"),
+        ("*/90 * * * * *", "* * * * *", "`*/90` means once a minute, not every 90 seconds"),
+        ("TZ=UTC 0 0 */45 * *", "0 0 1 * *", "`*/45` means once a month, not every 45 days"),
+        ("0 0 1 */18 *", "0 0 1 1 *", "`*/18` means once a year, not every 18 months"),
+        ("0 0 * * */14", "0 0 * * SUN", "`*/14` means once a week, not every 14 days"),
+    ];
+    for (expression, plain, meaning) in cases {
+        assert_warns(&[&format!("meaning={meaning:?}")], async |sim| {
+            let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Mail>().build()?;
+            let odd = jobs.queue()?.schedule(expression, "odd", |_| Mail::Plain).start()?;
+            let plain = jobs.queue()?.schedule(plain, "plain", |_| Mail::Plain).start()?;
+            assert_eq!(odd.next(), plain.next(), "{expression}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_step_that_fits_its_field_logs_nothing() {
+    assert_warns(&[], async |sim| {
+        let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Mail>().build()?;
+        for expression in ["*/60 */24 */31 */12 *", "*/45 * * * * *", "30 1-22/3 * * *", "@daily"] {
+            let _schedule = jobs.queue()?.schedule(expression, "s", |_| Mail::Plain).start()?;
+        }
+        Ok(())
+    });
+}
