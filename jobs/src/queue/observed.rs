@@ -27,6 +27,9 @@ const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// A full queue rejects every push, so its warnings are at least this far apart.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// A queue can stay at its limit of remembered ids for good.
+const ID_LIMIT_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
 /// The attempts that a run has in progress.
 pub(crate) trait Attempts: Send + Sync {
     fn oldest_start(&self) -> Option<Instant>;
@@ -39,6 +42,7 @@ struct State {
     counted_at: Instant,
     /// False before the first count, and after a change that the counts don't reflect.
     has_valid_counts: bool,
+    id_limit_logged_at: Option<Instant>,
     rejection_logged_at: Option<Instant>,
     /// The time and the error of the latest push that was rejected.
     last_rejection: Option<(Instant, String)>,
@@ -57,6 +61,7 @@ impl Observed {
             stats,
             counted_at: now,
             has_valid_counts: false,
+            id_limit_logged_at: None,
             rejection_logged_at: None,
             last_rejection: None,
             runs: Vec::new(),
@@ -67,13 +72,22 @@ impl Observed {
 }
 
 impl Shared {
-    /// Records counts that the store has just returned.
+    /// Records counts that the store has just returned, and warns if ids are forgotten early.
     pub(crate) fn record_counts(&self, counts: Counts) {
         let now = self.info.rt.now();
         let mut state = lock(&self.observed.0);
         state.stats.counts = counts;
         state.counted_at = now;
         state.has_valid_counts = true;
+
+        let max_ids = self.info.max_remembered;
+        let is_full = max_ids > 0 && counts.remembered >= max_ids;
+        let is_recent = |at| now.saturating_duration_since(at) < ID_LIMIT_LOG_INTERVAL;
+        if is_full && !state.id_limit_logged_at.is_some_and(is_recent) {
+            state.id_limit_logged_at = Some(now);
+            drop(state);
+            log::id_limit_reached(self.info.name(), max_ids);
+        }
     }
 
     /// Returns the counts for a list of queues. Those of a kind are only read from the store if they are stale.

@@ -5,6 +5,7 @@ mod bulk_races;
 mod call_sites;
 mod control;
 mod deprecated;
+mod full;
 mod limits;
 mod payloads;
 mod pushes;
