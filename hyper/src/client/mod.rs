@@ -1,6 +1,7 @@
 //! The client. `pools.rs` picks the pool for a request's origin (`origin.rs`), and the pool (`pool.rs`) opens
 //! connections with `connector.rs`. If a connect is slow, `stall.rs` decides whether the request
 //! should go elsewhere, and `spare.rs` keeps the connections that this leaves without a request.
+//! If requests keep leaving before they are connected, `rescue.rs` finishes a connect for them.
 //! Requests that require HTTP/2 share one connect, in `opener.rs`.
 
 mod builder;
@@ -13,6 +14,7 @@ mod pool;
 mod pools;
 mod preface;
 mod protocol;
+mod rescue;
 mod spare;
 mod stall;
 #[cfg(feature = "tls")]

@@ -26,18 +26,18 @@ use crate::common::*;
 use crate::tls::Identity;
 
 #[derive(Clone, Copy, Debug)]
-struct Protocol {
-    url: &'static str,
-    requested: Version,
+pub(crate) struct Protocol {
+    pub(crate) url: &'static str,
+    pub(crate) requested: Version,
     used: Version,
 }
 
-const HTTP1: Protocol =
+pub(crate) const HTTP1: Protocol =
     Protocol { url: "http://api/", requested: Version::HTTP_11, used: Version::HTTP_11 };
 const HTTP2: Protocol = Protocol { requested: Version::HTTP_2, used: Version::HTTP_2, ..HTTP1 };
 const HTTP2_OVER_TLS: Protocol = Protocol { url: "https://api:80/", ..HTTP2 };
 const NEGOTIATED: Protocol = Protocol { requested: Version::HTTP_11, ..HTTP2_OVER_TLS };
-const PROTOCOLS: [Protocol; 4] = [HTTP1, HTTP2, HTTP2_OVER_TLS, NEGOTIATED];
+pub(crate) const PROTOCOLS: [Protocol; 4] = [HTTP1, HTTP2, HTTP2_OVER_TLS, NEGOTIATED];
 
 /// A server that records the bodies it receives, and its client.
 struct Api {

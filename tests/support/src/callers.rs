@@ -1,4 +1,4 @@
-//! Callers that leave before their call ends, and a dependency whose hang outlasts them.
+//! Callers that leave before their call ends, and a dependency whose hang or connect outlasts them.
 
 use std::future::pending;
 use std::ops::{Range, RangeBounds};
@@ -23,6 +23,12 @@ pub struct Callers {
 }
 
 impl Callers {
+    /// Returns a connect that takes 30% longer than these callers wait, and never hangs. Await a
+    /// [`call`](Dependency::call) in the client's connector.
+    pub fn slow_connect(self, rt: &impl Runtime) -> Dependency {
+        Dependency::new(rt, self.leave_after * 13 / 10, Duration::ZERO..Duration::ZERO)
+    }
+
     /// Makes the calls, numbered from 0, and returns when the last has ended or been dropped.
     pub async fn run<T, E>(
         self,
