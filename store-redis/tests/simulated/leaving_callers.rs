@@ -1,4 +1,5 @@
 //! Each component recovers from a server that hangs, although its callers leave before its timeout.
+//! It also does if connecting takes longer than callers wait.
 
 use std::error::Error;
 use std::time::Duration;
@@ -9,9 +10,10 @@ use mtaio::cache::DistributedCache;
 use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
-use mtaio_redis::{Endpoint, RedisNode};
+use mtaio_redis::{Address, Endpoint, RedisNode};
+use mtaio_runtime::Network;
 use mtaio_sim::Sim;
-use mtaio_sim::net::Net;
+use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::Redis;
 use mtaio_test::callers::{Callers, Visits};
 use mtaio_test::ms;
@@ -23,10 +25,34 @@ const HANG_UNTIL: Duration = ms(12_000);
 const RECOVERY: Duration = ms(15_000);
 
 fn recovers(program: impl AsyncFn(&Sim, RedisNode) -> Result<Visits, Box<dyn Error>>) {
+    recovers_on(default_node, &program);
+    recovers_on(slowly_connecting_node, &program);
+}
+
+fn default_node(_: &Net, app: Host) -> RedisNode {
+    RedisNode::builder(Endpoint::new("redis", 6379)).connect(&app).unwrap()
+}
+
+fn slowly_connecting_node(net: &Net, app: Host) -> RedisNode {
+    net.set_all_links(Link::new().latency(ms(5)));
+    let delay = CALLERS.slow_connect(&app);
+    let host = app.clone();
+    let connect = async move |to: Address| {
+        delay.call().await?;
+        host.dial(to.host(), to.port()).await
+    };
+
+    RedisNode::builder(Endpoint::new("redis", 6379)).build(&app, connect).unwrap()
+}
+
+fn recovers_on(
+    node: fn(&Net, Host) -> RedisNode,
+    program: &impl AsyncFn(&Sim, RedisNode) -> Result<Visits, Box<dyn Error>>,
+) {
     let visits = Sim::run(0, async |rt| {
         let net = Net::new(&rt);
         Redis::new(&rt).listen(&net.host("redis"), 6379).unwrap();
-        let node = RedisNode::builder(Endpoint::new("redis", 6379)).connect(&net.host("app"));
+        let node = node(&net, net.host("app"));
         let hang = async {
             rt.sleep(HANG_FROM).await;
             net.partition(["app"], ["redis"]);
@@ -34,7 +60,7 @@ fn recovers(program: impl AsyncFn(&Sim, RedisNode) -> Result<Visits, Box<dyn Err
             net.heal();
         };
 
-        let (visits, ()) = join(program(&rt, node.unwrap()), hang).await;
+        let (visits, ()) = join(program(&rt, node), hang).await;
         // Let the components release what they hold.
         rt.sleep(ms(60_000)).await;
         net.host("redis").crash();
