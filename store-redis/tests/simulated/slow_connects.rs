@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use futures_util::future::join;
 use mtaio::cache::CacheNode;
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt, with_causes};
@@ -137,6 +136,7 @@ fn a_slow_sentinel_outlasts_its_calls() {
 #[cfg(feature = "jobs")]
 #[test]
 fn workers_subscribe_to_wakeups_over_a_slow_connect() {
+    use futures_util::future::join;
     use mtaio_jobs::{Job, JobExt, JobQueue};
     use mtaio_redis::jobs::RedisJobs;
 
