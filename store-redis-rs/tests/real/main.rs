@@ -1,10 +1,11 @@
-//! Tests with real servers. They need `redis-server`.
+//! Tests with real servers, which need `redis-server`, and with a stand-in in `leaving_callers`.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 mod caches;
 #[path = "../../../store-redis/tests/common/mod.rs"]
 mod common;
+mod leaving_callers;
 mod streams;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
