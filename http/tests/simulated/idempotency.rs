@@ -5,6 +5,8 @@ mod handlers;
 mod nodes;
 mod records;
 mod replays;
+#[cfg(feature = "tracing")]
+mod warnings;
 
 use std::future::Future;
 use std::io;

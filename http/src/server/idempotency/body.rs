@@ -84,6 +84,11 @@ impl<B: Body> IdempotencyBody<B> {
         matches!(self.rest, Rest::Failed(_))
     }
 
+    /// The number of bytes that have been read ahead.
+    pub(super) const fn buffered_len(&self) -> usize {
+        self.start.len()
+    }
+
     pub(super) fn into_start(self) -> Vec<u8> {
         self.start
     }

@@ -86,25 +86,44 @@ pub(super) enum Found {
         headers: HeaderMap,
         body: Vec<u8>,
     },
-    /// The response wasn't stored, or an unknown version of this crate stored it.
+    /// The response wasn't stored.
     NotStored,
     /// The key was used for another request.
     OtherRequest,
 }
 
-pub(super) fn read(record: &[u8], fingerprint: &Fingerprint) -> Found {
+/// A record that is damaged, or that an unknown version of this crate or another program has stored.
+pub(super) enum Undecodable {
+    /// The record ends within its fingerprint.
+    Truncated,
+    Unknown,
+}
+
+impl Undecodable {
+    /// The state that the record counts as. The handler may have run, so neither lets it run again.
+    pub(super) const fn counts_as(self) -> Found {
+        match self {
+            Self::Truncated => Found::OtherRequest,
+            Self::Unknown => Found::NotStored,
+        }
+    }
+}
+
+pub(super) fn read(record: &[u8], fingerprint: &Fingerprint) -> Result<Found, Undecodable> {
     let mut record = Reader(record);
     let [version, state] = record.array().unwrap_or_default();
     if version != VERSION {
-        return Found::NotStored;
+        return Err(Undecodable::Unknown);
     }
-    if record.array() != Some(*fingerprint) {
-        return Found::OtherRequest;
+    if record.array().ok_or(Undecodable::Truncated)? != *fingerprint {
+        return Ok(Found::OtherRequest);
     }
+
     match state {
-        RUNNING => Found::Running,
-        ANSWERED => record.answer().unwrap_or(Found::NotStored),
-        _ => Found::NotStored,
+        RUNNING => Ok(Found::Running),
+        ANSWERED => record.answer().ok_or(Undecodable::Unknown),
+        NOT_STORED => Ok(Found::NotStored),
+        _ => Err(Undecodable::Unknown),
     }
 }
 

@@ -1,0 +1,75 @@
+//! Warns about the failures that a layer absorbs, whose cause no client or handler sees.
+
+use std::time::Duration;
+
+use mtaio_core::cache::NodeError;
+use mtaio_core::{DynRuntime, Instant, Runtime, with_causes};
+use parking_lot::Mutex;
+
+use crate::log;
+
+/// The minimum time between two warnings of a layer.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// The warnings of a layer and its clones. They quote no user, key or body.
+pub(super) struct Warnings {
+    rt: DynRuntime,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+/// The purpose of a call to the node.
+#[derive(Clone, Copy)]
+pub(super) enum Call {
+    Claim,
+    Renew,
+    Store,
+    Release,
+}
+
+impl Warnings {
+    pub(super) const fn new(rt: DynRuntime) -> Self {
+        Self { rt, warned_at: Mutex::new(None) }
+    }
+
+    pub(super) fn call_failed(&self, call: Call, key: &[u8], error: &NodeError) {
+        if self.is_due() {
+            // A node's error may quote the key, which contains the user.
+            let error = with_causes(error).replace(&*String::from_utf8_lossy(key), "<key>");
+            log::idempotency_call_failed(call.name(), &error);
+        }
+    }
+
+    pub(super) fn record_undecodable(&self) {
+        if self.is_due() {
+            log::idempotency_record_undecodable();
+        }
+    }
+
+    pub(super) fn response_too_large(&self, max_body: usize) {
+        if self.is_due() {
+            log::response_too_large(max_body);
+        }
+    }
+
+    /// Returns whether a warning may be logged now. If so, the next interval begins.
+    fn is_due(&self) -> bool {
+        let now = self.rt.now();
+        let mut warned_at = self.warned_at.lock();
+        let is_due = warned_at.is_none_or(|at| now >= at.saturating_add(INTERVAL));
+        if is_due {
+            *warned_at = Some(now);
+        }
+        is_due
+    }
+}
+
+impl Call {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Claim => "claim",
+            Self::Renew => "renew",
+            Self::Store => "store",
+            Self::Release => "release",
+        }
+    }
+}
