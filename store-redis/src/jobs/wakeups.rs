@@ -12,6 +12,7 @@
 //!
 //! There is no background task: the first waiter whose interval has passed polls for all.
 
+use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 use super::queue::Queue;
 use super::script::{MAX_BATCH, PROBE};
 use super::store::RedisJobs;
+use crate::log;
 use crate::protocol::listener::{Event, Listener};
 
 /// The default poll interval while wakeups work.
@@ -35,6 +37,9 @@ const SAFETY_INTERVAL: Duration = Duration::from_secs(5);
 const FAST_INTERVAL: Duration = Duration::from_millis(100);
 /// The default limit of that backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a server may answer polls but deliver no wakeups, before a warning. After an outage,
+/// subscribing again can take half as long.
+const WARN_AFTER: Duration = Duration::from_secs(60);
 
 /// A process's view of the changes to a queue.
 pub(super) struct Wakeups {
@@ -61,6 +66,9 @@ struct State {
     active_at: Option<Instant>,
     /// From 0 to 1. It keeps instances from polling in lockstep.
     jitter: f64,
+    /// Since when polls have succeeded while wakeups were unavailable.
+    only_polling_since: Option<Instant>,
+    has_warned: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -122,6 +130,19 @@ impl Wakeups {
         }
     }
 
+    /// Records the outcome of a poll. Returns `true` once, when wakeups have been unavailable for
+    /// [`WARN_AFTER`] although the server replies.
+    fn should_warn(&self, has_poll_succeeded: bool, now: Instant) -> bool {
+        let mut state = self.state.lock();
+        if !has_poll_succeeded || !state.lacks_wakeups() {
+            state.only_polling_since = None;
+            return false;
+        }
+
+        let since = *state.only_polling_since.get_or_insert(now);
+        now >= since.saturating_add(WARN_AFTER) && !mem::replace(&mut state.has_warned, true)
+    }
+
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         change(&mut state);
@@ -138,6 +159,7 @@ impl Listener for Wakeups {
         match event {
             Event::Subscribed => self.change(|state| {
                 (state.subscription, state.needs_poll) = (Subscription::Active, true);
+                state.only_polling_since = None;
             }),
             Event::Lost => self.change(|state| state.subscription = Subscription::Inactive),
             Event::Message(message) => self.announce(parse_version(message).unwrap_or(0)),
@@ -146,6 +168,15 @@ impl Listener for Wakeups {
 }
 
 impl State {
+    /// Whether the node supports wakeups, but can't subscribe or publish.
+    const fn lacks_wakeups(&self) -> bool {
+        match self.subscription {
+            Subscription::Unused | Subscription::Unsupported => false,
+            Subscription::Inactive => true,
+            Subscription::Active => self.is_muted,
+        }
+    }
+
     /// Returns when the next poll is due.
     fn poll_at(&self, now: Instant, max_interval: Option<Duration>) -> Instant {
         // A time in the future comes from the clock of another runtime.
@@ -246,16 +277,23 @@ impl RedisJobs {
         }
         let is_sharded = self.queues.are_sharded.load(Ordering::Relaxed);
         let batches = poll.0.chunks(if is_sharded { 1 } else { MAX_BATCH });
-        join_all(batches.map(|queues| self.poll_together(queues))).await;
+        join_all(batches.map(|queues| self.poll_together(queues, now))).await;
         poll.0.clear();
     }
 
-    async fn poll_together(&self, queues: &[(Arc<Queue>, u64)]) {
+    async fn poll_together(&self, queues: &[(Arc<Queue>, u64)], now: Instant) {
         let keys: Vec<&[u8]> = queues.iter().map(|(queue, _)| queue.keys[0].as_bytes()).collect();
         let versions = self.node.run_text_script(&PROBE, &keys, &[]).await;
         if versions.as_ref().is_err_and(is_cross_slot) {
             self.queues.are_sharded.store(true, Ordering::Relaxed);
         }
+
+        for (queue, _) in queues {
+            if queue.wakeups.should_warn(versions.is_ok(), now) {
+                log::wakeups_unavailable(&String::from_utf8_lossy(queue.channel()));
+            }
+        }
+
         // After an error, wake the workers. Their next take reports it and backs off.
         let mut versions = versions.unwrap_or_default().into_iter();
         for (queue, taken) in queues {

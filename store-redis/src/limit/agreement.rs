@@ -1,7 +1,9 @@
 //! Picks the lowest settings when instances disagree about a limit, as in a rolling deployment.
 
+use std::mem;
 use std::time::Duration;
 
+use mtaio_core::cache::NodeError;
 use mtaio_runtime::Instant;
 use parking_lot::Mutex;
 
@@ -30,6 +32,15 @@ struct State {
     lowest: Terms,
     /// When the next query is due.
     due: Instant,
+    refusal: Refusal,
+}
+
+/// Whether the server has rejected a query.
+enum Refusal {
+    None,
+    /// The next call of the limit will show whether the server rejects only queries.
+    Suspected(NodeError),
+    Reported,
 }
 
 /// A pending query for the lowest settings.
@@ -47,7 +58,7 @@ const TTL: Duration = Duration::from_secs(10);
 
 impl Agreement {
     pub(super) const fn new(key: String, own: Terms) -> Self {
-        let state = State { own, lowest: own, due: Instant::ZERO };
+        let state = State { own, lowest: own, due: Instant::ZERO, refusal: Refusal::None };
         Self { key, state: Mutex::new(state) }
     }
 
@@ -76,6 +87,30 @@ impl Agreement {
         Err(Query { key: &self.key, own, texts })
     }
 
+    pub(super) fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Records that the server has rejected a query.
+    pub(super) fn refused(&self, error: NodeError) {
+        let mut state = self.state.lock();
+        if matches!(state.refusal, Refusal::None) {
+            state.refusal = Refusal::Suspected(error);
+        }
+    }
+
+    /// Records the outcome of one of the limit's own calls. Returns the error of a rejected query
+    /// if it should be reported: once, and only if the limit works, since an outage has its own warning.
+    pub(super) fn refusal_to_report(&self, has_call_succeeded: bool) -> Option<NodeError> {
+        let mut state = self.state.lock();
+        match mem::replace(&mut state.refusal, Refusal::Reported) {
+            Refusal::Suspected(error) if has_call_succeeded => return Some(error),
+            Refusal::Suspected(_) | Refusal::None => state.refusal = Refusal::None,
+            Refusal::Reported => {}
+        }
+        None
+    }
+
     /// Applies the reply: the rate's mantissa and binary exponent, and the burst.
     pub(super) fn apply(&self, query: &Query<'_>, reply: [i64; 3]) -> Terms {
         let [whole, exponent, burst] = reply;
@@ -83,6 +118,9 @@ impl Agreement {
         let burst = u32::try_from(burst).unwrap_or(u32::MAX);
         let lowest = Terms { rate, burst }.min(query.own);
         let mut state = self.state.lock();
+        if matches!(state.refusal, Refusal::Suspected(_)) {
+            state.refusal = Refusal::None;
+        }
         // Ignore the reply if `set` was called in the meantime.
         if state.own == query.own {
             state.lowest = lowest;

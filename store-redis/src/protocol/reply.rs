@@ -11,7 +11,7 @@ use super::resp::Frame;
 pub(crate) const CLUSTER_REMEDY: &str =
     "for a sharded cluster, use `mtaio-redis-rs` with a cluster connection";
 
-/// A classified error reply, with its full text.
+/// A classified error reply, with its text.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     Full(String),
@@ -39,7 +39,7 @@ pub(crate) fn wrong_server(error: &[u8]) -> Option<WrongServer> {
 }
 
 pub(crate) fn refusal(error: &[u8]) -> Refusal {
-    let text = String::from_utf8_lossy(error).into_owned();
+    let text = without_user_data(&String::from_utf8_lossy(error));
     match code(&text) {
         "OOM" => Refusal::Full(text),
         "BUSY" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN" | "MISCONF" | "NOREPLICAS"
@@ -49,6 +49,19 @@ pub(crate) fn refusal(error: &[u8]) -> Refusal {
         _ if text.starts_with("ERR max number of clients ") => Refusal::NotReady(text),
         _ => Refusal::Refused(text),
     }
+}
+
+/// Removes the keys and values that a server quotes in an error, because components log its text.
+fn without_user_data(error: &str) -> String {
+    // An unknown or renamed command is followed by its first arguments.
+    let error = error.split_once(", with args").map_or(error, |(command, _arguments)| command);
+
+    // `NOPERM` may name the key that an ACL denies.
+    let without_key = error.split_once("to access the '").and_then(|(before, rest)| {
+        let (_key, after) = rest.rsplit_once("' key")?;
+        Some(format!("{before}to access a key{after}"))
+    });
+    without_key.unwrap_or_else(|| error.to_owned())
 }
 
 /// Whether the error reply to `HELLO 3` means that RESP3 is unsupported, as opposed to a wrong password.
