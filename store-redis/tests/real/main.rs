@@ -22,6 +22,8 @@ mod jobs;
 mod leases;
 mod limiters;
 mod limits;
+#[cfg(all(feature = "jobs", feature = "streams", feature = "tracing"))]
+mod mistakes;
 #[cfg(feature = "jobs")]
 mod processes;
 mod rate_processes;
