@@ -31,8 +31,10 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let nodes = replicas.places.pick(&gap.key);
         for node in nodes.iter() {
             let claimed = replicas.call(node, |node| node.insert_if(&key, None, &token, Some(ttl)));
-            if let Ok(is_claimed) = claimed.await {
-                return is_claimed.then_some(Claim { node: Some(node), key, token });
+            match claimed.await {
+                Ok(true) => return Some(Claim { node: Some(node), key, token }),
+                Ok(false) => return None,
+                Err(failure) => replicas.warn_of_node(node, &failure),
             }
         }
         Some(Claim { node: None, key, token })
@@ -42,6 +44,10 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
     pub(in crate::cache) async fn release(&self, claim: Claim) {
         let Claim { node: Some(node), key, token } = claim else { return };
         let ttl = Some(Duration::ZERO);
-        drop(self.0.replicas.call(node, |node| node.insert_if(&key, Some(&token), b"", ttl)).await);
+        let replicas = &self.0.replicas;
+        let released = replicas.call(node, |node| node.insert_if(&key, Some(&token), b"", ttl));
+        if let Err(failure) = released.await {
+            replicas.warn_of_node(node, &failure);
+        }
     }
 }

@@ -43,6 +43,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         // The marker is read last, since `clear` writes it before it removes any tombstone.
         keys.push(replicas.mark_key());
         let mut reads = replicas.read_many(&keys).await;
+        replicas.warn_of_reads(&reads);
         let Some(cleared) = self.cleared_at(reads.pop()) else {
             return Ok(vec![None; suspects.len()]);
         };
@@ -76,6 +77,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let mut keys: Vec<_> = gaps.iter().map(|gap| gap.key.clone()).collect();
         keys.push(replicas.mark_key());
         let mut reads = replicas.read_many(&keys).await;
+        replicas.warn_of_reads(&reads);
         let cleared = self.cleared_at(reads.pop());
 
         let verdicts = gaps.iter().zip(&reads).map(|(gap, read)| {

@@ -135,12 +135,17 @@ where
             }
             let leases: Vec<_> = keys.iter().map(|key| self.local.lease(key)).collect();
             let epoch = self.epoch();
-            let Ok(fetched) = self.remote.fetch_many(&keys).await else { return };
+            let fetched = self.remote.fetch_many(&keys).await;
+            let Ok(fetched) = fetched.inspect_err(|error| self.remote.warn(error)) else { return };
             self.settle();
 
             let mut results = leases.into_iter().zip(fetched);
             keys.retain(|_| match results.next() {
                 Some((lease, Ok(Ok(mut hit)))) => !lease.fill(self.near_of(&mut hit, epoch)),
+                Some((_, Err(unread))) => {
+                    self.remote.warn(&unread.into());
+                    false
+                }
                 _ => false,
             });
         }
@@ -213,6 +218,7 @@ where
         });
         let suspects: Vec<_> = suspects.collect();
         let verdicts = self.remote.are_unchanged(&suspects).await;
+        let verdicts = verdicts.inspect_err(|error| self.remote.warn(error));
         let verdicts = verdicts.unwrap_or_else(|_| vec![None; entries.len()]);
         self.settle();
 
