@@ -32,7 +32,8 @@ impl<P: Pool> PostgresNodeBuilder<P> {
 
     /// Sets the timeout for each call, including the wait for a connection. Default: 5 s.
     ///
-    /// `Lease`, `Once` and `IdempotencyLayer` also apply their own timeouts.
+    /// `Lease`, `Once` and `IdempotencyLayer` also apply their own timeouts, which have to allow
+    /// for [slow connects](PostgresNode#slow-connects).
     pub const fn timeout(mut self, limit: Duration) -> Self {
         self.timeout = limit;
         self

@@ -1,34 +1,59 @@
-//! A TCP proxy in front of a test server, on which a connection can fall silent.
+//! A TCP proxy in front of a test server, whose connections can be slow, fall silent or be lost.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::future::try_join;
+use event_listener::Event;
+use futures_util::future::{select, try_join};
 use mtaio::{Runtime, RuntimeExt, Task};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
 
-/// The bytes after which a connection falls silent. The first connection that sends them takes them out.
-type Trigger = Arc<Mutex<Option<&'static [u8]>>>;
+/// The protocol's `Execute` message for the unnamed portal, which drivers send once per statement.
+const EXECUTE: &[u8] = b"E\0\0\0\x09\0\0\0\0\0";
 
 pub(crate) struct Proxy {
     port: u16,
-    trigger: Trigger,
+    faults: Arc<Faults>,
     _listener: Task<()>,
+}
+
+#[derive(Default)]
+struct Faults {
+    /// The bytes after which a connection falls silent. The first connection that sends them takes them out.
+    trigger: Mutex<Option<&'static [u8]>>,
+    delays: Mutex<Delays>,
+    disconnect: Event,
+}
+
+/// The minimum time that each step takes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Delays {
+    pub(crate) connect: Duration,
+    pub(crate) statement: Duration,
 }
 
 impl Proxy {
     pub(crate) async fn start(rt: &impl Runtime, server_port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let (port, trigger) = (listener.local_addr()?.port(), Trigger::default());
-        let shared = Arc::clone(&trigger);
+        let port = listener.local_addr()?.port();
+        let faults = Arc::<Faults>::default();
+
+        let shared = Arc::clone(&faults);
         let listener = rt.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(forward(client, server_port, Arc::clone(&shared)));
+                let faults = Arc::clone(&shared);
+                let disconnected = faults.disconnect.listen();
+                tokio::spawn(async move {
+                    select(disconnected, pin!(forward(client, server_port, &faults))).await;
+                });
             }
         });
-        Ok(Self { port, trigger, _listener: listener })
+        Ok(Self { port, faults, _listener: listener })
     }
 
     pub(crate) fn url(&self) -> String {
@@ -37,29 +62,49 @@ impl Proxy {
 
     /// The next request that contains `bytes` is the last that its connection forwards. It still gets its reply.
     pub(crate) fn fall_silent_after(&self, bytes: &'static [u8]) {
-        *self.trigger.lock() = Some(bytes);
+        *self.faults.trigger.lock() = Some(bytes);
     }
 
     pub(crate) fn has_fallen_silent(&self) -> bool {
-        self.trigger.lock().is_none()
+        self.faults.trigger.lock().is_none()
+    }
+
+    /// Closes the open connections, and slows down all later ones.
+    pub(crate) fn disconnect_and_delay(&self, delays: Delays) {
+        *self.faults.delays.lock() = delays;
+        self.faults.disconnect.notify(usize::MAX);
     }
 }
 
-async fn forward(mut client: TcpStream, server_port: u16, trigger: Trigger) -> io::Result<()> {
+async fn forward(mut client: TcpStream, server_port: u16, faults: &Faults) -> io::Result<()> {
+    let delays = *faults.delays.lock();
+    let connected = sleep(delays.connect);
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-        (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
+
     let requests = async {
-        let (mut buffer, mut is_silent) = (vec![0; 1 << 16], false);
+        let mut buffer = vec![0; 1 << 16];
+        let mut is_silent = false;
         while let length @ 1.. = from_client.read(&mut buffer).await? {
             let request = &buffer[..length];
-            if !is_silent {
-                let is_sent = |bytes: &mut &[u8]| request.windows(bytes.len()).any(|w| w == *bytes);
-                is_silent = trigger.lock().take_if(is_sent).is_some();
-                to_server.write_all(request).await?;
+            let contains = |bytes: &[u8]| request.windows(bytes.len()).any(|part| part == bytes);
+            if is_silent {
+                continue;
             }
+
+            is_silent = faults.trigger.lock().take_if(|bytes| contains(bytes)).is_some();
+            if !delays.statement.is_zero() && contains(EXECUTE) {
+                sleep(delays.statement).await;
+            }
+            to_server.write_all(request).await?;
         }
         to_server.shutdown().await
     };
-    try_join(requests, tokio::io::copy(&mut from_server, &mut to_client)).await.map(drop)
+    // The server starts its backend during the delay, so that a busy machine adds little to it.
+    let replies = async {
+        connected.await;
+        tokio::io::copy(&mut from_server, &mut to_client).await
+    };
+    try_join(requests, replies).await.map(drop)
 }
