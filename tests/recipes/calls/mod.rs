@@ -3,6 +3,7 @@
 mod classify;
 mod deadline;
 mod error_enum;
+mod error_table;
 mod failover;
 mod five_failures;
 mod health_check;
