@@ -57,7 +57,7 @@ async fn each_run_continues_after_the_last_success() {
 #[tokio::test(start_paused = true)]
 async fn the_shutdown_waits_for_the_running_export() {
     EU.start_incident(Fault::Delay(SECOND));
-    WAREHOUSE.start_incident(Fault::Delay(20 * SECOND));
+    WAREHOUSE.start_incident(Fault::Delay(7 * SECOND));
     finish(main()).await.unwrap();
     assert_eq!(WAREHOUSE.succeeded(), [0]);
 }

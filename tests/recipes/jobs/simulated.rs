@@ -104,10 +104,10 @@ impl Process {
         self.host.crash();
     }
 
-    /// Sends `SIGTERM`, and fails unless `main` succeeds before an orchestrator would kill it.
+    /// Sends `SIGTERM`, and fails unless `main` succeeds well before `docker stop` would kill it.
     pub(crate) async fn shut_down(self) -> Result<()> {
         self.signal.cancel();
-        self.exit_within(30 * SECOND).await
+        self.exit_within(9 * SECOND).await
     }
 
     /// Returns what `main` returns.
