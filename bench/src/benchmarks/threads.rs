@@ -43,7 +43,7 @@ pub(super) fn benchmarks([_, host]: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> 
     let mut all = vec![nothing_shared(host)];
     all.push(cache_hits(host, "cache hit, no TTL, 10,000 keys", key)?);
     all.push(cache_hits(host, "cache hit, no TTL, one key", |_| 0)?);
-    all.push(default_policy(host)?);
+    all.push(standard_policy(host)?);
     all.extend([policy(host)?, budget(host)?, timed_breaker(host)?, endpoints(host)?, emit(host)]);
     all.extend([counter(host)?, kept_counter(host)?, histogram(host)?]);
     Ok(all)
@@ -96,10 +96,10 @@ fn cache_hits(
     Ok(beside(ours, "quick_cache", calls(host, async move |call| hit(theirs.get(&key(call))))))
 }
 
-fn default_policy(host: &TokioHost) -> Outcome<Benchmark> {
+fn standard_policy(host: &TokioHost) -> Outcome<Benchmark> {
     let call = || async { answer().await.map_err(BoxError::from) };
     let policy = Policy::standard(&host.adapter, UnlessPermanent);
-    let ours = alone(host, "default policy", async move |_| {
+    let ours = alone(host, "standard policy", async move |_| {
         black_box(policy.run(|_: Attempt| call()).await.map_err(|error| format!("{error:?}"))?);
         Ok(())
     });

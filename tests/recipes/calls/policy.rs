@@ -1,4 +1,4 @@
-//! The default policy.
+//! The standard policy.
 
 use mtaio::error::{is_rejected, is_timed_out};
 use tokio::time::sleep;
