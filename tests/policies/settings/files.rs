@@ -1,38 +1,37 @@
 //! Settings files as people and editors save them: either parsed, or rejected with the cause and
 //! the line.
 
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{env, fs, process};
 
 use mtaio::cache::TtlCache;
 use mtaio::policy::PolicySettings;
 use mtaio::settings::{Reload, ServiceSettings, SettingsFile, WithRest};
 use mtaio_sim::Sim;
+use mtaio_test::TempDir;
 
-/// A file that is removed at the end of a test.
-struct Saved(PathBuf);
+/// A settings file in a temporary folder.
+struct Saved {
+    path: PathBuf,
+    _folder: TempDir,
+}
 
 impl Saved {
     fn new(name: &str, text: impl AsRef<[u8]>) -> Self {
-        let saved = Self(env::temp_dir().join(format!("mtaio-{name}-{}.json", process::id())));
+        let folder = TempDir::new();
+        let saved = Self { path: folder.join(format!("{name}.json")), _folder: folder };
         saved.save(text);
         saved
     }
 
     fn save(&self, text: impl AsRef<[u8]>) {
-        fs::write(&self.0, text).unwrap();
+        fs::write(&self.path, text).unwrap();
     }
 
     fn open(&self) -> Result<SettingsFile, String> {
-        let file = SettingsFile::open(&self.0, |text| serde_json::from_str(text));
+        let file = SettingsFile::open(&self.path, |text| serde_json::from_str(text));
         file.map_err(|error| error.to_string())
-    }
-}
-
-impl Drop for Saved {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
     }
 }
 
@@ -235,9 +234,9 @@ fn a_file_is_applied_when_two_reads_find_the_same_text() {
     assert!(refused.ends_with(": the file changes all the time"), "{refused}");
 
     let file = Saved::new("changing", "{}");
-    let settings = SettingsFile::open(&file.0, read).unwrap();
-    fs::remove_file(&file.0).unwrap();
-    std::os::unix::fs::symlink(CHANGING, &file.0).unwrap();
+    let settings = SettingsFile::open(&file.path, read).unwrap();
+    fs::remove_file(&file.path).unwrap();
+    std::os::unix::fs::symlink(CHANGING, &file.path).unwrap();
     let refused = settings.reload(&[]).unwrap_err().to_string();
     assert!(refused.ends_with(": the file changes all the time"), "{refused}");
 }
@@ -247,6 +246,7 @@ fn a_file_is_applied_when_two_reads_find_the_same_text() {
 #[cfg(target_os = "linux")]
 fn settings_can_come_through_a_pipe() {
     use std::os::fd::AsRawFd;
+    use std::process;
 
     let mut echo = process::Command::new("echo");
     echo.arg(r#"{ "policies": { "mails": {} } }"#).stdout(process::Stdio::piped());
@@ -284,7 +284,7 @@ fn the_program_has_settings_in_the_same_file() {
     let file = Saved::new("rest", text("a.org", 2));
     Sim::run(0, |rt| async move {
         let parse = |text: &str| serde_json::from_str::<WithRest<Shop>>(text);
-        let open = || SettingsFile::open_with(&file.0, parse);
+        let open = || SettingsFile::open_with(&file.path, parse);
         let (settings, shop) = open().unwrap();
         let clients = settings.current().rate_limit("clients").unwrap().build(&rt).unwrap();
         let ada = Customer { name: "ada".to_owned(), limit: Some(1.5) };

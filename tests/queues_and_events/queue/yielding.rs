@@ -140,15 +140,15 @@ async fn a_timeout_ends_every_loop<R: Runtime>(rt: R) {
 }
 
 async fn every_loop_yields<R: Runtime>(rt: R) {
-    for (_name, endless) in loops() {
+    for (name, endless) in loops() {
         let has_run = Arc::new(AtomicBool::new(false));
         let looping = rt.spawn(endless);
         let seen = Arc::clone(&has_run);
         let other = rt.spawn(async move { seen.store(true, Ordering::SeqCst) });
-        other.await.expect("the task should finish");
-        assert!(has_run.load(Ordering::SeqCst));
+        assert!(other.await.is_ok(), "{name}: the other task should finish");
+        assert!(has_run.load(Ordering::SeqCst), "{name}: the other task should have run");
         looping.abort();
-        assert!(looping.await.is_err());
+        assert!(looping.await.is_err(), "{name}: the loop should be aborted");
     }
 }
 
