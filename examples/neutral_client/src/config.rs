@@ -21,9 +21,8 @@ impl DirectoryConfig {
         }
     }
 
-    /// Sets the TTL of cached results. Default: 60 s. "Not found" results are cached for a quarter
-    /// of that time. Each entry expires up to 10 % early, so that entries that were cached together
-    /// are not reloaded together.
+    /// Sets the TTL of cached results. Default: 60 s. Each entry expires up to 10 % early, so that
+    /// entries that were cached together are not reloaded together.
     pub const fn ttl(mut self, time: Duration) -> Self {
         self.ttl = time;
         self

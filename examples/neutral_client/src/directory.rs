@@ -104,11 +104,11 @@ impl<C: Connect> Directory<C> {
         })?;
         let client = client.permanent_if(|error| matches!(error, ConnectionError::Protocol(_)));
         let pool = Pool::new(connector, config.max_calls)?;
-        let absent_for = config.ttl / 4;
         let cache = TtlCache::builder(MAX_CACHED)
             .ttl_jitter(0.1)
             .default_ttl(config.ttl)
-            .ttl_of(move |_, seats: &Option<u32>| seats.is_none().then_some(absent_for))
+            // If `None` were cached, lookups of made-up numbers could evict the stale results.
+            .ttl_of(|_, seats: &Option<u32>| seats.is_none().then_some(Duration::ZERO))
             .stale_on_error(config.stale_on_error)
             .build(rt)?;
         Ok(Self(Arc::new(Inner {
@@ -125,7 +125,7 @@ impl<C: Connect> Directory<C> {
     }
 
     /// Returns the number of seats of an aircraft, or `None` if the aircraft does not exist.
-    /// Results are cached. Concurrent calls for the same aircraft share one request.
+    /// Seats are cached, but `None` isn't. Concurrent calls for the same aircraft share one request.
     ///
     /// # Errors
     ///

@@ -42,10 +42,8 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// The TTLs for cached results and for "not found" results. Both are short, so that the
-    /// self-test ends within seconds.
+    /// The TTL of cached results. It is short, so that the self-test ends within seconds.
     pub const TTL: Duration = Duration::from_millis(500);
-    const ABSENT_TTL: Duration = Duration::from_millis(100);
 
     /// Creates a backend on `rt`. It sends an event to `emitter` when an aircraft changes, and
     /// removes the aircraft from its cache when it receives one.
@@ -61,7 +59,8 @@ impl Backend {
         let cache = TtlCache::builder(10_000)
             .ttl_jitter(0.1)
             .default_ttl(Self::TTL)
-            .ttl_of(|_, seats: &Option<u32>| seats.is_none().then_some(Self::ABSENT_TTL))
+            // Clients choose the keys, so caching `None` would let them evict the stale results.
+            .ttl_of(|_, seats: &Option<u32>| seats.is_none().then_some(Duration::ZERO))
             .stale_on_error(Duration::from_secs(600))
             .build(rt)?;
         let cache = Arc::new(cache);

@@ -70,6 +70,17 @@ fn an_expired_answer_is_returned_while_the_store_is_down() {
 }
 
 #[test]
+fn unknown_aircraft_take_no_room_from_stale_results() {
+    simulated(async |_, _, backend| {
+        assert_eq!(backend.seats("N10156").await.unwrap(), Some(55));
+        for number in 0..10 {
+            assert_eq!(backend.seats(&format!("X{number}")).await.unwrap(), None);
+        }
+        assert_eq!(backend.stats().len, 1);
+    });
+}
+
+#[test]
 fn a_cached_answer_needs_no_permit() {
     simulated(async |rt, store, backend| {
         assert_eq!(backend.seats("N10156").await.unwrap(), Some(55));

@@ -33,16 +33,19 @@ fn concurrent_and_later_calls_share_one_request() {
 }
 
 #[test]
-fn the_answer_that_an_aircraft_does_not_exist_expires_sooner() {
+fn unknown_aircraft_take_no_room_from_stale_results() {
     simulated(
-        |number| Reaction::Answer(if number == 0 { 404 } else { 200 }),
-        async |rt, service, directory| {
-            for _ in 0..2 {
-                assert_eq!(directory.seats("N55").await.unwrap(), None);
-            }
-            assert_eq!(service.requests(), 1);
-            rt.sleep(MINUTE / 4).await;
+        |number| Reaction::Answer(if number == 0 { 200 } else { 404 }),
+        async |rt, _, directory| {
             assert_eq!(directory.seats("N55").await.unwrap(), Some(55));
+            for tailnum in ["X1", "X2", "X3"] {
+                assert_eq!(directory.seats(tailnum).await.unwrap(), None);
+            }
+            assert_eq!(directory.stats().cache.len, 1);
+
+            rt.sleep(MINUTE).await;
+            assert_eq!(directory.seats("N55").await.unwrap(), None);
+            assert_eq!(directory.stats().cache.len, 0, "a retired aircraft should be removed");
         },
     );
 }
@@ -79,8 +82,7 @@ fn a_change_is_cached_immediately() {
             assert_eq!(service.requests(), 2, "the client should cache its own write");
 
             assert!(!directory.set_seats("N404", 1).await.unwrap());
-            assert_eq!(directory.seats("N404").await.unwrap(), None);
-            assert_eq!(service.requests(), 3);
+            assert_eq!((service.requests(), directory.stats().cache.len), (3, 1));
 
             let error = directory.set_seats("N55", 61).await.unwrap_err();
             assert!(matches!(error, DirectoryError::Unchanged { .. }), "{error}");
@@ -90,6 +92,18 @@ fn a_change_is_cached_immediately() {
                 "the entry should have been invalidated"
             );
             assert_eq!(service.requests(), 5);
+        },
+    );
+}
+
+#[test]
+fn a_change_that_finds_no_aircraft_removes_its_cached_seats() {
+    simulated(
+        |number| Reaction::Answer(if number == 0 { 200 } else { 404 }),
+        async |_, _, directory| {
+            assert_eq!(directory.seats("N55").await.unwrap(), Some(55));
+            assert!(!directory.set_seats("N55", 60).await.unwrap());
+            assert_eq!(directory.seats("N55").await.unwrap(), None);
         },
     );
 }
