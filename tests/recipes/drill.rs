@@ -2,9 +2,6 @@
 
 use std::cell::Cell;
 
-use mtaio::TtlCache;
-use mtaio_tokio::Tokio;
-
 use crate::support::{MINUTE, SECOND};
 
 recipe!("docs/testing/testing.md#an-outage-drill");
