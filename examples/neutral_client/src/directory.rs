@@ -125,7 +125,7 @@ impl<C: Connect> Directory<C> {
     }
 
     /// Returns the number of seats of an aircraft, or `None` if the aircraft does not exist.
-    /// Seats are cached, but `None` isn't. Concurrent calls for the same aircraft share one request.
+    /// Seats are cached, but `None` isn't. Concurrent calls for an aircraft share one request.
     ///
     /// # Errors
     ///
