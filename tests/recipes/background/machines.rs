@@ -3,6 +3,7 @@
 use tokio::time::sleep;
 
 use crate::support::callers::{hedged, with_deadline};
+use crate::support::sweeps::assert_survives_late_commits;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!(
@@ -90,4 +91,10 @@ async fn the_machine_is_deleted_after_a_deadline_in_any_phase_and_after_a_hedge(
 
     sleep(MINUTE).await;
     assert_eq!(DELETE.succeeded(), [0, 1, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_machine_that_is_created_after_its_caller_has_left_is_deleted() {
+    let is_deleted = async |machine: u32| DELETE.succeeded().contains(&machine.into());
+    assert_survives_late_commits(CREATE, async |_| main().await, is_deleted).await;
 }

@@ -3,7 +3,9 @@
 use mtaio::time::Deadline;
 use tokio::time::sleep;
 
-use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
+use crate::support::sweeps::{
+    assert_survives_bad_items, assert_survives_callers, assert_survives_late_commits,
+};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/shutdown.md#finishing-work-after-its-caller-leaves", charge, record);
@@ -59,4 +61,16 @@ async fn callers_that_leave_and_orders_that_always_fail_harm_no_other() {
     assert_survives_bad_items(PROVIDER, async |id| pay(&rt, id.into()).await).await;
     assert_survives_callers(PROVIDER, Duration::ZERO, async |id| pay(&rt, id.into()).await).await;
     assert_eq!(DATABASE.succeeded(), PROVIDER.succeeded());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_charge_is_recorded_unless_it_has_timed_out() {
+    let rt = Tokio::current().unwrap();
+    let is_recorded = async |order: u32| DATABASE.succeeded().contains(&order.into());
+    assert_survives_late_commits(PROVIDER, async |id| pay(&rt, id.into()).await, is_recorded).await;
+
+    PROVIDER.start_incident(Fault::CommitAfter(LIMIT + SECOND));
+    finish(pay(&rt, 7)).await.unwrap_err();
+    sleep(MINUTE).await;
+    assert!(PROVIDER.succeeded().contains(&7) && !is_recorded(7).await, "the page warns of this");
 }

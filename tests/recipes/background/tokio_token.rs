@@ -1,6 +1,7 @@
 //! A server and a worker that stop on tokio-util's token.
 
 use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
@@ -34,8 +35,11 @@ async fn no_clean_stop_is_reported_as_a_failure() {
             }
             app.cancel();
         };
+        let start = Instant::now();
         let (result, ()) = futures::join!(run(app.clone()), cancel);
-        failures += usize::from(result.is_err());
+
+        // If the machine pauses for the whole drain, the stop isn't clean.
+        failures += usize::from(result.is_err() && start.elapsed() < 8 * SECOND);
     }
     assert_eq!(failures, 0);
 }
@@ -48,10 +52,15 @@ async fn a_stop_waits_for_the_tasks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_hangs_does_not_prevent_the_stop() {
-    FLUSH.inject(Fault::Hang, 1..=1);
-    finish(main()).await.unwrap();
-    assert_eq!(FLUSH.succeeded().len(), 1);
+async fn a_last_flush_that_fails_or_hangs_is_an_error_and_the_other_task_finishes() {
+    for (stops, fault) in (1..).zip([Fault::Fail, Fault::Hang]) {
+        let next = FLUSH.called().len() + 1;
+        FLUSH.inject(fault, next..=next);
+
+        let error = format!("{:#}", finish(main()).await.unwrap_err());
+        assert_eq!(error.contains("flush is down"), matches!(fault, Fault::Fail), "{error}");
+        assert_eq!(FLUSH.succeeded().len(), stops);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,9 +86,10 @@ async fn a_failed_server_stops_the_worker_gracefully() {
 
 #[tokio::test(start_paused = true)]
 async fn a_task_that_hangs_at_startup_does_not_prevent_the_stop() {
-    for (stops, service) in (1..).zip([LISTENER, QUEUE]) {
+    for (stops, (service, task)) in (1..).zip([(LISTENER, "server"), (QUEUE, "worker")]) {
         service.hang_once();
-        finish(main()).await.unwrap();
+        let error = finish(main()).await.unwrap_err();
+        assert!(error.to_string().contains(task), "{error}");
         assert_eq!(FLUSH.succeeded().len(), stops, "the other task should stop gracefully");
     }
 }

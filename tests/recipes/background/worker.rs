@@ -78,6 +78,14 @@ async fn orders_that_always_fail_do_not_stop_the_service() {
     assert_eq!(WAREHOUSE.succeeded(), Vec::from_iter(3..ORDERS));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_shipment_that_commits_after_its_timeout_holds_up_no_other() {
+    WAREHOUSE.inject(Fault::CommitAfter(LIMIT + 15 * SECOND), 1..=1);
+    finish(main()).await.unwrap();
+    assert_eq!(WAREHOUSE.succeeded()[..3], [1, 0, 2]);
+    assert_eq!(WAREHOUSE.succeeded().len() as u64, ORDERS);
+}
+
 mod mtaio_tokio {
     pub(super) use mtaio_tokio::Tokio;
 

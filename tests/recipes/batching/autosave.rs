@@ -90,3 +90,16 @@ async fn a_save_outlasts_the_deadline_of_its_edit() {
     sleep(5 * SECOND).await;
     assert_eq!(DATABASE.succeeded(), [1]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_save_that_commits_after_its_timeout_overwrites_a_newer_one() {
+    let autosave = start();
+    DATABASE.inject(Fault::CommitAfter(30 * SECOND), 1..=1);
+    for text in ["x", "xx"] {
+        autosave.put(7, text.to_owned()).unwrap();
+        sleep(3 * SECOND).await;
+    }
+
+    sleep(MINUTE).await;
+    assert_eq!(DATABASE.succeeded(), [2, 1], "the page lists this limitation");
+}

@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/debouncing.md#limiting-the-calls", sync);
 
@@ -53,4 +53,18 @@ async fn records_that_always_hang_do_not_keep_the_slots() {
         sleep(10 * SECOND).await;
         assert_eq!(CRM.succeeded().len(), edits);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_times_out_when_edits_arrive_at_twice_the_capacity() {
+    let crm = start_sync(&Tokio::current().unwrap()).unwrap();
+    let capacity = Capacity { concurrency: 4, latency: SECOND / 2 };
+    CRM.set_capacity(capacity);
+    for id in 0..480 {
+        crm.put(id, "x".to_owned()).unwrap();
+        sleep(capacity.interval() / 2).await;
+    }
+
+    sleep(35 * SECOND).await;
+    assert_eq!((CRM.called().len(), CRM.succeeded().len()), (480, 480));
 }

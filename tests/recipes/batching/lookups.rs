@@ -4,6 +4,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::support::callers::{impatient, with_deadline};
+use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/batching.md#usage", load_users);
@@ -66,4 +67,10 @@ async fn impatient_callers_are_served_after_each_hang() {
         DATABASE.hang_once();
         impatient(MINUTE, async |_| users.call(1).await).await.assert_served(5 * SECOND..);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_hedge_or_overload_harm_no_later_ones() {
+    let users = user_loader(&Tokio::current().unwrap()).unwrap();
+    assert_survives_callers(DATABASE, 5 * SECOND, async |id| users.call(id).await).await;
 }

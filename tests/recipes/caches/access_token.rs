@@ -124,7 +124,7 @@ async fn a_provider_that_is_down_is_called_once_per_second_until_it_recovers() {
 async fn callers_that_leave_or_hedge_harm_no_others() {
     let caches: Vec<_> = (0..20).map(|_| tokens(&RT).unwrap()).collect();
     assert_survives_callers(PROVIDER, 6 * SECOND, async |id| {
-        current(&RT, &caches[id as usize]).await
+        current(&RT, &caches[id as usize % caches.len()]).await
     })
     .await;
 }

@@ -95,3 +95,14 @@ fn a_post_whose_response_is_lost_takes_effect_once() {
         Ok(())
     });
 }
+
+#[test]
+fn a_post_that_commits_after_its_timeout_takes_effect_once() {
+    simulate(async || {
+        EU.start_incident(Fault::CommitAfter(MINUTE));
+        assert_eq!(post().await, None);
+        sleep(MINUTE).await;
+        assert_eq!((EU.succeeded().len(), US.called().len()), (1, 0));
+        Ok(())
+    });
+}

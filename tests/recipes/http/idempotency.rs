@@ -57,7 +57,7 @@ async fn a_retry_pays_once_after_the_database_has_failed_or_hung() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_payment_finishes_once_although_its_client_leaves() {
-    DATABASE.start_incident(Fault::Delay(10 * SECOND));
+    DATABASE.start_incident(Fault::CommitAfter(10 * SECOND));
     with_server(async {
         assert_eq!(send(1, SECOND).await, None);
         assert_eq!(send(1, SECOND).await, Some(409));
@@ -94,14 +94,17 @@ async fn a_connection_that_is_kept_alive_does_not_delay_the_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_reaches_the_database_again_if_its_confirmation_was_lost() {
+async fn a_retry_reaches_the_database_again_after_a_lost_confirmation_or_a_late_commit() {
     DATABASE.inject(Fault::LoseResponse, 1..=1);
+    DATABASE.inject(Fault::CommitAfter(2 * MINUTE), 3..=3);
     with_server(async {
-        assert_eq!(send(1, MINUTE).await, Some(503));
-        assert_eq!(send(1, MINUTE).await, Some(200));
+        for payment in [1, 2] {
+            assert_eq!(send(payment, MINUTE).await, Some(503));
+            assert_eq!(send(payment, MINUTE).await, Some(200));
+        }
     })
     .await;
-    assert_eq!(DATABASE.succeeded(), [1, 1], "the page asks for a unique constraint");
+    assert_eq!(DATABASE.succeeded(), [1, 1, 2, 2], "the page asks for a unique constraint");
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,7 +9,8 @@ use mtaio_test::callers::Callers;
 use tower::ServiceExt;
 
 use crate::jobs::simulated::{call, sim, simulate, sleep};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::sweeps::assert_survives_overload;
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/http.md#server", user);
 
@@ -73,6 +74,20 @@ fn clients_that_leave_during_a_hang_release_their_permits() {
 
         DATABASE.start_incident(Fault::Delay(SECOND));
         assert_eq!(rush(&router, 0..150).await, [150, 0, 0, 0]);
+        Ok(())
+    });
+}
+
+#[test]
+fn twice_the_capacity_is_shed_in_time() {
+    simulate(async || {
+        let router = router(&sim(), &Registry::new())?;
+        let call = async |number| match rush(&router, [number as u8]).await {
+            [1, ..] => Ok(()),
+            statuses => Err(statuses),
+        };
+        let capacity = Capacity { concurrency: 100, latency: SECOND };
+        assert_survives_overload(&sim(), DATABASE, capacity, call).await;
         Ok(())
     });
 }

@@ -5,7 +5,7 @@ use mtaio_jobs::{Job, JobExt, JobQueue, RunReport};
 
 use super::upstream::reqwest;
 use crate::jobs::simulated::{HOUR, sim, simulate, sleep, store};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/http.md#webhooks");
 
@@ -83,6 +83,32 @@ fn events_that_always_fail_do_not_hold_up_the_other_events_of_their_customer() {
             assert_eq!(HEALTHY.succeeded().len(), sent);
         }
         assert!(bad.called().len() > 10, "the bad events should have been retried");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_customer_who_takes_half_of_the_concurrent_calls_gets_each_event_once() {
+    simulate(async || {
+        let (queue, _workers) = start()?;
+        HEALTHY.set_capacity(Capacity { concurrency: 32, latency: SECOND });
+        for _ in 0..128 {
+            queue.push(&HEALTHY.0.to_owned()).await?;
+        }
+        sleep(5 * MINUTE).await;
+        assert_eq!((HEALTHY.called().len(), HEALTHY.succeeded().len()), (128, 128));
+        Ok(())
+    });
+}
+
+#[test]
+fn an_event_that_commits_after_its_timeout_is_delivered_again() {
+    simulate(async || {
+        let (queue, _workers) = start()?;
+        HEALTHY.inject(Fault::CommitAfter(2 * MINUTE), 1..=1);
+        queue.push(&HEALTHY.0.to_owned()).await?;
+        sleep(5 * MINUTE).await;
+        assert_eq!(HEALTHY.succeeded().len(), 2, "that is what the idempotency key is for");
         Ok(())
     });
 }

@@ -2,8 +2,10 @@
 
 use std::time::UNIX_EPOCH;
 
-use super::simulated::{HOUR, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep};
-use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+use super::simulated::{
+    HOUR, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep, store,
+};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
 recipe!("docs/jobs/jobs.md#an-application", send);
 
@@ -81,5 +83,63 @@ fn a_mail_that_always_fails_holds_up_its_recipient_only_until_its_last_attempt()
         }
         assert_eq!(MAILER.called().iter().position(|&mail| mail == NEWS), Some(25));
         process.shut_down().await
+    });
+}
+
+#[test]
+fn an_empty_address_costs_no_other_subscriber_the_newsletter() {
+    simulate(async || {
+        let jobs = Jobs::builder(&sim(), store()).register(send).register(publish).build()?;
+        let mut subscribers = Vec::from_iter((0..100).map(|user| format!("{user}@example.com")));
+        subscribers[10].clear();
+        let app = Arc::new(App { jobs: jobs.clone(), subscribers });
+
+        jobs.push(&Newsletter).await?;
+        jobs.drain(app).await?;
+        assert_eq!(MAILER.succeeded(), [NEWS; 99]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_newsletter_is_retried_while_the_mail_queue_is_full() {
+    simulate(async || {
+        let jobs = Jobs::builder(&sim(), store()).defaults(|queue| queue.max_jobs(5));
+        let jobs = jobs.register(send).register(publish).build()?;
+        let subscribers = Vec::from_iter((0..12).map(|user| format!("{user}@example.com")));
+        let app = Arc::new(App { jobs: jobs.clone(), subscribers });
+        MAILER.start_incident(Fault::Delay(SECOND));
+
+        jobs.push(&Newsletter).await?;
+        jobs.workers(4, app).until_empty().await.into_result()?;
+        assert_eq!(MAILER.succeeded(), [NEWS; 12]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_mail_that_goes_out_after_its_timeout_is_sent_again() {
+    simulate(async || {
+        MAILER.inject(Fault::CommitAfter(90 * SECOND), 1..=1);
+        let process = start(0);
+        sleep(10 * MINUTE).await;
+        assert_eq!(MAILER.succeeded(), [WELCOME, WELCOME, NEWS], "jobs run at least once");
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn a_mailer_that_takes_half_of_the_workers_gets_each_mail_once() {
+    simulate(async || {
+        let jobs = Jobs::builder(&sim(), store()).defaults(|queue| queue.timeout(MINUTE));
+        let jobs = jobs.register(send).register(publish).build()?;
+        let subscribers = Vec::from_iter((0..100).map(|user| format!("{user}@example.com")));
+        let app = Arc::new(App { jobs: jobs.clone(), subscribers });
+        MAILER.set_capacity(Capacity { concurrency: 8, latency: 10 * SECOND });
+
+        jobs.push(&Newsletter).await?;
+        jobs.workers(16, app).until_empty().await.into_result()?;
+        assert_eq!((MAILER.called().len(), MAILER.succeeded().len()), (100, 100));
+        Ok(())
     });
 }

@@ -63,3 +63,17 @@ fn three_instances_that_start_together_send_one_report() {
         Ok(())
     });
 }
+
+#[test]
+fn a_report_that_goes_out_after_its_timeout_is_not_sent_again() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        MAILER.start_incident(Fault::CommitAfter(90 * SECOND));
+        Process::start("a", main()).exit().await.unwrap_err();
+        Process::start("b", main()).exit().await?;
+
+        sleep(120 * SECOND).await;
+        assert_eq!(MAILER.succeeded().len(), 1);
+        Ok(())
+    });
+}

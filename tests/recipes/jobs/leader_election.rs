@@ -96,3 +96,17 @@ fn a_shutdown_during_a_hang_still_hands_over() {
         Ok(())
     });
 }
+
+#[test]
+fn a_write_that_commits_after_its_leader_has_crashed_has_an_older_token() {
+    simulate(async || {
+        MAILER.inject(Fault::CommitAfter(3 * MINUTE), 1..=1);
+        let [leader, _follower] = start().await;
+        leader.crash();
+
+        sleep(5 * MINUTE).await;
+        let fences = MAILER.succeeded();
+        assert!(fences[1..].iter().any(|fence| *fence < fences[0]), "{fences:?}");
+        Ok(())
+    });
+}

@@ -5,6 +5,7 @@ mod at_most_once;
 mod export;
 mod leader_election;
 mod nightly;
+mod outcomes;
 mod pipeline;
 mod postgres;
 mod readme;

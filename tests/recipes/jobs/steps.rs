@@ -105,3 +105,25 @@ fn a_declined_card_is_not_charged_again() {
         Ok(())
     });
 }
+
+#[test]
+fn the_undo_follows_a_late_charge_unless_that_has_timed_out() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        for (order, delay) in [(1, 30 * SECOND), (2, 5 * MINUTE)] {
+            CHARGES.start_incident(Fault::CommitAfter(delay));
+            let id = jobs.push(&Order { item: "tea".into() }).await?.id;
+            sleep(SECOND).await;
+            jobs.queue::<Order>()?.cancel(&id).await?;
+
+            while REFUNDS.succeeded().len() < order {
+                sleep(SECOND).await;
+            }
+            assert_eq!(CHARGES.succeeded().len(), 1, "when order {order} is undone");
+        }
+
+        sleep(5 * MINUTE).await;
+        assert_eq!(CHARGES.succeeded().len(), 2, "the page has the provider void the reference");
+        Ok(())
+    });
+}

@@ -5,8 +5,8 @@ use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
 use crate::support::callers::{impatient, with_deadline};
-use crate::support::sweeps::assert_survives_callers;
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::sweeps::{assert_survives_callers, assert_survives_overload, twice};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/limits.md#limits-per-host-and-overall", post);
 
@@ -40,8 +40,14 @@ async fn a_host_that_hangs_or_fails_is_cut_off_until_it_recovers() {
             assert_eq!(start.elapsed(), Duration::ZERO, "other hosts should not wait");
 
             assert_eq!(finish(backlog).await, 0);
+            finish(async {
+                while !matches!(deliver(&hosts, "bad").await, Err(PolicyError::Open(_))) {
+                    sleep(SECOND / 10).await;
+                }
+            })
+            .await;
             let calls = BAD.called().len() - before;
-            assert!(calls <= 12, "{fault:?}: the breaker should reject the backlog: {calls} calls");
+            assert!(calls <= 12, "{fault:?}: the breaker should open sooner: {calls} calls");
 
             BAD.recover();
             sleep(5 * SECOND).await;
@@ -53,24 +59,64 @@ async fn a_host_that_hangs_or_fails_is_cut_off_until_it_recovers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_host_gets_three_permits_and_a_bounded_backlog() {
+async fn a_slow_host_gets_three_permits_and_its_backlog_is_rejected() {
     let hosts = hosts(&StrictTokio).unwrap();
     BAD.start_incident(Fault::Delay(4 * SECOND));
-    let backlog = spawn_deliveries(&hosts, "bad", 200);
-    sleep(SECOND).await;
+    assert_eq!(finish(spawn_deliveries(&hosts, "bad", 200)).await, 3);
     assert_eq!(BAD.called().len(), 3);
-    assert_eq!(finish(backlog).await, 103);
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_hosts_share_twenty_permits_and_queueing_opens_no_breaker() {
+async fn all_hosts_share_twenty_permits_and_rejections_open_no_breaker() {
     let hosts = hosts(&StrictTokio).unwrap();
     BAD.start_incident(Fault::Delay(4 * SECOND));
-    let backlogs =
-        join_all((0..30).map(|host| spawn_deliveries(&hosts, &format!("bad{host}"), 15)));
-    sleep(SECOND).await;
-    assert_eq!(BAD.called().len(), 20);
-    assert_eq!(finish(backlogs).await, [15; 30]);
+    let hogs = join_all((0..20).map(|host| spawn_deliveries(&hosts, &format!("bad{host}"), 1)));
+    sleep(SECOND / 10).await;
+    for _ in 0..5 {
+        assert_eq!(finish(spawn_deliveries(&hosts, "good", 3)).await, 0);
+    }
+
+    assert_eq!(finish(hogs).await, [1; 20]);
+    assert_eq!(deliver(&hosts, "good").await.unwrap(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_that_takes_six_of_twelve_calls_a_second_serves_six() {
+    let hosts = hosts(&StrictTokio).unwrap();
+    let capacity = Capacity { concurrency: 3, latency: SECOND / 2 };
+    BAD.set_capacity(capacity);
+
+    let callers = twice(capacity, MINUTE);
+    let tally = callers.run(&StrictTokio, async |_| deliver(&hosts, "bad").await).await.arrived(..);
+    assert_eq!((tally.served / 60, tally.left), (6, 0), "{tally:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overload_of_the_shared_permits_is_shed_too() {
+    let hosts = hosts(&StrictTokio).unwrap();
+    let capacity = Capacity { concurrency: 20, latency: SECOND / 2 };
+    let call = async |number| deliver(&hosts, &format!("bad{}", number % 50)).await;
+    assert_survives_overload(&StrictTokio, BAD, capacity, call).await;
+}
+
+/// With the changes that the page gives for such callers.
+#[tokio::test(start_paused = true)]
+async fn callers_without_a_timeout_get_a_backlog_of_100_per_host() {
+    let overall = ConcurrencyLimiter::new(&StrictTokio, 20).unwrap();
+    let hosts = Hosts::builder(&StrictTokio).build(move |rt, _host| {
+        let policy = Policy::builder(rt)
+            .concurrency_limit(&ConcurrencyLimiter::new(rt, 3)?.max_waiting(100))
+            .breaker(&CircuitBreaker::builder(rt).max_silence(5 * SECOND).build()?)
+            .concurrency_limit(&overall)
+            .timeout(5 * SECOND);
+        Ok(policy.build()?.into_dyn())
+    });
+    let hosts = hosts.unwrap();
+    BAD.start_incident(Fault::Delay(4 * SECOND));
+    assert_eq!(finish(spawn_deliveries(&hosts, "bad", 200)).await, 103);
+
+    let backlogs = (0..30).map(|host| spawn_deliveries(&hosts, &format!("bad{host}"), 15));
+    assert_eq!(finish(join_all(backlogs)).await, [15; 30], "queueing should open no breaker");
 }
 
 #[tokio::test(start_paused = true)]

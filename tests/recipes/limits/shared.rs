@@ -10,7 +10,8 @@ use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::Redis;
 use mtaio_test::ms;
 
-use crate::support::SECOND;
+use crate::support::sweeps::assert_survives_overload;
+use crate::support::{Capacity, SECOND, Service};
 
 recipe!("docs/components/shared_limits.md#usage");
 
@@ -72,6 +73,24 @@ fn the_total_rate_holds_during_and_after_each_outage() {
             expect_rate(&rt, &limiters[..1], 100).await;
             expect_rate(&rt, &limiters, 100).await;
         }
+    });
+}
+
+#[test]
+fn twice_the_rate_is_shed_in_time() {
+    const PARTNER: Service = Service("partner");
+    Sim::run(0, async |rt| {
+        let host = Net::new(&rt).host("laptop");
+        Redis::new(&rt).listen(&host, 6379).unwrap();
+        let node = RedisNode::builder("redis://localhost".parse().unwrap()).connect(&host);
+        let limiter = partner(&host, &node.unwrap()).unwrap();
+
+        let call = async |number| {
+            limiter.acquire().await?;
+            PARTNER.call_on(&rt, number).await
+        };
+        let capacity = Capacity { concurrency: 10, latency: ms(100) };
+        assert_survives_overload(&rt, PARTNER, capacity, call).await;
     });
 }
 

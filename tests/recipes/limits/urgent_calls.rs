@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use mtaio_test::callers::Callers;
+use mtaio_test::ms;
 use mtaio_tokio::StrictTokio;
 use tokio::task::JoinHandle;
 
-use crate::support::sweeps::assert_survives_callers;
-use crate::support::{Fault, SECOND, Service, finish};
+use crate::support::callers::impatient;
+use crate::support::sweeps::{assert_survives_callers, assert_survives_overload, twice};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/limits.md#urgent-calls-before-background-ones", execute);
 
 const DATABASE: Service = Service("database");
 const EXPORT: u64 = 0;
 const CHECKOUT: u64 = 1;
+const CAPACITY: Capacity = Capacity { concurrency: 2, latency: ms(400) };
 
 async fn execute(name: &str) -> anyhow::Result<()> {
     DATABASE.call(if name == "checkout" { CHECKOUT } else { EXPORT }).await?;
@@ -66,6 +70,33 @@ async fn callers_that_leave_or_hedge_harm_no_others() {
         database.query("export", id % 2 == 1).await
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn checkouts_are_served_while_patient_exports_arrive_at_twice_the_capacity() {
+    let database = Database::new(&StrictTokio).unwrap();
+    assert_checkouts_are_served(&database, 600).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_max_wait_an_overload_of_callers_that_time_out_is_shed() {
+    let Database { permits, background } = Database::new(&StrictTokio).unwrap();
+    let database = Database {
+        permits: permits.max_wait(SECOND).unwrap(),
+        background: background.max_wait(SECOND / 2).unwrap(),
+    };
+    assert_checkouts_are_served(&database, 2).await;
+
+    let checkout = async |_| database.query("checkout", true).await;
+    assert_survives_overload(&StrictTokio, DATABASE, CAPACITY, checkout).await;
+}
+
+async fn assert_checkouts_are_served(database: &Database, export_timeout_secs: u32) {
+    DATABASE.set_capacity(CAPACITY);
+    let exports = Callers { leave_after: export_timeout_secs * SECOND, ..twice(CAPACITY, MINUTE) };
+    let exports = exports.run(&StrictTokio, async |_| database.query("export", false).await);
+    let checkouts = impatient(MINUTE, async |_| database.query("checkout", true).await);
+    futures::join!(exports, checkouts).1.assert_served(..);
 }
 
 fn spawn_export(database: &Arc<Database>) -> JoinHandle<anyhow::Result<()>> {

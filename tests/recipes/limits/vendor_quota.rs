@@ -8,7 +8,8 @@ use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
 use crate::support::callers::{leave, with_deadline};
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::sweeps::{assert_survives_late_commits, twice};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/limits.md#a-vendors-quota", post);
 
@@ -122,6 +123,31 @@ async fn a_retry_after_is_honored_although_its_caller_has_left() {
         sleep(MINUTE).await;
         assert_eq!(send_texts(&quota, 1).await, 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_text_that_goes_out_late_is_sent_once() {
+    let quota = quota(&StrictTokio).unwrap();
+    let text = async |_| send(&StrictTokio, &quota, "Your code is 1234").await;
+    let is_sent_once = async |item| VENDOR.succeeded().len() == item as usize + 1;
+    assert_survives_late_commits(VENDOR, text, is_sent_once).await;
+
+    VENDOR.start_incident(Fault::CommitAfter(15 * SECOND));
+    assert_eq!(send_texts(&quota, 1).await, 0, "the request should time out");
+    sleep(MINUTE).await;
+    assert_eq!(VENDOR.succeeded().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_whole_quota_is_used_when_texts_arrive_twice_as_fast() {
+    let quota = quota(&StrictTokio).unwrap();
+    let capacity = Capacity { concurrency: 1, latency: SECOND / 10 };
+    VENDOR.set_capacity(capacity);
+
+    let text = async |_| send(&StrictTokio, &quota, "Your code is 1234").await;
+    twice(capacity, MINUTE).run(&StrictTokio, text).await;
+    let sent = VENDOR.succeeded().len();
+    assert!((590..=620).contains(&sent), "expected ten a second: {sent}");
 }
 
 /// Sends each text from its own task, and returns how many were sent.

@@ -99,3 +99,14 @@ async fn an_alert_outlives_the_deadline_of_the_request_that_raised_it() {
     sleep(MINUTE).await;
     assert_eq!(PAGES.take(), ["[critical] alert by hand: 1"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_page_that_arrives_after_its_timeout_arrives_twice() {
+    PAGER.inject(Fault::CommitAfter(MINUTE / 4), 1..=1);
+    let monitor = monitor_with_pager(&Tokio::current().unwrap()).unwrap();
+    let monitor = monitor.without_system().start().unwrap();
+    monitor.alert(Severity::Critical, "the database is down");
+
+    sleep(MINUTE).await;
+    assert_eq!(PAGER.succeeded().len(), 2, "the guide warns of this");
+}

@@ -2,6 +2,9 @@
 
 use std::cell::RefCell;
 
+use mtaio::monitor::{Alert, Monitor, MonitorBuilder, Registry, Rule};
+use mtaio_tokio::StrictTokio;
+
 pub(super) const NOTHING: [&str; 0] = [];
 
 thread_local! {
@@ -18,4 +21,11 @@ macro_rules! eprintln {
 /// Takes the alerts that have been printed, without their conditions.
 pub(super) fn alerts() -> Vec<String> {
     PRINTED.take().iter().map(|line| line.split(':').next().unwrap().to_owned()).collect()
+}
+
+/// Starts a monitor like that of the page's first alert, with other rules.
+pub(super) fn monitor(registry: &Registry, rules: impl IntoIterator<Item = Rule>) -> Monitor {
+    let monitor = Monitor::builder(&StrictTokio).without_system().registry(registry);
+    let monitor = rules.into_iter().fold(monitor, MonitorBuilder::rule);
+    monitor.on_alert(async |alert: &Alert| eprintln!("{alert}")).start().unwrap()
 }

@@ -1,18 +1,17 @@
 //! The alerts of a server with a busy, healthy route, and a quiet one that gets slow or fails.
 
 use std::cell::RefCell;
-use std::future::pending;
 use std::io;
 use std::time::Duration;
 
 use axum::http::{Request, Response};
-use mtaio::monitor::Registry;
+use mtaio::monitor::{Monitor, Registry, Rule};
 use mtaio_http::server::MetricsLayer;
-use mtaio_tokio::Tokio;
+use mtaio_tokio::StrictTokio;
 use tokio::time::{sleep, timeout};
 use tower::{Layer, ServiceExt, service_fn};
 
-use super::printed::{NOTHING, alerts};
+use super::printed::{NOTHING, alerts, monitor};
 use crate::support::{MINUTE, SECOND};
 
 /// The status of a response, and how long it takes. A client gives up after 10 s.
@@ -31,9 +30,11 @@ thread_local! {
     static LAYER: RefCell<Option<MetricsLayer>> = const { RefCell::new(None) };
 }
 
-async fn serve(rt: &Tokio, registry: &Registry) -> anyhow::Result<()> {
-    LAYER.set(Some(MetricsLayer::new(rt, registry, |request| request.uri.path())?));
-    pending().await
+fn start(rules: impl IntoIterator<Item = Rule>) -> Monitor {
+    let registry = Registry::new();
+    let layer = MetricsLayer::new(&StrictTokio, &registry, |request| request.uri.path());
+    LAYER.set(Some(layer.unwrap()));
+    monitor(&registry, rules)
 }
 
 async fn handle(request: Request<Reply>) -> io::Result<Response<()>> {
@@ -72,25 +73,25 @@ async fn check(rule: &str, incidents: &[&[Reply]]) {
 }
 
 mod latency {
-    use super::{HANG, OK, SLOW, check, serve};
+    use super::{HANG, OK, SLOW, check, start};
 
-    recipe!("docs/components/monitoring.md#alerting-when-requests-get-slow", serve);
+    recipe!("docs/components/monitoring.md#alerting-when-requests-get-slow");
 
     #[tokio::test(start_paused = true)]
     async fn slow_responses_and_clients_that_give_up_raise_an_alert() {
-        tokio::spawn(main());
+        let _monitor = start([slow_requests()]);
         check("slow", &[&[SLOW], &[HANG], &[SLOW, OK, OK, OK, OK]]).await;
     }
 }
 
 mod errors {
-    use super::{FAIL, HANG, OK, check, serve};
+    use super::{FAIL, HANG, OK, check, start};
 
-    recipe!("docs/components/monitoring.md#alerting-when-one-route-fails", serve);
+    recipe!("docs/components/monitoring.md#alerting-when-one-route-fails");
 
     #[tokio::test(start_paused = true)]
     async fn a_failing_route_raises_an_alert_among_healthy_requests() {
-        tokio::spawn(main());
+        let _monitor = start(failing_routes());
         check("route_errors", &[&[FAIL, FAIL, FAIL, OK]]).await;
         check("route_dropped", &[&[HANG]]).await;
     }

@@ -1,21 +1,27 @@
 //! A writer that flushes the rows of a tokio channel.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
 use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
 
 use crate::support::callers::leave;
-use crate::support::{Fault, MINUTE, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, Service, finish};
 
 recipe!("docs/start/porting.md#flushing-a-channel-by-size-or-time", insert);
 
 const DATABASE: Service = Service("database");
 
-thread_local!(static STORED: RefCell<Vec<u64>> = RefCell::default());
+thread_local! {
+    static STORED: RefCell<Vec<u64>> = RefCell::default();
+    static INVALID: Cell<Option<u64>> = const { Cell::new(None) };
+}
 
 async fn insert(table: &mut Vec<u64>, rows: &[u64]) -> anyhow::Result<()> {
+    if let Some(row) = INVALID.get().filter(|row| rows.contains(row)) {
+        anyhow::bail!("row {row} violates a constraint");
+    }
     DATABASE.call(rows.len() as u64).await?;
     _insert(table, rows).await?;
     STORED.set(table.clone());
@@ -25,7 +31,7 @@ async fn insert(table: &mut Vec<u64>, rows: &[u64]) -> anyhow::Result<()> {
 #[tokio::test(start_paused = true)]
 async fn it_flushes_by_size_and_at_the_end() {
     finish(main()).await.unwrap();
-    assert_eq!(DATABASE.succeeded(), [500, 500, 200]);
+    assert_eq!(DATABASE.succeeded(), [500, 500, 500, 500, 200]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,6 +85,41 @@ async fn senders_that_leave_during_a_hang_lose_no_accepted_row() {
     drop(sender);
     finish(writer).await.unwrap().unwrap();
     assert_stored(1_500);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_program_returns_the_error_of_a_row_that_violates_a_constraint() {
+    // While the sender waits for room, and after it has finished.
+    for row in [7, 2_100] {
+        INVALID.set(Some(row));
+        let error = finish(main()).await.unwrap_err();
+        assert_eq!(error.to_string(), format!("row {row} violates a constraint"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_insert_that_commits_after_its_timeout_is_retried() {
+    DATABASE.inject(Fault::CommitAfter(40 * SECOND), 1..=1);
+    let (sender, _writer) = start();
+    send(&sender, 0..3).await;
+
+    sleep(MINUTE).await;
+    assert_eq!(DATABASE.succeeded(), [3, 3], "the page asks for an idempotent insert");
+}
+
+#[tokio::test(start_paused = true)]
+async fn senders_wait_when_rows_arrive_at_twice_the_capacity() {
+    DATABASE.set_capacity(Capacity { concurrency: 1, latency: 2 * SECOND });
+    let (sender, writer) = start();
+    for first in (0..5_000).step_by(500) {
+        send(&sender, first..first + 500).await;
+        sleep(SECOND).await;
+    }
+
+    drop(sender);
+    finish(writer).await.unwrap().unwrap();
+    assert_eq!(DATABASE.called(), [500; 10]);
+    assert_stored(5_000);
 }
 
 fn start() -> (Sender<u64>, JoinHandle<anyhow::Result<()>>) {

@@ -2,11 +2,13 @@
 
 use std::cell::RefCell;
 
+use futures::StreamExt as _;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
+use mtaio::time::Deadline;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/pipeline_batches.md#batches-by-weight-and-by-key", send_mail, set_aside);
 
@@ -99,6 +101,40 @@ async fn mail_continues_after_each_hang_of_the_dead_letter_table() {
         assert_eq!(take_sent(), [(2, 1)]);
         assert_eq!(DEAD_LETTERS.succeeded().len(), incidents);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_an_inherited_deadline_stops_is_an_error() {
+    let rt = Tokio::current().unwrap();
+    let notices = stream::iter(0..3_000).then(async |user| {
+        sleep(SECOND / 100).await;
+        Notice { user: user % 10, text: String::new() }
+    });
+    let sending = Deadline::after(&rt, 5 * SECOND).attach(send_digests(rt.clone(), notices));
+    assert_eq!(finish(sending).await.unwrap_err().to_string(), "a deadline stopped the digests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mail_that_goes_out_after_its_timeout_is_sent_again() {
+    MAIL.inject(Fault::CommitAfter(40 * SECOND), 1..=1);
+    let (notices, _running) = start();
+    notify(&notices, &[1], 10);
+    sleep(12 * MINUTE).await;
+    assert_eq!(MAIL.succeeded(), [1, 1], "the page warns of this");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_mail_times_out_when_digests_are_due_at_twice_the_capacity() {
+    let capacity = Capacity { concurrency: 2, latency: SECOND };
+    MAIL.set_capacity(capacity);
+    let (notices, _running) = start();
+    for user in 0..240 {
+        notify(&notices, &[user], 10);
+        sleep(capacity.interval() / 2).await;
+    }
+
+    sleep(12 * MINUTE).await;
+    assert_eq!((MAIL.called().len(), take_sent().len()), (240, 240));
 }
 
 fn start() -> (UnboundedSender<Notice>, JoinHandle<anyhow::Result<()>>) {

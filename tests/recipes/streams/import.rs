@@ -9,7 +9,7 @@ use mtaio::time::Deadline;
 use tokio::time::sleep;
 
 use crate::support::callers::leave;
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/pipelines.md#an-import-that-rides-out-an-outage", insert);
 
@@ -18,9 +18,8 @@ const DATABASE: Service = Service("database");
 thread_local!(static TABLE: RefCell<Vec<u64>> = RefCell::default());
 
 async fn insert(rows: &[u64]) -> anyhow::Result<()> {
-    DATABASE.call(rows[0]).await?;
-    TABLE.with_borrow_mut(|table| table.extend(rows));
-    Ok(())
+    let rows = rows.to_vec();
+    DATABASE.write(rows[0], || TABLE.with_borrow_mut(|table| table.extend(rows))).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,6 +99,27 @@ async fn an_import_inserts_nothing_after_its_caller_has_left() {
     assert!(leave(import(Tokio::current().unwrap(), rows(0..1_000))).await.is_none());
     sleep(5 * MINUTE).await;
     assert_stored(100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_commits_after_its_timeout_is_inserted_again() {
+    DATABASE.inject(Fault::CommitAfter(40 * SECOND), 2..=2);
+    finish(main()).await.unwrap();
+
+    sleep(MINUTE).await;
+    assert_eq!(DATABASE.succeeded(), [0, 100, 200, 100], "the page asks for an idempotent insert");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_insert_times_out_when_rows_arrive_at_twice_the_capacity() {
+    DATABASE.set_capacity(Capacity { concurrency: 1, latency: 10 * SECOND });
+    let source = stream::iter(0..10).then(async |batch| {
+        sleep(5 * SECOND).await;
+        rows(100 * batch..100 * batch + 100)
+    });
+    finish(import(Tokio::current().unwrap(), source.flatten())).await.unwrap();
+    assert_eq!(DATABASE.called().len(), 10);
+    assert_stored(1_000);
 }
 
 fn rows(range: Range<u64>) -> impl Stream<Item = io::Result<u64>> {

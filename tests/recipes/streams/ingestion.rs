@@ -5,7 +5,7 @@
 use mtaio::time::Deadline;
 use mtaio_tokio::Tokio;
 
-use crate::support::{Fault, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
 recipe!("docs/components/pipeline_batches.md#keeping-a-slow-api-busy", read, embed, upsert);
 
@@ -64,6 +64,14 @@ async fn a_read_that_hangs_does_not_prevent_a_stop() {
 
     finish(ingest(&rt, vec!["a".into(), "b".into()], &stop)).await.unwrap_err();
     assert_eq!(DATABASE.succeeded(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_request_times_out_at_an_api_that_takes_half_of_the_concurrent_calls() {
+    API.set_capacity(Capacity { concurrency: 4, latency: 2 * SECOND });
+    ingest_all().await.unwrap();
+    assert_eq!(API.called(), API.succeeded());
+    assert_eq!(DATABASE.succeeded().iter().sum::<u64>(), FILES);
 }
 
 async fn ingest_all() -> anyhow::Result<()> {

@@ -2,6 +2,8 @@
 
 use std::cell::Cell;
 
+use mtaio::time::Deadline;
+
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/pipelines.md#limiting-the-items-in-flight", download, append);
@@ -54,4 +56,12 @@ async fn a_segment_that_always_fails_or_hangs_ends_the_run() {
         finish(main()).await.unwrap_err();
         assert!(DISK.called().is_empty(), "with {fault:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_video_that_a_deadline_stops_is_an_error() {
+    DISK.start_incident(Fault::Delay(SECOND));
+    let deadline = Deadline::after(&Tokio::current().unwrap(), 5 * SECOND);
+    let error = finish(deadline.attach(main())).await.unwrap_err();
+    assert_eq!(error.to_string(), "a deadline stopped the video");
 }

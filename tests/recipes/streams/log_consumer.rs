@@ -1,10 +1,12 @@
 //! A consumer that applies events and commits their offsets.
 
+use std::collections::BTreeSet;
+
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/streams.md#a-log-consumer-that-commits-offsets", apply, commit);
 
@@ -20,7 +22,7 @@ async fn apply(event: Event) -> anyhow::Result<u64> {
 }
 
 async fn commit(offset: u64) -> anyhow::Result<()> {
-    let applied = DATABASE.succeeded();
+    let applied = BTreeSet::from_iter(DATABASE.succeeded());
     let missing = (1..=offset).find(|earlier| !applied.contains(earlier));
     assert_eq!(missing, None, "all events up to {offset} should have been applied");
     BROKER.call(offset).await
@@ -51,7 +53,7 @@ async fn a_quiet_log_is_committed_after_each_outage() {
             sleep(5 * MINUTE).await;
 
             service.recover();
-            sleep(MINUTE).await;
+            sleep(MINUTE + SECOND).await; // A timeout, and the longest backoff.
             assert_eq!(BROKER.succeeded().last(), Some(&last), "after {fault:?} in {}", service.0);
         }
     }
@@ -86,6 +88,50 @@ async fn events_that_always_fail_hold_up_only_their_accounts_and_the_commits() {
     sleep(MINUTE).await;
     assert_eq!(DATABASE.succeeded().len(), 50);
     assert_eq!(BROKER.succeeded().last(), Some(&4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retries_of_a_busy_log_back_off_in_an_outage() {
+    let (log, _consumer) = start();
+    DATABASE.start_incident(Fault::Fail);
+    for second in 0..35 {
+        let calls = DATABASE.called().len();
+        for offset in 10 * second + 1..=10 * second + 10 {
+            log.unbounded_send(Event { offset, account: offset }).unwrap();
+            sleep(SECOND / 10).await;
+        }
+        let calls = DATABASE.called().len() - calls;
+        assert!(calls < 100, "{calls} calls after {second} s, for ten events a second");
+    }
+
+    DATABASE.recover();
+    sleep(31 * SECOND).await;
+    assert_eq!(BROKER.succeeded().last(), Some(&350));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_commits_after_its_timeout_can_follow_later_ones() {
+    DATABASE.inject(Fault::CommitAfter(MINUTE), 1..=1);
+    let (log, _consumer) = start();
+    append(&log, 1..=8);
+
+    sleep(2 * MINUTE).await;
+    assert_eq!(DATABASE.succeeded()[6..], [1, 8, 1], "the page has the handler ignore it");
+    assert_eq!(BROKER.succeeded().last(), Some(&8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_event_is_retried_when_they_arrive_at_twice_the_capacity() {
+    let capacity = Capacity { concurrency: 4, latency: SECOND };
+    DATABASE.set_capacity(capacity);
+    let (log, _consumer) = start();
+    for offset in 1..=400 {
+        log.unbounded_send(Event { offset, account: offset }).unwrap();
+        sleep(capacity.interval() / 2).await;
+    }
+
+    sleep(52 * SECOND).await;
+    assert_eq!((DATABASE.called().len(), BROKER.succeeded().last()), (400, Some(&400)));
 }
 
 fn start() -> (UnboundedSender<Event>, JoinHandle<anyhow::Result<()>>) {

@@ -4,10 +4,11 @@ use std::cell::RefCell;
 use std::future::pending;
 
 use futures::StreamExt as _;
+use mtaio::time::Deadline;
 use mtaio_test::ms;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::support::{Fault, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
 recipe!("docs/components/pipeline_batches.md#a-slow-tenant", post);
 
@@ -100,6 +101,34 @@ async fn tenants_that_always_fail_on_a_quiet_service_lose_only_their_own_lines()
     });
     assert_eq!(finish(ship(&Tokio::current().unwrap(), lines)).await.unwrap(), 250);
     assert_eq!(WRITTEN.take().len(), 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_an_inherited_deadline_stops_is_an_error() {
+    let rt = Tokio::current().unwrap();
+    let lines = stream::iter(0..3_000).then(async |number: u64| {
+        sleep(ms(10)).await;
+        Line { tenant: number % 10, text: number.to_string() }
+    });
+    let error =
+        finish(Deadline::after(&rt, 5 * SECOND).attach(ship(&rt, lines))).await.unwrap_err();
+    assert_eq!(error.to_string(), "a deadline stopped the shipper");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_commits_after_its_timeout_is_not_counted_as_lost() {
+    ENDPOINT.inject(Fault::CommitAfter(6 * SECOND), 1..=1);
+    let line = Line { tenant: 3, text: "0".to_owned() };
+    assert_eq!(finish(ship(&Tokio::current().unwrap(), stream::iter([line]))).await.unwrap(), 0);
+    assert_eq!(ENDPOINT.succeeded(), [3, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_line_is_lost_when_batches_are_due_at_twice_the_capacity() {
+    // Each of 20 tenants has two batches a second.
+    ENDPOINT.set_capacity(Capacity { concurrency: 4, latency: ms(200) });
+    let lost = ship_for(20, |number| Line { tenant: number % 20, text: number.to_string() }).await;
+    assert_eq!((lost, WRITTEN.take().len() as u64), (0, 20 * LINES_PER_SECOND));
 }
 
 /// Returns the median and the longest delay of the healthy tenants, while the first `down` tenants

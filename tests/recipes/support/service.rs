@@ -6,7 +6,8 @@ use std::future::pending;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
+use futures::FutureExt;
+use mtaio::{GiveUp, Instant, RetryAfter, Runtime, RuntimeExt};
 use mtaio_tokio::StrictTokio;
 
 /// A named service that a stand-in calls. Its state is per thread, so each test has its own.
@@ -24,7 +25,24 @@ pub(crate) enum Fault {
     Hang,
     /// The call takes effect, and counts as succeeded, but its caller waits forever.
     LoseResponse,
+    /// The call takes this long, and has no effect if its caller leaves first.
     Delay(Duration),
+    /// The call takes effect after this long, even if its caller has left, as a write does.
+    CommitAfter(Duration),
+}
+
+/// What a healthy service can take. Further calls queue, and use it up even if their callers leave.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capacity {
+    pub(crate) concurrency: u32,
+    pub(crate) latency: Duration,
+}
+
+impl Capacity {
+    /// The time between two calls at full load.
+    pub(crate) fn interval(self) -> Duration {
+        self.latency / self.concurrency
+    }
 }
 
 impl Service {
@@ -49,6 +67,14 @@ impl Service {
         self.with(|state| state.poisoned.extend(arguments.into_iter().map(|item| (item, fault))));
     }
 
+    /// Limits the calls that have no fault. By default, they all succeed immediately.
+    pub(crate) fn set_capacity(self, capacity: Capacity) {
+        self.with(|state| {
+            state.latency = capacity.latency;
+            state.busy_until = vec![Instant::ZERO; capacity.concurrency as usize];
+        });
+    }
+
     /// Ends all incidents and injected faults. A call that already hangs never returns.
     pub(crate) fn recover(self) {
         self.with(|state| state.faults.clear());
@@ -60,6 +86,28 @@ impl Service {
     }
 
     pub(crate) async fn call_on(self, rt: &impl Runtime, argument: u64) -> anyhow::Result<()> {
+        self.write_on(rt, argument, Box::new(|| ())).await
+    }
+
+    /// Makes a call on tokio, and runs `effect` when it takes effect.
+    pub(crate) async fn write(
+        self,
+        argument: u64,
+        effect: impl FnOnce() + Send + 'static,
+    ) -> anyhow::Result<()> {
+        self.write_on(&StrictTokio, argument, Box::new(effect)).await
+    }
+
+    pub(crate) async fn write_on(
+        self,
+        rt: &impl Runtime,
+        argument: u64,
+        effect: Box<dyn FnOnce() + Send>,
+    ) -> anyhow::Result<()> {
+        let commit = move || {
+            self.with(|state| state.succeeded.push(argument));
+            effect();
+        };
         let fault = self.with(|state| {
             state.called.push(argument);
             let mut newest_first = state.faults.iter().rev();
@@ -76,9 +124,18 @@ impl Service {
             }
             Some(Fault::Hang) => pending().await,
             Some(Fault::Delay(delay)) => rt.sleep(delay).await,
-            Some(Fault::LoseResponse) | None => {}
+            Some(Fault::CommitAfter(delay)) => {
+                let server = rt.spawn_isolated(rt.sleep(delay).map(|()| commit()));
+                return Ok(server.detach_on_drop().await?);
+            }
+            Some(Fault::LoseResponse) => {}
+            None => {
+                if let Some(end) = self.with(|state| state.enqueue(rt)) {
+                    rt.sleep_until(end).await;
+                }
+            }
         }
-        self.with(|state| state.succeeded.push(argument));
+        commit();
 
         if matches!(fault, Some(Fault::LoseResponse)) {
             pending::<()>().await;
@@ -108,4 +165,16 @@ struct State {
     poisoned: BTreeMap<u64, Fault>,
     called: Vec<u64>,
     succeeded: Vec<u64>,
+    latency: Duration,
+    /// One entry for each concurrent call of its [`Capacity`], if it has one.
+    busy_until: Vec<Instant>,
+}
+
+impl State {
+    /// Returns when a new call ends, unless the capacity is unlimited.
+    fn enqueue(&mut self, rt: &impl Runtime) -> Option<Instant> {
+        let slot = self.busy_until.iter_mut().min()?;
+        *slot = rt.now().max(*slot) + self.latency;
+        Some(*slot)
+    }
 }

@@ -6,18 +6,20 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use mtaio::Runtime;
 use mtaio::time::Deadline;
+use mtaio_test::callers::Callers;
 use mtaio_tokio::StrictTokio;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::callers::{hedged, impatient, leave, leave_at, with_deadline};
-use super::{Fault, MINUTE, SECOND, Service};
+use super::{Capacity, Fault, MINUTE, SECOND, Service};
 
 /// Boxed, so that each sweep is compiled once.
 type Call<'a> = dyn Fn(u32) -> LocalBoxFuture<'a, Result<(), ()>> + 'a;
 
 /// Asserts that callers who leave, hedge or carry a short deadline don't harm later ones.
-/// After a hang, all callers must be served again within `recovery`.
+/// After a hang, all callers must be served again within `recovery`. An overload must end too.
 pub(crate) async fn assert_survives_callers<T, E>(
     service: Service,
     recovery: Duration,
@@ -26,6 +28,48 @@ pub(crate) async fn assert_survives_callers<T, E>(
     let call = |item| call(item).map(|result| result.map(drop).map_err(drop)).boxed_local();
     during_hangs(service, recovery, &call).await;
     while_healthy(service, &call).await;
+    after_an_overload(service, &call).await;
+}
+
+/// Asserts that a recipe with a limit still uses 90% of `capacity` when twice as many calls arrive,
+/// from callers that wait two seconds.
+pub(crate) async fn assert_survives_overload<T, E>(
+    rt: &impl Runtime,
+    service: Service,
+    capacity: Capacity,
+    call: impl AsyncFn(u64) -> Result<T, E>,
+) {
+    service.set_capacity(capacity);
+    let callers = twice(capacity, 10 * SECOND);
+
+    // By then, a queue without a limit is longer than its callers wait.
+    let tally = callers.run(rt, call).await.arrived(5 * SECOND..);
+    assert!(100 * tally.served >= 45 * tally.total(), "about half should be served: {tally:?}");
+}
+
+/// Callers that wait two seconds, and arrive twice as fast as `capacity` allows.
+pub(crate) fn twice(capacity: Capacity, during: Duration) -> Callers {
+    Callers { every: capacity.interval() / 2, leave_after: 2 * SECOND, during }
+}
+
+/// Asserts that an item `is_consistent` in the end if its write commits after the caller has left,
+/// with or without a deadline.
+pub(crate) async fn assert_survives_late_commits<T>(
+    service: Service,
+    call: impl AsyncFn(u32) -> T,
+    is_consistent: impl AsyncFn(u32) -> bool,
+) {
+    service.start_incident(Fault::CommitAfter(SECOND));
+    for (item, deadline) in [(0, 10 * MINUTE), (1, SECOND / 10)] {
+        let commits = service.succeeded().len();
+        drop(timeout(SECOND / 2, with_deadline(deadline, call(item))).await);
+        assert_eq!(service.succeeded().len(), commits, "the caller should leave first");
+
+        sleep(10 * SECOND).await;
+        assert!(service.succeeded().len() > commits, "the write should commit");
+        assert!(is_consistent(item).await, "with a deadline of {deadline:?}");
+    }
+    service.recover();
 }
 
 /// Asserts that five items that always fail, in every tenth request, affect no other item.
@@ -91,4 +135,22 @@ async fn while_healthy(service: Service, call: &Call<'_>) {
             break;
         }
     }
+}
+
+/// Without a limit, a recipe can't serve an overload, but its retries must not sustain one.
+async fn after_an_overload(service: Service, call: &Call<'_>) {
+    const REQUESTS: Capacity = Capacity { concurrency: 1, latency: Duration::from_millis(100) };
+    service.recover();
+
+    let before = service.called().len();
+    assert_eq!(leave(call(2_000)).await, Some(Ok(())));
+    let calls_per_request = (service.called().len() - before).max(1) as u32;
+    service.set_capacity(Capacity { latency: REQUESTS.latency / calls_per_request, ..REQUESTS });
+
+    let rush = twice(REQUESTS, 10 * SECOND);
+    rush.run(&StrictTokio, async |number| call(3_000 + number as u32).await).await;
+
+    let calm = Callers { every: 4 * REQUESTS.interval(), during: 2 * MINUTE, ..rush };
+    let visits = calm.run(&StrictTokio, async |number| call(4_000 + number as u32).await).await;
+    visits.assert_served(90 * SECOND..);
 }

@@ -3,7 +3,7 @@
 mod async_nats;
 
 use self::async_nats::{DEAD_LETTERS, SERVER, acknowledged, publish};
-use crate::support::{Fault, Service, finish};
+use crate::support::{Capacity, Fault, Service, finish};
 
 recipe!("docs/components/brokers.md#a-consumer-for-nats-jetstream", bill);
 
@@ -58,6 +58,22 @@ async fn bad_orders_become_dead_letters_although_the_server_and_their_stream_han
     consume(20).await;
     assert!((0..3).all(|order| DEAD_LETTERS.succeeded().contains(&order)));
     assert_eq!(acknowledged(), Vec::from_iter(3..20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_whose_bill_commits_after_its_timeout_is_redelivered() {
+    BANK.inject(Fault::CommitAfter(Duration::from_secs(90)), 1..=1);
+    consume(1).await;
+    assert_eq!(BANK.succeeded(), [0, 0], "the page asks for idempotent writes");
+    assert_eq!(acknowledged(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_order_is_billed_once_by_a_bank_that_takes_half_of_the_concurrent_calls() {
+    BANK.set_capacity(Capacity { concurrency: 8, latency: Duration::from_secs(10) });
+    consume(100).await;
+    assert_eq!(acknowledged(), Vec::from_iter(0..100));
+    assert_eq!(BANK.called().len(), 100);
 }
 
 async fn consume(orders: u8) {
