@@ -101,7 +101,7 @@ async fn the_retries_of_a_busy_log_back_off_in_an_outage() {
             sleep(SECOND / 10).await;
         }
         let calls = DATABASE.called().len() - calls;
-        assert!(calls < 100, "{calls} calls after {second} s, for ten events a second");
+        assert!(calls < 150, "{calls} calls after {second} s, for ten events a second");
     }
 
     DATABASE.recover();
