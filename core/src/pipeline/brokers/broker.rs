@@ -20,8 +20,12 @@ pub trait Broker: Send + Sync + 'static {
     /// exception is a [`GiveUp`](crate::GiveUp), however it is wrapped. A panic counts as one too.
     type Error: Into<Box<dyn Error + Send + Sync>>;
 
-    /// Fetches up to `max` messages. It is called when the pipeline has room, and calls never
-    /// overlap.
+    /// Fetches messages, normally up to `max`. It is called when the pipeline has room, and calls
+    /// never overlap.
+    ///
+    /// It may return more than `max` messages. A busy pipeline often asks for only one, so a larger
+    /// batch saves most of the fetches. The extra messages wait in memory, where other consumers
+    /// can't get them. Their leases are renewed, and a run that stops releases them.
     ///
     /// **If the broker limits the size of a fetch, cap `max` at that limit**, such as `max_batch`
     /// on NATS or 10 on SQS. If the size may be the cause of an error, the source follows the

@@ -96,6 +96,8 @@ pub(super) struct Fake {
     pub(super) alive: Census,
     pub(super) fetching: Census,
     pub(super) insert_time: Duration,
+    /// A fetch returns up to this many messages even if it asks for fewer.
+    pub(super) min_fetch: usize,
     lease: Option<Duration>,
     began: Instant,
     faults: Arc<Faults>,
@@ -117,6 +119,7 @@ impl Fake {
             alive: Census::default(),
             fetching: Census::default(),
             insert_time: ms(1),
+            min_fetch: 1,
             lease,
             began,
             faults: Arc::new(|_, _, _| None),
@@ -262,7 +265,7 @@ impl Broker for Fake {
         let fault = (self.faults)(Call::Fetch, None, self.elapsed());
 
         self.request(fault).await?;
-        let messages = self.deliver(max);
+        let messages = self.deliver(max.max(self.min_fetch));
         if !messages.is_empty() {
             self.response(fault).await?;
         }

@@ -9,6 +9,7 @@ mod model;
 mod outcomes;
 mod sizes;
 mod stopping;
+mod surplus;
 
 use std::sync::Arc;
 use std::time::Duration;
