@@ -23,7 +23,7 @@ pub(super) fn alerts() -> Vec<String> {
     PRINTED.take().iter().map(|line| line.split(':').next().unwrap().to_owned()).collect()
 }
 
-/// Starts a monitor like that of the page's first alert, with other rules.
+/// Starts a monitor that prints the alerts of `rules`, as the page's first one does.
 pub(super) fn monitor(registry: &Registry, rules: impl IntoIterator<Item = Rule>) -> Monitor {
     let monitor = Monitor::builder(&StrictTokio).without_system().registry(registry);
     let monitor = rules.into_iter().fold(monitor, MonitorBuilder::rule);

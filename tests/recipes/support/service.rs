@@ -31,7 +31,7 @@ pub(crate) enum Fault {
     CommitAfter(Duration),
 }
 
-/// What a healthy service can take. Further calls queue, and use it up even if their callers leave.
+/// The limit of a healthy service. Further calls queue, and use it up even if their callers leave.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity {
     pub(crate) concurrency: u32,
