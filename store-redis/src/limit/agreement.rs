@@ -100,7 +100,7 @@ impl Agreement {
     }
 
     /// Records the outcome of one of the limit's own calls. Returns the error of a rejected query
-    /// if it should be reported: once, and only if the limit works, since an outage has its own warning.
+    /// once, and only if the limit works, since an outage has its own warning.
     pub(super) fn refusal_to_report(&self, has_call_succeeded: bool) -> Option<NodeError> {
         let mut state = self.state.lock();
         match mem::replace(&mut state.refusal, Refusal::Reported) {

@@ -53,15 +53,15 @@ pub(crate) fn refusal(error: &[u8]) -> Refusal {
 
 /// Removes the keys and values that a server quotes in an error, because components log its text.
 fn without_user_data(error: &str) -> String {
-    // An unknown or renamed command is followed by its first arguments.
-    let error = error.split_once(", with args").map_or(error, |(command, _arguments)| command);
-
     // `NOPERM` may name the key that an ACL denies.
     let without_key = error.split_once("to access the '").and_then(|(before, rest)| {
         let (_key, after) = rest.rsplit_once("' key")?;
         Some(format!("{before}to access a key{after}"))
     });
-    without_key.unwrap_or_else(|| error.to_owned())
+    let error = without_key.as_deref().unwrap_or(error);
+
+    // An unknown or renamed command is followed by its first arguments.
+    error.split_once(", with args").map_or(error, |(command, _arguments)| command).to_owned()
 }
 
 /// Whether the error reply to `HELLO 3` means that RESP3 is unsupported, as opposed to a wrong password.

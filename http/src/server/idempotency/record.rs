@@ -92,7 +92,7 @@ pub(super) enum Found {
     OtherRequest,
 }
 
-/// A record that is damaged, or that an unknown version of this crate or another program has stored.
+/// A record that is damaged, or comes from another program or an unknown version of this crate.
 pub(super) enum Undecodable {
     /// The record ends within its fingerprint.
     Truncated,
@@ -100,7 +100,7 @@ pub(super) enum Undecodable {
 }
 
 impl Undecodable {
-    /// The state that the record counts as. The handler may have run, so neither lets it run again.
+    /// The state that the record counts as. Neither runs the handler, since it may have run.
     pub(super) const fn counts_as(self) -> Found {
         match self {
             Self::Truncated => Found::OtherRequest,

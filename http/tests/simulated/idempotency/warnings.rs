@@ -90,7 +90,9 @@ fn a_silent_node_is_logged_even_if_the_client_has_left() {
 
         let request = ask(&service, post("a", "book"));
         mtaio::time::timeout(&rt, ms(100), request).await.unwrap_err();
-        rt.sleep(seconds(5)).await;
+
+        // The layer tries to release the key until its lease ends.
+        rt.sleep(seconds(40)).await;
     });
 
     let [warning] = &warnings[..] else { panic!("expected one warning: {warnings:?}") };
@@ -116,6 +118,7 @@ fn a_call_that_fails_after_the_claim_is_logged_and_the_client_gets_its_response(
             rt.sleep(seconds(15)).await;
             node.set_link(Link::Up);
             assert_eq!(request.await.unwrap(), response);
+            rt.sleep(seconds(1)).await;
         });
 
         let warnings = Vec::from_iter(warnings.iter().filter(|text| text.starts_with(FAILED)));
@@ -159,7 +162,7 @@ fn a_response_is_logged_only_if_it_exceeds_max_body() {
             let service = Orders::new(&rt).under(&layer(&rt).max_body(max_body));
             assert!(ask(&service, post("a", "large")).await.starts_with("201"));
 
-            // Neither a response that wasn't stored nor a client's mistake is a failure of the node.
+            // Later requests with this key cause no warning.
             rt.sleep(seconds(120)).await;
             assert!(ask(&service, post("a", "large")).await.starts_with(retry));
             assert_eq!(ask(&service, post("a", "pen")).await, "422");

@@ -140,7 +140,7 @@ pub(super) fn layer(client: &Client, node: &RedisNode) -> IdempotencyLayer {
     IdempotencyLayer::new(&client.rt, node.clone(), |_| Some("secret-user".to_owned()))
 }
 
-/// Sends a request with a key to a handler that returns `response`. An error has the layer's response.
+/// Sends a request to a handler that returns `response`. An error holds the layer's response.
 pub(super) async fn post(layer: &IdempotencyLayer, request: Bytes, response: Bytes) -> Result<()> {
     let handler = service_fn(move |_: Request<Full<Bytes>>| {
         let response = Response::new(Full::new(response.clone()));

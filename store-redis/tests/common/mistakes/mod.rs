@@ -41,7 +41,7 @@ struct Mistake {
     cause: Option<&'static str>,
 }
 
-/// How a mistake is made. In commands, `{key}` is the component's key and `{port}` the server's port.
+/// How a mistake is made. In commands, `{key}` is the component's key, and `{port}` the server's.
 #[derive(Clone, Copy)]
 #[allow(dead_code, reason = "each kind of server reads only its own fields")]
 pub(crate) enum Setup {
