@@ -38,8 +38,10 @@ mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod two_nodes;
+mod undecodable;
 mod unreachable;
 mod waiting_for_replays;
+mod warnings;
 
 use std::time::Duration;
 
