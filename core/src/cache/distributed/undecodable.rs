@@ -28,7 +28,7 @@ pub(in crate::cache) struct Substitute<'a, K, V> {
     pub(in crate::cache) shared: Undecodable,
 }
 
-/// What a second read shows about a [`Substitute`].
+/// The result of the second read for a [`Substitute`].
 pub(in crate::cache) enum Recheck {
     /// The nodes have the same bytes, and no tag of either value has been invalidated.
     Unchanged {
