@@ -35,6 +35,7 @@ pub(in crate::cache) enum Recheck {
         expires_at: Instant,
     },
     Changed,
+    /// The key or one of the loaded value's tags could not be read.
     Unreachable,
 }
 
@@ -57,20 +58,28 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
 
         let rechecks = substitutes.into_iter().zip(reads).map(|((place, substitute), read)| {
             let Substitute { key, value, shared } = substitute;
-            let is_untouched = |tag: &u64| match generations.get(tag) {
-                Some(Ok(Read::Newest(newest))) => newest.opened.envelope.version <= shared.read_at,
-                Some(Ok(Read::Nothing(_))) => true,
-                Some(Err(_)) | None => false,
-            };
-            let has_valid_tags = self.tags(key, value).iter().all(is_untouched);
+            let mut is_invalidated = false;
+            let mut has_unread_tag = false;
+            for tag in self.tags(key, value) {
+                match generations.get(&tag) {
+                    Some(Ok(Read::Newest(newest))) => {
+                        is_invalidated |= newest.opened.envelope.version > shared.read_at;
+                    }
+                    Some(Ok(Read::Nothing(_))) => {}
+                    Some(Err(_)) | None => has_unread_tag = true,
+                }
+            }
+
             let recheck = match read {
-                Ok(Read::Newest(newest)) if newest.bytes == shared.bytes && has_valid_tags => {
+                _ if is_invalidated => Recheck::Changed,
+                Ok(Read::Nothing(_)) => Recheck::Changed,
+                Ok(Read::Newest(newest)) if newest.bytes != shared.bytes => Recheck::Changed,
+                Ok(Read::Newest(newest)) if !has_unread_tag => {
                     let left = newest.opened.envelope.expires.left(replicas.rt.wall_clock());
                     let left = left.unwrap_or(Duration::MAX);
                     Recheck::Unchanged { expires_at: replicas.rt.now().saturating_add(left) }
                 }
-                Ok(_) => Recheck::Changed,
-                Err(_) => Recheck::Unreachable,
+                Ok(Read::Newest(_)) | Err(_) => Recheck::Unreachable,
             };
             (place, recheck)
         });

@@ -79,7 +79,10 @@ const EVENTS: [(&str, &str); 23] = [
     ("is exhausted: failed calls are not retried", "retry_budget_refused_total"),
     ("fails to load values", "cache_load_failures_total"),
     ("returns expired values", "cache_stale_total"),
-    ("fails reads and writes because too few nodes respond", "shared_cache_quorums_missed_total"),
+    (
+        "fails reads and writes because nodes reject them or don't respond",
+        "shared_cache_quorums_missed_total",
+    ),
     ("has nodes that miss writes", "shared_cache_writes_missed_total"),
     ("rejects callers, as too many wait", "concurrency_limit_turned_away_total"),
     ("has callers that time out waiting", "concurrency_limit_elapsed_total"),

@@ -9,15 +9,17 @@ use std::time::Duration;
 use futures::future::join;
 use mtaio::RuntimeExt;
 use mtaio::cache::{
-    CacheNode, DistributedCache, DistributedCacheBuilder, FaultNode, Json, LayeredCache,
-    LayeredCacheBuilder, Link, MemoryNode, NodeFaults, Plain, Postcard,
+    CacheNode, DistributedCache, DistributedCacheBuilder, FaultNode, Invalidations, Json,
+    LayeredCache, LayeredCacheBuilder, Link, MemoryNode, NodeFaults, Plain, Postcard,
 };
+use mtaio::time::timeout;
 use mtaio_sim::Sim;
 use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::ms;
 use serde::{Deserialize, Serialize};
 
 use crate::cache::shared::replays::{HOUR, SECOND};
+use crate::cache::shared::{NAMES, three};
 
 pub const MINUTE: Duration = Duration::from_secs(60);
 
@@ -361,4 +363,103 @@ fn each_key_of_a_batch_is_checked_by_itself() {
         let old = deploy.old.get_many(&keys[3..]).await.unwrap();
         assert!(old.iter().all(Option::is_some), "the old release should keep its values");
     });
+}
+
+#[test]
+fn an_absence_that_is_not_cached_needs_no_second_read() {
+    Sim::run(0, async |rt| {
+        let deploy = Deploy::new(&rt).await;
+        let cache = deploy.layered(false).absent_ttl(None).build().unwrap();
+
+        let load = async || {
+            deploy.node.set_link(Link::Down);
+            io::Result::Ok(None)
+        };
+        assert!(cache.get_or_load(&KEY.to_owned(), load).await.unwrap().is_none());
+        assert_eq!(cache.stats().remote.quorums_missed, 0);
+    });
+}
+
+#[test]
+fn a_waiter_takes_over_from_a_caller_that_leaves_during_the_second_read() {
+    Sim::run(0, async |rt| {
+        let deploy = Deploy::new(&rt).await;
+        deploy.node.set_faults(NodeFaults::new().latency(ms(20), ms(20))).unwrap();
+        let cache = deploy.layered(false).build().unwrap();
+
+        let has_loaded = Cell::new(false);
+        let load = async || {
+            has_loaded.set(true);
+            io::Result::Ok(Some(user(36)))
+        };
+        let key = KEY.to_owned();
+        let leaving = async {
+            let mut call = Box::pin(cache.get_or_load(&key, load));
+            while !has_loaded.get() {
+                assert!(timeout(&rt, ms(1), &mut call).await.is_err());
+            }
+        };
+        let waiting = async {
+            rt.sleep(ms(1)).await;
+            read(&rt, &cache, Some(37)).await
+        };
+
+        assert_eq!(join(leaving, waiting).await.1, Some(37));
+        assert_eq!(read(&rt, &cache, Some(38)).await, Some(37));
+    });
+}
+
+#[test]
+fn the_value_is_loaded_again_after_a_lost_invalidation_connection() {
+    for delay in [ms(5), ms(15)] {
+        Sim::run(0, async |rt| {
+            let deploy = Deploy::new(&rt).await;
+            let (invalidator, invalidations) = Invalidations::channel(10).unwrap();
+            let cache = deploy.layered(false).invalidations(invalidations).build().unwrap();
+
+            let lost = async {
+                rt.sleep(delay).await;
+                invalidator.lost();
+            };
+            join(read(&rt, &cache, Some(36)), lost).await;
+
+            assert_eq!(read(&rt, &cache, Some(37)).await, Some(37));
+            assert_eq!(read(&rt, &cache, Some(38)).await, Some(37));
+        });
+    }
+}
+
+#[test]
+fn a_replica_with_an_older_decodable_value_changes_nothing() {
+    for behind in 0..3 {
+        Sim::run(0, async |rt| {
+            let nodes = three(&rt, ms(2));
+            let mut old = DistributedCache::<String, OldUser>::builder().namespace("users");
+            let mut new = users();
+            for (name, node) in NAMES.into_iter().zip(&nodes) {
+                old = old.node(name, node.clone());
+                new = new.node(name, node.clone());
+            }
+            let old = old.codec(Json).replication(3).build(&rt).unwrap();
+            let cache = LayeredCache::builder(&new.replication(3).build(&rt).unwrap());
+            let cache = cache.build().unwrap();
+
+            let key = KEY.to_owned();
+            let stored = format!("users:v1:{KEY}");
+            cache.insert(&key, &user(35)).await.unwrap();
+            cache.invalidate(&key);
+            rt.sleep(SECOND).await;
+            let outdated = nodes[behind].get(stored.as_bytes()).await.unwrap().unwrap();
+            old.insert(&key, &OldUser { name: NAME.to_owned() }).await.unwrap();
+            old.settled().await;
+            nodes[behind].insert(stored.as_bytes(), &outdated, None).await.unwrap();
+
+            assert_eq!(read(&rt, &cache, Some(36)).await, Some(36));
+            assert_eq!(read(&rt, &cache, Some(37)).await, Some(36));
+            rt.sleep(SECOND).await;
+            assert_eq!(cache.stats().remote.writes, 1, "only the insertion should be written");
+            assert!(old.get(&key).await.unwrap().is_some());
+            old.settled().await;
+        });
+    }
 }
