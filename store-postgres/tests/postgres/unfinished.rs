@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use mtaio::cache::CacheNode;
 use mtaio::lease::Once;
@@ -157,6 +158,28 @@ fn old_cancelled_calls_and_idle_time_cause_no_warning() {
         });
         assert!(seconds.is_empty(), "{seconds:?}");
     }
+}
+
+#[test]
+fn a_shutdown_that_drops_many_calls_causes_no_warning() {
+    let seconds = warnings(async |rt| {
+        let node = PostgresNode::new(rt, Slow(rt.clone(), SLOW_CONNECT));
+        for _ in 0..10 {
+            // This one is never polled.
+            let _call = node.ping();
+            rt.sleep(ms(1_000)).await;
+        }
+
+        let mut calls = Vec::new();
+        for _ in 0..100 {
+            let mut call = node.ping();
+            assert!(call.as_mut().now_or_never().is_none());
+            calls.push(call);
+            rt.sleep(ms(10)).await;
+        }
+        drop(calls);
+    });
+    assert!(seconds.is_empty(), "{seconds:?}");
 }
 
 #[test]
