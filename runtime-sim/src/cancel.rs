@@ -3,7 +3,8 @@
 /// # Examples
 ///
 /// ```
-/// use mtaio_runtime::RuntimeExt;
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::RuntimeExt;
 /// use mtaio_sim::{Cancel, Explore, Sim};
 ///
 /// let explore = Explore::new().seeds(0..10).cancel(Cancel::AtEveryAwait("worker"));

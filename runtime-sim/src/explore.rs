@@ -185,7 +185,8 @@ impl Explore {
     /// # Examples
     ///
     /// ```
-    /// use mtaio_runtime::RuntimeExt;
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::RuntimeExt;
     /// use mtaio_sim::Explore;
     ///
     /// let left = Explore::new().allow_leaks().run_seed(1, |rt| async move {
@@ -235,7 +236,8 @@ impl Explore {
     /// # Examples
     ///
     /// ```
-    /// use mtaio_runtime::RuntimeExt;
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::RuntimeExt;
     /// use mtaio_sim::{Explore, Replay};
     ///
     /// let replay: Replay = "s0=1".parse()?;

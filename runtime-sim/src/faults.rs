@@ -13,7 +13,8 @@ use crate::choice::{Chance, Choices, Stream};
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio_runtime::{Runtime, RuntimeExt};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Runtime, RuntimeExt};
 /// use mtaio_sim::{Explore, Faults, Sim};
 ///
 /// const HARSH: Faults = Faults::new()

@@ -24,7 +24,8 @@ use crate::{Explore, Explored, Failure, RunUntilStalled, SimSleep};
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio_runtime::{Runtime, RuntimeExt};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Runtime, RuntimeExt};
 /// use mtaio_sim::Sim;
 ///
 /// const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -65,7 +66,8 @@ impl Sim {
     /// # Examples
     ///
     /// ```
-    /// use mtaio_runtime::RuntimeExt;
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::RuntimeExt;
     /// use mtaio_sim::Sim;
     ///
     /// let answer = Sim::run(1, |rt| async move { rt.spawn(async { 42 }).await });
@@ -104,7 +106,8 @@ impl Sim {
     /// ```should_panic
     /// use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
     /// use std::sync::Arc;
-    /// use mtaio_runtime::RuntimeExt;
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::RuntimeExt;
     /// use mtaio_sim::{Explore, Sim};
     ///
     /// Sim::explore(Explore::new().seeds(0..100), |rt| async move {
@@ -155,7 +158,8 @@ impl Sim {
     /// # Examples
     ///
     /// ```
-    /// use mtaio_runtime::{Instant, Runtime, RuntimeExt};
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::{Instant, Runtime, RuntimeExt};
     /// use mtaio_sim::Sim;
     ///
     /// Sim::run(1, |rt| async move {
@@ -180,7 +184,8 @@ impl Sim {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio_runtime::RuntimeExt;
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::RuntimeExt;
     /// use mtaio_sim::Sim;
     ///
     /// Sim::run(1, |rt| async move {
@@ -210,7 +215,8 @@ impl Sim {
     ///
     /// ```
     /// use std::time::{Duration, UNIX_EPOCH};
-    /// use mtaio_runtime::{Runtime, RuntimeExt};
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::{Runtime, RuntimeExt};
     /// use mtaio_sim::Sim;
     ///
     /// let three_am = UNIX_EPOCH + Duration::from_secs(1_772_334_000); // 2026-03-01 03:00 UTC

@@ -28,7 +28,8 @@ use crate::Smol;
 /// # Examples
 ///
 /// ```
-/// use mtaio_runtime::RuntimeExt;
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::RuntimeExt;
 ///
 /// let answer = mtaio_smol::block_on(|rt| async move { rt.spawn(async { 42 }).await })?;
 /// assert_eq!(answer?, 42);

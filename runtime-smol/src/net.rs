@@ -18,7 +18,8 @@ use crate::{Smol, keepalive};
 /// Requires the `net` feature.
 ///
 /// ```
-/// use mtaio_runtime::{Accept, Network};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Accept, Network};
 ///
 /// mtaio_smol::block_on(async |rt| {
 ///     let listener = rt.bind(([127, 0, 0, 1], 0).into())?;

@@ -22,7 +22,8 @@ use crate::Tokio;
 /// # Examples
 ///
 /// ```
-/// use mtaio_runtime::RuntimeExt;
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::RuntimeExt;
 ///
 /// let answer = mtaio_tokio::block_on(|rt| async move { rt.spawn(async { 42 }).await })?;
 /// assert_eq!(answer?, 42);

@@ -18,7 +18,8 @@ use crate::{CurrentTokio, InvalidRuntime, StrictTokio, Tokio, keepalive};
 /// fail with [`io::ErrorKind::Unsupported`].
 ///
 /// ```
-/// use mtaio_runtime::{Accept, Network};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Accept, Network};
 ///
 /// mtaio_tokio::block_on(async |rt| {
 ///     let listener = rt.bind(([127, 0, 0, 1], 0).into())?;

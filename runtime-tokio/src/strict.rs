@@ -21,7 +21,8 @@ use crate::{CurrentSleep, CurrentTokio};
 /// # Examples
 ///
 /// ```
-/// use mtaio_runtime::{DynRuntime, Runtime};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{DynRuntime, Runtime};
 /// use mtaio_tokio::StrictTokio;
 ///
 /// pub struct Pool {

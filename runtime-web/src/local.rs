@@ -24,7 +24,8 @@ use crate::Exception;
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use mtaio_runtime::{JoinError, RuntimeExt};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{JoinError, RuntimeExt};
 /// use mtaio_web::{Web, local};
 /// use wasm_bindgen::JsValue;
 ///
@@ -38,7 +39,9 @@ use crate::Exception;
 /// }
 /// ```
 ///
-/// The guide has a policy whose calls await a promise (`mtaio::guide::web`).
+/// The guide's [Browsers and Node] page has a policy whose calls await a promise.
+///
+/// [Browsers and Node]: ../mtaio/guide/web/index.html
 #[doc(alias = "SendWrapper")]
 #[doc(alias = "spawn_local")]
 pub fn local<T>(value: T) -> Local<T> {

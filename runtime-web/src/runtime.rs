@@ -10,13 +10,14 @@ use crate::{WebSleep, js, tasks};
 /// Pass `&Web` wherever a runtime is needed, even in a `static`. There is nothing to start, and it never shuts down.
 ///
 /// On Cloudflare Workers, requests can't share every component, and a shared cache needs a
-/// precaution: see `mtaio::guide::web#cloudflare-workers`.
+/// precaution: see [Browsers and Node: Cloudflare Workers].
 ///
 /// # Examples
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use mtaio_runtime::{Runtime, RuntimeExt};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Runtime, RuntimeExt};
 /// use mtaio_web::Web;
 ///
 /// # async fn example() {
@@ -25,6 +26,8 @@ use crate::{WebSleep, js, tasks};
 /// assert!(Web.now() - start >= Duration::from_millis(300));
 /// # }
 /// ```
+///
+/// [Browsers and Node: Cloudflare Workers]: ../mtaio/guide/web/index.html#cloudflare-workers
 #[doc(alias = "browser")]
 #[doc(alias = "JavaScript")]
 #[doc(alias = "wasm")]

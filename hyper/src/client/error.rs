@@ -85,10 +85,12 @@ impl RequestError {
     }
 
     /// Returns whether the server has certainly not processed the request, so that it is safe to resend even if it is
-    /// not idempotent. `mtaio_http::ClientLayer` does so by itself.
+    /// not idempotent. [`mtaio_http::ClientLayer`] does so by itself.
     ///
     /// That is the case if no connection could be opened, if the connection closed before the request was written, or
     /// if an HTTP/2 server declined it with `GOAWAY` or `REFUSED_STREAM`.
+    ///
+    /// [`mtaio_http::ClientLayer`]: ../mtaio_http/struct.ClientLayer.html
     pub fn is_unsent(&self) -> bool {
         self.undelivered().is_some()
     }

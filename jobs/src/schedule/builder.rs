@@ -111,8 +111,9 @@ impl<T: Send + Sync + 'static> ScheduleBuilder<T> {
     /// # Daylight saving time
     ///
     /// If the clocks go forward and 02:30 doesn't exist, a 02:30 job runs at 03:00. If they go back
-    /// and 02:30 occurs twice, it runs the first time. Hourly and more frequent jobs continue as
-    /// usual, and run in both of the repeated hours.
+    /// and 02:30 occurs twice, it runs the first time. A schedule whose time has a `*` or a step above
+    /// 1, such as `0 * * * *`, continues as usual and runs in both of the repeated hours. Lists and
+    /// ranges are fixed times, so `0 0-23 * * *` and `0 0 0/1 * * ?` skip the second one.
     pub fn time_zone(mut self, name: impl Into<String>) -> Self {
         self.time_zone = Some(name.into());
         self

@@ -5,11 +5,14 @@
 //! | store | for |
 //! | --- | --- |
 //! | `FileStore` (feature `file`, on by default) | one process |
-//! | `mtaio_redis::jobs::RedisJobs` | several instances |
-//! | `mtaio_postgres::PostgresJobs` | several instances, and pushes inside your transactions |
+//! | [`mtaio_redis::jobs::RedisJobs`] | several instances |
+//! | [`mtaio_postgres::PostgresJobs`] | several instances, and pushes inside your transactions |
 //! | [`MemoryStore`] | tests and simulations |
 //!
 //! To write your own store, implement the trait and test it with `mtaio_jobs::conformance` (the `conformance` feature).
+//!
+//! [`mtaio_redis::jobs::RedisJobs`]: ../../mtaio_redis/jobs/struct.RedisJobs.html
+//! [`mtaio_postgres::PostgresJobs`]: ../../mtaio_postgres/struct.PostgresJobs.html
 
 mod by_ledger;
 mod control;
@@ -41,14 +44,24 @@ use std::sync::Arc;
 pub use self::control::{Command, Condition, Feature, Replace};
 pub use self::error::StoreError;
 #[cfg(feature = "file")]
-pub use self::file::{FileStore, MemoryDisk, Recovered};
-pub use self::group::{GroupLimits, GroupQuery, GroupRate, GroupStatus, Priority};
+pub use self::file::Recovered;
+pub use self::group::{GroupLimits, GroupQuery, GroupRate};
 pub use self::info::QueueInfo;
-pub use self::job::{Counts, DeadJob, DelayReason, JobState, NewJob, Pushed, Started, Taken};
-pub use self::memory::MemoryStore;
+pub use self::job::{Counts, DeadJob, NewJob, Pushed, Started, Taken};
 pub use self::outcome::{End, Ended, Start};
 pub use self::record::{Detail, Filter, JobRecord, RecordPage};
 pub use self::update::{Hold, StoredStep, Update};
+
+// These have their pages in the crate's root.
+#[cfg(feature = "file")]
+#[doc(no_inline)]
+pub use self::file::{FileStore, MemoryDisk};
+#[doc(no_inline)]
+pub use self::{
+    group::{GroupStatus, Priority},
+    job::{DelayReason, JobState},
+    memory::MemoryStore,
+};
 
 /// The future returned by a [`JobStore`] method.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;

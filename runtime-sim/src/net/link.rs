@@ -33,7 +33,8 @@ macro_rules! chance {
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio_runtime::{Network, Runtime};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Network, Runtime};
 /// use mtaio_sim::Sim;
 /// use mtaio_sim::net::{Link, Net};
 ///

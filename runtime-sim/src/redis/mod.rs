@@ -110,7 +110,8 @@ pub use script::ScriptCall;
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio_runtime::RuntimeExt;
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::RuntimeExt;
 /// use mtaio_sim::redis::{Redis, Reply};
 ///
 /// # mtaio_sim::Sim::run(0, |rt| async move {
@@ -166,7 +167,8 @@ impl Redis {
     /// ```
     /// use std::time::Duration;
     ///
-    /// use mtaio_runtime::RuntimeExt;
+    /// # use mtaio_runtime as mtaio;
+    /// use mtaio::RuntimeExt;
     /// use mtaio_sim::Sim;
     /// use mtaio_sim::net::Net;
     /// use mtaio_sim::redis::{Redis, Reply};

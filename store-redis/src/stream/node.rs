@@ -3,8 +3,12 @@ use mtaio_core::cache::NodeFuture;
 use crate::protocol::commands::{Frame, Server, ask, eval, in_turn};
 use crate::protocol::script::Script;
 
-/// A client that supports streams. It is implemented only by [`RedisNode`](crate::RedisNode) and, for clusters,
-/// `mtaio_redis_rs::RedisRsNode`.
+/// A client that supports streams.
+///
+/// It is implemented only by [`RedisNode`](crate::RedisNode) and, for clusters,
+/// [`mtaio_redis_rs::RedisRsNode`].
+///
+/// [`mtaio_redis_rs::RedisRsNode`]: ../../mtaio_redis_rs/struct.RedisRsNode.html
 pub trait StreamNode: Send + Sync + 'static {
     #[doc(hidden)]
     fn command<'a>(&'a self, parts: &'a [&'a [u8]]) -> NodeFuture<'a, Frame>;
