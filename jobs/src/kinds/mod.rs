@@ -114,7 +114,7 @@ impl<C> Jobs<C> {
     ///
     /// [`ConfigError`] if the kind is not registered, or the expression is invalid.
     #[cfg(feature = "schedule")]
-    #[doc(alias = "cron")]
+    #[doc(alias("cron", "PeriodicJob"))]
     pub fn schedule<K: JobKind>(
         &self,
         expression: &str,

@@ -32,7 +32,7 @@ impl<C> Jobs<C> {
     /// # Errors
     ///
     /// As for [`JobQueue::push`](crate::JobQueue::push), and [`PushError::Invalid`](crate::PushError::Invalid) if the kind is not registered.
-    #[doc(alias = "enqueue")]
+    #[doc(alias("enqueue", "insert"))]
     pub fn push<'a, K: JobKind>(&'a self, job: &'a K) -> Push<'a, K> {
         job.prepare(Push::new(self.find(), job))
     }
@@ -48,7 +48,7 @@ impl<C> Jobs<C> {
     ///
     /// If the future is dropped, the first jobs may have been stored.
     #[must_use = "nothing is stored until it is awaited"]
-    #[doc(alias = "bulk")]
+    #[doc(alias("bulk", "InsertMany", "addBulk"))]
     pub fn push_all<'a, K, I>(
         &'a self,
         pushes: I,

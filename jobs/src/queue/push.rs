@@ -126,7 +126,7 @@ impl<'a, T: 'static> Push<'a, T> {
     /// # }).unwrap();
     /// ```
     #[doc(alias = "deduplication")]
-    #[doc(alias = "unique")]
+    #[doc(alias("unique", "jobId"))]
     pub fn id(mut self, id: impl ToString) -> Self {
         self.options.id = Some(id.to_string());
         self
@@ -148,7 +148,7 @@ impl<'a, T: 'static> Push<'a, T> {
     ///
     /// Don't give a huge batch the same time: it [holds up other jobs](Self::delay) when it comes
     /// due.
-    #[doc(alias = "schedule")]
+    #[doc(alias("schedule", "ScheduledAt"))]
     pub const fn at(mut self, time: SystemTime) -> Self {
         self.options.due = Due::At(time);
         self

@@ -42,7 +42,7 @@ pub trait PushInTx: sealed::Sealed {
     ///
     /// If the future is dropped, the job may or may not be part of the transaction.
     #[must_use = "nothing is pushed until it is awaited"]
-    #[doc(alias = "outbox")]
+    #[doc(alias("outbox", "InsertTx"))]
     fn in_tx<'a>(
         self,
         transaction: &'a mut impl Connection,
@@ -118,6 +118,7 @@ pub trait JobsInTx: sealed::Sealed {
     ///
     /// If the future is dropped, the mark may or may not be part of the transaction.
     #[must_use = "nothing is finished until it is awaited"]
+    #[doc(alias = "JobCompleteTx")]
     fn finish_in<'a, K: JobKind>(
         &'a self,
         transaction: &'a mut impl Connection,
