@@ -41,7 +41,7 @@ pub trait ScriptNode: Send + Sync + 'static {
 
     /// Runs `script` with keys in the same hash slot, and returns its array of strings.
     ///
-    /// The [job store](crate#jobs) needs this method. The default implementation returns an error.
+    /// The [job store](crate#cargo-features) needs this method. The default implementation returns an error.
     ///
     /// # Errors
     ///
