@@ -17,7 +17,8 @@ use crate::{Coop, DynRuntime, Instant, Runtime, Sleep};
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio_runtime::{DynSleep, Runtime};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{DynSleep, Runtime};
 ///
 /// const MAX_IDLE: Duration = Duration::from_secs(30);
 ///

@@ -8,7 +8,8 @@ use std::sync::Arc;
 /// # Examples
 ///
 /// ```
-/// use mtaio_runtime::TaskName;
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::TaskName;
 ///
 /// assert_eq!(TaskName::from("writer").to_string(), "writer");
 /// assert_eq!(TaskName::from(format!("worker-{}", 3)).to_string(), "worker-3");

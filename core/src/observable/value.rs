@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::changes::{Changes, Watch};
+use super::changes::{AllChanges, Changes, Watch};
 use super::state::{Owner, Shared, Update, Value};
 use crate::config::ConfigError;
 use crate::contain::{contain, discard};
@@ -133,7 +133,7 @@ impl<T: Send + Sync + 'static> Observable<T> {
     ///
     /// [`ConfigError`] if `capacity` is 0.
     pub fn changes(&self, capacity: usize) -> Result<Changes<T>, ConfigError> {
-        Changes::new(self.shared(), capacity)
+        AllChanges::new(self.shared(), capacity).map(Changes)
     }
 
     /// Computes a value from this one with `f` and keeps it up to date. See [`Derived`].
@@ -396,7 +396,7 @@ impl<U: Send + Sync + 'static> Derived<U> {
     ///
     /// [`ConfigError`] if `capacity` is 0.
     pub fn changes(&self, capacity: usize) -> Result<Changes<U>, ConfigError> {
-        Changes::new(&self.shared, capacity)
+        AllChanges::new(&self.shared, capacity).map(Changes)
     }
 
     /// Derives another value from this one with `f`. The result keeps this value alive.

@@ -92,7 +92,7 @@ impl<R: Runtime> Interval<R> {
         Ok(Self { rt: rt.clone(), timer, due: rt.now(), period, missed, coop: Coop::new() })
     }
 
-    /// Sets the behaviour after missed ticks. Default: [`MissedTick::Burst`].
+    /// Sets the behavior after missed ticks. Default: [`MissedTick::Burst`].
     #[must_use]
     pub const fn missed(mut self, missed: MissedTick) -> Self {
         self.missed = missed;

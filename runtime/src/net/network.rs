@@ -17,7 +17,8 @@ use crate::Runtime;
 /// ```
 /// use std::io;
 /// use futures_util::{AsyncReadExt, AsyncWriteExt};
-/// use mtaio_runtime::{Accept, Network};
+/// # use mtaio_runtime as mtaio;
+/// use mtaio::{Accept, Network};
 ///
 /// /// Greets every client.
 /// async fn serve(rt: &impl Network) -> io::Result<()> {

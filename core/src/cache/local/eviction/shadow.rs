@@ -87,7 +87,7 @@ impl Shadows {
     /// they were built, or has differed moderately for a long time.
     ///
     /// With weights, the count fluctuates constantly. Rebuilt shadows don't share the real cache's history, so they may
-    /// favour a share that works badly for it.
+    /// favor a share that works badly for it.
     #[inline(never)]
     pub(super) fn evicted(&mut self, links: &[Link]) {
         self.idle = 0;
