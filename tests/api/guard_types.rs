@@ -1,5 +1,5 @@
-//! Permits, their futures and streams of changes keep the properties that their pages don't
-//! promise, but that programs rely on: auto traits, variance, size and `Debug` output.
+//! Permits, their futures and streams of changes keep what programs rely on: their traits,
+//! variance, size and `Debug` output.
 
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -67,16 +67,15 @@ const _: for<'a> fn(Borrowing<'static>, &'a ()) -> Borrowing<'a> = |borrowing, (
 #[test]
 fn permits_and_their_futures_stay_small() {
     let sizes = [
-        ("Permit", size_of::<Option<Permit<'_>>>(), 0),
-        ("OwnedPermit", size_of::<Option<OwnedPermit>>(), 0),
-        ("AcquirePermit", size_of::<AcquirePermit<'_>>(), 0),
-        ("AcquireOwnedPermit", size_of::<AcquireOwnedPermit>(), 0),
-        ("RateAcquire", size_of::<RateAcquire<'_>>(), 0),
-        ("WindowAcquire", size_of::<WindowAcquire<'_>>(), 0),
-        ("Changes", size_of::<Changes<u32>>(), 0),
-        ("MapChanges", size_of::<MapChanges<u32, u32>>(), 0),
+        ("Permit", size_of::<Option<Permit<'_>>>(), 32),
+        ("OwnedPermit", size_of::<Option<OwnedPermit>>(), 32),
+        ("AcquirePermit", size_of::<AcquirePermit<'_>>(), 120),
+        ("AcquireOwnedPermit", size_of::<AcquireOwnedPermit>(), 120),
+        ("RateAcquire", size_of::<RateAcquire<'_>>(), 120),
+        ("WindowAcquire", size_of::<WindowAcquire<'_>>(), 120),
+        ("Changes", size_of::<Changes<u32>>(), 32),
+        ("MapChanges", size_of::<MapChanges<u32, u32>>(), 32),
     ];
-    println!("{sizes:?}");
     for (name, size, max) in sizes {
         assert!(size <= max, "`{name}` should take at most {max} bytes, but takes {size}");
     }

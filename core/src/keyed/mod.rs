@@ -16,13 +16,15 @@
 //! # }).unwrap();
 //! ```
 //!
-//! `rt` is the runtime handle of your program, such as `mtaio_tokio::Tokio::current()?`.
+//! `rt` is your program's [runtime handle], such as `Tokio::current()?` from `mtaio-tokio`.
 //!
 //! For a rate limit per key, a [`KeyedRateLimiter`](crate::limit::KeyedRateLimiter) takes less memory.
 //!
 //! [`Debouncer`] saves each key's newest value once that key has gone quiet, as an autosave does.
 //!
 //! Components are local to the process: each instance of a service has its own circuit breaker for a host.
+//!
+//! [runtime handle]: ../../mtaio/guide/runtimes/index.html
 
 mod builder;
 mod debouncer;
