@@ -78,6 +78,7 @@ impl<T: Send + Sync + 'static> Observable<T> {
     /// assert_eq!(*before, "info");
     /// assert_eq!(*log_level.latest(), "debug");
     /// ```
+    #[doc(alias = "send_replace")]
     pub fn set(&self, value: T) {
         let set = self.shared().set_if(value, |version| Some(version + 1));
         debug_assert!(set.is_ok(), "there is always a next version");
@@ -180,6 +181,7 @@ impl<T: Clone + Send + Sync + 'static> Observable<T> {
     /// replicas.update(|count| *count += 1);
     /// assert_eq!(replicas.get(), 3);
     /// ```
+    #[doc(alias = "send_modify")]
     pub fn update(&self, mut change: impl FnMut(&mut T)) {
         loop {
             let mut draft = self.transaction();

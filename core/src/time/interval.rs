@@ -83,33 +83,6 @@ impl Interval {
 }
 
 impl<R: Runtime> Interval<R> {
-    /// Creates an interval. This is what [`interval`] calls.
-    #[doc(hidden)]
-    pub fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
-        check_period("period", period)?;
-        let timer = Mutex::new(Box::pin(Timer::new()));
-        let missed = MissedTick::default();
-        Ok(Self { rt: rt.clone(), timer, due: rt.now(), period, missed, coop: Coop::new() })
-    }
-
-    /// Sets the behavior after missed ticks. Default: [`MissedTick::Burst`].
-    #[must_use]
-    pub const fn missed(mut self, missed: MissedTick) -> Self {
-        self.missed = missed;
-        self
-    }
-
-    /// Moves the next tick to `due`. Later ticks follow at the usual period.
-    #[doc(alias = "interval_at")]
-    pub const fn reset_to(&mut self, due: Instant) {
-        self.due = due;
-    }
-
-    /// Returns the time between two ticks.
-    pub const fn period(&self) -> Duration {
-        self.period
-    }
-
     /// Waits for the next tick and returns the instant at which it was due.
     ///
     /// # Examples
@@ -135,6 +108,33 @@ impl<R: Runtime> Interval<R> {
     /// Dropping the future loses no tick: the next call waits for the same one.
     pub async fn tick(&mut self) -> Instant {
         poll_fn(|cx| self.poll_tick(cx)).await
+    }
+
+    /// Creates an interval. This is what [`interval`] calls.
+    #[doc(hidden)]
+    pub fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
+        check_period("period", period)?;
+        let timer = Mutex::new(Box::pin(Timer::new()));
+        let missed = MissedTick::default();
+        Ok(Self { rt: rt.clone(), timer, due: rt.now(), period, missed, coop: Coop::new() })
+    }
+
+    /// Sets the behavior after missed ticks. Default: [`MissedTick::Burst`].
+    #[must_use]
+    pub const fn missed(mut self, missed: MissedTick) -> Self {
+        self.missed = missed;
+        self
+    }
+
+    /// Moves the next tick to `due`. Later ticks follow at the usual period.
+    #[doc(alias = "interval_at")]
+    pub const fn reset_to(&mut self, due: Instant) {
+        self.due = due;
+    }
+
+    /// Returns the time between two ticks.
+    pub const fn period(&self) -> Duration {
+        self.period
     }
 
     /// Polls for the next tick. This is the equivalent of [`tick`](Self::tick) for manual `poll` implementations.

@@ -92,13 +92,6 @@ impl<N: CacheNode> FaultNode<N> {
 }
 
 impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
-    /// Like [`new`](FaultNode::new), but keeps the runtime's concrete type, which avoids dynamic dispatch.
-    pub fn with_runtime(rt: &R, node: N, faults: NodeFaults) -> Result<Self, ConfigError> {
-        faults.check()?;
-        let state = State { faults, link: Link::Up, cut: None, stats: FaultNodeStats::default() };
-        Ok(Self(Arc::new(Inner { node, rt: rt.clone(), state: Mutex::new(state) })))
-    }
-
     /// Returns the wrapped node, which bypasses fault injection.
     pub fn node(&self) -> &N {
         &self.0.node
@@ -137,6 +130,13 @@ impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
     /// Returns the counters of this node.
     pub fn stats(&self) -> FaultNodeStats {
         lock(&self.0.state).stats
+    }
+
+    /// Like [`new`](FaultNode::new), but keeps the runtime's concrete type, which avoids dynamic dispatch.
+    pub fn with_runtime(rt: &R, node: N, faults: NodeFaults) -> Result<Self, ConfigError> {
+        faults.check()?;
+        let state = State { faults, link: Link::Up, cut: None, stats: FaultNodeStats::default() };
+        Ok(Self(Arc::new(Inner { node, rt: rt.clone(), state: Mutex::new(state) })))
     }
 
     fn call<'a, T: Send + 'a>(
