@@ -110,6 +110,7 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     ///
     /// After [`invalidate_tag`](Self::invalidate_tag) has invalidated many entries, this takes linear time until they
     /// have all been freed.
+    #[doc(alias = "entry_count")]
     pub fn len(&self) -> usize {
         (0..self.shards.len()).map(|shard| self.lock(shard).len()).sum()
     }
@@ -121,6 +122,7 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
 
     /// Returns the total weight of the entries: 1 for each if there is no
     /// [weigher](super::TtlCacheBuilder::weigher).
+    #[doc(alias = "weighted_size")]
     pub fn weight(&self) -> u64 {
         self.stats().weight
     }
