@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::changes::{Changes, Watch};
+use super::changes::{AllChanges, Changes, Watch};
 use super::state::{Owner, Shared, Update, Value};
 use crate::config::ConfigError;
 use crate::contain::{contain, discard};
@@ -78,6 +78,7 @@ impl<T: Send + Sync + 'static> Observable<T> {
     /// assert_eq!(*before, "info");
     /// assert_eq!(*log_level.latest(), "debug");
     /// ```
+    #[doc(alias = "send_replace")]
     pub fn set(&self, value: T) {
         let set = self.shared().set_if(value, |version| Some(version + 1));
         debug_assert!(set.is_ok(), "there is always a next version");
@@ -133,7 +134,7 @@ impl<T: Send + Sync + 'static> Observable<T> {
     ///
     /// [`ConfigError`] if `capacity` is 0.
     pub fn changes(&self, capacity: usize) -> Result<Changes<T>, ConfigError> {
-        Changes::new(self.shared(), capacity)
+        AllChanges::new(self.shared(), capacity).map(Changes)
     }
 
     /// Computes a value from this one with `f` and keeps it up to date. See [`Derived`].
@@ -180,6 +181,7 @@ impl<T: Clone + Send + Sync + 'static> Observable<T> {
     /// replicas.update(|count| *count += 1);
     /// assert_eq!(replicas.get(), 3);
     /// ```
+    #[doc(alias = "send_modify")]
     pub fn update(&self, mut change: impl FnMut(&mut T)) {
         loop {
             let mut draft = self.transaction();
@@ -396,7 +398,7 @@ impl<U: Send + Sync + 'static> Derived<U> {
     ///
     /// [`ConfigError`] if `capacity` is 0.
     pub fn changes(&self, capacity: usize) -> Result<Changes<U>, ConfigError> {
-        Changes::new(&self.shared, capacity)
+        AllChanges::new(&self.shared, capacity).map(Changes)
     }
 
     /// Derives another value from this one with `f`. The result keeps this value alive.
