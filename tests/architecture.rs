@@ -284,12 +284,14 @@ fn the_test_map_has_every_folder_and_no_outdated_path() {
     }
 }
 
-/// The core's public modules, except the hidden ones.
+/// The core's public modules in alphabetical order, except the hidden ones.
 fn documented_modules() -> Vec<String> {
     let source = read(&workspace().join("core/src/lib.rs"));
     let items = source.split(';').filter_map(|item| item.split_once("\npub mod "));
     let documented = items.filter(|(attributes, _)| !attributes.contains("\n#[doc(hidden)]"));
-    documented.map(|(_, name)| name.to_owned()).collect()
+    let mut names: Vec<_> = documented.map(|(_, name)| name.to_owned()).collect();
+    names.sort();
+    names
 }
 
 /// The row that tests/README.md needs for `module`, if `binary` has its folder or is that folder.
