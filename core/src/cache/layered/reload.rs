@@ -1,0 +1,45 @@
+//! Changing the settings of a cache that is in use.
+
+use std::hash::Hash;
+
+use mtaio_runtime::Runtime;
+
+use super::builder::LayeredSettings;
+use super::layered_cache::LayeredCache;
+use crate::cache::local::settings::{CacheSettings, MAX_CAPACITY};
+use crate::config::{ConfigError, check};
+
+impl<K: Hash + Eq, V, R: Runtime> LayeredCache<K, V, R> {
+    /// Changes the local capacity while the cache is in use. Entries that still fit are kept.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if the capacity is zero, or if any other setting differs, since those can't change while the
+    /// cache is in use. In that case, nothing changes.
+    #[doc(alias = "reload")]
+    pub fn apply(&self, settings: &LayeredSettings) -> Result<(), ConfigError> {
+        self.check(settings)?;
+        let local = &self.0.local;
+        let capacity = settings.local_capacity;
+        let present = local.lock(0).expiry.settings.clone();
+        local.apply(&CacheSettings { capacity: capacity.min(MAX_CAPACITY), ..present })
+    }
+
+    pub(crate) fn check(&self, settings: &LayeredSettings) -> Result<(), ConfigError> {
+        let times = |of: LayeredSettings| {
+            [
+                ("local_ttl", Some(of.local_ttl)),
+                ("absent_ttl", of.absent_ttl),
+                ("stale_on_error", of.stale_on_error),
+                ("keep_near_while_unreachable", of.keep_near_while_unreachable),
+            ]
+        };
+        let new = times(settings.validated()?);
+        let old = times(self.0.settings);
+        let allowed = "the current value: it can't change while the cache is in use";
+        for ((field, new), (_, old)) in new.into_iter().zip(old) {
+            check(new == old, field, format!("{new:?}"), allowed)?;
+        }
+        Ok(())
+    }
+}
