@@ -1,9 +1,11 @@
 //! A server behind a load balancer, which gets the shutdown signal.
 
+use ::tokio::task::{JoinHandle, spawn};
+use futures::future::try_join_all;
 use mtaio_test::ms;
 
 use super::deploy::{Client, SIGNAL, deploy, mtaio_tokio, pass, tokio};
-use crate::support::{Fault, SECOND, Service};
+use crate::support::{Capacity, Fault, SECOND, Service};
 
 recipe!("docs/components/shutdown.md#draining-a-server", place_order);
 
@@ -109,4 +111,36 @@ fn neither_an_idle_connection_nor_a_cancelled_request_fails_the_deploy() {
     });
     result.unwrap();
     assert_eq!(SHOP.succeeded(), [7]);
+}
+
+#[test]
+fn the_backlog_of_an_overload_is_served_during_the_drain() {
+    let (result, statuses) = deploy(main, async {
+        let requests = overload(SIGNAL).await;
+        pass(DELAY + 2 * SECOND).await;
+        try_join_all(requests).await.unwrap()
+    });
+    result.unwrap();
+    assert_eq!(statuses, [200; 10]);
+}
+
+#[test]
+fn an_overload_whose_backlog_outlasts_the_limit_fails_the_deploy() {
+    let (result, _requests) = deploy(main, overload(SIGNAL + DELAY - SECOND));
+    let error = result.unwrap_err().to_string();
+    assert!(error.ends_with("the shutdown timed out while waiting for `server`"), "{error}");
+}
+
+/// Sends two orders a second to a shop that takes one. Each task returns its response's status.
+async fn overload(during: Duration) -> Vec<JoinHandle<u16>> {
+    let capacity = Capacity { concurrency: 1, latency: SECOND };
+    SHOP.set_capacity(capacity);
+
+    let mut requests = Vec::new();
+    for _ in 0..2 * during.as_secs() {
+        let mut client = Client::begin_order().await;
+        requests.push(spawn(async move { client.send("7").await.unwrap().status }));
+        pass(capacity.interval() / 2).await;
+    }
+    requests
 }

@@ -3,7 +3,7 @@
 use mtaio_test::ms;
 
 use super::deploy::{Client, SIGNAL, deploy, mtaio_tokio, pass, tokio};
-use crate::support::{Fault, SECOND, Service};
+use crate::support::{Capacity, Fault, SECOND, Service};
 
 recipe!("docs/components/shutdown.md#stopping-in-phases", fulfill);
 
@@ -16,7 +16,7 @@ async fn fulfill(order: &str) -> anyhow::Result<()> {
 
 #[test]
 fn every_accepted_order_of_a_busy_keep_alive_client_is_fulfilled() {
-    WAREHOUSE.start_incident(Fault::Delay(ms(100)));
+    WAREHOUSE.set_capacity(Capacity { concurrency: 1, latency: ms(100) }); // 10 of 25 a second.
     let (result, accepted) = deploy(main, place_orders());
     result.unwrap();
     assert!(accepted.len() >= 125, "all orders before the signal should be accepted");
@@ -32,6 +32,14 @@ fn later_orders_are_handled_after_each_hang_or_error() {
     result.unwrap();
     assert_eq!(WAREHOUSE.called(), accepted);
     assert_eq!(WAREHOUSE.succeeded().len(), accepted.len() - 3);
+}
+
+#[test]
+fn an_order_that_commits_after_its_timeout_is_fulfilled_once() {
+    WAREHOUSE.inject(Fault::CommitAfter(3 * SECOND), 1..=1);
+    let (result, ()) = deploy(main, place(&["1", "2"]));
+    result.unwrap();
+    assert_eq!(WAREHOUSE.succeeded(), [2, 1]);
 }
 
 #[test]

@@ -68,6 +68,18 @@ async fn a_requests_deadline_does_not_cut_its_run_short() {
     assert_eq!(WAREHOUSE.succeeded().len(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_write_that_timed_out_can_commit_after_the_next_run() {
+    WAREHOUSE.inject(Fault::CommitAfter(5 * MINUTE + 30 * SECOND), 1..=1);
+    let (_tasks, sync) = start().await;
+    finish(sync.run_now()).await.unwrap();
+    let runs = WAREHOUSE.called().len();
+    assert_eq!(WAREHOUSE.succeeded().len(), runs - 1);
+
+    sleep(40 * SECOND).await;
+    assert_eq!(WAREHOUSE.succeeded().len(), WAREHOUSE.called().len(), "the page warns of this");
+}
+
 /// Returns once the first run has begun.
 async fn start() -> (Supervisor, Trigger) {
     let rt = Tokio::current().unwrap();

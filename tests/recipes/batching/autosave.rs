@@ -3,7 +3,7 @@
 use tokio::time::sleep;
 
 use crate::support::callers::with_deadline;
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/debouncing.md#usage", save);
 
@@ -102,4 +102,21 @@ async fn a_save_that_commits_after_its_timeout_overwrites_a_newer_one() {
 
     sleep(MINUTE).await;
     assert_eq!(DATABASE.succeeded(), [2, 1], "the page lists this limitation");
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_documents_are_saved_after_ten_seconds_at_twice_the_capacity() {
+    let capacity = Capacity { concurrency: 1, latency: SECOND / 5 };
+    DATABASE.set_capacity(capacity);
+    let autosave = start();
+    for id in 0..100 {
+        autosave.put(id, "x".repeat(id as usize)).unwrap();
+        sleep(capacity.interval() / 2).await;
+    }
+
+    sleep(30 * MINUTE).await;
+    assert!(DATABASE.called().len() > 100, "some saves should time out");
+    let mut saved = DATABASE.succeeded();
+    saved.sort_unstable();
+    assert_eq!(saved, Vec::from_iter(0..100));
 }

@@ -5,8 +5,8 @@ use tokio::time::sleep;
 
 use super::{rt, timed};
 use crate::support::callers::{impatient, with_deadline};
-use crate::support::sweeps::assert_survives_bad_items;
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::sweeps::{assert_overload_ends, assert_survives_bad_items};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/failover.md#usage", get);
 
@@ -91,4 +91,14 @@ async fn requests_that_fail_in_both_regions_harm_no_others() {
         client.regions.run(&client.policy, |host, _| Service(*host).call(id.into())).await
     };
     assert_survives_bad_items(EU, get).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn failovers_do_not_sustain_an_overload_of_both_regions() {
+    let client = Client::new(&rt()).unwrap();
+    let each = Capacity { concurrency: 1, latency: SECOND / 5 };
+    EU.set_capacity(each);
+    US.set_capacity(each);
+    let both = Capacity { concurrency: 2, ..each };
+    assert_overload_ends(&rt(), both, async |_| client.price().await).await;
 }

@@ -4,7 +4,8 @@ use mtaio_test::callers::Callers;
 
 use super::upstream::reqwest;
 use crate::jobs::simulated::{sim, simulate, sleep};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::sweeps::assert_overload_ends;
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/http.md#failover");
 
@@ -64,6 +65,21 @@ fn a_host_that_hangs_is_avoided_although_callers_leave_after_two_seconds() {
             callers.run(&sim(), call).await.assert_served(..);
             assert!(EU.succeeded().len() > before + 30, "traffic should return");
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn failovers_do_not_sustain_an_overload_of_both_regions() {
+    simulate(async || {
+        let client = client(&sim()).unwrap();
+        let each = Capacity { concurrency: 1, latency: SECOND / 2 };
+        EU.set_capacity(each);
+        US.set_capacity(each);
+
+        let both = Capacity { concurrency: 2, ..each };
+        let call = async |_| user(&client).await.ok().filter(|status| *status == 200).ok_or(());
+        assert_overload_ends(&sim(), both, call).await;
         Ok(())
     });
 }

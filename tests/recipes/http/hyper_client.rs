@@ -4,7 +4,8 @@ use mtaio_test::callers::Callers;
 
 use super::upstream::{BODIES, serve};
 use crate::jobs::simulated::{net, simulate, sleep};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::sweeps::assert_overload_ends;
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/networking.md#client");
 
@@ -76,6 +77,23 @@ fn a_host_that_hangs_is_avoided_although_callers_leave_after_two_seconds() {
             callers.run(&rt, call).await.assert_served(..);
             assert!(FIRST.succeeded().len() > before + 30, "traffic should return");
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn failovers_do_not_sustain_an_overload_of_both_servers() {
+    simulate(async || {
+        let each = Capacity { concurrency: 1, latency: SECOND / 2 };
+        for server in [FIRST, SECOND_CHOICE] {
+            serve(server);
+            server.set_capacity(each);
+        }
+        let rt = net().host("shop");
+        let client = client(&rt)?;
+
+        let both = Capacity { concurrency: 2, ..each };
+        assert_overload_ends(&rt, both, async |_| print_stock(&rt, &client).await).await;
         Ok(())
     });
 }

@@ -6,7 +6,8 @@ use ::tokio::io::{AsyncReadExt, AsyncWriteExt};
 use ::tokio::time::sleep;
 
 use crate::support::callers::hedged;
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::sweeps::twice;
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/http/http.md#idempotency-keys", store);
 
@@ -125,6 +126,24 @@ async fn two_instances_pay_once_only_if_they_share_their_node() {
         .await;
     }
     assert_eq!(DATABASE.succeeded(), [1, 1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_after_an_overload_pay_only_what_had_timed_out() {
+    let capacity = Capacity { concurrency: 1, latency: 5 * SECOND };
+    DATABASE.set_capacity(capacity);
+    with_server(async {
+        let pay = async |payment| send(payment as u8, MINUTE).await.ok_or(());
+        twice(capacity, 25 * SECOND).run(&Tokio::current().unwrap(), pay).await;
+        sleep(MINUTE).await;
+        assert!(DATABASE.succeeded().len() < 10, "the last payments should time out");
+
+        for payment in 0..10 {
+            assert_eq!(send(payment, MINUTE).await, Some(200));
+        }
+    })
+    .await;
+    assert_eq!(DATABASE.succeeded(), Vec::from_iter(0..10));
 }
 
 mod mtaio {

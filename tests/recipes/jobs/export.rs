@@ -5,7 +5,8 @@ use mtaio::{RuntimeExt, Task};
 use mtaio_jobs::RunReport;
 
 use super::simulated::{call, sim, simulate, sleep, store};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::sweeps::twice;
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/jobs_features.md#status-and-control", write_page);
 
@@ -76,6 +77,38 @@ fn another_instance_gets_the_result() {
         let _running = start()?;
         let other = Jobs::builder(&sim(), store()).declare::<Export>().build()?;
         assert_eq!(export_now(&other, 7).await?, "/exports/7.csv");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_page_that_commits_after_the_timeout_is_written_twice() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        STORAGE.inject(Fault::CommitAfter(2 * MINUTE), 1..=1);
+        assert_eq!(export_now(&jobs, 7).await?, "/exports/7.csv");
+
+        sleep(2 * MINUTE).await;
+        let pages = Vec::from_iter((1..=100).chain([1]));
+        assert_eq!(STORAGE.succeeded(), pages, "the page asks for idempotent work");
+        Ok(())
+    });
+}
+
+#[test]
+fn callers_leave_in_an_overload_but_each_export_is_written_once() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        let exports = Capacity { concurrency: 1, latency: SECOND };
+        STORAGE.set_capacity(Capacity { latency: exports.latency / 100, ..exports });
+
+        let callers = twice(exports, 5 * SECOND);
+        let visits = callers.run(&sim(), async |account| export_now(&jobs, account).await).await;
+        assert_eq!(visits.arrived(2 * SECOND..).left, 6);
+
+        sleep(10 * SECOND).await;
+        assert_eq!(STORAGE.succeeded(), Vec::from_iter(1..=100).repeat(10));
+        timeout(&sim(), callers.leave_after, export_now(&jobs, 7)).await??;
         Ok(())
     });
 }

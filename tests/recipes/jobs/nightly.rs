@@ -82,3 +82,20 @@ fn a_shutdown_does_not_wait_for_a_slow_report_and_a_missed_one_is_made_up() {
         Ok(())
     });
 }
+
+#[test]
+fn a_report_that_commits_after_its_timeout_is_written_again_for_the_same_night() {
+    simulate(async || {
+        skip_to(0);
+        mtaio_redis::start_server();
+        DATABASE.inject(Fault::CommitAfter(HOUR + 5 * MINUTE), 1..=1);
+        let process = Process::start("a", main());
+        sleep(HOUR + 15 * MINUTE).await;
+        assert_eq!(DATABASE.succeeded(), [0, 0], "the page asks for idempotent work");
+
+        skip_to(1);
+        sleep(10 * MINUTE).await;
+        assert_eq!(DATABASE.succeeded(), [0, 0, 1]);
+        process.shut_down().await
+    });
+}

@@ -13,7 +13,8 @@ use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/jobs_recipes.md#recording-each-jobs-outcome", post);
 
-const RECEIVER: Service = Service("receiver");
+/// Its errors contain NUL, as those that quote a response can.
+const RECEIVER: Service = Service("\0 receiver");
 const DATABASE: Service = Service("database");
 const TIMEOUT: Duration = MINUTE;
 
@@ -135,6 +136,7 @@ mod sqlx {
             let [Some(id), error] = <[_; 2]>::try_from(self.values).unwrap() else {
                 panic!("the id should not be null");
             };
+            ensure!(!error.as_ref().is_some_and(|text| text.contains('\0')), "invalid text");
             let is_new = OUTCOMES.with_borrow(|outcomes| !outcomes.contains_key(&id));
             ensure!(is_new || self.ignores_conflicts, "duplicate key");
 

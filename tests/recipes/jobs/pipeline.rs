@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::simulated::{
     Current, Open, Process, call, file, mtaio_jobs, mtaio_tokio, sim, simulate, sleep,
 };
-use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
 recipe!("docs/jobs/jobs_features.md#pipelines", fetch, store);
 
@@ -96,6 +96,43 @@ fn a_few_images_that_always_fail_or_hang_do_not_keep_the_others_from_being_store
 
         sleep(10 * MINUTE).await;
         assert_stored_once(5..30);
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn only_an_image_that_commits_after_its_timeout_is_stored_twice() {
+    simulate(async || {
+        STORAGE.inject(Fault::CommitAfter(6 * MINUTE), 1..=1);
+        push(0..5).await?;
+        let process = Process::start("a", main());
+        sleep(10 * MINUTE).await;
+
+        let mut stored = STORAGE.succeeded();
+        let late = stored.pop();
+        stored.sort_unstable();
+        assert_eq!(stored, [0, 1, 2, 3, 4]);
+        assert_eq!(late, Some(STORAGE.called()[0]), "the page asks for an idempotent write");
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn no_image_is_retried_when_they_arrive_at_twice_the_capacity() {
+    simulate(async || {
+        let capacity = Capacity { concurrency: 1, latency: 10 * SECOND };
+        STORAGE.set_capacity(capacity);
+        let process = Process::start("a", main());
+
+        // The backlog grows to 500 s, which is longer than the timeout.
+        for image in 0..100 {
+            push(image..image + 1).await?;
+            sleep(capacity.interval() / 2).await;
+        }
+
+        sleep(10 * MINUTE).await;
+        assert_stored_once(0..100);
+        assert_eq!(ORIGIN.called().len(), 100);
         process.shut_down().await
     });
 }

@@ -9,7 +9,7 @@ use mtaio::time::timeout;
 
 use self::mtaio_postgres::Migrate;
 use super::simulated::{call, sim, simulate, sleep, store};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/postgres.md#postgresql", send);
 
@@ -71,9 +71,48 @@ fn no_receipt_is_sent_for_an_order_that_is_rolled_back() {
     });
 }
 
+#[test]
+fn an_order_that_commits_after_its_caller_has_left_gets_its_receipt() {
+    simulate(async || {
+        let jobs = open(&sim(), "postgres://shop").await?;
+        let _workers = sim().spawn(jobs.workers(1, PgPool::new()).into_future());
+        COMMITS.start_incident(Fault::CommitAfter(10 * SECOND));
+        timeout(&sim(), 2 * SECOND, place_order(&jobs, &PgPool::new(), 1)).await.unwrap_err();
+
+        sleep(5 * SECOND).await;
+        assert!(MAILER.called().is_empty(), "the receipt should wait for the commit");
+        sleep(MINUTE).await;
+        assert_eq!(MAILER.succeeded(), [1]);
+        Ok(())
+    });
+}
+
+#[test]
+fn no_receipt_is_retried_when_orders_arrive_at_twice_the_mailers_capacity() {
+    simulate(async || {
+        let capacity = Capacity { concurrency: 1, latency: 2 * SECOND };
+        MAILER.set_capacity(capacity);
+        let jobs = open(&sim(), "postgres://shop").await?;
+        let _workers = sim().spawn(jobs.workers(16, PgPool::new()).into_future());
+
+        // The backlog grows to 100 s, which is longer than the timeout.
+        for order in 0..100 {
+            place_order(&jobs, &PgPool::new(), order).await?;
+            sleep(capacity.interval() / 2).await;
+        }
+
+        sleep(2 * MINUTE).await;
+        assert_eq!((MAILER.called().len(), MAILER.succeeded().len()), (100, 100));
+        Ok(())
+    });
+}
+
 mod sqlx {
     use anyhow::Result;
+    use mtaio::RuntimeExt;
     use mtaio_jobs::store::{JobStore, NewJob, QueueInfo};
+
+    use super::{COMMITS, sim, store};
 
     /// Holds its pushes until the commit, so dropping it rolls them back.
     #[derive(Default)]
@@ -119,11 +158,12 @@ mod sqlx {
 
     impl Transaction {
         pub(super) async fn commit(self) -> Result<()> {
-            super::call(super::COMMITS, 0).await?;
-            for (queue, job) in self.0 {
-                super::store().push(&queue, job).await?;
-            }
-            Ok(())
+            let publish = async move {
+                for (queue, job) in self.0 {
+                    store().push(&queue, job).await.unwrap();
+                }
+            };
+            COMMITS.write_on(&sim(), 0, Box::new(|| sim().spawn(publish).detach())).await
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The README's program, which pushes one receipt at startup.
 
 use super::simulated::{
-    Open, Process, call, mtaio_jobs, mtaio_tokio as mtaio_smol, simulate, sleep,
+    Open, Process, call, file, mtaio_jobs, mtaio_tokio as mtaio_smol, sim, simulate, sleep,
 };
-use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
 recipe!("README.md#background-jobs", send);
 
@@ -52,6 +52,38 @@ fn a_receipt_is_sent_after_two_calls_that_hang() {
         let _process = Process::start_blocking("shop", main);
         sleep(10 * MINUTE).await;
         assert_eq!(MAILER.succeeded(), [17]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_receipt_that_goes_out_after_its_timeout_is_sent_again() {
+    simulate(async || {
+        MAILER.inject(Fault::CommitAfter(90 * SECOND), 1..=1);
+        let _process = Process::start_blocking("shop", main);
+        sleep(5 * MINUTE).await;
+        assert_eq!(MAILER.succeeded(), [17, 17], "the README warns of this");
+        Ok(())
+    });
+}
+
+#[test]
+fn no_receipt_is_retried_when_they_arrive_at_twice_the_capacity() {
+    simulate(async || {
+        let capacity = Capacity { concurrency: 1, latency: 2 * SECOND };
+        MAILER.set_capacity(capacity);
+        let _process = Process::start_blocking("shop", main);
+        let jobs: Jobs =
+            Jobs::builder(&sim(), file("shop", "jobs.db")).declare::<Receipt>().build()?;
+
+        // The backlog grows to 100 s, which is longer than the timeout.
+        for order in 100..200 {
+            jobs.push(&Receipt { order }).await?;
+            sleep(capacity.interval() / 2).await;
+        }
+
+        sleep(2 * MINUTE).await;
+        assert_eq!((MAILER.called().len(), MAILER.succeeded().len()), (101, 101));
         Ok(())
     });
 }

@@ -4,7 +4,7 @@ use mtaio::{RetryAfter, Retryable, RuntimeExt, Task};
 use mtaio_jobs::{JobState, RunReport};
 
 use super::simulated::{HOUR, call, sim, simulate, sleep, store};
-use crate::support::{Fault, MINUTE, SECOND, Service};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/jobs_features.md#caps-and-rates");
 
@@ -113,6 +113,40 @@ fn three_instances_share_a_tenants_cap() {
 
         sleep(20 * SECOND).await;
         assert_eq!(BUSY.called().len(), 8);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_delivery_that_commits_after_its_timeout_is_sent_again() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        BUSY.inject(Fault::CommitAfter(MINUTE), 1..=1);
+        push(&jobs, BUSY).await?;
+        sleep(2 * MINUTE).await;
+        assert_eq!(BUSY.succeeded().len(), 2, "jobs run at least once");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_tenant_at_twice_its_capacity_gets_each_delivery_once_and_delays_no_other() {
+    simulate(async || {
+        let (jobs, _workers) = start()?;
+        let capacity = Capacity { concurrency: 1, latency: 2 * SECOND };
+        BUSY.set_capacity(capacity);
+
+        // Without the cap, its deliveries would hold every worker, and time out.
+        for _ in 0..60 {
+            push(&jobs, BUSY).await?;
+            sleep(capacity.interval() / 2).await;
+        }
+        push(&jobs, HEALTHY).await?;
+        sleep(SECOND / 2).await;
+        assert_eq!(HEALTHY.succeeded().len(), 1);
+
+        sleep(MINUTE + SECOND).await;
+        assert_eq!((BUSY.called().len(), BUSY.succeeded().len()), (60, 60));
         Ok(())
     });
 }

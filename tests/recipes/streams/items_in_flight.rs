@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use mtaio::time::Deadline;
 
-use crate::support::{Fault, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
 recipe!("docs/components/pipelines.md#limiting-the-items-in-flight", download, append);
 
@@ -64,4 +64,12 @@ async fn a_video_that_a_deadline_stops_is_an_error() {
     let deadline = Deadline::after(&Tokio::current().unwrap(), 5 * SECOND);
     let error = finish(deadline.attach(main())).await.unwrap_err();
     assert_eq!(error.to_string(), "a deadline stopped the video");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_origin_that_takes_half_of_the_downloads_gets_each_request_once() {
+    ORIGIN.set_capacity(Capacity { concurrency: 2, latency: SECOND });
+    finish(main()).await.unwrap();
+    assert_eq!(ORIGIN.called().len(), 100);
+    assert_eq!(DISK.succeeded(), Vec::from_iter(0..100));
 }

@@ -3,7 +3,7 @@
 use tokio::time::{Instant, sleep};
 
 use crate::support::callers::with_deadline;
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/events.md#slow-handlers", send_receipt);
 
@@ -71,4 +71,35 @@ async fn a_receipt_outlasts_its_publishers_deadline() {
 
     sleep(MINUTE).await;
     assert_eq!(MAIL.succeeded(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receipt_that_goes_out_after_its_timeout_counts_as_failed_and_is_not_sent_again() {
+    MAIL.inject(Fault::CommitAfter(15 * SECOND), 1..=1);
+    let emitter = EventEmitter::new();
+    let receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
+    for id in 1..=2 {
+        emitter.emit(Order { id }).await;
+    }
+
+    sleep(MINUTE).await;
+    assert_eq!(MAIL.succeeded(), [2, 1]);
+    assert_eq!(finish(receipts.shutdown()).await.failed, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_twice_the_capacity_no_receipt_times_out_and_the_missed_ones_are_counted() {
+    let capacity = Capacity { concurrency: 1, latency: SECOND / 10 };
+    MAIL.set_capacity(capacity);
+    let emitter = EventEmitter::new();
+    let receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
+    for id in 1..=2_400 {
+        emitter.emit(Order { id }).await;
+        sleep(capacity.interval() / 2).await;
+    }
+
+    // Half were sent as they arrived, and 1,000 are in the buffer.
+    let stats = finish(receipts.shutdown()).await;
+    assert!(stats.failed == 0 && (195..=205).contains(&stats.dropped), "{stats:?}");
+    assert_eq!(MAIL.succeeded().len() as u64 + stats.dropped, 2_400);
 }

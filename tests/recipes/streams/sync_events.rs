@@ -5,7 +5,7 @@ use std::thread;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/events.md#emitting-from-sync-code");
 
@@ -52,6 +52,35 @@ async fn a_full_or_closed_queue_neither_blocks_nor_panics() {
 
     finish(forwarding).await.unwrap();
     assert_eq!(AUDIT_LOG.succeeded(), Vec::from_iter((1..=100).chain([102])));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_commits_after_its_timeout_follows_later_events() {
+    AUDIT_LOG.inject(Fault::CommitAfter(15 * SECOND), 1..=1);
+    let (closed, _forwarding) = start();
+    close_sessions(&closed, 1..=3);
+
+    sleep(MINUTE).await;
+    assert_eq!(AUDIT_LOG.called(), [1, 2, 3]);
+    assert_eq!(AUDIT_LOG.succeeded(), [2, 3, 1], "the page warns of this");
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_twice_the_capacity_the_accepted_events_arrive_in_order() {
+    let capacity = Capacity { concurrency: 1, latency: SECOND };
+    AUDIT_LOG.set_capacity(capacity);
+    let (closed, forwarding) = start();
+    for id in 1..=300 {
+        close_sessions(&closed, id..=id);
+        sleep(capacity.interval() / 2).await;
+    }
+
+    // Half were written as they arrived, and 100 are in the queue.
+    closed.close();
+    finish(forwarding).await.unwrap();
+    let written = AUDIT_LOG.succeeded();
+    assert!(written.is_sorted() && (245..=255).contains(&written.len()), "{written:?}");
+    assert_eq!(AUDIT_LOG.called(), written, "no write should time out");
 }
 
 fn start() -> (Arc<Queue<u64>>, JoinHandle<()>) {

@@ -47,6 +47,23 @@ pub(crate) async fn assert_survives_overload<T, E>(
     assert!(100 * tally.served >= 45 * tally.total(), "about half should be served: {tally:?}");
 }
 
+/// Asserts that all callers are served again after ten seconds at twice `capacity`, which is the
+/// total of the services behind `call`.
+///
+/// Without a limit, a recipe can't serve an overload, but its retries must not sustain one.
+pub(crate) async fn assert_overload_ends<T, E>(
+    rt: &impl Runtime,
+    capacity: Capacity,
+    call: impl AsyncFn(u32) -> Result<T, E>,
+) {
+    let rush = twice(capacity, 10 * SECOND);
+    rush.run(rt, async |number| call(3_000 + number as u32).await).await;
+
+    let calm = Callers { every: 4 * capacity.interval(), during: 2 * MINUTE, ..rush };
+    let visits = calm.run(rt, async |number| call(4_000 + number as u32).await).await;
+    visits.assert_served(90 * SECOND..);
+}
+
 /// Callers that wait two seconds, and arrive twice as fast as `capacity` allows.
 pub(crate) fn twice(capacity: Capacity, during: Duration) -> Callers {
     Callers { every: capacity.interval() / 2, leave_after: 2 * SECOND, during }
@@ -137,7 +154,6 @@ async fn while_healthy(service: Service, call: &Call<'_>) {
     }
 }
 
-/// Without a limit, a recipe can't serve an overload, but its retries must not sustain one.
 async fn after_an_overload(service: Service, call: &Call<'_>) {
     const REQUESTS: Capacity = Capacity { concurrency: 1, latency: Duration::from_millis(100) };
     service.recover();
@@ -146,11 +162,5 @@ async fn after_an_overload(service: Service, call: &Call<'_>) {
     assert_eq!(leave(call(2_000)).await, Some(Ok(())));
     let calls_per_request = (service.called().len() - before).max(1) as u32;
     service.set_capacity(Capacity { latency: REQUESTS.latency / calls_per_request, ..REQUESTS });
-
-    let rush = twice(REQUESTS, 10 * SECOND);
-    rush.run(&StrictTokio, async |number| call(3_000 + number as u32).await).await;
-
-    let calm = Callers { every: 4 * REQUESTS.interval(), during: 2 * MINUTE, ..rush };
-    let visits = calm.run(&StrictTokio, async |number| call(4_000 + number as u32).await).await;
-    visits.assert_served(90 * SECOND..);
+    assert_overload_ends(&StrictTokio, REQUESTS, async |item| call(item).await).await;
 }
