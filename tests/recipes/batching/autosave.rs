@@ -105,18 +105,15 @@ async fn a_save_that_commits_after_its_timeout_overwrites_a_newer_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_documents_are_saved_after_ten_seconds_at_twice_the_capacity() {
+async fn no_save_is_retried_when_documents_are_due_at_twice_the_capacity() {
     let capacity = Capacity { concurrency: 1, latency: SECOND / 5 };
     DATABASE.set_capacity(capacity);
     let autosave = start();
     for id in 0..100 {
-        autosave.put(id, "x".repeat(id as usize)).unwrap();
+        autosave.put(id, "x".to_owned()).unwrap();
         sleep(capacity.interval() / 2).await;
     }
 
-    sleep(30 * MINUTE).await;
-    assert!(DATABASE.called().len() > 100, "some saves should time out");
-    let mut saved = DATABASE.succeeded();
-    saved.sort_unstable();
-    assert_eq!(saved, Vec::from_iter(0..100));
+    sleep(15 * SECOND).await;
+    assert_eq!((DATABASE.called().len(), DATABASE.succeeded().len()), (100, 100));
 }
