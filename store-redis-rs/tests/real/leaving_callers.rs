@@ -1,27 +1,37 @@
-//! A node reconnects although connecting takes longer than its callers wait.
+//! A node reconnects although connecting takes longer than its callers wait. If it can't, its calls
+//! say why.
 
+use std::error::Error;
 use std::future::{pending, ready};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use mtaio::cache::CacheNode;
-use mtaio::{Runtime, RuntimeExt};
+use mtaio::cache::{CacheNode, NodeError};
+use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_redis_rs::RedisRsNode;
 use mtaio_test::callers::{Callers, Dependency, Visits};
 use mtaio_test::{in_virtual_time, ms};
 use redis::aio::ConnectionLike;
-use redis::{Cmd, Pipeline, RedisFuture, Value};
+use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisFuture, Value};
 
 const CALLERS: Callers = Callers { every: ms(1_000), leave_after: ms(1_000), during: ms(30_000) };
 
-/// A connection to an empty server, or one that never replies.
 #[derive(Clone)]
-struct Connection {
-    is_dead: bool,
+enum Connection {
+    ToEmptyServer,
+    Silent,
+    Broken,
 }
 
 impl ConnectionLike for Connection {
     fn req_packed_command<'a>(&'a mut self, _: &'a Cmd) -> RedisFuture<'a, Value> {
-        if self.is_dead { Box::pin(pending()) } else { Box::pin(ready(Ok(Value::Nil))) }
+        match self {
+            Self::ToEmptyServer => Box::pin(ready(Ok(Value::Nil))),
+            Self::Silent => Box::pin(pending()),
+            Self::Broken => Box::pin(ready(Err(io::Error::from(io::ErrorKind::BrokenPipe).into()))),
+        }
     }
 
     fn req_packed_commands<'a>(
@@ -42,8 +52,9 @@ impl ConnectionLike for Connection {
 async fn visit(rt: &impl Runtime, delay: &Dependency, timeout: Duration) -> Visits {
     let delay = delay.clone();
     let connect = move || async move {
-        let is_dead = delay.calls() == 0;
-        delay.call().await.map(|()| Connection { is_dead })
+        let connection =
+            if delay.calls() == 0 { Connection::Silent } else { Connection::ToEmptyServer };
+        delay.call().await.map(|()| connection)
     };
     let node = RedisRsNode::connect(rt, connect).await.expect("should connect");
     let node = node.with_timeout(timeout);
@@ -74,8 +85,55 @@ async fn a_reconnect_is_abandoned_after_ten_seconds<R: Runtime>(rt: R) {
     }
 }
 
+/// Checks the errors of a node whose connections break, and whose first reconnect ends with `fail`.
+async fn assert_reported<E, Fut>(rt: &impl Runtime, fail: fn() -> Fut, expected: &str)
+where
+    E: 'static,
+    Fut: Future<Output = E> + Send + 'static,
+{
+    let connects = Arc::new(AtomicU32::new(0));
+    let connect = move || async move {
+        if connects.fetch_add(1, Ordering::Relaxed) == 1 {
+            return Err(fail().await);
+        }
+        Ok(Connection::Broken)
+    };
+    let node = RedisRsNode::connect(rt, connect).await.map_err(drop).expect("should connect");
+    let call = async || {
+        rt.sleep(ms(12_000)).await;
+        node.get(b"ada").await.expect_err("should fail")
+    };
+    for _ in 0..3 {
+        assert_eq!(call().await.to_string(), "node unreachable: broken pipe");
+    }
+
+    let error = call().await;
+    let text = error.to_string();
+    assert!(text.starts_with("node unreachable: broken pipe (failed to reconnect: "), "{text}");
+    assert!(text.contains(expected), "{text}");
+    assert!(matches!(error, NodeError::Unavailable { .. }) && error.is_retryable());
+    let own = mtaio::error::find_cause::<RedisError>(&error).expect("should keep the call's error");
+    assert!(own.is_connection_dropped());
+
+    // These start the second reconnect, which succeeds.
+    call().await;
+    call().await;
+    assert_eq!(call().await.to_string(), "node unreachable: broken pipe");
+}
+
+async fn calls_report_why_a_reconnect_failed<R: Runtime>(rt: R) {
+    let login = || ready(RedisError::from((ErrorKind::AuthenticationFailed, "wrong password")));
+    assert_reported(&rt, login, "wrong password").await;
+    assert_reported(&rt, || ready(io::Error::other("no route")), "no route").await;
+    let boxed = || ready(Box::<dyn Error + Send + Sync>::from("no token"));
+    assert_reported(&rt, boxed, "no token").await;
+    assert_reported(&rt, || ready(7_u8), "an error of type `u8`").await;
+    assert_reported(&rt, pending::<()>, "limit of 10s").await;
+}
+
 in_virtual_time! {
     seeds = 1;
     a_reconnect_outlasts_its_callers,
     a_reconnect_is_abandoned_after_ten_seconds,
+    calls_report_why_a_reconnect_failed,
 }
