@@ -1,11 +1,13 @@
 //! The client recovers although connecting takes longer than its callers wait.
 
+use std::future::pending;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use axum::Router;
-use futures_util::future::join;
+use futures_util::future::{join, join_all, poll_immediate};
 use http::{Request, Version};
 use mtaio::policy::{Endpoints, Policy, PolicySettings};
 use mtaio::time::{Deadline, timeout};
@@ -15,6 +17,7 @@ use mtaio_hyper::{Client, ClientBuilder, ResponseFuture, Server};
 use mtaio_runtime::Network;
 use mtaio_sim::net::{Host, Net};
 use mtaio_test::callers::{Callers, Dependency, Visits};
+use mtaio_tokio::StrictTokio;
 
 use crate::common::*;
 use crate::connects::{HTTP1, PROTOCOLS, Protocol};
@@ -273,4 +276,99 @@ fn a_connect_that_outlasts_the_clients_limit_fails_and_names_the_setting() {
         assert_eq!(api.host.now() - start, secs(8));
         Ok(())
     });
+}
+
+/// Its own connect may be waiting for that connection to close, as under a limit on connections.
+#[test]
+fn a_waiting_request_gets_the_connection_if_no_new_one_takes_it() {
+    Api::simulate(&PROTOCOLS, millis(1), async |mut api| {
+        api.delay = Dependency::new(&api.host, millis(1_300), millis(40_500)..secs(60));
+        let start = api.host.now();
+        let client = api.client();
+        let visits = api.visit(&client, Callers { during: secs(3), ..CALLERS }).await;
+        ensure_served(&visits, secs(2), 1)?;
+
+        // The connection has expired by now. One more caller leaves, and later connects hang.
+        api.host.sleep_until(start + secs(40)).await;
+        api.visit(&client, Callers { during: secs(1), ..CALLERS }).await;
+        timeout(&api.host, secs(2), api.send(&client)).await??;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_connection_that_has_closed_while_unused_fails_no_request() {
+    Api::simulate(&PROTOCOLS[..2], millis(1), async |api| {
+        let host = api.net.host("other");
+        let listener = host.listen(80)?;
+        let client = api.client();
+        let send = || client.send(request(api.protocol.requested, "http://other/"));
+        Callers { during: secs(2), ..CALLERS }.run(&api.host, async |_| send().await).await;
+        drop(listener.accept().await?);
+        drop(listener);
+
+        let _server = Running::simulated(&api.net, "other", Server::builder(), hello());
+        api.host.sleep(secs(1)).await;
+        send().await?;
+        assert_eq!(api.delay.calls(), 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn background_connects_are_limited_to_one_for_each_pool() {
+    Api::simulate(&PROTOCOLS[..2], millis(1), async |api| {
+        let connects = Arc::new(());
+        let weak = Arc::downgrade(&connects);
+        let host = api.host.clone();
+        let connect = move |_: String, port| {
+            let host = host.clone();
+            let running = weak.upgrade();
+            async move {
+                let _running = running;
+                host.dial("api", port).await
+            }
+        };
+        let client = Client::builder().max_hosts(3).connector(connect).build(&api.host)?;
+        api.net.set_all_links(LINK.hanging_connects(1.0));
+
+        let callers = Callers { every: millis(10), leave_after: millis(20), during: millis(50) };
+        for number in 0..10 {
+            let url = format!("http://host-{number}/");
+            let send = async |_| client.send(request(api.protocol.requested, &url)).await;
+            callers.run(&api.host, send).await;
+        }
+        api.host.sleep(millis(1)).await;
+        assert_eq!(Arc::strong_count(&connects) - 1, 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_unpolled_request_does_not_hold_the_connection_that_it_has_waited_for() {
+    Api::simulate(&[HTTP1], millis(1), async |api| {
+        let client = api.client();
+        api.visit(&client, Callers { during: secs(2), ..CALLERS }).await;
+        let mut unpolled = api.send(&client);
+        assert!(poll_immediate(&mut unpolled).await.is_none());
+
+        api.host.sleep(secs(1)).await;
+        timeout(&api.host, millis(100), api.send(&client)).await??;
+        unpolled.await?;
+        Ok(())
+    });
+}
+
+/// `StrictTokio` panics if it has to spawn a task there.
+#[test]
+fn connecting_requests_can_be_dropped_outside_their_runtime() -> Result<()> {
+    let connect = |_, _| pending::<io::Result<<Host as Network>::Stream>>();
+    let client = Client::builder().connector(connect).build(&StrictTokio)?;
+    let send = |_| client.send(request(Version::HTTP_11, "http://api/"));
+    let mut requests = join_all((0..3).map(send));
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    assert!(runtime.block_on(poll_immediate(&mut requests)).is_none());
+    drop(requests);
+    Ok(())
 }
