@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use futures_util::future::join;
 use mtaio::cache::CacheNode;
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt, with_causes};
@@ -136,7 +137,6 @@ fn a_slow_sentinel_outlasts_its_calls() {
 #[cfg(feature = "jobs")]
 #[test]
 fn workers_subscribe_to_wakeups_over_a_slow_connect() {
-    use futures_util::future::join;
     use mtaio_jobs::{Job, JobExt, JobQueue};
     use mtaio_redis::jobs::RedisJobs;
 
@@ -178,6 +178,22 @@ fn a_connection_that_is_silent_after_its_handshake_is_closed_after_one_timeout()
         assert!(node.stats().is_connected);
         app.sleep(ms(2)).await;
         assert!(!node.stats().is_connected);
+    });
+}
+
+#[test]
+fn a_silent_connection_is_closed_while_calls_wait_for_permits() {
+    simulate(ms(20), async |net, app| {
+        let node = builder().max_in_flight(1).connect(app).unwrap();
+        let silence = async {
+            app.sleep(ms(1_000)).await;
+            net.partition(["app"], ["redis"]);
+            assert!(node.stats().is_connected);
+            // One last reply may be on its way.
+            app.sleep(ms(21) + TIMEOUT).await;
+            assert!(!node.stats().is_connected);
+        };
+        join(visit(app, &node, CALLERS), silence).await;
     });
 }
 
