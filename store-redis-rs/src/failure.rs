@@ -2,8 +2,8 @@
 
 use std::any::{Any, type_name};
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use mtaio_core::cache::NodeError;
 use mtaio_core::with_causes;
@@ -31,28 +31,18 @@ pub(crate) fn describe<Fut: Future + 'static, C: 'static, E>(output: &Fut::Outpu
     }
 }
 
-/// Adds `failure` to the cause of an `Unavailable` error. The other variants have no room for it.
-pub(crate) fn explain(error: NodeError, failure: Arc<str>) -> NodeError {
-    let NodeError::Unavailable { source, retry_after } = error else { return error };
-    NodeError::Unavailable { source: Box::new(NotReconnected { source, failure }), retry_after }
+/// Adds `failure` to the message of a call's I/O error. The cause stays a `RedisError` of the same
+/// kind, since callers may downcast it.
+pub(crate) fn explain(error: NodeError, failure: &str) -> NodeError {
+    let NodeError::Unavailable { source, retry_after } = &error else { return error };
+    let Some(kind) = source.downcast_ref().and_then(io_kind) else { return error };
+
+    let explained = io::Error::new(kind, format!("{source} (failed to reconnect: {failure})"));
+    let source = Box::new(RedisError::from(explained));
+    NodeError::Unavailable { source, retry_after: *retry_after }
 }
 
-/// A call's own error, and why its connection hasn't been replaced.
-#[derive(Debug)]
-struct NotReconnected {
-    source: BoxError,
-    failure: Arc<str>,
-}
-
-impl fmt::Display for NotReconnected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `NodeError` prints only this level, so keep the call's own error in it.
-        write!(f, "{} (failed to reconnect: {})", self.source, self.failure)
-    }
-}
-
-impl Error for NotReconnected {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&*self.source)
-    }
+fn io_kind(error: &RedisError) -> Option<io::ErrorKind> {
+    let cause = error.source()?.downcast_ref::<Arc<dyn Error + Send + Sync>>()?;
+    cause.downcast_ref().map(io::Error::kind)
 }

@@ -111,9 +111,9 @@ where
     let text = error.to_string();
     assert!(text.starts_with("node unreachable: broken pipe (failed to reconnect: "), "{text}");
     assert!(text.contains(expected), "{text}");
-    assert!(matches!(error, NodeError::Unavailable { .. }) && error.is_retryable());
-    let own = mtaio::error::find_cause::<RedisError>(&error).expect("should keep the call's error");
-    assert!(own.is_connection_dropped());
+    assert!(error.is_retryable());
+    let NodeError::Unavailable { source, .. } = error else { panic!("unexpected {error:?}") };
+    assert!(source.downcast_ref().is_some_and(RedisError::is_connection_dropped));
 
     // These start the second reconnect, which succeeds.
     call().await;
