@@ -18,9 +18,13 @@ pub struct UnlinkedPath;
 /// See [`mtaio::guide::streams`](index.html).
 pub struct RawPathAsTitle;
 
-/// Needs a feature that users can't enable.
-#[cfg(feature = "lacking")]
+/// Has an `impl` that needs a feature which users can't enable.
 pub struct FalseBadge;
+
+#[cfg(feature = "lacking")]
+impl Drop for FalseBadge {
+    fn drop(&mut self) {}
+}
 
 mod private {
     pub struct Unnameable;
