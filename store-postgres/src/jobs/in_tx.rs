@@ -42,7 +42,7 @@ pub trait PushInTx: sealed::Sealed {
     ///
     /// If the future is dropped, the job may or may not be part of the transaction.
     #[must_use = "nothing is pushed until it is awaited"]
-    #[doc(alias("outbox", "InsertTx"))]
+    #[doc(alias("outbox", "InsertTx", "transaction"))]
     fn in_tx<'a>(
         self,
         transaction: &'a mut impl Connection,
