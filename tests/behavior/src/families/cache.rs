@@ -8,6 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 
+use crate::caller;
+use crate::service::Fault;
 use crate::truth::Truth;
 use crate::world::{Error, World, ms};
 
@@ -76,6 +78,7 @@ async fn operate(w: &World, cache: &Cache, truth: &Truth, id: u64) {
             w.log("remove", format_args!("{id} {:?}", cache.remove(&key)));
         }
         2 => get(w, cache, truth, "get", key),
+        3..6 if w.flag("many") => read_many(w, cache, truth, key, id).await,
         _ => read(w, cache, truth, key, id).await,
     }
 }
@@ -112,4 +115,28 @@ async fn read(w: &World, cache: &Cache, truth: &Truth, key: u64, id: u64) {
         Some(Err(_)) => w.log("read", format_args!("{id} panicked")),
         None => w.log("read", format_args!("{id} left")),
     }
+}
+
+/// Asks for a key twice, and for two others. The origin sometimes lacks the last one that it gets.
+async fn read_many(w: &World, cache: &Cache, truth: &Truth, key: u64, id: u64) {
+    let wanted = [key, key + 1, key, key + 2];
+    let load = |mut keys: Vec<u64>| async move {
+        w.log("load_many", format_args!("{id} {keys:?}"));
+        let began = w.now();
+        let value = w.call("origin", id).await?;
+
+        if w.flag("absent") && id % 2 == 1 {
+            keys.pop();
+        }
+        keys.iter().for_each(|key| truth.loaded(*key, Some(value), began));
+        Ok::<_, Fault>(keys.into_iter().map(move |key| (key, value)))
+    };
+
+    let read = async {
+        let counted = truth.begin_read();
+        let values = cache.get_or_load_many(&wanted, load).await?;
+        wanted.iter().zip(&values).for_each(|(key, value)| counted.count_load(*key, *value, id));
+        Ok(format!("{values:?}"))
+    };
+    w.outcome("read_many", id, &caller::wait(w, read.boxed_local()).await);
 }
