@@ -143,12 +143,15 @@ impl Evidence {
 pub(super) struct Watch<'a, K, V, R: Runtime> {
     cache: &'a Inner<K, V, R>,
     ids: Vec<Id>,
-    begun: Instant,
+    pub(super) begun: Instant,
 }
 
 impl<'a, K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Watch<'a, K, V, R> {
     /// Starts to watch `keys`. Call this after reading them from the nodes, and before loading them.
-    pub(super) fn new(cache: &'a Inner<K, V, R>, keys: &[K]) -> Self {
+    pub(super) fn new<'k>(
+        cache: &'a Inner<K, V, R>,
+        keys: impl ExactSizeIterator<Item = &'k K>,
+    ) -> Self {
         let begun = cache.remote.runtime().now();
         let mut watch = Self { cache, ids: Vec::with_capacity(keys.len()), begun };
         for key in keys {
