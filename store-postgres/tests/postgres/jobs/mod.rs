@@ -20,6 +20,7 @@ mod older_versions;
 mod operations;
 mod push_all_in;
 mod push_in;
+mod pushes_in_migrations;
 mod recipes;
 mod replacements;
 mod replication;

@@ -19,13 +19,14 @@ const VERSION_2: [&str; 3] = [
 ];
 
 /// The scripts with which earlier commits installed each version after the first.
-const INSTALLERS: [(u32, &str); 6] = [
+const INSTALLERS: [(u32, &str); 7] = [
     (2, include_str!("../../data/schema_2.sql")),
     (3, include_str!("../../data/schema_3.sql")),
     (4, include_str!("../../data/schema_4.sql")),
     (5, include_str!("../../data/schema_5.sql")),
     (6, include_str!("../../data/schema_6.sql")),
     (7, include_str!("../../data/schema_7.sql")),
+    (8, include_str!("../../data/schema_8.sql")),
 ];
 
 /// A client of version 1, on the queue `old`.
