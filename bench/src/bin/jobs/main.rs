@@ -76,6 +76,7 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
         add(format!("backlog, {kind}"), scale::backlog(options, kind).boxed_local());
     }
     add("`push_in`, PostgreSQL".into(), postgres::push_in(options).boxed_local());
+    add("bulk, PostgreSQL".into(), postgres::bulk(options).boxed_local());
     add("eight instances, PostgreSQL".into(), loads::eight_instances(options).boxed_local());
     // A round lasts about half a second for the fastest queue.
     for (held, jobs) in [(32, 4_000), (512, 10_000)] {
