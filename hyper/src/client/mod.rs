@@ -8,6 +8,7 @@ mod builder;
 mod connector;
 mod error;
 mod failure;
+mod idle_task;
 mod opener;
 mod origin;
 mod pool;

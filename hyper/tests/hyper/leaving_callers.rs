@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -359,10 +360,22 @@ fn an_unpolled_request_does_not_hold_the_connection_that_it_has_waited_for() {
     });
 }
 
-/// `StrictTokio` panics if it has to spawn a task there.
+/// `StrictTokio` panics if it has to spawn a task there. Catching that is not enough, since a program
+/// may abort on panics.
 #[test]
 fn connecting_requests_can_be_dropped_outside_their_runtime() -> Result<()> {
-    let connect = |_, _| pending::<io::Result<<Host as Network>::Stream>>();
+    static HAS_UNWOUND: AtomicBool = AtomicBool::new(false);
+    struct Connecting;
+    impl Drop for Connecting {
+        fn drop(&mut self) {
+            HAS_UNWOUND.fetch_or(std::thread::panicking(), Ordering::Relaxed);
+        }
+    }
+
+    let connect = async |_, _| {
+        let _connecting = Connecting;
+        pending::<io::Result<<Host as Network>::Stream>>().await
+    };
     let client = Client::builder().connector(connect).build(&StrictTokio)?;
     let send = |_| client.send(request(Version::HTTP_11, "http://api/"));
     let mut requests = join_all((0..3).map(send));
@@ -370,5 +383,6 @@ fn connecting_requests_can_be_dropped_outside_their_runtime() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     assert!(runtime.block_on(poll_immediate(&mut requests)).is_none());
     drop(requests);
+    assert!(!HAS_UNWOUND.load(Ordering::Relaxed));
     Ok(())
 }
