@@ -34,7 +34,7 @@ use crate::cache::local::loading::lease::Lease;
 use crate::cache::local::loading::load_many::by_key;
 use crate::sync::{KeyedState, lock};
 
-/// The keys that have a result.
+/// The keys that are done, with their near entries.
 type Resolved<K, V> = Vec<(K, Near<V>)>;
 
 /// A key that has to be loaded from the origin.
@@ -54,7 +54,7 @@ enum Miss {
     Unreachable,
 }
 
-/// A key that the origin has a result for.
+/// A key whose load has succeeded.
 struct Loaded<'a, K, V, R: Runtime> {
     key: K,
     value: Option<V>,
@@ -141,7 +141,8 @@ where
     }
 
     async fn fetch(&self, keys: Vec<K>, epoch: u64) -> (Resolved<K, V>, Vec<Missing<'_, K, V, R>>) {
-        let lease = |key| self.has_suspects().then(|| self.local.lease::<K>(key));
+        let has_suspects = self.has_suspects();
+        let lease = |key| has_suspects.then(|| self.local.lease::<K>(key));
         let leases: Vec<_> = keys.iter().map(lease).collect();
         let replies = self.remote.fetch_many(&keys).await;
         self.settle();
