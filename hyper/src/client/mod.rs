@@ -1,8 +1,8 @@
 //! The client. `pools.rs` picks the pool for a request's origin (`origin.rs`), and the pool (`pool.rs`) opens
 //! connections with `connector.rs`. If a connect is slow, `stall.rs` decides whether the request
 //! should go elsewhere, and `spare.rs` keeps the connections that this leaves without a request.
-//! If requests keep leaving before they are connected, `rescue.rs` finishes a connect for them.
-//! Requests that require HTTP/2 share one connect, in `opener.rs`.
+//! If requests keep leaving before they are connected, `rescue.rs` finishes a connect for them, in
+//! a task from `idle_task.rs`. Requests that require HTTP/2 share one connect, in `opener.rs`.
 
 mod builder;
 mod connector;
