@@ -1,8 +1,9 @@
 //! Pushing many jobs in chunks.
 
+use std::fmt;
 use std::sync::Arc;
 
-use mtaio_core::{ConfigError, Retryable};
+use mtaio_core::{ConfigError, Retryable, with_causes};
 use thiserror::Error;
 
 use super::Shared;
@@ -35,7 +36,6 @@ impl PushSummary {
 ///
 /// When you retry, reuse the ids that are `in_doubt`.
 #[derive(Debug, Error)]
-#[error("can't push all jobs: the first {} are confirmed", confirmed.total())]
 #[non_exhaustive]
 pub struct PushAllError {
     /// The first pushes, which succeeded.
@@ -45,6 +45,16 @@ pub struct PushAllError {
     pub in_doubt: Vec<String>,
     /// The error of the first push that is not confirmed.
     pub source: PushError,
+}
+
+impl fmt::Display for PushAllError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
+        write!(f, "can't push all jobs: the first {} are confirmed", self.confirmed.total())
+    }
 }
 
 impl Retryable for PushAllError {

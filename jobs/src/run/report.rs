@@ -1,6 +1,8 @@
 use std::error::Error;
+use std::fmt;
 use std::ops::Deref;
 
+use mtaio_core::with_causes;
 use thiserror::Error;
 
 use crate::JobStats;
@@ -81,9 +83,18 @@ impl Deref for RunSummary {
 ///
 /// Its [`source`](Error::source) is the cause, usually a [`StoreError`](crate::store::StoreError).
 #[derive(Debug, Error)]
-#[error("the job workers stopped")]
 pub struct WorkerError {
     source: Box<dyn Error + Send + Sync>,
+}
+
+impl fmt::Display for WorkerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
+        f.write_str("the job workers stopped")
+    }
 }
 
 impl Tally {

@@ -13,7 +13,7 @@ use mtaio::pipeline::pipeline;
 use mtaio::policy::PolicyError;
 use mtaio::{CancellationToken, ConfigError, Retryable};
 use mtaio_jobs::store::StoreError;
-use mtaio_jobs::{GiveUp, Job, JobError, JobQueue, MemoryStore, PushError, RetryAfter};
+use mtaio_jobs::{GiveUp, Job, JobError, JobQueue, MemoryStore, PushError, RetryAfter, WaitError};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -134,6 +134,28 @@ fn the_alternate_format_reaches_the_root_cause() {
         format!("{:#}", JobError::Store(error)),
         "job store unavailable: no connection: connection refused"
     );
+}
+
+#[test]
+fn the_alternate_format_says_why_a_bulk_push_a_wait_or_a_run_failed() {
+    fn check(error: &dyn Error, message: &str) {
+        let causes = mtaio::with_causes(error.source().unwrap());
+        assert_eq!(error.to_string(), message);
+        assert_eq!(format!("{error:#}"), format!("{message}: {causes}"));
+    }
+
+    Sim::run(0, |rt| async move {
+        let damaged = || StoreError::damaged("a row is cut off");
+        let store = Proxy::new(MemoryStore::new());
+        store.state().error = Some(damaged);
+        let queue = JobQueue::<u32>::builder("jobs").max_jobs(1).build(&rt, store).unwrap();
+
+        let pushed = queue.push_all([queue.push(&0), queue.push(&1)]).await;
+        check(&pushed.unwrap_err(), "can't push all jobs: the first 1 are confirmed");
+        check(&WaitError::from(damaged()), "can't read the status of the job");
+        let report = queue.run(1, async |_: Job<u32>| anyhow::Ok(())).await;
+        check(&report.into_result().unwrap_err(), "the job workers stopped");
+    });
 }
 
 #[test]
