@@ -10,7 +10,8 @@ use crate::support::simulated::{secs, start};
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
-const REMEDIES: &str = "raise that limit, or give the job an id or a kind of its own";
+const REMEDIES: &str =
+    "raise that limit, or give the job a kind of its own, or an id if it has none";
 /// The size of each result, as JSON.
 const RESULT_SIZE: usize = 100;
 
@@ -78,8 +79,14 @@ fn a_result_that_a_schedule_leaves_no_room_for_names_the_limit_and_remedies_that
 
         full.call(Some("given")).await?;
         Served::new(&sim, &store, keeping_results("on demand", 28))?.call(None).await?;
+
+        // A run is kept for 49 hours, so this limit is never reached.
         drop((schedule, full));
-        Served::new(&sim, &store, keeping_results("reports", 60))?.call(None).await
+        let raised = Served::new(&sim, &store, keeping_results("reports", 60))?;
+        let _schedule = raised.queue.schedule("0 * * * *", "hourly", |_| 0).start()?;
+        raised.call(None).await?;
+        sim.sleep(secs(36 * HOUR)).await;
+        raised.call(None).await
     })
     .unwrap();
 }
