@@ -36,6 +36,11 @@ impl PostgresJobs {
     /// If the queue's store is a wrapper, this can't check that it wraps this store. Nor does it
     /// check that your transaction is on the store's database.
     ///
+    /// **The limits don't bound the size of a transaction.** Its jobs count toward `max_jobs` only
+    /// until the next call to the queue, such as a worker's poll, and then again after the commit.
+    /// They count toward a group's limit only once they are admitted. No limit applies before the
+    /// queue's first call outside a transaction.
+    ///
     /// **With more than 64 queues, [`max_jobs`](mtaio_jobs::JobQueueBuilder::max_jobs) is looser
     /// for these pushes.** Queues then share the counters of pushes that wait to be admitted, so
     /// two of them can grow without a limit while no instance runs. Each schedule counts as up to
