@@ -1,4 +1,4 @@
-//! What pushing jobs in a transaction costs on PostgreSQL.
+//! The cost of pushing jobs in a transaction on PostgreSQL.
 
 use std::time::Instant;
 
