@@ -27,6 +27,7 @@ mod parser;
 mod per_key;
 mod pipeline_stages;
 mod pipelines;
+mod policies;
 mod problems;
 mod proc;
 mod process;
