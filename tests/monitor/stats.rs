@@ -92,6 +92,7 @@ fn cache_metrics() {
                 ("cache_load_failures_total", 0.0),
                 ("cache_listener_panics_total", 0.0),
                 ("cache_entries", stats.len as f64),
+                ("cache_oldest_load_seconds", 0.0),
                 ("cache_weight", stats.weight as f64),
             ],
         );
@@ -242,7 +243,12 @@ fn policy_metrics() {
         assert!(one.is_ok() && two.is_ok());
         shows(
             move || bulk.stats(),
-            &[("bulk_batches_total", 1.0), ("bulk_inputs_total", 2.0), ("bulk_largest", 2.0)],
+            &[
+                ("bulk_batches_total", 1.0),
+                ("bulk_failed_total", 0.0),
+                ("bulk_inputs_total", 2.0),
+                ("bulk_largest", 2.0),
+            ],
         );
     });
 }
@@ -286,7 +292,14 @@ fn event_metrics() {
         );
         let mut stats = mtaio::event::SubscriberStats::default();
         (stats.waiting, stats.missed) = (2, 3);
-        shows(move || stats, &[("subscriber_waiting", 2.0), ("subscriber_missed_total", 3.0)]);
+        shows(
+            move || stats,
+            &[
+                ("subscriber_waiting", 2.0),
+                ("subscriber_received_total", 0.0),
+                ("subscriber_missed_total", 3.0),
+            ],
+        );
         let value = Observable::new(1);
         let watch = value.watch();
         value.set(2);
@@ -329,6 +342,8 @@ fn task_and_queue_metrics() {
             ("queue_waiting_puts", 0.0),
             ("queue_waiting_gets", 0.0),
             ("queue_dropped_total", 0.0),
+            ("queue_rejected_total", 0.0),
+            ("queue_taken_total", 1.0),
         ];
         let (queue, heap, stack) =
             (Queue::unbounded(), PriorityQueue::unbounded(), LifoQueue::unbounded());

@@ -2,6 +2,7 @@
 
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use mtaio_runtime::Runtime;
 
@@ -9,6 +10,7 @@ pub use super::distributed::{DistributedStats, NodeStats};
 pub use super::layered::LayeredStats;
 use super::local::ttl_cache::TtlCache;
 pub use super::node::FaultNodeStats;
+use crate::uncompared::Uncompared;
 
 /// Counters for a cache since it was built, and its current size, returned by
 /// [`TtlCache::stats`](super::TtlCache::stats).
@@ -65,6 +67,7 @@ pub struct CacheStats {
     pub len: usize,
     /// The total weight of the entries. Without a weigher, each entry weighs 1.
     pub weight: u64,
+    pub(crate) oldest_load: Uncompared<Duration>,
 }
 
 impl CacheStats {
@@ -96,6 +99,7 @@ impl AddAssign for CacheStats {
         self.listener_panics += other.listener_panics;
         self.len += other.len;
         self.weight += other.weight;
+        self.oldest_load.0 = self.oldest_load.0.max(other.oldest_load.0);
     }
 }
 
@@ -124,14 +128,16 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     /// [weigher](super::TtlCacheBuilder::weigher).
     #[doc(alias = "weighted_size")]
     pub fn weight(&self) -> u64 {
-        self.stats().weight
+        (0..self.shards.len()).map(|shard| self.lock(shard).stats().weight).sum()
     }
 
     /// Returns the counters of this cache.
     pub fn stats(&self) -> CacheStats {
         let mut stats = CacheStats::default();
         for shard in 0..self.shards.len() {
-            stats += self.lock(shard).stats();
+            let shard = self.lock(shard);
+            let oldest_load = Uncompared(shard.flights.oldest_load(|| self.rt.now()));
+            stats += CacheStats { oldest_load, ..shard.stats() };
         }
         stats.stale = self.stale.load(Ordering::Relaxed);
         if let Some(notifier) = &self.notifier {

@@ -39,16 +39,21 @@ pub(super) struct State<S> {
     pub(super) store: S,
     pub(super) overflow: Overflow,
     pub(super) is_closed: bool,
-    /// The number of items that were taken and not reported done.
-    in_work: u64,
+    taken: u64,
+    /// The number of taken items that were reported done.
+    done: u64,
     pub(super) dropped: u64,
+    rejected: u64,
     pub(super) putters: Line,
     pub(super) getters: Line,
     pub(super) joiners: Line,
 }
 
 /// A snapshot of a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+///
+/// Comparisons leave out `taken` and `rejected`, so a queue that is idle and has lost nothing
+/// equals the default.
+#[derive(Clone, Copy, Debug, Default, Eq)]
 #[non_exhaustive]
 pub struct QueueStats {
     /// The number of items in the queue.
@@ -61,6 +66,18 @@ pub struct QueueStats {
     pub waiting_gets: usize,
     /// The number of items that were dropped because the queue was full.
     pub dropped: u64,
+    /// The number of items that were taken.
+    pub taken: u64,
+    /// The number of puts that [`Overflow::Error`] rejected.
+    pub rejected: u64,
+}
+
+impl PartialEq for QueueStats {
+    fn eq(&self, other: &Self) -> bool {
+        let compared =
+            |it: &Self| (it.len, it.in_work, it.waiting_puts, it.waiting_gets, it.dropped);
+        compared(self) == compared(other)
+    }
 }
 
 /// The result of a put: the item that was dropped because of overflow, if any.
@@ -72,8 +89,10 @@ impl<S: Store> State<S> {
             store,
             overflow,
             is_closed: false,
-            in_work: 0,
+            taken: 0,
+            done: 0,
             dropped: 0,
+            rejected: 0,
             putters: Line::new(),
             getters: Line::new(),
             joiners: Line::new(),
@@ -104,7 +123,10 @@ impl<S: Store> State<S> {
         }
         let dropped = match self.overflow {
             Overflow::Block(_) => return Err(item),
-            Overflow::Error(_) => return Ok(Err(PutError::Full(item))),
+            Overflow::Error(_) => {
+                self.rejected += 1;
+                return Ok(Err(PutError::Full(item)));
+            }
             Overflow::DropNewest(_) => Some(item),
             Overflow::DropOldest(_) | Overflow::Latest => {
                 let oldest = self.store.pop();
@@ -135,7 +157,7 @@ impl<S: Store> State<S> {
         // `Fanout::wake_readers` grants turns without an item, just to wake readers. The turn has been consumed, so the
         // reader can wait again.
         let item = item?;
-        self.in_work += 1;
+        self.taken += 1;
         self.putters.call_many(1, wakes);
         Some(Ok(item))
     }
@@ -160,14 +182,18 @@ impl<S: Store> State<S> {
         }
         let count = self.unclaimed().min(max);
         batch.extend((0..count).map_while(|_| self.store.pop()));
-        self.in_work += count as u64;
+        self.taken += count as u64;
         // Do this last. If an `Ord` panicked after turns were granted, those putters would never be woken.
         self.putters.call_many(count, wakes);
         Some(Ok(count))
     }
 
     pub(super) fn task_done(&mut self, wakes: &mut Wakes) -> Result<(), TaskDoneError> {
-        self.in_work = self.in_work.checked_sub(1).ok_or(TaskDoneError)?;
+        if self.done == self.taken {
+            return Err(TaskDoneError);
+        }
+
+        self.done += 1;
         if self.is_all_done() {
             // Ending the waits now ensures that they complete even if more items are put before the joiners are polled.
             self.joiners.end(wakes);
@@ -181,7 +207,7 @@ impl<S: Store> State<S> {
 
     /// Whether every item that was put has been taken and reported done.
     fn is_all_done(&self) -> bool {
-        self.in_work == 0 && self.store.len() == 0
+        self.done == self.taken && self.store.len() == 0
     }
 
     pub(super) fn close(&mut self, wakes: &mut Wakes) {
@@ -204,10 +230,12 @@ impl<S: Store> State<S> {
     pub(super) fn stats(&self) -> QueueStats {
         QueueStats {
             len: self.store.len(),
-            in_work: usize::try_from(self.in_work).unwrap_or(usize::MAX),
+            in_work: usize::try_from(self.taken - self.done).unwrap_or(usize::MAX),
             waiting_puts: self.putters.waiting(),
             waiting_gets: self.getters.waiting(),
             dropped: self.dropped,
+            taken: self.taken,
+            rejected: self.rejected,
         }
     }
 

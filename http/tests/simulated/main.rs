@@ -15,6 +15,7 @@ mod large_futures;
 mod leaving_callers;
 #[cfg(feature = "tracing")]
 mod log;
+mod metrics;
 mod overload;
 mod proxies;
 mod server;

@@ -1,3 +1,7 @@
+use std::time::Duration;
+
+use crate::uncompared::Uncompared;
+
 /// Counters for a [`Debouncer`](super::Debouncer).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -14,4 +18,5 @@ pub struct DebouncerStats {
     pub failed: u64,
     /// Failed calls that returned a [`GiveUp`](crate::GiveUp).
     pub gave_up: u64,
+    pub(crate) oldest_call: Uncompared<Duration>,
 }

@@ -8,6 +8,8 @@ pub struct BatcherStats {
     pub inputs: u64,
     /// The size of the largest batch.
     pub largest: u64,
+    /// Batches in which every input failed, including those that timed out or panicked.
+    pub failed: u64,
     /// Batches that exceeded the [`timeout`](super::BatcherBuilder::timeout).
     pub timed_out: u64,
     /// Only a batcher with a timeout exports `timed_out` as a metric.
