@@ -1,0 +1,17 @@
+//! Stages incidents and healthy services in the simulator, and checks what the Prometheus rules in
+//! `docs/mtaio.rules.yml` and the live page show for each.
+//!
+//! `cases.rs` has the tables. The whole run is in `staged.rs`, and belongs to the `alerts` stage.
+
+mod background;
+mod caches;
+mod calls;
+mod cases;
+mod http;
+mod monitoring;
+mod promtool;
+mod queues;
+mod recording;
+mod rules;
+mod service;
+mod staged;
