@@ -8,3 +8,4 @@ mod hang;
 mod metrics;
 mod pager;
 mod routes;
+mod stopped_loop;
