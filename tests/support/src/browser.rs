@@ -169,6 +169,23 @@ impl Browser {
         let element = format!("document.querySelector({selector:?})");
         self.wait_for(&format!("Boolean({element}?.innerText.includes({text:?}))"));
     }
+
+    /// What axe-core finds wrong with the page: one line for each rule and element.
+    pub fn accessibility_violations(&mut self) -> Vec<String> {
+        if self.evaluate("'axe' in window") == false {
+            let path = std::env::var_os("MTAIO_AXE_CORE");
+            let path = path.expect("axe-core is missing: run `source .ci/install; has_axe_core`");
+            let axe = std::fs::read_to_string(path).expect("axe-core should be readable");
+            self.evaluate(&format!("{axe};0"));
+        }
+
+        let check = "axe.run({ resultTypes: ['violations'] }).then(({ violations }) =>
+            violations.flatMap(({ id, nodes }) => nodes.map(node => `${id}: ${node.html}`)))";
+        let arguments = json!({ "expression": check, "awaitPromise": true, "returnByValue": true });
+        let mut result = self.call("Runtime.evaluate", arguments);
+        assert!(result["exceptionDetails"].is_null(), "axe-core failed: {result}");
+        serde_json::from_value(result["result"]["value"].take()).expect("a list of strings")
+    }
 }
 
 impl Drop for Browser {
