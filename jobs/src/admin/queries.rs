@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join};
-use mtaio_runtime::Runtime;
+use mtaio_runtime::{Instant, Runtime};
 use serde_json::{Value, json};
 
 use super::json::{self, state_name};
@@ -23,14 +23,25 @@ const EACH_QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a count reads jobs before it settles for a lower bound.
 const MAX_COUNT_TIME: Duration = Duration::from_secs(5);
 
+/// A queue's counts, or why its store didn't return them.
+#[derive(Clone)]
+pub(super) struct Reading {
+    pub(super) counts: Result<Counts, Failure>,
+    pub(super) read_at: Instant,
+}
+
 pub(super) async fn all_queues(queues: &[Arc<Shared>]) -> Value {
-    let summaries =
-        queues.iter().map(|queue| async move { json::queue(queue, recent_counts(queue).await) });
+    let summaries = queues
+        .iter()
+        .map(|queue| async move { json::queue(queue, recent_counts(queue).await.counts) });
     join_all(summaries).await.into()
 }
 
-pub(super) async fn recent_counts(queue: &Shared) -> Result<Counts, Failure> {
-    within(queue, EACH_QUEUE_TIMEOUT, async { Ok(queue.recent_counts().await?) }).await
+pub(super) async fn recent_counts(queue: &Shared) -> Reading {
+    match within(queue, EACH_QUEUE_TIMEOUT, async { Ok(queue.recent_counts().await?) }).await {
+        Ok((counts, read_at)) => Reading { counts: Ok(counts), read_at },
+        Err(failure) => Reading { counts: Err(failure), read_at: queue.info.rt.now() },
+    }
 }
 
 /// Looks for a job in all queues. An id is only unique within one.

@@ -10,10 +10,9 @@ use std::time::Duration;
 use mtaio_runtime::{Instant, Runtime};
 
 use super::tally::{Source, Tally};
-use crate::admin::reply::Failure;
+use crate::admin::queries::Reading;
 use crate::queue::Shared;
 use crate::queue::list::MAX_LIMIT;
-use crate::store::Counts;
 use crate::sync::lock;
 
 /// Counts are kept this long for each queue of the service, which makes four calls per second.
@@ -38,7 +37,8 @@ pub(in crate::admin) struct Cache(Mutex<BTreeMap<String, Entry>>);
 struct Entry {
     /// Counts the actions on the queue, so that a read which overlaps one is not taken as current.
     version: u64,
-    counts: Option<(Instant, Result<Counts, Failure>)>,
+    /// When the counts were last claimed or stored, and their latest reading.
+    counts: Option<(Instant, Reading)>,
     lists: BTreeMap<Source, Slot>,
 }
 
@@ -81,34 +81,27 @@ impl Cache {
     }
 
     /// Returns `None` if the caller has to read the counts.
-    pub(super) fn counts_or_claim(
-        &self,
-        queue: &Shared,
-        queues: usize,
-    ) -> Option<Result<Counts, Failure>> {
+    pub(super) fn counts_or_claim(&self, queue: &Shared, queues: usize) -> Option<Reading> {
         let now = queue.info.rt.now();
         self.with(queue, |entry| {
-            let (claimed_at, counts) = entry.counts.as_mut()?;
+            let (claimed_at, reading) = entry.counts.as_mut()?;
             if now.saturating_duration_since(*claimed_at) < times(TIME_PER_QUEUE, queues) {
-                return Some(counts.clone());
+                return Some(reading.clone());
             }
             *claimed_at = now;
             None
         })
     }
 
-    pub(super) fn store_counts(
-        &self,
-        queue: &Shared,
-        version: u64,
-        counts: Result<Counts, Failure>,
-    ) {
+    pub(super) fn store_counts(&self, queue: &Shared, version: u64, reading: Reading) {
         let now = queue.info.rt.now();
         self.with(queue, |entry| {
             if entry.version == version {
                 // The tally of a list that was emptied must not come back with its next job.
-                entry.lists.retain(|list, _| !counts.as_ref().is_ok_and(|c| list.len(c) == 0));
-                entry.counts = Some((now, counts));
+                entry
+                    .lists
+                    .retain(|list, _| !reading.counts.as_ref().is_ok_and(|c| list.len(c) == 0));
+                entry.counts = Some((now, reading));
             }
         });
     }

@@ -1,7 +1,8 @@
 //! The state and the errors of all queues, which all open pages share.
 //!
 //! Stores can't group jobs by error, so the service reads the dead and the delayed jobs and keeps a
-//! tally of each list. Requests do that reading, so it ends when the last page is closed.
+//! tally of each list. It also reads the running jobs of a queue that is behind. Requests do that
+//! reading, so it ends when the last page is closed.
 
 mod cache;
 mod report;
@@ -19,7 +20,7 @@ pub(super) use self::cache::Cache;
 use self::report::Snapshot;
 use self::tally::{Source, Tally};
 use super::bulk::BulkActions;
-use super::queries::recent_counts;
+use super::queries::{Reading, recent_counts};
 use super::reply::Failure;
 use crate::queue::Shared;
 use crate::store::Counts;
@@ -31,44 +32,43 @@ const MAX_CONCURRENT: usize = 2;
 const START_READS_FOR: Duration = Duration::from_secs(1);
 
 pub(super) async fn report(queues: &[Arc<Shared>], cache: &Cache, bulk: &BulkActions) -> Value {
-    let counts = join_all(queues.iter().map(|queue| counts(queue, cache, queues.len()))).await;
-    refresh_tallies(queues, &counts, cache).await;
+    let readings = join_all(queues.iter().map(|queue| counts(queue, cache, queues.len()))).await;
+    refresh_tallies(queues, &readings, cache).await;
 
-    let snapshots = queues.iter().zip(counts).map(|(queue, counts)| Snapshot {
-        queue,
-        now: queue.info.rt.now(),
-        lists: lists(queue, &counts).map(|(list, _)| (list, cache.tally(queue, list))).collect(),
-        counts,
-        bulk: bulk.status(queue)["bulk"].take(),
-    });
+    let snapshots =
+        queues.iter().zip(readings).map(|(queue, Reading { counts, read_at })| Snapshot {
+            queue,
+            now: queue.info.rt.now(),
+            lists: lists(queue, &counts)
+                .map(|(list, _)| (list, cache.tally(queue, list)))
+                .collect(),
+            counts,
+            counted_at: read_at,
+            bulk: bulk.status(queue)["bulk"].take(),
+        });
     report::to_json(&snapshots.collect::<Vec<_>>())
 }
 
-async fn counts(queue: &Shared, cache: &Cache, queues: usize) -> Result<Counts, Failure> {
+async fn counts(queue: &Shared, cache: &Cache, queues: usize) -> Reading {
     let version = cache.version(queue);
-    if let Some(counts) = cache.counts_or_claim(queue, queues) {
-        return counts;
+    if let Some(reading) = cache.counts_or_claim(queue, queues) {
+        return reading;
     }
 
-    let counts = recent_counts(queue).await;
-    cache.store_counts(queue, version, counts.clone());
-    counts
+    let reading = recent_counts(queue).await;
+    cache.store_counts(queue, version, reading.clone());
+    reading
 }
 
 /// Returns the lists of a queue that have jobs, with their lengths.
 fn lists(queue: &Shared, counts: &Result<Counts, Failure>) -> impl Iterator<Item = (Source, u64)> {
     let lengths = counts.iter().flat_map(|counts| Source::ALL.map(|list| (list, list.len(counts))));
-    // Other stores don't say which delayed jobs await a retry.
-    lengths.filter(|(list, len)| *len > 0 && (*list == Source::Dead || queue.features.lifecycle))
+    lengths.filter(|(list, len)| *len > 0 && list.is_supported(queue))
 }
 
-async fn refresh_tallies(
-    queues: &[Arc<Shared>],
-    counts: &[Result<Counts, Failure>],
-    cache: &Cache,
-) {
+async fn refresh_tallies(queues: &[Arc<Shared>], readings: &[Reading], cache: &Cache) {
     let mut all = Vec::new();
-    for (index, (queue, counts)) in queues.iter().zip(counts).enumerate() {
+    for (index, (queue, Reading { counts, .. })) in queues.iter().zip(readings).enumerate() {
         let stop_at = queue.info.rt.now().saturating_add(START_READS_FOR);
         all.extend(lists(queue, counts).map(|(list, len)| (index, list, len, stop_at)));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mtaio_runtime::Instant;
 use serde_json::{Value, json};
 
-use super::tally::{Failed, MAX_PATTERNS, RECENT, Source, Tally};
+use super::tally::{Failed, MAX_PATTERNS, RECENT, Running, Source, Tally, is_behind};
 use crate::admin::filters::DELAY_REASONS;
 use crate::admin::json::{self, delay_reason_name, seconds};
 use crate::admin::reply::Failure;
@@ -20,6 +20,7 @@ pub(super) struct Snapshot<'a> {
     pub(super) queue: &'a Shared,
     pub(super) now: Instant,
     pub(super) counts: Result<Counts, Failure>,
+    pub(super) counted_at: Instant,
     /// The lists that have jobs. One that has not been read yet has no tally.
     pub(super) lists: BTreeMap<Source, Option<Arc<Tally>>>,
     pub(super) bulk: Value,
@@ -30,7 +31,9 @@ struct Share<'a> {
     queue: &'a str,
     awaiting_retry: usize,
     dead: usize,
+    first_death_ago: Option<Duration>,
     last_death_ago: Option<Duration>,
+    oldest_age: Option<Duration>,
     example: &'a Failed,
 }
 
@@ -83,21 +86,24 @@ impl Snapshot<'_> {
         let mut shares = BTreeMap::new();
         for (list, tally) in &self.lists {
             let Some(tally) = tally else { continue };
+            let until_now = |time: Option<Duration>| Some(time?.saturating_add(self.age(tally)));
             for (pattern, failed) in &tally.errors {
                 let share = shares.entry(pattern.as_str()).or_insert_with(|| Share {
                     queue: self.queue.info.name(),
                     awaiting_retry: 0,
                     dead: 0,
+                    first_death_ago: None,
                     last_death_ago: None,
+                    oldest_age: None,
                     example: failed,
                 });
-                match list {
-                    Source::Delayed => share.awaiting_retry = failed.count,
-                    Source::Dead => {
-                        share.dead = failed.count;
-                        share.last_death_ago =
-                            failed.dead_for.map(|time| time.saturating_add(self.age(tally)));
-                    }
+                share.oldest_age = share.oldest_age.max(until_now(failed.oldest_age));
+                if *list == Source::Dead {
+                    share.dead = failed.count;
+                    share.first_death_ago = until_now(failed.first_dead_for);
+                    share.last_death_ago = until_now(failed.dead_for);
+                } else {
+                    share.awaiting_retry = failed.count;
                 }
             }
         }
@@ -110,21 +116,34 @@ impl Snapshot<'_> {
 
     /// `unlisted` is the number of its jobs whose errors didn't fit into the report.
     fn to_json(&self, unlisted: usize) -> Value {
-        let tallies = || self.lists.values().flatten();
-        let failure = tallies().find_map(|tally| tally.failure.as_ref());
+        let failure = self.lists.values().flatten().find_map(|tally| tally.failure.as_ref());
+        let counts = self.counts.as_ref().ok();
+        let counts_ago = counts.map(|_| self.now.saturating_duration_since(self.counted_at));
+        let error_lists =
+            || [Source::Delayed, Source::Dead].into_iter().filter_map(|list| self.lists.get(&list));
+        let tallies = || error_lists().flatten();
 
         let mut value = json::queue(self.queue, self.counts.clone());
+        value["counts_ago"] = json!(seconds(counts_ago));
+        value["behind"] = counts.is_some_and(is_behind).into();
+        value["longest_running"] = json!(self.longest_running());
         value["failing"] = self.shares().values().any(Share::is_recent).into();
         value["delay_reasons"] = json!(self.delay_reasons());
         value["bulk"] = self.bulk.clone();
         value["scan"] = json!({
             "ago": seconds(tallies().map(|tally| self.age(tally)).max()),
-            "pending": self.lists.values().any(Option::is_none),
+            "pending": error_lists().any(Option::is_none),
             "truncated": tallies().any(|tally| !tally.is_complete),
             "others": unlisted + tallies().map(|tally| tally.others).sum::<usize>(),
             "error": self.counts.as_ref().err().or(failure).map(|failure| &failure.message),
         });
         value
+    }
+
+    fn longest_running(&self) -> Option<Value> {
+        let tally = self.lists.get(&Source::Running)?.as_ref()?;
+        let Running { id, running_for } = tally.longest_running.as_ref()?;
+        Some(json!({ "id": id, "running_for": running_for.as_secs_f64() }))
     }
 
     fn delay_reasons(&self) -> Option<BTreeMap<&str, usize>> {
@@ -151,7 +170,9 @@ impl Share<'_> {
             "name": self.queue,
             "awaiting_retry": self.awaiting_retry,
             "dead": self.dead,
+            "first_death_ago": seconds(self.first_death_ago),
             "last_death_ago": seconds(self.last_death_ago),
+            "oldest_age": seconds(self.oldest_age),
             "recent": self.is_recent(),
             "example_id": self.example.example_id,
             "example": self.example.example,

@@ -1,4 +1,4 @@
-//! Reads the dead or the delayed jobs of a queue, and counts them by error.
+//! Reads one list of a queue. It counts failed jobs by error, and finds the longest running attempt.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use crate::admin::json::delay_reason_name;
 use crate::admin::reply::{Failure, within};
 use crate::queue::Shared;
 use crate::queue::error_pattern::pattern_of;
+use crate::queue::list::MAX_LIMIT;
 use crate::select::{Criteria, Scan};
 use crate::store::{Counts, JobRecord};
 use crate::{DelayReason, JobState, Selection};
@@ -22,25 +23,47 @@ pub(super) const MAX_PATTERNS: usize = 100;
 /// An error is recent for this long after a job has died of it.
 pub(super) const RECENT: Duration = Duration::from_secs(3_600);
 
+/// A queue is behind once its next job has waited this long.
+const BEHIND: Duration = Duration::from_secs(60);
+
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Bounds the calls to a store that returns short pages.
 const MAX_PAGES: usize = 100;
 
-/// A list that has failed jobs.
+pub(super) fn is_behind(counts: &Counts) -> bool {
+    counts.delay >= Some(BEHIND)
+}
+
+/// A list that the overview reads.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     Delayed,
     Dead,
+    Running,
 }
 
 impl Source {
-    pub(super) const ALL: [Self; 2] = [Self::Delayed, Self::Dead];
+    pub(super) const ALL: [Self; 3] = [Self::Delayed, Self::Dead, Self::Running];
 
-    pub(super) const fn len(self, counts: &Counts) -> u64 {
+    /// How many jobs are worth reading. The running jobs of a queue that keeps up are not, so that a
+    /// healthy queue costs no more than its counts.
+    pub(super) fn len(self, counts: &Counts) -> u64 {
         match self {
             Self::Delayed => counts.delayed,
             Self::Dead => counts.dead,
+            Self::Running if is_behind(counts) => counts.running,
+            Self::Running => 0,
+        }
+    }
+
+    pub(super) const fn is_supported(self, queue: &Shared) -> bool {
+        match self {
+            // Other stores don't say which delayed jobs await a retry.
+            Self::Delayed => queue.features.lifecycle,
+            // A store that can't list them fails the read, which the report then shows.
+            Self::Dead => true,
+            Self::Running => queue.features.control,
         }
     }
 
@@ -50,6 +73,7 @@ impl Source {
         match self {
             Self::Delayed => (JobState::Delayed, 5_000),
             Self::Dead => (JobState::Dead, 20_000),
+            Self::Running => (JobState::Running, MAX_LIMIT),
         }
     }
 }
@@ -67,12 +91,23 @@ pub(super) struct Tally {
     /// How many failed jobs didn't fit into `errors`.
     pub(super) others: usize,
     pub(super) delay_reasons: BTreeMap<&'static str, usize>,
+    pub(super) longest_running: Option<Running>,
 }
 
+pub(super) struct Running {
+    pub(super) id: String,
+    pub(super) running_for: Duration,
+}
+
+#[derive(Default)]
 pub(super) struct Failed {
     pub(super) count: usize,
     /// How long the last of these jobs had been dead when it was read.
     pub(super) dead_for: Option<Duration>,
+    /// The same for the first of them.
+    pub(super) first_dead_for: Option<Duration>,
+    /// The age of the oldest. A list doesn't say when an attempt failed, but none did before this.
+    pub(super) oldest_age: Option<Duration>,
     pub(super) example_id: String,
     pub(super) example: String,
 }
@@ -88,6 +123,7 @@ impl Tally {
             errors: BTreeMap::new(),
             others: 0,
             delay_reasons: BTreeMap::new(),
+            longest_running: None,
         };
         tally.failure = within(queue, READ_TIMEOUT, tally.scan(queue, list)).await.err();
         tally.trim();
@@ -101,7 +137,12 @@ impl Tally {
         for _ in 0..MAX_PAGES {
             let Some(jobs) = scan.next_page().await? else { break };
             self.scanned = scan.scanned;
-            jobs.into_iter().for_each(|job| self.count(job));
+            for job in jobs {
+                match list {
+                    Source::Delayed | Source::Dead => self.count(job),
+                    Source::Running => self.keep_if_longest(job),
+                }
+            }
             if self.scanned >= limit {
                 break;
             }
@@ -121,10 +162,22 @@ impl Tally {
         }
 
         let example = job.last_error.unwrap_or_default();
-        let pattern = pattern_of(&example);
-        let count = self.errors.get(&pattern).map_or(0, |failed| failed.count) + 1;
-        let latest = Failed { count, dead_for: job.dead_for, example_id: job.id, example };
-        self.errors.insert(pattern, latest);
+        let failed = self.errors.entry(pattern_of(&example)).or_default();
+        *failed = Failed {
+            count: failed.count + 1,
+            dead_for: job.dead_for,
+            first_dead_for: failed.first_dead_for.max(job.dead_for),
+            oldest_age: failed.oldest_age.max(job.age),
+            example_id: job.id,
+            example,
+        };
+    }
+
+    fn keep_if_longest(&mut self, job: JobRecord) {
+        let Some(running_for) = job.running_for else { return };
+        if self.longest_running.as_ref().is_none_or(|longest| running_for > longest.running_for) {
+            self.longest_running = Some(Running { id: job.id, running_for });
+        }
     }
 
     /// Keeps the recent errors, and then the frequent ones.

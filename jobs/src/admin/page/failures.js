@@ -32,15 +32,32 @@ function shareLine({ name, queue, dead, awaiting_retry, recent }, pattern) {
     awaiting_retry > 0 && link(list('delayed', 'awaiting_retry'), `${formatCount(awaiting_retry)} awaiting a retry`, { class: 'notable' }),
     dead > 0 && link(list('dead'), `${formatCount(dead)} dead`, { class: recent ? 'bad' : 'muted' }),
   ];
-  return create('p', {}, link(openQueue(name), label(name), { class: 'name' }), queue.paused && ' (paused)', ' ',
+  return create('p', { 'data-key': name }, link(openQueue(name), label(name), { class: 'name' }), queue.paused && ' (paused)', ' ',
     joined(counts.filter(isPresent)));
 }
 
 function failureAge(error) {
   if (error.shares.some(share => share.awaiting_retry > 0)) return flag('bad', 'Failing');
   const ago = Math.min(...error.shares.map(share => share.last_death_ago ?? Infinity));
-  const text = ago === Infinity ? 'Dead' : ['Last died ', timeAgo(ago)];
+  const text = ago === Infinity ? 'Dead' : ['Last died ', timeAgo(ago, replies.overview)];
   return isRecentError(error) ? flag('bad', text) : create('span', { class: 'muted' }, text);
+}
+
+/**
+ * Lists don't say when an attempt failed, so this is a range: no earlier than the oldest job's push, and no later than the
+ * first death. Jobs that have since succeeded or been removed don't count.
+ */
+function firstSeen({ shares }, overview) {
+  const longest = times => (times.some(isPresent) ? Math.max(...times.filter(isPresent)) : null);
+  const latest = longest(shares.map(share => share.first_death_ago));
+  const earliest = longest([latest, ...shares.map(share => share.oldest_age)]);
+  if (earliest == null) return null;
+
+  const line = (text, title) => create('p', {}, create('small', { title }, `First seen ${text} ago`));
+  const [from, to] = [formatTime(earliest), formatTime(latest)];
+  if (latest == null) return line(`up to ${from}`, `Not before ${dateOf(earliest, overview)}`);
+  const dates = `Between ${dateOf(earliest, overview)} and ${dateOf(latest, overview)}`;
+  return line(from === to ? from : `${to} to ${from}`, dates);
 }
 
 /** What the table may be missing, so that an empty one is never mistaken for good news. */
@@ -73,10 +90,11 @@ function failuresSection(overview) {
   if (queues.length === 0) return null;
   const gaps = gapsIn(queues);
   const others = sum(queues, queue => queue.scan.others);
-  const age = Math.max(0, ...queues.map(queue => queue.scan.ago ?? 0));
-  const staleness = age >= 30 && tag(`read up to ${formatTime(age)} ago`);
+  // A list is read only if the counts say that it has jobs, so old counts can hide errors too.
+  const age = Math.max(countsAge(overview), ...queues.map(queue => queue.scan.ago ?? 0)) + (Date.now() - overview.receivedAt) / 1000;
+  const staleness = age >= STALE_SECONDS && tag(`read up to ${formatTime(age)} ago`);
   if (errors.length + gaps.length + others === 0) {
-    return [create('p', {}, icon('fine'), 'No job is dead or awaiting a retry.', staleness), snoozedNote(queues)];
+    return [create('p', {}, !staleness && icon('fine'), 'No job is dead or awaiting a retry.', staleness), snoozedNote(queues)];
   }
 
   const button = (text, pattern) => settings.allow_actions
@@ -89,16 +107,16 @@ function failuresSection(overview) {
   const columns = [
     { title: 'Error', cell: message },
     { title: 'Jobs', style: 'shares', cell: error => error.shares.map(share => shareLine(share, error.pattern)) },
-    { title: 'Status', style: 'text', cell: failureAge },
-    settings.allow_actions && { title: '', cell: error => repairable(error) > 0 && button(`Retry all ${repairCount(error)}`, error.pattern) },
+    { title: 'Status', style: 'text', cell: error => [failureAge(error), firstSeen(error, overview)] },
+    buttonColumn(error => repairable(error) > 0 && button(`Retry all ${repairCount(error)}`, error.pattern)),
   ];
   const failing = new Set(errors.flatMap(error => error.shares.filter(share => share.recent).map(share => share.name)));
   const title = view.queue != null ? ['Errors in ', label(view.queue)]
     : ['Errors', failing.size > 0 && tag(flag('bad', `${failing.size} of ${plural(queues.length, 'queue')} failing`))];
-  const toggle = view.all_errors ? link({ all_errors: null }, 'Show fewer') : link({ all_errors: 1 }, `Show all ${errors.length} errors`);
+  const toggle = toggleLink('all_errors', `Show all ${errors.length} errors`);
   return [
     heading([title, staleness], errors.filter(repairable).length > 1 && button('Retry several…')),
-    errors.length > 0 && table(columns, shownFailures(errors), () => false),
+    errors.length > 0 && table(columns, shownFailures(errors), patternOf),
     errors.length > ERRORS_SHOWN && note(toggle),
     others > 0 && note(`Other errors: ${plural(others, 'job')}`),
     gaps,
@@ -164,7 +182,7 @@ function foundSection(reply) {
   ];
   return [
     top,
-    jobs.length > 0 ? table(columns, jobs, () => false) : note('None found. The id has to match exactly, and jobs that have ended are forgotten after a while.'),
+    jobs.length > 0 ? table(columns, jobs, job => job.queue) : note('None found. The id has to match exactly, and jobs that have ended are forgotten after a while.'),
     unsearched.map(({ queue, error }) => note(flag('bad', 'Can’t search ', label(queue), `: ${printable(error)}`))),
   ];
 }

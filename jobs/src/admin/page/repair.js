@@ -15,7 +15,7 @@ function rejectionsSection(queues) {
     const hasTooManyDead = why.includes('dead jobs');
     const list = openQueue(name, hasTooManyDead ? 'dead' : null);
     const advice = hasTooManyDead && ' Retry or remove dead jobs to make room.';
-    return create('p', {}, icon('bad'), link(list, label(name)), what, printable(why), '.', advice);
+    return create('p', { 'data-key': name }, icon('bad'), link(list, label(name)), what, printable(why), '.', advice);
   };
   const full = queues.data?.filter(queue => queue.rejects_pushes != null || wasRejected(queue));
   return full?.length ? full.map(line) : null;
@@ -50,12 +50,12 @@ function errorsSection(reply, filters) {
   const columns = [
     { title: 'Error', cell: message },
     { title: 'Jobs', cell: error => [count(error), create('span', { class: 'narrow' }, error.count === 1 ? ' job' : ' jobs')] },
-    settings.allow_actions && { title: '', cell: buttons },
+    buttonColumn(buttons),
   ];
   const rest = errors.slice(ERRORS_SHOWN).reduce((sum, error) => sum + error.count, others);
   return [
     top,
-    table(columns, errors.slice(0, ERRORS_SHOWN), error => error.pattern === view.error_pattern),
+    table(columns, errors.slice(0, ERRORS_SHOWN), patternOf, error => error.pattern === view.error_pattern),
     rest > 0 && note(`Other errors: ${plural(rest, 'job')}`),
     truncated && note('There are too many jobs to read them all. Later ones may have other errors.'),
   ];
@@ -90,17 +90,17 @@ function bulkLine(queue, bulk) {
   const { doing, done: verb } = BULK_ACTIONS[action];
   if (state === 'running') {
     const text = total == null ? 'Selecting jobs' : `${doing} ${plural(total, 'job')}`;
-    return create('p', { class: 'buttons' },
+    return create('p', { 'data-key': queue, class: 'buttons' },
       create('span', {}, text, ' in ', label(queue), total > 0 && `: ${formatCount(done)} done`),
       total > 0 && create('span', {}, progressBar(done / total)),
       actionButton('stop', 'bulk action', queue));
   }
   const result = [`${verb} ${plural(changed, 'job')} in `, label(queue), '.'];
   if (state === 'finished') {
-    return create('p', {}, icon('fine'), result, done > changed && ` ${formatCount(done - changed)} no longer matched.`);
+    return create('p', { 'data-key': queue }, icon('fine'), result, done > changed && ` ${formatCount(done - changed)} no longer matched.`);
   }
   const why = state === 'failed' ? ` Then the action failed: ${printable(error)}.` : ' Then the action was stopped.';
-  return create('p', {}, icon(state === 'failed' ? 'bad' : 'notable'), result, why, ' Run it again for the rest.');
+  return create('p', { 'data-key': queue }, icon(state === 'failed' ? 'bad' : 'notable'), result, why, ' Run it again for the rest.');
 }
 
 function schedulesSection(reply) {
@@ -117,18 +117,19 @@ function schedulesSection(reply) {
   const columns = [
     { title: 'Name', cell: name },
     { title: 'Last run', cell: lastRun },
-    settings.allow_actions && { title: '', cell: ({ name }) => actionButton('trigger', 'schedule', name) },
+    buttonColumn(({ name }) => actionButton('trigger', 'schedule', name)),
   ];
-  return [heading('Schedules'), table(columns, reply.data.schedules, () => false)];
+  return [heading('Schedules'), table(columns, reply.data.schedules, nameOf)];
 }
 
-function historyTable(history) {
+function historyTable(reply) {
   const outcome = ({ outcome, error }) =>
     [capitalize(outcome), error != null && reason(create('span', { class: 'bad' }, printable(error)))];
   const columns = [
     { title: 'Outcome', cell: outcome },
-    { title: 'Started', cell: ({ started_ago }) => started_ago == null ? NONE : timeAgo(started_ago) },
+    { title: 'Started', cell: ({ started_ago }) => started_ago == null ? NONE : timeAgo(started_ago, reply) },
     { title: 'Ran for', cell: ({ duration }) => duration > 0 && duration < 1 ? `${Math.round(1000 * duration)} ms` : formatTime(duration) },
   ];
-  return table(columns, [...history].reverse(), () => false);
+  const keyOf = ({ outcome, duration, error }) => JSON.stringify([outcome, duration, error]);
+  return table(columns, [...reply.data.history].reverse(), keyOf);
 }

@@ -17,6 +17,9 @@ const toQuery = values => String(new URLSearchParams(Object.entries(values).filt
 const fragmentWith = changes => `#${toQuery({ ...view, ...changes })}`;
 const link = (changes, text, attributes) => create('a', { href: fragmentWith(changes), ...attributes }, text);
 
+/** Switches between a short and a full table. It keeps the focus, although its address changes. */
+const toggleLink = (name, showAll) => link({ [name]: view[name] ? null : 1 }, view[name] ? 'Show fewer' : showAll, { 'data-key': name });
+
 /** The changes to the view that open the first page of a list, without further filters. */
 const listOf = (state, group = null) =>
   ({ state, group, key: null, error: null, error_pattern: null, delay_reason: null, after: null });
@@ -27,6 +30,9 @@ function currentFilters() {
   const { state, group, key, error, error_pattern, delay_reason } = view;
   return { state, group, key, error, error_pattern, delay_reason };
 }
+
+/** Whether the store has to read more jobs than the list shows. */
+const isFiltered = () => [view.key, view.error, view.error_pattern, view.delay_reason].some(isPresent);
 
 /** The queue, and the group if one is open. */
 const scopeName = () => [label(view.queue), view.group != null && [' › ', label(view.group)]];

@@ -67,8 +67,17 @@ fn press(browser: &mut Browser, key: &str, code: u8) {
 }
 
 pub(super) fn find_job(browser: &mut Browser, id: &str) {
-    browser.evaluate("document.querySelector('#find-job').focus()");
+    search(browser, "#find-job", id);
+}
+
+pub(super) fn focus(browser: &mut Browser, selector: &str) {
+    browser.wait_for(&format!("Boolean(document.querySelector({selector:?})?.checkVisibility())"));
+    browser.evaluate(&format!("document.querySelector({selector:?}).focus()"));
+}
+
+pub(super) fn search(browser: &mut Browser, selector: &str, text: &str) {
+    focus(browser, selector);
     browser.evaluate("document.activeElement.select()");
-    browser.call("Input.insertText", json!({ "text": id }));
+    browser.call("Input.insertText", json!({ "text": text }));
     press_enter(browser);
 }

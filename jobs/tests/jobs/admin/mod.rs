@@ -3,8 +3,10 @@
 mod actions;
 mod application;
 mod audit;
+mod incident;
 mod input;
 mod load;
+mod moving_rows;
 mod outage;
 mod overview;
 mod page;
@@ -16,7 +18,10 @@ mod repair;
 mod requests;
 mod server;
 mod shop;
+mod slow_in_a_browser;
+mod status;
 mod stores;
+mod views;
 
 use std::time::Duration;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use mtaio::time::Backoff;
 use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, MemoryStore};
 use mtaio_runtime::RuntimeExt;
-use mtaio_sim::Sim;
+use mtaio_sim::{Explore, Sim};
 use serde_json::json;
 
 use super::stores::{Outage, UNREACHABLE, basic_queue};
-use super::{HOUR, admin_of, each, get, give_up_on_all, post, queue};
+use super::{HOUR, admin_of, application, each, get, give_up_on_all, incident, post, queue};
 
 async fn kill(queue: &JobQueue<String>, errors: impl IntoIterator<Item = impl ToString>) {
     for error in errors {
@@ -136,5 +136,89 @@ fn queues_that_cant_be_read_are_named_and_hide_no_other() {
         assert_eq!(each(&found["unsearched"], "queue"), ["hanging", "down", "basic"]);
         assert!(found["jobs"][0].get("payload").is_none());
         assert_eq!(get(&admin, "/jobs/other").await["jobs"], json!([]));
+    });
+}
+
+#[test]
+fn shared_counts_say_how_old_they_are() {
+    Sim::run(0, async |rt| {
+        let admin = incident::many_queues(&rt);
+        let age_after = async |seconds| {
+            rt.sleep(Duration::from_secs(seconds)).await;
+            get(&admin, "/overview").await["queues"][199]["counts_ago"].clone()
+        };
+        assert_eq!([age_after(0).await, age_after(49).await, age_after(1).await], [0.0, 49.0, 0.0]);
+
+        let down = admin_of(&UNREACHABLE.queue(&rt, "down")).build().unwrap();
+        assert_eq!(get(&down, "/overview").await["queues"][0]["counts_ago"], json!(null));
+    });
+}
+
+#[test]
+fn the_counts_of_a_kind_are_as_old_as_its_own_reading() {
+    Sim::run(0, async |rt| {
+        let app = application::build(&rt, MemoryStore::new());
+        let admin = app.admin().build().unwrap();
+        get(&admin, "/overview").await;
+        // The overview's own copy has expired by then.
+        rt.sleep(Duration::from_secs(10)).await;
+        assert_eq!(get(&admin, "/overview").await["queues"][0]["counts_ago"], 10.0);
+    });
+}
+
+#[test]
+fn only_a_queue_that_is_behind_has_its_longest_attempt_read() {
+    // The workers never finish.
+    Explore::new()
+        .allow_leaks()
+        .run_seed(0, async |rt| {
+            let exports = incident::stuck_queue(&rt).await;
+            let admin = admin_of(&exports).build().unwrap();
+            let state_after = async |seconds| {
+                rt.sleep(Duration::from_secs(seconds)).await;
+                let queue = &get(&admin, "/overview").await["queues"][0];
+                assert_eq!(
+                    queue["scan"]["ago"],
+                    json!(null),
+                    "running jobs are no part of the scan"
+                );
+                json!([queue["behind"], queue["longest_running"]])
+            };
+            assert_eq!(state_after(59).await, json!([false, null]));
+            assert_eq!(
+                state_after(1).await,
+                json!([true, { "id": "export-2", "running_for": 180.0 }])
+            );
+            assert_eq!(state_after(10).await[1]["running_for"], 190.0);
+
+            exports.remove("export-3").await.unwrap();
+            assert_eq!(state_after(1).await, json!([false, null]));
+        })
+        .unwrap();
+}
+
+#[test]
+fn an_error_has_the_times_of_its_first_jobs() {
+    Sim::run(0, async |rt| {
+        let admin = admin_of(&incident::failing_queue(&rt).await).build().unwrap();
+        let times = async || {
+            let overview = get(&admin, "/overview").await;
+            assert_eq!(
+                each(&overview["errors"], "pattern"),
+                ["status 503", "timed out", "no such user"]
+            );
+            let keys = ["oldest_age", "first_death_ago", "last_death_ago"];
+            json!(
+                [0, 1, 2].map(|error| keys.map(|key| &overview["errors"][error]["queues"][0][key]))
+            )
+        };
+        assert_eq!(
+            times().await,
+            json!([[1200.0, 600.0, 0.0], [600.0, null, null], [1200.0, 1200.0, 1200.0]])
+        );
+
+        // They keep aging between two readings.
+        rt.sleep(Duration::from_secs(5)).await;
+        assert_eq!(times().await[0], json!([1205.0, 605.0, 5.0]));
     });
 }

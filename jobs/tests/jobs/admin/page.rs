@@ -4,9 +4,10 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use mtaio_jobs::admin::Admin;
 use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue, JobState};
 use mtaio_runtime::DynRuntime;
-use mtaio_sim::Explore;
+use mtaio_sim::{Explore, Sim};
 use mtaio_smol::Smol;
 use mtaio_test::browser::Browser;
 use mtaio_test::is_soak;
@@ -17,7 +18,10 @@ use super::input::{click, find_job};
 use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::basic_queue;
-use super::{HOUR, ODD_NAMES, admin_of, encode, providers, questions, queue, shop};
+use super::{
+    HOUR, ODD_NAMES, admin_of, encode, moving_rows, providers, questions, queue, shop, status,
+    views,
+};
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";
 
@@ -36,7 +40,12 @@ fn the_page_works_in_a_browser() {
     a_read_only_page_has_pages_and_no_buttons(&mut browser);
     it_fits_phones_and_large_screens(&mut browser);
     an_outage_is_repaired(&mut browser);
+    status::it_says_how_old_the_numbers_are(&mut browser);
+    moving_rows::nothing_turns_into_something_else(&mut browser);
+    views::an_incident_shows_its_extent_and_start(&mut browser);
+    views::jobs_are_found_by_key(&mut browser);
     assert_eq!(browser.take_errors(), [""; 0]);
+    status::a_blocked_script_is_explained(&mut browser);
     failures_are_shown(&mut browser);
 }
 
@@ -44,6 +53,16 @@ pub(super) fn resize(browser: &mut Browser, width: u32, height: u32) {
     let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", size);
     browser.wait_for(&format!("innerWidth === {width} && innerHeight === {height}"));
+}
+
+pub(super) fn set_colors(browser: &mut Browser, colors: &str) {
+    let features = json!([{ "name": "prefers-color-scheme", "value": colors }]);
+    browser.call("Emulation.setEmulatedMedia", json!({ "features": features }));
+}
+
+/// Runs a scenario in virtual time. The clock and the workers stop when it returns.
+pub(super) fn frozen<F: Future<Output = Admin>>(scenario: impl FnOnce(Sim) -> F) -> Admin {
+    Explore::new().allow_leaks().run_seed(0, scenario).unwrap()
 }
 
 /// Leaves a page before its server stops, so that it logs no failed requests.
@@ -86,6 +105,9 @@ fn markup_stays_text(browser: &mut Browser) {
     ] {
         browser.wait_for_text(part, MARKUP);
     }
+    assert!(
+        browser.evaluate("document.title").as_str().unwrap().starts_with(&format!("Job {MARKUP}"))
+    );
     click(browser, "#job [data-action=restart]");
     browser.wait_for_text("dialog", MARKUP);
     click(browser, "#accept");
@@ -180,11 +202,7 @@ fn a_read_only_page_has_pages_and_no_buttons(browser: &mut Browser) {
 }
 
 fn it_fits_phones_and_large_screens(browser: &mut Browser) {
-    // The clock and the workers stop when the simulation ends.
-    let admin = Explore::new()
-        .allow_leaks()
-        .run_seed(0, async |rt| shop::open(&DynRuntime::new(&rt)).await)
-        .unwrap();
+    let admin = frozen(async |rt| shop::open(&DynRuntime::new(&rt)).await);
     let (url, _server) = serve(admin);
     browser.call("Emulation.setScrollbarsHidden", json!({ "hidden": true }));
     for (name, width, height, colors, view) in [
@@ -193,8 +211,7 @@ fn it_fits_phones_and_large_screens(browser: &mut Browser) {
         ("admin_phone", 390, 2200, "light", "&state=dead"),
     ] {
         resize(browser, width, height);
-        let colors = json!([{ "name": "prefers-color-scheme", "value": colors }]);
-        browser.call("Emulation.setEmulatedMedia", json!({ "features": colors }));
+        set_colors(browser, colors);
         browser.open(&format!("{url}#job=export-4950{view}"));
         for (part, text) in [("#jobs tbody", "export"), ("#blocked", "umbrella"), ("#job", "62 %")]
         {
@@ -235,5 +252,5 @@ fn failures_are_shown(browser: &mut Browser) {
     click(browser, "#accept");
     browser
         .wait_for_text("#outcome", "Failed to pause the queue mails: the server does not respond");
-    browser.wait_for_text("#status", "No data");
+    browser.wait_for_text("#status", "No data since");
 }

@@ -13,6 +13,11 @@ use super::send;
 
 /// Serves `admin` below `/ops/jobs` on a free port, until the task is dropped.
 pub(super) fn serve(admin: Admin) -> (String, smol::Task<()>) {
+    serve_with(admin, "")
+}
+
+/// Like [`serve`], but adds these lines to the head of each response, as a proxy might.
+pub(super) fn serve_with(admin: Admin, headers: &'static str) -> (String, smol::Task<()>) {
     let listener =
         smol::block_on(TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0)))).unwrap();
     let url = format!("http://{}/ops/jobs", listener.local_addr().unwrap());
@@ -22,7 +27,7 @@ pub(super) fn serve(admin: Admin) -> (String, smol::Task<()>) {
         let connections = smol::Executor::new();
         let accept = async {
             while let Ok((stream, _)) = listener.accept().await {
-                connections.spawn(respond(stream, admin.clone())).detach();
+                connections.spawn(respond(stream, admin.clone(), headers)).detach();
             }
         };
         connections.run(accept).await;
@@ -30,7 +35,7 @@ pub(super) fn serve(admin: Admin) -> (String, smol::Task<()>) {
     (url, task)
 }
 
-async fn respond(mut stream: TcpStream, admin: Admin) -> io::Result<()> {
+async fn respond(mut stream: TcpStream, admin: Admin, headers: &str) -> io::Result<()> {
     let mut reader = BufReader::new(stream.clone());
     let mut lines = (&mut reader).lines();
     let Some(first) = lines.try_next().await? else { return Ok(()) };
@@ -52,7 +57,7 @@ async fn respond(mut stream: TcpStream, admin: Admin) -> io::Result<()> {
     for (name, value) in &head.headers {
         text += &format!("{name}: {}\r\n", value.to_str().unwrap());
     }
-    stream.write_all(format!("{text}\r\n{body}").as_bytes()).await?;
+    stream.write_all(format!("{text}{headers}\r\n{body}").as_bytes()).await?;
     // Closing with an unread request body would reset the connection.
     smol::io::copy(reader, smol::io::sink()).await.map(drop)
 }
