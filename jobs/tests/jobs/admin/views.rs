@@ -1,4 +1,4 @@
-//! What the page in Chromium says about an incident, and how an operator gets around in it.
+//! The page's views in Chromium: an incident's overview, titles, and the search by key.
 
 use mtaio_smol::Smol;
 use mtaio_test::browser::Browser;
