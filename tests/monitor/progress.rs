@@ -198,3 +198,23 @@ fn these_metrics_displace_no_other_series_from_the_history() {
         assert!(Page::new(&rt, "shop", &registry).monitor(&monitor).problems().is_empty());
     });
 }
+
+#[test]
+fn queues_that_came_and_went_do_not_silence_a_rule() {
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        let rule = |metric| Rule::above(metric, Signal::increase(metric, MINUTE), 0.0);
+        let monitor = Monitor::builder(&rt).registry(&registry).without_system().keep(360, 8);
+        let monitor = monitor.rule(rule("mtaio_queue_rejected_total")).rule(rule("errors_total"));
+        let monitor = monitor.start().unwrap();
+
+        for name in 0..20 {
+            let watched = registry.watch(&name.to_string(), QueueStats::default).unwrap();
+            rt.sleep(20 * SECOND).await;
+            registry.unregister(watched);
+        }
+        registry.counter("errors_total", "Errors.").unwrap().inc();
+        rt.sleep(20 * SECOND).await;
+        assert_eq!(monitor.firing().len(), 1);
+    });
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mtaio::executor::TaskExecutor;
 use mtaio::monitor::{Counter, Gauge, Monitor, Page, Registry};
+use mtaio::policy::BatcherStats;
 use mtaio::queue::Queue;
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, RuntimeExt};
@@ -85,7 +86,7 @@ fn lasting_failures_are_listed_with_their_start_until_they_end() {
             assert_eq!(service.symptoms(), ["warning has attempts that fail for 7 min"]);
             assert!(service.new_tab().problems().is_empty(), "a health check should pass");
 
-            jobs.run(&jobs.succeeded, 90 * SECOND).await;
+            jobs.run(&jobs.succeeded, 130 * SECOND).await;
             assert_eq!(service.symptoms(), NOTHING);
         }
     });
@@ -106,6 +107,55 @@ fn a_bad_minute_is_no_symptom_whenever_it_begins() {
             }
         });
     }
+}
+
+#[test]
+fn a_few_failures_among_scheduled_jobs_are_no_symptom() {
+    Sim::run(0, async |rt| {
+        let service = Service::new(&rt);
+        let jobs = Jobs::new(&service);
+        jobs.delayed.set(50.0);
+        jobs.run(&jobs.failed, 5 * SECOND).await;
+        rt.sleep(10 * MINUTE).await;
+        assert_eq!(service.symptoms(), NOTHING);
+    });
+}
+
+#[test]
+fn a_rebuilt_component_is_judged_by_its_own_counters() {
+    Sim::run(0, async |rt| {
+        let service = Service::new(&rt);
+        let stats = Arc::new(Mutex::new(BatcherStats::default()));
+        stats.lock().unwrap().batches = 2_000;
+        let watched = Arc::clone(&stats);
+        service.registry.watch("users", move || *watched.lock().unwrap()).unwrap();
+        rt.sleep(MINUTE + SECOND).await;
+
+        for count in 1..=270 {
+            let mut new = BatcherStats::default();
+            new.batches = count;
+            new.failed = count;
+            *stats.lock().unwrap() = new;
+            rt.sleep(SECOND).await;
+        }
+        assert_eq!(service.symptoms(), ["warning has batches that fail for 4 min"]);
+    });
+}
+
+#[test]
+fn an_error_a_minute_on_a_quiet_route_is_not_yet_a_symptom() {
+    Sim::run(0, async |rt| {
+        let service = Service::new(&rt);
+        let labels = ["route", "status"];
+        let requests = service.registry.counters("http_server_requests_total", "Requests.", labels);
+        let requests = requests.unwrap();
+        for _ in 0..6 {
+            requests.with(["/", "200"]).add(9);
+            requests.with(["/", "500"]).inc();
+            rt.sleep(MINUTE).await;
+            assert_eq!(service.symptoms(), NOTHING);
+        }
+    });
 }
 
 #[test]

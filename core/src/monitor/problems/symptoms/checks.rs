@@ -16,6 +16,8 @@ pub(super) struct Check {
 pub(super) enum Test {
     /// The share of failures in `total` stays `above` a bound. `backlog` may await a retry.
     Fails { failures: Sum, total: Sum, backlog: Sum, above: f64 },
+    /// The same for the puts of a queue that has `len` items.
+    Rejects { rejected: Sum, total: Sum, len: Sum, above: f64 },
     /// The last runs of a periodic task have failed.
     RunsFail { runs: Sum, failures: Sum },
     /// Work is always `waiting`, and `done` stands still.
@@ -31,6 +33,7 @@ impl Test {
     pub(super) const fn sums(self) -> [Sum; 3] {
         match self {
             Self::Fails { failures, total, backlog, .. } => [failures, total, backlog],
+            Self::Rejects { rejected, total, len, .. } => [rejected, total, len],
             Self::RunsFail { runs, failures } => [runs, failures, Sum::ZERO],
             Self::Stalls { waiting, done } => [waiting, done, Sum::ZERO],
             Self::PilesUp { live, started, .. } => [live, started, Sum::ZERO],
@@ -69,17 +72,18 @@ pub(super) const CHECKS: &[Check] = &[
         test: fails(
             Sum::of(&["mtaio_bulk_failed_total"]),
             Sum::of(&["mtaio_bulk_batches_total"]),
-            0.95,
+            0.8,
         ),
     },
     Check {
         severity: Warning,
         text: "rejects puts, as it is full",
-        test: fails(
-            Sum::of(&["mtaio_queue_rejected_total"]),
-            Sum::of(&["mtaio_queue_rejected_total", "mtaio_queue_taken_total"]),
-            0.5,
-        ),
+        test: Test::Rejects {
+            rejected: Sum::of(&["mtaio_queue_rejected_total"]),
+            total: Sum::of(&["mtaio_queue_rejected_total", "mtaio_queue_taken_total"]),
+            len: Sum::of(&["mtaio_queue_items"]),
+            above: 0.5,
+        },
     },
     attempts_fail(
         &["mtaio_jobs_failed_total", "mtaio_jobs_given_up_total", "mtaio_jobs_succeeded_total"],

@@ -16,6 +16,9 @@ const MIN_PERIODS: u32 = 3;
 /// If this much work awaits a retry, one period is enough, since backoffs can delay the next ones.
 const MIN_BACKLOG: f64 = 10.0;
 
+/// Work that awaits a retry explains a silence of at most this long.
+const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+
 /// The counters of a component at one reading.
 #[derive(Clone, Copy)]
 struct Totals {
@@ -39,6 +42,7 @@ pub(super) struct FailureRate {
 struct Streak {
     since: Instant,
     periods: u32,
+    failures: f64,
     /// The share of failures in the last of them.
     share: f64,
 }
@@ -65,7 +69,8 @@ impl FailureRate {
         }
 
         // A counter that fell belongs to a new component.
-        let is_new = failures < self.latest.failures;
+        let Totals { failures: failed, successes: succeeded, .. } = self.latest;
+        let is_new = failures < failed || total < failed + succeeded;
         self.latest = now;
         if is_new || self.has_calmed_down(backlog) {
             *self = Self::new(at, failures, total);
@@ -74,7 +79,9 @@ impl FailureRate {
 
         self.end_period_if_due(bound);
         let streak = self.streak?;
-        let is_certain = streak.periods >= MIN_PERIODS || backlog >= MIN_BACKLOG;
+        // The backlog can include work that is only scheduled for later.
+        let awaits_retry = backlog.min(streak.failures);
+        let is_certain = streak.periods >= MIN_PERIODS || awaits_retry >= MIN_BACKLOG;
         is_certain.then_some((streak.since, streak.share))
     }
 
@@ -82,7 +89,7 @@ impl FailureRate {
     fn has_calmed_down(&self, backlog: f64) -> bool {
         self.last_failure.is_none_or(|failed| {
             let is_backing_off = backlog > 0.0 && self.latest.successes <= failed.successes;
-            self.latest.at - failed.at >= PATIENCE && !is_backing_off
+            self.latest.at - failed.at >= if is_backing_off { MAX_BACKOFF } else { PATIENCE }
         })
     }
 
@@ -94,12 +101,24 @@ impl FailureRate {
             return;
         }
 
-        self.base = latest;
+        // On a quiet service, a few failures reach a low bound by chance. Wait until it is clear.
         let share = (failures / outcomes).min(1.0);
-        self.streak = (share > bound).then(|| match self.streak {
-            Some(streak) => Streak { periods: streak.periods.saturating_add(1), share, ..streak },
-            None => Streak { since: base.at, periods: 1, share },
-        });
+        let recovered = bound / 2.0;
+        if failures < MIN_OUTCOMES && share > recovered {
+            return;
+        }
+
+        // A share that hovers around the bound is one incident.
+        let is_listed = self.streak.is_some_and(|streak| streak.periods >= MIN_PERIODS);
+        let has_failed = share > if is_listed { recovered } else { bound };
+
+        let new = Streak { since: base.at, periods: 0, failures: 0.0, share };
+        let mut streak = self.streak.unwrap_or(new);
+        streak.periods = streak.periods.saturating_add(1);
+        streak.failures += failures;
+        streak.share = share;
+        self.streak = has_failed.then_some(streak);
+        self.base = latest;
     }
 }
 

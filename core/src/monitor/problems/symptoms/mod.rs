@@ -85,11 +85,12 @@ impl Course {
         let symptom = Problem::new(check.severity, check.text);
 
         match check.test {
-            Test::Fails { above, .. } => {
-                let [failures, total, backlog] = numbers;
-                let rate = self.rate.get_or_insert_with(|| FailureRate::new(now, failures, total));
-                let (since, share) = rate.update(now, failures, total, backlog, above)?;
-                Some(symptom.began(since).detail(format_args!("{:.0} %", share * 100.0)))
+            Test::Fails { above, .. } => self.fails(symptom, now, numbers, above),
+            Test::Rejects { above, .. } => {
+                let [rejected, total, len] = numbers;
+                // A queue for one item coalesces wakeups by rejecting them.
+                let severity = if len > 1.0 { check.severity } else { Severity::Info };
+                self.fails(Problem { severity, ..symptom }, now, [rejected, total, 0.0], above)
             }
             Test::RunsFail { .. } => {
                 let [runs, failures, _] = numbers;
@@ -102,7 +103,11 @@ impl Course {
                     ..symptom.detail(format_args!("{count} in a row"))
                 })
             }
-            Test::Stalls { .. } => {
+            Test::Stalls { done: progress, .. } => {
+                // Without a counter, nothing says what has happened in a gap between readings.
+                let is_gap = previous.is_some_and(|previous| now - previous >= PATIENCE);
+                self.stall.take_if(|_| is_gap && progress.metrics.is_empty());
+
                 let [waiting, done, _] = numbers;
                 Some(symptom.began(self.stalled(now, waiting, done)?.since).detail(waiting))
             }
@@ -116,6 +121,18 @@ impl Course {
                 (age >= PATIENCE).then(|| symptom.began(now - age))
             }
         }
+    }
+
+    fn fails(
+        &mut self,
+        symptom: Problem,
+        now: Instant,
+        [failures, total, backlog]: [f64; 3],
+        bound: f64,
+    ) -> Option<Problem> {
+        let rate = self.rate.get_or_insert_with(|| FailureRate::new(now, failures, total));
+        let (since, share) = rate.update(now, failures, total, backlog, bound)?;
+        Some(symptom.began(since).detail(format_args!("{:.0} %", share * 100.0)))
     }
 
     /// Returns the current stall once it has lasted for `PATIENCE`.
