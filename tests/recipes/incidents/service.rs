@@ -20,7 +20,7 @@ pub(super) const EVENT_END: Duration = Duration::from_secs(60 * 60);
 pub(super) const TICK: Duration = Duration::from_secs(3);
 const LATENCY: Duration = Duration::from_millis(20);
 
-/// What a dependency does during the event.
+/// The behavior of a dependency during the event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     None,
