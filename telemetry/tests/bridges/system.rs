@@ -2,9 +2,15 @@
 
 #![allow(clippy::disallowed_methods, reason = "it measures the real machine")]
 
+#[path = "../../src/system/traffic.rs"]
+mod traffic;
+
+use std::env;
+use std::fs::File;
+use std::process::Command;
 use std::time::Duration;
 
-use mtaio::monitor::{Proc, Registry, System, SystemSource};
+use mtaio::monitor::{Io, Proc, Registry, System, SystemSource};
 use mtaio_telemetry::Sysinfo;
 
 const MIB: f64 = (1 << 20) as f64;
@@ -74,4 +80,47 @@ fn unknown_thread_counts_are_not_exported() {
     registry.watch("machine", || Sysinfo::new().read()).unwrap();
     let text = registry.render();
     assert!(text.contains("system_load1{") && !text.contains("_threads"), "{text}");
+}
+
+#[test]
+fn traffic_does_not_jump_when_a_device_is_unreadable_removed_or_added() {
+    let mut traffic = traffic::Traffic::default();
+    for (devices, total) in [
+        (&[("a", 100), ("b", 50)][..], 150),
+        (&[("a", 0), ("b", 51)], 151),
+        (&[("a", 102), ("b", 52)], 154),
+        (&[("a", 103)], 155),
+        (&[("a", 104), ("b", 900)], 156),
+        (&[("a", 105), ("b", 901)], 158),
+    ] {
+        let io = |bytes| Io { read: bytes, written: bytes };
+        let counters = devices.iter().map(|(name, bytes)| (name.into(), io(*bytes)));
+        assert_eq!(traffic.advance(counters.collect()), io(total), "{devices:?}");
+    }
+}
+
+/// It runs itself in a child process with a low limit.
+#[test]
+fn nothing_is_reported_while_the_process_is_out_of_descriptors() {
+    if env::var_os("MTAIO_FEW_DESCRIPTORS").is_none() {
+        let binary = mtaio_test::process::this_binary();
+        let output = Command::new("sh")
+            .args(["-c", r#"ulimit -n 64 && exec "$0" "$@" nothing_is_reported_while"#])
+            .arg(binary.get_program())
+            .args(binary.get_args())
+            .env("MTAIO_FEW_DESCRIPTORS", "1")
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+        return;
+    }
+
+    let mut source = Sysinfo::new();
+    assert_eq!(source.read().missing().count(), 0);
+
+    let files: Vec<_> = (0..64).map_while(|_| File::open("/dev/null").ok()).collect();
+    assert_eq!(source.read().missing().count(), 6);
+
+    drop(files);
+    assert_eq!(source.read().missing().count(), 0);
 }
