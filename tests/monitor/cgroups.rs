@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mtaio::monitor::{Cpu, Memory, System, SystemSource};
 
-use crate::system::Fixture;
+use crate::system::{Fixture, missing};
 
 const MIB: u64 = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
@@ -123,7 +123,7 @@ fn the_strictest_of_nested_groups_applies() {
 }
 
 #[test]
-fn unreadable_limits_are_none() {
+fn malformed_limits_are_none() {
     let fixture = machine();
     fixture.write("self/cgroup", "nonsense\n0::/../../elsewhere\n");
     fixture.write("cgroup/memory.max", "-5\n");
@@ -226,4 +226,93 @@ fn a_full_pod_leaves_little_memory_for_its_container() {
         fixture.write(&format!("cgroup/{group}/memory.current"), &(current * MIB).to_string());
     }
     assert_eq!(memory(&fixture.limited()), (512, 10));
+}
+
+/// The files of a container with 256 MiB and one of two CPUs, each with the fields that need it.
+const FILES: [(&str, &str, &[&str]); 7] = [
+    ("self/cgroup", "0::/\n", &["cpu", "memory"]),
+    ("cgroup/memory.max", "268435456\n", &["memory"]),
+    ("cgroup/memory.current", "209715200\n", &["memory"]),
+    ("cgroup/memory.stat", "inactive_file 104857600\n", &["memory"]),
+    ("cgroup/cpu.max", "100000 100000\n", &["cpu"]),
+    ("cgroup/cpu.stat", "usage_usec 30000000\n", &["cpu"]),
+    ("cgroup/cpuset.cpus.effective", "0-1\n", &["cpu"]),
+];
+
+fn container() -> Fixture {
+    let fixture = machine();
+    FILES.iter().for_each(|(file, text, _)| fixture.write(file, text));
+    fixture
+}
+
+#[test]
+fn a_file_that_becomes_unreadable_makes_its_field_unavailable() {
+    for (file, text, fields) in FILES {
+        let fixture = container();
+        let mut proc = fixture.container();
+        let before = proc.read();
+
+        fixture.make_unreadable(file);
+        for _ in 0..2 {
+            let system = proc.read();
+            assert_eq!(missing(&system), fields, "{file}");
+            let name = file.rsplit('/').next().unwrap();
+            assert!(system.missing().all(|error| error.why().contains(name)), "{system:?}");
+        }
+
+        fixture.remove(file);
+        fixture.write(file, text);
+        assert_eq!(proc.read(), before, "{file}");
+    }
+}
+
+#[test]
+fn a_file_that_is_gone_or_was_never_readable_is_ignored() {
+    let limits = |system: System| (memory(&system), system.cpu.unwrap().cores);
+    let expected = [
+        ((8_192, 6_144), 4),
+        ((8_192, 6_144), 1),
+        ((256, 256), 1),
+        ((256, 56), 1),
+        ((256, 156), 2),
+        ((256, 156), 2),
+        ((256, 156), 1),
+    ];
+    for ((file, ..), expected) in FILES.into_iter().zip(expected) {
+        let fixture = container();
+        let mut proc = fixture.container();
+        assert_eq!(limits(proc.read()), ((256, 156), 1));
+
+        fixture.make_unreadable(file);
+        assert_eq!(limits(fixture.limited()), expected, "{file} was never readable");
+        fixture.remove(file);
+        assert_eq!(limits(proc.read()), expected, "{file} is gone");
+    }
+}
+
+#[test]
+fn cpu_time_neither_stalls_nor_jumps_when_a_cpu_goes_offline_and_returns() {
+    for (file, text, idle) in
+        [("cgroup/cpuset.cpus.effective", "0-1", [10, 10, 20]), ("cgroup/cpu.max", "1 1", [10; 3])]
+    {
+        let fixture = machine();
+        fixture.write("self/cgroup", "0::/\n");
+        fixture.write("cgroup/cpu.stat", "usage_usec 0\n");
+        fixture.write(file, text);
+        let mut proc = fixture.container();
+
+        // The first line includes the CPUs that are offline.
+        let mut seconds = [1_000; 4];
+        let mut idle_after_10_seconds = |online: &[usize]| {
+            online.iter().for_each(|number| seconds[*number] += 10);
+            let line = |number: &usize| format!("cpu{number} 0 0 0 {}00\n", seconds[*number]);
+            let lines: String = online.iter().map(line).collect();
+            let all: u32 = seconds.iter().sum();
+            fixture.write("stat", &format!("cpu  0 0 0 {all}00\n{lines}"));
+            proc.read().cpu.unwrap().idle.as_secs()
+        };
+        let totals = [&[0, 1, 2, 3][..], &[0, 2, 3], &[0, 1, 2, 3], &[0, 1, 2, 3]]
+            .map(&mut idle_after_10_seconds);
+        assert_eq!([1, 2, 3].map(|step| totals[step] - totals[step - 1]), idle, "{file}");
+    }
 }

@@ -14,6 +14,7 @@ mod cache_nodes;
 mod cgroups;
 mod collectors;
 mod exposition;
+mod full_pool;
 mod histogram;
 mod history;
 mod lag;
@@ -45,4 +46,5 @@ mod thresholds;
 mod traces;
 #[cfg(feature = "tracing")]
 mod tracing;
+mod unreadable;
 mod window;

@@ -5,6 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::section::{Section, Shown};
+use super::system::Unsupported;
 use crate::config::ConfigError;
 use crate::monitor::metrics::histogram::HistogramValue;
 use crate::monitor::metrics::origin::{Component, Origin, Reporter};
@@ -43,6 +44,8 @@ pub(crate) struct Notes {
     pub(crate) complete: BTreeSet<Arc<Component>>,
     /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
     pub(crate) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
+    /// The metrics of the system that a collector may have omitted because it can't read them.
+    pub(crate) unreadable: BTreeMap<&'static str, Unsupported>,
 }
 
 /// The samples that were left out.
@@ -175,6 +178,7 @@ impl Collection {
         self.notes.problems.extend(other.notes.problems);
         self.notes.complete.extend(other.notes.complete);
         self.notes.keys.extend(other.notes.keys);
+        self.notes.unreadable.extend(other.notes.unreadable);
         for (title, mut shown) in other.notes.sections {
             let metrics = mem::take(&mut shown.metrics);
             self.notes.sections.entry(title).or_insert_with(|| shown).metrics.extend(metrics);

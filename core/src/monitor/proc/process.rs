@@ -12,20 +12,36 @@ use crate::monitor::collecting::system::Process;
 /// Linux's error number for "too many open files".
 const EMFILE: i32 = 24;
 
+/// The metrics that can be missing while a file is unreadable.
+const METRICS: [&str; 8] = [
+    "process_cpu_seconds_total",
+    "process_max_fds",
+    "process_open_fds",
+    "process_resident_memory_bytes",
+    "process_start_time_seconds",
+    "process_threads",
+    "process_virtual_memory_bytes",
+    "process_virtual_memory_max_bytes",
+];
+
 /// Reports the standard `process_*` metrics, omitting those that can't be read.
 impl Collector for Proc {
     fn collect(&self, metrics: &mut Collection) {
         if !self.is_supported() {
             return;
         }
-        let read = |file| self.text(file).unwrap_or_default();
-        let [stat, status, limits] = ["self/stat", "self/status", "self/limits"].map(read);
+        let read = |file| self.text("process", file);
+        let files = ["self/stat", "self/status", "self/limits"].map(read);
+        if let Some(cause) = files.iter().find_map(|file| file.as_ref().err()) {
+            metrics.notes.unreadable.extend(METRICS.map(|name| (name, cause.clone())));
+        }
+        let [stat, status, limits] = files.map(Result::unwrap_or_default);
 
         let process = parse::process_status(&status).zip(parse::process_busy(&stat));
         process.map(|(status, busy)| Process { busy, ..status }).tell(metrics);
 
         let boot = self.boot_time.get().or_else(|| {
-            parse::boot_time(&read("stat")).map(|boot| self.boot_time.get_or_init(|| boot))
+            parse::boot_time(&read("stat").ok()?).map(|boot| self.boot_time.get_or_init(|| boot))
         });
         if let Some((boot, start)) = boot.zip(parse::process_start(&stat)) {
             let help = "Start of this process, since the Unix epoch.";
