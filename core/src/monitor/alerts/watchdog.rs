@@ -49,7 +49,7 @@ impl Watchdog {
         reading: impl FnOnce() + Send + 'static,
     ) {
         let began = rt.now();
-        // Whoever takes the reading first decides its fate: a thread runs it, a shutdown drops it.
+        // Either a thread takes the reading and runs it, or a shutdown takes it and drops it.
         let queued = Arc::new(Mutex::new(Some(reading)));
         let for_thread = Arc::clone(&queued);
         // This fails if the runtime has shut down, in which case there is no next reading either.
