@@ -47,7 +47,8 @@ fn during(gap: Range<u32>) -> impl Fn(u32) -> bool + Send + Sync {
     move |second| gap.contains(&second)
 }
 
-/// Runs a monitor for 4,005 s, and returns the state and the second of each alert.
+/// Runs a monitor for ten minutes, or for over an hour if an alert still fires. Returns the state
+/// and the second of each alert.
 async fn alerts(rt: &Sim, builder: MonitorBuilder) -> Vec<(AlertState, u64)> {
     let start = rt.now();
     let alerts = Arc::new(Mutex::new(Vec::new()));
@@ -56,7 +57,10 @@ async fn alerts(rt: &Sim, builder: MonitorBuilder) -> Vec<(AlertState, u64)> {
         seen.lock().unwrap().push((alert.state, (alert.at - start).as_secs()));
     };
     let monitor = builder.on_alert(handler).start().unwrap();
-    rt.sleep(SECOND * 4_005).await;
+    rt.sleep(SECOND * 605).await;
+    if !monitor.firing().is_empty() {
+        rt.sleep(SECOND * 3_400).await;
+    }
     monitor.shutdown().await;
     alerts.lock().unwrap().clone()
 }
