@@ -3,6 +3,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use event_listener::Event;
@@ -11,7 +12,7 @@ use mtaio::{Runtime, RuntimeExt, Task};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The protocol's `Execute` message for the unnamed portal, which drivers send once per statement.
 const EXECUTE: &[u8] = b"E\0\0\0\x09\0\0\0\0\0";
@@ -27,6 +28,9 @@ struct Faults {
     /// The bytes after which a connection falls silent. The first connection that sends them takes them out.
     trigger: Mutex<Option<&'static [u8]>>,
     delays: Mutex<Delays>,
+    /// How long a new connection takes to reach the server.
+    distance: Mutex<Duration>,
+    is_down: AtomicBool,
     disconnect: Event,
 }
 
@@ -69,6 +73,17 @@ impl Proxy {
         self.faults.trigger.lock().is_none()
     }
 
+    /// Delays new connections before they reach the server. Unlike with [`Delays::connect`], a
+    /// connect that is cancelled meanwhile costs the server no process.
+    pub(crate) fn delay_arrivals(&self, delay: Duration) {
+        *self.faults.distance.lock() = delay;
+    }
+
+    /// Starts or ends an outage. A connection that sends anything during one is silent for good.
+    pub(crate) fn set_down(&self, is_down: bool) {
+        self.faults.is_down.store(is_down, Ordering::SeqCst);
+    }
+
     /// Closes the open connections, and slows down all later ones.
     pub(crate) fn disconnect_and_delay(&self, delays: Delays) {
         *self.faults.delays.lock() = delays;
@@ -79,7 +94,18 @@ impl Proxy {
 async fn forward(mut client: TcpStream, server_port: u16, faults: &Faults) -> io::Result<()> {
     let delays = *faults.delays.lock();
     let connected = sleep(delays.connect);
+
+    let distance = *faults.distance.lock();
+    let mut greeting = Vec::new();
+    if !distance.is_zero() && timeout(distance, client.read_to_end(&mut greeting)).await.is_ok() {
+        return Ok(());
+    }
+    if faults.is_down.load(Ordering::SeqCst) {
+        return client.read_to_end(&mut greeting).await.map(drop);
+    }
+
     let mut server = TcpStream::connect(("127.0.0.1", server_port)).await?;
+    server.write_all(&greeting).await?;
     let (mut from_client, mut to_client) = client.split();
     let (mut from_server, mut to_server) = server.split();
 
@@ -89,6 +115,7 @@ async fn forward(mut client: TcpStream, server_port: u16, faults: &Faults) -> io
         while let length @ 1.. = from_client.read(&mut buffer).await? {
             let request = &buffer[..length];
             let contains = |bytes: &[u8]| request.windows(bytes.len()).any(|part| part == bytes);
+            is_silent |= faults.is_down.load(Ordering::SeqCst);
             if is_silent {
                 continue;
             }

@@ -1,7 +1,6 @@
 //! What every driver's adapter has to do.
 
-use diesel_async::pooled_connection::AsyncDieselConnectionManager;
-use diesel_async::pooled_connection::deadpool::{Object, Pool as DieselPool};
+use diesel_async::pooled_connection::deadpool::Object;
 use diesel_async::{AsyncConnection, AsyncPgConnection};
 use mtaio_jobs::{Job, JobState};
 use mtaio_postgres::driver::{Connection, Param, Pool};
@@ -10,16 +9,11 @@ use parking_lot::Mutex;
 
 use super::{Setup, builder, ms, run_all, store, until};
 use crate::proxy::Proxy;
-use crate::server::{deadpool, sqlx_pool, unique_schema};
+use crate::server::{deadpool, diesel_pool, sqlx_pool, unique_schema};
 
 pub(super) fn sqlx_0_8_pool(url: &str, size: u32) -> sqlx_0_8::PgPool {
     let options = sqlx_0_8::postgres::PgPoolOptions::new().max_connections(size);
     options.connect_lazy(url).expect("valid URL")
-}
-
-pub(super) fn diesel_pool(url: &str, size: usize) -> DieselPool<AsyncPgConnection> {
-    let manager = AsyncDieselConnectionManager::new(url);
-    DieselPool::builder(manager).max_size(size).build().expect("valid settings")
 }
 
 /// Runs each scenario with a function that creates a pool of one connection.

@@ -91,6 +91,30 @@ async fn an_outcome_waits_for_the_open_transaction() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// To the server, a transaction whose host has vanished is one that stays idle.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_servers_idle_timeout_frees_a_job_whose_transaction_never_ends() -> anyhow::Result<()> {
+    let setup = Setup::new();
+    let (store, queue) = (&setup.store, setup.queue());
+    queue.push(&1).id("a").await?;
+    let mut attempts = Attempts::start(&setup, &queue);
+    let (job, end) = attempts.next().await;
+    let mut tx = setup.pool.begin().await?;
+    store.finish_in(&mut tx, &queue, &job).await?;
+
+    // It is set last, so that a slow machine doesn't trigger it early.
+    sqlx::raw_sql("set local idle_in_transaction_session_timeout = 500").execute(&mut *tx).await?;
+    fail(end, anyhow::anyhow!("the host has vanished"));
+
+    let (retry, end) = attempts.next().await;
+    assert_eq!(retry.attempt(), 2);
+    tx.commit().await.expect_err("the server should have ended the transaction");
+    end.send(Ok(())).expect("the receiver should be alive");
+    queue.wait("a").await?.into_result()?;
+    Ok(())
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn an_attempt_that_has_lost_its_job_cannot_commit() -> anyhow::Result<()> {

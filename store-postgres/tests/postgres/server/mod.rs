@@ -2,6 +2,9 @@
 
 mod pgbouncer;
 
+use diesel_async::AsyncPgConnection;
+use diesel_async::pooled_connection::AsyncDieselConnectionManager;
+use diesel_async::pooled_connection::deadpool::Pool as DieselPool;
 use mtaio_postgres::Schema;
 use mtaio_postgres::driver::Listener;
 pub(crate) use mtaio_test::postgres::Server;
@@ -25,6 +28,11 @@ pub(crate) fn deadpool(url: &str, size: usize) -> deadpool_postgres::Pool {
     let config = url.parse().expect("valid URL");
     let manager = deadpool_postgres::Manager::new(config, tokio_postgres::NoTls);
     deadpool_postgres::Pool::builder(manager).max_size(size).build().expect("valid settings")
+}
+
+pub(crate) fn diesel_pool(url: &str, size: usize) -> DieselPool<AsyncPgConnection> {
+    let manager = AsyncDieselConnectionManager::new(url);
+    DieselPool::builder(manager).max_size(size).build().expect("valid settings")
 }
 
 /// The listener that goes with [`deadpool`].

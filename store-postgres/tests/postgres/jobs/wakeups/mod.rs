@@ -22,9 +22,9 @@ use sqlx::{AssertSqlSafe, PgPool, Postgres, Transaction};
 
 use self::clock::Clock;
 use super::calls::logged;
-use super::drivers::{diesel_pool, sqlx_0_8_pool};
+use super::drivers::sqlx_0_8_pool;
 use super::{PATIENCE, Setup, builder, ms, until};
-use crate::server::{deadpool, listener, sqlx_pool};
+use crate::server::{deadpool, diesel_pool, listener, sqlx_pool};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
