@@ -209,6 +209,17 @@ fn the_process_collector_holds_its_alerts_until_it_is_unregistered() {
     });
 }
 
+#[test]
+fn a_watched_system_holds_its_alerts() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        registry.watch("host", source(&rt, 200, during(100..300))).unwrap();
+        let builder = Monitor::builder(&rt).registry(&registry).without_system();
+        let alerts = alerts(&rt, builder.rule(high_load())).await;
+        assert_eq!(alerts, [(AlertState::Firing, 0), (AlertState::Resolved, 300)]);
+    });
+}
+
 /// It runs itself in a child process with a low limit.
 #[test]
 #[cfg(target_os = "linux")]
