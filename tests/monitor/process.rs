@@ -63,30 +63,11 @@ fn a_programs_own_process_metrics_are_never_duplicated() {
     });
 }
 
-/// Runs a test in a child process that may open 64 files. Returns `false` in that child.
-#[cfg(target_os = "linux")]
-pub(crate) fn rerun_with_few_descriptors(test: &str) -> bool {
-    if std::env::var_os("MTAIO_FEW_DESCRIPTORS").is_some() {
-        return false;
-    }
-
-    let binary = mtaio_test::process::this_binary();
-    let output = std::process::Command::new("sh")
-        .args(["-c", r#"ulimit -n 64 && exec "$0" "$@""#])
-        .arg(binary.get_program())
-        .args(binary.get_args())
-        .arg(test)
-        .env("MTAIO_FEW_DESCRIPTORS", "1")
-        .output()
-        .unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
-    true
-}
-
 #[test]
 #[cfg(target_os = "linux")]
 fn descriptors_are_reported_when_they_run_out() {
-    if rerun_with_few_descriptors("descriptors_are_reported_when_they_run_out") {
+    if mtaio_test::process::rerun_with_few_descriptors("descriptors_are_reported_when_they_run_out")
+    {
         return;
     }
 

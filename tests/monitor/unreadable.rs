@@ -224,7 +224,7 @@ fn a_watched_system_holds_its_alerts() {
 #[test]
 #[cfg(target_os = "linux")]
 fn alerts_outlast_a_lack_of_descriptors() {
-    if crate::process::rerun_with_few_descriptors("alerts_outlast_a_lack_of_descriptors") {
+    if mtaio_test::process::rerun_with_few_descriptors("alerts_outlast_a_lack_of_descriptors") {
         return;
     }
 

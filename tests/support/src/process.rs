@@ -110,3 +110,23 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
         thread::sleep(Duration::from_millis(200));
     }
 }
+
+/// Runs a test in a child process that may open 64 files. Returns `false` in that child.
+#[cfg(target_os = "linux")]
+pub fn rerun_with_few_descriptors(test: &str) -> bool {
+    if env::var_os("MTAIO_FEW_DESCRIPTORS").is_some() {
+        return false;
+    }
+
+    let binary = this_binary();
+    let output = Command::new("sh")
+        .args(["-c", r#"ulimit -n 64 && exec "$0" "$@""#])
+        .arg(binary.get_program())
+        .args(binary.get_args())
+        .arg(test)
+        .env("MTAIO_FEW_DESCRIPTORS", "1")
+        .output()
+        .expect("the shell should start");
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    true
+}

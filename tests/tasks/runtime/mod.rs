@@ -14,6 +14,8 @@ mod cancel;
 mod context;
 mod detach_on_drop;
 mod epoch;
+#[cfg(target_os = "linux")]
+mod lookups;
 mod panics;
 mod porting;
 mod runtime_shutdown;
