@@ -1,11 +1,17 @@
 //! The live page in a real browser, and its data.
 
 mod attention;
+mod charts;
+mod controls;
+mod ended;
+mod honesty;
 mod panels;
 mod pictures;
 mod server;
 mod shop;
+mod slow_in_a_browser;
 mod stages;
+mod tab;
 mod tasks;
 mod trouble;
 
@@ -90,6 +96,26 @@ fn the_page_works_in_a_browser() {
     pictures::names_have_room_beside_many_columns(&mut browser);
 }
 
+#[test]
+#[ignore = "needs Chromium"]
+fn incidents_show_in_a_browser() {
+    let browser = &mut Browser::start();
+    charts::an_outage_shows_after_the_tab_was_hidden(browser);
+    charts::time_without_readings_is_a_gap(browser);
+    charts::a_cached_history_does_not_replace_the_present(browser);
+    charts::the_hour_is_drawn_after_four_hidden_hours(browser);
+    charts::a_route_shows_its_failures(browser);
+    honesty::alerts_show_their_severity_and_value(browser);
+    honesty::a_periodic_task_that_fails_is_not_green(browser);
+    honesty::a_queue_whose_attempts_fail_needs_attention(browser);
+    honesty::pausing_during_a_refresh_pauses(browser);
+    honesty::old_system_numbers_show_their_age(browser);
+    honesty::a_blocked_script_is_explained(browser);
+    ended::a_new_tab_lists_them(browser);
+    controls::the_focus_and_the_selection_stay_with_their_entry(browser);
+    controls::the_search_is_kept_in_an_address_with_a_login(browser);
+}
+
 #[expect(clippy::disallowed_methods, reason = "a browser has its own time")]
 fn it_shows_the_running_service(browser: &mut Browser) {
     let threads =
@@ -101,7 +127,8 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     (0..4_321).for_each(|key| first.cache.insert(key, key));
     let requests = first.registry.counter("orders_total", "Orders.").unwrap();
     requests.add(5_000);
-    let server = Server::start(&first.page);
+    let server = Server::start();
+    server.serve(Some(&first.page));
     browser.open(&format!("http://{}/live", server.address()));
 
     // The values of the service, which change.

@@ -14,7 +14,7 @@ use super::shop::{self, Size};
 
 /// The names, with the number of backends, the size in pixels, and the colours.
 const PICTURES: [(&str, usize, u32, u32, &str); 6] = [
-    ("live_page", 3, 1280, 960, "light"),
+    ("live_page", 3, 1280, 1280, "light"),
     ("few-dark", 3, 1440, 2200, "dark"),
     ("few-phone", 3, 390, 3600, "light"),
     ("few-phone-dark", 3, 390, 1200, "dark"),
@@ -45,9 +45,7 @@ pub fn it_fits_phones_and_large_screens(browser: &mut Browser) {
             let width = "document.documentElement.scrollWidth <= window.innerWidth";
             assert_eq!(browser.evaluate(width), true, "{name} is wider than the screen");
             if is_soak() {
-                let picture = browser.call("Page.captureScreenshot", json!({ "format": "png" }));
-                let picture = decode(picture["data"].as_str().unwrap());
-                fs::write(folder.join(format!("{name}.png")), picture).unwrap();
+                save_screenshot(browser, name);
             }
         }
     }
@@ -83,6 +81,12 @@ pub fn names_have_room_beside_many_columns(browser: &mut Browser) {
     browser.wait_for_text("tbody .name", "deliveries");
     let width = browser.evaluate("document.querySelector('tbody .name').clientWidth");
     assert!(width.as_f64() > Some(100.0), "{width}");
+}
+
+pub fn save_screenshot(browser: &mut Browser, name: &str) {
+    let picture = browser.call("Page.captureScreenshot", json!({ "format": "png" }));
+    let picture = decode(picture["data"].as_str().unwrap());
+    fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}.png")), picture).unwrap();
 }
 
 /// Decodes Base64.

@@ -3,10 +3,14 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock, RwLockWriteGuard};
 use std::thread::spawn;
 
 use mtaio::monitor::Page;
+
+const HTML: &str = "text/html; charset=utf-8";
+const JSON: &str = "application/json";
+const TEXT: &str = "text/plain";
 
 /// Serves a page at `/live` on a free port, until it is dropped.
 pub struct Server {
@@ -16,16 +20,26 @@ pub struct Server {
 
 #[derive(Default)]
 struct State {
-    page: Mutex<Option<Page>>,
+    content: Mutex<Option<Content>>,
+    /// Replaces the page's `Content-Security-Policy`.
+    policy: Mutex<Option<&'static str>>,
+    needs_login: AtomicBool,
+    /// Responses wait while this is locked for writing.
+    gate: RwLock<()>,
     requests: AtomicU64,
     is_over: AtomicBool,
 }
 
+#[derive(Clone)]
+enum Content {
+    Live(Page),
+    Recorded { html: String, json: String },
+}
+
 impl Server {
-    pub fn start(page: &Page) -> Self {
+    pub fn start() -> Self {
         let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let server = Self { address: listener.local_addr().unwrap(), state: Arc::default() };
-        server.serve(Some(page));
 
         let state = Arc::clone(&server.state);
         spawn(move || {
@@ -44,7 +58,35 @@ impl Server {
     /// Without a page, the server closes connections without a reply. It keeps its port, which
     /// another process could take otherwise.
     pub fn serve(&self, page: Option<&Page>) {
-        *self.state.page.lock().unwrap() = page.cloned();
+        *self.state.content.lock().unwrap() = page.cloned().map(Content::Live);
+    }
+
+    /// Serves the page as it is now, which also works for a page in a simulation.
+    pub fn publish(&self, page: &Page) {
+        let content = Content::Recorded { html: page.html(), json: page.json() };
+        *self.state.content.lock().unwrap() = Some(content);
+    }
+
+    /// Updates the data but not the HTML, like a proxy that caches the latter.
+    pub fn publish_data(&self, page: &Page) {
+        let data = page.json();
+        if let Some(Content::Recorded { json, .. }) = &mut *self.state.content.lock().unwrap() {
+            *json = data;
+        }
+    }
+
+    pub fn replace_policy(&self, policy: &'static str) {
+        *self.state.policy.lock().unwrap() = Some(policy);
+    }
+
+    /// Rejects requests without the login `ada:secret`.
+    pub fn require_login(&self) {
+        self.state.needs_login.store(true, Ordering::Relaxed);
+    }
+
+    /// Delays all responses until the guard is dropped.
+    pub fn hold(&self) -> RwLockWriteGuard<'_, ()> {
+        self.state.gate.write().unwrap()
     }
 
     pub const fn address(&self) -> SocketAddr {
@@ -59,16 +101,24 @@ impl Server {
 fn answer(mut stream: &TcpStream, state: &State) -> io::Result<()> {
     let mut lines = BufReader::new(stream).lines();
     let Some(first) = lines.next().transpose()? else { return Ok(()) };
-    lines.take_while(|line| line.as_ref().is_ok_and(|line| !line.is_empty())).for_each(drop);
+    let headers: Vec<_> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     state.requests.fetch_add(1, Ordering::Relaxed);
+    drop(state.gate.read());
 
-    let Some(page) = state.page.lock().unwrap().clone() else { return Ok(()) };
-    let (status, kind, body) = match first.split(' ').nth(1) {
-        Some("/live") => ("200 OK", "text/html; charset=utf-8", page.html()),
-        Some("/live.json") => ("200 OK", "application/json", page.json()),
-        _ => ("404 Not Found", "text/plain", String::new()),
+    let has_login = headers.iter().any(|line| line == "Authorization: Basic YWRhOnNlY3JldA==");
+    let is_denied = state.needs_login.load(Ordering::Relaxed) && !has_login;
+    let Some(content) = state.content.lock().unwrap().clone() else { return Ok(()) };
+    let (status, kind, body) = match (first.split(' ').nth(1), content) {
+        _ if is_denied => ("401 Unauthorized\r\nWWW-Authenticate: Basic", TEXT, String::new()),
+        (Some("/live"), Content::Live(page)) => ("200 OK", HTML, page.html()),
+        (Some("/live"), Content::Recorded { html, .. }) => ("200 OK", HTML, html),
+        (Some("/live.json"), Content::Live(page)) => ("200 OK", JSON, page.json()),
+        (Some("/live.json"), Content::Recorded { json, .. }) => ("200 OK", JSON, json),
+        _ => ("404 Not Found", TEXT, String::new()),
     };
-    let (policy, length) = (Page::CONTENT_SECURITY_POLICY, body.len());
+
+    let policy = state.policy.lock().unwrap().unwrap_or(Page::CONTENT_SECURITY_POLICY);
+    let length = body.len();
     let head = format!("Content-Type: {kind}\r\nContent-Security-Policy: {policy}");
     write!(stream, "HTTP/1.1 {status}\r\n{head}\r\nContent-Length: {length}\r\n")?;
     write!(stream, "Connection: close\r\n\r\n{body}")

@@ -1,9 +1,11 @@
-// Numbers as text, and small drawings.
+// Numbers and times as text, and the elements that show them.
 
 const exact = new Intl.NumberFormat('en', { maximumFractionDigits: 2 });
 const rounded = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 const clock = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium' });
+const zonedClock = new Intl.DateTimeFormat(undefined, { timeStyle: 'long' });
+const zonedDate = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'long' });
 const date = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' });
 
 const NONE = '–';
@@ -12,6 +14,9 @@ function formatCount(value = NaN) {
   if (Number.isNaN(value)) return NONE;
   return (Math.abs(value) < 100_000 ? exact : compact).format(value);
 }
+
+/** A number of unknown unit, which may be a small ratio. */
+const formatValue = value => (Math.abs(value) < 1 ? rounded.format(value) : formatCount(value));
 
 function formatRate(value) {
   if (!Number.isFinite(value)) return NONE;
@@ -53,6 +58,11 @@ function formatAge(seconds) {
   return `${Math.round(seconds / size)} ${unit}`;
 }
 
+/** The time of something that happened some seconds from the reading, with its date if it is long ago. */
+function formatMoment(seconds) {
+  return (seconds > -12 * 3600 ? clock : date).format(new Date(1000 * (data.at + seconds)));
+}
+
 const TURNING = /[\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/g;
 const FROM_RIGHT = /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u;
 
@@ -75,6 +85,62 @@ function create(tag, className = '', ...children) {
 
 function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
+}
+
+/** The children of an element, each of which keeps showing the same thing for as long as it exists. */
+class KeyedRows {
+  /** `createRow` returns an object whose `root` is an element. */
+  constructor(parent, createRow, fillRow) {
+    Object.assign(this, { parent, createRow, fillRow, rows: new Map() });
+  }
+
+  /** Shows these items in order. `keyOf` must return a different key for each. */
+  render(items, keyOf) {
+    const before = this.rows;
+    this.rows = new Map(items.map(item => {
+      const key = keyOf(item);
+      const row = before.get(key) ?? this.createRow(item);
+      this.fillRow(row, item);
+      return [key, row];
+    }));
+    for (const [key, { root }] of before) {
+      if (!this.rows.has(key)) root.remove();
+    }
+
+    // An element that is moved loses the focus and the selection, so the others move around it.
+    const roots = [...this.rows.values()].map(({ root }) => root);
+    const used = [document.activeElement, selected].find(node => this.parent.contains(node));
+    let next = this.parent.firstChild;
+    for (const root of roots) {
+      if (root === next || root.contains(used ?? null)) next = root.nextSibling;
+      else this.parent.insertBefore(root, next);
+    }
+  }
+}
+
+/** Where the selection begins. Asking for it during a refresh would force a layout for each table. */
+let selected = null;
+document.addEventListener('selectionchange', () => {
+  selected = getSelection().anchorNode;
+});
+
+/** A button that switches a list between its first `few` items and all of them. */
+class MoreButton {
+  constructor(few, onChange) {
+    Object.assign(this, { few, isWhole: false, root: create('button', 'more') });
+    this.root.type = 'button';
+    this.root.addEventListener('click', () => {
+      this.isWhole = !this.isWhole;
+      onChange();
+    });
+  }
+
+  /** Returns the items to show. */
+  limit(items) {
+    this.root.hidden = items.length <= this.few;
+    setText(this.root, this.isWhole ? 'Show fewer' : `Show all ${items.length}`);
+    return items.slice(0, this.isWhole ? MANY_ROWS : this.few);
+  }
 }
 
 function createDrawing(className, box, paths) {
@@ -101,49 +167,7 @@ function createIcon(level) {
   return icon;
 }
 
-function createTrend() {
-  const trend = createDrawing('trend', '0 0 100 20', ['', '', '']);
-  trend.setAttribute('preserveAspectRatio', 'none');
-  trend.setAttribute('role', 'img');
-  return trend;
-}
-
-/** Draws numbers as a line, with the area below it. Returns the highest. */
-function drawLine([line, area], points, most) {
-  const values = points.map(([, value]) => value).filter(Number.isFinite);
-  const highest = Math.max(...values, 0);
-  const scale = most ?? (highest || 1);
-  let [shape, ground, last] = ['', '', null];
-  for (const [x, value] of points) {
-    const y = 19 - 18 * Math.min(value / scale, 1);
-    if (Number.isFinite(y)) {
-      shape += `${last ? 'L' : 'M'}${x} ${y.toFixed(1)}`;
-      ground += `${last ? 'L' : `M${x} 20L`}${x} ${y.toFixed(1)}`;
-      last = x;
-    } else if (last) {
-      ground += `V20Z`;
-      last = null;
-    }
-  }
-  line.setAttribute('d', shape);
-  area.setAttribute('d', last ? `${ground}V20Z` : ground);
-  return highest;
-}
-
-/** Draws levels as blocks, the worse the higher. Returns the share of the time that was bad. */
-function drawBlocks(paths, points) {
-  const shapes = ['', '', ''];
-  let [bad, all] = [0, 0];
-  for (let index = 0; index < points.length; index++) {
-    const [x, level] = points[index];
-    if (!(level in shapes)) continue;
-    while (points[index + 1]?.[1] === level) index++;
-    const end = Number(points[index + 1]?.[0] ?? 100);
-    // A level that has only just begun is visible too.
-    shapes[level] += `M${Math.min(x, end - 1)} 20V${[17, 10, 1][level]}H${end}V20Z`;
-    all += end - x;
-    if (level === BAD) bad += end - x;
-  }
-  shapes.forEach((shape, level) => paths[level].setAttribute('d', shape));
-  return all ? bad / all : 0;
+/** Makes an element contain the icon of a level. */
+function setIcon(element, level) {
+  if (!element.firstChild?.classList.contains(LEVELS[level])) element.replaceChildren(createIcon(level));
 }

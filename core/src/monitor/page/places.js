@@ -9,6 +9,7 @@ const PLACES = [
   [/^http_server_request_seconds$/, 'requests', ['route'], 'HTTP'],
   [/^(http_server_(?:requests_in_flight|active_requests))$/, 'machine', []],
   [/^mtaio_server_(.+)$/, 'servers', ['name']],
+  [/^mtaio_client_(.+)$/, 'clients', ['name']],
   [/^mtaio_breaker_(.+)$/, 'breakers', ['name']],
   [/^mtaio_rate_limit_(.+)$/, 'limits', ['name'], 'rate'],
   [/^mtaio_window_limit_(.+)$/, 'limits', ['name'], 'calls per window'],
@@ -48,6 +49,18 @@ const PLACES = [
 /** The metrics of the sections that the server describes, each with the id of its section. */
 const described = new Map();
 
+/** The last metric that was looked up, since the series of a metric follow each other. */
+let lastLookup = {};
+
+/** Returns a metric's row of `PLACES`, with the pattern's match in place of the pattern. */
+function lookUp(metric) {
+  if (lastLookup.metric !== metric) {
+    const row = PLACES.find(([pattern]) => pattern.test(metric));
+    lastLookup = { metric, row: row?.with(0, row[0].exec(metric)) };
+  }
+  return lastLookup.row;
+}
+
 /** Where a series belongs. What has no section of its own is shown among the other metrics. */
 function place(metric, type, labels) {
   const isHistogram = type === 'histogram' || type === 'summary';
@@ -62,9 +75,9 @@ function place(metric, type, labels) {
     const end = status || (error === 'cancelled' ? 'dropped' : 'error');
     return { section: 'requests', kind: 'HTTP', name: show(route ?? ''), id: `requests_total ${end}` };
   }
-  for (const [pattern, section, ownNames, kind = ''] of PLACES) {
-    const match = pattern.exec(metric);
-    if (!match) continue;
+  const row = lookUp(metric);
+  if (row) {
+    const [match, section, ownNames, kind = ''] = row;
     // A part of a `PerKey` has the label `key`.
     const names = 'key' in labels ? [...ownNames, 'key'] : ownNames;
     const others = Object.keys(labels).filter(label => !names.includes(label));

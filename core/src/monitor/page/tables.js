@@ -10,36 +10,26 @@ let search = [];
 
 const isFound = ({ text }) => search.every(word => text.includes(word));
 
-/** The times that the drawings show. */
-const shown = { from: 0, to: 0 };
-
-/** Points for a drawing: the place from 0 to 100, and the value. */
-function toPoints(trend) {
-  const width = shown.to - shown.from || 1;
-  const points = trend.filter(([at]) => at >= shown.from);
-  return points.map(([at, value]) => [((100 * (at - shown.from)) / width).toFixed(1), value]);
-}
-
 /** A section with a table of its parts. */
 class Table {
   constructor(id, parent) {
-    Object.assign(this, { id, ...SECTIONS[id], rows: new Map(), isWhole: false });
+    Object.assign(this, { id, ...SECTIONS[id] });
     this.counter = create('span', 'count');
     this.heading = create('h2', '', this.title, ' ', this.counter);
     this.headings = this.columns.map(([title, , className]) => create('th', className, title));
     const titles = [create('th', 'name', 'Name'), ...this.headings];
     if (this.state) titles.splice(1, 0, create('th', 'state', 'State'));
-    if (this.trend) titles.push(this.period = create('th', 'trend-column'));
+    if (this.trend) {
+      this.period = create('span', 'period');
+      const failures = this.trend.hasFailures ? [', ', create('span', 'failures', 'failures')] : [];
+      titles.push(create('th', 'trend-column', create('span', 'plotted', this.trend.title, ...failures), ' ', this.period));
+    }
     titles.forEach(title => title.scope = 'col');
-    this.body = create('tbody');
-    this.more = create('button', 'more');
-    this.more.type = 'button';
-    this.more.addEventListener('click', () => {
-      this.isWhole = !this.isWhole;
-      this.render();
-    });
-    const table = create('table', '', create('thead', '', create('tr', '', ...titles)), this.body);
-    const fold = create('details', '', create('summary', '', this.heading), table, this.more);
+    const body = create('tbody');
+    this.rows = new KeyedRows(body, part => this.createRow(part), (row, part) => this.fill(row, part));
+    this.more = new MoreButton(FEW_ROWS, () => this.render());
+    const table = create('table', '', create('thead', '', create('tr', '', ...titles)), body);
+    const fold = create('details', '', create('summary', '', this.heading), table, this.more.root);
     fold.open = true;
     this.root = create('section', id, fold);
     this.root.hidden = true;
@@ -51,30 +41,14 @@ class Table {
     this.all = all;
     this.compare?.(all);
     const found = all.filter(isFound);
-    found.sort((one, other) => other.level - one.level || byName(one.text, other.text));
-    const visible = found.slice(0, this.isWhole ? MANY_ROWS : FEW_ROWS);
+    found.sort((one, other) => other.urgency - one.urgency || byName(one.text, other.text));
+    const visible = this.more.limit(found);
     this.root.hidden = found.length === 0;
     const number = search.length ? `${found.length} of ${all.length}` : `${all.length}`;
     setText(this.counter, [number, this.note?.(all) ?? []].flat().join(' · '));
-    this.more.hidden = found.length <= FEW_ROWS;
-    setText(this.more, this.isWhole ? 'Show fewer' : `Show all ${found.length}`);
-    this.root.classList.toggle('flat', !visible.some(part => part.trend.length > 1));
-    if (this.period) setText(this.period, `Last ${formatAge(shown.to - shown.from)}`);
-
-    for (const [part, row] of this.rows) {
-      if (visible.includes(part)) continue;
-      row.root.remove();
-      this.rows.delete(part);
-    }
-    visible.forEach((part, index) => {
-      if (!this.rows.has(part)) this.rows.set(part, this.createRow(part));
-      const row = this.rows.get(part);
-      this.fill(row, part);
-      // Moves only what is out of place.
-      if (this.body.children[index] !== row.root) {
-        this.body.insertBefore(row.root, this.body.children[index] ?? null);
-      }
-    });
+    this.root.classList.toggle('flat', !visible.some(part => part.trend.some(({ from, to }) => from < to)));
+    if (this.period) setText(this.period, `last ${formatAge(shown.to - shown.from)}`);
+    this.rows.render(visible, part => part);
   }
 
   createRow(part) {
@@ -87,28 +61,28 @@ class Table {
     row.cells = this.columns.map(([, , className]) => create('td', className));
     row.root = create('tr', '', name, ...(this.state ? [row.state] : []), ...row.cells);
     if (this.trend) {
-      row.trend = createTrend();
-      row.trend.classList.add(this.levels ? 'levels' : 'line');
-      row.root.append(create('td', 'trend-column', row.trend));
+      row.chart = new Chart(this.trend);
+      row.root.append(row.chart.root);
     }
     return row;
   }
 
   fill(row, part) {
-    setText(row.reason, this.state ? '' : part.reason);
+    const [level, state] = this.state?.(part) ?? [FINE];
+    // A state that is not fine is reason enough.
+    setText(row.reason, level === FINE ? part.reason : '');
     row.reason.className = `reason ${LEVELS[part.level]}`;
     this.columns.forEach(([, text], index) => setText(row.cells[index], text(part)));
     if (this.state) {
-      const [level, state] = this.state(part);
-      if (row.state.textContent !== state) row.state.replaceChildren(createIcon(level), state);
-      row.state.className = `state ${LEVELS[level]}`;
+      // Unlike "closed" or "held", "running" would pass for a verdict on the whole row.
+      const shownLevel = this.id === 'tasks' ? Math.max(level, part.level) : level;
+      const className = `state ${LEVELS[shownLevel]}`;
+      if (row.state.textContent !== state || row.state.className !== className) {
+        row.state.replaceChildren(createIcon(shownLevel), state);
+        row.state.className = className;
+      }
     }
-    if (!row.trend) return;
-    const points = toPoints(part.trend);
-    const label = this.levels
-      ? `in trouble for ${formatShare(drawBlocks(row.trend.children, points))} of the time`
-      : `at most ${formatCount(drawLine(row.trend.children, points, this.most))}`;
-    row.trend.setAttribute('aria-label', label);
+    row.chart?.draw(part.trend);
   }
 }
 
@@ -124,7 +98,21 @@ function shorterColumn() {
   return left.children.length < right.children.length ? left : right;
 }
 
-function renderTiles() {
+function createTile([title]) {
+  const tile = { value: create('span'), age: create('small') };
+  return { ...tile, root: create('div', '', create('dt', '', title), create('dd', '', tile.value, tile.age)) };
+}
+
+const tileRows = new KeyedRows(document.getElementById('tiles'), createTile, (tile, [, value, age = '']) => {
+  setText(tile.value, value);
+  setText(tile.age, age);
+});
+
+/** The system's numbers are from the monitor's last reading. From this many seconds, they show their age. */
+const MIN_SHOWN_AGE = 30;
+
+function renderTiles(monitor) {
+  const age = -monitor?.read >= MIN_SHOWN_AGE ? ` ${formatAge(-monitor.read)} old` : '';
   const machine = [...parts.values()].find(part => part.section === 'machine');
   const routes = [...parts.values()].filter(part => part.section === 'requests');
   const http = routes.filter(part => part.kind === 'HTTP');
@@ -138,27 +126,24 @@ function renderTiles() {
     ['In flight', formatCount(machine?.get(/^http_server_/))],
     ['Time blocked', formatShare(Math.max(...runtimes.map(blockedShare)))],
     ['Runtime lag', formatTime(Math.max(...runtimes.map(part => part.get('max_lag_seconds'))))],
-    ['CPU', formatShare(machine?.get('system_cpu_usage_ratio'))],
-    ['Memory in use', formatShare(1 - memory[1] / memory[0])],
-    ['Process memory', formatSize(machine?.get('process_resident_memory_bytes'))],
+    ['CPU', formatShare(machine?.get('system_cpu_usage_ratio')), age],
+    ['Memory in use', formatShare(1 - memory[1] / memory[0]), age],
+    ['Process memory', formatSize(machine?.get('process_resident_memory_bytes')), age],
   ];
-  const known = tiles.filter(([, value]) => value !== NONE);
-  document.getElementById('tiles').replaceChildren(...known.map(([title, value]) => {
-    return create('div', '', create('dt', '', title), create('dd', '', value));
-  }));
+  tileRows.render(tiles.filter(([, value]) => value !== NONE), ([title]) => title);
 }
 
 function renderParts(symptoms) {
-  for (const part of parts.values()) Object.assign(part, { level: FINE, reason: '' });
-  for (const { part, level, text } of symptoms) {
+  for (const part of parts.values()) Object.assign(part, { level: FINE, urgency: FINE, reason: '' });
+  for (const { part, level, text, mayBeHealthy } of symptoms) {
     if (!part) continue;
     part.level = Math.max(part.level, level);
+    // What may be by design, such as a long run, marks a row but doesn't move it.
+    if (!mayBeHealthy) part.urgency = Math.max(part.urgency, level);
     part.reason += part.reason ? `; ${text}` : text;
   }
-  renderTiles();
-  for (const table of tables) {
-    table.render([...parts.values()].filter(part => part.section === table.id));
-  }
+  const sections = Map.groupBy(parts.values(), part => part.section);
+  for (const table of tables) table.render(sections.get(table.id) ?? []);
   for (const column of columns.children) {
     column.hidden = [...column.children].every(section => section.hidden);
   }

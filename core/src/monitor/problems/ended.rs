@@ -1,0 +1,134 @@
+//! Remembers the problems that have ended, so that the live page can say what happened and when.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mtaio_runtime::Instant;
+
+use super::problem::Problem;
+use crate::monitor::metrics::snapshot::Labels;
+
+/// How many ended problems are kept.
+const MAX_EPISODES: usize = 100;
+
+/// A problem that returns within this time continues its episode, like a breaker that reopens.
+/// After a longer time without readings, nobody knows when a problem ended.
+const MAX_BREAK: Duration = Duration::from_secs(60);
+
+/// Follows the active problems across readings, and keeps those that disappear.
+#[derive(Default)]
+pub(crate) struct Ended {
+    active: BTreeMap<Id, Active>,
+    /// Newest first.
+    episodes: Vec<Episode>,
+}
+
+/// The metric, the labels and the text of a problem.
+type Id = (Arc<str>, Labels, Cow<'static, str>);
+
+/// A problem that has ended.
+#[derive(Clone)]
+pub(crate) struct Episode {
+    /// The problem as it was last reported, but with its first start and its highest severity.
+    pub(crate) problem: Problem,
+    pub(crate) until: Instant,
+}
+
+struct Active {
+    problem: Problem,
+    /// The last reading that reported the problem.
+    seen: Instant,
+    /// The last reading at which its number of events had changed.
+    last_event: Instant,
+}
+
+impl Ended {
+    /// Processes the problems that are active at a reading.
+    pub(super) fn update<'a>(&mut self, now: Instant, present: impl Iterator<Item = &'a Problem>) {
+        let mut gone = std::mem::take(&mut self.active);
+        for problem in present {
+            let id = (Arc::clone(&problem.metric), problem.labels.clone(), problem.text.clone());
+            let mut active = Active { problem: problem.clone(), seen: now, last_event: now };
+            if let Some(before) = gone.remove(&id) {
+                active.continues(&before.problem);
+                if before.problem.events == problem.events {
+                    active.last_event = before.last_event;
+                }
+            } else if let Some(episode) = self.reopen(now, problem) {
+                active.continues(&episode.problem);
+            }
+            self.active.insert(id, active);
+        }
+
+        if !gone.is_empty() {
+            self.episodes.extend(gone.into_values().map(|active| active.end(now)));
+            self.episodes.sort_by_key(|episode| Reverse(episode.until));
+            self.trim();
+        }
+    }
+
+    /// Returns the problems that ended within `period` before `now`, newest first.
+    pub(crate) fn within(&self, period: Duration, now: Instant) -> Vec<Episode> {
+        self.episodes.iter().take_while(|episode| now - episode.until <= period).cloned().collect()
+    }
+
+    /// Removes the episode that a problem continues, if there is one. A new run of events is
+    /// counted from zero, so it starts an episode of its own.
+    fn reopen(&mut self, now: Instant, problem: &Problem) -> Option<Episode> {
+        let mut recent = self.episodes.iter().take_while(|it| now - it.until <= MAX_BREAK);
+        let place = recent.position(|Episode { problem: ended, .. }| {
+            ended.events.is_none()
+                && ended.text == problem.text
+                && ended.metric == problem.metric
+                && ended.labels == problem.labels
+        })?;
+        Some(self.episodes.remove(place))
+    }
+
+    /// Drops the episodes beyond the limit. Repetitions go first, so that a component with many
+    /// keys, or one that fails again and again, doesn't displace the others.
+    fn trim(&mut self) {
+        if self.episodes.len() <= MAX_EPISODES {
+            return;
+        }
+
+        let mut counts = BTreeMap::<_, usize>::new();
+        let ranks = self.episodes.iter().enumerate().map(|(place, Episode { problem, .. })| {
+            let repetitions =
+                counts.entry((problem.labels.get("name"), &problem.text)).or_default();
+            *repetitions += 1;
+            (*repetitions, place)
+        });
+        let mut ranks: Vec<_> = ranks.collect();
+        ranks.sort_unstable();
+        ranks.truncate(MAX_EPISODES);
+
+        ranks.sort_unstable_by_key(|(_, place)| *place);
+        self.episodes = ranks.iter().map(|(_, place)| self.episodes[*place].clone()).collect();
+    }
+}
+
+impl Active {
+    fn continues(&mut self, earlier: &Problem) {
+        self.problem.severity = self.problem.severity.max(earlier.severity);
+        // Without readings in between, one run of events may directly follow another.
+        if self.problem.events.is_none() {
+            self.problem.since = self.problem.since.min(earlier.since);
+        }
+    }
+
+    /// Ends the problem at the first reading that doesn't report it.
+    fn end(self, now: Instant) -> Episode {
+        let until = if self.problem.events.is_some() && !self.problem.stays {
+            self.last_event
+        } else if now - self.seen <= MAX_BREAK {
+            now
+        } else {
+            self.seen
+        };
+        Episode { problem: self.problem, until }
+    }
+}
