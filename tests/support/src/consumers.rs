@@ -66,6 +66,33 @@ pub fn slow_failing_and_malformed_orders(queue: &impl Queue) {
     for (error, cause) in errors.iter().zip(["malformed order", "order 498", "order 499"]) {
         assert!(error.contains(cause), "{error:?} should mention {cause:?}");
     }
+
+    let output = consumer.output();
+    let logged = Vec::from_iter(output.lines().filter(|line| line.contains("dead letter in ")));
+    for cause in ["malformed order", "order 498", "order 499"] {
+        assert!(logged.iter().any(|line| line.contains(cause)), "{cause:?} should be logged");
+    }
+    assert!(logged.iter().all(|line| line.len() < 2_000), "a long error should be truncated");
+}
+
+/// The consumer has its default settings, as in production.
+pub fn database_outage(queue: &impl Queue) {
+    let table = Table::new();
+    let mut consumer = table.start(queue.consumer().env_remove("MAX_ATTEMPTS"));
+
+    let rows = table.0.join("rows");
+    fs::remove_dir(&rows).unwrap();
+    for second in 0..30 {
+        queue.publish(orders(5 * second..5 * (second + 1)));
+        thread::sleep(Duration::from_secs(1));
+    }
+    assert_eq!(queue.take_dead_letters(), []);
+    fs::create_dir(&rows).unwrap();
+
+    table.wait_for(150, &mut consumer);
+    interrupt(&mut consumer);
+    table.assert_complete(150, queue);
+    assert!(stat(&consumer, "retried") > 0, "the outage should fail some inserts");
 }
 
 pub fn ctrl_c_and_a_second_run(queue: &impl Queue) {
@@ -172,9 +199,13 @@ impl Table {
         Self::default()
     }
 
-    /// Starts a consumer, and waits until it has created the queue.
+    /// Starts a consumer that makes five attempts, and waits until it has created the queue.
     pub fn consume(&self, queue: &impl Queue) -> Process {
-        let mut consumer = Process::spawn(queue.consumer().arg(self.0.join("rows")));
+        self.start(queue.consumer().env("MAX_ATTEMPTS", "5"))
+    }
+
+    fn start(&self, command: &mut Command) -> Process {
+        let mut consumer = Process::spawn(command.arg(self.0.join("rows")));
         consumer.wait_for_output("waiting for orders");
         consumer
     }

@@ -25,6 +25,12 @@ fn each_order_is_stored_once_or_becomes_a_dead_letter() {
 
 #[test]
 #[ignore = "needs nats-server"]
+fn a_database_outage_of_30_s_makes_no_dead_letter() {
+    consumers::database_outage(&Server::new().stream(30));
+}
+
+#[test]
+#[ignore = "needs nats-server"]
 fn ctrl_c_neither_loses_nor_duplicates_an_order() {
     consumers::ctrl_c_and_a_second_run(&Server::new().stream(30));
 }

@@ -26,6 +26,12 @@ fn a_run_continues_after_a_restart_and_after_an_outage_of_35_s() {
 
 #[test]
 #[ignore = "needs rabbitmq-server"]
+fn a_database_outage_of_30_s_makes_no_dead_letter() {
+    consumers::database_outage(&Server::new().queue("orders", "tokio"));
+}
+
+#[test]
+#[ignore = "needs rabbitmq-server"]
 fn a_retry_does_not_stop_the_consumer_during_a_memory_alarm() {
     let server = Server::new();
     let queue = server.queue("orders", "smol");
