@@ -2,7 +2,8 @@
 //! connections with `connector.rs`. If a connect is slow, `stall.rs` decides whether the request
 //! should go elsewhere, and `spare.rs` keeps the connections that this leaves without a request.
 //! If requests keep leaving before they are connected, `rescue.rs` finishes a connect for them, in
-//! a task from `idle_task.rs`. Requests that require HTTP/2 share one connect, in `opener.rs`.
+//! a task from `idle_task.rs`. `shedder.rs` closes such sockets when file descriptors run out.
+//! Requests that require HTTP/2 share one connect, in `opener.rs`.
 
 mod builder;
 mod connector;
@@ -16,6 +17,7 @@ mod pools;
 mod preface;
 mod protocol;
 mod rescue;
+mod shedder;
 mod spare;
 mod stall;
 #[cfg(feature = "tls")]

@@ -18,14 +18,21 @@ use mtaio_sim::net::Net;
 use crate::common::*;
 
 /// The file descriptors of a process. Each open socket holds a clone of `open`.
-#[derive(Default)]
-struct Descriptors {
+pub(crate) struct Descriptors {
     limit: AtomicUsize,
     open: Arc<()>,
 }
 
 impl Descriptors {
-    fn used(&self) -> usize {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self { limit: limit.into(), open: Arc::default() }
+    }
+
+    pub(crate) fn open(&self) -> Option<Arc<()>> {
+        (self.free() > 0).then(|| Arc::clone(&self.open))
+    }
+
+    pub(crate) fn used(&self) -> usize {
         Arc::strong_count(&self.open) - 1
     }
 
@@ -53,9 +60,9 @@ impl<L: Accept> Accept for Limited<L> {
     }
 }
 
-struct Socket<S> {
-    stream: S,
-    _descriptor: Arc<()>,
+pub(crate) struct Socket<S> {
+    pub(crate) stream: S,
+    pub(crate) _descriptor: Arc<()>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
@@ -89,7 +96,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 /// `/free` returns the number of files that its handler could open, and `/slow` takes five seconds.
 fn start(net: &Net, limit: usize) -> anyhow::Result<(Running, Arc<Descriptors>)> {
     let host = net.host("api");
-    let descriptors = Arc::new(Descriptors { limit: limit.into(), ..Descriptors::default() });
+    let descriptors = Arc::new(Descriptors::new(limit));
     let listener = Limited(host.listen(80)?, Arc::clone(&descriptors));
     let server = Server::builder().idle_timeout(secs(600)).listen(&host, listener)?;
 

@@ -15,6 +15,7 @@ mod observable;
 mod per_key;
 mod pipeline;
 mod policy;
+mod poller;
 mod rate;
 mod scope;
 mod settings;
@@ -50,6 +51,7 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "per_key", seeds: 300, run: |w| Box::pin(per_key::run(w)) },
     Family { name: "pipeline", seeds: 4_000, run: |w| Box::pin(pipeline::run(w)) },
     Family { name: "policy", seeds: 500, run: |w| Box::pin(policy::run(w)) },
+    Family { name: "poller", seeds: 60, run: |w| Box::pin(poller::run(w)) },
     Family { name: "rate", seeds: 200, run: |w| Box::pin(rate::run(w)) },
     Family { name: "redis_cache", seeds: 200, run: |w| Box::pin(shared_cache::on_redis(w)) },
     Family { name: "scope", seeds: 400, run: |w| Box::pin(scope::run(w)) },
