@@ -68,7 +68,11 @@ impl Shop {
 
 async fn run(rt: impl Runtime) -> Result<()> {
     // A real service uses a `FileStore`, Redis or PostgreSQL, and keeps its workers running.
-    let jobs = Jobs::builder(&rt, MemoryStore::new()).register(fulfill).on_cancel(undo).build()?;
+    let jobs = Jobs::builder(&rt, MemoryStore::new())
+        .defaults(|queue| queue.timeout(Duration::from_secs(60))) // Or a hung call keeps its worker.
+        .register(fulfill)
+        .on_cancel(undo)
+        .build()?;
     let orders = jobs.queue::<Order>()?;
     let shop = Arc::new(Shop::default());
 
