@@ -1,5 +1,8 @@
 //! A lookup that splits its query until the corrupt id, 13, is alone.
 
+use mtaio_tokio::StrictTokio;
+
+use crate::support::sweeps::assert_batches_while_slow;
 use crate::support::{Fault, SECOND, Service, finish};
 
 recipe!("docs/components/batching.md#isolating-one-bad-id", query);
@@ -44,4 +47,14 @@ async fn a_query_that_hangs_fails_its_batch_but_slow_ones_do_not() {
     DATABASE.inject(Fault::Hang, 2..=2);
     assert!(finish(main()).await.is_err());
     finish(main()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_other_lookup_is_served_when_queries_slow_down_and_the_bad_id_is_polled() {
+    let users = user_loader(&StrictTokio).unwrap();
+    let look_up = async |id| match users.call(if id % 1_000 == 0 { 13 } else { id }).await? {
+        Some(Err(error)) if id % 1_000 != 0 => anyhow::bail!(error),
+        _ => Ok(()),
+    };
+    assert_batches_while_slow(DATABASE, look_up).await;
 }

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::support::callers::{impatient, with_deadline};
-use crate::support::sweeps::assert_survives_callers;
+use crate::support::sweeps::{assert_batches_while_slow, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/batching.md#usage", load_users);
@@ -73,4 +73,10 @@ async fn impatient_callers_are_served_after_each_hang() {
 async fn callers_that_leave_hedge_or_overload_harm_no_later_ones() {
     let users = user_loader(&Tokio::current().unwrap()).unwrap();
     assert_survives_callers(DATABASE, 5 * SECOND, async |id| users.call(id).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_lookup_is_served_when_queries_slow_down() {
+    let users = user_loader(&Tokio::current().unwrap()).unwrap();
+    assert_batches_while_slow(DATABASE, async |id| users.call(id).await).await;
 }

@@ -3,7 +3,7 @@
 use mtaio_tokio::StrictTokio;
 use tokio::time::sleep;
 
-use crate::support::sweeps::assert_survives_callers;
+use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/caches.md#caching-errors", fetch_profile);
@@ -47,4 +47,12 @@ async fn a_key_that_fails_or_hangs_is_reloaded_rarely_until_it_recovers() {
 async fn callers_that_leave_or_hedge_harm_no_others() {
     let profiles = profiles(&StrictTokio).unwrap();
     assert_survives_callers(ORIGIN, 7 * SECOND, async |id| profile(&profiles, id).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_always_fail_harm_no_others() {
+    let profiles = profiles(&StrictTokio).unwrap();
+    // The page's own stand-in fails for 13.
+    let get = async |id| profile(&profiles, if id == 13 { 999 } else { id }).await;
+    assert_survives_bad_items(ORIGIN, get).await;
 }

@@ -11,8 +11,9 @@ recipe!("docs/components/caches.md#loads-that-outlast-their-callers", build_repo
 const DATABASE: Service = Service("database");
 
 async fn build_report(id: u32) -> anyhow::Result<String> {
+    let report = _build_report(id).await; // Even a failure takes longer than callers wait.
     DATABASE.call(id.into()).await?;
-    _build_report(id).await
+    report
 }
 
 #[tokio::test(start_paused = true)]
@@ -20,6 +21,16 @@ async fn the_program_gets_a_report_that_takes_many_of_its_timeouts() {
     DATABASE.start_incident(Fault::Delay(20 * SECOND));
     finish(main()).await.unwrap();
     assert_eq!(DATABASE.called(), [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_program_gets_the_error_of_a_load_that_fails_or_hangs() {
+    for (fault, is_timeout, loads) in [(Fault::Fail, false, 1), (Fault::Hang, true, 2)] {
+        DATABASE.start_incident(fault);
+        let error = finish(main()).await.unwrap_err();
+        assert_eq!(is_timed_out(error.as_ref()), is_timeout, "{error:#}");
+        assert_eq!(DATABASE.called().len(), loads);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,6 +55,7 @@ async fn a_load_that_hangs_or_fails_does_not_block_its_key() {
         assert_eq!(is_timed_out(error.as_ref()), is_timeout, "{error:#}");
 
         DATABASE.recover();
+        tokio::time::sleep(5 * SECOND).await;
         assert_eq!(finish(report(&reports, 7)).await.unwrap(), "report 7");
         tokio::time::sleep(10 * MINUTE).await;
     }
@@ -52,7 +64,7 @@ async fn a_load_that_hangs_or_fails_does_not_block_its_key() {
 #[tokio::test(start_paused = true)]
 async fn callers_that_leave_or_hedge_harm_no_others() {
     let reports = reports(&StrictTokio).unwrap();
-    assert_survives_callers(DATABASE, 30 * SECOND, async |id| report(&reports, id).await).await;
+    assert_survives_callers(DATABASE, 35 * SECOND, async |id| report(&reports, id).await).await;
 }
 
 #[tokio::test(start_paused = true)]

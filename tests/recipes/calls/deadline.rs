@@ -3,7 +3,7 @@
 use mtaio::error::is_timed_out;
 
 use super::{ms, rt, timed};
-use crate::support::sweeps::assert_survives_callers;
+use crate::support::sweeps::assert_survives_callers_up_to;
 use crate::support::{Fault, SECOND, Service};
 
 recipe!("docs/components/time.md#timeouts-and-deadlines", look_up);
@@ -50,5 +50,5 @@ async fn the_fallback_arrives_by_the_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn callers_that_leave_or_hedge_harm_no_others() {
-    assert_survives_callers(SUPPLIER, SECOND, async |_| total(&rt()).await).await;
+    assert_survives_callers_up_to(ms(40), SUPPLIER, SECOND, async |_| total(&rt()).await).await;
 }

@@ -68,5 +68,6 @@ async fn callers_that_leave_or_hedge_harm_no_others() {
 #[tokio::test(start_paused = true)]
 async fn items_that_always_fail_harm_no_others() {
     let policy = policy(&rt());
-    assert_survives_bad_items(STORAGE, async |id| load(&policy, &id.to_string()).await).await;
+    let find = async |id: u32| load(&policy, &id.to_string()).await.ok().flatten().ok_or(());
+    assert_survives_bad_items(STORAGE, find).await;
 }

@@ -66,6 +66,26 @@ async fn a_busy_tenant_that_is_down_delays_the_others_only_until_its_breaker_ope
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_busy_tenant_that_is_throttled_loses_its_lines_and_does_not_delay_the_others() {
+    ENDPOINT.poison(Fault::Throttle(60 * SECOND), [0]);
+    let tenant_of = |number: u64| if number % 10 == 9 { 1 + number / 10 % 99 } else { 0 };
+    let start = Instant::now();
+    let line = |number| Line { tenant: tenant_of(number), text: number.to_string() };
+    let lost = ship_for(100, line).await;
+
+    let written = WRITTEN.take();
+    assert_eq!((written.len(), lost), (2_000, 18_000));
+    let longest = written.iter().map(|&(number, time)| time - arrival(start, number)).max();
+    assert!(longest < Some(2 * SECOND), "{longest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_brief_throttle_loses_no_lines() {
+    ENDPOINT.inject(Fault::Throttle(2 * SECOND), 1..=2);
+    assert_eq!(ship_for(10, |number| Line { tenant: 0, text: number.to_string() }).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn brief_outages_lose_no_lines() {
     let outages = async {
         for _ in 0..2 {

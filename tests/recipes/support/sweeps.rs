@@ -19,8 +19,19 @@ use super::{Capacity, Fault, MINUTE, SECOND, Service};
 type Call<'a> = dyn Fn(u32) -> LocalBoxFuture<'a, Result<(), ()>> + 'a;
 
 /// Asserts that callers who leave, hedge or carry a short deadline don't harm later ones.
-/// After a hang, all callers must be served again within `recovery`. An overload must end too.
+/// After a hang, all callers must be served again within `recovery`. A slowdown must fail almost
+/// none, and an overload must end.
 pub(crate) async fn assert_survives_callers<T, E>(
+    service: Service,
+    recovery: Duration,
+    call: impl AsyncFn(u32) -> Result<T, E>,
+) {
+    assert_survives_callers_up_to(SECOND / 5, service, recovery, call).await;
+}
+
+/// Like [`assert_survives_callers`], for a recipe that lets the service slow down only to `latency`.
+pub(crate) async fn assert_survives_callers_up_to<T, E>(
+    latency: Duration,
     service: Service,
     recovery: Duration,
     call: impl AsyncFn(u32) -> Result<T, E>,
@@ -28,7 +39,21 @@ pub(crate) async fn assert_survives_callers<T, E>(
     let call = |item| call(item).map(|result| result.map(drop).map_err(drop)).boxed_local();
     during_hangs(service, recovery, &call).await;
     while_healthy(service, &call).await;
+    while_slow(service, latency, &call).await;
     after_an_overload(service, &call).await;
+}
+
+/// Asserts that all of 200 lookups a second are served by a pool of ten, when each query slows to
+/// 200 ms. That is only enough if a query serves several lookups.
+pub(crate) async fn assert_batches_while_slow<T, E>(
+    service: Service,
+    call: impl AsyncFn(u32) -> Result<T, E>,
+) {
+    let callers = Callers { every: SECOND / 200, leave_after: 2 * SECOND, during: 20 * SECOND };
+    service.set_capacity(Capacity { concurrency: 10, latency: SECOND / 5 });
+
+    let visits = callers.run(&StrictTokio, async |number| call(100 + number as u32).await).await;
+    visits.assert_served(..);
 }
 
 /// Asserts that a recipe with a limit still uses 90% of `capacity` when twice as many calls arrive,
@@ -89,15 +114,15 @@ pub(crate) async fn assert_survives_late_commits<T>(
     service.recover();
 }
 
-/// Asserts that five items that always fail, in every tenth request, affect no other item.
+/// Asserts that items that always fail affect no other item: neither five of them in every tenth
+/// request, nor one with a permanent error that a client polls five times a second.
 pub(crate) async fn assert_survives_bad_items<T, E>(
     service: Service,
     call: impl AsyncFn(u32) -> Result<T, E>,
 ) {
-    service.poison(Fault::Fail, 1_000..1_005);
-    let item = |number| if number % 10 == 9 { 1_000 + number / 10 % 5 } else { number };
-    let visits = impatient(5 * MINUTE, async |number| call(item(number as u32)).await).await;
-    assert_eq!(visits.arrived(..).served, 270);
+    let call = |item| call(item).map(|result| result.map(drop).map_err(drop)).boxed_local();
+    beside_rare_bad_items(service, &call).await;
+    beside_a_polled_bad_item(service, &call).await;
 }
 
 /// Asserts that a whole program whose first call hangs ends at its caller's deadline, and makes no
@@ -154,9 +179,37 @@ async fn while_healthy(service: Service, call: &Call<'_>) {
     }
 }
 
+/// The service has several times the capacity that these callers need.
+async fn while_slow(service: Service, latency: Duration, call: &Call<'_>) {
+    service.recover();
+    service.set_capacity(Capacity { concurrency: 20, latency });
+
+    let callers = Callers { every: SECOND / 4, leave_after: 2 * SECOND, during: 30 * SECOND };
+    let visits = callers.run(&StrictTokio, async |number| call(500 + number as u32).await).await;
+    let tally = visits.arrived(..);
+    assert!(100 * tally.served >= 95 * tally.total(), "while the service is slow: {tally:?}");
+}
+
+async fn beside_rare_bad_items(service: Service, call: &Call<'_>) {
+    service.poison(Fault::Fail, 1_000..1_005);
+    let item = |number| if number % 10 == 9 { 1_000 + number / 10 % 5 } else { number };
+    let visits = impatient(5 * MINUTE, async |number| call(item(number as u32)).await).await;
+    assert_eq!(visits.arrived(..).served, 270);
+}
+
+async fn beside_a_polled_bad_item(service: Service, call: &Call<'_>) {
+    service.poison(Fault::Reject, [1_005]);
+    let poller = Callers { every: SECOND / 5, leave_after: 2 * SECOND, during: MINUTE };
+    let polls = poller.run(&StrictTokio, async |_| call(1_005).await);
+    let others = impatient(MINUTE, async |number| call(300 + number as u32).await);
+
+    let (polls, others) = futures::join!(polls, others);
+    assert_eq!(polls.arrived(..).served, 0, "the bad item should fail");
+    others.assert_served(..);
+}
+
 async fn after_an_overload(service: Service, call: &Call<'_>) {
     const REQUESTS: Capacity = Capacity { concurrency: 1, latency: Duration::from_millis(100) };
-    service.recover();
 
     let before = service.called().len();
     assert_eq!(leave(call(2_000)).await, Some(Ok(())));
