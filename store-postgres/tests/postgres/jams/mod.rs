@@ -124,6 +124,19 @@ fn a_jammed_pool_recovers_whenever_the_outage_ends() {
     }
 }
 
+/// They are the first to fail, so a hold starts before it is known how long the others wait.
+#[test]
+fn a_few_impatient_callers_do_not_keep_the_pool_jammed() {
+    let most = Callers { every: ms(50), leave_after: secs(3), during: secs(20) };
+    let few = Callers { every: ms(103), leave_after: ms(500), ..most };
+    let program = Program::new(small_pool(secs(1)..secs(11)), [most, few]);
+    for setting in [Setting::Off, Setting::On] {
+        for visits in &program.run(0, setting).visits {
+            assert_only_the_setting_serves(visits, setting, secs(16)..secs(20));
+        }
+    }
+}
+
 #[test]
 fn a_smaller_pool_leaves_less_time_for_a_connect() {
     for (size, connect, recovers) in
@@ -178,6 +191,28 @@ fn the_job_store_recovers_from_a_jam() {
 }
 
 #[test]
+fn a_shared_pool_recovers_only_if_each_of_its_users_has_the_setting() {
+    for setting in [Setting::Off, Setting::On] {
+        Sim::run(0, async |rt| {
+            let pool = small_pool(secs(1)..secs(6));
+            let driver = Driver::new(&rt, &pool);
+            let first = Setting::On.node(&rt, driver.clone(), pool.size);
+            let second = setting.node(&rt, driver, pool.size);
+
+            let callers = Callers { every: ms(50), leave_after: secs(1), during: secs(12) };
+            let others = Callers { every: ms(51), ..callers };
+            let visits = join(
+                callers.run(&rt, async |_| first.ping().await),
+                others.run(&rt, async |_| second.ping().await),
+            );
+            for visits in <[_; 2]>::from(visits.await) {
+                assert_only_the_setting_serves(&visits, setting, secs(9)..secs(12));
+            }
+        });
+    }
+}
+
+#[test]
 fn a_burst_after_an_outage_succeeds_as_it_does_without_the_setting() {
     // A connect that is swallowed keeps its slot until its caller leaves, a second later.
     let stalled = [4_000, 4_100, 4_500, 9_000].map(|at| (Silence::Stalls, ms(at)));
@@ -216,6 +251,17 @@ fn no_call_is_held_after_the_holds_time_limit() {
 
     let last_held = program.run(0, Setting::On).last_held.expect("there should be a hold");
     assert!((ms(11_900)..ms(12_100)).contains(&last_held), "{last_held:?}");
+}
+
+#[test]
+fn a_hold_restarts_only_once_for_callers_that_wait_until_the_nodes_timeout() {
+    // The hold starts after 2 s, and restarts when the eighth patient call times out, after 5.7 s.
+    let impatient = Callers { every: ms(50), leave_after: secs(1), during: ms(16_500) };
+    let patient = Callers { every: ms(100), leave_after: secs(60), ..impatient };
+    let program = Program::new(small_pool(Duration::ZERO..secs(60)), [impatient, patient]);
+
+    let last_held = program.run(0, Setting::On).last_held.expect("there should be a hold");
+    assert!((ms(15_600)..ms(15_900)).contains(&last_held), "{last_held:?}");
 }
 
 #[test]

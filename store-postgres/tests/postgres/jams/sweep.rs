@@ -14,8 +14,8 @@ const SEEDS: u64 = 200;
 /// How long after the outage every call has to succeed.
 const RECOVERY: Duration = secs(10);
 
-/// Draws a program within the documented limits: callers outwait a connect, and the load is at most
-/// two thirds of the pool's capacity.
+/// Draws a program within the documented limits: most callers outwait a connect, and the load is at
+/// most two thirds of the pool's capacity.
 fn draw(seed: u64) -> Program {
     let mut rng = Rng::new(seed);
     let size = rng.pick(&[1, 2, 4, 10]);
@@ -44,13 +44,25 @@ fn draw(seed: u64) -> Program {
         calls: 10 + rng.index(291),
     };
     let burst = (rng.below(2) == 0).then_some(burst);
-    Program { burst, has_lease: rng.below(2) == 0, ..Program::new(pool, callers) }
+    let has_lease = rng.below(2) == 0;
+
+    // An impatient minority, which adds at most a thirtieth of the pool's capacity.
+    if rng.below(2) == 0 {
+        let every = ms(rng.pick(&[53, 103, 503])).max(every * 2).min(secs(2));
+        let every = every.max(statement * 30 / size as u32);
+        let leave_after = patience * rng.pick(&[1, 2, 5]) / 10;
+        callers.push(Callers { every, leave_after, during });
+    }
+    Program { burst, has_lease, ..Program::new(pool, callers) }
 }
 
+/// Ignores callers that don't outwait a connect, since they can fail on a healthy pool too.
 fn has_recovered(program: &Program, report: &Report) -> bool {
-    let period = program.pool.outage.end + RECOVERY..;
-    let mut tallies = report.visits.iter().map(|visits| visits.arrived(period.clone()));
-    tallies.all(|tally| tally.served == tally.total())
+    let PoolSettings { connect, statement, ref outage, .. } = program.pool;
+    (program.callers.iter().zip(&report.visits))
+        .filter(|(callers, _)| callers.leave_after > connect + statement)
+        .map(|(_, visits)| visits.arrived(outage.end + RECOVERY..))
+        .all(|tally| tally.served == tally.total())
 }
 
 /// Until the calls of the outage have left their slots, it can seem to go on.
