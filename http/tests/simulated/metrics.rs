@@ -43,7 +43,7 @@ fn a_layer_counts_each_request_once_by_how_it_ended() {
         for (host, reply) in statuses.into_iter().chain([Reply::Breaks, Reply::Hangs]).enumerate() {
             let client = layer.layer(Server::new(&rt, &[reply]));
             let post = request(Method::POST, &format!("http://{host}.test/"));
-            let _ = rt.spawn(async move { client.send(post).await }).detach_on_drop();
+            drop(rt.spawn(async move { client.send(post).await }).detach_on_drop());
         }
         let hanging = layer.layer(Server::new(&rt, &[Reply::Hangs]));
         let caller = rt.spawn(async move { hanging.send(get()).await });
