@@ -14,24 +14,25 @@ const shown = { from: 0, to: 0 };
  * there is a gap wherever one doesn't begin at the end of another. It has a `value`, and may have
  * a rate of `failures` or the name of a `state`.
  */
-function addPoint(trend, point, isRate) {
+function addPoint(trend, point, plot) {
   trend.push(point);
   if (trend.length <= MAX_POINTS) return;
 
   const points = trend.splice(0).filter(({ to }) => to >= point.to - MAX_PERIOD);
   const width = (point.to - points[0].to) / (MAX_POINTS / 2);
   for (const alike of Map.groupBy(points, ({ to }) => Math.floor(to / width)).values()) {
-    trend.push(mergePoints(alike, isRate));
+    trend.push(mergePoints(alike, plot));
   }
 }
 
-/** Rates are averaged. Of other values the highest is kept, so that a short outage stays visible. */
-function mergePoints(points, isRate) {
+/** Rates are averaged. Of other values the worst is kept, so that a short outage stays visible. */
+function mergePoints(points, { isRate, isLowBad }) {
   const sum = amount => points.reduce((sum, point) => sum + amount(point) * (point.to - point.from), 0);
   const mean = key => sum(point => point[key]) / sum(() => 1);
+  const isWorse = (one, other) => (isLowBad ? one.value < other.value : one.value > other.value);
   const values = isRate
     ? { value: mean('value'), failures: mean('failures') }
-    : points.reduce((one, other) => (one.value > other.value ? one : other));
+    : points.reduce((one, other) => (isWorse(one, other) ? one : other));
   return { ...values, from: points[0].from, to: points.at(-1).to };
 }
 
