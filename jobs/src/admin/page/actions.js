@@ -80,10 +80,11 @@ async function performInBulk(name, { queue, filters }) {
 const bulkActions = new Map();
 
 function rememberBulk(queue, bulk, sentAt) {
+  const known = bulkActions.get(queue);
+  if (known) known.missed += 1;
   if (!bulk) return;
   // The server measured its age at some time between the request and the reply.
   const [earliestStart, latestStart] = [sentAt, performance.now()].map(time => time / 1000 - bulk.started_ago);
-  const known = bulkActions.get(queue);
   // The allowance is for rounding and clock drift.
-  if (!known || latestStart > known.earliestStart - 2) bulkActions.set(queue, { ...bulk, earliestStart });
+  if (!known || latestStart > known.earliestStart - 2) bulkActions.set(queue, { ...bulk, earliestStart, missed: 0 });
 }

@@ -3,6 +3,8 @@
 /** How long a rejected push and the end of a bulk action stay on the page, in seconds. */
 const NEWS_SECONDS = 120;
 const ERRORS_SHOWN = 10;
+/** If this many replies in a row don't know about a bulk action, its instance has probably stopped. */
+const MAX_MISSED = 15;
 
 const wasRejected = queue => queue.last_rejection != null && queue.last_rejection.ago < NEWS_SECONDS;
 
@@ -88,6 +90,10 @@ function bulkLine(queue, bulk) {
   if (!bulk || isOld) return null;
   const { action, state, total, done, changed, error } = bulk;
   const { doing, done: verb } = BULK_ACTIONS[action];
+  if (state === 'running' && bulk.missed >= MAX_MISSED) {
+    return create('p', { 'data-key': queue }, icon('notable'), 'The bulk action in ', label(queue),
+      ` is no longer reported, after ${plural(done, 'job')}. If its instance has stopped, run it again for the rest.`);
+  }
   if (state === 'running') {
     const text = total == null ? 'Selecting jobs' : `${doing} ${plural(total, 'job')}`;
     return create('p', { 'data-key': queue, class: 'buttons' },
