@@ -357,3 +357,22 @@ fn overflow_series_beyond_their_own_room_get_a_place_only_if_a_rule_reads_them()
         monitor.shutdown().await;
     });
 }
+
+#[test]
+fn the_page_gets_a_routes_history_only_with_all_of_its_statuses() {
+    for (max_series, is_sent) in [(2, true), (1, false)] {
+        sim(move |rt| async move {
+            let registry = Registry::new();
+            let requests = registry.counters("http_server_requests_total", "Requests.", ["status"]);
+            let requests = requests.unwrap();
+            requests.with(["200"]).inc();
+            requests.with(["500"]).inc();
+
+            let monitor = Monitor::builder(&rt).registry(&registry).without_system();
+            let monitor = monitor.keep(10, max_series).start().unwrap();
+            rt.sleep(SECOND).await;
+            let html = Page::new(&rt, "shop", &registry).monitor(&monitor).html();
+            assert_eq!(html.contains(r#"{"name":"http_server_requests_total","labels""#), is_sent);
+        });
+    }
+}

@@ -1,4 +1,4 @@
-//! What the metrics and the live page say about a client's responses and a server's routes.
+//! The metrics of a client's responses, and the symptoms of a server's routes.
 
 use http::Method;
 use mtaio::RuntimeExt;

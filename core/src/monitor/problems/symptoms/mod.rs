@@ -37,7 +37,7 @@ pub(crate) struct Symptoms {
     pub(crate) found: Vec<Problem>,
 }
 
-/// What a check remembers of a component. Each [`Test`] uses its own part.
+/// The state of one check for one component. Each [`Test`] uses its own part.
 #[derive(Default)]
 struct Course {
     /// The time of the last reading that had the component.
