@@ -194,7 +194,8 @@ fn these_metrics_displace_no_other_series_from_the_history() {
         rt.sleep(20 * SECOND).await;
 
         let stats = monitor.stats();
-        assert_eq!((stats.series, stats.refused, stats.firing), (8, 0, 1));
+        assert_eq!((stats.series, stats.refused, stats.firing), (6, 0, 1));
+        assert_eq!(monitor.history("mtaio_queue_taken_total", ..).len(), 1);
         assert!(Page::new(&rt, "shop", &registry).monitor(&monitor).problems().is_empty());
     });
 }
