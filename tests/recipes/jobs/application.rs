@@ -1,11 +1,7 @@
-//! An application that mails a welcome at startup, and a newsletter at 07:00.
+//! An application that mails a welcome at startup.
 
-use std::time::UNIX_EPOCH;
-
-use super::simulated::{
-    HOUR, Open, Process, call, mtaio_jobs, mtaio_tokio, sim, simulate, sleep, store,
-};
-use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
+use super::simulated::{Open, Process, call, file, mtaio_jobs, mtaio_tokio, sim, simulate, sleep};
+use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
 recipe!("docs/jobs/jobs.md#an-application", send);
 
@@ -13,24 +9,27 @@ const MAILER: Service = Service("mailer");
 const WELCOME: u64 = 0;
 const NEWS: u64 = 1;
 
-async fn send(mail: Job<Mail>, _: Arc<App>) -> anyhow::Result<()> {
+async fn send(mail: Job<Mail>, (): ()) -> anyhow::Result<()> {
     call(MAILER, if mail.text == "Welcome!" { WELCOME } else { NEWS }).await
 }
 
-/// Starts the application five minutes before the given day's newsletter.
-fn start(day: u32) -> Process {
-    sim().set_wall_clock(UNIX_EPOCH + (20_100 + day) * 24 * HOUR + 7 * HOUR - 5 * MINUTE);
-    Process::start_blocking("shop", main)
+/// Starts the application, and pushes a second mail for the same recipient a second later.
+async fn start() -> anyhow::Result<Process> {
+    let process = Process::start_blocking("shop", main);
+    sleep(SECOND).await;
+
+    let jobs = Jobs::builder(&sim(), file("shop", "jobs.db")).register(send).build()?;
+    jobs.push(&Mail { to: "ada@example.com".into(), text: "News".into() }).await?;
+    Ok(process)
 }
 
 #[test]
 fn mails_arrive_once_and_in_order_after_each_outage() {
     simulate(async || {
-        let faults = [Fault::Hang, Fault::Fail, Fault::Delay(2 * MINUTE), Fault::Hang];
-        for (day, fault) in (0..).zip(faults) {
+        for fault in [Fault::Hang, Fault::Fail, Fault::Delay(2 * MINUTE), Fault::Hang] {
             let sent = MAILER.succeeded().len();
             MAILER.start_incident(fault);
-            let process = start(day);
+            let process = start().await?;
             sleep(10 * MINUTE).await;
             MAILER.recover();
             sleep(20 * MINUTE).await;
@@ -45,7 +44,7 @@ fn mails_arrive_once_and_in_order_after_each_outage() {
 fn a_rejected_mail_is_not_retried_and_does_not_block_the_next() {
     simulate(async || {
         MAILER.inject(Fault::Reject, 1..=1);
-        let process = start(0);
+        let process = start().await?;
         sleep(10 * MINUTE).await;
         assert_eq!(MAILER.called(), [WELCOME, NEWS]);
         process.shut_down().await
@@ -56,7 +55,7 @@ fn a_rejected_mail_is_not_retried_and_does_not_block_the_next() {
 fn neither_a_shutdown_nor_a_crash_loses_a_mail_in_flight() {
     simulate(async || {
         MAILER.start_incident(Fault::Hang);
-        let process = start(0);
+        let process = Process::start_blocking("shop", main);
         sleep(SECOND).await;
         process.shut_down().await?;
 
@@ -77,43 +76,12 @@ fn neither_a_shutdown_nor_a_crash_loses_a_mail_in_flight() {
 fn a_mail_that_always_fails_holds_up_its_recipient_only_until_its_last_attempt() {
     simulate(async || {
         MAILER.poison(Fault::Fail, [WELCOME]);
-        let process = start(0);
+        let process = start().await?;
         while MAILER.succeeded().is_empty() {
             sleep(10 * MINUTE).await;
         }
-        assert_eq!(MAILER.called().iter().position(|&mail| mail == NEWS), Some(25));
+        assert_eq!(MAILER.called().iter().position(|&mail| mail == NEWS), Some(20));
         process.shut_down().await
-    });
-}
-
-#[test]
-fn an_empty_address_costs_no_other_subscriber_the_newsletter() {
-    simulate(async || {
-        let jobs = Jobs::builder(&sim(), store()).register(send).register(publish).build()?;
-        let mut subscribers = Vec::from_iter((0..100).map(|user| format!("{user}@example.com")));
-        subscribers[10].clear();
-        let app = Arc::new(App { jobs: jobs.clone(), subscribers });
-
-        jobs.push(&Newsletter).await?;
-        jobs.drain(app).await?;
-        assert_eq!(MAILER.succeeded(), [NEWS; 99]);
-        Ok(())
-    });
-}
-
-#[test]
-fn a_newsletter_is_retried_while_the_mail_queue_is_full() {
-    simulate(async || {
-        let jobs = Jobs::builder(&sim(), store()).defaults(|queue| queue.max_jobs(5));
-        let jobs = jobs.register(send).register(publish).build()?;
-        let subscribers = Vec::from_iter((0..12).map(|user| format!("{user}@example.com")));
-        let app = Arc::new(App { jobs: jobs.clone(), subscribers });
-        MAILER.start_incident(Fault::Delay(SECOND));
-
-        jobs.push(&Newsletter).await?;
-        jobs.workers(4, app).until_empty().await.into_result()?;
-        assert_eq!(MAILER.succeeded(), [NEWS; 12]);
-        Ok(())
     });
 }
 
@@ -121,25 +89,10 @@ fn a_newsletter_is_retried_while_the_mail_queue_is_full() {
 fn a_mail_that_goes_out_after_its_timeout_is_sent_again() {
     simulate(async || {
         MAILER.inject(Fault::CommitAfter(90 * SECOND), 1..=1);
-        let process = start(0);
+        let process = start().await?;
         sleep(10 * MINUTE).await;
-        assert_eq!(MAILER.succeeded(), [WELCOME, WELCOME, NEWS], "jobs run at least once");
+        assert_eq!(MAILER.called(), [WELCOME, WELCOME, NEWS]);
+        assert_eq!(MAILER.succeeded().len(), 3, "jobs run at least once");
         process.shut_down().await
-    });
-}
-
-#[test]
-fn a_mailer_that_takes_half_of_the_workers_gets_each_mail_once() {
-    simulate(async || {
-        let jobs = Jobs::builder(&sim(), store()).defaults(|queue| queue.timeout(MINUTE));
-        let jobs = jobs.register(send).register(publish).build()?;
-        let subscribers = Vec::from_iter((0..100).map(|user| format!("{user}@example.com")));
-        let app = Arc::new(App { jobs: jobs.clone(), subscribers });
-        MAILER.set_capacity(Capacity { concurrency: 8, latency: 10 * SECOND });
-
-        jobs.push(&Newsletter).await?;
-        jobs.workers(16, app).until_empty().await.into_result()?;
-        assert_eq!((MAILER.called().len(), MAILER.succeeded().len()), (100, 100));
-        Ok(())
     });
 }
