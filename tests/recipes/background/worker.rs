@@ -17,9 +17,12 @@ const ORDERS: u64 = 20;
 // How many of the next shipments panic.
 thread_local!(static PANICS: Cell<u32> = const { Cell::new(0) });
 
-/// Delivers the unshipped orders in turn, one every 10 s. Then the queue goes quiet.
+// How long the queue takes to deliver an order, or to fail.
+thread_local!(static LATENCY: Cell<Duration> = const { Cell::new(Duration::from_secs(10)) });
+
+/// Delivers the unshipped orders in turn. Then the queue goes quiet.
 async fn next_order() -> anyhow::Result<u64> {
-    sleep(10 * SECOND).await;
+    sleep(LATENCY.get()).await;
     QUEUE.call(0).await?;
 
     let next = WAREHOUSE.called().last().map_or(0, |last| last + 1);
@@ -57,6 +60,14 @@ async fn a_worker_that_keeps_failing_stops_the_service() {
     QUEUE.start_incident(Fault::Fail);
     let error = format!("{:#}", finish(main()).await.unwrap_err());
     assert!(error.contains("shipping") && error.contains("queue is down"), "{error}");
+    assert_eq!(QUEUE.called().len(), 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_takes_minutes_to_fail_stops_the_service_too() {
+    LATENCY.set(2 * MINUTE);
+    QUEUE.start_incident(Fault::Fail);
+    finish(main()).await.unwrap_err();
     assert_eq!(QUEUE.called().len(), 11);
 }
 
