@@ -33,7 +33,8 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
         println!("  {window:?} averages {average:.1} °C");
     }
 
-    // A batch is delivered on time even if the sensor has gone quiet.
+    // A batch is delivered on time even if the sensor has gone quiet. The sensor isn't read during
+    // an upload, so if uploads are slow, feed its readings into a channel from another task.
     println!("uploads, each within 50ms of its first reading");
     let start = rt.now();
     let mut uploaded = 0;

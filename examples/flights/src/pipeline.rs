@@ -28,8 +28,8 @@ use super::writers::{BatchWriter, LetterWriter};
 /// The number of flights that are looked up concurrently.
 const FLIGHTS: usize = 64;
 
-/// The size and the maximum age of a batch.
-const BATCH: Batch = Batch::size(500).within(Duration::from_millis(100));
+/// A batch is written when it is full or 100 ms old, and keeps filling while the disk is busy.
+const BATCH: Batch = Batch::size(500).within(Duration::from_millis(100)).concurrency(1);
 
 /// A flight with the results of its lookups.
 pub struct Enriched {
