@@ -7,6 +7,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::task::JoinHandle;
 
 use crate::support::callers::leave;
+use crate::support::sweeps::assert_fills_batches_while_slow;
 use crate::support::{Capacity, Fault, MINUTE, Service, finish};
 
 recipe!("docs/start/porting.md#flushing-a-channel-by-size-or-time", insert);
@@ -120,6 +121,20 @@ async fn senders_wait_when_rows_arrive_at_twice_the_capacity() {
     finish(writer).await.unwrap().unwrap();
     assert_eq!(DATABASE.called(), [500; 10]);
     assert_stored(5_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_keeps_up_when_an_insert_takes_ten_times_within() {
+    assert_fills_batches_while_slow(DATABASE, 500, SECOND, async |mut rows| {
+        let (sender, writer) = start();
+        while let Some(row) = rows.next().await {
+            sender.send(row).await.unwrap();
+        }
+        drop(sender);
+        writer.await.unwrap().unwrap();
+    })
+    .await;
+    assert_stored(12_500);
 }
 
 fn start() -> (Sender<u64>, JoinHandle<anyhow::Result<()>>) {

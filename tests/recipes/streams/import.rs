@@ -9,6 +9,7 @@ use mtaio::time::Deadline;
 use tokio::time::sleep;
 
 use crate::support::callers::leave;
+use crate::support::sweeps::assert_fills_batches_while_slow;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/pipelines.md#an-import-that-rides-out-an-outage", insert);
@@ -120,6 +121,15 @@ async fn no_insert_times_out_when_rows_arrive_at_twice_the_capacity() {
     finish(import(Tokio::current().unwrap(), source.flatten())).await.unwrap();
     assert_eq!(DATABASE.called().len(), 10);
     assert_stored(1_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_keeps_up_when_an_insert_takes_ten_times_within() {
+    assert_fills_batches_while_slow(DATABASE, 100, SECOND, async |rows| {
+        import(Tokio::current().unwrap(), rows.map(Ok).boxed()).await.unwrap();
+    })
+    .await;
+    assert_stored(2_500);
 }
 
 fn rows(range: Range<u64>) -> impl Stream<Item = io::Result<u64>> {

@@ -74,6 +74,20 @@ async fn no_request_times_out_at_an_api_that_takes_half_of_the_concurrent_calls(
     assert_eq!(DATABASE.succeeded().iter().sum::<u64>(), FILES);
 }
 
+#[tokio::test(start_paused = true)]
+async fn it_keeps_up_when_each_call_takes_ten_times_within() {
+    // The API takes 80 chunks a second, and the disk and the database 100.
+    DISK.set_capacity(Capacity { concurrency: 1, latency: SECOND / 100 });
+    API.set_capacity(Capacity { concurrency: 8, latency: 10 * SECOND });
+    DATABASE.set_capacity(Capacity { concurrency: 2, latency: 10 * SECOND });
+
+    let start = tokio::time::Instant::now();
+    ingest_all().await.unwrap();
+    // The API needs 100 s. Then the last request and two inserts can follow each other.
+    assert!(start.elapsed() <= 130 * SECOND, "it took {:?}", start.elapsed());
+    assert_eq!(DATABASE.succeeded().iter().sum::<u64>(), FILES);
+}
+
 async fn ingest_all() -> anyhow::Result<()> {
     let paths = (0..FILES).map(|file| file.to_string()).collect();
     finish(ingest(&Tokio::current()?, paths, &CancellationToken::new())).await

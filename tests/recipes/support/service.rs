@@ -80,6 +80,11 @@ impl Service {
         self.with(|state| state.faults.clear());
     }
 
+    /// Forgets its faults, its capacity and its calls.
+    pub(crate) fn reset(self) {
+        self.with(|state| *state = State::default());
+    }
+
     /// Makes a call on tokio.
     pub(crate) async fn call(self, argument: u64) -> anyhow::Result<()> {
         self.call_on(&StrictTokio, argument).await

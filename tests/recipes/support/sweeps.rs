@@ -4,16 +4,17 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, stream};
 use mtaio::Runtime;
 use mtaio::time::Deadline;
 use mtaio_test::callers::Callers;
 use mtaio_tokio::StrictTokio;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::callers::{hedged, impatient, leave, leave_at, with_deadline};
-use super::{Capacity, Fault, MINUTE, SECOND, Service};
+use super::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 /// Boxed, so that each sweep is compiled once.
 type Call<'a> = dyn Fn(u32) -> LocalBoxFuture<'a, Result<(), ()>> + 'a;
@@ -54,6 +55,27 @@ pub(crate) async fn assert_batches_while_slow<T, E>(
 
     let visits = callers.run(&StrictTokio, async |number| call(100 + number as u32).await).await;
     visits.assert_served(..);
+}
+
+/// Asserts that a recipe with batches of `size` keeps 90% of its throughput when a call takes ten
+/// times their `within`.
+///
+/// `write_all` gets a source that yields one batch in that time, but only while it is polled.
+pub(crate) async fn assert_fills_batches_while_slow(
+    service: Service,
+    size: u32,
+    within: Duration,
+    write_all: impl AsyncFnOnce(BoxStream<'static, u64>),
+) {
+    const BATCHES: u32 = 25;
+    let latency = 10 * within;
+    service.set_capacity(Capacity { concurrency: 1, latency });
+    let read = move |item| sleep(latency / size).map(move |()| item);
+
+    let start = Instant::now();
+    finish(write_all(stream::iter(0..u64::from(BATCHES * size)).then(read).boxed())).await;
+    let ideal = BATCHES * latency;
+    assert!(9 * start.elapsed() <= 10 * ideal, "it took {:?} for {ideal:?}", start.elapsed());
 }
 
 /// Asserts that a recipe with a limit still uses 90% of `capacity` when twice as many calls arrive,

@@ -18,6 +18,7 @@ mod conservation;
 mod details;
 mod drain;
 mod drain_batches;
+mod drain_rule;
 mod errors;
 mod flat_map;
 mod ingestion;
