@@ -136,7 +136,7 @@ async fn an_outage_of_ten_minutes_ends_the_process_with_its_cause() {
         (NODE, "can't fetch block 0: node is down"),
         (DATABASE, "can't commit: database is down"),
     ] {
-        reset(5).await;
+        reset(1).await;
         service.start_incident(Fault::Fail);
         let start = Instant::now();
         let error = finish(main()).await.unwrap_err();
