@@ -30,7 +30,7 @@ fn the_example_of_drain_within_follows_the_rule() {
     assert_eq!(drain_time(&[fetch, insert]), 7_000);
 }
 
-/// What a user knows about a stage.
+/// The figures that the rule needs for one stage.
 #[derive(Clone, Copy, Debug)]
 struct Stage {
     /// In milliseconds.
