@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mtaio::cache::{
-    DistributedCache, Invalidations, LayeredCache, LayeredError, LayeredSettings, Link,
+    DistributedCache, Eviction, Invalidations, LayeredCache, LayeredError, LayeredSettings, Link,
 };
 use mtaio::{Runtime, RuntimeExt};
+use mtaio_sim::Sim;
 use mtaio_test::{ms, on_every_runtime};
 
 use crate::cache::shared::{Node, over, three};
@@ -95,6 +96,31 @@ async fn a_new_capacity_keeps_the_values_that_fit<R: Runtime>(rt: R) {
     // Zero turns it off, as it is.
     let off = LayeredSettings { stale_on_error: Some(ms(0)), ..settings };
     cache.apply(&off).expect("valid settings");
+}
+
+#[test]
+fn the_near_cache_evicts_by_the_chosen_policy() {
+    for (eviction, evicted) in [(Eviction::Fifo, 1), (Eviction::Lru, 2), (Eviction::Lfu, 3)] {
+        Sim::run(0, |rt| async move {
+            let remote = remote(&rt, &three(&rt, ms(0)));
+            let cache = LayeredCache::builder(&remote).local_capacity(3).local_eviction(eviction);
+            let cache = cache.build().unwrap();
+            for key in [1, 2, 3] {
+                cache.insert(&key, &7).await.unwrap();
+            }
+            // 1 is the oldest, 2 the least recently used, and 3 the least frequently used.
+            for key in [2, 2, 3, 1, 1] {
+                cache.get(&key).await.unwrap();
+            }
+            cache.insert(&4, &7).await.unwrap();
+
+            // Without invalidations, this leaves the near cache as it is.
+            remote.clear().await.unwrap();
+            let keys = [1, 2, 3, 4];
+            let kept = keys.map(|key| (key != evicted).then_some(7));
+            assert_eq!(cache.get_many(&keys).await.unwrap(), kept, "{eviction:?}");
+        });
+    }
 }
 
 async fn concurrent_callers_share_one_load<R: Runtime>(rt: R) {

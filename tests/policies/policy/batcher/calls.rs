@@ -167,6 +167,18 @@ on_every_runtime!(
 
 in_virtual_time!(seeds = 20; a_batch_has_no_callers_deadline);
 
+#[test]
+fn the_mean_size_is_zero_at_first_and_then_inputs_per_batch() {
+    Sim::run(0, |rt| async move {
+        let batcher = doubling(&rt, 3, &Batches::default());
+        assert_eq!(batcher.stats().mean_size(), 0.0);
+
+        // A full batch, and one of two. Inputs that fail count too.
+        futures_util::future::join_all((0..5).map(|n| batcher.call(n))).await;
+        assert_eq!(batcher.stats().mean_size(), 2.5);
+    });
+}
+
 /// A dropped caller does not affect the others. No input is sent twice or lost, and no timer or task is
 /// left.
 #[test]
