@@ -195,6 +195,23 @@ fn the_last_place_goes_to_a_series_that_a_rule_reads() {
 }
 
 #[test]
+fn a_series_that_has_just_appeared_goes_before_one_that_was_refused() {
+    sim(|rt| async move {
+        let registry = Registry::new();
+        let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
+        let monitor = monitor(&rt, &registry).keep(20, 1).start().unwrap();
+        ["a", "b"].into_iter().for_each(|of| levels.with([of]).set(0.0));
+        rt.sleep(SECOND * 3 / 2).await;
+
+        levels.remove(["a"]);
+        levels.with(["c"]).set(0.0);
+        rt.sleep(SECOND).await;
+        assert_eq!(monitor.history("level", ..)[0].labels.get("of"), Some("c"));
+        monitor.shutdown().await;
+    });
+}
+
+#[test]
 fn a_full_history_is_healthy_if_no_rule_misses_a_series() {
     sim(|rt| async move {
         let registry = Registry::with_max_series(10_000).unwrap();
@@ -353,6 +370,9 @@ fn overflow_series_beyond_their_own_room_get_a_place_only_if_a_rule_reads_them()
         let is_regular = |it: &Series| it.labels.get("overflow").is_none();
         assert!(monitor.history("d_total", ..).iter().all(is_regular));
         assert!(monitor.stats().refused > before.refused);
+        let read: usize = registry.gather().families.iter().map(|it| it.samples.len()).sum();
+        let unplaced = (read - monitor.stats().series) as u64;
+        assert_eq!(monitor.stats().refused - before.refused, unplaced);
         assert!(monitor.stats().series <= 80, "{:?}", monitor.stats());
         monitor.shutdown().await;
     });

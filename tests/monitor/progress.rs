@@ -201,6 +201,22 @@ fn these_metrics_displace_no_other_series_from_the_history() {
 }
 
 #[test]
+fn the_history_of_these_metrics_is_bounded_too() {
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        for name in ["a", "b", "c"] {
+            registry.watch(name, QueueStats::default).unwrap();
+        }
+        let monitor = Monitor::builder(&rt).registry(&registry).without_system().keep(10, 2);
+        let monitor = monitor.start().unwrap();
+        rt.sleep(MINUTE).await;
+
+        let kept = |metric| monitor.history(metric, ..).len();
+        assert_eq!(kept("mtaio_queue_rejected_total") + kept("mtaio_queue_taken_total"), 2);
+    });
+}
+
+#[test]
 fn queues_that_came_and_went_do_not_silence_a_rule() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();

@@ -24,6 +24,10 @@ impl Transform<u64> for Repeat {
         match n {
             13 => return Err("unlucky".to_owned()),
             14 => panic!("14"),
+            15 => {
+                out.emit(n);
+                return Err("cut short".to_owned());
+            }
             _ => {}
         }
         self.sum += n;
@@ -79,6 +83,10 @@ async fn faults_of_transforms<R: Runtime>(rt: R) {
     assert_eq!((out, report.skipped, report.end), (vec![1, 2, 2, 3], 2, RunEnd::Finished));
     assert_conserved(&report);
 
+    let (out, report) = skips.run(&rt, stream::iter([1, 15, 0, 0])).collect().await;
+    assert_eq!(out, [1, 15, 1], "what a failed call has emitted should be passed on");
+    assert_eq!((report.skipped, report.stages[0].errors, report.stages[0].given), (1, 1, 3));
+
     let fails = pipeline::<String>().transform(Repeat::default()).build().expect("valid settings");
     let (out, report) = fails.run(&rt, stream::iter([1, 13, 2])).collect().await;
     assert_eq!(
@@ -86,7 +94,11 @@ async fn faults_of_transforms<R: Runtime>(rt: R) {
         (vec![1, 1], 1, RunEnd::Failed),
         "the partial batch should be flushed"
     );
-    let report = fails.run(&rt, stream::iter([99])).await;
+    let (out, _) = fails.run(&rt, stream::iter([1, 13, 2])).stop_at_failure().collect().await;
+    assert_eq!(out, [1], "nothing should be flushed behind the failure");
+
+    let report = fails.run(&rt, stream::iter([99, 0])).await;
+    assert_eq!((report.delivered, report.failed), (1, 1), "the item without output should fail");
     assert_conserved(&report);
     assert_eq!(report.into_result().expect_err("the call should fail").to_string(), "`Repeat`: 99");
 }

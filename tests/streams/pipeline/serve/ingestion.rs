@@ -1,6 +1,7 @@
 //! Held items, keyed batches, partial retries and failing sinks: no item is settled too early.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{anyhow, ensure};
 use futures_util::stream;
@@ -152,6 +153,24 @@ fn a_held_item_is_settled_with_its_own_output() {
     }
 }
 
+#[test]
+fn a_held_item_shares_the_outcome_of_an_output_that_has_no_earlier_item() {
+    Sim::run(0, |rt| async move {
+        let writer = pipeline::<String>()
+            .transform(Delay(Some(0)))
+            .then(async |n: u64| if n == 0 { Err("rejected") } else { Ok(()) })
+            .skip()
+            .build()
+            .unwrap();
+        let queue = Queue::new(&rt, [1]);
+        let stop = CancellationToken::new();
+        stop.cancel_on(&rt, rt.sleep(ms(10)));
+
+        assert_eq!(writer.serve(&rt, &queue).until(&stop).await.finished, 0);
+        assert!(queue.state().dead.keys().eq(&[1]));
+    });
+}
+
 /// Splits `n` into `10 * n` and `10 * n + 1`.
 #[derive(Clone)]
 struct Split;
@@ -193,4 +212,24 @@ fn an_item_is_settled_after_all_of_its_held_parts() {
             assert!(queue.state().dead.keys().eq(&[bad / 10]));
         });
     }
+}
+
+#[test]
+fn a_transform_does_not_start_an_item_whose_lease_is_lost() {
+    Sim::run(0, |rt| async move {
+        let queue = Queue::new(&rt, [1]);
+        let leases = queue.clone();
+        let is_first = AtomicBool::new(true);
+        let lose_once = move |n: u64| {
+            if is_first.swap(false, Ordering::SeqCst) {
+                leases.lose(n);
+            }
+            n
+        };
+        let splitter = pipeline::<String>().map(lose_once).transform(Split).build().unwrap();
+
+        let report = splitter.serve(&rt, &queue).await;
+        assert_eq!((report.taken, report.finished), (2, 1));
+        assert_eq!(report.stages[1].taken, 1, "only the second delivery should be split");
+    });
 }
