@@ -1,3 +1,4 @@
+use std::error::Error;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -38,6 +39,8 @@ pub struct Record {
     pub name: &'static str,
     /// The name of each field, and its value in `Debug` format.
     pub fields: Vec<(&'static str, String)>,
+    /// The sources of an event's `dyn Error` fields, which `tracing_subscriber::fmt` prints too.
+    pub causes: Vec<String>,
     /// The spans around an event, outermost first, as they were when they were entered.
     pub scope: Vec<Self>,
 }
@@ -125,6 +128,7 @@ impl Subscriber for Recorder {
 
     fn event(&self, event: &Event<'_>) {
         let mut record = Record::new(event.metadata(), fields(|visit| event.record(visit)));
+        event.record(&mut Causes(&mut record.causes));
         record.scope = self.state().entered.clone();
         self.push(Entry::Event(record));
     }
@@ -151,6 +155,17 @@ fn fields(record: impl FnOnce(&mut dyn Visit)) -> Vec<(&'static str, String)> {
     fields
 }
 
+struct Causes<'a>(&'a mut Vec<String>);
+
+impl Visit for Causes<'_> {
+    fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
+
+    fn record_error(&mut self, _: &Field, error: &(dyn Error + 'static)) {
+        let causes = std::iter::successors(error.source(), |&cause| cause.source());
+        self.0.extend(causes.map(ToString::to_string));
+    }
+}
+
 impl Record {
     fn new(metadata: &Metadata<'static>, fields: Vec<(&'static str, String)>) -> Self {
         Self {
@@ -158,6 +173,7 @@ impl Record {
             target: metadata.target(),
             name: metadata.name(),
             fields,
+            causes: Vec::new(),
             scope: Vec::new(),
         }
     }
