@@ -3,13 +3,18 @@ use std::str::FromStr;
 
 use http::Uri;
 use mtaio_core::ConfigError;
+use mtaio_core::policy::Endpoints;
+
+use super::redact::{invalid_port, redact_port, redact_url};
+use crate::log;
 
 /// The scheme, host and path prefix of one of a service's [endpoints](super::ClientLayer::upstream_endpoints).
 ///
 /// A request's path and query are appended to it. A request for `/` goes to the base URL exactly as written. `Debug`
 /// shows only the host, because some providers put an API key in the path.
 ///
-/// It must be an `http` or `https` URL without credentials or a query.
+/// It must be an `http` or `https` URL without credentials or a query. One with an invalid port is
+/// accepted, since it may be an unused standby, but a layer warns when it is built with one.
 ///
 /// # Examples
 ///
@@ -21,27 +26,36 @@ use mtaio_core::ConfigError;
 /// # Ok::<(), mtaio::ConfigError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct BaseUrl(Uri);
+pub struct BaseUrl {
+    uri: Uri,
+    /// What to show as the authority, if its port may be the start of a password.
+    redacted: Option<Box<str>>,
+}
 
 impl BaseUrl {
     /// Returns the host, and the port if there is one.
+    ///
+    /// An invalid port that may be part of a password, as in `http://app:pass/word@host`, is
+    /// replaced with `***`.
     pub fn authority(&self) -> &str {
-        self.0.authority().map_or("", |authority| authority.as_str())
+        self.redacted.as_deref().unwrap_or_else(|| authority_of(&self.uri))
     }
 
     pub(super) fn to_uri(&self) -> Uri {
-        self.0.clone()
+        self.uri.clone()
     }
 
     /// Appends the path and query of `target`. Returns `None` if it isn't a path, or if the result is too long.
     pub(super) fn join(&self, target: &Uri) -> Option<Uri> {
         let mut path = match target.path() {
-            "/" => self.0.path().to_owned(),
-            path if path.starts_with('/') => self.0.path().trim_end_matches('/').to_owned() + path,
+            "/" => self.uri.path().to_owned(),
+            path if path.starts_with('/') => {
+                self.uri.path().trim_end_matches('/').to_owned() + path
+            }
             _ => return None,
         };
         path.extend(target.query().into_iter().flat_map(|query| ["?", query]));
-        let mut parts = self.0.clone().into_parts();
+        let mut parts = self.uri.clone().into_parts();
         parts.path_and_query = Some(path.try_into().ok()?);
         Uri::from_parts(parts).ok()
     }
@@ -57,20 +71,14 @@ impl FromStr for BaseUrl {
                 && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
                 && !text.contains(['?', '#'])
         };
-        text.parse().ok().filter(is_valid).map(Self).ok_or_else(|| {
+        let uri = text.parse().ok().filter(is_valid).ok_or_else(|| {
             let allowed = "an http or https URL without credentials, query or fragment";
-            ConfigError::new("base_url", format!("{:?}", without_secrets(text)), allowed)
-        })
-    }
-}
+            ConfigError::new("base_url", format!("{:?}", redact_url(text)), allowed)
+        })?;
 
-/// Replaces the credentials, path and query of a URL that may be malformed.
-fn without_secrets(text: &str) -> String {
-    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
-    let (credentials, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("***@", rest));
-    match rest.find(['/', '?', '#']) {
-        Some(at) => format!("{scheme}{credentials}{}***", &rest[..=at]),
-        None => format!("{scheme}{credentials}{rest}"),
+        // In lower case, since equality ignores the case of the authority.
+        let redacted = redact_port(&authority_of(&uri).to_ascii_lowercase(), &uri);
+        Ok(Self { uri, redacted: redacted.map(Into::into) })
     }
 }
 
@@ -78,4 +86,18 @@ impl fmt::Debug for BaseUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BaseUrl").field("authority", &self.authority()).finish_non_exhaustive()
     }
+}
+
+/// Warns about each endpoint whose port is invalid.
+pub(super) fn warn_about_invalid_ports(endpoints: &Endpoints<BaseUrl>) {
+    for endpoint in endpoints.handles() {
+        let url = endpoint.value();
+        if invalid_port(authority_of(&url.uri)).is_some() {
+            log::invalid_upstream_port(url.authority());
+        }
+    }
+}
+
+fn authority_of(uri: &Uri) -> &str {
+    uri.authority().map_or("", |authority| authority.as_str())
 }

@@ -271,6 +271,11 @@ fn an_invalid_base_url_is_rejected_without_showing_its_secrets() {
         ("https://a.test?key=secret", "https://a.test?***"),
         ("https://a.test/#top", "https://a.test/***"),
         ("", ""),
+        ("https://me:sec?ret@a.test", "https://***"),
+        ("https://a.test?key=me@secret", "https://***"),
+        ("https://me:secret?", "https://me:***?***"),
+        ("me:secret@a.test/?next=http://b.test", "***@a.test/***"),
+        ("ftp://[::1]:80800", "ftp://[::1]:80800"),
     ] {
         let error = text.parse::<BaseUrl>().unwrap_err();
         assert_eq!((error.field(), error.value()), ("base_url", &*format!("{shown:?}")));

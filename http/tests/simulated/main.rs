@@ -18,6 +18,8 @@ mod log;
 mod metrics;
 mod overload;
 mod proxies;
+#[cfg(feature = "tracing")]
+mod secrets;
 mod server;
 mod silence;
 mod unpolled;

@@ -41,9 +41,7 @@ impl Origin {
         let port = match authority.as_str()[host.len()..].trim_start_matches(':') {
             "" if is_https => 443,
             "" => 80,
-            port => port
-                .parse()
-                .map_err(|_| RequestError::url(format!("port `{port}`"), "0 to 65535"))?,
+            port => port.parse().map_err(|_| invalid_port(port, url))?,
         };
         Ok(Self { is_https, host: host.to_ascii_lowercase(), port })
     }
@@ -52,6 +50,15 @@ impl Origin {
     pub(super) fn host(&self) -> &str {
         self.host.trim_matches(['[', ']'])
     }
+}
+
+/// Quotes `port` only if it is a mistyped number. In `http://app:pass/word@host`, it is the start
+/// of a password. `mtaio-http` has the same rule.
+fn invalid_port(port: &str, url: &Uri) -> RequestError {
+    let is_number = port.len() <= 5 && port.bytes().all(|byte| byte.is_ascii_digit());
+    let has_at = url.path_and_query().is_some_and(|rest| rest.as_str().contains('@'));
+    let shown = if is_number && !has_at { port } else { "***" };
+    RequestError::url(format!("port `{shown}`"), "0 to 65535")
 }
 
 impl fmt::Display for Origin {

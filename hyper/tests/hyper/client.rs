@@ -85,6 +85,7 @@ fn invalid_urls_are_rejected_before_connecting() {
             ("api:80", "no scheme or host, expected an absolute URL"),
             ("ftp://api/", "scheme `ftp`, expected `http` or `https`"),
             ("http://api:65616/", "port `65616`, expected 0 to 65535"),
+            ("http://ada:65616/pw@api/", "port `***`, expected 0 to 65535"),
             ("http://ada:secret@api/", "credentials before the host, expected them in an"),
         ] {
             let error = client.send(request(Version::HTTP_11, url)).await.unwrap_err();

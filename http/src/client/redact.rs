@@ -1,0 +1,48 @@
+//! Removes secrets from a URL that may be malformed.
+//!
+//! A `/`, `?` or `#` in a password ends the authority early. So `http://app:pass/word@host` parses
+//! as the host `app`, the port `pass` and the path `/word@host`.
+
+use http::Uri;
+
+/// Returns the port of `authority`, which has no credentials, if it isn't a number up to 65535.
+pub(super) fn invalid_port(authority: &str) -> Option<&str> {
+    let after_ipv6 = authority.rsplit(']').next()?;
+    let (_, port) = after_ipv6.split_once(':')?;
+    (!port.is_empty() && port.parse::<u16>().is_err()).then_some(port)
+}
+
+/// Replaces the port of `authority` if it may be the start of a password. `url` has the rest.
+///
+/// A port that is only too large stays, unless an `@` follows. `mtaio-hyper` has the same rule.
+pub(super) fn redact_port(authority: &str, url: &Uri) -> Option<String> {
+    let port = invalid_port(authority)?;
+    let has_at = url.path_and_query().is_some_and(|rest| rest.as_str().contains('@'));
+    let host = authority.strip_suffix(port)?;
+    (has_at || !looks_like_port(port)).then(|| format!("{host}***"))
+}
+
+fn looks_like_port(port: &str) -> bool {
+    port.len() <= 5 && port.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Replaces the credentials, path and query of `url`.
+pub(super) fn redact_url(url: &str) -> String {
+    let is_scheme = |at: &usize| url[..*at].bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let scheme_len = url.find("://").filter(is_scheme).map_or(0, |at| at + "://".len());
+    let (scheme, rest) = url.split_at(scheme_len);
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+
+    // Either side of this `@` may be a secret: a password before it, or a query after it.
+    if rest.contains('@') {
+        return format!("{scheme}***");
+    }
+
+    let (credentials, address) =
+        authority.rsplit_once('@').map_or(("", authority), |(_, address)| ("***@", address));
+    let port = invalid_port(address).filter(|port| !looks_like_port(port));
+    let host = port.and_then(|port| address.strip_suffix(port));
+    let address = host.map_or_else(|| address.to_owned(), |host| format!("{host}***"));
+    let rest = rest.get(..1).map_or_else(String::new, |delimiter| format!("{delimiter}***"));
+    format!("{scheme}{credentials}{address}{rest}")
+}
