@@ -18,7 +18,7 @@ use crate::format::step_value;
 use crate::store::Started;
 
 /// A job that is about to become a dead job. See [`JobQueueBuilder::on_dead`](crate::JobQueueBuilder::on_dead).
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct FailedJob<T> {
     /// The id.
@@ -49,6 +49,20 @@ impl<T> FailedJob<T> {
 }
 
 /// A call of the hook. It fails with the text of the hook's error.
+/// Omits the encoded values of steps, which would bypass their own `Debug`.
+impl<T: fmt::Debug> fmt::Debug for FailedJob<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FailedJob")
+            .field("id", &self.id)
+            .field("key", &self.key)
+            .field("group", &self.group)
+            .field("value", &self.value)
+            .field("error", &self.error)
+            .field("steps", &self.steps.keys())
+            .finish()
+    }
+}
+
 pub(crate) type HookCall = BoxFuture<'static, Result<(), String>>;
 
 /// The hook for one job, which takes the job's error and steps.

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
@@ -28,10 +29,21 @@ use crate::sync::lock;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// # }).unwrap();
 /// ```
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct MemoryDisk(Arc<Mutex<State>>);
 
-#[derive(Debug, Default)]
+/// Omits the blocks, which hold the payloads.
+impl fmt::Debug for MemoryDisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let State { len, crashes, .. } = *lock(&self.0);
+        f.debug_struct("MemoryDisk")
+            .field("len", &len)
+            .field("crashes", &crashes)
+            .finish_non_exhaustive()
+    }
+}
+
+#[derive(Default)]
 struct State {
     /// `None` before the file was created.
     blocks: Option<Blocks>,

@@ -16,6 +16,7 @@ mod questions;
 mod refusals;
 mod repair;
 mod requests;
+mod secrets;
 mod server;
 mod shop;
 mod slow_in_a_browser;
