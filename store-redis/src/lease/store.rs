@@ -116,6 +116,9 @@ fn warn(key: &str, warning: LeaseWarning<'_>) {
     match warning {
         LeaseWarning::Lost => log::lease_lost(key),
         LeaseWarning::Unavailable(error) => log::lease_unavailable(key, error),
-        LeaseWarning::Eviction(risk) => eviction::warn(key, risk),
+        LeaseWarning::Eviction(risk) => {
+            // The id of a claim follows the `|`, and may be a secret.
+            eviction::warn(key.split_once('|').map_or(key, |(key, _id)| key), risk);
+        }
     }
 }
