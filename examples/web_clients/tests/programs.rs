@@ -84,6 +84,11 @@ fn the_crawler_reads_each_page_once() {
     let mut without_tls = Command::new(env!("CARGO_BIN_EXE_crawler"));
     let output = without_tls.arg(url.replace("http:", "https:")).output().unwrap();
     assert!(String::from_utf8(output.stderr).unwrap().contains("has no TLS"));
+
+    let mut with_password = Command::new(env!("CARGO_BIN_EXE_crawler"));
+    let output = with_password.arg(url.replace("//", "//ada:secret@")).output().unwrap();
+    assert!(output.stdout.is_empty(), "no URL should be printed");
+    assert!(String::from_utf8(output.stderr).unwrap().contains("can't log in"));
 }
 
 #[test]

@@ -53,20 +53,29 @@ pub(super) mod reqwest {
     use crate::support::Service;
 
     #[derive(Debug, thiserror::Error)]
-    #[error("error sending request")]
     pub(crate) enum Error {
-        Connect,
-        Builder(#[from] reqwest::Error),
+        /// It quotes the whole URL, as reqwest's does.
+        #[error("error sending request{}", for_url(.url.as_deref()))]
+        Connect { url: Option<String> },
+        /// Requests and responses are real, and so are their errors.
+        #[error(transparent)]
+        Real(#[from] reqwest::Error),
+    }
+
+    fn for_url(url: Option<&str>) -> String {
+        url.map_or_else(String::new, |url| format!(" for url ({url})"))
     }
 
     impl Error {
         pub(crate) const fn is_connect(&self) -> bool {
-            matches!(self, Self::Connect)
+            matches!(self, Self::Connect { .. })
         }
 
-        /// Responses are real, and so are their errors.
-        pub(crate) fn without_url(error: reqwest::Error) -> reqwest::Error {
-            error.without_url()
+        pub(crate) fn without_url(error: impl Into<Self>) -> Self {
+            match error.into() {
+                Self::Connect { .. } => Self::Connect { url: None },
+                Self::Real(error) => Self::Real(error.without_url()),
+            }
         }
     }
 
@@ -113,11 +122,12 @@ pub(super) mod reqwest {
             let service = Service(request.url().to_string().leak());
             let host = Service(request.url().host_str().unwrap().to_owned().leak());
             let limit = self.connect_timeout;
+            let failed = Error::Connect { url: Some(request.url().to_string()) };
             Box::pin(async move {
                 tokio::select! {
                     biased;
-                    connected = call(host, 0) => connected.or(Err(Error::Connect))?,
-                    () = sleep(limit) => return Err(Error::Connect),
+                    connected = call(host, 0) => connected.or(Err(failed))?,
+                    () = sleep(limit) => return Err(failed),
                 }
                 Ok(super::respond(service).await.into())
             })

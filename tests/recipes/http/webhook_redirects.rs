@@ -1,9 +1,10 @@
-//! The webhook client with the real reqwest, and a customer whose URL has moved.
+//! The webhook client with the real reqwest, and a customer whose URL has moved or who hangs up.
 
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{any, post};
 use http::StatusCode;
+use mtaio_test::canary::{CANARY, Search};
 use mtaio_tokio::Tokio;
 use tokio::net::TcpListener;
 
@@ -31,4 +32,24 @@ async fn a_redirect_is_not_a_delivery() {
         assert!(error.to_string().contains(status), "{error}");
     }
     send("").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_error_after_a_hangup_has_no_part_of_the_url() {
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv());
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move { drop(listener.accept().await) });
+
+    let rt = Tokio::current().unwrap();
+    let url = format!("http://hook:{CANARY}@{address}/{CANARY}?token={CANARY}");
+    let client = client(&rt).unwrap();
+    let sent = deliver(&client, &url, Customer("acme".into()), CANARY, Bytes::from(CANARY)).await;
+
+    // Only the error is searched, since hyper-util logs the credentials at `TRACE`.
+    let search = Search::start(&rt);
+    search.texts().error(&*sent.unwrap_err());
+    search.finish(&["error sending request"]);
 }

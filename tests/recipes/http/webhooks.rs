@@ -1,7 +1,10 @@
 //! A job queue that delivers to two customers on one host.
 
 use mtaio::{RuntimeExt, Task};
+use mtaio_jobs::admin::Admin;
 use mtaio_jobs::{Job, JobExt, JobQueue, RunReport};
+use mtaio_test::canary::{CANARY, Search};
+use tower::ServiceExt;
 
 use super::upstream::reqwest;
 use crate::jobs::simulated::{HOUR, sim, simulate, sleep, store};
@@ -12,7 +15,7 @@ recipe!("docs/http/http.md#webhooks");
 const BROKEN: Service = Service("https://hooks.example/broken");
 const HEALTHY: Service = Service("https://hooks.example/healthy");
 
-/// Each job is the URL of its customer, with an optional query.
+/// Each job is the URL of its customer, with an optional query. A group names the customer instead.
 fn start() -> anyhow::Result<(JobQueue<String>, Task<RunReport>)> {
     let queue = JobQueue::<String>::builder("webhooks").snooze_when_rejected().max_age(24 * HOUR);
     let queue = queue.build(&sim(), store())?;
@@ -21,7 +24,8 @@ fn start() -> anyhow::Result<(JobQueue<String>, Task<RunReport>)> {
         let client = client.clone();
         async move {
             let key = job.idempotency_key_with_kind();
-            let customer = Customer(job.split('?').next().unwrap().to_owned());
+            let customer = job.group().or_else(|| job.split('?').next());
+            let customer = Customer(customer.unwrap().to_owned());
             deliver(&client, &job, customer, &key, Bytes::new()).await
         }
     };
@@ -109,6 +113,29 @@ fn an_event_that_commits_after_its_timeout_is_delivered_again() {
         queue.push(&HEALTHY.0.to_owned()).await?;
         sleep(5 * MINUTE).await;
         assert_eq!(HEALTHY.succeeded().len(), 2, "that is what the idempotency key is for");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_url_of_a_failed_delivery_is_neither_logged_nor_stored() {
+    simulate(async || {
+        let search = Search::start(&sim());
+        let (queue, _workers) = start()?;
+        let admin = Admin::builder().queue(&queue).build()?;
+        Service("hooks.example").start_incident(Fault::Fail);
+        for (id, password) in [("refused", CANARY.to_owned()), ("invalid", format!("{CANARY}/pw"))]
+        {
+            let url = format!("http://hook:{password}@hooks.example/{CANARY}?token={CANARY}");
+            queue.push(&url).id(id).group("acme").await?;
+            sleep(MINUTE).await;
+
+            let request = Request::get(format!("/queues/webhooks/jobs/{id}")).body(())?;
+            let reply = admin.clone().oneshot(request).await?.into_body();
+            assert!(reply.contains("no response"), "the error should be shown: {reply}");
+            search.texts().add(reply);
+        }
+        search.finish(&["a job failed", "error sending request", "invalid port number"]);
         Ok(())
     });
 }

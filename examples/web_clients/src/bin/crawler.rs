@@ -32,7 +32,14 @@ const MOST_PAGES: usize = 10_000;
 
 fn main() -> Result<(), AnyError> {
     smol::block_on(async {
-        let start: Uri = env::args().nth(1).ok_or("usage: crawler URL")?.parse()?;
+        let start = env::args().nth(1).ok_or("usage: crawler URL")?;
+        // A password would be printed with each page.
+        if start.contains('@') {
+            return Err(
+                "this crawler can't log in: remove the credentials, or write @ as %40".into()
+            );
+        }
+        let start: Uri = start.parse()?;
         if start.scheme_str() != Some("http") {
             return Err("the URL has to begin with http://, as this crawler has no TLS".into());
         }
