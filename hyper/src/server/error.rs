@@ -1,8 +1,8 @@
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
+use std::{fmt, io};
 
-use mtaio_core::ConfigError;
+use mtaio_core::{ConfigError, with_causes};
 use thiserror::Error;
 
 /// A [`Server`](crate::Server) could not start listening.
@@ -13,7 +13,7 @@ pub enum BindError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The port is taken, the address is not available to this process, or your own listener has no address.
-    #[error("failed to listen on {address}")]
+    #[error(fmt = write_io_error)]
     #[non_exhaustive]
     Io {
         /// The requested address, or `0.0.0.0:0` for your own listener.
@@ -21,6 +21,15 @@ pub enum BindError {
         /// The operating system's error.
         source: io::Error,
     },
+}
+
+fn write_io_error(
+    address: &SocketAddr,
+    source: &io::Error,
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
+    write!(f, "failed to listen on {address}")?;
+    if f.alternate() { write!(f, ": {}", with_causes(source)) } else { Ok(()) }
 }
 
 /// A graceful shutdown took longer than [`drain_within`](crate::ServerBuilder::drain_within), so requests in

@@ -189,6 +189,8 @@ fn invalid_settings_and_a_taken_port_are_reported() {
         let _first = Server::bind(&host, "0.0.0.0:80")?;
         let error = Server::bind(&host, "0.0.0.0:80").unwrap_err();
         assert!(with_causes(&error).starts_with("failed to listen on 0.0.0.0:80: "));
+        assert_eq!(error.to_string(), "failed to listen on 0.0.0.0:80");
+        assert_eq!(format!("{error:#}"), with_causes(&error));
         assert!(
             matches!(error, BindError::Io { source, .. } if source.kind() == io::ErrorKind::AddrInUse)
         );

@@ -1,6 +1,7 @@
 //! Failures of a scripted server, in virtual time.
 
 use std::future::poll_fn;
+use std::io;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -36,6 +37,21 @@ fn connection_error(error: NodeError) -> ConnectionError {
     match error {
         NodeError::Unavailable { source, .. } => *source.downcast().unwrap(),
         other => panic!("{other}"),
+    }
+}
+
+#[test]
+fn the_alternate_format_of_a_connection_error_adds_its_cause() {
+    let address = || "redis:6379".to_owned();
+    let source = || Arc::new(io::Error::other("no route"));
+    let errors = [
+        (ConnectionError::Connect { address: address(), source: source() }, ": no route"),
+        (ConnectionError::Login { address: address(), source: source() }, ": no route"),
+        (ConnectionError::Broken(source()), ""),
+        (ConnectionError::Silent { limit: ms(300) }, ""),
+    ];
+    for (error, added) in errors {
+        assert_eq!(format!("{error:#}"), format!("{error}{added}"));
     }
 }
 

@@ -13,6 +13,7 @@ use mtaio::pipeline::pipeline;
 use mtaio::policy::PolicyError;
 use mtaio::{CancellationToken, ConfigError, Retryable};
 use mtaio_jobs::store::StoreError;
+use mtaio_jobs::testing::DrainError;
 use mtaio_jobs::{GiveUp, Job, JobError, JobQueue, MemoryStore, PushError, RetryAfter, WaitError};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -133,6 +134,16 @@ fn the_alternate_format_reaches_the_root_cause() {
     assert_eq!(
         format!("{:#}", JobError::Store(error)),
         "job store unavailable: no connection: connection refused"
+    );
+}
+
+#[test]
+fn the_alternate_format_says_why_a_drain_failed() {
+    let error = DrainError::from(StoreError::unavailable("connection refused"));
+    assert_eq!(error.to_string(), "can't skip the delays of jobs");
+    assert_eq!(
+        format!("{error:#}"),
+        "can't skip the delays of jobs: job store unavailable: connection refused"
     );
 }
 
