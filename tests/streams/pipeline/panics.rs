@@ -1,17 +1,17 @@
 //! A panic only affects the item that caused it, and the report names its stage.
 
-use std::future::{Future, poll_fn, ready};
+use std::future::{Future, pending, poll_fn, ready};
 use std::panic::{AssertUnwindSafe, panic_any};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use futures_util::{FutureExt as _, StreamExt as _, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{ms, on_every_runtime};
+use mtaio_test::{LONG, ms, on_every_runtime};
 
 use crate::pipeline::assert_conserved;
 
@@ -380,5 +380,83 @@ fn a_call_that_panics_at_a_later_poll_is_settled() {
         let many = pipeline::<String>().map_async(Parallel::ordered(4), stage).skip().build();
         let (out, report) = many.unwrap().run(&rt, stream::iter(0..6)).collect().await;
         assert_eq!((out, report.skipped), (vec![0, 2, 4], 3));
+    });
+}
+
+/// Only the destructors of its copies panic.
+struct Original {
+    is_copy: bool,
+}
+
+impl Clone for Original {
+    fn clone(&self) -> Self {
+        Self { is_copy: true }
+    }
+}
+
+impl Drop for Original {
+    fn drop(&mut self) {
+        assert!(!self.is_copy, "a copy was dropped");
+    }
+}
+
+fn originals() -> impl Stream<Item = Original> + Send {
+    stream::iter(0..3).map(|_| Original { is_copy: false })
+}
+
+async fn store_letter(_: Letter<Original, String>) -> Result<(), String> {
+    Ok(())
+}
+
+#[test]
+fn batch_each_survives_the_destructors_of_its_kept_copies() {
+    // The drain times out before a slow call ends.
+    for (call, outcomes) in [(ms(1), (3, 0)), (LONG, (0, 3))] {
+        for batch in [Batch::size(3), Batch::size(3).concurrency(2)] {
+            Sim::run(0, async |rt| {
+                let clock = rt.clone();
+                let store = async move |items: Vec<Original>| {
+                    clock.sleep(call).await;
+                    vec![Ok::<_, String>(()); items.len()]
+                };
+                let stages = pipeline::<String>().batch_each(batch, store);
+                let stages = stages.try_dead_letter(store_letter).build().unwrap();
+
+                let report = stages.run(&rt, originals()).within(ms(5)).drain_within(ms(5)).await;
+                assert_conserved(&report);
+                assert_eq!((report.delivered, report.unprocessed), outcomes);
+                assert!(report.error.is_none(), "{report:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_drain_timeout_survives_the_destructors_of_kept_copies() {
+    Sim::run(0, async |rt| {
+        let hang = async |_: Original| pending::<Result<(), String>>().await;
+
+        let one = pipeline::<String>().then(hang).try_dead_letter(store_letter).build().unwrap();
+        let report = one.run(&rt, originals()).within(ms(5)).drain_within(ms(5)).await;
+        assert_eq!((report.unprocessed, report.end), (1, RunEnd::TimeUp));
+
+        let many = pipeline::<String>().map_async(Parallel::ordered(3), hang);
+        let many = many.try_dead_letter(store_letter).build().unwrap();
+        let report = many.run(&rt, originals()).within(ms(5)).drain_within(ms(5)).await;
+        assert_eq!((report.unprocessed, report.end), (3, RunEnd::TimeUp));
+    });
+}
+
+#[test]
+fn a_drain_timeout_survives_the_destructor_of_a_call() {
+    Sim::run(0, async |rt| {
+        let hang = async |_: u32| {
+            let _rude = Rude;
+            pending::<Result<(), String>>().await
+        };
+        let stages = pipeline::<String>().then(hang).build().unwrap();
+
+        let report = stages.run(&rt, stream::iter(0..3)).within(ms(5)).drain_within(ms(5)).await;
+        assert_eq!((report.unprocessed, report.end), (1, RunEnd::TimeUp));
     });
 }

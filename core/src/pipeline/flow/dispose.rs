@@ -20,6 +20,21 @@ pub(crate) fn clear(slot: &mut dyn Slot) {
     discard(contain(|| slot.clear()));
 }
 
+/// The copy of an item that a stage keeps for its error handling.
+///
+/// A run that is cut short drops many copies together, where a second panic would abort the
+/// process. So each copy contains its own.
+pub(crate) struct Kept<T>(pub(crate) Option<T>);
+
+impl<T> Drop for Kept<T> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.is_some() {
+            clear(&mut self.0);
+        }
+    }
+}
+
 pub(crate) trait Slot {
     fn clear(&mut self);
 }
