@@ -36,6 +36,27 @@ fn invalid_code_gets_a_clear_compiler_error() {
     );
 }
 
+/// A search for the compiler's words must find their row in the guide.
+#[test]
+fn the_guide_quotes_only_what_the_compiler_says() {
+    let read = |file: &Path| fs::read_to_string(file).expect("the file should be readable");
+    let snapshots = Vec::from_iter(cases().iter().map(|case| read(&case.with_extension("stderr"))));
+    let page = read(Path::new("../../docs/reference/errors.md"));
+
+    let (_, section) = page.split_once("## Compiler errors").unwrap_or_default();
+    let table = section.trim_start().lines().take_while(|line| line.starts_with('|'));
+    let cells = Vec::from_iter(table.skip(2).filter_map(|row| row.split(" | ").next()));
+    assert!(cells.len() > 10, "found only {cells:?}");
+
+    let occurs = |quote: &&str| snapshots.iter().any(|snapshot| snapshot.contains(quote));
+    let is_stale = |cell: &&str| {
+        let quotes = code_spans(cell);
+        quotes.is_empty() || !quotes.iter().all(occurs)
+    };
+    let stale = Vec::from_iter(cells.into_iter().filter(is_stale));
+    assert!(stale.is_empty(), "docs/reference/errors.md: in no snapshot: {stale:#?}");
+}
+
 fn check(cases: &[PathBuf]) {
     let tests = TestCases::new();
     for case in cases {
@@ -69,4 +90,17 @@ fn compiler() -> String {
     let output = Command::new(rustc).arg("--version").output().expect("rustc should run");
     let told = String::from_utf8(output.stdout).expect("valid UTF-8");
     told.split_whitespace().nth(1).expect("expected a version").to_owned()
+}
+
+/// The contents of the code spans in a line of Markdown, between single or double backticks.
+fn code_spans(mut line: &str) -> Vec<&str> {
+    let mut spans = Vec::new();
+    while let Some(start) = line.find('`') {
+        let fence = if line[start..].starts_with("``") { "``" } else { "`" };
+        let span = line[start + fence.len()..].split_once(fence);
+        let (span, rest) = span.expect("the code span should be closed");
+        spans.push(span.trim());
+        line = rest;
+    }
+    spans
 }

@@ -4,6 +4,7 @@
 
 mod application;
 mod causes;
+mod compiler;
 mod conversions;
 mod first_policy;
 mod flatten;

@@ -1,0 +1,10 @@
+//! anyhow's `context` needs an `Error`, which a wrapper around `anyhow::Error` isn't.
+
+use anyhow::Context;
+use mtaio::policy::DynPolicy;
+
+async fn price(policy: &DynPolicy<anyhow::Error>) -> anyhow::Result<u32> {
+    policy.run(async |_| Ok(4)).await.context("no price")
+}
+
+fn main() {}

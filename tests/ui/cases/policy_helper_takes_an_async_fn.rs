@@ -1,0 +1,12 @@
+//! A helper passes on an `AsyncFn`, whose future isn't known to be `Send`.
+
+use mtaio::policy::{Attempt, DynPolicy};
+
+async fn call(
+    policy: &DynPolicy<String>,
+    f: impl AsyncFn(Attempt) -> Result<u32, String> + Send + Sync,
+) -> Option<u32> {
+    policy.run(async |attempt| f(attempt).await).await.ok()
+}
+
+fn main() {}
