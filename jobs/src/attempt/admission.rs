@@ -20,7 +20,7 @@ use mtaio_core::cache::CodecError;
 use mtaio_runtime::Runtime;
 
 use super::outcome::{MAX_ERROR_LENGTH, truncate};
-use super::{Attempt, Outcome};
+use super::{Attempt, Outcome, Role};
 use crate::format::attributes::Attributes;
 use crate::format::history;
 use crate::queue::fallback::{INTERRUPTED, was_postponed};
@@ -50,7 +50,7 @@ impl Attempt {
         }
 
         let attributes = self.admit(&started)?;
-        if self.running.is_undoing() && queue.on_cancel.is_none() {
+        if self.running.role == Role::Undoing && queue.on_cancel.is_none() {
             return Err(self.lacks_undo());
         }
 

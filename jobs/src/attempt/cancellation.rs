@@ -1,51 +1,55 @@
-//! How a handler learns that its job was cancelled.
-//!
-//! In a queue with `on_cancel`, every new step, sleep or checkpoint of the main handler fails, and
-//! the `on_cancel` handler sees no cancellation.
-//!
-//! In other queues, the handler is notified once per attempt: either it asks, or a step fails. From
-//! then on steps run as usual, since they may be undoing earlier ones.
+//! How a handler learns that its job was cancelled. The rules depend on its [role](super::role).
 
 use std::sync::Arc;
 
 use mtaio_runtime::{Instant, RuntimeExt};
 
+use super::role::Role;
 use super::running::{Running, State};
 use crate::sync::BoxFuture;
 use crate::{JobError, log};
 
 impl Running {
     /// Whether the job was cancelled during this attempt, which then has a grace period to end.
-    pub(super) fn is_cancelled(&self) -> bool {
+    pub(super) fn cancellation_has_arrived(&self) -> bool {
         self.state().cancelled_at.is_some()
     }
 
     /// Returns whether the handler should stop, and records that it has seen a cancellation.
     pub(crate) fn observe_cancellation(&self) -> bool {
-        let is_cancelled = self.handler_should_stop();
-        self.state().has_seen_cancellation |= is_cancelled;
-        is_cancelled || self.is_over()
+        let sees_one = self.role == Role::Compensating || self.cancellation_has_arrived();
+        self.state().has_seen_cancellation |= sees_one;
+        sees_one || self.is_over()
     }
 
-    fn handler_should_stop(&self) -> bool {
-        (self.is_compensating && !self.is_undoing()) || self.is_cancelled()
-    }
-
+    /// Whether a new step, sleep or checkpoint fails.
+    ///
+    /// Without `on_cancel`, steps run again once the handler has seen the cancellation, since they
+    /// may be undoing earlier ones.
     pub(super) fn refuses_steps(&self) -> bool {
-        self.handler_should_stop() && (self.can_be_undone() || !self.state().has_seen_cancellation)
-    }
-
-    /// Whether a cancellation may have made the main handler leave out work, whatever it returns.
-    pub(super) fn must_be_undone(&self) -> bool {
-        self.can_be_undone() && self.state().has_seen_cancellation
-    }
-
-    /// Whether a handler that returns `Ok` may have undone its work, so that the job must not count as succeeded.
-    pub(super) fn may_have_compensated(&self) -> bool {
         let state = self.state();
-        self.context.settings.compensate_on_cancel
-            && state.has_seen_cancellation
-            && !state.steps.is_empty()
+        let has_arrived = state.cancelled_at.is_some();
+        match self.role {
+            Role::Plain | Role::Compensable => has_arrived && !state.has_seen_cancellation,
+            Role::Undoable => has_arrived,
+            Role::Undoing => false,
+            Role::Compensating => !state.has_seen_cancellation,
+        }
+    }
+
+    /// Whether the job succeeds if the handler returns `Ok` now.
+    pub(super) fn can_succeed(&self) -> bool {
+        match self.role {
+            Role::Plain => true,
+            // The handler may have left out work.
+            Role::Undoable => !self.state().has_seen_cancellation,
+            // The handler may have undone its steps.
+            Role::Compensable => {
+                let state = self.state();
+                !state.has_seen_cancellation || state.steps.is_empty()
+            }
+            Role::Undoing | Role::Compensating => false,
+        }
     }
 
     /// Returns when the handler of a cancelled job is dropped.
@@ -53,7 +57,7 @@ impl Running {
         let cancelled_at = state.cancelled_at?;
         let start = state.step_polled_at.map_or(cancelled_at, |at| at.max(cancelled_at));
         let end = start.saturating_add(self.context.settings.cancel_grace);
-        if !self.can_be_undone() || state.steps.is_idle() {
+        if self.role != Role::Undoable || state.steps.is_idle() {
             return Some(end);
         }
 
@@ -67,7 +71,7 @@ impl Running {
     /// A step that is no longer polled can't finish, and must not hold its job forever. That happens
     /// in a buffered stream whose consumer waits in [`check_cancellation`](Self::check_cancellation).
     pub(super) fn heartbeat(self: &Arc<Self>) -> Option<BoxFuture<'static, ()>> {
-        let running = self.can_be_undone().then(|| Arc::clone(self))?;
+        let running = (self.role == Role::Undoable).then(|| Arc::clone(self))?;
         Some(Box::pin(async move {
             let info = &running.context.info;
             loop {
@@ -82,7 +86,7 @@ impl Running {
         log::cancelled(queue, &self.start.id, attempt);
 
         let steps = self.state().steps.names();
-        if !self.context.settings.compensates() && !self.is_compensating && !steps.is_empty() {
+        if self.role == Role::Plain && !steps.is_empty() {
             log::steps_discarded(queue, &self.start.id, &steps);
         }
     }
@@ -95,7 +99,7 @@ impl Running {
             return Ok(());
         }
         // The handler may drop this future, as a timeout does, and return `Ok` without the step.
-        self.state().has_seen_cancellation |= self.can_be_undone();
+        self.state().has_seen_cancellation |= self.role == Role::Undoable;
 
         // A step can't wait for the step that contains it.
         let is_nested = self.state().steps.is_being_polled();

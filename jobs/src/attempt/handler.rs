@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use mtaio_core::callback::Callback;
 use mtaio_core::{Deferral, Retryable, with_causes};
 
-use super::{Attempt, Conclusion, Handed, Outcome, watch};
+use super::{Attempt, Conclusion, Handed, Outcome, Role, watch};
 use crate::queue::Shared;
 use crate::store::Started;
 use crate::sync::BoxFuture;
@@ -31,7 +31,7 @@ where
     let typed = queue.clone();
     Box::new(move |attempt, started| match attempt.begin(&typed, started) {
         Ok(job) => match &typed.on_cancel {
-            Some(undo) if attempt.running.is_undoing() => Ok(undo.call(Box::new(job))),
+            Some(undo) if attempt.running.role == Role::Undoing => Ok(undo.call(Box::new(job))),
             _ => Ok(Box::pin(async move { work.call(job).await.map(drop).map_err(Into::into) })),
         },
         Err(outcome) => Err(outcome),

@@ -1,4 +1,6 @@
 //! One attempt at a job: whether it may run, what its handler can do, and what its result means.
+//!
+//! [`role`] has a table of how cancellations affect each kind of attempt.
 
 mod admission;
 mod cancellation;
@@ -7,6 +9,7 @@ mod handler;
 mod hook;
 mod job;
 mod outcome;
+mod role;
 mod running;
 mod sleep;
 mod steps;
@@ -22,6 +25,7 @@ pub(crate) use self::hook::{AttemptHook, with_hooks};
 pub use self::hook::{FinishedAttempt, PendingAttempt};
 pub use self::job::{Job, JobExt, UndoExt};
 pub(crate) use self::outcome::{Conclusion, Outcome, Tally};
+pub(crate) use self::role::Role;
 pub(crate) use self::running::{Context, Running};
 pub use self::steps::Step;
 pub(crate) use self::steps::Write;
@@ -75,7 +79,7 @@ impl Attempt {
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        self.running.change(|state| state.is_over = true);
+        self.running.change(|state| state.has_ended = true);
         if self.is_suspect {
             self.shared.has_suspect.store(false, Ordering::Release);
         }

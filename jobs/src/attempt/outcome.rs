@@ -10,7 +10,7 @@ use mtaio_runtime::{Ambient, Panic};
 
 use super::dying::Dying;
 use super::watch::Stop;
-use super::{Attempt, Running};
+use super::{Attempt, Role, Running};
 use crate::format::history;
 use crate::store::{End, Feature};
 use crate::{AttemptOutcome, PastAttempt, log};
@@ -61,8 +61,7 @@ pub(super) const MAX_ERROR_LENGTH: usize = 1_000;
 
 impl Attempt {
     pub(crate) fn succeeded(&self) -> Outcome {
-        let running = &self.running;
-        if running.is_compensating || running.must_be_undone() || running.may_have_compensated() {
+        if !self.running.can_succeed() {
             return self.cancelled();
         }
         log::succeeded(&self.shared.info.name, self.id(), self.number);
@@ -90,8 +89,8 @@ impl Attempt {
             return self.failed(format!("can't snooze: {unsupported}"), min_delay);
         }
         if self.running.has_reached_max_age() {
-            // A compensation keeps its retries, but must not snooze forever either.
-            if self.running.is_compensating {
+            // A cleanup keeps its retries, but must not snooze forever either.
+            if self.running.role.is_cleanup() {
                 return self.failed(error, Some(delay));
             }
             return self.too_old(&error);
@@ -109,8 +108,7 @@ impl Attempt {
 
     /// Whether the handler can end its job with `JobError::Cancelled`. An undo has to return `Ok`.
     fn can_end_as_cancelled(&self) -> bool {
-        let running = &self.running;
-        running.can_be_undone() || (running.is_compensating && !running.is_undoing())
+        matches!(self.running.role, Role::Undoable | Role::Compensating)
     }
 
     /// The handler was dropped.
@@ -132,7 +130,7 @@ impl Attempt {
     }
 
     pub(super) fn failed(&self, error: String, min_delay: Option<Duration>) -> Outcome {
-        if self.running.is_cancelled() {
+        if self.running.cancellation_has_arrived() {
             return self.cancelled();
         }
         if self.is_last() {
@@ -152,17 +150,17 @@ impl Attempt {
     }
 
     fn snoozed(&self, end: fn(Duration) -> End, delay: Duration, reason: &str) -> Outcome {
-        if self.running.is_cancelled() {
+        if self.running.cancellation_has_arrived() {
             return self.cancelled();
         }
         log::snoozed(&self.shared.info.name, self.id(), self.number, delay, reason);
         self.ended(Some(end(delay)), Some(Tally::Snoozed))
     }
 
-    /// After any outcome but success, the store cancels a marked job or lets it compensate. Success ends a compensation.
+    /// After a release, the store ends a marked job or queues its cleanup. Success ends a cleanup.
     fn cancelled(&self) -> Outcome {
         self.running.log_cancellation(self.number);
-        let end = if self.running.is_compensating { End::Finished } else { End::GivenBack };
+        let end = if self.running.role.is_cleanup() { End::Finished } else { End::GivenBack };
         self.ended(Some(end), Some(Tally::Cancelled))
     }
 
@@ -177,7 +175,7 @@ impl Attempt {
     }
 
     pub(super) fn dead(&self, error: String) -> Outcome {
-        if self.running.is_cancelled() {
+        if self.running.cancellation_has_arrived() {
             return self.cancelled();
         }
         let error = truncate(error, MAX_ERROR_LENGTH);
@@ -196,8 +194,10 @@ impl Attempt {
 
     /// Completes an outcome before it is reported: adds the job's history, and calls the hook if the job dies.
     pub(crate) fn conclude(&self, mut outcome: Outcome) -> Conclusion {
-        let is_cancelled = outcome.tally == Some(Tally::Cancelled);
-        if is_cancelled && self.running.can_be_undone() && !self.running.is_cancelled() {
+        let cancels_itself = outcome.tally == Some(Tally::Cancelled)
+            && self.running.role == Role::Undoable
+            && !self.running.cancellation_has_arrived();
+        if cancels_itself {
             // A cancellation has no fencing token, and the job may belong to another attempt by now.
             if self.running.has_lost_its_lease() {
                 return Conclusion::Ready(self.stopped(Stop::Lost));
@@ -233,7 +233,7 @@ impl Attempt {
             // The store keeps no history, so the next worker only sees whether attempts are left.
             return End::failed(error, Duration::ZERO);
         }
-        let history = history::mark_as_dying(history, self.running.is_compensating);
+        let history = history::mark_as_dying(history, self.running.role.is_cleanup());
         End::postponed(error, Duration::ZERO).with_history(history)
     }
 

@@ -62,13 +62,13 @@ impl Running {
         loop {
             let asleep = Asleep::new(self, wake_at);
             let interrupted =
-                self.wait_until(|running| running.refuses_steps() || running.state().is_over);
+                self.wait_until(|running| running.refuses_steps() || running.state().has_ended);
             let timer = pin!(self.context.info.rt.sleep_until(wake_at));
             if let Either::Right(_) = select(pin!(interrupted), timer).await {
                 return Ok(());
             }
             drop(asleep);
-            if self.state().is_over {
+            if self.state().has_ended {
                 return Err(JobError::AttemptOver);
             }
             self.check_cancellation().await?;

@@ -12,6 +12,7 @@ use mtaio_runtime::{Coop, Instant, RuntimeExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::role::Role;
 use super::running::Running;
 use crate::JobError;
 use crate::format::idempotency_key;
@@ -262,7 +263,7 @@ impl Running {
 
     /// Has the keeper store a step, and waits for the confirmation.
     pub(super) async fn write(self: &Arc<Self>, mut step: StoredStep) -> Result<(), JobError> {
-        if self.is_undoing() && step.name != CURSOR {
+        if self.role == Role::Undoing && step.name != CURSOR {
             step_value::add_undo_tag(&mut step.value);
         }
         self.state().steps.reserve(&step, self.context.settings.max_step_bytes)?;
@@ -294,7 +295,7 @@ impl<'a> InProgress<'a> {
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        let ended_at = self.0.can_be_undone().then(|| self.0.now());
+        let ended_at = (self.0.role == Role::Undoable).then(|| self.0.now());
         self.0.change(|state| {
             state.steps.in_progress -= 1;
             state.step_polled_at = ended_at;

@@ -7,7 +7,7 @@ use mtaio_core::callback::Callback;
 use mtaio_core::{ConfigError, with_causes};
 
 use super::outcome::{MAX_ERROR_LENGTH, truncate};
-use super::{Attempt, Job, Outcome, Running, Tally};
+use super::{Attempt, Job, Outcome, Role, Running, Tally};
 use crate::format::step_value;
 use crate::queue::cancel_handler::CancelHandler;
 use crate::store::End;
@@ -80,19 +80,9 @@ impl<T, C> JobQueueBuilder<T, C> {
 }
 
 impl Running {
-    /// Whether this attempt runs the `on_cancel` handler.
-    pub(crate) fn is_undoing(&self) -> bool {
-        self.context.settings.has_on_cancel && self.is_compensating
-    }
-
-    /// Whether this attempt runs the main handler of a queue that has an `on_cancel` handler.
-    pub(super) fn can_be_undone(&self) -> bool {
-        self.context.settings.has_on_cancel && !self.is_compensating
-    }
-
     /// Keeps an undo step from being skipped because the main handler has stored its name.
     pub(super) fn check_owner(&self, name: &str, stored: &[u8]) -> Result<(), ConfigError> {
-        if !self.is_undoing() || step_value::has_undo_tag(stored) {
+        if self.role != Role::Undoing || step_value::has_undo_tag(stored) {
             return Ok(());
         }
         // With this setting, main handlers store undo steps too.

@@ -11,7 +11,7 @@ use mtaio_runtime::{Ambient, RuntimeExt};
 use super::keeper::Until;
 use super::link::Message;
 use super::session::{Detached, Session};
-use crate::attempt::{self, Attempt, Conclusion, Handed, Stop, stopped};
+use crate::attempt::{self, Attempt, Conclusion, Handed, Role, Stop, stopped};
 use crate::queue::Shared;
 use crate::store::StoreError;
 use crate::sync::lock;
@@ -104,7 +104,7 @@ impl<T: Send + 'static> JobQueue<T> {
         session: &Arc<Session>,
         job: Handed,
     ) -> Result<(Job<T>, Receipt), Option<HookTask>> {
-        if let Some(undo) = self.on_cancel.clone().filter(|_| job.1.is_undoing()) {
+        if let Some(undo) = self.on_cancel.clone().filter(|_| job.1.role == Role::Undoing) {
             let begin = attempt::bind(self, move |job| undo.call(Box::new(job)));
             let undoing = attempt::run_attempt(&self.shared, job, begin);
             let session = Arc::clone(session);
