@@ -9,7 +9,28 @@ use crate::protocol::script::Script;
 
 /// All methods are in one script, so that the server loads it once. Each file may use what the earlier ones define.
 ///
-/// After a change, update the hash: it is the SHA-1 of the whole text.
+/// After a change, update the hash: it is the SHA-1 of the whole text, including its comments.
+/// `.ci/lua_scripts` reads the list below, so keep each part on its own line.
+///
+/// # Fast paths
+///
+/// Three functions handle *plain* jobs without parsing a row or building a table. They only run in
+/// a queue of format 1, and leave any other job to the general function.
+///
+/// | fast path | instead of | conditions |
+/// | --- | --- | --- |
+/// | `push_plain` | `push_one` | no job of the call has options, the queue has room and no optional limit, and the id is neither in use nor remembered, even past its expiry |
+/// | `start_plain` | `start` | the call hasn't read the job yet, and its row matches `PLAIN_READY`: no attempt, key, error or marks |
+/// | `finish_plain` | `finish` | the call hasn't read the job yet, it has succeeded without a result, and its row matches `PLAIN_RUNNING`: the attempt's fencing token, and no key or marks |
+///
+/// What keeps them right:
+///
+/// - A new option of a push must count in `has_options`, in `jobs/push.rs`.
+/// - Whatever else changes how a job starts or finishes must raise the format, or give the job a
+///   row that the patterns don't match, as a mark does.
+/// - They bypass `move` and `row`, so a change to either must be repeated in them.
+///
+/// `tests/simulated/jobs/plain.rs` compares what they store with what the general functions do.
 pub(super) const JOBS: Script = Script::new(
     concat!(
         include_str!("base.lua"),
