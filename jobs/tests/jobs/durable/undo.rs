@@ -177,3 +177,20 @@ fn discarded_steps_are_logged() -> Result<()> {
     assert!(logs.all().iter().any(|log| log.starts_with("WARN the steps of a cancelled job")));
     Ok(())
 }
+
+#[test]
+fn an_undone_job_is_logged_as_cancelled_and_discards_no_steps() -> Result<()> {
+    let logs = Notes::default();
+    let _guard = set_subscriber(spans_to(&logs));
+    Sim::run(0, async |rt| {
+        let jobs = builder(&rt).register(charge).build()?;
+        jobs.push(&Order { is_in_stock: false }).await?;
+        anyhow::Ok(jobs.drain(Notes::default()).await?)
+    })?;
+
+    let logs = logs.all();
+    let count = |text| logs.iter().filter(|log| log.contains(text)).count();
+    // The main handler and the undo each end as cancelled.
+    assert_eq!(["cancelled", "succeeded", "discarded"].map(count), [2, 0, 0], "{logs:#?}");
+    Ok(())
+}

@@ -184,6 +184,11 @@ pub(crate) async fn a_job_that_has_compensated_does_not_succeed(w: &World) {
     assert_eq!(w.notes(), ["charge", "refund"]);
 }
 
+pub(crate) async fn a_job_with_no_step_to_compensate_can_still_succeed(w: &World) {
+    let handler = |job: Job<String>| job.cancelled().map(Ok).boxed();
+    assert_eq!(cancel_early(w, &w.queue(compensating), &handler).await, JobState::Succeeded);
+}
+
 pub(crate) async fn a_removed_job_does_not_compensate(w: &World) {
     let queue = w.queue(compensating);
     push(&queue, "order").await;

@@ -61,6 +61,22 @@ pub(crate) async fn a_job_that_is_cancelled_after_an_interrupted_hook_is_undone(
     assert_eq!(w.notes(), ["handler", "hook", "refund 7", "mail"]);
 }
 
+pub(crate) async fn a_shutdown_during_on_dead_does_not_repeat_a_failed_undo(w: &World) {
+    let world = w.clone();
+    let undo = async move |_: Job<String>| {
+        world.note("undo");
+        Err::<(), _>(GiveUp::new("hook"))
+    };
+    let queue = w.queue(|queue| with_slow_hook(w, queue.on_cancel(undo)));
+    push(&queue, "order").await;
+    run_for(w, &queue, 30).await;
+
+    queue.cancel("order").await.unwrap();
+    run_for(w, &queue, 10).await;
+    run_for(w, &queue, 30).await;
+    assert_eq!(w.notes(), ["handler", "hook", "undo", "hook", "hook"]);
+}
+
 pub(crate) async fn a_job_that_crashes_twice_has_two_attempts(w: &World) {
     let queue = w.queue(|queue| queue.max_attempts(2).lease(SECOND));
     push(&queue, "order").await;

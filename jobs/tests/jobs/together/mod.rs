@@ -33,12 +33,14 @@ macro_rules! run_together {
             cancelling::a_compensation_is_retried_until_it_is_dead
             cancelling::a_compensation_survives_a_drain
             cancelling::a_job_that_has_compensated_does_not_succeed
+            cancelling::a_job_with_no_step_to_compensate_can_still_succeed
             cancelling::a_removed_job_does_not_compensate
             cancelling::a_compensation_past_max_age_snoozes_until_its_attempts_run_out
             cancelling::a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled
             dying::a_shutdown_during_on_dead_repeats_only_the_hook
             dying::a_job_that_never_ran_can_be_retried_after_an_interrupted_hook
             dying::a_job_that_is_cancelled_after_an_interrupted_hook_is_undone
+            dying::a_shutdown_during_on_dead_does_not_repeat_a_failed_undo
             dying::a_job_that_crashes_twice_has_two_attempts
             outcomes::a_stored_step_beats_an_elapsed_sleep
             outcomes::the_earlier_of_two_elapsed_sleeps_wins
@@ -73,6 +75,8 @@ macro_rules! run_together {
             undoing::a_slow_first_step_finishes_and_is_undone
             undoing::the_timeout_or_a_removal_ends_a_hung_step
             undoing::a_step_that_is_no_longer_polled_does_not_prevent_the_undo
+            undoing::a_handler_that_drops_a_refused_step_is_undone
+            undoing::an_undo_that_returns_cancelled_has_failed
             undoing::an_undo_step_with_the_name_of_a_main_step_fails
             undoing::a_dead_undo_can_be_retried_but_not_restarted
             undoing::on_cancel_takes_over_from_compensate_on_cancel

@@ -5,6 +5,7 @@ use futures_util::future::join;
 use futures_util::{FutureExt, StreamExt, stream};
 use mtaio::CancellationToken;
 use mtaio::pipeline::pipeline;
+use mtaio_jobs::store::End;
 use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobQueueBuilder, JobState, UndoExt};
 
 use super::{Handled, MINUTE, SECOND, World, final_state, push};
@@ -80,6 +81,29 @@ pub(crate) async fn a_step_that_is_no_longer_polled_does_not_prevent_the_undo(w:
     };
     w.beside(&queue, 1, &handler, cancel(w, &queue, "order", JobState::Cancelled)).await;
     assert_eq!(w.notes(), ["charge", "reserve", "refund charge 1", "mail"]);
+}
+
+pub(crate) async fn a_handler_that_drops_a_refused_step_is_undone(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue));
+    let handler = |job: Job<String>| {
+        async move {
+            job.step("charge", |_| w.effect("charge", 6)).await?;
+            let shipped = job.step("ship", |_| w.effect("ship", 1)).now_or_never();
+            w.note(format!("dropped: {}", shipped.is_none()));
+            w.note(format!("released: {}", matches!(job.outcome_on_success().end, End::GivenBack)));
+            Ok(())
+        }
+        .boxed()
+    };
+    w.beside(&queue, 1, &handler, cancel(w, &queue, "order", JobState::Cancelled)).await;
+    assert_eq!(w.notes(), ["charge", "dropped: true", "released: true", "refund charge 1", "mail"]);
+}
+
+pub(crate) async fn an_undo_that_returns_cancelled_has_failed(w: &World) {
+    let undo = async |_: Job<String>| Err::<(), _>(JobError::Cancelled);
+    let queue = w.queue(|queue| queue.max_attempts(2).on_cancel(undo));
+    w.beside(&queue, 1, &|job| order(w, job, 1), cancel(w, &queue, "order", JobState::Dead)).await;
+    assert_eq!(queue.status("order").await.unwrap().attempts, 2);
 }
 
 pub(crate) async fn an_undo_step_with_the_name_of_a_main_step_fails(w: &World) {
