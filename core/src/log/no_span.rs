@@ -2,8 +2,8 @@
 
 use mtaio_runtime::TaskName;
 
-pub(crate) const fn policy_run<F>(future: F) -> F {
-    future
+pub(crate) fn policy_run<F>(start: impl FnOnce() -> F) -> F {
+    start()
 }
 
 pub(crate) const fn in_current_span<F>(function: F) -> F {

@@ -20,14 +20,16 @@ pub(super) fn emit(event: impl FnOnce()) {
 }
 
 /// Runs a policy call in a span that records whether the call failed.
-pub(crate) fn policy_run<T, E, F>(future: F) -> impl Future<Output = Result<T, E>>
+///
+/// It builds the call's future last, so that the compiler needn't copy it into each wrapper.
+pub(crate) fn policy_run<T, E, F>(start: impl FnOnce() -> F) -> impl Future<Output = Result<T, E>>
 where
     F: Future<Output = Result<T, E>>,
 {
     let span = debug_span!(target: "mtaio::policy", "policy", otel.status_code = Empty);
     let shown = Span(span.clone());
     // `AssertUnwindSafe` is fine here: as with `Span`, a panic in the subscriber can't corrupt the span.
-    AssertUnwindSafe(future.instrument(span)).inspect_err(move |_| shown.set_failed())
+    AssertUnwindSafe(start().instrument(span)).inspect_err(move |_| shown.set_failed())
 }
 
 /// Makes `function` run in the current span, on whichever thread calls it.
