@@ -15,6 +15,7 @@ mod request;
 mod streams;
 mod tasks;
 mod threads;
+mod timed_batch;
 
 use mtaio_bench::measure::Number;
 
@@ -72,6 +73,7 @@ fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
     benchmarks.extend(metrics::benchmarks(&hosts[0])?);
     benchmarks.extend(event::benchmarks(&hosts[0]));
     benchmarks.extend(streams::benchmarks(&hosts[0]));
+    benchmarks.push(timed_batch::benchmark(&hosts[0]));
     benchmarks.extend(queue::benchmarks(hosts));
     benchmarks.extend(flagship::benchmarks(hosts));
     benchmarks.extend(redis::benchmarks(&hosts[0])?);

@@ -25,7 +25,7 @@ const TASKS: u64 = 16;
 const WITH_BREAKER: &str = "other crates, with a breaker";
 const WITHOUT_BREAKER: &str = "other crates, without a breaker";
 
-pub(super) fn benchmarks(one_thread: &TokioHost) -> Outcome<[Benchmark; 4]> {
+pub(super) fn benchmarks(one_thread: &TokioHost) -> Outcome<[Benchmark; 6]> {
     let two_threads = &TokioHost::two_threads()?;
     let targets =
         Targets { with_breaker: Some(Target::Cpu(0.85)), without_breaker: Some(Target::Cpu(1.25)) };
@@ -34,6 +34,8 @@ pub(super) fn benchmarks(one_thread: &TokioHost) -> Outcome<[Benchmark; 4]> {
         typed("a whole request, two threads", two_threads, Targets::default())?,
         stored("a whole request, stored policy, one thread", one_thread)?,
         stored("a whole request, stored policy, two threads", two_threads)?,
+        watched("a whole request, watched policy, one thread", one_thread)?,
+        watched("a whole request, watched policy, two threads", two_threads)?,
     ])
 }
 
@@ -48,7 +50,7 @@ fn typed(name: &str, host: &TokioHost, targets: Targets) -> Outcome<Benchmark> {
     let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
     let without_breaker = default_layers(answer_later_or_any_error);
 
-    Ok(Benchmark::new(name, ours(host, policy)?)
+    Ok(Benchmark::new(name, ours(host, policy, Registry::new())?)
         .round(ROUND)
         .peer(WITH_BREAKER, targets.with_breaker, theirs(host, with_breaker)?)
         .peer(WITHOUT_BREAKER, targets.without_breaker, theirs(host, without_breaker)?))
@@ -60,26 +62,40 @@ fn stored(name: &str, host: &TokioHost) -> Outcome<Benchmark> {
     let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
     let without_breaker = default_layers(answer_later_or_any_error);
 
-    Ok(Benchmark::new(name, ours(host, policy)?)
+    Ok(Benchmark::new(name, ours(host, policy, Registry::new())?)
         .round(ROUND)
         .peer(WITH_BREAKER, None, theirs(host, BoxCloneSyncService::new(with_breaker))?)
         .peer(WITHOUT_BREAKER, None, theirs(host, BoxCloneSyncService::new(without_breaker))?))
 }
 
-fn ours<S: Stage<u64, BoxError> + 'static>(host: &TokioHost, policy: Policy<S>) -> Outcome<Side> {
-    let cache = TtlCache::new(&host.adapter, CAPACITY)?;
+/// The cost of exporting a stored policy's metrics.
+fn watched(name: &str, host: &TokioHost) -> Outcome<Benchmark> {
+    let stored = || Policy::standard(&host.adapter, UnlessPermanent).into_dyn::<BoxError>();
+    let policy = stored();
     let registry = Registry::new();
+    registry.watch_policy("supplier", &policy)?;
+
+    let unwatched = ours(host, stored(), Registry::new())?;
+    let benchmark = Benchmark::new(name, ours(host, policy, registry)?).round(ROUND);
+    Ok(benchmark.peer("the same, not watched", None, unwatched))
+}
+
+fn ours<S>(host: &TokioHost, policy: Policy<S>, registry: Registry) -> Outcome<Side>
+where
+    S: Stage<u64, BoxError> + 'static,
+{
+    let cache = TtlCache::new(&host.adapter, CAPACITY)?;
     let replies = registry.counters("replies_total", "Replies.", ["method", "status"])?;
     let seconds = registry.histogram("seconds", "Latency.")?;
     for key in 0..KEYS {
         cache.insert(key, key);
     }
 
-    let shared = Arc::new((cache, policy, replies, seconds));
+    let shared = Arc::new((cache, policy, replies, seconds, registry));
     Ok(in_tasks(host, move |requests| {
         let shared = Arc::clone(&shared);
         async move {
-            let (cache, policy, replies, seconds) = &*shared;
+            let (cache, policy, replies, seconds, _registry) = &*shared;
             for request in requests {
                 black_box(cache.get(&key(request)).ok_or("a lookup missed")?);
                 let response = policy.run(|_: Attempt| answer_later_or_any_error()).await;

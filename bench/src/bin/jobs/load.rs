@@ -17,6 +17,8 @@ pub(crate) const WORKERS: usize = 32;
 pub(crate) struct Cost {
     pub(crate) seconds: f64,
     pub(crate) cpu_seconds: f64,
+    /// The server's part of `cpu_seconds`.
+    pub(crate) server_cpu_seconds: f64,
 }
 
 pub(crate) fn per_second(costs: &[Cost]) -> Vec<f64> {
@@ -25,6 +27,10 @@ pub(crate) fn per_second(costs: &[Cost]) -> Vec<f64> {
 
 pub(crate) fn cpu_micros(costs: &[Cost]) -> Vec<f64> {
     costs.iter().map(|cost| cost.cpu_seconds * 1e6).collect()
+}
+
+pub(crate) fn server_cpu_micros(costs: &[Cost]) -> Vec<f64> {
+    costs.iter().map(|cost| cost.server_cpu_seconds * 1e6).collect()
 }
 
 #[derive(Clone, Copy)]

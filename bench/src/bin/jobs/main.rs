@@ -75,6 +75,7 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
         add(format!("groups, {kind}"), scale::groups(options, kind).boxed_local());
         add(format!("backlog, {kind}"), scale::backlog(options, kind).boxed_local());
     }
+    add("off the fast path, Redis".into(), scale::slow_path(options).boxed_local());
     add("`push_in`, PostgreSQL".into(), postgres::push_in(options).boxed_local());
     add("bulk, PostgreSQL".into(), postgres::bulk(options).boxed_local());
     add("eight instances, PostgreSQL".into(), loads::eight_instances(options).boxed_local());

@@ -1,6 +1,6 @@
-//! How costs grow with the number of groups and of waiting jobs.
+//! How costs grow with the number of groups and of waiting jobs, and off the fast path.
 
-use crate::load::{Shape, cpu_micros, cycle, fill};
+use crate::load::{Shape, cpu_micros, cycle, fill, server_cpu_micros};
 use crate::store::{Kind, Store};
 use crate::table::Row;
 use crate::{Options, Outcome};
@@ -37,4 +37,19 @@ pub(crate) async fn backlog(options: &Options, kind: Kind) -> Outcome<Vec<Row>> 
     let [large, small] = options.rounds(round).await?;
     let row = Row::new("CPU µs per job, 200,000 waiting", cpu_micros(&large));
     Ok(vec![row.against("2,000 waiting", cpu_micros(&small))])
+}
+
+/// The same plain jobs, in a Redis queue that has left its fast path and in one that hasn't.
+pub(crate) async fn slow_path(options: &Options) -> Outcome<Vec<Row>> {
+    let kind = Kind::Redis;
+    let stores = [Store::start(kind).await?, Store::start(kind).await?];
+    stores[0].queue.pause().await?;
+    stores[0].queue.resume().await?;
+
+    let round = async |side: usize| {
+        stores[side].measure(cycle(&stores[side].queue, kind.jobs(), Shape::Plain)).await
+    };
+    let [slow, fast] = options.rounds(round).await?;
+    let row = Row::new("server CPU µs per job, after one pause", server_cpu_micros(&slow));
+    Ok(vec![row.against("never paused", server_cpu_micros(&fast))])
 }

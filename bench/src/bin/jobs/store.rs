@@ -90,8 +90,12 @@ impl Store {
         let (began, before) = (Instant::now(), cpu_nanos());
         let jobs = work.await? as f64;
         let (seconds, own) = (began.elapsed().as_secs_f64(), (cpu_nanos() - before) / 1e9);
-        let cpu = own + self.server_cpu()? - server_before;
-        Ok(Cost { seconds: seconds / jobs, cpu_seconds: cpu / jobs })
+        let server = self.server_cpu()? - server_before;
+        Ok(Cost {
+            seconds: seconds / jobs,
+            cpu_seconds: (own + server) / jobs,
+            server_cpu_seconds: server / jobs,
+        })
     }
 
     fn server_cpu(&self) -> Outcome<f64> {
