@@ -4,9 +4,6 @@ use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
-
-use pin_project_lite::pin_project;
 
 use super::context::CallContext;
 use super::error::PolicyError;
@@ -111,7 +108,7 @@ where
         attempt: Attempt,
         next: &'a DynNext<'a, T, E>,
     ) -> BoxFuture<'a, Result<T, PolicyError<E>>> {
-        Slot::boxed(|| self.0.call_for(key, attempt, next))
+        Box::pin(self.0.call_for(key, attempt, next))
     }
 
     fn describe(&self, plan: &mut Plan) {
@@ -222,42 +219,6 @@ where
             Box::pin(next.call(attempt))
         };
         self.0.call(key, attempt, &DynNext { start: &start, context, handover }).await
-    }
-}
-
-pin_project! {
-    /// A future whose box is allocated before it is built. `Box::pin` would build it on the stack
-    /// and then copy it, and the stages of a policy often take more than a kilobyte.
-    struct Slot<F> {
-        #[pin]
-        future: Option<F>,
-    }
-}
-
-impl<F> Slot<F> {
-    fn boxed(start: impl FnOnce() -> F) -> Pin<Box<Self>> {
-        // `Box::new` would copy even an empty slot.
-        let mut slot = Box::<Self>::default();
-        // In a debug build, an assignment would keep a second copy on the stack.
-        let _ = slot.future.insert(start());
-        Box::into_pin(slot)
-    }
-}
-
-impl<F> Default for Slot<F> {
-    fn default() -> Self {
-        Self { future: None }
-    }
-}
-
-impl<F: Future> Future for Slot<F> {
-    type Output = F::Output;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        match self.project().future.as_pin_mut() {
-            Some(future) => future.poll(cx),
-            None => unreachable!("`boxed` fills the slot"),
-        }
     }
 }
 
