@@ -257,7 +257,7 @@ fn a_node_that_is_dropped_stops_connecting() {
             let connecting = Arc::clone(&connecting);
             async move |_: Address| {
                 let _connecting = connecting;
-                std::future::pending::<std::io::Result<mtaio_sim::net::Connection>>().await
+                std::future::pending::<io::Result<mtaio_sim::net::Connection>>().await
             }
         };
         let node = peer.builder().build(&rt, connect).unwrap();
