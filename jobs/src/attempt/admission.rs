@@ -23,6 +23,7 @@ use super::outcome::{MAX_ERROR_LENGTH, truncate};
 use super::{Attempt, Outcome};
 use crate::format::attributes::Attributes;
 use crate::format::history;
+use crate::queue::error_pattern::fold_rejected_string;
 use crate::queue::fallback::{INTERRUPTED, was_postponed};
 use crate::store::{End, Started};
 use crate::{Job, JobQueue, log};
@@ -104,7 +105,9 @@ impl Attempt {
     }
 
     fn undecodable(&self, error: &CodecError) -> Outcome {
-        self.failed(format!("can't decode the job: {error}"), None)
+        let error = format!("can't decode the job: {error}");
+        // The string may be a token or a URL, and errors are shown without `show_payloads`.
+        self.failed(fold_rejected_string(&error).unwrap_or(error), None)
     }
 
     /// Sets the attempt's deadline. Returns the remaining attributes, which are the job's headers.

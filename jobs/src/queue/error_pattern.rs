@@ -34,7 +34,7 @@ pub(crate) fn pattern_of(message: &str) -> String {
 }
 
 /// Folds the part of a payload that serde quotes, as in `invalid type: string "Ada", expected u64`.
-fn fold_rejected_string(message: &str) -> Option<String> {
+pub(crate) fn fold_rejected_string(message: &str) -> Option<String> {
     let (before, rest) = message.split_once(": string \"")?;
     let (_, expected) = rest.rsplit_once("\", expected ")?;
     Some(format!("{before}: string \"*\", expected {expected}"))

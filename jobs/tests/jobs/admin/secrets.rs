@@ -7,7 +7,7 @@ use http::Request;
 use mtaio::time::timeout;
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::store::StoreError;
-use mtaio_jobs::{FailedJob, FileStore, Job, JobExt, JobQueue, MemoryDisk};
+use mtaio_jobs::{FailedJob, FileStore, Job, JobExt, JobQueue, MemoryDisk, MemoryStore};
 use mtaio_sim::Sim;
 use mtaio_test::canary::{CANARY, Search, Texts};
 use mtaio_test::log::{Recorder, set_subscriber};
@@ -90,6 +90,31 @@ fn no_text_has_the_data_of_a_job() {
             "a push was rejected",
             r#":"the server hung up""#,
             r#"name="hooks""#,
+        ]);
+    });
+}
+
+#[test]
+fn no_text_has_a_string_that_fails_to_decode() {
+    Sim::run(0, async |rt| {
+        let search = Search::start(&rt);
+        let store = MemoryStore::new();
+        let before = JobQueue::builder("hooks").build(&rt, store.clone()).unwrap();
+        let url = format!("https://{CANARY}.test/\", expected {CANARY}");
+        before.push(&url).id("old").await.unwrap();
+
+        // A deploy has changed the type.
+        let queue = JobQueue::builder("hooks").max_attempts(2).build(&rt, store).unwrap();
+        let run = queue.run(1, async |_: Job<u32>| anyhow::Ok(()));
+        search.texts().debug(&run.until_empty().await);
+
+        let admin = Admin::builder().queue(&queue).build().unwrap();
+        for path in ["/queues/hooks/jobs/old", "/queues/hooks/errors?state=dead"] {
+            search.texts().add(send(&admin, Request::get(path)).await.into_body());
+        }
+        search.finish(&[
+            "a job failed permanently",
+            r#":"can't decode the job: invalid type: string \"*\", expected u32 at line 1"#,
         ]);
     });
 }
