@@ -48,7 +48,6 @@ impl<T> FailedJob<T> {
     }
 }
 
-/// A call of the hook. It fails with the text of the hook's error.
 /// Omits the encoded values of steps, which would bypass their own `Debug`.
 impl<T: fmt::Debug> fmt::Debug for FailedJob<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,6 +62,7 @@ impl<T: fmt::Debug> fmt::Debug for FailedJob<T> {
     }
 }
 
+/// A call of the hook. It fails with the text of the hook's error.
 pub(crate) type HookCall = BoxFuture<'static, Result<(), String>>;
 
 /// The hook for one job, which takes the job's error and steps.
