@@ -43,6 +43,10 @@ fn a_client_shows_only_the_host_of_a_request() {
     for (base_url, host) in [
         (format!("http://app:{CANARY}@a.test"), "a.test"),
         (format!("http://app:{CANARY}/pw@a.test"), "app:***"),
+        (format!("http://app:{CANARY}#@a.test"), "app:***"),
+        (format!("http://app:{CANARY}?pw@a.test"), "app:***"),
+        (format!("http://app:pw@{CANARY}@a.test"), "a.test"),
+        (format!("http://{CANARY}@a.test:82x0"), "a.test:***"),
     ] {
         Sim::run(0, async |rt| {
             let search = Search::start(&rt);
@@ -75,6 +79,17 @@ fn a_client_shows_only_the_hosts_of_its_upstreams() {
             "will be retried",
             "invalid `base_url`",
         ]);
+    });
+}
+
+#[test]
+fn upstreams_whose_ports_are_hidden_stay_apart() {
+    Sim::run(0, async |rt| {
+        let search = Search::start(&rt);
+        let urls = ["a", "b"].map(|host| format!("http://app:{CANARY}{host}/pw@{host}"));
+        let layer = ClientLayer::new(&rt).unwrap().upstreams(urls).unwrap();
+        layer.watch(search.registry(), "api").unwrap();
+        search.finish(&[r#"endpoint="app:***""#, r#"endpoint="app:*** #1""#]);
     });
 }
 
