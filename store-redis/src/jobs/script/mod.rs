@@ -23,7 +23,7 @@ use crate::protocol::script::Script;
 /// | `start_plain` | `start` | the call hasn't read the job yet, and its row matches `PLAIN_READY`: no attempt, key, error or marks |
 /// | `finish_plain` | `finish` | the call hasn't read the job yet, it has succeeded without a result, and its row matches `PLAIN_RUNNING`: the attempt's fencing token, and no key or marks |
 ///
-/// What keeps them right:
+/// They stay correct under these conditions:
 ///
 /// - A new option of a push must count in `has_options`, in `jobs/push.rs`.
 /// - Whatever else changes how a job starts or finishes must raise the format, or give the job a
