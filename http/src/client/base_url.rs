@@ -28,7 +28,7 @@ use crate::log;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct BaseUrl {
     uri: Uri,
-    /// What to show as the authority, if its port may be the start of a password.
+    /// The masked authority, if its port may be part of a password.
     redacted: Option<Box<str>>,
 }
 

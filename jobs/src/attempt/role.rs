@@ -16,7 +16,7 @@
 
 use crate::queue::settings::Settings;
 
-/// What an attempt is for. It is fixed when the job is taken.
+/// The purpose of an attempt. It is fixed when the job is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// Does the job's work, in a queue that doesn't clean up after a cancellation.

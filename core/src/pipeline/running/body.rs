@@ -1,4 +1,4 @@
-//! What a run does with each result.
+//! The function that a run calls with each result.
 
 use std::future::Future;
 
