@@ -4,6 +4,39 @@
 //! as the host `app`, the port `pass` and the path `/word@host`.
 
 use http::Uri;
+use parking_lot::Mutex;
+
+/// How many authorities with a hidden port get a policy key of their own.
+const MAX_HIDDEN_PORTS: usize = 64;
+
+/// Numbers the authorities whose ports are hidden, so that `svc:http` and `svc:grpc` don't share a breaker.
+#[derive(Default)]
+pub(super) struct HiddenPorts {
+    /// Each authority, and the name that is shown for it.
+    names: Mutex<Vec<(String, String)>>,
+}
+
+impl HiddenPorts {
+    /// Returns `redacted` for the first authority that it stands for, then `redacted #1`, and so on.
+    /// Beyond [`MAX_HIDDEN_PORTS`], a host's other ports share its next number.
+    pub(super) fn name(&self, authority: &str, redacted: String) -> String {
+        let mut names = self.names.lock();
+        if let Some((_, name)) =
+            names.iter().find(|(known, _)| known.eq_ignore_ascii_case(authority))
+        {
+            return name.clone();
+        }
+
+        let name = match names.iter().filter(|(_, name)| name.starts_with(&redacted)).count() {
+            0 => redacted,
+            number => format!("{redacted} #{number}"),
+        };
+        if names.len() < MAX_HIDDEN_PORTS {
+            names.push((authority.to_owned(), name.clone()));
+        }
+        name
+    }
+}
 
 /// Returns the port of `authority`, which has no credentials, if it isn't a number up to 65535.
 pub(super) fn invalid_port(authority: &str) -> Option<&str> {

@@ -8,7 +8,7 @@ use http::{Method, Request, Response};
 use mtaio::RuntimeExt;
 use mtaio::cache::{FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::limit::Rate;
-use mtaio::policy::Endpoints;
+use mtaio::policy::{Endpoints, PolicyError};
 use mtaio_http::client::BaseUrl;
 use mtaio_http::server::{IdempotencyLayer, LimitLayer, MetricsLayer};
 use mtaio_http::{ClientLayer, ReceiveDeadline};
@@ -91,6 +91,43 @@ fn upstreams_whose_ports_are_hidden_stay_apart() {
         layer.watch(search.registry(), "api").unwrap();
         search.finish(&[r#"endpoint="app:***""#, r#"endpoint="app:*** #1""#]);
     });
+}
+
+#[test]
+fn hosts_whose_ports_are_hidden_have_a_breaker_each() {
+    Sim::run(0, async |rt| {
+        let search = Search::start(&rt);
+        let layer = ClientLayer::new(&rt).unwrap();
+        layer.watch(search.registry(), "api").unwrap();
+        let client = layer.wrap(Server::new(&rt, &[const { Breaks }; 99]));
+        let is_open = async |port: &str| {
+            let sent = client.send(request(Method::GET, &format!("http://svc:{CANARY}{port}")));
+            matches!(sent.await.unwrap_err().policy(), PolicyError::Open(_))
+        };
+
+        while !is_open("http").await {}
+        assert!(!is_open("grpc").await);
+        assert!(is_open("HTTP").await);
+
+        search.texts().debug(&layer);
+        search.finish(&[r#"key="svc:***""#, r#"key="svc:*** #1""#]);
+    });
+}
+
+#[test]
+fn hidden_ports_beyond_the_first_64_share_a_name() {
+    let log = Recorder::all();
+    let _guard = set_subscriber(log.clone());
+    Sim::run(0, async |rt| {
+        let client = ClientLayer::new(&rt).unwrap().wrap(Server::new(&rt, &[]));
+        for port in (0..66).chain([1]) {
+            client.send(request(Method::GET, &format!("http://svc:p{port}"))).await.unwrap();
+        }
+    });
+
+    let spans = log.spans();
+    let hosts: Vec<_> = spans.iter().filter_map(|span| span.field("host")).collect();
+    assert_eq!(hosts[63..], [63, 64, 64, 1].map(|number| format!(r#""svc:*** #{number}""#)));
 }
 
 #[test]
