@@ -3,6 +3,7 @@
 //! Unlike [`discard`], these functions share one `catch_unwind`, so a user's crate doesn't compile
 //! a copy of it for each stage.
 
+use std::mem;
 use std::pin::Pin;
 
 use crate::contain::{contain, discard};
@@ -29,7 +30,7 @@ pub(crate) struct Kept<T>(pub(crate) Option<T>);
 impl<T> Drop for Kept<T> {
     #[inline]
     fn drop(&mut self) {
-        if self.0.is_some() {
+        if mem::needs_drop::<T>() && self.0.is_some() {
             clear(&mut self.0);
         }
     }
