@@ -6,7 +6,7 @@ use mtaio_jobs::{JobState, RunReport};
 use super::simulated::{HOUR, call, sim, simulate, sleep, store};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/jobs/jobs_features.md#caps-and-rates");
+recipe!("docs/jobs/jobs_features.md#concurrency-and-rate-limits");
 
 const BUSY: Service = Service("busy");
 const HEALTHY: Service = Service("healthy");
