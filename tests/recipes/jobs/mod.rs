@@ -3,6 +3,7 @@
 mod application;
 mod at_most_once;
 mod export;
+mod first_steps;
 mod leader_election;
 mod newsletter;
 mod nightly;

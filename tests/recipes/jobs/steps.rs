@@ -7,7 +7,7 @@ use super::simulated::{HOUR, call, mtaio_jobs, sim, simulate, sleep, store};
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!(
-    "docs/jobs/durable_steps.md#a-job-with-steps",
+    "docs/jobs/durable_steps.md#undoing-an-order",
     charge,
     refund_if_charged,
     ship,
