@@ -15,8 +15,9 @@ use crate::sync::lock;
 
 /// Keeps jobs in memory, for tests and simulations. Clones share the jobs.
 ///
-/// It behaves like a server shared by several processes: it outlives them, and leases expire by its clock. Confirmed
-/// calls survive [`crash`](Self::crash); everything else is lost.
+/// The store behaves like a server that several processes share. It outlives those processes, and
+/// leases expire by the store's clock. Confirmed calls survive [`crash`](Self::crash); everything
+/// else is lost.
 ///
 /// # Examples
 ///

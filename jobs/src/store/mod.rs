@@ -4,7 +4,7 @@
 //!
 //! | store | for |
 //! | --- | --- |
-//! | `FileStore` (feature `file`, on by default) | one process |
+//! | `FileStore` (the `file` feature, on by default) | one process |
 //! | [`mtaio_redis::jobs::RedisJobs`] | several instances |
 //! | [`mtaio_postgres::PostgresJobs`] | several instances, and pushes inside your transactions |
 //! | [`MemoryStore`] | tests and simulations |

@@ -38,17 +38,19 @@ use super::signal::Signals;
 /// Every call is synced to disk before it returns. Concurrent calls share a commit, so throughput grows with the number
 /// of callers. Waiting jobs take no memory.
 ///
-/// Writes start out on the runtime's blocking pool. The first time the pool keeps a write waiting for 10 ms, the store
-/// moves to a thread of its own, so a busy pool can't make leases expire.
+/// Writes start out on the runtime's blocking pool. The first time the pool keeps a write waiting
+/// for 10 ms, the store moves to its own thread, so a busy pool can't make leases expire.
 ///
-/// The file is locked while it is open, so jobs that were running when it was last closed are due immediately.
+/// The file is locked while it is open, so no other process can be running its jobs. Jobs that were
+/// running when the file was last closed are therefore due as soon as you open it.
 ///
 /// Workers take priority over pushes.
 ///
 /// # Files
 ///
-/// Next to `jobs.db`, the store creates `jobs.db.reserve`, which sets aside 8 MiB. When the disk is full, new jobs are
-/// rejected, and the reserve shrinks so that existing jobs can finish. It grows back when space is available.
+/// Next to `jobs.db`, the store creates `jobs.db.reserve`, which sets aside 8 MiB. When the disk is
+/// full, new jobs are rejected, and the reserve shrinks so that existing jobs can finish. The
+/// reserve grows back when space is available.
 ///
 /// - A file larger than 128 MiB only reclaims the space of finished jobs while no job is running.
 /// - Ids kept for deduplication, results, steps, dead jobs and the errors of failed jobs take space
@@ -116,9 +118,9 @@ impl FileStore {
     /// [`Recovered::unchecked`]. This blocks the thread, and needs memory for the ids of all jobs.
     ///
     /// A damaged page loses the jobs on it, at most a few dozen small ones. But some pages hold the
-    /// checksums of many others, so hundreds of jobs, or all of them, may be unchecked. Run those
-    /// only if your jobs are idempotent: they are not ordered relative to the jobs of their
-    /// original queue.
+    /// checksums of many others, so hundreds of jobs, or all of them, may be unchecked. Run
+    /// unchecked jobs only if your jobs are idempotent. Unchecked jobs are also not ordered
+    /// relative to the jobs of their original queue.
     ///
     /// # Examples
     ///
