@@ -109,8 +109,8 @@ impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
     /// Sets how many attempts in a row may fail before the error is returned. A
     /// [recovery](Self::healthy_after) resets the count. Default: unlimited.
     ///
-    /// The attempt that brought the last item counts as the first failure. So `max_attempts(5)`
-    /// reconnects four times after it, and `max_attempts(1)` never does.
+    /// The attempt that yielded the last item counts as the first failure. So `max_attempts(5)`
+    /// reconnects four times after that attempt, and `max_attempts(1)` never reconnects.
     ///
     /// # Errors
     ///
