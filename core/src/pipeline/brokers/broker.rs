@@ -17,24 +17,26 @@ pub trait Broker: Send + Sync + 'static {
     /// Your client's error, `anyhow::Error` or a boxed error.
     ///
     /// An error counts as an outage, and the call is retried with a backoff of 0.1 to 10 s. The
-    /// exception is a [`GiveUp`](crate::GiveUp), however it is wrapped. A panic counts as one too.
+    /// exception is a [`GiveUp`](crate::GiveUp), however it is wrapped. A panic is treated like a
+    /// `GiveUp`.
     type Error: Into<Box<dyn Error + Send + Sync>>;
 
     /// Fetches messages, normally up to `max`. It is called when the pipeline has room, and calls
     /// never overlap.
     ///
-    /// It may return more than `max` messages. A busy pipeline often asks for only one, so a larger
-    /// batch saves most of the fetches. The extra messages wait in memory, where other consumers
-    /// can't get them. Their leases are renewed, and a run that stops releases them.
+    /// This method may return more than `max` messages. A busy pipeline often asks for only one
+    /// message, so a larger batch saves most of the fetches. The extra messages wait in memory,
+    /// where other consumers can't get them. Their leases are renewed, and a run that stops
+    /// releases them.
     ///
-    /// **If the broker limits the size of a fetch, cap `max` at that limit**, such as `max_batch`
-    /// on NATS or 10 on SQS. If the size may be the cause of an error, the source follows the
-    /// failed fetch with a smaller one. That prevents a stall, but each such fetch costs an error,
-    /// and may cost a backoff. If the broker also throttles its clients, those backoffs can cost
-    /// most of the throughput. Capping `max` avoids that.
+    /// **If the broker limits the size of a fetch, never request more than that limit**, such as
+    /// `max_batch` on NATS or 10 on SQS. If a fetch fails and its size may be the cause, the source
+    /// tries a smaller fetch. That prevents a stall, but each oversized fetch costs an error, and
+    /// may cost a backoff. If the broker also throttles its clients, those backoffs can cost most
+    /// of the throughput.
     ///
-    /// It may wait indefinitely. It may also return no messages, and is then called again, at most
-    /// every 100 ms.
+    /// A fetch may wait indefinitely. It may also return no messages, and is then called again, at
+    /// most every 100 ms.
     ///
     /// Leases are renewed only once this method has returned. So don't wait for a full batch, and
     /// don't let the client prefetch messages that have a lease, as async-nats's
@@ -53,8 +55,9 @@ pub trait Broker: Send + Sync + 'static {
     /// # Cancel safety
     ///
     /// A run that stops doesn't wait for a pending fetch. The fetch continues in the background,
-    /// and its messages are released. It is dropped after 1 s, or with the source. The broker has
-    /// to redeliver what it had received by then, as it does after a crash.
+    /// and its messages are released. The fetch is dropped after 1 s, or when the source is
+    /// dropped. The broker has to redeliver the messages that the fetch had received by then, as it
+    /// does after a crash.
     fn fetch(
         &self,
         max: usize,
@@ -80,16 +83,17 @@ pub trait Broker: Send + Sync + 'static {
     /// message counts as lost, and is released unless its lease has expired. Without a lease, that
     /// release is retried in the background for 30 minutes, for up to 4,096 messages at a time.
     ///
-    /// Two exceptions keep failed messages from starving the others. A [`Reply::Dead`] that has
-    /// failed for 30 s is replaced by a [`Reply::Retry`]. And with a lease, at most 512 outcomes
-    /// other than [`Reply::Done`] are retried at a time; the rest count as lost, and return when
-    /// their leases expire.
+    /// Two exceptions keep failed messages from starving the others:
+    ///
+    /// - A [`Reply::Dead`] that has failed for 30 s is replaced by a [`Reply::Retry`].
+    /// - With a lease, at most 512 outcomes other than [`Reply::Done`] are retried at a time.
+    ///   Further messages count as lost, and are redelivered when their leases expire.
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped after 10 s, and a renewal after a third of the lease if that is
-    /// shorter. It is also dropped if the lease expires or the run ends. So a reply that has
-    /// arrived may be sent again, or be followed by a release.
+    /// The future is dropped after 10 s. For a renewal, it is dropped after a third of the lease,
+    /// if that is shorter. The future is also dropped if the lease expires or the run ends. So a
+    /// reply that has reached the broker may be sent again, or be followed by a release.
     fn reply(
         &self,
         message: &Self::Message,

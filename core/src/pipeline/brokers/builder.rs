@@ -50,8 +50,8 @@ impl<B: Broker> BrokerSourceBuilder<B> {
         self
     }
 
-    /// Sets the [attempt](Broker::attempt) from which a failure makes a dead letter. Default: 20,
-    /// which takes about 6 hours.
+    /// Sets the number of attempts. A message that fails on this [attempt](Broker::attempt), or
+    /// later, becomes a dead letter. Default: 20, which takes about 6 hours.
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
@@ -70,7 +70,7 @@ impl<B: Broker> BrokerSourceBuilder<B> {
     }
 
     /// Sets the delay between attempts. An error's [`retry_after`](crate::Retryable::retry_after)
-    /// can extend it to up to an hour. Default: exponential from 1 s to 1 h, with
+    /// can extend the delay to at most an hour. Default: exponential from 1 s to 1 h, with
     /// [`Jitter::Equal`].
     pub const fn backoff(mut self, backoff: Backoff) -> Self {
         self.backoff = backoff;
