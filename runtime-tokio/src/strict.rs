@@ -9,14 +9,15 @@ use crate::{CurrentSleep, CurrentTokio};
 
 /// Like [`CurrentTokio`], but panics outside a tokio runtime, as `tokio::spawn` does.
 ///
-/// Use it as the default runtime of a library that was written for tokio. A user of another runtime
-/// who forgets to pass it then gets a message instead of a hang.
+/// Use it as the default runtime of a library that was written for tokio. If a user of another
+/// runtime forgets to pass that runtime, the program then panics with a clear message instead of
+/// hanging.
 ///
 /// # Panics
 ///
-/// Spawning a task or a blocking function panics outside a tokio runtime. So does the first poll of
-/// a timer, unless it was created inside one. A timer also panics in a runtime without timers. The
-/// clocks work anywhere.
+/// Spawning a task or a blocking function panics outside a tokio runtime. The first poll of a timer
+/// also panics there, unless the timer was created inside a tokio runtime. A timer also panics in a
+/// runtime without timers. The clocks work anywhere.
 ///
 /// # Examples
 ///

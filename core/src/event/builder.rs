@@ -25,8 +25,8 @@ impl EmitterBuilder {
     /// They start in their usual order, before the emit waits for any of them. A handler that returns
     /// [`Flow::Stop`](super::Flow::Stop) without awaiting anything keeps the later ones from starting.
     ///
-    /// **An emit still waits for all handlers**, so a slow one delays the later events of its
-    /// caller. Register such a handler with [`subscribe_buffered`](super::View::subscribe_buffered)
+    /// **An emit still waits for all handlers**, so a slow handler delays the caller's later
+    /// events. Register such a handler with [`subscribe_buffered`](super::View::subscribe_buffered)
     /// instead, which gives it its own task and buffer.
     pub const fn concurrent(mut self) -> Self {
         self.is_concurrent = true;
@@ -49,7 +49,7 @@ impl EmitterBuilder {
     /// Calls `hook` as soon as a handler of this emitter, or of one of its views, fails or panics.
     ///
     /// Without a hook, the `tracing` feature logs each handler's 1st, 2nd, 4th, 8th, ... failure.
-    /// After 100 handlers have failed, any others share one count.
+    /// After 100 handlers have failed, all further handlers share one count.
     pub fn on_error(mut self, hook: impl Fn(&AnyEvent, &Failure) + Send + Sync + 'static) -> Self {
         self.hooks.on_error = Some(Box::new(hook));
         self

@@ -33,8 +33,8 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> Gather<I, L> {
         self
     }
 
-    /// Returns plain values, for futures that don't return a `Result`. The rest are cancelled only if a future fails to
-    /// complete, for example because it panics.
+    /// Returns plain values, for futures that don't return a `Result`. The remaining futures are
+    /// cancelled only if a future fails to complete, for example because it panics.
     ///
     /// # Cancel safety
     ///

@@ -20,7 +20,8 @@
 //!
 //! For a rate limit per key, a [`KeyedRateLimiter`](crate::limit::KeyedRateLimiter) takes less memory.
 //!
-//! [`Debouncer`] saves each key's newest value once that key has gone quiet, as an autosave does.
+//! [`Debouncer`] saves each key's newest value once that value has stopped changing, as an autosave
+//! does.
 //!
 //! Components are local to the process: each instance of a service has its own circuit breaker for a host.
 //!

@@ -7,8 +7,9 @@ use crate::log;
 
 /// A server that keeps the state of [`Lease`](super::Lease) and [`Once`](super::Once).
 ///
-/// `mtaio-redis` and `mtaio-postgres` implement this trait. For each key, a store keeps the last fencing token, its
-/// holder, the end of that lease, and a queue of waiters.
+/// `mtaio-redis` and `mtaio-postgres` implement this trait. For each key, a store keeps the last
+/// *fencing token*, which is a number that grows with each new holder. The store also keeps that
+/// token's holder, the time at which the lease ends, and a queue of waiters.
 ///
 /// # Requirements for implementations
 ///

@@ -26,12 +26,13 @@
 //! | observe the entries of a map | [`ObservableMap`] |
 //!
 //! Setting a value never waits for its readers. To call handlers for events of several kinds, use an
-//! [`EventEmitter`](crate::event::EventEmitter); to hand each item to one consumer, a
+//! [`EventEmitter`](crate::event::EventEmitter). To hand each item to one consumer, use a
 //! [`Queue`](crate::queue::Queue).
 //!
-//! Values are replaced rather than modified in place, so your code doesn't run under a lock. There are two exceptions:
-//! the `Ord` impl of an [`ObservableMap`]'s keys, and wakers, because subscribers wait in an `event-listener` list. A
-//! custom waker may read, set and subscribe, but it must not panic, and it must not poll or drop a waiting
+//! Values are replaced rather than modified in place, so your code doesn't run under a lock. There
+//! are two exceptions. The `Ord` impl of an [`ObservableMap`]'s keys runs under the map's lock.
+//! Wakers also run under a lock, because subscribers wait in an `event-listener` list. A custom
+//! waker may read, set and subscribe, but it must not panic, and it must not poll or drop a waiting
 //! subscription.
 
 mod changes;

@@ -14,8 +14,8 @@ use crate::retryable::verdict::provide_verdict;
 
 /// A shared value that notifies its subscribers of changes.
 ///
-/// Clones share the value. Once the last clone and the last [`Transaction`] are dropped, the value becomes final and
-/// all subscriptions end.
+/// Clones share the value. Once the last clone and the last [`Transaction`] are dropped, the value
+/// is *final*: it can no longer change, and all subscriptions end.
 ///
 /// # Examples
 ///
@@ -295,8 +295,9 @@ impl<T> fmt::Debug for Conflict<T> {
 /// The call that sets a source also computes the derived value. If several threads set sources at
 /// the same time, the last change wins. If the function panics, the value stays as it was.
 ///
-/// A derived value becomes final when all of its sources are final, or when its last clone is
-/// dropped. A watch from [`into_watch`](Self::into_watch) counts as a clone.
+/// A value is *final* once it can no longer change. A derived value becomes final when all of its
+/// sources are final, or when its last clone is dropped. A watch from
+/// [`into_watch`](Self::into_watch) counts as a clone.
 ///
 /// # Examples
 ///

@@ -51,8 +51,8 @@ pub(super) struct State<S> {
 
 /// A snapshot of a queue.
 ///
-/// Comparisons leave out `taken` and `rejected`, so a queue that is idle and has lost nothing
-/// equals the default.
+/// `==` ignores `taken` and `rejected`, so a queue that is idle and has lost nothing equals the
+/// default.
 #[derive(Clone, Copy, Debug, Default, Eq)]
 #[non_exhaustive]
 pub struct QueueStats {

@@ -58,11 +58,12 @@ pub struct Interval<R: Runtime = DynRuntime> {
     coop: Coop,
 }
 
-/// What an [`Interval`] does when a tick is so late that the next one is already due.
+/// The behavior of an [`Interval`] when a tick is so late that the next tick is already due.
 ///
-/// **No variant guarantees a gap between runs.** Even with [`Delay`](Self::Delay), a run that
-/// overruns is followed immediately by the next, and a tick that is less than a period late keeps
-/// the schedule. For a gap, sleep after each run, as a supervisor's `try_spawn_every` does.
+/// **No variant guarantees a gap between runs.** Even with [`Delay`](Self::Delay), a run that takes
+/// longer than the period is followed immediately by the next run. Also, a tick that is less than a
+/// period late keeps the schedule. For a gap, sleep after each run, as a supervisor's
+/// `try_spawn_every` does.
 #[doc(alias = "MissedTickBehavior")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissedTick {
