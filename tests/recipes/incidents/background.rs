@@ -158,14 +158,14 @@ pub(super) fn lock(service: &Service) -> Result<()> {
     Ok(())
 }
 
-type Mails = JobQueue<String>;
+pub(super) type Mails = JobQueue<String>;
 
-fn mails(service: &Service) -> Result<Mails> {
+pub(super) fn mails(service: &Service) -> Result<Mails> {
     Ok(Mails::builder("mails").max_attempts(25).build(&service.rt, MemoryStore::new())?)
 }
 
 /// Watches the queue, and pushes a numbered job every 15 s.
-fn feed(service: &Service, mails: &Mails) -> Result<()> {
+pub(super) fn feed(service: &Service, mails: &Mails) -> Result<()> {
     let watched = mails.clone();
     service.registry.watch("mails", move || watched.stats())?;
 
@@ -174,7 +174,7 @@ fn feed(service: &Service, mails: &Mails) -> Result<()> {
     Ok(())
 }
 
-async fn push(mails: Mails, mail: String) {
+pub(super) async fn push(mails: Mails, mail: String) {
     let _ = mails.push(&mail).await;
 }
 
@@ -190,7 +190,7 @@ fn start_workers(
     service.spawn(async move { drop(mails.run(4, send).until(&stop).await) }.boxed());
 }
 
-fn jobs(service: &Service, mails: Mails, fault: fn(&str) -> Fault) -> Result<()> {
+pub(super) fn jobs(service: &Service, mails: Mails, fault: fn(&str) -> Fault) -> Result<()> {
     feed(service, &mails)?;
     start_workers(service, mails, CancellationToken::new(), fault);
     Ok(())

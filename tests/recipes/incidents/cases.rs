@@ -10,14 +10,14 @@ use super::http::Naming::{OpenTelemetry, Own};
 use super::recording::Start;
 use super::service::Fault::{self, Fail, Hang, Reject, Slow};
 use super::service::{Service, TICK};
-use super::{background, caches, calls, http, monitoring, queues};
+use super::{background, caches, calls, http, jobs, monitoring, outsiders, queues};
 use crate::support::{MINUTE, SECOND};
 
 /// A name, a service, the rule that fires within 15 minutes, if any, and what the page does by then.
 pub(super) type Incident = (&'static str, Start, Option<&'static str>, Page);
 
 /// A name, a service, and all the rules that ever fire for it. None of them may be critical.
-type Healthy = (&'static str, Start, &'static [&'static str]);
+pub(super) type Healthy = (&'static str, Start, &'static [&'static str]);
 
 /// Whether a newly opened page has an entry under "Needs attention".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(super) static INCIDENTS: [Incident; 55] = [
     ("breaker forced open", calls::breaker_forced_open, Some("BreakerStaysOpen"), Shows),
     ("endpoints first down", |it| calls::endpoints(it, [Fail, OK]), Some("EndpointIsDown"), Shows),
     ("endpoints all down", |it| calls::endpoints(it, [Fail, Fail]), Some("EndpointIsDown"), Shows),
-    ("limiter rejects", |it| calls::limiter(it, Slow(60), 4, 1), Some("WorkIsDropped"), Shows),
+    ("limiter rejects", |it| calls::limiter(it, Slow(60), 4, 1), Some("CallsAreShed"), Shows),
     ("limiter permits stuck", |it| calls::limiter(it, Hang, 10_000, 1), Some("BacklogGrows"), Shows),
     ("rate limiter starves", calls::rate_limiter_starves, Some("BacklogGrows"), Shows),
     ("cache stale", |it| caches::cache(it, Fail), Some("CacheLoadsFail"), Shows),
@@ -77,7 +77,7 @@ pub(super) static INCIDENTS: [Incident; 55] = [
     ("jobs store down", background::job_store_down, Some("ServerIsUnreachable"), Shows),
     ("server 500", |it| http::server(it, Own, 500), Some("RequestsFail"), Shows),
     ("server hangs", |it| http::server(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
-    ("server 429 for all", |it| http::server(it, Own, 429), Some("RequestsAreNotServed"), Shows),
+    ("server 429 for all", |it| http::server(it, Own, 429), Some("RequestsAreLimited"), Shows),
     ("client 503", |it| http::client(it, 503), Some("HostFails"), Shows),
     ("client 401", |it| http::client(it, 401), Some("ClientCallsFail"), Shows),
     ("client hangs callers leave", |it| http::client(it, HANG), Some("ClientCallsFail"), Shows),
@@ -92,7 +92,7 @@ pub(super) static INCIDENTS: [Incident; 55] = [
 pub(super) static VARIANTS: [Incident; 10] = [
     ("opentelemetry 500", |it| http::server(it, OpenTelemetry, 500), Some("RequestsFail"), Shows),
     ("opentelemetry hangs", |it| http::server(it, OpenTelemetry, HANG), Some("RequestsAreNotServed"), Shows),
-    ("opentelemetry 429 for all", |it| http::server(it, OpenTelemetry, 429), Some("RequestsAreNotServed"), Shows),
+    ("opentelemetry 429 for all", |it| http::server(it, OpenTelemetry, 429), Some("RequestsAreLimited"), Shows),
     ("quiet server 500", http::quiet_server_fails, Some("RequestsFail"), Shows),
     ("one instance of six 500", http::one_instance_of_six_fails, Some("InstanceFails"), Shows),
     ("server 500 and restarts", http::server_fails_and_restarts, Some("RequestsFail"), Misses),
@@ -102,8 +102,34 @@ pub(super) static VARIANTS: [Incident; 10] = [
     ("large queue consumer hangs", |it| queues::queue(it, Overflow::Block(10_000), Hang), Some("ConsumerIsStuck"), Shows),
 ];
 
+/// Incidents of the rules that the tables above don't fire, and those that other traffic can hide.
 #[rustfmt::skip]
-pub(super) static HEALTHY: [Healthy; 25] = [
+pub(super) static FURTHER_INCIDENTS: [Incident; 9] = [
+    ("one instance of six hangs", |it| outsiders::one_of_six_drops(it, Own, 1), Some("InstanceHangs"), Shows),
+    ("opentelemetry instance hangs", |it| outsiders::one_of_six_drops(it, OpenTelemetry, 1), Some("InstanceHangs"), Shows),
+    ("server hangs beside a greedy client", |it| outsiders::greedy_client(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
+    ("opentelemetry hangs beside a greedy client", |it| outsiders::greedy_client(it, OpenTelemetry, HANG), Some("RequestsAreNotServed"), Shows),
+    ("jobs die", jobs::jobs_die, Some("JobsAreDying"), Shows),
+    ("dead jobs pile up", jobs::dead_jobs_pile_up, Some("JobQueueIsAlmostFull"), Shows),
+    ("job queue full", jobs::queue_is_full, Some("JobQueueRejectsPushes"), Shows),
+    ("job key stuck", jobs::key_is_stuck, Some("JobKeyIsStuck"), Misses),
+    ("limiter times out", outsiders::limiter_times_out, Some("CallsAreShed"), Shows),
+];
+
+/// Services that work as they should while a client or an operator disturbs them. A warning can be
+/// right here, on the live page too, but nobody may be woken up.
+#[rustfmt::skip]
+pub(super) static DISTURBED: [Healthy; 6] = [
+    ("scanner", |it| outsiders::scanner(it, Own), &[]),
+    ("opentelemetry scanner", |it| outsiders::scanner(it, OpenTelemetry), &[]),
+    ("greedy client", |it| outsiders::greedy_client(it, Own, 200), &["RequestsAreLimited"]),
+    ("opentelemetry greedy client", |it| outsiders::greedy_client(it, OpenTelemetry, 200), &["RequestsAreLimited"]),
+    ("limiter sheds one call in 195", |it| outsiders::limiter_sheds(it, MINUTE), &["CallsAreShed"]),
+    ("paused job queue", jobs::paused_queue, &["JobQueueIsBehind"]),
+];
+
+#[rustfmt::skip]
+pub(super) static HEALTHY: [Healthy; 29] = [
     ("idle", idle, &[]),
     ("bursty", |it| calls::limiter(it, OK, 50, 100), &[]),
     ("deploy", http::deploy, &[]),
@@ -129,7 +155,15 @@ pub(super) static HEALTHY: [Healthy; 25] = [
     ("long-lived tasks", |it| queues::executor(it, OK, 40 * MINUTE), &[]),
     ("task succeeds after retries", background::task_that_succeeds_after_retries, &[]),
     ("leader and follower", |it| background::election(it, OK, OK), &[]),
+    ("clients hedge against one instance", |it| outsiders::one_of_six_drops(it, Own, 2), &[]),
+    ("some clients exceed their quota", outsiders::some_exceed_their_quota, &[]),
+    ("limiter sheds in a rare burst", |it| outsiders::limiter_sheds(it, 15 * MINUTE), &[]),
+    ("busy job key", jobs::busy_key, &[]),
 ];
+
+pub(super) fn incidents() -> impl Iterator<Item = &'static Incident> {
+    INCIDENTS.iter().chain(&VARIANTS).chain(&FURTHER_INCIDENTS)
+}
 
 /// Each component is used once, and then never again.
 fn idle(service: &Service) -> Result<()> {

@@ -20,8 +20,11 @@ use crate::support::{MINUTE, SECOND};
 pub(super) const HANG: u16 = 0;
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// In place of a host: the request matches no route.
+pub(super) const NO_ROUTE: &str = "unknown";
+
 /// Returns the host and the status of a request, given its number, or `None` to leave it out.
-type Plan = Box<dyn Fn(u32) -> Option<(&'static str, u16)> + Send>;
+pub(super) type Plan = Box<dyn Fn(u32) -> Option<(&'static str, u16)> + Send>;
 
 /// The metric names of a `MetricsLayer`.
 #[derive(Clone, Copy)]
@@ -47,11 +50,11 @@ async fn respond(request: Request<String>) -> io::Result<Response<()>> {
     }
 }
 
-fn route(_request: &Parts) -> &str {
-    "/orders"
+fn route(request: &Parts) -> &str {
+    if request.uri.host() == Some(NO_ROUTE) { "" } else { "/orders" }
 }
 
-fn serve(service: &Service, naming: Naming, period: Duration, plan: Plan) -> Result<()> {
+pub(super) fn serve(service: &Service, naming: Naming, period: Duration, plan: Plan) -> Result<()> {
     let rt = service.rt.clone();
     let layer = match naming {
         Naming::Own => MetricsLayer::new(&rt, &service.registry, route)?,

@@ -1,8 +1,11 @@
 //! Runs every case in full. These tests check the live page, and leave the rules to promtool.
 
-use super::cases::{HEALTHY, INCIDENTS, Incident, Page, VARIANTS};
+use super::cases::{
+    DISTURBED, FURTHER_INCIDENTS, HEALTHY, Healthy, INCIDENTS, Incident, Page, VARIANTS,
+};
 use super::promtool::{self, expect};
-use super::recording::{Entry, record};
+use super::recording::{Entry, Recording, record};
+use super::set_up::SetUp;
 
 /// Minutes since the start of a service.
 const BEFORE: u32 = 29;
@@ -21,20 +24,14 @@ fn incidents_show_within_15_minutes_and_until_they_end() {
 #[test]
 #[ignore = "slow: `.ci/run alerts` runs it"]
 fn incidents_also_show_in_other_set_ups() {
-    report(VARIANTS.iter().filter_map(stage));
+    report(VARIANTS.iter().chain(&FURTHER_INCIDENTS).filter_map(stage));
 }
 
 #[test]
 #[ignore = "slow: `.ci/run alerts` runs it"]
 fn healthy_services_raise_no_false_alarm() {
-    report(HEALTHY.iter().filter_map(|&(name, start, warnings)| {
-        let recording = record(start, END, |_| true);
-        let critical = r#"ALERTS{alertstate="firing", severity="critical"}"#;
-        let expectations = [
-            expect(&format!("last_over_time({FIRING}[1d])"), END, warnings),
-            expect(&format!("last_over_time({critical}[1d])"), END, &[]),
-        ];
-        promtool::write(name, &recording, &expectations);
+    report(HEALTHY.iter().filter_map(|case @ (name, ..)| {
+        let recording = stage_healthy(case, |_| true);
 
         // Components report their own problems, such as a rejected call, even in a healthy service.
         let is_warning = |entry: &&Entry| entry.list == "symptoms" && entry.severity != "info";
@@ -42,6 +39,27 @@ fn healthy_services_raise_no_false_alarm() {
         let minutes = Vec::from_iter(warnings.iter().map(|entry| entry.minute));
         warnings.first().map(|entry| format!("{name}: {:?} in minutes {minutes:?}", entry.text))
     }));
+}
+
+#[test]
+#[ignore = "slow: `.ci/run alerts` runs it"]
+fn clients_and_operators_cause_no_critical_alert() {
+    report(DISTURBED.iter().filter_map(|case @ (name, ..)| {
+        let recording = stage_healthy(case, opens_page);
+        let is_critical = |entry: &&Entry| entry.list == "symptoms" && entry.severity == "critical";
+        recording.entries.iter().find(is_critical).map(|entry| format!("{name}: {entry:?}"))
+    }));
+}
+
+fn stage_healthy(&(name, start, warnings): &Healthy, opens_page: fn(u32) -> bool) -> Recording {
+    let recording = record(start, END, opens_page);
+    let critical = r#"ALERTS{alertstate="firing", severity="critical"}"#;
+    let expectations = [
+        expect(&format!("last_over_time({FIRING}[1d])"), END, warnings),
+        expect(&format!("last_over_time({critical}[1d])"), END, &[]),
+    ];
+    promtool::write(name, &recording, &SetUp::FOR_HEALTHY_SERVICES, &expectations);
+    recording
 }
 
 /// Returns how the page differs from the table, if it does.
@@ -56,7 +74,7 @@ fn stage(&(name, start, rule, page): &Incident) -> Option<String> {
         None => expectations.push(expect(FIRING, DETECTED, &[])),
     }
     expectations.push(expect(FIRING, END, &[]));
-    promtool::write(name, &recording, &expectations);
+    promtool::write(name, &recording, &SetUp::FOR_INCIDENTS, &expectations);
 
     let shows = |minute| recording.entries.iter().any(|entry| is_just_before(entry.minute, minute));
     let is_right = match page {
