@@ -5,7 +5,9 @@
 
 mod exporter;
 mod facade;
+mod late;
 mod otel;
 mod recorder;
+mod restarts;
 #[cfg(all(feature = "sysinfo", target_os = "linux"))]
 mod system;

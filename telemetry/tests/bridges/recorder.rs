@@ -36,8 +36,12 @@ impl CounterFn for Metric {
         panic!("counters should be set, not incremented");
     }
 
+    /// As in real recorders, a lower value is ignored.
     fn absolute(&self, value: u64) {
-        self.seen.put(self.name.clone(), format!("counter {value}"));
+        let mut seen = self.seen.0.lock().unwrap();
+        let text = seen.entry(self.name.clone()).or_insert_with(|| "counter 0".to_owned());
+        let before: u64 = text.trim_start_matches("counter ").parse().unwrap();
+        *text = format!("counter {}", before.max(value));
     }
 }
 
