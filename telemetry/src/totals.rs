@@ -62,7 +62,7 @@ impl Total {
             self.count = count;
             self.restarted = now;
         } else if self.restarted <= begun {
-            // Otherwise, a concurrent publish has seen a restart, and `count` may be from before it.
+            // If a concurrent publish has seen a restart, `count` may be older, and is ignored.
             self.count = self.count.max(count);
         }
 

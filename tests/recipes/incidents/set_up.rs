@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::recording::{Recording, SCRAPE_INTERVAL, Series};
 use super::service::EVENT_START;
 
-/// A scrape in minute 50 fails, which must not resolve an alert. `EveryMinute` makes only the second.
+/// A scrape in minute 50 fails, which must not resolve an alert. The second is for `EveryMinute`.
 const FAILED_SCRAPES: [u32; 2] = [100, 101];
 
 /// The number of scrapes before the event.
