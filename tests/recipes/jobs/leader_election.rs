@@ -1,5 +1,7 @@
 //! Two instances, of which `a` is elected first. The leader sends invoices once a minute.
 
+use std::cell::Cell;
+
 use mtaio::Runtime;
 
 use super::simulated::{
@@ -11,8 +13,16 @@ recipe!("docs/components/leases.md#leader-election", send_invoices);
 
 const MAILER: Service = Service("mailer");
 
-async fn send_invoices(fence: u64) -> anyhow::Result<()> {
-    call(MAILER, fence).await
+thread_local! {
+    /// The database rejects smaller tokens.
+    static MIN_FENCE: Cell<u64> = const { Cell::new(0) };
+}
+
+async fn send_invoices(fence: u64) -> anyhow::Result<bool> {
+    if fence < MIN_FENCE.get() {
+        return Ok(false);
+    }
+    call(MAILER, fence).await.map(|()| true)
 }
 
 async fn start() -> [Process; 2] {
@@ -65,6 +75,26 @@ fn the_other_instance_takes_over_after_a_partition_and_after_a_crash() {
         let third = sole_leader().await;
         assert!(first < second && second < third, "{first}, {second}, {third}");
         Ok(())
+    });
+}
+
+/// As after a partition, in which a leader on the old primary has written with a greater token.
+#[test]
+fn a_leader_whose_token_is_rejected_gets_a_new_one_or_hands_over() {
+    simulate(async || {
+        let [a, b] = start().await;
+        let reject_the_token = async || {
+            MIN_FENCE.set(sole_leader().await + 1);
+            sleep(MINUTE + 5 * SECOND).await;
+            assert!(sole_leader().await >= MIN_FENCE.get());
+        };
+        reject_the_token().await;
+        reject_the_token().await;
+
+        b.shut_down().await?;
+        sleep(5 * SECOND).await;
+        reject_the_token().await;
+        a.shut_down().await
     });
 }
 

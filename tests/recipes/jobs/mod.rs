@@ -4,6 +4,7 @@ mod application;
 mod at_most_once;
 mod export;
 mod leader_election;
+mod lock;
 mod newsletter;
 mod nightly;
 mod outcomes;
