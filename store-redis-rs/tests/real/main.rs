@@ -6,6 +6,14 @@ mod caches;
 #[path = "../../../store-redis/tests/common/mod.rs"]
 mod common;
 mod leaving_callers;
+#[cfg(target_os = "linux")]
+#[path = "../../../store-redis/tests/common/namespace.rs"]
+mod namespace;
+#[cfg(target_os = "linux")]
+mod packet_loss;
+#[cfg(target_os = "linux")]
+#[path = "../../../store-redis/tests/common/permissions.rs"]
+mod permissions;
 mod streams;
 
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};

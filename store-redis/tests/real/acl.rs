@@ -11,6 +11,7 @@ use mtaio_test::redis::Server;
 
 use crate::common::ServerExt;
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol, patient};
+use crate::permissions::documented_permissions;
 
 on_tokio_and_smol!(a_key_prefix_applies_to_everything, a_hidden_eviction_policy_needs_attention);
 
@@ -52,16 +53,6 @@ async fn use_everything(on: &On, node: &mtaio_redis::RedisNode) -> Vec<String> {
         Page::new(rt, "shop", &registry).problems().iter().map(ToString::to_string).collect();
     problems.sort();
     problems
-}
-
-/// The ACL rules for the commands and categories that the guide lists.
-pub(crate) fn documented_permissions() -> String {
-    let page = include_str!("../../../docs/components/redis.md");
-    let rows = page.lines().skip_while(|line| !line.starts_with("| Component | Commands"));
-    let names = rows
-        .take_while(|line| line.starts_with('|'))
-        .flat_map(|row| row.split('`').skip(1).step_by(2));
-    names.map(|name| format!("+{}", name.replace(' ', "|"))).collect::<Vec<_>>().join(" ")
 }
 
 async fn a_key_prefix_applies_to_everything(on: On) {

@@ -24,6 +24,13 @@ mod limiters;
 mod limits;
 #[cfg(all(feature = "jobs", feature = "streams", feature = "tracing"))]
 mod mistakes;
+#[cfg(all(target_os = "linux", feature = "tracing"))]
+#[path = "../common/namespace.rs"]
+mod namespace;
+#[cfg(all(target_os = "linux", feature = "tracing"))]
+mod packet_loss;
+#[path = "../common/permissions.rs"]
+mod permissions;
 #[cfg(feature = "jobs")]
 mod processes;
 mod rate_processes;

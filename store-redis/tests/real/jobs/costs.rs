@@ -11,9 +11,9 @@ use mtaio_runtime::Runtime;
 use mtaio_test::ms;
 use mtaio_test::redis::Server;
 
-use crate::acl::documented_permissions;
 use crate::common::ServerExt;
 use crate::common::hosts::{On, on_tokio_and_smol, patient};
+use crate::permissions::documented_permissions;
 
 on_tokio_and_smol!(
     an_idle_queue_costs_at_most_two_commands_a_second,
