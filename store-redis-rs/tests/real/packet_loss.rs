@@ -13,6 +13,7 @@ use mtaio::{CancellationToken, Runtime, RuntimeExt, Task};
 use mtaio_jobs::{Job, JobQueue};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis_rs::RedisRsNode;
+use mtaio_runtime::Instant;
 use mtaio_test::caches::node_contract;
 use mtaio_test::ms;
 use mtaio_test::redis::Cluster;
@@ -73,8 +74,10 @@ impl Shards {
         keys.find(|key| server.say(&format!("EXISTS {key}")) == ":0").expect("it should have slots")
     }
 
-    async fn promotion(&self, on: &On) {
+    /// Waits until the replica is a primary, and returns that time.
+    async fn promotion(&self, on: &On) -> Instant {
         on.until("no failover", async || self.replica.is_primary()).await;
+        on.rt.now()
     }
 
     /// How often the servers have answered `CLUSTER SLOTS`.
@@ -166,6 +169,30 @@ impl Reader {
 
 #[test]
 #[ignore = "needs redis-server, nftables and network namespaces"]
+fn pushes_resume_within_ten_seconds_of_the_promotion() {
+    in_namespace(async |on| {
+        let shards = Shards::start(&on, 3).await;
+        let service = Service::connect(&on, &shards).await;
+        let store = RedisJobs::new(&service.node);
+        let queue = JobQueue::<u32>::builder(shards.key(0)).build(&on.rt, store).unwrap();
+        queue.push(&0).await.unwrap();
+        let reader = service.read_steadily(shards.key(1));
+
+        // The healthy shard replies between any two pushes that time out.
+        shards.primaries[0].vanish();
+        let pushing = on.until("a push should succeed", async || queue.push(&1).await.is_ok());
+        let (promoted_at, ()) = join(shards.promotion(&on), pushing).await;
+
+        let delay = on.rt.now() - promoted_at;
+        println!("a push succeeded {delay:?} after the promotion");
+        assert!(delay < 10 * SECOND, "{delay:?}");
+        reader.assert_no_failure().await;
+        assert_eq!(service.reconnects(), 1);
+    });
+}
+
+#[test]
+#[ignore = "needs redis-server, nftables and network namespaces"]
 fn jobs_resume_within_ten_seconds_of_the_promotion() {
     in_namespace(async |on| {
         let shards = Shards::start(&on, 3).await;
@@ -182,11 +209,7 @@ fn jobs_resume_within_ten_seconds_of_the_promotion() {
         });
         let pushing = on.until("a push should succeed", async || queue.push(&1).await.is_ok());
         let working = timeout(&on.rt, PATIENCE, run.until(&has_run).into_future());
-        let promotion = async {
-            shards.promotion(&on).await;
-            on.rt.now()
-        };
-        let (promoted_at, ((), report)) = join(promotion, join(pushing, working)).await;
+        let (promoted_at, ((), report)) = join(shards.promotion(&on), join(pushing, working)).await;
 
         let delay = on.rt.now() - promoted_at;
         println!("a job ran {delay:?} after the promotion");
