@@ -5,6 +5,7 @@ mod at_most_once;
 mod export;
 mod first_steps;
 mod leader_election;
+mod lock;
 mod newsletter;
 mod nightly;
 mod outcomes;
