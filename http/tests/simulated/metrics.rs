@@ -1,9 +1,13 @@
 //! The metrics of a client's responses, and the symptoms of a server's routes.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use http::Method;
 use mtaio::RuntimeExt;
 use mtaio::monitor::{Monitor, Page, Registry};
 use mtaio::policy::Policy;
+use mtaio::queue::Queue;
 use mtaio::time::timeout;
 use mtaio_http::ClientLayer;
 use mtaio_http::server::MetricsLayer;
@@ -69,6 +73,36 @@ fn layers_without_other_metrics_can_share_a_name() {
         for layer in &layers {
             layer.watch(&registry, "api").unwrap();
         }
+        assert!(Page::new(&rt, "shop", &registry).problems().is_empty());
+    });
+}
+
+#[test]
+fn tenants_that_come_and_go_can_all_be_watched() {
+    const LIVE: usize = 150;
+
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        let mut tenants = VecDeque::new();
+        let mut rejected = Vec::new();
+
+        for number in 0..600 {
+            let name = format!("tenant-{number}");
+            let layer = ClientLayer::new(&rt).unwrap();
+            rejected.extend(layer.watch(&registry, &name).err());
+
+            let queue = Arc::new(Queue::<u32>::bounded(1).unwrap());
+            let weak = Arc::downgrade(&queue);
+            let stats = move || weak.upgrade().map(|queue| queue.stats());
+            rejected.extend(registry.watch(&format!("queue-{}", number % (LIVE + 1)), stats).err());
+
+            tenants.push_front((layer, queue));
+            tenants.truncate(LIVE);
+        }
+
+        assert!(rejected.is_empty(), "{} were rejected: {}", rejected.len(), rejected[0]);
+        let metrics = registry.gather();
+        assert_eq!(metrics.family("mtaio_client_responses_total").unwrap().samples.len(), 9 * LIVE);
         assert!(Page::new(&rt, "shop", &registry).problems().is_empty());
     });
 }
