@@ -131,6 +131,32 @@ fn a_load_ages_from_the_first_reading_until_it_ends_or_is_dropped() {
 }
 
 #[test]
+fn the_age_of_many_loads_is_measured_at_most_once_in_100_ms() {
+    Sim::run(0, async |rt| {
+        let cache = Arc::new(TtlCache::<u32, u32>::builder(1_000).shards(1).build(&rt).unwrap());
+        let age = || read(cache.stats(), "mtaio_cache_oldest_load_seconds");
+        let hang = |key: u32| {
+            let cache = Arc::clone(&cache);
+            rt.spawn(async move { cache.get_or_load(&key, pending::<anyhow::Result<u32>>).await })
+        };
+        let mut loads: Vec<_> = (0..100).map(hang).collect();
+        rt.sleep(SECOND).await;
+        assert_eq!(age(), [0.0]);
+
+        rt.sleep(MINUTE).await;
+        assert_eq!(age(), [60.0]);
+        rt.sleep(SECOND / 20).await;
+        assert_eq!(age(), [60.0]);
+        rt.sleep(SECOND / 20).await;
+        assert_eq!(age(), [60.1]);
+
+        loads.truncate(1);
+        rt.sleep(SECOND / 20).await;
+        assert_eq!(age(), [60.15], "the age of a few loads should be exact");
+    });
+}
+
+#[test]
 fn a_layered_cache_has_the_age_of_its_loads_too() {
     Sim::run(0, async |rt| {
         let remote = DistributedCache::<u32, u32>::builder();

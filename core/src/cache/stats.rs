@@ -132,10 +132,13 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     }
 
     /// Returns the counters of this cache.
+    ///
+    /// This also finds the age of the oldest running load, for the metrics, which takes time in
+    /// proportion to the number of loads. While many loads run, it does so at most once in 100 ms.
     pub fn stats(&self) -> CacheStats {
         let mut stats = CacheStats::default();
         for shard in 0..self.shards.len() {
-            let shard = self.lock(shard);
+            let mut shard = self.lock(shard);
             let oldest_load = Uncompared(shard.flights.oldest_load(|| self.rt.now()));
             stats += CacheStats { oldest_load, ..shard.stats() };
         }
