@@ -23,6 +23,7 @@ mod errors;
 mod flat_map;
 mod ingestion;
 mod keep_source;
+mod keyed_lookahead;
 mod many_outputs;
 mod max_in_flight;
 mod open;

@@ -102,6 +102,7 @@ fn mapped(w: &World) -> Result<Output<'_>, Error> {
         "in_order" => describe(calls),
         "lookahead" => describe(calls.lookahead(6)?),
         "unordered" => describe(calls.unordered()),
+        "by_key" if w.flag("keyed_lookahead") => describe(calls.lookahead(12)?.by_key(key)),
         "by_key" => describe(calls.by_key(key)),
         "by_key_in_order" => describe(calls.by_key_in_order(key)),
         _ => describe(calls.lookahead(6)?.by_key_in_order(key)),
