@@ -6,8 +6,10 @@ use mtaio_runtime::Instant;
 
 use super::broker::Reply;
 use crate::contain::{contain, discard};
-use crate::log;
+use crate::log::{self, LogLimit};
 use crate::sync::lock;
+
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Statistics of a [`BrokerSource`](crate::pipeline::BrokerSource), across all of its runs.
 ///
@@ -38,11 +40,17 @@ pub struct BrokerStats {
 }
 
 /// Counts what happens to a source's messages, and logs errors and losses at a bounded rate.
-#[derive(Default)]
 pub(super) struct Recorder {
     stats: Mutex<BrokerStats>,
-    error_log: Throttle,
-    loss_log: Throttle,
+    error_log: Mutex<LogLimit>,
+    loss_log: Mutex<LogLimit>,
+}
+
+impl Default for Recorder {
+    fn default() -> Self {
+        let limit = || Mutex::new(LogLimit::new(LOG_INTERVAL));
+        Self { stats: Mutex::default(), error_log: limit(), loss_log: limit() }
+    }
 }
 
 impl Recorder {
@@ -78,7 +86,7 @@ impl Recorder {
             stats.lost
         };
 
-        if self.loss_log.admits(now) {
+        if lock(&self.loss_log).admits(now) {
             log::broker_message_lost(reason, lost);
         }
     }
@@ -90,26 +98,9 @@ impl Recorder {
             stats.errors
         };
 
-        if self.error_log.admits(now) {
+        if lock(&self.error_log).admits(now) {
             // Formatting the error runs user code.
             discard(contain(|| log::broker_failed(call, error, errors)));
         }
-    }
-}
-
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Admits one event per [`LOG_INTERVAL`].
-#[derive(Default)]
-struct Throttle(Mutex<Option<Instant>>);
-
-impl Throttle {
-    fn admits(&self, now: Instant) -> bool {
-        let mut next = lock(&self.0);
-        let is_due = next.is_none_or(|next| now >= next);
-        if is_due {
-            *next = Some(now.saturating_add(LOG_INTERVAL));
-        }
-        is_due
     }
 }
