@@ -14,6 +14,7 @@ mod running;
 mod sleep;
 mod steps;
 mod undo;
+mod warnings;
 mod watch;
 
 use std::sync::Arc;

@@ -13,4 +13,5 @@ mod leases;
 mod pipelines;
 pub(crate) mod spans;
 mod warnings;
+mod wasted_work;
 mod workers;
