@@ -93,20 +93,20 @@ pub(crate) fn append(history: &[u8], attempts: impl IntoIterator<Item = PastAtte
 
 /// Returns the history with a mark that only the `on_dead` hook is left to run. The next
 /// [`append`] removes it.
-pub(crate) fn mark_as_dying(history: &[u8], is_compensating: bool) -> Vec<u8> {
+pub(crate) fn mark_as_dying(history: &[u8], is_undo: bool) -> Vec<u8> {
     let mut rows = rows(history);
-    rows.push((dying_mark(is_compensating).to_owned(), None, None, None));
+    rows.push((dying_mark(is_undo).to_owned(), None, None, None));
     encode(&rows, MAX_ATTEMPTS + 1)
 }
 
-pub(crate) fn is_dying(history: &[u8], is_compensating: bool) -> bool {
+pub(crate) fn is_dying(history: &[u8], is_undo: bool) -> bool {
     !history.is_empty()
-        && rows(history).last().is_some_and(|(name, ..)| name == dying_mark(is_compensating))
+        && rows(history).last().is_some_and(|(name, ..)| name == dying_mark(is_undo))
 }
 
 /// There are two marks, because a job that is cancelled while it is dying has to be undone.
-const fn dying_mark(is_compensating: bool) -> &'static str {
-    if is_compensating { UNDO_DYING } else { DYING }
+const fn dying_mark(is_undo: bool) -> &'static str {
+    if is_undo { UNDO_DYING } else { DYING }
 }
 
 /// Even no rows have an encoding, because a store keeps the old history if the new one is empty.
