@@ -37,6 +37,7 @@ mod skewed;
 mod slow_loads;
 mod tag_lifetimes;
 mod tags;
+mod tags_of_key;
 mod two_nodes;
 mod undecodable;
 mod unreachable;
