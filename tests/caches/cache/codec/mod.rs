@@ -15,6 +15,7 @@ mod mixed;
 mod postcard;
 #[cfg(feature = "serde")]
 mod stored;
+mod stored_absences;
 mod stored_tags;
 
 use mtaio::cache::Codec;
