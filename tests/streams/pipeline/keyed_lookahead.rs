@@ -31,7 +31,8 @@ fn other_keys_pass_a_hung_one_until_its_items_fill_the_lookahead() {
     {
         Sim::run(0, async |rt| {
             let stages = pipeline::<String>().map_async(parallel, hang_at_zero).build().unwrap();
-            let report = stages.run(&rt, stream::iter(0..10_000)).within(ms(1_000)).await;
+            let run = stages.run(&rt, stream::iter(0..10_000)).within(ms(1_000));
+            let report = run.drain_within(ms(1_000)).await;
 
             assert_conserved(&report);
             assert_eq!(report.taken, (held - 1) * KEYS + 1);
@@ -78,6 +79,7 @@ fn keys_keep_their_order_and_the_limit_holds_with_a_slow_consumer_and_a_stop() {
             let stages = pipeline::<String>().map_async(parallel, call).build().unwrap();
 
             let run = stages.run(&rt, stream::iter(0..300)).within(ms(1 + rt.entropy() % 5_000));
+            let run = run.drain_within(ms(1 + rt.entropy() % 500));
             let report = run.for_each(async |_| rt.sleep(ms(rt.entropy() % 10)).await).await;
 
             assert_conserved(&report);

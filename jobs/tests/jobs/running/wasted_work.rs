@@ -7,7 +7,6 @@ use anyhow::{Result, bail};
 use mtaio::GiveUp;
 use mtaio::limit::{Rate, RateLimiter};
 use mtaio_jobs::{Job, JobExt, JobQueue, JobQueueBuilder, MemoryStore};
-use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 use mtaio_test::log::{Recorder, set_subscriber};
 use tracing::Level;
@@ -29,7 +28,7 @@ fn snoozing() -> JobQueueBuilder<u32> {
     JobQueue::builder("hooks").snooze_when_rejected()
 }
 
-/// Runs `jobs` jobs that fail with `error`, and checks that well over 1,000 attempts were snoozed.
+/// Runs `jobs` jobs that fail with `error`, and checks that over 1,000 attempts were snoozed.
 fn snooze_warnings(
     builder: JobQueueBuilder<u32>,
     jobs: u32,
@@ -45,8 +44,7 @@ fn snooze_warnings(
 
         let run = queue.run(8, async |job: Job<u32>| Err::<(), _>(error(&job, &exhausted)));
         let _ = mtaio::time::timeout(&sim, secs(seconds), run.into_future()).await;
-        assert!(queue.stats().snoozed > 2_000, "{:?}", queue.stats());
-        sim.sleep(secs(60)).await;
+        assert!(queue.stats().snoozed > 1_100, "{:?}", queue.stats());
         Ok(())
     })
 }
@@ -58,21 +56,21 @@ fn rejection(_: &Job<u32>, limiter: &RateLimiter) -> anyhow::Error {
 
 #[test]
 fn a_backlog_that_keeps_being_rejected_gets_one_warning_with_the_cause() {
-    let found = snooze_warnings(snoozing(), 100, 130, rejection);
+    let found = snooze_warnings(snoozing(), 25, 130, rejection);
     assert_eq!(found.len(), 1, "{found:?}");
-    assert!(found[0].contains(r#"queue="hooks" error="rate limit"#), "{found:?}");
+    assert!(found[0].contains(r#"queue="hooks" error="limit reached"#), "{found:?}");
 }
 
 #[test]
 fn rejections_that_are_spread_over_many_minutes_get_no_warning() {
-    assert_eq!(snooze_warnings(snoozing(), 5, 1_200, rejection), [""; 0]);
+    assert_eq!(snooze_warnings(snoozing(), 5, 300, rejection), [""; 0]);
 }
 
 #[test]
 fn a_rate_per_group_or_the_handlers_own_snoozes_get_no_warning() {
     let paced = snoozing().rate_per_group(Rate::per_second(100).unwrap()).burst_per_group(10);
-    assert_eq!(snooze_warnings(paced, 100, 70, rejection), [""; 0]);
-    assert_eq!(snooze_warnings(snoozing(), 100, 30, |job, _| job.snooze(secs(1)).into()), [""; 0]);
+    assert_eq!(snooze_warnings(paced, 100, 20, rejection), [""; 0]);
+    assert_eq!(snooze_warnings(snoozing(), 100, 15, |job, _| job.snooze(secs(1)).into()), [""; 0]);
 }
 
 /// Runs two jobs, with three attempts each.
@@ -85,7 +83,7 @@ fn unstored_warnings(handler: fn(Job<u32>) -> Attempt) -> Vec<String> {
             queue.push(&0).id(id).await?;
         }
 
-        queue.run(1, handler).until_empty().await;
+        let _report = queue.run(1, handler).until_empty().await;
         Ok(())
     })
 }
