@@ -1,5 +1,7 @@
 //! Tags that depend only on the key also cover a cached `None`.
 
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
 use std::io;
 use std::time::Duration;
 
