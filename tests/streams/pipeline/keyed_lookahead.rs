@@ -42,6 +42,12 @@ fn other_keys_pass_a_hung_one_until_its_items_fill_the_lookahead() {
 }
 
 #[test]
+fn the_path_of_the_method_needs_no_type_argument() {
+    let parallel = Parallel::lookahead(Parallel::ordered(4), 3);
+    assert!(pipeline::<String>().map_async(parallel, hang_at_zero).build().is_err());
+}
+
+#[test]
 fn a_streams_lookahead_admits_no_more_items_of_a_hung_key() {
     Sim::run(0, async |rt| {
         let calls = stream::iter(0..10_000).map_async(4, hang_at_zero).unwrap();
