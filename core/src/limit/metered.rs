@@ -69,8 +69,9 @@ pub trait Metered: Limiter {
 
 /// The estimated cost of a call, taken from a limiter until the real cost is known.
 ///
-/// Dropping a reservation means that the call failed or was cancelled. That refunds it, except for the
-/// [`on_failure`](Self::on_failure) cost.
+/// **Dropping a reservation is a refund**, because it means that the call failed or was cancelled.
+/// So if a client disconnects before you call [`settle`](Self::settle), it pays nothing. To charge
+/// it for what it has used so far, keep the [`on_failure`](Self::on_failure) cost up to date.
 ///
 /// # Examples
 ///
@@ -84,6 +85,26 @@ pub trait Metered: Limiter {
 /// reservation.settle(used);
 /// assert_eq!(tokens.stats().available, 880);
 /// # Ok::<(), mtaio::Error>(())
+/// # }).unwrap();
+/// ```
+///
+/// A streamed reply that is charged however it ends:
+///
+/// ```
+/// use mtaio::limit::{Rate, RateLimiter};
+///
+/// # mtaio_sim::Sim::run(0, |rt| async move {
+/// let tokens = RateLimiter::new(&rt, Rate::per_minute(1_000)?, 1_000)?;
+/// let mut reservation = tokens.try_reserve(500)?;
+/// let mut used = 0;
+/// for tokens_in_chunk in [30, 50] {
+///     used += tokens_in_chunk;
+///     reservation = reservation.on_failure(used);
+/// }
+///
+/// drop(reservation); // The client has disconnected.
+/// assert_eq!(tokens.stats().available, 920);
+/// # anyhow::Ok(())
 /// # }).unwrap();
 /// ```
 #[must_use = "dropping a reservation refunds it: call `settle` with the real cost"]

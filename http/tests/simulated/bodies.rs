@@ -23,6 +23,7 @@ use crate::common::{Body, ms, request, seconds, survives};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
+    Panic,
     Data,
     Break,
     Stall,
@@ -34,7 +35,7 @@ enum Step {
 
 /// A body of unknown length that follows its steps.
 #[derive(Debug, Default)]
-struct Scripted(VecDeque<Step>);
+pub struct Scripted(VecDeque<Step>);
 
 impl http_body::Body for Scripted {
     type Data = Bytes;
@@ -48,6 +49,7 @@ impl http_body::Body for Scripted {
             return Poll::Pending;
         }
         Poll::Ready(self.0.pop_front().map(|step| match step {
+            Step::Panic => panic!("the body panicked"),
             Step::Data => Ok(Frame::data("data".into())),
             Step::Grpc(code) => {
                 let mut trailers = HeaderMap::new();
@@ -66,10 +68,11 @@ impl http_body::Body for Scripted {
 }
 
 /// Responds with some data, and then does what the host's name says.
-async fn respond(request: Request<Body>) -> io::Result<Response<Scripted>> {
+pub async fn respond(request: Request<Body>) -> io::Result<Response<Scripted>> {
     let last = match request.uri().host() {
         Some("breaks") => Step::Break,
         Some("stalls") => Step::Stall,
+        Some("panics") => Step::Panic,
         Some("unavailable") => Step::Grpc("14"),
         Some("not-found") => Step::Grpc("5"),
         Some("busy") => Step::Pushback("20000"),
@@ -79,7 +82,7 @@ async fn respond(request: Request<Body>) -> io::Result<Response<Scripted>> {
     Ok(Response::new(Scripted([Step::Data, last].into())))
 }
 
-fn to(host: &str) -> Request<Body> {
+pub fn to(host: &str) -> Request<Body> {
     request(Method::GET, &format!("http://{host}/"))
 }
 
@@ -177,6 +180,37 @@ fn broken_bodies_open_the_default_breaker_and_eject_an_upstream() {
         }
         assert_eq!((broken, endpoints.stats().endpoints[0].is_ejected), (5, true));
     });
+}
+
+#[test]
+fn an_upstream_whose_bodies_or_trailers_fail_late_stays_ejected_with_long_probes() {
+    for host in ["breaks", "unavailable"] {
+        let failures = |probes_streams: bool| {
+            Sim::run(0, async |rt| {
+                let urls = [host, "whole"].map(|host| format!("http://{host}").parse().unwrap());
+                let mut endpoints = Endpoints::<BaseUrl>::in_order(urls);
+                if probes_streams {
+                    endpoints = endpoints.probe_streams_for(seconds(150));
+                }
+                let endpoints = endpoints.build(&rt).unwrap();
+                let layer = ClientLayer::new(&rt).unwrap().cover_bodies(None).unwrap();
+                let client = layer.upstream_endpoints(&endpoints).wrap(service_fn(respond));
+
+                // A request starts every 5 s, and its body ends after 70 s.
+                let mut open = VecDeque::new();
+                for _ in 0..720 {
+                    open.push_back(client.send(request(Method::POST, "/")).await.unwrap());
+                    if open.len() > 14 {
+                        read(open.pop_front().unwrap().body_mut()).await;
+                    }
+                    rt.sleep(seconds(5)).await;
+                }
+                endpoints.stats().endpoints[0].failures
+            })
+        };
+        let (with, without) = (failures(true), failures(false));
+        assert!(with < 72 && without > 360, "{host}: {with} and {without} of 720 failed");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
 mod bodies;
+mod body_metrics;
 mod breakers;
 mod client;
 mod common;

@@ -39,6 +39,9 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("policy::EndpointsBuilder::max_silence", "max_silence", |limit| {
         two().max_silence(limit).build(rt)
     });
+    table.period("policy::EndpointsBuilder::probe_streams_for", "probe_streams_for", |limit| {
+        two().probe_streams_for(limit).build(rt)
+    });
 
     let pauses = [Duration::ZERO, MAX_PAUSE + Duration::from_nanos(1), Duration::MAX];
     table.each("policy::EndpointsBuilder::max_pause", "max_pause", pauses, PAUSE, |max| {

@@ -7,6 +7,8 @@
 const PLACES = [
   [/^http_server_(requests_total)$/, 'requests', ['route'], 'HTTP'],
   [/^http_server_request_seconds$/, 'requests', ['route'], 'HTTP'],
+  [/^http_server_body_seconds$/, 'requests', ['route'], 'HTTP body'],
+  [/^http_server_(bodies_in_flight)$/, 'machine', []],
   [/^(http_server_(?:requests_in_flight|active_requests))$/, 'machine', []],
   [/^mtaio_server_(.+)$/, 'servers', ['name']],
   [/^mtaio_client_(.+)$/, 'clients', ['name']],

@@ -124,6 +124,7 @@ function renderTiles(monitor) {
     ['Requests', requests.length ? formatRate(sum(requests, 'count')) : NONE],
     ['Errors', http.length ? formatShare(sum(http, FAILED) / sum(http, REQUESTS)) : NONE],
     ['In flight', formatCount(machine?.get(/^http_server_/))],
+    ['Open bodies', formatCount(machine?.get('bodies_in_flight'))],
     ['Time blocked', formatShare(Math.max(...runtimes.map(blockedShare)))],
     ['Runtime lag', formatTime(Math.max(...runtimes.map(part => part.get('max_lag_seconds'))))],
     ['CPU', formatShare(machine?.get('system_cpu_usage_ratio')), age],

@@ -49,6 +49,14 @@ impl Any {
         }
     }
 
+    fn try_reserve(&self, estimate: u32) -> Result<Reservation, TryAcquireError> {
+        match self {
+            Self::Rate(limiter) => limiter.try_reserve(estimate),
+            Self::Keyed(limiter) => limiter.try_reserve("key", estimate),
+            Self::Window(limiter) => limiter.try_reserve(estimate),
+        }
+    }
+
     fn try_acquire(&self, weight: u32) -> Result<(), TryAcquireError> {
         match self {
             Self::Rate(limiter) => limiter.try_acquire_many(weight),
@@ -90,6 +98,24 @@ fn settling_refunds_or_charges_the_difference() {
         drop(limiter.reserve(300).await.unwrap());
         drop(limiter.reserve(300).await.unwrap().on_failure(30));
         limiter.has_exactly(QUOTA - 100 - 250 - 30);
+    });
+}
+
+#[test]
+fn try_reserve_settles_alike_and_its_rejection_says_when_to_retry() {
+    for_each_kind(async |rt, limiter, _| {
+        limiter.try_reserve(500).unwrap().settle(100);
+        limiter.try_reserve(50).unwrap().settle(250);
+        drop(limiter.try_reserve(300).unwrap());
+        drop(limiter.try_reserve(300).unwrap().on_failure(30));
+        assert!(limiter.try_reserve(QUOTA).is_err());
+        limiter.has_exactly(QUOTA - 100 - 250 - 30);
+
+        let delay = limiter.try_reserve(500).unwrap_err().retry_after().unwrap();
+        rt.sleep(delay - ms(1)).await;
+        assert!(limiter.try_reserve(500).is_err());
+        rt.sleep(ms(1)).await;
+        assert_eq!(limiter.try_reserve(500).unwrap().estimate(), 500);
     });
 }
 

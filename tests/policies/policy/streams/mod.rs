@@ -7,6 +7,7 @@ mod consumers;
 mod health;
 mod limits;
 mod long;
+mod long_probes;
 mod pauses;
 
 use std::future::pending;
