@@ -8,7 +8,7 @@ use crate::support::callers::{impatient, with_deadline};
 use crate::support::sweeps::{assert_overload_ends, assert_survives_bad_items};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/failover.md#usage", get);
+recipe!("docs/components/failover.md#a-client-for-two-regions", get);
 
 const EU: Service = Service("eu.example");
 const US: Service = Service("us.example");
