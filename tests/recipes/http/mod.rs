@@ -9,6 +9,7 @@ mod hyper_drain;
 mod idempotency;
 mod server;
 mod server_connections;
+mod streaming;
 mod upstream;
 mod webhook_redirects;
 mod webhooks;

@@ -29,7 +29,7 @@ pub(super) enum Page {
 const OK: Fault = Fault::None;
 
 #[rustfmt::skip]
-pub(super) static INCIDENTS: [Incident; 55] = [
+pub(super) static INCIDENTS: [Incident; 56] = [
     ("policy fails", |it| calls::policy(it, Fail, TICK), Some("CallsFail"), Shows),
     ("policy hangs", |it| calls::policy(it, Hang, TICK), Some("CallsFail"), Shows),
     ("policy 401", |it| calls::policy(it, Reject, TICK), Some("CallsFailPermanently"), Shows),
@@ -78,6 +78,7 @@ pub(super) static INCIDENTS: [Incident; 55] = [
     ("server 500", |it| http::server(it, Own, 500), Some("RequestsFail"), Shows),
     ("server hangs", |it| http::server(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
     ("server 429 for all", |it| http::server(it, Own, 429), Some("RequestsAreNotServed"), Shows),
+    ("a stream that breaks late", super::streams::breaks_late, Some("RequestsFail"), Shows),
     ("client 503", |it| http::client(it, 503), Some("HostFails"), Shows),
     ("client 401", |it| http::client(it, 401), Some("ClientCallsFail"), Shows),
     ("client hangs callers leave", |it| http::client(it, HANG), Some("ClientCallsFail"), Shows),

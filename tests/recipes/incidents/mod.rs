@@ -15,3 +15,4 @@ mod recording;
 mod rules;
 mod service;
 mod staged;
+mod streams;

@@ -3,6 +3,7 @@
 pub(crate) mod callers;
 pub(crate) mod net;
 mod service;
+pub(crate) mod streams;
 pub(crate) mod sweeps;
 
 use std::time::Duration;
