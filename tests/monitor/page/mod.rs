@@ -89,6 +89,7 @@ fn the_page_works_in_a_browser() {
     panels::emitters_and_near_caches_are_shown(&mut browser);
     panels::no_built_in_metric_is_among_the_others(&mut browser);
     panels::job_latencies_are_not_requests(&mut browser);
+    panels::response_bodies_have_their_own_row_and_tile(&mut browser);
     panels::the_share_of_time_blocked_is_shown(&mut browser);
     stages::the_bottleneck_and_its_oldest_call_are_shown(&mut browser);
     tasks::the_age_of_a_periodic_run_is_shown(&mut browser);

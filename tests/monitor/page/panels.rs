@@ -6,7 +6,7 @@ use futures::FutureExt;
 use mtaio::RuntimeExt;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio::event::{Event, EventEmitter};
-use mtaio::monitor::{Collection, Page, Registry};
+use mtaio::monitor::{Collection, HistogramOptions, Page, Registry};
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 use mtaio_tokio::Tokio;
@@ -142,6 +142,28 @@ pub(super) fn job_latencies_are_not_requests(browser: &mut Browser) {
     open_saved(browser, "job-latencies", &html);
     assert_eq!(first_row(browser, "job-latencies")["p50"], "2 s");
     assert_eq!(browser.text("#tiles"), "");
+}
+
+pub(super) fn response_bodies_have_their_own_row_and_tile(browser: &mut Browser) {
+    let html = Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        let page = Page::new(&rt, "shop", &registry);
+        let options = HistogramOptions::new();
+        let seconds = registry.histograms("http_server_body_seconds", "Time.", ["route"], &options);
+        seconds.unwrap().with(["/chat"]).record(2.0);
+        registry.gauge("http_server_requests_in_flight", "Requests.").unwrap().set(3.0);
+        registry.gauge("http_server_bodies_in_flight", "Bodies.").unwrap().set(40.0);
+        rt.sleep(SECOND).await;
+        page.html()
+    });
+    open_saved(browser, "bodies", &html);
+
+    let row = first_row(browser, "requests");
+    assert_eq!(row["p50"], "2 s");
+    assert!(row.to_string().contains("HTTP body") && row.to_string().contains("/chat"), "{row}");
+    let tiles = browser
+        .evaluate("[...document.querySelectorAll('#tiles > div')].map(it => it.textContent)");
+    assert_eq!(tiles, json!(["Requests1/s", "In flight3", "Open bodies40"]));
 }
 
 /// Saves the page of a runtime that alternately runs and is blocked, for these numbers of seconds.

@@ -68,7 +68,7 @@ fn two() -> EndpointsBuilder<usize> {
 }
 
 /// Streams that are still open at the end are left over.
-fn simulate<T>(scenario: impl AsyncFnOnce(Sim) -> T) -> T {
+fn simulate<F: Future>(scenario: impl FnOnce(Sim) -> F) -> F::Output {
     let outcome = Explore::new().allow_leaks().run_seed(0, scenario);
     outcome.unwrap_or_else(|failure| panic!("{failure}"))
 }

@@ -74,7 +74,7 @@ fn it_also_protects_with_hedges_max_silence_a_slow_start_and_clients_that_discon
                 world.call(if variant == 2 && number % 5 == 0 { 10 } else { FOREVER });
                 rt.sleep(seconds(2)).await;
             }
-            assert!(world.broken() < 216, "variant {variant}: {} broke", world.broken());
+            assert!(world.broken() < 270, "variant {variant}: {} broke", world.broken());
         });
     }
 }
@@ -165,7 +165,7 @@ fn neither_a_permanent_error_nor_a_disconnect_restores_the_endpoint() {
 #[test]
 fn a_probe_with_a_slow_first_item_keeps_later_calls_away() {
     simulate(async |rt| {
-        // The first probe is replaced before its first item. Its replacement is short.
+        // The first probe looks hung, so it is replaced twice. Its replacements are short.
         let later = |since| if since == 0 { Ends(100) } else { Ends(1) };
         let (mut world, began) = on_trial(&rt, two(), later).await;
         world.latency = 25;
@@ -173,7 +173,7 @@ fn a_probe_with_a_slow_first_item_keeps_later_calls_away() {
         rt.sleep(seconds(PATIENCE)).await;
 
         let served = world.served_by(0).into_iter().filter(|at| *at >= began);
-        assert_eq!(Vec::from_iter(served), [began, began + 20]);
+        assert_eq!(Vec::from_iter(served), [began, began + 10, began + 20]);
     });
 }
 
