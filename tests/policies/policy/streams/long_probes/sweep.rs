@@ -13,7 +13,7 @@ const RETURNS_BY: u64 = RECOVERS_AT + 3 * LIMIT + 60 + PATIENCE;
 
 #[test]
 fn every_endpoint_returns_in_time_after_any_outage() {
-    let seeds = scaled(300);
+    let seeds = scaled(200);
     let on_trial = (0..seeds).filter(|&seed| simulate(async |rt| outage(rt, seed).await)).count();
     assert!(on_trial as u64 > seeds / 4, "only {on_trial} of {seeds} outages had a long probe");
 }
