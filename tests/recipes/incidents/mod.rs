@@ -18,3 +18,4 @@ mod rules;
 mod service;
 mod set_up;
 mod staged;
+mod streams;
