@@ -215,6 +215,18 @@ fn a_majority_is_counted_among_all_listed_sentinels() {
 }
 
 #[test]
+fn a_sentinel_that_is_listed_twice_has_one_vote() {
+    Sim::run(0, |rt| async move {
+        let mut world = World::new(&rt, &[SlowlyNames(NEW), Names(OLD)]);
+        let sentinels = ["s0", "s1", "s1"].map(|host| Endpoint::new(host, 26379));
+        let builder = RedisNode::builder("redis://main".parse().unwrap()).sentinels(sentinels);
+        world.node = builder.connect(&world.net.host("app")).unwrap();
+
+        assert!(world.write().await && was_written(&world.new));
+    });
+}
+
+#[test]
 fn the_other_sentinels_are_asked_only_after_a_slow_connect_and_only_if_three_are_listed() {
     let cases: [(&[State], u32); 3] = [
         (&[Names(NEW), Names(OLD), Names(OLD)], 1),
