@@ -59,6 +59,13 @@ fn a_lookahead_below_the_limit_is_rejected() {
 }
 
 #[test]
+fn the_method_can_be_named_by_its_path() {
+    let ordered = [7].into_iter().fold(Parallel::ordered(8), Parallel::lookahead);
+    let stages = pipeline::<String>().map_async(ordered, hang_at_zero);
+    assert_eq!(stages.build().unwrap_err().field(), "lookahead");
+}
+
+#[test]
 fn keys_keep_their_order_and_the_limit_holds_with_a_slow_consumer_and_a_stop() {
     for seed in 0..100 {
         Sim::run(seed, async |rt| {
