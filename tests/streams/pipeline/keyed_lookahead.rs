@@ -42,12 +42,6 @@ fn other_keys_pass_a_hung_one_until_its_items_fill_the_lookahead() {
 }
 
 #[test]
-fn the_path_of_the_method_needs_no_type_argument() {
-    let parallel = Parallel::lookahead(Parallel::ordered(4), 3);
-    assert!(pipeline::<String>().map_async(parallel, hang_at_zero).build().is_err());
-}
-
-#[test]
 fn a_streams_lookahead_admits_no_more_items_of_a_hung_key() {
     Sim::run(0, async |rt| {
         let calls = stream::iter(0..10_000).map_async(4, hang_at_zero).unwrap();
@@ -61,6 +55,13 @@ fn a_streams_lookahead_admits_no_more_items_of_a_hung_key() {
 #[test]
 fn a_lookahead_below_the_limit_is_rejected() {
     let stages = pipeline::<String>().map_async(by_key(8).lookahead(7), hang_at_zero);
+    assert_eq!(stages.build().unwrap_err().field(), "lookahead");
+}
+
+#[test]
+fn the_method_can_be_named_by_its_path() {
+    let ordered = [7].into_iter().fold(Parallel::ordered(8), Parallel::lookahead);
+    let stages = pipeline::<String>().map_async(ordered, hang_at_zero);
     assert_eq!(stages.build().unwrap_err().field(), "lookahead");
 }
 
