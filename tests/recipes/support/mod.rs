@@ -4,6 +4,7 @@ pub(crate) mod callers;
 pub(crate) mod net;
 mod service;
 pub(crate) mod sweeps;
+pub(crate) mod tenants;
 
 use std::time::Duration;
 
