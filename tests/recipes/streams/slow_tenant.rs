@@ -3,17 +3,21 @@
 use std::cell::RefCell;
 use std::future::pending;
 
+use anyhow::Context;
 use futures::StreamExt as _;
 use mtaio::time::Deadline;
 use mtaio_test::ms;
+use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
 recipe!("docs/components/pipeline_batches.md#a-slow-tenant", post);
 
 const ENDPOINT: Service = Service("endpoint");
 const LINES_PER_SECOND: u64 = 200;
+const EVEN: Traffic = Traffic { per_second: 100, seconds: 100, tenant_of: tenants::in_turn };
 
 #[derive(Debug, thiserror::Error)]
 #[error("the bulk request failed")]
@@ -37,8 +41,12 @@ async fn post(lines: &[Line]) -> anyhow::Result<()> {
         return pending().await;
     }
     ENDPOINT.call(lines[0].tenant).await?;
+    if let Some(tenant) = TENANTS.get(lines[0].tenant as usize) {
+        tenant.call(0).await.context("the bulk request failed")?;
+    }
 
     sleep(ms(50)).await;
+    lines.iter().for_each(|line| tenants::record(&StrictTokio, number(line)));
     let written = lines.iter().map(|line| (number(line), Instant::now()));
     WRITTEN.with_borrow_mut(|all| all.extend(written));
     Ok(())
@@ -66,23 +74,34 @@ async fn a_busy_tenant_that_is_down_delays_the_others_only_until_its_breaker_ope
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_tenant_that_is_throttled_loses_its_lines_and_does_not_delay_the_others() {
-    ENDPOINT.poison(Fault::Throttle(60 * SECOND), [0]);
-    let tenant_of = |number: u64| if number % 10 == 9 { 1 + number / 10 % 99 } else { 0 };
-    let start = Instant::now();
-    let line = |number| Line { tenant: tenant_of(number), text: number.to_string() };
-    let lost = ship_for(100, line).await;
-
-    let written = WRITTEN.take();
-    assert_eq!((written.len(), lost), (2_000, 18_000));
-    let longest = written.iter().map(|&(number, time)| time - arrival(start, number)).max();
-    assert!(longest < Some(2 * SECOND), "{longest:?}");
+async fn a_busy_tenant_that_stays_throttled_does_not_delay_the_others() {
+    let traffic = Traffic { per_second: 200, seconds: 100, tenant_of: tenants::mostly_the_first };
+    for delay in [60 * SECOND, 2 * SECOND, SECOND, Duration::ZERO] {
+        let Outcome { others, .. } =
+            ship_under(Condition::OneTenantStaysThrottled(delay), traffic).await;
+        assert!(others.missing == 0 && others.longest < 2 * SECOND, "{delay:?}: {others:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_brief_throttle_loses_no_lines() {
-    ENDPOINT.inject(Fault::Throttle(2 * SECOND), 1..=2);
-    assert_eq!(ship_for(10, |number| Line { tenant: 0, text: number.to_string() }).await, 0);
+async fn a_brief_throttle_of_everyone_loses_only_the_lines_that_are_sent_meanwhile() {
+    for delay in [5 * SECOND, 2 * SECOND, SECOND] {
+        let outcome = ship_under(Condition::EveryoneIsThrottledBriefly(delay), EVEN).await;
+        assert!(outcome.first.missing + outcome.others.missing < 600, "{delay:?}: {outcome:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_that_hangs_costs_the_others_nothing() {
+    let Outcome { others, .. } = ship_under(Condition::OneKeyHangs, EVEN).await;
+    assert!(others.missing == 0 && others.longest < SECOND, "{others:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_hangs_once_loses_no_lines() {
+    let Outcome { first, others } = ship_under(Condition::OneCallHangsOnce, EVEN).await;
+    assert_eq!((first.missing, first.overtaken), (0, 0));
+    assert!(others.missing == 0 && others.longest < SECOND, "{others:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,6 +197,16 @@ async fn healthy_delays(down: u64, tenant_of: fn(u64) -> u64) -> (Duration, Dura
     );
     delays.sort_unstable();
     (delays[delays.len() / 2], delays[delays.len() - 1])
+}
+
+async fn ship_under(condition: Condition, traffic: Traffic) -> Outcome {
+    let line = move |item| Line { tenant: (traffic.tenant_of)(item), text: item.to_string() };
+    let lines = traffic.start(&StrictTokio, condition).map(line);
+    let lost = finish(ship(&Tokio::current().unwrap(), lines)).await.unwrap();
+
+    let outcome = traffic.outcome();
+    assert_eq!(outcome.first.missing + outcome.others.missing, lost, "each loss should be counted");
+    outcome
 }
 
 /// Returns the number of lost lines.
