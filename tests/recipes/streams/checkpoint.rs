@@ -1,5 +1,7 @@
 //! An indexer that follows a source with a checkpoint. Every commit checks that it leaves no gap.
 
+#![allow(dead_code, reason = "the test replaces the page's database")]
+
 use std::cell::Cell;
 
 use mtaio_test::{Rng, ms, scaled};
@@ -13,7 +15,8 @@ recipe!(
     load_checkpoint,
     count_blocks,
     fetch,
-    commit,
+    begin,
+    store,
 );
 
 const CHECKPOINT: Service = Service("checkpoint");
@@ -32,7 +35,7 @@ thread_local! {
     static BLOCKS: Cell<u64> = const { Cell::new(0) };
     /// The checkpoint. All blocks below it are stored.
     static STORED: Cell<u64> = const { Cell::new(0) };
-    /// Whether a commit has skipped a block. A panic would only fail that commit.
+    /// Whether a commit has skipped or repeated a block. A panic would only fail that commit.
     static HAS_GAP: Cell<bool> = const { Cell::new(false) };
     /// A block that violates a constraint.
     static INVALID: Cell<Option<u64>> = const { Cell::new(None) };
@@ -56,21 +59,28 @@ async fn count_blocks() -> anyhow::Result<u64> {
 }
 
 async fn fetch(number: u64) -> anyhow::Result<(u64, String)> {
-    anyhow::ensure!(number < BLOCKS.get(), mtaio::GiveUp::new("there is no such block"));
+    anyhow::ensure!(number < BLOCKS.get(), GiveUp::new("there is no such block"));
     NODE.call(number).await?;
     _fetch(number).await
 }
 
-async fn commit(blocks: Vec<(u64, String)>) -> anyhow::Result<()> {
-    let numbers = Vec::from_iter(blocks.iter().map(|block| block.0));
-    if let Some(number) = INVALID.get().filter(|number| numbers.contains(number)) {
-        anyhow::bail!(mtaio::GiveUp::new(format!("block {number} is invalid")));
-    }
-
-    DATABASE.write(numbers[0], move || store(&numbers)).await
+async fn begin() -> anyhow::Result<Transaction> {
+    Ok(Transaction { checkpoint: STORED.get() })
 }
 
-fn store(numbers: &[u64]) {
+async fn store(transaction: Transaction, blocks: Vec<(u64, String)>) -> anyhow::Result<()> {
+    let numbers = Vec::from_iter(blocks.iter().map(|block| block.0));
+    let first = numbers.first().copied().unwrap_or(transaction.checkpoint);
+    HAS_GAP.set(HAS_GAP.get() || first != transaction.checkpoint);
+    if let Some(number) = INVALID.get().filter(|number| numbers.contains(number)) {
+        anyhow::bail!(GiveUp::new(format!("block {number} is invalid")));
+    }
+
+    DATABASE.write(first, move || apply(&numbers)).await
+}
+
+/// Skips what a late commit has stored since `begin`, which a real database's lock would prevent.
+fn apply(numbers: &[u64]) {
     let checkpoint = STORED.get();
     for &number in numbers.iter().filter(|number| **number >= checkpoint) {
         HAS_GAP.set(HAS_GAP.get() || number != STORED.get());
@@ -170,6 +180,57 @@ async fn a_block_that_cannot_be_stored_ends_the_run_before_any_later_batch() {
     INVALID.set(None);
     finish(main()).await.unwrap();
     assert_eq!(stored(), 500);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_that_loses_ten_blocks_ends_the_run_and_the_next_run_stores_them() {
+    reset(100).await;
+    let failover = async {
+        sleep(MINUTE).await;
+        assert_eq!(stored(), 100);
+        STORED.set(90);
+        BLOCKS.set(200);
+    };
+    let (exit, ()) = futures::join!(finish(main()), failover);
+    assert_eq!(stored(), 90);
+    assert_eq!(format!("{:#}", exit.unwrap_err()), "can't commit: the database has lost blocks");
+
+    finish(main()).await.unwrap();
+    assert_eq!(stored(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_waits_for_a_retry_after_of_90_s_from_each_dependency() {
+    for service in SERVICES {
+        reset(1).await;
+        service.inject(Fault::Throttle(90 * SECOND), 1..=1);
+        let indexer = Indexer::start();
+        sleep(89 * SECOND).await;
+        assert!(!indexer.task.is_finished(), "it should wait for the {}", service.0);
+        assert_eq!(service.called().len(), 1);
+
+        sleep(MINUTE).await;
+        assert_eq!(stored(), 1);
+        indexer.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_rides_out_a_brief_throttle_of_all_calls_and_exits_if_one_lasts() {
+    reset(200).await;
+    let indexer = Indexer::start();
+    sleep(5 * SECOND).await;
+    SERVICES.iter().for_each(|service| service.start_incident(Fault::Throttle(5 * SECOND)));
+    sleep(5 * SECOND).await;
+    SERVICES.into_iter().for_each(Service::recover);
+    sleep(MINUTE).await;
+    assert_eq!(stored(), 200);
+
+    NODE.start_incident(Fault::Throttle(90 * SECOND));
+    BLOCKS.set(201);
+    sleep(11 * MINUTE).await;
+    let error = finish(indexer.task).await.unwrap().unwrap_err();
+    assert_eq!((error.to_string(), stored()), ("can't fetch block 200".to_owned(), 200));
 }
 
 #[tokio::test(start_paused = true)]
