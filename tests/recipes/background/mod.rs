@@ -6,5 +6,6 @@ mod machines;
 mod payments;
 mod phases;
 mod schedule;
+mod supervisor;
 mod tokio_token;
 mod worker;

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/supervision.md#usage", next_order, ship, fetch_prices);
+recipe!("docs/components/supervision.md#a-queue-worker", next_order, ship, fetch_prices);
 
 const WAREHOUSE: Service = Service("warehouse");
 const QUEUE: Service = Service("queue");
@@ -63,12 +63,44 @@ async fn a_worker_that_keeps_failing_stops_the_service() {
     assert_eq!(QUEUE.called().len(), 11);
 }
 
+/// That is why the page asks for an alert.
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_takes_minutes_to_fail_stops_the_service_too() {
+async fn a_worker_that_takes_minutes_to_fail_never_reaches_the_limit() {
     LATENCY.set(2 * MINUTE);
     QUEUE.start_incident(Fault::Fail);
-    finish(main()).await.unwrap_err();
-    assert_eq!(QUEUE.called().len(), 11);
+    finish(main()).await.unwrap();
+    assert!(QUEUE.called().len() > 25, "it was restarted {} times", QUEUE.called().len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_service_survives_two_brief_outages_or_throttles_in_an_hour() {
+    for fault in [Fault::Fail, Fault::Throttle(SECOND)] {
+        [QUEUE, WAREHOUSE].into_iter().for_each(Service::reset);
+        LATENCY.set(Duration::ZERO);
+        WAREHOUSE.poison(Fault::Hang, [0]); // Its redeliveries keep the worker polling the queue.
+        let outages = async {
+            for _ in 0..2 {
+                // The ten seconds begin at the worker's next poll.
+                let polls = QUEUE.called().len();
+                QUEUE.start_incident(fault);
+                while QUEUE.called().len() == polls {
+                    sleep(SECOND / 10).await;
+                }
+                sleep(10 * SECOND).await;
+                QUEUE.recover();
+                sleep(20 * MINUTE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = outages => {}
+            exit = main() => panic!("the service exited after {fault:?}: {exit:?}"),
+        }
+
+        let failures = QUEUE.called().len() - QUEUE.succeeded().len();
+        assert!(failures > 10, "the outages caused only {failures} restarts");
+        assert_eq!(WAREHOUSE.succeeded(), Vec::from_iter(1..ORDERS));
+    }
 }
 
 #[tokio::test(start_paused = true)]

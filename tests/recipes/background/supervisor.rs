@@ -1,0 +1,64 @@
+//! The first program of "Supervision", which is shut down after an hour.
+
+use tokio::time::sleep;
+
+use crate::support::{Fault, MINUTE, SECOND, Service, finish};
+
+recipe!("docs/components/supervision.md#usage", consume_orders, fetch_prices);
+
+const QUEUE: Service = Service("queue");
+const SUPPLIER: Service = Service("supplier");
+
+async fn consume_orders(stop: CancellationToken) -> anyhow::Result<()> {
+    while !stop.is_cancelled() {
+        QUEUE.call(0).await?;
+        sleep(SECOND).await;
+    }
+    Ok(())
+}
+
+async fn fetch_prices() -> anyhow::Result<()> {
+    SUPPLIER.call(0).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_service_survives_two_outages_of_ten_seconds_in_an_hour() {
+    let outages = async {
+        for _ in 0..2 {
+            sleep(20 * MINUTE).await;
+            QUEUE.start_incident(Fault::Fail);
+            sleep(10 * SECOND).await;
+            QUEUE.recover();
+        }
+    };
+    futures::join!(finish(main()), outages).0.unwrap();
+
+    let failures = QUEUE.called().len() - QUEUE.succeeded().len();
+    assert!(failures > 10, "the outages caused only {failures} restarts");
+    assert!(QUEUE.succeeded().len() > 3_500, "it should resume after each outage");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_that_lasts_stops_the_service_after_about_a_minute() {
+    QUEUE.start_incident(Fault::Fail);
+    let start = tokio::time::Instant::now();
+    let error = format!("{:#}", finish(main()).await.unwrap_err());
+    assert!(error.contains("orders") && error.contains("queue is down"), "{error}");
+    assert!((40..=82).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn refreshes_continue_after_a_hang_and_a_consumer_that_hangs_fails_the_shutdown() {
+    SUPPLIER.hang_once();
+    QUEUE.hang_once();
+    finish(main()).await.unwrap_err();
+    assert!(SUPPLIER.succeeded().len() > 55, "only {} refreshes", SUPPLIER.succeeded().len());
+}
+
+mod mtaio_tokio {
+    pub(super) use mtaio_tokio::Tokio;
+
+    pub(super) fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
+        Ok(tokio::time::sleep(60 * crate::support::MINUTE))
+    }
+}
