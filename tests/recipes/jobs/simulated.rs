@@ -168,6 +168,7 @@ pub(crate) mod mtaio_tokio {
 }
 
 pub(crate) mod mtaio_redis {
+    pub(crate) use mtaio_redis::stream;
     use mtaio_redis::{Endpoint, RedisBuilder};
 
     pub(crate) struct RedisNode;
