@@ -1,5 +1,7 @@
 //! The webhook client with the real reqwest, and a customer whose URL has moved or who hangs up.
 
+#![allow(dead_code, reason = "`webhooks` tests the job's handler")]
+
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::{any, post};

@@ -1,13 +1,16 @@
-//! A job queue that delivers to two customers on one host.
+//! A job queue that delivers to several customers on one host.
 
+use std::cell::Cell;
+
+use futures::StreamExt;
 use mtaio::{RuntimeExt, Task};
 use mtaio_jobs::admin::Admin;
-use mtaio_jobs::{Job, JobExt, JobQueue, RunReport};
 use mtaio_test::canary::{CANARY, Search};
 use tower::ServiceExt;
 
 use super::upstream::reqwest;
 use crate::jobs::simulated::{HOUR, sim, simulate, sleep, store};
+use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/http.md#webhooks");
@@ -15,22 +18,114 @@ recipe!("docs/http/http.md#webhooks");
 const BROKEN: Service = Service("https://hooks.example/broken");
 const HEALTHY: Service = Service("https://hooks.example/healthy");
 
-/// Each job is the URL of its customer, with an optional query. A group names the customer instead.
-fn start() -> anyhow::Result<(JobQueue<String>, Task<RunReport>)> {
-    let queue = JobQueue::<String>::builder("webhooks").snooze_when_rejected().max_age(24 * HOUR);
-    let queue = queue.build(&sim(), store())?;
-    let client = client(&sim()).unwrap();
-    let handler = move |job: Job<String>| {
-        let client = client.clone();
-        async move {
-            let key = job.idempotency_key_with_kind();
-            let customer = job.group().or_else(|| job.split('?').next());
-            let customer = Customer(customer.unwrap().to_owned());
-            deliver(&client, &job, customer, &key, Bytes::new()).await
+thread_local!(static STARTS: Cell<u32> = const { Cell::new(0) });
+
+/// Counts the attempts, and records each event that is delivered, if it is a number.
+async fn observed(job: Job<Delivery>, context: Context) -> Result<(), AnyError> {
+    STARTS.set(STARTS.get() + 1);
+    let item = job.event.parse();
+    handle(job, context).await?;
+    item.into_iter().for_each(|item| tenants::record(&sim(), item));
+    Ok(())
+}
+
+fn jobs() -> anyhow::Result<Jobs<Context>> {
+    Ok(Jobs::builder(&sim(), store()).register(observed).build()?)
+}
+
+fn start() -> anyhow::Result<(Jobs<Context>, Task<()>)> {
+    let jobs = jobs()?;
+    let context = Context { jobs: jobs.clone(), client: client(&sim()).unwrap() };
+    let pool = jobs.clone();
+    Ok((jobs, sim().spawn(async move { drop(pool.workers(64, context).await) })))
+}
+
+/// The customer is the URL without its query.
+fn event_for(url: Service) -> Delivery {
+    let customer = url.0.split('?').next().unwrap().to_owned();
+    Delivery { customer, url: url.0.to_owned(), event: String::new() }
+}
+
+#[test]
+fn the_backlog_of_a_customer_who_is_down_stays_in_the_queue_and_delays_no_other() {
+    for fault in [Fault::Fail, Fault::Hang] {
+        simulate(async || {
+            let (queue, _workers) = start()?;
+            BROKEN.reset();
+            BROKEN.start_incident(fault);
+            STARTS.set(0);
+            for _ in 0..2_000 {
+                queue.push(&event_for(BROKEN)).await?;
+            }
+
+            let traffic = Traffic { per_second: 1, seconds: 90, tenant_of: |_| 1 };
+            let Outcome { others, .. } = deliver_all(&queue, traffic, Condition::Healthy).await?;
+            let starts = STARTS.get() - 90;
+            assert!(starts < 1_000, "{starts} starts with {fault:?}");
+            assert!(others.missing == 0 && others.longest < SECOND, "{fault:?}: {others:?}");
+
+            BROKEN.recover();
+            sleep(2 * MINUTE).await;
+            assert_eq!(BROKEN.succeeded().len(), 2_000, "{fault:?}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn jobs_that_have_reached_their_max_age_die_without_a_pause_and_block_only_their_customer() {
+    simulate(async || {
+        let queue = jobs()?;
+        for _ in 0..1_500 {
+            queue.push(&event_for(BROKEN)).await?;
         }
-    };
-    let workers = queue.clone();
-    Ok((queue, sim().spawn(async move { workers.run(64, handler).await })))
+        sleep(MAX_AGE).await;
+
+        BROKEN.start_incident(Fault::Fail);
+        let (queue, _workers) = start()?;
+        sleep(3 * SECOND).await;
+        assert_eq!(queue.queue::<Delivery>()?.counts().await?.dead, 1_500);
+        assert!(queue.push(&event_for(BROKEN)).await.is_err(), "the group should be full");
+        queue.push(&event_for(HEALTHY)).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn no_event_is_lost_and_the_others_wait_only_for_their_own_throttle() {
+    for (condition, max_wait) in [
+        (Condition::OneKeyHangs, SECOND),
+        (Condition::OneCallHangsOnce, SECOND),
+        (Condition::OneTenantStaysThrottled(5 * SECOND), SECOND),
+        (Condition::EveryoneIsThrottledBriefly(5 * SECOND), 10 * SECOND),
+    ] {
+        simulate(async || {
+            let (queue, _workers) = start()?;
+            let traffic = Traffic { per_second: 10, seconds: 60, tenant_of: tenants::in_turn };
+            let Outcome { others, .. } = deliver_all(&queue, traffic, condition).await?;
+            assert!(others.missing == 0 && others.longest < max_wait, "{condition:?}: {others:?}");
+
+            TENANTS[0].recover();
+            sleep(2 * MINUTE).await;
+            assert_eq!(traffic.outcome().first.missing, 0, "{condition:?}");
+            Ok(())
+        });
+    }
+}
+
+/// Returns the outcome a second after the last push.
+async fn deliver_all(
+    queue: &Jobs<Context>,
+    traffic: Traffic,
+    condition: Condition,
+) -> anyhow::Result<Outcome> {
+    let mut items = traffic.start(&sim(), condition);
+    while let Some(item) = items.next().await {
+        let customer = TENANTS[(traffic.tenant_of)(item) as usize];
+        queue.push(&Delivery { event: item.to_string(), ..event_for(customer) }).await?;
+    }
+    sleep(SECOND).await;
+    Ok(traffic.outcome())
 }
 
 #[test]
@@ -40,10 +135,10 @@ fn an_outage_affects_one_customer_who_gets_every_event_afterwards() {
         for (incident, fault) in (1..).zip([Fault::Hang, Fault::Fail, Fault::Reject]) {
             BROKEN.start_incident(fault);
             for _ in 0..30 {
-                queue.push(&BROKEN.0.to_owned()).await?;
+                queue.push(&event_for(BROKEN)).await?;
             }
             sleep(MINUTE).await;
-            queue.push(&HEALTHY.0.to_owned()).await?;
+            queue.push(&event_for(HEALTHY)).await?;
             sleep(SECOND).await;
             assert_eq!(HEALTHY.succeeded().len(), incident, "{fault:?}");
 
@@ -61,7 +156,7 @@ fn retry_after_is_honored_for_up_to_an_hour() {
         let (queue, _workers) = start()?;
         BROKEN.inject(Fault::Throttle(10 * MINUTE), 1..=1);
         BROKEN.inject(Fault::Throttle(100_000 * HOUR), 2..=2);
-        queue.push(&BROKEN.0.to_owned()).await?;
+        queue.push(&event_for(BROKEN)).await?;
         for (wait, calls) in [(9 * MINUTE, 1), (HOUR, 2), (10 * MINUTE, 3)] {
             sleep(wait).await;
             assert_eq!(BROKEN.called().len(), calls);
@@ -78,11 +173,11 @@ fn events_that_always_fail_do_not_hold_up_the_other_events_of_their_customer() {
         let bad = Service("https://hooks.example/healthy?bad");
         bad.start_incident(Fault::Fail);
         for _ in 0..5 {
-            queue.push(&bad.0.to_owned()).await?;
+            queue.push(&event_for(bad)).await?;
         }
 
         for sent in 1..=20 {
-            queue.push(&HEALTHY.0.to_owned()).await?;
+            queue.push(&event_for(HEALTHY)).await?;
             sleep(MINUTE).await;
             assert_eq!(HEALTHY.succeeded().len(), sent);
         }
@@ -95,9 +190,9 @@ fn events_that_always_fail_do_not_hold_up_the_other_events_of_their_customer() {
 fn a_customer_who_takes_half_of_the_concurrent_calls_gets_each_event_once() {
     simulate(async || {
         let (queue, _workers) = start()?;
-        HEALTHY.set_capacity(Capacity { concurrency: 32, latency: SECOND });
+        HEALTHY.set_capacity(Capacity { concurrency: 8, latency: SECOND });
         for _ in 0..128 {
-            queue.push(&HEALTHY.0.to_owned()).await?;
+            queue.push(&event_for(HEALTHY)).await?;
         }
         sleep(5 * MINUTE).await;
         assert_eq!((HEALTHY.called().len(), HEALTHY.succeeded().len()), (128, 128));
@@ -110,7 +205,7 @@ fn an_event_that_commits_after_its_timeout_is_delivered_again() {
     simulate(async || {
         let (queue, _workers) = start()?;
         HEALTHY.inject(Fault::CommitAfter(2 * MINUTE), 1..=1);
-        queue.push(&HEALTHY.0.to_owned()).await?;
+        queue.push(&event_for(HEALTHY)).await?;
         sleep(5 * MINUTE).await;
         assert_eq!(HEALTHY.succeeded().len(), 2, "that is what the idempotency key is for");
         Ok(())
@@ -122,12 +217,12 @@ fn the_url_of_a_failed_delivery_is_neither_logged_nor_stored() {
     simulate(async || {
         let search = Search::start(&sim());
         let (queue, _workers) = start()?;
-        let admin = Admin::builder().queue(&queue).build()?;
+        let admin = Admin::builder().queue(queue.queue::<Delivery>()?).build()?;
         Service("hooks.example").start_incident(Fault::Fail);
         for (id, password) in [("refused", CANARY.to_owned()), ("invalid", format!("{CANARY}/pw"))]
         {
             let url = format!("http://hook:{password}@hooks.example/{CANARY}?token={CANARY}");
-            queue.push(&url).id(id).group("acme").await?;
+            queue.push(&Delivery { url, ..event_for(HEALTHY) }).id(id).await?;
             sleep(MINUTE).await;
 
             let request = Request::get(format!("/queues/webhooks/jobs/{id}")).body(())?;
