@@ -5,6 +5,7 @@ pub(crate) mod net;
 mod service;
 pub(crate) mod streams;
 pub(crate) mod sweeps;
+pub(crate) mod tenants;
 
 use std::time::Duration;
 
