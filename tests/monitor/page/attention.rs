@@ -9,12 +9,12 @@ use serde_json::json;
 
 use super::open_saved;
 
-/// The entries in order, each with its name and the texts of its symptoms.
+/// The entries in order, each with its name and the texts of its findings.
 pub(super) fn entries(browser: &mut Browser) -> Vec<(String, Vec<String>)> {
     let entries = browser.evaluate(
         "[...document.querySelectorAll('#attention li')].map(entry => [
             entry.querySelector('b').textContent,
-            [...entry.querySelectorAll('.symptoms > * > span')].map(it => it.textContent),
+            [...entry.querySelectorAll('.findings > * > span')].map(it => it.textContent),
         ])",
     );
     serde_json::from_value(entries).unwrap()
@@ -41,7 +41,7 @@ fn report(metrics: &mut Collection) {
     });
 }
 
-pub(super) fn symptoms_are_grouped_and_the_worst_come_first(browser: &mut Browser) {
+pub(super) fn findings_are_grouped_and_the_worst_come_first(browser: &mut Browser) {
     let html = Sim::run(0, async |rt| {
         let registry = Registry::new();
         registry.register(report).unwrap();
@@ -60,13 +60,18 @@ pub(super) fn symptoms_are_grouped_and_the_worst_come_first(browser: &mut Browse
 
     let shown = entries(browser);
     let expected = json!([
-        ["supplier", ["is open", "is down (outage)", "rejects calls: 7", "is slow"]],
-        ["mails", ["is full"]],
-        ["hosts", ["is slow", "h0 is ejected"]],
-        ["a0", ["is slow"]],
+        ["supplier", [
+            "supplier is open.",
+            "Alert “outage” has been firing for 10 s: is down.",
+            "supplier rejects calls: 7.",
+            "supplier is slow.",
+        ]],
+        ["mails", ["mails is full."]],
+        ["hosts", ["hosts is slow.", "hosts h0 is ejected."]],
+        ["a0", ["a0 is slow."]],
     ]);
     assert_eq!((json!(shown[..4]), shown.len()), (expected, 12));
-    assert!(browser.text("#attention").contains("h0 is ejected and 99 more like it"));
+    assert!(browser.text("#attention").contains("h0 is ejected. There are 99 more like it."));
     assert_eq!(browser.evaluate("document.title"), "(2) shop");
 
     browser.evaluate("document.querySelector('#attention .more').click()");

@@ -1,7 +1,7 @@
 //! Charts show what happened, even while nobody was looking.
 
 use mtaio::RuntimeExt;
-use mtaio::monitor::{HistogramOptions, Page, Registry};
+use mtaio::monitor::{HistogramOptions, Monitor, Page, Registry};
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 
@@ -14,6 +14,7 @@ pub const RED: usize = 2;
 /// The shapes of a line chart.
 pub const LINE: usize = 0;
 const FAILURES: usize = 2;
+const DROPPED: usize = 4;
 
 pub fn an_outage_shows_after_the_tab_was_hidden(browser: &mut Browser) {
     Sim::run(0, async |rt| {
@@ -141,20 +142,88 @@ pub fn a_route_shows_its_failures(browser: &mut Browser) {
             assert_eq!(tab.extent(".requests", FAILURES), (50, 100));
             assert_eq!(tab.point_at(".requests", 0.27), "00:01:00 · Requests: 1/s");
             assert_eq!(tab.point_at(".requests", 0.52), "00:01:50 · Requests: 1/s, failures: 1/s");
-            tab.assert_shows("#attention", "100 % of the requests fail");
+            tab.assert_shows("#attention", "100 % of the requests are failing.");
             tab.close();
         });
     }
+}
+
+pub fn a_route_shows_its_dropped_requests(browser: &mut Browser) {
+    for is_opentelemetry in [false, true] {
+        Sim::run(0, async |rt| {
+            let registry = Registry::new();
+            let record = recorder(&registry, is_opentelemetry);
+            let (_monitor, page) = monitored(&rt, &registry);
+            let serve = async |status, seconds| {
+                for _ in 0..seconds {
+                    record(status);
+                    rt.sleep(SECOND).await;
+                }
+            };
+            rt.sleep(SECOND / 2).await;
+            serve("200", 100).await;
+            let mut tab = Tab::open(browser, &rt, &page);
+            assert!(!tab.browser.text("main").to_lowercase().contains("dropped"));
+
+            // Every request hangs until its client disconnects.
+            tab.hide();
+            serve("dropped", 100).await;
+            tab.show();
+            tab.assert_shows("#tiles", "Errors\n0 %\nDropped\n100 %");
+            tab.assert_shows(".requests th.trend-column", "Requests, failures, dropped");
+            assert_eq!(tab.extent(".requests", DROPPED), (50, 100));
+            assert_eq!(tab.point_at(".requests", 0.77), "00:02:40 · Requests: 1/s, dropped: 1/s");
+
+            tab.hide();
+            serve("200", 100).await;
+            tab.show();
+            assert!(!tab.browser.text("#tiles").contains("Dropped"));
+            tab.close();
+        });
+    }
+}
+
+pub fn a_short_dip_survives_the_merging_of_points(browser: &mut Browser) {
+    Sim::run(0, async |rt| {
+        let monitor = Monitor::builder(&rt).interval(SECOND).keep(180, 100);
+        let monitor = monitor.without_system().start().unwrap();
+        let page = Page::new(&rt, "shop", monitor.registry()).monitor(&monitor);
+        let gauges = ["mtaio_lease_held", "mtaio_retry_budget_saved"]
+            .map(|name| monitor.registry().gauge(name, "A level.").unwrap());
+        let hold = async |value, time| {
+            gauges.iter().for_each(|gauge| gauge.set(value));
+            rt.sleep(time).await;
+        };
+        hold(1.0, SECOND * 100 + SECOND / 2).await;
+        hold(0.0, SECOND).await;
+        hold(1.0, SECOND * 70).await;
+        let mut tab = Tab::open(browser, &rt, &page);
+
+        // The second history takes the charts beyond their 300 points.
+        tab.hide();
+        rt.sleep(SECOND * 170).await;
+        tab.show();
+
+        assert_eq!(tab.browser.evaluate("[...parts.values()][0].trend.length < 300"), true);
+        for section in [".leases", ".budgets"] {
+            let line = format!("document.querySelector('{section} .trend path')");
+            assert_eq!(tab.browser.evaluate(&format!("{line}.getBBox().height")), 18, "{section}");
+        }
+        tab.close();
+    });
 }
 
 /// Returns a function that counts a request with some status, under one of `MetricsLayer`'s namings.
 pub fn recorder(registry: &Registry, is_opentelemetry: bool) -> Box<dyn Fn(&str) + Send> {
     let options = HistogramOptions::new();
     if is_opentelemetry {
-        let labels = ["http_route", "http_response_status_code"];
+        let labels = ["http_route", "http_response_status_code", "error_type"];
         let name = "http_server_request_duration_seconds";
         let seconds = registry.histograms(name, "Requests.", labels, &options).unwrap();
-        return Box::new(move |status| seconds.with(["/cart", status]).record(0.1));
+        return Box::new(move |status| match status {
+            "dropped" => seconds.with(["/cart", "", "cancelled"]).record(0.1),
+            _ => seconds.with(["/cart", status, ""]).record(0.1),
+        });
     }
 
     let labels = ["method", "route", "status"];

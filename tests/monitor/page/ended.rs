@@ -161,7 +161,7 @@ pub fn a_new_tab_lists_them(browser: &mut Browser) {
         let mut tab = Tab::open(browser, &rt, &page);
         tab.assert_shows("#attention", "Nothing at the moment");
         tab.assert_shows("#ended li:first-child", "00:22:10 to 00:25:10 (3 min)");
-        for text in ["</script><img", "is forced open", "drops items: 3", "00:01:00 to 00:02:10"] {
+        for text in ["</script><img", "was forced open", "drops items: 3", "00:01:00 to 00:02:10"] {
             tab.assert_shows("#ended li:nth-child(2):last-child", text);
         }
         assert!(!tab.has("img, b b"));

@@ -29,8 +29,8 @@ pub fn alerts_show_their_severity_and_value(browser: &mut Browser) {
 
         let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
         let mut tab = Tab::open(browser, &rt, &page);
-        tab.assert_shows("#attention", "requests fail now 0.00421, for 5 s");
-        tab.assert_shows(".alert.notable", "requests fail (now 0.00421) since 00:00:00");
+        tab.assert_shows("#attention", "firing for 5 s: requests fail. Its value is 0.00421.");
+        tab.assert_shows(".alert.notable", "requests fail. Its value is 0.00421. since 00:00:00");
         tab.assert_shows(".alert:has(.icon.bad)", "the certificate has expired");
         assert!(!tab.has(".alerts .fine"));
 
@@ -61,7 +61,7 @@ pub fn a_periodic_task_that_fails_is_not_green(browser: &mut Browser) {
         rt.sleep(MINUTE * 33).await;
         let mut tab = Tab::open(browser, &rt, &page);
         assert_eq!(tab.browser.text(".tasks td.state.notable"), "failing");
-        tab.assert_shows("#attention", "3 in a row");
+        tab.assert_shows("#attention", "(3 runs in a row)");
         assert!(matches!(tab.extent(".tasks", GREEN), (0, 25..=27)));
 
         is_broken.store(false, Ordering::Relaxed);
@@ -69,7 +69,7 @@ pub fn a_periodic_task_that_fails_is_not_green(browser: &mut Browser) {
         rt.sleep(MINUTE * 3).await;
         tab.show();
         assert_eq!(tab.browser.text(".tasks td.state.fine"), "running");
-        tab.assert_shows("#ended", "3 in a row");
+        tab.assert_shows("#ended", "(3 runs in a row)");
         tab.close();
         tasks.shutdown(SECOND).await.unwrap();
     });
@@ -102,8 +102,8 @@ pub fn a_queue_whose_attempts_fail_needs_attention(browser: &mut Browser) {
         for _ in 0..3 {
             let listed = entries(tab.browser);
             assert!(matches!(&listed[..], [(name, _)] if name == "mails"), "{listed:?}");
-            tab.assert_shows("#attention", "fail: 100 % for 10 min");
-            tab.assert_shows(".reason.notable", "fail: 100 %");
+            tab.assert_shows("#attention", "has been failing 100 % of its attempts for 10 min.");
+            tab.assert_shows(".reason.notable", "is failing 100 % of its attempts.");
             tab.watch(SECOND * 2, SECOND * 2).await;
         }
         tab.close();
@@ -152,7 +152,7 @@ pub fn old_system_numbers_show_their_age(browser: &mut Browser) {
         monitor.shutdown().await;
         tab.watch(MINUTE, SECOND * 20).await;
         assert_eq!(tab.browser.text("#tiles dd"), "68 MiB 65 s old");
-        tab.assert_shows("#attention", "alerts and system numbers are out of date for 65 s");
+        tab.assert_shows("#attention", "no reading for 65 s, so alerts and system numbers are");
 
         monitor.start();
         tab.watch(SECOND * 2, SECOND * 2).await;

@@ -5,8 +5,10 @@ mod charts;
 mod controls;
 mod ended;
 mod honesty;
+mod outages;
 mod panels;
 mod pictures;
+mod sentences;
 mod server;
 mod shop;
 mod slow_in_a_browser;
@@ -85,7 +87,7 @@ fn the_page_works_in_a_browser() {
     let mut browser = Browser::start();
     it_shows_the_running_service(&mut browser);
     trouble::it_is_listed(&mut browser);
-    attention::symptoms_are_grouped_and_the_worst_come_first(&mut browser);
+    attention::findings_are_grouped_and_the_worst_come_first(&mut browser);
     panels::emitters_and_near_caches_are_shown(&mut browser);
     panels::no_built_in_metric_is_among_the_others(&mut browser);
     panels::job_latencies_are_not_requests(&mut browser);
@@ -105,6 +107,11 @@ fn incidents_show_in_a_browser() {
     charts::a_cached_history_does_not_replace_the_present(browser);
     charts::the_hour_is_drawn_after_four_hidden_hours(browser);
     charts::a_route_shows_its_failures(browser);
+    charts::a_route_shows_its_dropped_requests(browser);
+    charts::a_short_dip_survives_the_merging_of_points(browser);
+    tasks::a_run_that_hangs_is_not_green(browser);
+    sentences::findings_are_sentences(browser);
+    outages::a_continuing_outage_has_not_ended(browser);
     honesty::alerts_show_their_severity_and_value(browser);
     honesty::a_periodic_task_that_fails_is_not_green(browser);
     honesty::a_queue_whose_attempts_fail_needs_attention(browser);
@@ -144,7 +151,7 @@ fn it_shows_the_running_service(browser: &mut Browser) {
     first.breaker.force_open();
     browser.wait_for_text(".caches", "4,322");
     browser.wait_for_text(".breakers", "forced open");
-    browser.wait_for_text("#attention", "is forced open");
+    browser.wait_for_text("#attention", "forced open");
 
     // Clicking a problem finds everything with that name.
     browser.evaluate("document.querySelector('#attention button').click()");

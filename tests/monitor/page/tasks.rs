@@ -11,9 +11,9 @@ use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 use serde_json::json;
 
+use super::charts::GREEN;
 use super::open_saved;
-
-const MINUTE: Duration = Duration::from_secs(60);
+use super::tab::{MINUTE, Tab, monitored};
 
 pub(super) fn the_age_of_a_periodic_run_is_shown(browser: &mut Browser) {
     let html = Sim::run(0, async |rt| {
@@ -45,4 +45,33 @@ pub(super) fn the_age_of_a_periodic_run_is_shown(browser: &mut Browser) {
     let expected =
         [["cleanup", "running"], ["consumer", "running"], ["price refresh", "busy for 12 min"]];
     assert_eq!(rows, json!(expected));
+}
+
+pub(super) fn a_run_that_hangs_is_not_green(browser: &mut Browser) {
+    Sim::run(0, async |rt| {
+        let tasks = Arc::new(Supervisor::new(&rt, &CancellationToken::new()));
+        let clock = rt.clone();
+        let hangs_from = rt.now() + 4 * MINUTE;
+        let run = move || {
+            let hangs = clock.now() >= hangs_from;
+            async move { if hangs { pending().await } else { anyhow::Ok(()) } }
+        };
+        tasks.try_spawn_every("export", MINUTE, run).unwrap();
+        let registry = Registry::new();
+        let watched = Arc::clone(&tasks);
+        registry.watch("background", move || watched.stats()).unwrap();
+        let (_monitor, page) = monitored(&rt, &registry);
+
+        rt.sleep(8 * MINUTE).await;
+        let mut tab = Tab::open(browser, &rt, &page);
+        assert_eq!(tab.extent(".tasks", GREEN), (0, 100), "four minutes may be normal");
+
+        tab.hide();
+        rt.sleep(2 * MINUTE).await;
+        tab.show();
+        assert!(matches!(tab.extent(".tasks", GREEN), (0, 38..=42)));
+        assert_eq!(tab.browser.text(".tasks td.state.info"), "busy for 6 min");
+        tab.close();
+        tasks.shutdown(Duration::ZERO).await.unwrap();
+    });
 }

@@ -41,6 +41,24 @@ const TROUBLES: [&str; 13] = [
     "background mail sender had to be restarted: 1",
 ];
 
+/// How the page words them, and a failing route: a component's name, and the start of a sentence.
+const SENTENCES: [(&str, &str); 14] = [
+    ("customers", "The breaker for “acme” has been open for"),
+    ("sessions", "Node “redis-2” "),
+    ("exports", "The limiter rejected 2 callers in the last"),
+    ("mails", "The queue dropped 3 items in the last"),
+    ("payments", "The policy gave up on 1 call in the last"),
+    ("background", "Task “mail sender” is down after a failure."),
+    ("sessions", "The cache had 100 writes miss a node in the last"),
+    ("payments", "The policy had 2 calls time out in the last"),
+    ("import", "The pipeline dead-lettered 40 items in the last"),
+    ("uploads", "The task group had 1 task panic in the last"),
+    ("orders", "The emitter had 1 handler call fail in the last"),
+    ("prices", "The cache failed to load 1 value in the last"),
+    ("background", "Task “mail sender” was restarted 1 time in the last"),
+    ("/cart", "40 % of the requests are failing."),
+];
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The page of a service, and its problems as text, in trouble and afterwards.
@@ -219,11 +237,10 @@ pub fn it_is_listed(browser: &mut Browser) {
 
     open_saved(browser, "trouble", &seen.html);
     let entries = entries(browser);
-    for trouble in TROUBLES.into_iter().chain(["/cart 40 % of the requests fail"]) {
-        let (name, symptom) = trouble.split_once(' ').unwrap();
+    for (name, start) in SENTENCES {
         let own: Vec<_> = entries.iter().filter(|entry| entry.0 == name).collect();
-        let is_listed = matches!(own[..], [(_, texts)] if texts.iter().any(|text| text == symptom));
-        assert!(is_listed, "expected one entry with `{trouble}` in {entries:#?}");
+        let is_listed = matches!(own[..], [(_, texts)] if texts.iter().any(|text| text.starts_with(start)));
+        assert!(is_listed, "expected one entry with `{start}` in {entries:#?}");
     }
     let text = browser.text("#attention");
     assert!(

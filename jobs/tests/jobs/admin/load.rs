@@ -8,7 +8,7 @@ use futures_util::future::{join, join_all};
 use mtaio::time::timeout;
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::store::{QueueInfo, StoreFuture};
-use mtaio_jobs::{JobQueue, MemoryStore};
+use mtaio_jobs::{Job, JobQueue, MemoryStore};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 
@@ -48,6 +48,22 @@ impl Hook for Calls {
     }
 }
 
+/// Counts only the calls that list jobs.
+#[derive(Clone, Default)]
+struct Listings(Arc<AtomicU64>);
+
+impl Hook for Listings {
+    fn around<'a, T: Send + 'a>(
+        &'a self,
+        call: Call,
+        _: &'a QueueInfo,
+        next: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        self.0.fetch_add(matches!(call, Call::List).into(), Ordering::Relaxed);
+        next
+    }
+}
+
 /// Makes the requests of some open pages for a minute, two of them at a time.
 async fn watch(sim: &Sim, admin: &Admin, pages: u64) {
     join_all((0..pages).map(async |page| {
@@ -82,6 +98,43 @@ fn ten_open_pages_add_little_to_an_application_in_an_outage() {
         println!("calls per minute: {none} without a page, {one} with one, {ten} with ten");
         assert!(one.max(ten) < none + none / 8);
     });
+}
+
+#[test]
+fn the_running_jobs_of_a_healthy_queue_are_read_once_a_minute() {
+    // With short jobs, the queue is idle between them.
+    for seconds in [5, 10] {
+        Sim::run(0, async |sim| {
+            let listings = Listings::default();
+            let store = Proxy::with_hook(MemoryStore::new(), listings.clone());
+            let mails = JobQueue::<String>::builder("mails").build(&sim, store).unwrap();
+            let clock = sim.clone();
+            let send = move |_: Job<String>| {
+                let clock = clock.clone();
+                async move {
+                    clock.sleep(Duration::from_secs(seconds)).await;
+                    anyhow::Ok(())
+                }
+            };
+            let traffic = async {
+                for _ in 0..30 {
+                    mails.push(&String::new()).await.unwrap();
+                    let run = async { mails.run(1, send.clone()).until_idle().await };
+                    join(run, sim.sleep(Duration::from_secs(10))).await.0.into_result().unwrap();
+                }
+            };
+            let admin = admin_of(&mails).build().unwrap();
+            let pages = async {
+                for _ in 0..5 {
+                    watch(&sim, &admin, 2).await;
+                }
+            };
+
+            join(traffic, pages).await;
+            let listings = listings.0.load(Ordering::Relaxed);
+            assert!((4..=5).contains(&listings), "{listings} listings in five minutes");
+        });
+    }
 }
 
 #[test]

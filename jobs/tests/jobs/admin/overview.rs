@@ -167,7 +167,7 @@ fn the_counts_of_a_kind_are_as_old_as_its_own_reading() {
 }
 
 #[test]
-fn only_a_queue_that_is_behind_has_its_longest_attempt_read() {
+fn a_queue_that_is_behind_shows_its_longest_attempt() {
     // The workers never finish.
     Explore::new()
         .allow_leaks()
@@ -193,6 +193,28 @@ fn only_a_queue_that_is_behind_has_its_longest_attempt_read() {
 
             exports.remove("export-3").await.unwrap();
             assert_eq!(state_after(1).await, json!([false, null]));
+        })
+        .unwrap();
+}
+
+#[test]
+fn a_queue_that_keeps_up_shows_an_attempt_that_has_run_for_five_minutes() {
+    // The workers never finish.
+    Explore::new()
+        .allow_leaks()
+        .run_seed(0, async |rt| {
+            let exports = incident::stuck_queue(&rt).await;
+            exports.remove("export-3").await.unwrap();
+            let admin = admin_of(&exports).build().unwrap();
+            let state_after = async |seconds| {
+                rt.sleep(Duration::from_secs(seconds)).await;
+                let queue = &get(&admin, "/overview").await["queues"][0];
+                json!([queue["behind"], queue["longest_running"]])
+            };
+
+            assert_eq!(state_after(120).await, json!([false, null]));
+            let hung = json!({ "id": "export-2", "running_for": 300.0 });
+            assert_eq!(state_after(60).await, json!([false, hung]));
         })
         .unwrap();
 }

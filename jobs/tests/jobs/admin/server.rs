@@ -18,6 +18,14 @@ pub(super) fn serve(admin: Admin) -> (String, smol::Task<()>) {
 
 /// Like [`serve`], but adds these lines to the head of each response, as a proxy might.
 pub(super) fn serve_with(admin: Admin, headers: &'static str) -> (String, smol::Task<()>) {
+    serve_current(move || admin.clone(), headers)
+}
+
+/// Like [`serve_with`], but asks for the service at each request, so that a test can replace it.
+pub(super) fn serve_current(
+    admin: impl Fn() -> Admin + Send + Sync + 'static,
+    headers: &'static str,
+) -> (String, smol::Task<()>) {
     let listener =
         smol::block_on(TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0)))).unwrap();
     let url = format!("http://{}/ops/jobs", listener.local_addr().unwrap());
@@ -27,7 +35,7 @@ pub(super) fn serve_with(admin: Admin, headers: &'static str) -> (String, smol::
         let connections = smol::Executor::new();
         let accept = async {
             while let Ok((stream, _)) = listener.accept().await {
-                connections.spawn(respond(stream, admin.clone(), headers)).detach();
+                connections.spawn(respond(stream, admin(), headers)).detach();
             }
         };
         connections.run(accept).await;

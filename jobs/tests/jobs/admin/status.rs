@@ -1,5 +1,6 @@
 //! The page in Chromium never claims to be live when it isn't.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Request;
@@ -10,9 +11,9 @@ use smol::block_on;
 
 use super::input::click;
 use super::page::{count, frozen, leave};
-use super::server::{serve, serve_with};
+use super::server::{serve, serve_current, serve_with};
 use super::stores::UNREACHABLE;
-use super::{admin_of, get, incident, queue, send};
+use super::{admin_of, get, give_up_on_all, incident, post, queue, send};
 
 /// Holds back the replies to the page's requests, until `release()`.
 const HOLD_REPLIES: &str = "{
@@ -32,6 +33,7 @@ pub(super) fn it_says_how_old_the_numbers_are(browser: &mut Browser) {
     a_store_that_is_down_is_not_live(browser);
     old_counts_show_their_age(browser);
     a_pause_during_a_refresh_stops_the_page(browser);
+    a_bulk_action_that_is_lost_in_a_restart_does_not_run_forever(browser);
 }
 
 fn a_store_that_is_down_is_not_live(browser: &mut Browser) {
@@ -95,6 +97,34 @@ fn a_pause_during_a_refresh_stops_the_page(browser: &mut Browser) {
     browser.wait_for_text("#status", "Counts up to 5 min old");
     browser.evaluate("stopHolding()");
     browser.wait_for_text("#status", "Live");
+    leave(browser);
+}
+
+fn a_bulk_action_that_is_lost_in_a_restart_does_not_run_forever(browser: &mut Browser) {
+    let instance = Arc::new(Mutex::new(frozen(async |rt| {
+        let mails = queue(&rt, "mails");
+        for _ in 0..10 {
+            mails.push(&"status 503".to_owned()).await.unwrap();
+        }
+        give_up_on_all(&mails).await;
+
+        let admin = admin_of(&mails).allow_actions().build().unwrap();
+        post(&admin, "/queues/mails/bulk/retry?state=dead&spread_over=3600").await;
+        admin
+    })));
+    let current = Arc::clone(&instance);
+    let (url, _server) = serve_current(move || current.lock().unwrap().clone(), "");
+    browser.open(&url);
+    browser.wait_for_text("#bulk", "10 jobs in mails");
+
+    let restarted = admin_of(&queue(&Smol::global(), "mails")).allow_actions().build().unwrap();
+    *instance.lock().unwrap() = restarted;
+    // Each reply counts, so don't wait for the page's timer.
+    browser.wait_for(
+        "load((reply, part) => part === 'overview' && !reply.isLoading);
+         document.querySelector('#bulk').innerText.includes('is no longer reported')",
+    );
+    assert_eq!(count(browser, "#bulk button"), 0);
     leave(browser);
 }
 
