@@ -14,14 +14,14 @@ function toIncidents(ended) {
   const earliest = new Map();
   // The latest come first, so an incident grows into the past.
   for (const problem of ended) {
-    const symptom = { ...fromProblem(problem, false), period: '' };
-    let incident = earliest.get(symptom.name);
+    const finding = { ...fromProblem(problem, false), period: '' };
+    let incident = earliest.get(finding.name);
     if (!incident || problem.until < incident.since - MAX_BREAK) {
-      incident = { name: symptom.name, symptoms: [], since: problem.until, until: problem.until };
-      earliest.set(symptom.name, incident);
+      incident = { name: finding.name, findings: [], since: problem.until, until: problem.until };
+      earliest.set(finding.name, incident);
       incidents.push(incident);
     }
-    incident.symptoms.push(symptom);
+    incident.findings.push(finding);
     incident.since = Math.min(incident.since, problem.since ?? -Infinity);
   }
   return incidents;
@@ -33,12 +33,12 @@ function formatPeriod(since, until) {
 }
 
 function renderEnded(ended) {
-  const entries = toIncidents(ended).map(({ name, symptoms, since, until }) => ({
+  const entries = toIncidents(ended).map(({ name, findings, since, until }) => ({
     key: `${Math.round(shown.to + since)} ${name}`,
     name,
-    symptoms: rank(symptoms),
+    findings: rank(findings),
     remark: formatPeriod(since, until),
-    text: [name, ...symptoms.map(({ subject }) => subject)].join(' ').toLowerCase(),
+    text: [name, ...findings.map(({ subject }) => subject)].join(' ').toLowerCase(),
   }));
   const found = entries.filter(isFound);
   endedSection.hidden = found.length === 0;

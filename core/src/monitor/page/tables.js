@@ -133,9 +133,9 @@ function renderTiles(monitor) {
   tileRows.render(tiles.filter(([, value]) => value !== NONE), ([title]) => title);
 }
 
-function renderParts(symptoms) {
+function renderParts(findings) {
   for (const part of parts.values()) Object.assign(part, { level: FINE, urgency: FINE, reason: '' });
-  for (const { part, level, text, mayBeHealthy } of symptoms) {
+  for (const { part, level, text, mayBeHealthy } of findings) {
     if (!part) continue;
     part.level = Math.max(part.level, level);
     // What may be by design, such as a long run, marks a row but doesn't move it.

@@ -1,15 +1,12 @@
 //! Remembers the problems that have ended, so that the live page can say what happened and when.
 
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio_runtime::Instant;
 
-use super::problem::Problem;
-use crate::monitor::metrics::snapshot::Labels;
+use super::problem::{Id, Problem};
 
 /// How many ended problems are kept.
 const MAX_EPISODES: usize = 100;
@@ -25,9 +22,6 @@ pub(crate) struct Ended {
     /// Newest first.
     episodes: Vec<Episode>,
 }
-
-/// The metric, the labels and the text of a problem.
-type Id = (Arc<str>, Labels, Cow<'static, str>);
 
 /// A problem that has ended.
 #[derive(Clone)]
@@ -50,14 +44,14 @@ impl Ended {
     pub(super) fn update<'a>(&mut self, now: Instant, present: impl Iterator<Item = &'a Problem>) {
         let mut gone = std::mem::take(&mut self.active);
         for problem in present {
-            let id = (Arc::clone(&problem.metric), problem.labels.clone(), problem.text.clone());
+            let id = problem.id();
             let mut active = Active { problem: problem.clone(), seen: now, last_event: now };
             if let Some(before) = gone.remove(&id) {
                 active.continues(&before.problem);
                 if before.problem.events == problem.events {
                     active.last_event = before.last_event;
                 }
-            } else if let Some(episode) = self.reopen(now, problem) {
+            } else if let Some(episode) = self.reopen(now, &id) {
                 active.continues(&episode.problem);
             }
             self.active.insert(id, active);
@@ -77,14 +71,9 @@ impl Ended {
 
     /// Removes the episode that a problem continues, if there is one. A new run of events is
     /// counted from zero, so it starts an episode of its own.
-    fn reopen(&mut self, now: Instant, problem: &Problem) -> Option<Episode> {
+    fn reopen(&mut self, now: Instant, id: &Id) -> Option<Episode> {
         let mut recent = self.episodes.iter().take_while(|it| now - it.until <= MAX_BREAK);
-        let place = recent.position(|Episode { problem: ended, .. }| {
-            ended.events.is_none()
-                && ended.text == problem.text
-                && ended.metric == problem.metric
-                && ended.labels == problem.labels
-        })?;
+        let place = recent.position(|it| it.problem.events.is_none() && it.problem.id() == *id)?;
         Some(self.episodes.remove(place))
     }
 

@@ -69,6 +69,9 @@ pub struct Problem {
     pub(crate) events: Option<u64>,
 }
 
+/// Identifies a problem across readings: its metric, its labels and its text.
+pub(super) type Id = (Arc<str>, Labels, Cow<'static, str>);
+
 /// Determines whether a problem is active.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Measure {
@@ -159,6 +162,10 @@ impl Problem {
     /// Returns when the problem began. `None` if it was already present at the first reading.
     pub const fn since(&self) -> Option<Instant> {
         self.since
+    }
+
+    pub(super) fn id(&self) -> Id {
+        (Arc::clone(&self.metric), self.labels.clone(), self.text.clone())
     }
 }
 

@@ -29,15 +29,16 @@ pub(super) enum Test {
 }
 
 impl Test {
-    /// The numbers to read. The test applies to each component that has the first one.
-    pub(super) const fn sums(self) -> [Sum; 3] {
+    /// Returns the sum that a component must have for the test to apply, and the other sums that
+    /// the test reads.
+    pub(super) fn sums(self) -> (Sum, Vec<Sum>) {
         match self {
-            Self::Fails { failures, total, backlog, .. } => [failures, total, backlog],
-            Self::Rejects { rejected, total, len, .. } => [rejected, total, len],
-            Self::RunsFail { runs, failures } => [runs, failures, Sum::ZERO],
-            Self::Stalls { waiting, done } => [waiting, done, Sum::ZERO],
-            Self::PilesUp { live, started, .. } => [live, started, Sum::ZERO],
-            Self::Hangs { age } => [age, Sum::ZERO, Sum::ZERO],
+            Self::Fails { failures, total, backlog, .. } => (failures, vec![total, backlog]),
+            Self::Rejects { rejected, total, len, .. } => (rejected, vec![total, len]),
+            Self::RunsFail { runs, failures } => (runs, vec![failures]),
+            Self::Stalls { waiting, done } => (waiting, vec![done]),
+            Self::PilesUp { live, started, .. } => (live, vec![started]),
+            Self::Hangs { age } => (age, Vec::new()),
         }
     }
 }

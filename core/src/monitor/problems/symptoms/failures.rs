@@ -19,6 +19,16 @@ const MIN_BACKLOG: f64 = 10.0;
 /// Work that awaits a retry explains a silence of at most this long.
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
 
+/// What a reading says about a component's failures.
+#[derive(Clone, Copy)]
+pub(super) struct Outcomes {
+    pub(super) failures: f64,
+    /// The failures and the successes.
+    pub(super) total: f64,
+    /// The work that may be awaiting a retry.
+    pub(super) backlog: f64,
+}
+
 /// The counters of a component at one reading.
 #[derive(Clone, Copy)]
 struct Totals {
@@ -48,21 +58,20 @@ struct Streak {
 }
 
 impl FailureRate {
-    pub(super) const fn new(at: Instant, failures: f64, total: f64) -> Self {
+    pub(super) const fn new(at: Instant, Outcomes { failures, total, .. }: Outcomes) -> Self {
         let totals = Totals { at, failures, successes: total - failures };
         Self { base: totals, latest: totals, last_failure: None, streak: None }
     }
 
     /// Records a reading. While the share of failures stays above `bound`, returns since when, and
-    /// that share. `backlog` is the work that may be awaiting a retry.
+    /// that share.
     pub(super) fn update(
         &mut self,
         at: Instant,
-        failures: f64,
-        total: f64,
-        backlog: f64,
+        outcomes: Outcomes,
         bound: f64,
     ) -> Option<(Instant, f64)> {
+        let Outcomes { failures, total, backlog } = outcomes;
         let now = Totals { at, failures, successes: total - failures };
         if failures > self.latest.failures {
             self.last_failure = Some(now);
@@ -73,7 +82,7 @@ impl FailureRate {
         let is_new = failures < failed || total < failed + succeeded;
         self.latest = now;
         if is_new || self.has_calmed_down(backlog) {
-            *self = Self::new(at, failures, total);
+            *self = Self::new(at, outcomes);
             return None;
         }
 

@@ -1,8 +1,8 @@
 //! Adds up the series of each component.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::monitor::metrics::snapshot::{Labels, Snapshot};
+use crate::monitor::metrics::snapshot::{Labels, Sample, Snapshot};
 
 /// The series of a component that differ only in these labels are added up.
 const CALL_LABELS: [&str; 7] = [
@@ -34,22 +34,42 @@ impl Sum {
     }
 }
 
-/// Returns the sums of each component that has a metric of the first one.
-pub(super) fn by_component(metrics: &Snapshot, sums: &[Sum; 3]) -> BTreeMap<Labels, [f64; 3]> {
-    let mut components = BTreeMap::<Labels, [f64; 3]>::new();
-    for (index, sum) in sums.iter().enumerate() {
-        let families = sum.metrics.iter().filter_map(|name| metrics.family(name));
-        for sample in families.flat_map(|family| &family.samples) {
-            let component = component(&sample.labels);
-            let totals = match index {
-                0 => Some(components.entry(component).or_default()),
-                _ => components.get_mut(&component),
-            };
+/// The series of one component, each with the name of its metric.
+#[derive(Default)]
+pub(super) struct Component<'a>(Vec<(&'static str, &'a Sample)>);
 
-            let is_selected = sum.select.is_none_or(|select| select(outcome(&sample.labels)));
-            if let Some(totals) = totals.filter(|_| is_selected) {
-                totals[index] += sample.value.as_f64();
-            }
+impl Component<'_> {
+    pub(super) fn sum(&self, sum: Sum) -> f64 {
+        let series = self.0.iter().filter(|(metric, sample)| {
+            sum.metrics.contains(metric)
+                && sum.select.is_none_or(|select| select(outcome(&sample.labels)))
+        });
+        series.fold(0.0, |total, (_, sample)| total + sample.value.as_f64())
+    }
+}
+
+/// Returns each component that has a metric of `required`, with its series of all these sums.
+pub(super) fn by_component<'a>(
+    metrics: &'a Snapshot,
+    required: Sum,
+    others: &[Sum],
+) -> BTreeMap<Labels, Component<'a>> {
+    let series_of = |name: &'static str| {
+        let samples = metrics.family(name).into_iter().flat_map(|family| &family.samples);
+        samples.map(move |sample| (name, sample))
+    };
+
+    let mut components = BTreeMap::<_, Component<'a>>::new();
+    for (name, sample) in required.metrics.iter().copied().flat_map(series_of) {
+        components.entry(component(&sample.labels)).or_default().0.push((name, sample));
+    }
+
+    // Several sums may read one metric, whose series must still be listed only once.
+    let names: BTreeSet<_> = others.iter().flat_map(|sum| sum.metrics).copied().collect();
+    let names = names.into_iter().filter(|name| !required.metrics.contains(name));
+    for (name, sample) in names.flat_map(series_of) {
+        if let Some(component) = components.get_mut(&component(&sample.labels)) {
+            component.0.push((name, sample));
         }
     }
     components
