@@ -60,12 +60,15 @@ pub(super) fn findings_are_grouped_and_the_worst_come_first(browser: &mut Browse
 
     let shown = entries(browser);
     let expected = json!([
-        ["supplier", [
-            "supplier is open.",
-            "Alert “outage” has been firing for 10 s: is down.",
-            "supplier rejects calls: 7.",
-            "supplier is slow.",
-        ]],
+        [
+            "supplier",
+            [
+                "supplier is open.",
+                "Alert “outage” has been firing for 10 s: is down.",
+                "supplier rejects calls: 7.",
+                "supplier is slow.",
+            ]
+        ],
         ["mails", ["mails is full."]],
         ["hosts", ["hosts is slow.", "hosts h0 is ejected."]],
         ["a0", ["a0 is slow."]],

@@ -1,8 +1,8 @@
 //! A breaker's outage is one entry with one start, however often its probes fail.
 
-use mtaio::RuntimeExt;
 use mtaio::monitor::{Page, Registry};
 use mtaio::policy::CircuitBreaker;
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 use serde_json::Value as Json;
@@ -45,7 +45,8 @@ fn an_outage_keeps_its_start_and_ends_when_the_breaker_closes() {
             let registry = Registry::new();
             let (_monitor, page) = monitored(&rt, &registry);
             let breaker = tripped_breaker(&rt, &registry).await;
-            let assert_continues = || assert_eq!((active(&page), ended(&page)), (vec![5.0], vec![]));
+            let assert_continues =
+                || assert_eq!((active(&page), ended(&page)), (vec![5.0], vec![]));
 
             for _ in 0..4 {
                 assert_continues();

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use mtaio::RuntimeExt;
 use mtaio::monitor::{Collection, Problem, Registry, Severity};
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 use serde_json::json;
@@ -76,10 +76,11 @@ pub fn findings_are_sentences(browser: &mut Browser) {
         rt.sleep(MINUTE * 13).await;
 
         let mut tab = Tab::open(browser, &rt, &page);
-        let behind = "The queue has been falling behind for 13 min, with its next job 13 min late.";
+        let behind =
+            "The queue has been falling behind for 13 min. The next job has waited for 13 min.";
         let hang = "Stage “index” at position 1 has been busy with the same call for 13 min.";
         let expected = json!([
-            ["mails", ["The queue has had dead jobs for 13 min (1 at the last count).", behind]],
+            ["mails", ["The queue has had dead jobs for 13 min, and now has 1.", behind]],
             ["regions", ["Endpoint 0 has been ejected for 13 min."]],
             ["search", [hang]],
         ]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mtaio::monitor::{Monitor, Page, Registry};
 use mtaio::supervisor::Supervisor;
-use mtaio::{CancellationToken, RuntimeExt};
+use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 use serde_json::json;

@@ -55,7 +55,7 @@ const SENTENCES: [(&str, &str); 14] = [
     ("uploads", "The task group had 1 task panic in the last"),
     ("orders", "The emitter had 1 handler call fail in the last"),
     ("prices", "The cache failed to load 1 value in the last"),
-    ("background", "Task “mail sender” was restarted 1 time in the last"),
+    ("background", "Task “mail sender” was restarted once in the last"),
     ("/cart", "40 % of the requests are failing."),
 ];
 
@@ -239,7 +239,8 @@ pub fn it_is_listed(browser: &mut Browser) {
     let entries = entries(browser);
     for (name, start) in SENTENCES {
         let own: Vec<_> = entries.iter().filter(|entry| entry.0 == name).collect();
-        let is_listed = matches!(own[..], [(_, texts)] if texts.iter().any(|text| text.starts_with(start)));
+        let is_listed =
+            matches!(own[..], [(_, texts)] if texts.iter().any(|text| text.starts_with(start)));
         assert!(is_listed, "expected one entry with `{start}` in {entries:#?}");
     }
     let text = browser.text("#attention");

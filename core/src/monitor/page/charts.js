@@ -12,7 +12,7 @@ const shown = { from: 0, to: 0 };
 /**
  * Adds a point to a trend. A point covers the time `from` the previous reading `to` its own, so
  * there is a gap wherever one doesn't begin at the end of another. It has a `value`, and may have
- * a rate of `failures` or the name of a `state`.
+ * rates of `failures` and `dropped` requests, or the name of a `state`.
  */
 function addPoint(trend, point, plot) {
   trend.push(point);
@@ -31,7 +31,7 @@ function mergePoints(points, { isRate, isLowBad }) {
   const mean = key => sum(point => point[key]) / sum(() => 1);
   const isWorse = (one, other) => (isLowBad ? one.value < other.value : one.value > other.value);
   const values = isRate
-    ? { value: mean('value'), failures: mean('failures') }
+    ? { value: mean('value'), failures: mean('failures'), dropped: mean('dropped') }
     : points.reduce((one, other) => (isWorse(one, other) ? one : other));
   return { ...values, from: points[0].from, to: points.at(-1).to };
 }
@@ -65,17 +65,28 @@ function toLine(runs, key, scale) {
   return [line, area];
 }
 
-/** Draws values as a line, and failures as a second one. Returns the shapes and a summary. */
+/** The rates that a line chart draws over its values, wherever they aren't zero. */
+const OVERLAYS = ['failures', 'dropped'];
+
+/** Draws values as a line, and each overlay as another one. Returns the shapes and a summary. */
 function drawLines(points, { title, format, max }) {
-  const failing = points.filter(({ failures }) => failures > 0);
-  const highest = Math.max(0, ...points.map(({ value }) => value));
-  const worst = Math.max(0, ...failing.map(({ failures }) => failures));
-  const scale = max ?? (Math.max(highest, worst) || 1);
+  const lines = [['value', points], ...OVERLAYS.map(key => [key, points.filter(point => point[key] > 0)])];
+  const [highest, ...peaks] = lines.map(([key, own]) => Math.max(0, ...own.map(point => point[key])));
+  const scale = max ?? (Math.max(highest, ...peaks) || 1);
+  const remarks = OVERLAYS.map((key, index) => (peaks[index] ? `, ${key}: at most ${format(peaks[index])}` : ''));
   return {
-    shapes: [...toLine(toRuns(points), 'value', scale), ...toLine(toRuns(failing), 'failures', scale)],
-    summary: `${title}: at most ${format(highest)}${worst ? `, failures: at most ${format(worst)}` : ''}`,
+    shapes: lines.flatMap(([key, own]) => toLine(toRuns(own), key, scale)),
+    summary: `${title}: at most ${format(highest)}${remarks.join('')}`,
   };
 }
+
+/** For each level, the index of the `path` that draws its blocks, and the `y` of their top. */
+const BLOCKS = {
+  [FINE]: { path: 0, y: 17 },
+  [INFO]: { path: 3, y: 13 },
+  [NOTABLE]: { path: 1, y: 10 },
+  [BAD]: { path: 2, y: 1 },
+};
 
 /** Draws levels as blocks, the worse the higher. Returns the shapes and a summary. */
 function drawBlocks(points) {
@@ -83,9 +94,10 @@ function drawBlocks(points) {
   let [trouble, all] = [0, 0];
   for (const run of toRuns(points, (one, other) => one.value !== other.value)) {
     const level = run[0].value;
+    const { path, y } = BLOCKS[level];
     const [start, end] = [run[0].from, run.at(-1).to].map(toPlace);
     // Trouble is visible however short it was.
-    shapes[level] += `M${level === FINE ? start : Math.min(start, end - 1)} 20V${[17, 10, 1][level]}H${end}V20Z`;
+    shapes[path] += `M${level === FINE ? start : Math.min(start, end - 1)} 20V${y}H${end}V20Z`;
     all += end - start;
     if (level !== FINE) trouble += end - start;
   }
@@ -102,7 +114,7 @@ class Chart {
     this.cursor = null;
 
     // The last path is the cursor.
-    this.drawing = createDrawing(`trend ${plot.state ? 'levels' : 'line'}`, '0 0 100 20', ['', '', '', '', '']);
+    this.drawing = createDrawing(`trend ${plot.state ? 'levels' : 'line'}`, '0 0 100 20', Array(7).fill(''));
     this.drawing.setAttribute('preserveAspectRatio', 'none');
     this.drawing.setAttribute('role', 'img');
     this.drawing.setAttribute('tabindex', '0');
@@ -174,8 +186,10 @@ class Chart {
     return within(0) ?? within(reach);
   }
 
-  describe({ value, failures, state }) {
+  describe(point) {
+    if (point.state) return point.state;
     const { title, format } = this.plot;
-    return state ?? `${title}: ${format(value)}${failures > 0 ? `, failures: ${format(failures)}` : ''}`;
+    const overlays = OVERLAYS.filter(key => point[key] > 0).map(key => `, ${key}: ${format(point[key])}`);
+    return `${title}: ${format(point.value)}${overlays.join('')}`;
   }
 }

@@ -14,7 +14,7 @@ function toIncidents(ended) {
   const earliest = new Map();
   // The latest come first, so an incident grows into the past.
   for (const problem of ended) {
-    const finding = { ...fromProblem(problem, false), period: '' };
+    const finding = fromProblem(problem, 'ended');
     let incident = earliest.get(finding.name);
     if (!incident || problem.until < incident.since - MAX_BREAK) {
       incident = { name: finding.name, findings: [], since: problem.until, until: problem.until };

@@ -157,9 +157,15 @@ function createDrawing(className, box, paths) {
 }
 
 /** How urgent something is. Each level has a shape of its own, for readers who don't see colours. */
-const [FINE, NOTABLE, BAD] = [0, 1, 2];
-const LEVELS = ['fine', 'notable', 'bad'];
-const SHAPES = ['M3 8.5l3.5 3.5L13 4.5', 'M8 2l6.5 12h-13z', 'M5 1h6l4 4v6l-4 4H5l-4-4V5z'];
+const [FINE, INFO, NOTABLE, BAD] = [0, 1, 2, 3];
+const LEVELS = ['fine', 'info', 'notable', 'bad'];
+/** A tick, a ring around an "i", a triangle and an octagon. */
+const SHAPES = [
+  'M3 8.5l3.5 3.5L13 4.5',
+  'M8 1.5a6.5 6.5 0 1 0 0 13a6.5 6.5 0 1 0 0-13M8 7v5M8 4v1.8',
+  'M8 2l6.5 12h-13z',
+  'M5 1h6l4 4v6l-4 4H5l-4-4V5z',
+];
 
 function createIcon(level) {
   const icon = createDrawing(`icon ${LEVELS[level]}`, '0 0 16 16', [SHAPES[level]]);

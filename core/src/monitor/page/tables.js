@@ -22,7 +22,9 @@ class Table {
     if (this.trend) {
       this.period = create('span', 'period');
       const failures = this.trend.hasFailures ? [', ', create('span', 'failures', 'failures')] : [];
-      titles.push(create('th', 'trend-column', create('span', 'plotted', this.trend.title, ...failures), ' ', this.period));
+      this.droppedLegend = create('span', '', ', ', create('span', 'dropped-legend', 'dropped'));
+      const plotted = create('span', 'plotted', this.trend.title, ...failures, this.droppedLegend);
+      titles.push(create('th', 'trend-column', plotted, ' ', this.period));
     }
     titles.forEach(title => title.scope = 'col');
     const body = create('tbody');
@@ -47,7 +49,11 @@ class Table {
     const number = search.length ? `${found.length} of ${all.length}` : `${all.length}`;
     setText(this.counter, [number, this.note?.(all) ?? []].flat().join(' · '));
     this.root.classList.toggle('flat', !visible.some(part => part.trend.some(({ from, to }) => from < to)));
-    if (this.period) setText(this.period, `last ${formatAge(shown.to - shown.from)}`);
+    if (this.trend) {
+      setText(this.period, `last ${formatAge(shown.to - shown.from)}`);
+      const isDropped = ({ to, dropped }) => dropped > 0 && to >= shown.from;
+      this.droppedLegend.hidden = !visible.some(part => part.trend.some(isDropped));
+    }
     this.rows.render(visible, part => part);
   }
 
@@ -123,6 +129,7 @@ function renderTiles(monitor) {
   const tiles = [
     ['Requests', requests.length ? formatRate(sum(requests, 'count')) : NONE],
     ['Errors', http.length ? formatShare(sum(http, FAILED) / sum(http, REQUESTS)) : NONE],
+    ['Dropped', sum(http, DROPPED) > 0 ? formatShare(sum(http, DROPPED) / sum(http, REQUESTS)) : NONE],
     ['In flight', formatCount(machine?.get(/^http_server_/))],
     ['Time blocked', formatShare(Math.max(...runtimes.map(blockedShare)))],
     ['Runtime lag', formatTime(Math.max(...runtimes.map(part => part.get('max_lag_seconds'))))],
@@ -135,12 +142,12 @@ function renderTiles(monitor) {
 
 function renderParts(findings) {
   for (const part of parts.values()) Object.assign(part, { level: FINE, urgency: FINE, reason: '' });
-  for (const { part, level, text, mayBeHealthy } of findings) {
+  for (const { part, level, text, brief = text, mayBeHealthy } of findings) {
     if (!part) continue;
     part.level = Math.max(part.level, level);
     // What may be by design, such as a long run, marks a row but doesn't move it.
     if (!mayBeHealthy) part.urgency = Math.max(part.urgency, level);
-    part.reason += part.reason ? `; ${text}` : text;
+    part.reason += part.reason ? ` ${brief}` : brief;
   }
   const sections = Map.groupBy(parts.values(), part => part.section);
   for (const table of tables) table.render(sections.get(table.id) ?? []);

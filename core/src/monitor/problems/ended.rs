@@ -1,12 +1,15 @@
 //! Remembers the problems that have ended, so that the live page can say what happened and when.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mtaio_runtime::Instant;
 
-use super::problem::{Id, Problem};
+use super::outage;
+use super::problem::{Id, Measure, Problem};
+use crate::monitor::metrics::snapshot::Snapshot;
 
 /// How many ended problems are kept.
 const MAX_EPISODES: usize = 100;
@@ -15,12 +18,17 @@ const MAX_EPISODES: usize = 100;
 /// After a longer time without readings, nobody knows when a problem ended.
 const MAX_BREAK: Duration = Duration::from_secs(60);
 
+/// An outage is over once its breaker has waited this long for a probe. It may never get one.
+const MAX_WAIT_FOR_PROBE: Duration = Duration::from_secs(300);
+
 /// Follows the active problems across readings, and keeps those that disappear.
 #[derive(Default)]
 pub(crate) struct Ended {
     active: BTreeMap<Id, Active>,
     /// Newest first.
     episodes: Vec<Episode>,
+    /// A symptom for each [outage] that continues although the last reading didn't report it.
+    pub(crate) awaiting_probe: Vec<Problem>,
 }
 
 /// A problem that has ended.
@@ -41,14 +49,20 @@ struct Active {
 
 impl Ended {
     /// Processes the problems that are active at a reading.
-    pub(super) fn update<'a>(&mut self, now: Instant, present: impl Iterator<Item = &'a Problem>) {
+    pub(super) fn update<'a>(
+        &mut self,
+        now: Instant,
+        present: impl Iterator<Item = &'a Problem>,
+        metrics: &Snapshot,
+    ) {
         let mut gone = std::mem::take(&mut self.active);
-        for problem in present {
+        for problem in present.map(outage::merge_phases) {
             let id = problem.id();
-            let mut active = Active { problem: problem.clone(), seen: now, last_event: now };
-            if let Some(before) = gone.remove(&id) {
+            let mut active = Active { problem, seen: now, last_event: now };
+            // Two breakers with the same name may be in different phases of an outage.
+            if let Some(before) = gone.remove(&id).or_else(|| self.active.remove(&id)) {
                 active.continues(&before.problem);
-                if before.problem.events == problem.events {
+                if before.problem.events == active.problem.events {
                     active.last_event = before.last_event;
                 }
             } else if let Some(episode) = self.reopen(now, &id) {
@@ -57,10 +71,42 @@ impl Ended {
             self.active.insert(id, active);
         }
 
+        let gone = self.keep_outages(now, gone, metrics);
         if !gone.is_empty() {
             self.episodes.extend(gone.into_values().map(|active| active.end(now)));
             self.episodes.sort_by_key(|episode| Reverse(episode.until));
             self.trim();
+        }
+    }
+
+    /// Keeps the outages whose breakers are only waiting for a probe. Returns the other problems.
+    fn keep_outages(
+        &mut self,
+        now: Instant,
+        gone: BTreeMap<Id, Active>,
+        metrics: &Snapshot,
+    ) -> BTreeMap<Id, Active> {
+        let tripped = LazyCell::new(|| outage::tripped_breakers(metrics));
+        let (waiting, over): (BTreeMap<_, _>, _) = gone.into_iter().partition(|(_, it)| {
+            outage::is_outage(&it.problem)
+                && now - it.seen < MAX_WAIT_FOR_PROBE
+                && tripped.contains(&it.problem.labels)
+        });
+
+        self.awaiting_probe =
+            waiting.values().map(|it| outage::awaiting_probe(&it.problem)).collect();
+        self.active.extend(waiting);
+        over
+    }
+
+    /// Dates a built-in component's state from the start of its episode. Breakers, endpoints and
+    /// nodes report their problem anew after each failed probe.
+    pub(crate) fn backdate(&self, problem: &mut Problem) {
+        if problem.measure != Measure::State || !problem.metric.starts_with("mtaio_") {
+            return;
+        }
+        if let Some(active) = self.active.get(&outage::merge_phases(problem).id()) {
+            problem.since = active.problem.since;
         }
     }
 

@@ -23,7 +23,7 @@ use crate::monitor::metrics::snapshot::Labels;
 /// | events that are counted, such as "drops items" | [`counted`](Self::counted) | a minute after the last event |
 /// | a value that should come down again, such as a delay | [`rising`](Self::rising) | when the value stops rising |
 ///
-/// The text is displayed after the component's name, as in "payments *is unreachable*".
+/// Write the text so that it follows the component's name, as in "payments *is unreachable*".
 ///
 /// # Examples
 ///

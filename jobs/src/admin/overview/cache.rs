@@ -13,6 +13,7 @@ use super::tally::{Source, Tally};
 use crate::admin::queries::Reading;
 use crate::queue::Shared;
 use crate::queue::list::MAX_LIMIT;
+use crate::store::Counts;
 use crate::sync::lock;
 
 /// Counts are kept this long for each queue of the service, which makes four calls per second.
@@ -28,6 +29,9 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for dead jobs whose number is unchanged. They are probably the same ones, unless a
 /// retention limit removes one for each that dies.
 const UNCHANGED_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The least time between two reads of a healthy queue's running jobs.
+const ROUTINE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The entries of all queues, by name.
 #[derive(Default)]
@@ -97,10 +101,9 @@ impl Cache {
         let now = queue.info.rt.now();
         self.with(queue, |entry| {
             if entry.version == version {
-                // The tally of a list that was emptied must not come back with its next job.
-                entry
-                    .lists
-                    .retain(|list, _| !reading.counts.as_ref().is_ok_and(|c| list.len(c) == 0));
+                if let Ok(counts) = &reading.counts {
+                    entry.forget_empty_lists(counts);
+                }
                 entry.counts = Some((now, reading));
             }
         });
@@ -114,13 +117,14 @@ impl Cache {
     pub(super) fn claim_tally(&self, queue: &Shared, list: Source, len: u64, lists: usize) -> bool {
         let now = queue.info.rt.now();
         let age = |time| now.saturating_duration_since(time);
+        let min_interval = if list.is_routine() { ROUTINE_INTERVAL } else { MIN_INTERVAL };
         let is_stale = |tally: &Tally| age(tally.read_at) >= lifetime(tally, list, len, lists);
         self.with(queue, |entry| {
             let slot = entry.lists.entry(list).or_default();
             let is_due = slot.claimed_at.is_none_or(|time| {
                 // A claim that is newer than the tally belongs to a request that was dropped.
                 let tally = slot.tally.as_deref().filter(|tally| tally.read_at >= time);
-                age(time) >= MIN_INTERVAL && tally.is_none_or(is_stale)
+                age(time) >= min_interval && tally.is_none_or(is_stale)
             });
             if is_due {
                 slot.claimed_at = Some(now);
@@ -140,6 +144,17 @@ impl Cache {
 
     fn with<T>(&self, queue: &Shared, access: impl FnOnce(&mut Entry) -> T) -> T {
         access(lock(&self.0).entry(queue.info.name().to_owned()).or_default())
+    }
+}
+
+impl Entry {
+    /// The tally of a list that was emptied must not come back with its next job.
+    fn forget_empty_lists(&mut self, counts: &Counts) {
+        // A healthy queue is often idle for a moment, so its list keeps the time of its last read.
+        self.lists.retain(|list, _| list.len(counts) > 0 || list.is_routine());
+        for (_, slot) in self.lists.iter_mut().filter(|(list, _)| list.len(counts) == 0) {
+            slot.tally = None;
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The state and the errors of all queues, which all open pages share.
 //!
 //! Stores can't group jobs by error, so the service reads the dead and the delayed jobs and keeps a
-//! tally of each list. It also reads the running jobs of a queue that is behind. Requests do that
+//! tally of each list. It also reads the running jobs, to find one that hangs. Requests do that
 //! reading, so it ends when the last page is closed.
 
 mod cache;
@@ -72,12 +72,13 @@ async fn refresh_tallies(queues: &[Arc<Shared>], readings: &[Reading], cache: &C
         let stop_at = queue.info.rt.now().saturating_add(START_READS_FOR);
         all.extend(lists(queue, counts).map(|(list, len)| (index, list, len, stop_at)));
     }
-    // No list starves, and on the first request, short lists don't wait for long ones.
+    // No list starves, and on the first request, short lists don't wait for long ones. Routine
+    // reads come last, and take no share of the others' rate, so that they delay no error.
     all.sort_by_cached_key(|&(index, list, len, _)| {
-        (cache.tally(&queues[index], list).map(|tally| tally.read_at), len)
+        (list.is_routine(), cache.tally(&queues[index], list).map(|tally| tally.read_at), len)
     });
 
-    let lists = all.len();
+    let lists = all.iter().filter(|(_, list, ..)| !list.is_routine()).count();
     stream::iter(all)
         .for_each_concurrent(MAX_CONCURRENT, |(index, list, len, stop_at)| async move {
             let queue = &queues[index];

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mtaio_runtime::Instant;
 use serde_json::{Value, json};
 
-use super::tally::{Failed, MAX_PATTERNS, RECENT, Running, Source, Tally, is_behind};
+use super::tally::{Failed, LONG_RUN, MAX_PATTERNS, RECENT, Running, Source, Tally, is_behind};
 use crate::admin::filters::DELAY_REASONS;
 use crate::admin::json::{self, delay_reason_name, seconds};
 use crate::admin::reply::Failure;
@@ -141,8 +141,9 @@ impl Snapshot<'_> {
     }
 
     fn longest_running(&self) -> Option<Value> {
-        let tally = self.lists.get(&Source::Running)?.as_ref()?;
-        let Running { id, running_for } = tally.longest_running.as_ref()?;
+        let longest = |list| self.lists.get(&list)?.as_ref()?.longest_running.as_ref();
+        let long_run = || longest(Source::RunningOnTime).filter(|it| it.running_for >= LONG_RUN);
+        let Running { id, running_for } = longest(Source::RunningBehind).or_else(long_run)?;
         Some(json!({ "id": id, "running_for": running_for.as_secs_f64() }))
     }
 

@@ -26,6 +26,9 @@ pub(super) const RECENT: Duration = Duration::from_secs(3_600);
 /// A queue is behind once its next job has waited this long.
 const BEHIND: Duration = Duration::from_secs(60);
 
+/// An attempt that has run for this long is shown even if its queue is not behind.
+pub(super) const LONG_RUN: Duration = Duration::from_secs(300);
+
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Bounds the calls to a store that returns short pages.
@@ -40,20 +43,28 @@ pub(super) fn is_behind(counts: &Counts) -> bool {
 pub(super) enum Source {
     Delayed,
     Dead,
-    Running,
+    /// The running jobs of a queue that is behind.
+    RunningBehind,
+    /// The running jobs of a queue that keeps up.
+    RunningOnTime,
 }
 
 impl Source {
-    pub(super) const ALL: [Self; 3] = [Self::Delayed, Self::Dead, Self::Running];
+    pub(super) const ALL: [Self; 4] =
+        [Self::Delayed, Self::Dead, Self::RunningBehind, Self::RunningOnTime];
 
-    /// How many jobs are worth reading. The running jobs of a queue that keeps up are not, so that a
-    /// healthy queue costs no more than its counts.
+    /// Whether the list is read although nothing suggests that its queue is in trouble.
+    pub(super) const fn is_routine(self) -> bool {
+        matches!(self, Self::RunningOnTime)
+    }
+
     pub(super) fn len(self, counts: &Counts) -> u64 {
         match self {
             Self::Delayed => counts.delayed,
             Self::Dead => counts.dead,
-            Self::Running if is_behind(counts) => counts.running,
-            Self::Running => 0,
+            Self::RunningBehind if is_behind(counts) => counts.running,
+            Self::RunningOnTime if !is_behind(counts) => counts.running,
+            Self::RunningBehind | Self::RunningOnTime => 0,
         }
     }
 
@@ -63,7 +74,7 @@ impl Source {
             Self::Delayed => queue.features.lifecycle,
             // A store that can't list them fails the read, which the report then shows.
             Self::Dead => true,
-            Self::Running => queue.features.control,
+            Self::RunningBehind | Self::RunningOnTime => queue.features.control,
         }
     }
 
@@ -73,7 +84,7 @@ impl Source {
         match self {
             Self::Delayed => (JobState::Delayed, 5_000),
             Self::Dead => (JobState::Dead, 20_000),
-            Self::Running => (JobState::Running, MAX_LIMIT),
+            Self::RunningBehind | Self::RunningOnTime => (JobState::Running, MAX_LIMIT),
         }
     }
 }
@@ -140,7 +151,7 @@ impl Tally {
             for job in jobs {
                 match list {
                     Source::Delayed | Source::Dead => self.count(job),
-                    Source::Running => self.keep_if_longest(job),
+                    Source::RunningBehind | Source::RunningOnTime => self.keep_if_longest(job),
                 }
             }
             if self.scanned >= limit {

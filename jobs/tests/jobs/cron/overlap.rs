@@ -142,7 +142,7 @@ impl Hook for Listings {
         _: &'a QueueInfo,
         next: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
-        self.0.fetch_add(usize::from(matches!(call, Call::Other)), Ordering::Relaxed);
+        self.0.fetch_add(usize::from(matches!(call, Call::List | Call::Other)), Ordering::Relaxed);
         next
     }
 }

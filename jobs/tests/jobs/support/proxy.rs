@@ -52,6 +52,7 @@ pub(crate) enum Call {
     Renew,
     Update(Vec<Update>),
     Find,
+    List,
     Other,
 }
 
@@ -246,7 +247,7 @@ impl<H: Hook> JobStore for Proxy<H> {
         after: Option<String>,
         limit: usize,
     ) -> StoreFuture<'a, RecordPage> {
-        self.call_if(Feature::Control, Call::Other, queue, move || {
+        self.call_if(Feature::Control, Call::List, queue, move || {
             self.store.list(queue, filter, after, limit)
         })
     }
