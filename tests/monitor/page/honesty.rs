@@ -102,8 +102,8 @@ pub fn a_queue_whose_attempts_fail_needs_attention(browser: &mut Browser) {
         for _ in 0..3 {
             let listed = entries(tab.browser);
             assert!(matches!(&listed[..], [(name, _)] if name == "mails"), "{listed:?}");
-            tab.assert_shows("#attention", "has been failing 100 % of its attempts for 10 min.");
-            tab.assert_shows(".reason.notable", "is failing 100 % of its attempts.");
+            tab.assert_shows("#attention", "failing attempts for 10 min, most recently 100 %");
+            tab.assert_shows(".reason.notable", "is failing attempts, most recently 100 %");
             tab.watch(SECOND * 2, SECOND * 2).await;
         }
         tab.close();

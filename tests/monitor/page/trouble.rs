@@ -44,7 +44,7 @@ const TROUBLES: [&str; 13] = [
 /// How the page words them, and a failing route: a component's name, and the start of a sentence.
 const SENTENCES: [(&str, &str); 14] = [
     ("customers", "The breaker for “acme” has been open for"),
-    ("sessions", "Node “redis-2” "),
+    ("sessions", "Node “redis-2” has been unresponsive for"),
     ("exports", "The limiter rejected 2 callers in the last"),
     ("mails", "The queue dropped 3 items in the last"),
     ("payments", "The policy gave up on 1 call in the last"),
@@ -55,7 +55,7 @@ const SENTENCES: [(&str, &str); 14] = [
     ("uploads", "The task group had 1 task panic in the last"),
     ("orders", "The emitter had 1 handler call fail in the last"),
     ("prices", "The cache failed to load 1 value in the last"),
-    ("background", "Task “mail sender” was restarted once in the last"),
+    ("background", "Task “mail sender” was restarted once."),
     ("/cart", "40 % of the requests are failing."),
 ];
 
