@@ -99,10 +99,11 @@ impl Ended {
         over
     }
 
-    /// Dates a built-in component's state from the start of its episode. Breakers, endpoints and
+    /// Gives a built-in component's state the start of its episode. Breakers, endpoints and
     /// nodes report their problem anew after each failed probe.
     pub(crate) fn backdate(&self, problem: &mut Problem) {
-        if problem.measure != Measure::State || !problem.metric.starts_with("mtaio_") {
+        let is_built_in = problem.metric.split('_').next() == Some("mtaio");
+        if problem.measure != Measure::State || !is_built_in {
             return;
         }
         if let Some(active) = self.active.get(&outage::merge_phases(problem).id()) {

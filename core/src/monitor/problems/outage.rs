@@ -17,7 +17,7 @@ const AWAITS_PROBE: &str = "is waiting for a call to test whether the service ha
 
 const STATE: &str = "mtaio_breaker_state";
 
-/// Returns a half-open breaker's problem as that of an open one, and any other problem unchanged.
+/// Gives a half-open breaker's problem the text of an open breaker. Other problems are unchanged.
 pub(super) fn merge_phases(problem: &Problem) -> Problem {
     let mut merged = problem.clone();
     if &*problem.metric == STATE && problem.text == HALF_OPEN {
