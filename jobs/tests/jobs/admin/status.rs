@@ -101,17 +101,17 @@ fn a_pause_during_a_refresh_stops_the_page(browser: &mut Browser) {
 }
 
 fn a_bulk_action_that_is_lost_in_a_restart_does_not_run_forever(browser: &mut Browser) {
-    let instance = Arc::new(Mutex::new(frozen(async |rt| {
-        let mails = queue(&rt, "mails");
+    let mails = queue(&Smol::global(), "mails");
+    let admin = admin_of(&mails).allow_actions().build().unwrap();
+    block_on(async {
         for _ in 0..10 {
             mails.push(&"status 503".to_owned()).await.unwrap();
         }
         give_up_on_all(&mails).await;
+        post(&admin, "/queues/mails/bulk/retry?state=dead&spread_over=86400").await;
+    });
 
-        let admin = admin_of(&mails).allow_actions().build().unwrap();
-        post(&admin, "/queues/mails/bulk/retry?state=dead&spread_over=3600").await;
-        admin
-    })));
+    let instance = Arc::new(Mutex::new(admin));
     let current = Arc::clone(&instance);
     let (url, _server) = serve_current(move || current.lock().unwrap().clone(), "");
     browser.open(&url);
