@@ -1,15 +1,15 @@
 //! Remembers the problems that have ended, so that the live page can say what happened and when.
 
-use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio_runtime::Instant;
 
-use super::problem::Problem;
-use crate::monitor::metrics::snapshot::Labels;
+use super::outage;
+use super::problem::{Id, Measure, Problem};
+use crate::monitor::metrics::snapshot::Snapshot;
 
 /// How many ended problems are kept.
 const MAX_EPISODES: usize = 100;
@@ -18,16 +18,18 @@ const MAX_EPISODES: usize = 100;
 /// After a longer time without readings, nobody knows when a problem ended.
 const MAX_BREAK: Duration = Duration::from_secs(60);
 
+/// An outage is over once its breaker has waited this long for a probe. It may never get one.
+const MAX_WAIT_FOR_PROBE: Duration = Duration::from_secs(300);
+
 /// Follows the active problems across readings, and keeps those that disappear.
 #[derive(Default)]
 pub(crate) struct Ended {
     active: BTreeMap<Id, Active>,
     /// Newest first.
     episodes: Vec<Episode>,
+    /// A symptom for each [outage] that continues although the last reading didn't report it.
+    pub(crate) awaiting_probe: Vec<Problem>,
 }
-
-/// The metric, the labels and the text of a problem.
-type Id = (Arc<str>, Labels, Cow<'static, str>);
 
 /// A problem that has ended.
 #[derive(Clone)]
@@ -47,26 +49,65 @@ struct Active {
 
 impl Ended {
     /// Processes the problems that are active at a reading.
-    pub(super) fn update<'a>(&mut self, now: Instant, present: impl Iterator<Item = &'a Problem>) {
+    pub(super) fn update<'a>(
+        &mut self,
+        now: Instant,
+        present: impl Iterator<Item = &'a Problem>,
+        metrics: &Snapshot,
+    ) {
         let mut gone = std::mem::take(&mut self.active);
-        for problem in present {
-            let id = (Arc::clone(&problem.metric), problem.labels.clone(), problem.text.clone());
-            let mut active = Active { problem: problem.clone(), seen: now, last_event: now };
-            if let Some(before) = gone.remove(&id) {
+        for problem in present.map(outage::merge_phases) {
+            let id = problem.id();
+            let mut active = Active { problem, seen: now, last_event: now };
+            // Two breakers with the same name may be in different phases of an outage.
+            if let Some(before) = gone.remove(&id).or_else(|| self.active.remove(&id)) {
                 active.continues(&before.problem);
-                if before.problem.events == problem.events {
+                if before.problem.events == active.problem.events {
                     active.last_event = before.last_event;
                 }
-            } else if let Some(episode) = self.reopen(now, problem) {
+            } else if let Some(episode) = self.reopen(now, &id) {
                 active.continues(&episode.problem);
             }
             self.active.insert(id, active);
         }
 
+        let gone = self.keep_outages(now, gone, metrics);
         if !gone.is_empty() {
             self.episodes.extend(gone.into_values().map(|active| active.end(now)));
             self.episodes.sort_by_key(|episode| Reverse(episode.until));
             self.trim();
+        }
+    }
+
+    /// Keeps the outages whose breakers are only waiting for a probe. Returns the other problems.
+    fn keep_outages(
+        &mut self,
+        now: Instant,
+        gone: BTreeMap<Id, Active>,
+        metrics: &Snapshot,
+    ) -> BTreeMap<Id, Active> {
+        let tripped = LazyCell::new(|| outage::tripped_breakers(metrics));
+        let (waiting, over): (BTreeMap<_, _>, _) = gone.into_iter().partition(|(_, it)| {
+            outage::is_outage(&it.problem)
+                && now - it.seen < MAX_WAIT_FOR_PROBE
+                && tripped.contains(&it.problem.labels)
+        });
+
+        self.awaiting_probe =
+            waiting.values().map(|it| outage::awaiting_probe(&it.problem)).collect();
+        self.active.extend(waiting);
+        over
+    }
+
+    /// Gives a built-in component's state the start of its episode. Breakers, endpoints and
+    /// nodes report their problem anew after each failed probe.
+    pub(crate) fn backdate(&self, problem: &mut Problem) {
+        let is_built_in = problem.metric.split('_').next() == Some("mtaio");
+        if problem.measure != Measure::State || !is_built_in {
+            return;
+        }
+        if let Some(active) = self.active.get(&outage::merge_phases(problem).id()) {
+            problem.since = active.problem.since;
         }
     }
 
@@ -77,14 +118,9 @@ impl Ended {
 
     /// Removes the episode that a problem continues, if there is one. A new run of events is
     /// counted from zero, so it starts an episode of its own.
-    fn reopen(&mut self, now: Instant, problem: &Problem) -> Option<Episode> {
+    fn reopen(&mut self, now: Instant, id: &Id) -> Option<Episode> {
         let mut recent = self.episodes.iter().take_while(|it| now - it.until <= MAX_BREAK);
-        let place = recent.position(|Episode { problem: ended, .. }| {
-            ended.events.is_none()
-                && ended.text == problem.text
-                && ended.metric == problem.metric
-                && ended.labels == problem.labels
-        })?;
+        let place = recent.position(|it| it.problem.events.is_none() && it.problem.id() == *id)?;
         Some(self.episodes.remove(place))
     }
 

@@ -23,7 +23,7 @@ use crate::monitor::metrics::snapshot::Labels;
 /// | events that are counted, such as "drops items" | [`counted`](Self::counted) | a minute after the last event |
 /// | a value that should come down again, such as a delay | [`rising`](Self::rising) | when the value stops rising |
 ///
-/// The text is displayed after the component's name, as in "payments *is unreachable*".
+/// Write the text so that it follows the component's name, as in "payments *is unreachable*".
 ///
 /// # Examples
 ///
@@ -68,6 +68,9 @@ pub struct Problem {
     /// How many events there were since `since`.
     pub(crate) events: Option<u64>,
 }
+
+/// Identifies a problem across readings: its metric, its labels and its text.
+pub(super) type Id = (Arc<str>, Labels, Cow<'static, str>);
 
 /// Determines whether a problem is active.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -159,6 +162,10 @@ impl Problem {
     /// Returns when the problem began. `None` if it was already present at the first reading.
     pub const fn since(&self) -> Option<Instant> {
         self.since
+    }
+
+    pub(super) fn id(&self) -> Id {
+        (Arc::clone(&self.metric), self.labels.clone(), self.text.clone())
     }
 }
 
