@@ -76,6 +76,8 @@ const having = noun => ({ amount, time, isPast }) => {
   return `${isPast ? 'had' : 'has'} ${plural(amount, noun)}`;
 };
 
+const failedOnce = ({ isPast }) => (isPast ? 'failed in a run' : 'failed in its last run');
+
 /** Events, as in `events('dropped {item}', ', because it was full')`, which counts items. */
 const events = (what, rest = '') => ({ amount, time }) => {
   const counted = what.replace(/\{(.+)\}/, (_, noun) => plural(amount, noun));
@@ -106,7 +108,7 @@ const STATES = {
   "is full, so producers wait": beingWith('full', 'producer', 'waiting'),
   "keeps growing": being('growing', ', to #'),
   "is down after a failure": being('down', ' after a failure'),
-  "failed in its last run": ({ isPast }) => (isPast ? 'failed in a run' : 'failed in its last run'),
+  "failed in its last run": failedOnce,
   "was blocked or overloaded": ({ amount }) => `was blocked or overloaded, so ${amount}`,
   "has no room for the history of all series":
     explained('out of room for history', detail => detail.replace('of them', 'series')),
@@ -116,7 +118,7 @@ const STATES = {
   "falls behind": explained('falling behind'),
   "gets more jobs than it finishes":
     facts => beingWith('getting more jobs than it finishes', 'job', 'waiting')({ ...facts, amount: parseInt(facts.amount) }),
-  "holds the workers": explained('occupying the shared workers', detail => `it has ${detail}`),
+  "holds the workers": explained('occupying the shared workers', detail => `it uses ${detail.replace(',', ' workers,')}`),
 
   "keeps failing requests": partly('failing requests'),
   "has clients that give up or get a 429": partly('dropping requests or rejecting them with a 429'),
@@ -124,7 +126,10 @@ const STATES = {
   "has calls that end in a permanent error": partly('ending calls with a permanent error'),
   "has batches that fail": partly('failing batches'),
   "has attempts that fail": partly('failing attempts'),
-  "has runs that fail": facts => being('failing', ` (${plural(parseInt(facts.amount), 'run')} in a row)`)(facts),
+  "has runs that fail": facts => {
+    const runs = parseInt(facts.amount);
+    return runs === 1 ? failedOnce(facts) : being('failing', ` (${plural(runs, 'run')} in a row)`)(facts);
+  },
   "rejects puts, as it is full": partly('full and rejecting new items'),
   "has items, but none is taken": being('holding items', ', with # waiting and none taken'),
   "has messages, but reads none": being('holding messages', ', with # waiting and none read'),
