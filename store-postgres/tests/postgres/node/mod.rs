@@ -4,6 +4,7 @@ mod cache;
 mod idempotency;
 mod leases;
 mod ordering;
+mod sweeps;
 
 use std::time::Duration;
 

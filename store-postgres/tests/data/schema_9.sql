@@ -1,0 +1,3296 @@
+-- `Schema::migration_sql` of the first commit that installed version 9. Never regenerate it.
+-- Creates or updates the schema of mtaio-postgres. It can run any number of times, also concurrently.
+-- If you run it in a transaction, commit immediately afterwards: pushes may have to wait until then.
+do $migrate$
+declare
+  caller_role constant text := current_setting('role');
+  caller_lock_timeout constant text := current_setting('lock_timeout');
+  installed int := 0;
+  owner name;
+  deadline timestamptz;
+  began timestamptz;
+  wait_ms int := 50;
+  blockers text[];
+begin
+  -- The first look takes no lock, so that a restart doesn't wait for a later release's migration.
+  for look in 1 .. 2 loop
+    -- The version is a function and not a row, because the catalog shows what a concurrent migration has committed even
+    -- under REPEATABLE READ. Opening a catalog table first refreshes this session's cache, unless the transaction has
+    -- opened it before.
+    execute format('select from pg_catalog.%I limit 1', (array['pg_namespace', 'pg_language'])[look]);
+    if to_regnamespace('"mtaio"') is not null then
+      if to_regprocedure('"mtaio".schema_version()') is not null then
+        execute 'select "mtaio".schema_version()' into installed;
+      end if;
+    end if;
+    if installed >= 9 then
+      perform "mtaio".require_version(4);
+      return;
+    end if;
+    perform pg_advisory_xact_lock(hashtext('mtaio migration'), hashtext('mtaio'));
+  end loop;
+  -- IF NOT EXISTS would need the CREATE privilege on the database even if the schema exists.
+  if to_regnamespace('"mtaio"') is null then
+    create schema "mtaio";
+  end if;
+
+  -- The routines run as their owner, which therefore has to own the new objects too.
+  select pg_get_userbyid(relowner) into owner from pg_catalog.pg_class where oid = to_regclass('"mtaio".queue');
+  if owner <> current_user then
+    perform set_config('role', owner, true);
+  end if;
+
+  -- Nobody waits for this part.
+  deadline := clock_timestamp() + '30s';
+  set local lock_timeout = '30s';
+if installed < 1 then execute $sql$
+
+
+create table "mtaio".lease (
+key bytea primary key,
+fence bigint not null,
+holder text not null,
+ends_at bigint not null,
+ttl bigint not null,
+waiters jsonb not null,
+delete_at bigint not null
+);
+create index on "mtaio".lease (delete_at);
+
+create table "mtaio".cache (
+key_hash bytea primary key,
+key bytea not null,
+value bytea not null,
+expires_at bigint not null
+);
+create index on "mtaio".cache (expires_at);
+
+create table "mtaio".cache_client (
+id bigint primary key,
+revoked bigint not null,
+delete_at bigint not null
+);
+create index on "mtaio".cache_client (delete_at);
+
+
+create type "mtaio".job_state as enum ('waiting', 'delayed', 'running', 'dead', 'succeeded', 'cancelled');
+
+create type "mtaio".new_job as (
+id bytea,
+key bytea,
+group_name bytea,
+priority int,
+body bigint,
+size bigint,
+remember bigint,
+replaces boolean,
+max_postponement bigint,
+pushed_at bigint,
+due_at bigint,
+arrived_at bigint,
+inbox_number bigint,
+caller int
+);
+
+create type "mtaio".job_outcome as (
+id bytea,
+fence bigint,
+kind text,
+delay bigint,
+error bytea,
+result bytea
+);
+
+create table "mtaio".queue (
+id int generated always as identity primary key,
+name bytea not null unique,
+gauge regclass
+);
+
+create table "mtaio".queue_state (
+queue int not null,
+version bigint not null default 0,
+name bytea not null,
+now bigint,
+clock bigint not null default 0,
+fence bigint not null default 0,
+is_paused boolean not null default false,
+
+lease bigint,
+max_jobs bigint,
+max_dead bigint,
+max_remembered bigint,
+max_result_bytes bigint,
+max_running bigint,
+max_running_per_group bigint,
+max_jobs_per_group bigint,
+max_dead_per_group bigint,
+rate_interval bigint,
+rate_window bigint,
+max_priority_wait bigint,
+
+waiting bigint not null default 0,
+delayed bigint not null default 0,
+running bigint not null default 0,
+dead bigint not null default 0,
+remembered bigint not null default 0,
+result_bytes bigint not null default 0,
+groups bigint not null default 0,
+blocked_groups bigint not null default 0,
+eligible bigint[] not null default '{0,0,0}',
+idle bigint[] not null default '{0,0,0}',
+served bigint[] not null default '{0,0,0}',
+
+first_due bigint,
+first_lease bigint,
+first_forget bigint,
+first_result bigint,
+first_unblock bigint,
+first_group_expiry bigint,
+first_active_group bigint,
+first_idle_turn bigint[] not null default '{null,null,null}',
+
+backlog bigint not null default 0,
+first_inbox bigint not null default 0,
+inbox_snapshot text not null,
+inbox_group bytea not null default '',
+inbox_priority int not null default 0,
+
+primary key (queue, version)
+);
+
+create sequence "mtaio".job_body_number;
+create table "mtaio".job_body (
+number bigint primary key,
+payload bytea not null,
+attributes bytea not null,
+queue bytea,
+push "mtaio".new_job
+);
+
+create sequence "mtaio".job_inbox_number;
+create table "mtaio".job_inbox (
+queue bytea not null,
+number bigint,
+xid xid8,
+push "mtaio".new_job
+);
+create index job_inbox_by_number on "mtaio".job_inbox (queue, number) where number is not null;
+create index job_inbox_by_xid on "mtaio".job_inbox (queue, xid) where xid is not null;
+create index job_inbox_by_id on "mtaio".job_inbox (queue, ((push).id), number) where (push).id is not null;
+create index job_inbox_by_key on "mtaio".job_inbox (queue, ((push).key), number) where (push).key is not null;
+create index job_inbox_by_group on "mtaio".job_inbox (queue, ((push).group_name), ((push).priority), number)
+where (push).group_name is not null;
+
+create table "mtaio".job (
+queue int not null,
+id bytea,
+number bigint not null,
+state "mtaio".job_state not null,
+at bigint,
+turn bigint,
+place bigint,
+since bigint,
+key bytea,
+group_name bytea not null,
+priority int not null,
+body bigint not null,
+size bigint not null,
+pushed_at bigint not null,
+remember bigint not null,
+attempts bigint not null,
+fence bigint,
+progress int,
+has_steps boolean not null,
+is_cancelling boolean not null,
+is_removed boolean not null,
+is_result_evicted boolean not null,
+error bytea,
+result bytea,
+successor "mtaio".new_job,
+pending "mtaio".job_outcome
+);
+create unique index job_by_id on "mtaio".job (queue, id) where id is not null;
+create index job_by_state on "mtaio".job (queue, state, at, number) where at is not null;
+create index job_ready on "mtaio".job (queue, group_name, priority, turn) where state = 'waiting' and turn is not null;
+create index job_by_key on "mtaio".job (queue, key, place) where place is not null;
+create index job_scheduled on "mtaio".job (queue, key, at) where state = 'delayed' and place is null and key is not null;
+create index job_by_group on "mtaio".job (queue, group_name, number) where group_name <> '' and state <= 'dead';
+create index job_with_result on "mtaio".job (queue, at, number) where result is not null;
+
+create table "mtaio".job_attempt (
+queue int not null,
+fence bigint not null,
+id bytea not null,
+status text not null default 'open',
+result bytea,
+primary key (queue, fence)
+) with (fillfactor = 50);
+
+create table "mtaio".job_step (
+body bigint not null,
+name bytea not null,
+value bytea not null,
+primary key (body, name)
+);
+
+create table "mtaio".job_group (
+queue int not null,
+name bytea,
+version bigint not null,
+waiting bigint not null,
+delayed bigint not null,
+running bigint not null,
+dead bigint not null,
+ready bigint[] not null,
+first_ready bigint[] not null,
+turns bigint[] not null,
+is_paused boolean not null,
+not_before bigint not null,
+is_blocked boolean not null,
+timer bigint
+);
+create index job_group_by_name on "mtaio".job_group (queue, name, version) where name is not null;
+create index job_group_active on "mtaio".job_group (queue, version) where running > 0;
+create index job_group_idle_low on "mtaio".job_group (queue, (turns[1])) where running = 0 and turns[1] is not null;
+create index job_group_idle_normal on "mtaio".job_group (queue, (turns[2])) where running = 0 and turns[2] is not null;
+create index job_group_idle_high on "mtaio".job_group (queue, (turns[3])) where running = 0 and turns[3] is not null;
+create index job_group_by_timer on "mtaio".job_group (queue, is_blocked, timer) where timer is not null;
+create index job_group_by_size on "mtaio".job_group (queue, (waiting + delayed + running + dead))
+where waiting + delayed + running + dead > 0;
+
+alter table "mtaio".queue_state set (vacuum_truncate = off);
+alter table "mtaio".job_body set (vacuum_truncate = off, toast.vacuum_truncate = off);
+alter table "mtaio".job_inbox set (vacuum_truncate = off);
+alter table "mtaio".job_attempt set (vacuum_truncate = off, toast.vacuum_truncate = off);
+alter table "mtaio".job_group set (vacuum_truncate = off);
+
+create sequence "mtaio".job_flush;
+
+$sql$; end if;
+if installed < 2 then execute $sql$
+
+lock table "mtaio".queue, "mtaio".queue_state, "mtaio".job_group, "mtaio".job_inbox, "mtaio".job in share update exclusive mode;
+
+
+create sequence "mtaio".job_server;
+create sequence "mtaio".job_epoch;
+do $$
+begin
+for number in 0 .. 63 loop
+execute format('create sequence "mtaio".gauge_%s', number);
+end loop;
+end $$;
+
+$sql$; end if;
+if installed < 3 then execute $sql$
+
+lock table "mtaio".queue, "mtaio".queue_state, "mtaio".job in share update exclusive mode;
+
+$sql$; end if;
+if installed < 4 then execute $sql$
+
+create sequence "mtaio".job_wakeup minvalue 0 start 2;
+
+create type "mtaio".job_take as (first_fence bigint, last_fence bigint, taken_at bigint, lease_end bigint);
+
+$sql$; end if;
+if installed < 6 then execute $sql$
+
+create sequence "mtaio".job_silent_commits;
+
+do $$
+declare
+reader text;
+begin
+for reader in
+select case when grantee = 0 then 'public' else grantee::regrole::text end from pg_catalog.pg_class, aclexplode(relacl)
+where oid = '"mtaio".job_wakeup'::regclass and privilege_type = 'SELECT' and grantee <> relowner
+loop
+execute 'grant select on sequence "mtaio".job_silent_commits to ' || reader;
+end loop;
+end $$;
+
+$sql$; end if;
+if installed < 9 then execute $sql$
+
+create sequence "mtaio".cache_swept;
+create sequence "mtaio".lease_swept;
+
+do $$
+declare
+reader text;
+begin
+for reader in
+select case when grantee = 0 then 'public' else grantee::regrole::text end from pg_catalog.pg_class, aclexplode(relacl)
+where oid = '"mtaio".job_wakeup'::regclass and privilege_type = 'SELECT' and grantee <> relowner
+loop
+execute 'grant select on sequence "mtaio".cache_swept, "mtaio".lease_swept to ' || reader;
+end loop;
+end $$;
+
+$sql$; end if;
+
+  execute $sql$
+
+
+create or replace function "mtaio".require_version(client bigint) returns void language plpgsql stable as $$
+declare
+oldest_client constant int := 1;
+begin
+if client not between oldest_client and "mtaio".schema_version() then
+raise 'the schema has version %, expected %', "mtaio".schema_version(), client
+using errcode = case when client < oldest_client then 'MT002' else 'MT001' end;
+end if;
+end $$;
+
+create or replace function "mtaio".now_micros() returns bigint language sql as $$
+select (date_part('epoch', clock_timestamp()) * 1e6)::bigint
+$$;
+
+create or replace function "mtaio"._flush() returns void language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+begin
+perform setval('"mtaio".job_flush', 1);
+end $$;
+
+
+create or replace procedure "mtaio".node_begin(version bigint, timeout_ms bigint) language plpgsql as $$
+begin
+commit;
+set transaction isolation level read committed;
+perform "mtaio".require_version(version);
+perform set_config('lock_timeout', timeout_ms::text, true);
+if current_setting('synchronous_commit') = 'off' then
+perform set_config('synchronous_commit', 'on', true);
+end if;
+perform set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true);
+end $$;
+
+create or replace function "mtaio".node_cleanup_size(number bigint) returns int language sql immutable as $$
+select case when number % 16 = 1 then 64 else 0 end
+$$;
+
+
+create or replace procedure "mtaio".lease_hold(
+version bigint, timeout_ms bigint, number bigint,
+action bytea, key_ bytea, holder_ bytea, fence_ bigint, ttl_ bigint, queue_for bigint, retention bigint,
+inout reply bytea default null
+) language plpgsql as $$
+declare
+max_waiters constant int := 32;
+max_queue_for constant bigint := 10000000;
+delete_slack constant bigint := least(retention, 60000000);
+caller text := encode(holder_, 'escape');
+newest record;
+stored "mtaio".lease;
+it "mtaio".lease;
+now_ bigint;
+joined_at bigint;
+others int;
+ahead int;
+is_granted bool := false;
+keep_until bigint;
+begin
+call "mtaio".node_begin(version, timeout_ms);
+if current_setting('transaction_read_only')::boolean then
+raise 'the server is a standby, or is read-only' using errcode = 'read_only_sql_transaction';
+end if;
+perform pg_advisory_xact_lock(hashtextextended(encode(key_, 'hex'), '"mtaio".lease'::regclass::oid::bigint));
+now_ := "mtaio".now_micros();
+select ctid, lease into newest from "mtaio".lease where key between key_ and key_ order by key desc limit 1;
+if found then
+stored := newest.lease;
+else
+stored := row(key_, 0, '', 0, 0, '{}', 0);
+end if;
+it := stored;
+
+joined_at := coalesce((it.waiters -> caller ->> 0)::bigint, now_);
+select coalesce(jsonb_object_agg(name, times), '{}'), count(*), count(*) filter (where (times ->> 0)::bigint < joined_at)
+into it.waiters, others, ahead
+from jsonb_each(stored.waiters) as waiter(name, times)
+where name <> caller and (times ->> 1)::bigint between now_ and now_ + max_queue_for;
+it.ends_at := least(it.ends_at, now_ + it.ttl);
+
+case action
+when 'acquire' then
+if it.holder = caller and it.ends_at > now_ then
+is_granted := true;
+elsif it.ends_at <= now_ and (queue_for = 0 or ahead = 0) then
+it.fence := greatest(it.fence + 1, now_);
+is_granted := true;
+elsif queue_for > 0 and others < max_waiters then
+it.waiters := it.waiters || jsonb_build_object(caller, array[joined_at, now_ + queue_for]);
+end if;
+when 'renew' then
+is_granted := it.holder = caller and it.fence = fence_;
+when 'release', 'withdraw' then
+if it.holder = caller and (action = 'withdraw' or it.fence = fence_) then
+it.ends_at := least(it.ends_at, now_);
+end if;
+end case;
+
+if is_granted then
+it.holder := caller;
+it.ends_at := now_ + ttl_;
+it.ttl := ttl_;
+end if;
+if it is distinct from stored then
+keep_until := greatest(it.ends_at, it.fence) + retention;
+if it.delete_at not between keep_until and keep_until + 2 * delete_slack then
+it.delete_at := keep_until + delete_slack;
+end if;
+if newest.ctid is not null then
+update "mtaio".lease
+set fence = it.fence, holder = it.holder, ends_at = it.ends_at, ttl = it.ttl, waiters = it.waiters, delete_at = it.delete_at
+where ctid = newest.ctid and (key = key_) is true;
+end if;
+if newest.ctid is null or not found then
+insert into "mtaio".lease select (it).*;
+end if;
+end if;
+reply := int8send(case when is_granted then it.fence else least(now_ - it.ends_at, 0) end);
+
+if "mtaio".node_cleanup_size(number) > 0 then
+declare
+overlap_micros constant bigint := 2000000;
+full_sweep_every constant bigint := 65536;
+max_rows constant int := "mtaio".node_cleanup_size(number);
+has_hint constant bool := has_sequence_privilege('"mtaio".lease_swept', 'update');
+start_at bigint := 0;
+reached bigint;
+begin
+if has_hint and number % full_sweep_every <> 1 then
+start_at := nextval('"mtaio".lease_swept') - overlap_micros;
+if start_at > "mtaio".now_micros() then
+start_at := 0;
+end if;
+end if;
+
+with deleted as (
+delete from "mtaio".lease where key = any (array(
+select key from "mtaio".lease where delete_at >= start_at and delete_at < now_
+order by delete_at limit max_rows for update skip locked))
+returning delete_at)
+select case when count(*) < max_rows then now_ else max(delete_at) end into reached from deleted;
+if has_hint then
+perform setval('"mtaio".lease_swept', greatest(reached, 1));
+end if;
+end;
+
+end if;
+end $$;
+
+
+create or replace procedure "mtaio".cache_begin(version bigint, timeout_ms bigint, client bigint, abandoned bigint)
+language plpgsql as $$
+declare
+day constant bigint := 86400000000;
+now_ bigint;
+begin
+call "mtaio".node_begin(version, timeout_ms);
+if abandoned = 0 or exists (select from "mtaio".cache_client where id = client and revoked >= abandoned) then
+return;
+end if;
+perform pg_advisory_xact_lock(client);
+now_ := "mtaio".now_micros();
+insert into "mtaio".cache_client as old values (client, abandoned, now_ + day)
+on conflict (id) do update set revoked = greatest(old.revoked, abandoned), delete_at = excluded.delete_at;
+delete from "mtaio".cache_client where id = any (array(
+select id from "mtaio".cache_client where delete_at < now_ order by delete_at limit 16 for update skip locked));
+call "mtaio".node_begin(version, timeout_ms);
+end $$;
+
+create or replace function "mtaio".cache_admit(client bigint, number bigint) returns bool language plpgsql as $$
+begin
+perform pg_advisory_xact_lock_shared(client);
+return not exists (select from "mtaio".cache_client where id = client and revoked >= number);
+end $$;
+
+create or replace procedure "mtaio".cache_get(
+version bigint, timeout_ms bigint, client bigint, abandoned bigint,
+key_ bytea,
+inout reply bytea default null
+) language plpgsql as $$
+begin
+call "mtaio".cache_begin(version, timeout_ms, client, abandoned);
+select value into reply from "mtaio".cache where key_hash = sha256(key_) and expires_at > "mtaio".now_micros();
+end $$;
+
+create or replace procedure "mtaio".cache_write(
+version bigint, timeout_ms bigint, client bigint, abandoned bigint, number bigint,
+action bytea, key_ bytea, expected bytea, value_ bytea, ttl bigint,
+inout reply bytea default null
+) language plpgsql as $$
+declare
+never constant bigint := 9223372036854775807;
+hash bytea := sha256(key_);
+now_ bigint;
+ends_at bigint;
+is_done bool;
+begin
+call "mtaio".cache_begin(version, timeout_ms, client, abandoned);
+if not "mtaio".cache_admit(client, number) then
+return;
+end if;
+now_ := "mtaio".now_micros();
+ends_at := coalesce(now_ + ttl, never);
+
+if action = 'remove' then
+delete from "mtaio".cache where key_hash = hash and (expires_at > now_) is true;
+elsif expected is not null then
+update "mtaio".cache set value = value_, expires_at = ends_at
+where key_hash = hash and (expires_at > now_) is true and value = expected;
+else
+insert into "mtaio".cache as old values (hash, key_, value_, ends_at)
+on conflict (key_hash) do update set value = excluded.value, expires_at = excluded.expires_at
+where action = 'insert' or old.expires_at <= now_;
+end if;
+is_done := found;
+if is_done and ttl = 0 then
+delete from "mtaio".cache where key_hash = hash;
+elsif not is_done then
+perform "mtaio"._flush();
+end if;
+reply := boolsend(is_done);
+
+if "mtaio".node_cleanup_size(number) > 0 then
+declare
+overlap_micros constant bigint := 2000000;
+full_sweep_every constant bigint := 65536;
+max_rows constant int := "mtaio".node_cleanup_size(number);
+has_hint constant bool := has_sequence_privilege('"mtaio".cache_swept', 'update');
+start_at bigint := 0;
+reached bigint;
+begin
+if has_hint and number % full_sweep_every <> 1 then
+start_at := nextval('"mtaio".cache_swept') - overlap_micros;
+if start_at > "mtaio".now_micros() then
+start_at := 0;
+end if;
+end if;
+
+with deleted as (
+delete from "mtaio".cache where key_hash = any (array(
+select key_hash from "mtaio".cache where expires_at >= start_at and expires_at < now_
+order by expires_at limit max_rows for update skip locked))
+returning expires_at)
+select case when count(*) < max_rows then now_ else max(expires_at) end into reached from deleted;
+if has_hint then
+perform setval('"mtaio".cache_swept', greatest(reached, 1));
+end if;
+end;
+
+end if;
+end $$;
+
+create or replace procedure "mtaio".cache_clear(
+version bigint, timeout_ms bigint, client bigint, abandoned bigint, number bigint,
+prefix bytea, after bytea,
+inout reply bytea default null
+) language plpgsql as $$
+declare
+visited bytea[];
+begin
+call "mtaio".cache_begin(version, timeout_ms, client, abandoned);
+if "mtaio".cache_admit(client, number) then
+visited := array(select key_hash from "mtaio".cache where key_hash > after order by key_hash limit 1000);
+delete from "mtaio".cache where key_hash = any (visited) and substring(key for length(prefix)) = prefix;
+reply := coalesce(visited[cardinality(visited)], '');
+perform "mtaio"._flush();
+end if;
+end $$;
+
+
+create or replace function "mtaio"._server_id() returns bigint language sql stable as $$
+select (date_part('epoch', pg_postmaster_start_time()) * 1e6)::bigint + '"mtaio".job_inbox'::regclass::oid::bigint
+$$;
+
+create or replace function "mtaio"._epoch() returns bigint language sql as $$
+select case
+when pg_sequence_last_value('"mtaio".job_server') = "mtaio"._server_id() then pg_sequence_last_value('"mtaio".job_epoch')
+end
+$$;
+
+create or replace function "mtaio"._ensure_epoch(known bigint) returns bigint language plpgsql as $$
+declare
+epoch bigint;
+begin
+loop
+epoch := "mtaio"._epoch();
+exit when epoch >= coalesce(known, 0);
+begin
+if not pg_try_advisory_xact_lock('"mtaio".job_epoch'::regclass::oid::int, 0) then
+perform pg_sleep(0.001);
+elsif "mtaio"._epoch() is not distinct from epoch then
+epoch := 1 + greatest(
+"mtaio".now_micros(), known,
+pg_sequence_last_value('"mtaio".job_body_number'), pg_sequence_last_value('"mtaio".job_inbox_number'));
+perform setval('"mtaio".job_body_number', epoch), setval('"mtaio".job_inbox_number', epoch), setval('"mtaio".job_epoch', epoch);
+perform setval('"mtaio".job_server', "mtaio"._server_id());
+end if;
+raise sqlstate 'MT100';
+exception when sqlstate 'MT100' then
+end;
+end loop;
+return epoch;
+end $$;
+
+create or replace function "mtaio"._gauge(queue_id int) returns regclass language sql stable as $$
+select ('"mtaio".gauge_' || (queue_id % 64)::text)::regclass
+$$;
+
+create or replace function "mtaio"._read_gauge(queue_id int) returns bigint language plpgsql as $$
+declare
+value constant bigint := pg_sequence_last_value("mtaio"._gauge(queue_id));
+begin
+return case when value >> 32 = queue_id then value & 4294967295 end;
+end $$;
+
+create or replace function "mtaio"._set_gauge(queue_id int, jobs bigint) returns void language plpgsql as $$
+begin
+perform setval("mtaio"._gauge(queue_id), (queue_id::bigint << 32) + jobs);
+end $$;
+
+create or replace function "mtaio"._job_count(q "mtaio".queue_state) returns bigint language sql immutable as $$
+select q.waiting + q.delayed + q.running + q.backlog
+$$;
+
+
+create or replace function "mtaio"._silent_commits() returns bigint language sql as $$
+select coalesce(pg_sequence_last_value('"mtaio".job_silent_commits'), 0)
+$$;
+
+create or replace function "mtaio"._request_wakeup() returns void language plpgsql as $$
+begin
+if pg_sequence_last_value('"mtaio".job_wakeup') is distinct from 0 then
+perform setval('"mtaio".job_wakeup', 0), set_config('synchronous_commit', 'off', true);
+end if;
+end $$;
+
+create or replace function "mtaio"._is_wakeup_armed() returns boolean language plpgsql as $$
+declare
+locks constant int := '"mtaio".job_wakeup'::regclass::oid::int;
+committing constant int := 1;
+begin
+return case
+when current_setting('max_prepared_transactions') <> '0' or current_setting('transaction_isolation') <> 'read committed'
+then false
+when pg_try_advisory_lock(locks, committing) then pg_advisory_unlock(locks, committing)
+else false
+end;
+end $$;
+
+create or replace function "mtaio"._wake(queue_name bytea, version bigint) returns void language plpgsql as $$
+declare
+hex constant text := encode(queue_name, 'hex');
+queue_bit constant bigint := 1::bigint << abs(hashtext(hex) % 63);
+locks constant int := '"mtaio".job_wakeup'::regclass::oid::int;
+notifying constant int := 0;
+committing constant int := 1;
+is_announced constant boolean := pg_try_advisory_xact_lock_shared(locks, committing);
+notified constant bigint := pg_sequence_last_value('"mtaio".job_wakeup');
+ignored bigint;
+begin
+if notified & queue_bit = 0 then
+if pg_try_advisory_xact_lock(locks, notifying) then
+perform setval('"mtaio".job_wakeup', notified | queue_bit);
+if pg_notification_queue_usage() < 0.5 then
+perform pg_notify(left('mtaio_mtaio', 63), concat_ws(' ', chr(92) || 'x' || hex, version));
+return;
+end if;
+end if;
+end if;
+ignored := nextval('"mtaio".job_silent_commits');
+end $$;
+
+create or replace function "mtaio"._rearm() returns bigint language plpgsql as $$
+begin
+if pg_current_xact_id_if_assigned() is not null then
+perform "mtaio"._request_wakeup();
+elsif pg_sequence_last_value('"mtaio".job_wakeup') is distinct from 0 then
+return null;
+end if;
+return case when "mtaio"._is_wakeup_armed() then "mtaio"._silent_commits() end;
+end $$;
+
+create or replace function "mtaio"._has_ready_jobs(plain_ready bigint, eligible bigint[]) returns boolean language sql immutable as $$
+select coalesce(plain_ready > 0, eligible <> '{0,0,0}')
+$$;
+
+create or replace function "mtaio"._wake_after_call(q "mtaio".queue_state, stored "mtaio".queue_state) returns void
+language plpgsql as $$
+begin
+if not q.is_paused and (
+"mtaio"._has_ready_jobs(q.plain_ready, q.eligible) and (q.running >= q.max_running) is not true
+or least(q.first_due, q.first_unblock, stored.first_due, stored.first_unblock)
+is distinct from least(stored.first_due, stored.first_unblock))
+then
+perform "mtaio"._wake(q.name, q.clock);
+end if;
+end $$;
+
+
+create or replace function "mtaio"._group(queue_id int, group_name bytea) returns "mtaio".job_group language plpgsql as $$
+declare
+g "mtaio".job_group;
+begin
+select * into g from "mtaio".job_group where queue = queue_id and name = group_name order by version desc limit 1;
+if not found then
+g := row(queue_id, group_name, 0, 0, 0, 0, 0, '{0,0,0}', '{0,0,0}', '{null,null,null}', false, 0, false, null);
+end if;
+return g;
+end $$;
+
+create or replace function "mtaio"._group_grace() returns int language sql immutable as 'select 1000000';
+
+create or replace function "mtaio"._put_groups(inout q "mtaio".queue_state, olds "mtaio".job_group[], news "mtaio".job_group[])
+language plpgsql as $$
+declare
+never constant bigint := 9223372036854775807;
+was "mtaio".job_group;
+g "mtaio".job_group;
+has_jobs boolean;
+settled "mtaio".job_group[] := '{}';
+begin
+for i in 1 .. cardinality(news) loop
+was := olds[i];
+g := news[i];
+has_jobs := g.waiting + g.delayed + g.running + g.dead > 0;
+g.is_blocked := g.is_paused or g.not_before > q.now;
+if g.is_blocked then
+g.timer := case when g.is_paused then never else g.not_before end;
+q.first_unblock := least(q.first_unblock, nullif(g.timer, never));
+elsif has_jobs then
+g.timer := null;
+else
+g.timer := greatest(q.now + "mtaio"._group_grace(), g.not_before + q.rate_window);
+q.first_group_expiry := least(q.first_group_expiry, g.timer);
+end if;
+
+for p in 1 .. 3 loop
+continue when g.ready[p] = 0 and was.turns[p] is null;
+if g.is_blocked or g.ready[p] = 0 then
+g.turns[p] := null;
+elsif g.turns[p] is null then
+q.clock := q.clock + 1;
+g.turns[p] := q.clock;
+end if;
+q.eligible[p] := q.eligible[p] + (g.turns[p] is not null)::int - (was.turns[p] is not null)::int;
+q.idle[p] := q.idle[p] + (g.turns[p] is not null and g.running = 0)::int
+- (was.turns[p] is not null and was.running = 0)::int;
+if q.idle[p] = 0 then
+q.first_idle_turn[p] := null;
+elsif g.running = 0 then
+q.first_idle_turn[p] := least(q.first_idle_turn[p], g.turns[p]);
+end if;
+end loop;
+
+if g.name <> '' then
+q.groups := q.groups + has_jobs::int - (was.waiting + was.delayed + was.running + was.dead > 0)::int;
+q.blocked_groups := q.blocked_groups + g.is_blocked::int - was.is_blocked::int;
+end if;
+q.clock := q.clock + 1;
+g.version := q.clock;
+if g.running > 0 then
+q.first_active_group := least(q.first_active_group, g.version);
+end if;
+settled := settled || g;
+end loop;
+
+delete from "mtaio".job_group where ctid = any(array(
+select (select ctid from "mtaio".job_group where queue = q.queue and name = stale.name and version = stale.version)
+from unnest(olds) stale where stale.version > 0));
+insert into "mtaio".job_group select * from unnest(settled);
+end $$;
+
+create or replace function "mtaio"._next_groups(q "mtaio".queue_state, p int, wanted bigint) returns "mtaio".job_group[]
+language plpgsql as $$
+declare
+bound constant bigint := q.first_idle_turn[p];
+idle bigint := least(wanted, q.idle[p]);
+active bigint := least(wanted - idle, q.eligible[p] - q.idle[p]);
+groups "mtaio".job_group[] := '{}';
+begin
+if idle = 1 then
+groups := array(
+(select g from "mtaio".job_group g
+where p = 1 and queue = q.queue and running = 0 and turns[1] between bound and bound order by turns[1] desc limit 1)
+union all
+(select g from "mtaio".job_group g
+where p = 2 and queue = q.queue and running = 0 and turns[2] between bound and bound order by turns[2] desc limit 1)
+union all
+(select g from "mtaio".job_group g
+where p = 3 and queue = q.queue and running = 0 and turns[3] between bound and bound order by turns[3] desc limit 1));
+end if;
+if idle > cardinality(groups) then
+groups := array(
+(select g from "mtaio".job_group g
+where p = 1 and queue = q.queue and running = 0 and turns[1] >= bound order by turns[1] limit idle)
+union all
+(select g from "mtaio".job_group g
+where p = 2 and queue = q.queue and running = 0 and turns[2] >= bound order by turns[2] limit idle)
+union all
+(select g from "mtaio".job_group g
+where p = 3 and queue = q.queue and running = 0 and turns[3] >= bound order by turns[3] limit idle));
+end if;
+if active > 0 then
+groups := groups || array(
+select g from "mtaio".job_group g
+where queue = q.queue and running > 0 and version >= q.first_active_group
+and turns[p] is not null and (running >= q.max_running_per_group) is not true
+order by running, turns[p] limit active);
+end if;
+return groups;
+end $$;
+
+create or replace function "mtaio"._ready_since(g "mtaio".job_group, p int) returns bigint language plpgsql as $$
+begin
+return (
+select since from "mtaio".job
+where queue = g.queue and state = 'waiting' and group_name = g.name and priority = p and turn >= g.first_ready[p]
+order by turn limit 1);
+end $$;
+
+create or replace function "mtaio"._advance_groups(inout q "mtaio".queue_state) language plpgsql as $$
+declare
+groups "mtaio".job_group[];
+begin
+if q.first_unblock <= q.now then
+groups := array(
+select g from "mtaio".job_group g
+where queue = q.queue and is_blocked and timer between q.first_unblock and q.now
+order by timer limit "mtaio"._batch_size());
+q := "mtaio"._put_groups(q, groups, groups);
+end if;
+if q.first_group_expiry <= q.now then
+delete from "mtaio".job_group where ctid = any(array(
+select ctid from "mtaio".job_group
+where queue = q.queue and not is_blocked and timer between q.first_group_expiry and q.now
+order by timer limit "mtaio"._batch_size()));
+q.first_group_expiry := (
+select timer from "mtaio".job_group
+where queue = q.queue and not is_blocked and timer >= q.first_group_expiry order by timer limit 1);
+end if;
+end $$;
+
+
+create or replace function "mtaio"._batch_size() returns int language sql stable as $$
+select greatest(least(nullif(date_part('epoch', current_setting('statement_timeout')::interval), 0) * 500, 1024), 16)::int
+$$;
+
+create or replace function "mtaio"._slow_step_cost() returns int language sql immutable as 'select 16';
+
+create or replace function "mtaio"._put_jobs(inout q "mtaio".queue_state, jobs "mtaio".job[]) language plpgsql as $$
+declare
+previous "mtaio".job[];
+change record;
+p int;
+g "mtaio".job_group;
+olds "mtaio".job_group[] := '{}';
+news "mtaio".job_group[] := '{}';
+begin
+if cardinality(jobs) = 0 then
+return;
+end if;
+with deleted as (
+delete from "mtaio".job where ctid = any(array(
+select (select ctid from "mtaio".job where queue = q.queue and id = changed.id) from unnest(jobs) changed))
+returning job
+)
+select array_agg(job) into previous from deleted;
+insert into "mtaio".job select * from unnest(jobs);
+
+for change in
+select group_name, priority,
+sum(sign * (state = 'waiting')::int) as waiting,
+sum(sign * (state = 'delayed')::int) as delayed,
+sum(sign * (state = 'running')::int) as running,
+sum(sign * (state = 'dead')::int) as dead,
+sum(sign * (state > 'dead')::int) as remembered,
+sum(sign * (state = 'waiting' and turn is not null)::int) as ready,
+sum(sign * coalesce(length(result), 0)) as result_bytes,
+count(turn) filter (where sign = 1 and state = 'running') as taken,
+max(turn) filter (where sign = 1 and state = 'running') as next_turn,
+max(turn) filter (where sign = -1 and state = 'waiting') as last_taken,
+min(turn) filter (where sign = 1 and state = 'waiting') as first_ready,
+min(at) filter (where sign = 1 and state = 'delayed') as first_due,
+min(at) filter (where sign = 1 and state > 'dead') as first_forget,
+min(at) filter (where sign = 1 and result is not null) as first_result
+from (select 1 as sign, * from unnest(jobs) union all select -1, * from unnest(previous)) changed
+group by group_name, priority
+order by group_name
+loop
+q.waiting := q.waiting + change.waiting;
+q.delayed := q.delayed + change.delayed;
+q.running := q.running + change.running;
+q.dead := q.dead + change.dead;
+q.remembered := q.remembered + change.remembered;
+q.result_bytes := q.result_bytes + change.result_bytes;
+q.first_due := least(q.first_due, change.first_due);
+q.first_forget := least(q.first_forget, change.first_forget);
+q.first_result := least(q.first_result, change.first_result);
+
+if g.name is distinct from change.group_name then
+g := "mtaio"._group(q.queue, change.group_name);
+olds := olds || g;
+end if;
+p := change.priority;
+g.waiting := g.waiting + change.waiting;
+g.delayed := g.delayed + change.delayed;
+g.running := g.running + change.running;
+g.dead := g.dead + change.dead;
+if change.taken > 0 then
+g.turns[p] := change.next_turn;
+g.first_ready[p] := change.last_taken + 1;
+if q.rate_interval is not null then
+g.not_before := greatest(g.not_before, q.now - q.rate_window) + change.taken * q.rate_interval;
+end if;
+elsif g.ready[p] = 0 and change.ready > 0 then
+g.turns[p] := change.first_ready;
+g.first_ready[p] := change.first_ready;
+end if;
+g.ready[p] := g.ready[p] + change.ready;
+news[cardinality(olds)] := g;
+end loop;
+q := "mtaio"._put_groups(q, olds, news);
+end $$;
+
+create or replace function "mtaio"._enqueue(inout q "mtaio".queue_state, jobs "mtaio".job[]) language plpgsql as $$
+declare
+entry record;
+j "mtaio".job;
+waiting "mtaio".job[] := '{}';
+predecessor bytea;
+predecessors bytea[] := '{}';
+places bigint[] := '{}';
+begin
+for entry in
+select j_, case when (j_).key is not null and (j_).place is null then
+row_number() over (partition by (j_).key order by i) > 1 or (
+select state < 'dead' from "mtaio".job
+where queue = q.queue and key = (j_).key and place is not null order by place desc limit 1)
+end as is_key_busy,
+case when (j_).key is not null and (j_).place is null then nullif(array(
+select id from "mtaio".job
+where queue = q.queue and key = (j_).key and successor_joins_at <= q.now
+and (successor_joins_at, (successor).body) < (case when (j_).state = 'delayed' then (j_).at else q.now end, (j_).body)
+order by successor_joins_at), '{}')
+end as predecessors
+from (select unnest(jobs) as j_, generate_subscripts(jobs, 1) as i) numbered
+order by i
+loop
+if entry.predecessors is not null then
+foreach predecessor in array entry.predecessors loop
+continue when predecessor = any(predecessors);
+q.clock := q.clock + 1;
+predecessors := predecessors || predecessor;
+places := places || q.clock;
+end loop;
+end if;
+j := entry.j_;
+q.clock := q.clock + 1;
+j.state := 'waiting';
+j.at := q.clock;
+j.since := q.now;
+j.turn := case when entry.is_key_busy is not true then q.clock end;
+j.place := case when j.key is not null then coalesce(j.place, q.clock) end;
+waiting := waiting || j;
+end loop;
+q := "mtaio"._put_jobs(q, waiting);
+for i in 1 .. cardinality(predecessors) loop
+update "mtaio".job set successor_place = places[i], successor_joins_at = null
+where queue = q.queue and id = predecessors[i] and (successor).id is not null;
+end loop;
+end $$;
+
+create or replace function "mtaio"._move(inout q "mtaio".queue_state, jobs "mtaio".job[]) language plpgsql as $$
+declare
+entry record;
+j "mtaio".job;
+moved "mtaio".job[] := '{}';
+bodies bigint[] := '{}';
+with_steps bigint[] := '{}';
+predecessors "mtaio".job[] := '{}';
+passes_key boolean;
+begin
+for entry in
+select j_, case when (j_).state >= 'dead' and (j_).place is not null then (
+select job from "mtaio".job
+where queue = q.queue and key = (j_).key and place > (j_).place order by place limit 1)
+end as next_of_key
+from (select unnest(jobs) as j_) listed
+loop
+j := entry.j_;
+q.clock := q.clock + 1;
+j.turn := null;
+j.pending := null;
+passes_key := (entry.next_of_key).id is not null;
+if j.state >= 'dead' and (j.successor).id is not null then
+if j.successor_place is null then
+predecessors := predecessors || j;
+j.successor_joins_at := null;
+end if;
+j.state := 'cancelled';
+end if;
+
+if j.state = 'waiting' then
+j.at := q.clock;
+j.turn := q.clock;
+j.since := q.now;
+elsif j.state = 'dead' then
+j.at := q.clock;
+j.since := q.now;
+elsif j.state > 'dead' then
+j.at := q.now + j.remember;
+j.fence := null;
+j.error := null;
+j.progress := null;
+j.history := null;
+bodies := bodies || j.body;
+if j.has_steps then
+with_steps := with_steps || j.body;
+end if;
+if j.successor_place is not null then
+passes_key := passes_key and (entry.next_of_key).place < j.successor_place;
+j := "mtaio"._placed_successor(q, j, not passes_key);
+end if;
+end if;
+moved := moved || j;
+
+if passes_key then
+j := entry.next_of_key;
+j.turn := q.clock;
+j.since := q.now;
+moved := moved || j;
+end if;
+end loop;
+
+q := "mtaio"._put_jobs(q, moved);
+if cardinality(bodies) > 0 then
+delete from "mtaio".job_body where number = any(bodies);
+end if;
+if cardinality(with_steps) > 0 then
+delete from "mtaio".job_step where body = any(with_steps);
+end if;
+if cardinality(predecessors) > 0 then
+q := "mtaio"._push_successors(q, predecessors);
+end if;
+end $$;
+
+create or replace function "mtaio"._compensating(inout j "mtaio".job) language plpgsql as $$
+begin
+j.is_cancelling := true;
+j.is_compensating := true;
+j.is_displaced := false;
+j.is_woken := false;
+j.attempts := 0;
+j.fence := null;
+end $$;
+
+create or replace function "mtaio"._cancel_jobs(inout q "mtaio".queue_state, jobs "mtaio".job[]) language plpgsql as $$
+declare
+j "mtaio".job;
+heads "mtaio".job[] := '{}';
+others "mtaio".job[] := '{}';
+is_head boolean;
+begin
+foreach j in array jobs loop
+is_head := j.place is not null and (j.state = 'delayed' or j.turn is not null);
+j.state := 'cancelled';
+if is_head then
+heads := heads || j;
+else
+j.place := null;
+others := others || j;
+end if;
+end loop;
+q := "mtaio"._move(q, others);
+q := "mtaio"._move(q, heads);
+end $$;
+
+
+create or replace function "mtaio"._new_row(queue_id int, n "mtaio".new_job, anchor bigint, out j "mtaio".job) language plpgsql as $$
+begin
+j.queue := queue_id;
+j.id := n.id;
+j.state := 'delayed';
+j.at := greatest(n.due_at, n.arrived_at);
+j.key := n.key;
+j.group_name := n.group_name;
+j.priority := n.priority;
+j.body := n.body;
+j.size := n.size;
+j.pushed_at := n.pushed_at;
+j.anchor := anchor;
+j.remember := n.remember;
+j.attempts := 0;
+j.has_steps := false;
+j.is_cancelling := false;
+j.is_removed := false;
+j.is_result_evicted := false;
+j.compensates := false;
+j.is_compensating := false;
+j.is_displaced := false;
+j.is_woken := false;
+end $$;
+
+create or replace function "mtaio"._insert_jobs(inout q "mtaio".queue_state, pushes "mtaio".new_job[], anchors bigint[])
+language plpgsql as $$
+declare
+i int := 0;
+n "mtaio".new_job;
+j "mtaio".job;
+delayed "mtaio".job[] := '{}';
+due "mtaio".job[] := '{}';
+inbox_numbers bigint[] := '{}';
+begin
+if cardinality(pushes) = 0 then
+return;
+end if;
+foreach n in array pushes loop
+i := i + 1;
+q.clock := q.clock + 1;
+j := "mtaio"._new_row(q.queue, n, anchors[i]);
+j.number := q.clock;
+if n.due_at > n.arrived_at then
+delayed := delayed || j;
+else
+due := due || j;
+inbox_numbers := inbox_numbers || n.inbox_number;
+end if;
+end loop;
+q := "mtaio"._put_jobs(q, delayed);
+q := "mtaio"._enqueue_or_park(q, due, inbox_numbers);
+end $$;
+
+create or replace function "mtaio"._enqueue_or_park(inout q "mtaio".queue_state, due "mtaio".job[], inbox_numbers bigint[])
+language plpgsql as $$
+declare
+j "mtaio".job;
+parked "mtaio".job[] := '{}';
+ready "mtaio".job[] := '{}';
+begin
+if q.backlog > 0 or q.first_due <= q.now then
+for i in 1 .. cardinality(due) loop
+j := due[i];
+if j.key is not null and j.place is null and "mtaio"._has_earlier_job(q, j, inbox_numbers[i]) then
+parked := parked || j;
+else
+ready := ready || j;
+end if;
+end loop;
+q := "mtaio"._put_jobs(q, parked);
+due := ready;
+end if;
+q := "mtaio"._enqueue(q, due);
+end $$;
+
+create or replace function "mtaio"._has_earlier_job(q "mtaio".queue_state, j "mtaio".job, inbox_number bigint) returns boolean
+language plpgsql as $$
+begin
+if q.first_due <= j.at then
+if j.at >= (
+select at from "mtaio".job
+where queue = q.queue and state = 'delayed' and place is null and key = j.key and at >= q.first_due order by at limit 1)
+then
+return true;
+end if;
+end if;
+if q.backlog = 0 or inbox_number < q.first_inbox then
+return false;
+end if;
+return exists(
+select from (
+select number from "mtaio".job_inbox
+where queue = q.name and (push).key = j.key and number >= q.first_inbox order by number limit 1) first
+where inbox_number is null or first.number < inbox_number);
+end $$;
+
+create or replace function "mtaio"._reached_limit(q "mtaio".queue_state, jobs bigint, group_name bytea, more_in_group bigint)
+returns json language plpgsql as $$
+declare
+max_dead bigint := q.max_dead;
+g "mtaio".job_group;
+in_group bigint;
+begin
+if q.max_dead_per_group is not null then
+max_dead := max_dead + greatest(q.max_jobs - jobs, 0);
+end if;
+if jobs >= q.max_jobs then
+return json_build_object('what', 'jobs', 'found', jobs, 'limit', q.max_jobs);
+elsif q.dead >= max_dead then
+return json_build_object('what', 'dead jobs', 'found', q.dead, 'limit', max_dead);
+elsif q.max_jobs_per_group is null and q.max_dead_per_group is null then
+return null;
+end if;
+g := "mtaio"._group(q.queue, group_name);
+in_group := more_in_group + g.delayed
++ case when g.name = '' and q.plain_ready is not null then q.waiting + q.running else g.waiting + g.running end;
+if in_group >= q.max_jobs_per_group then
+return json_build_object('what', 'jobs in the group', 'found', in_group, 'limit', q.max_jobs_per_group);
+elsif g.dead >= q.max_dead_per_group then
+return json_build_object('what', 'dead jobs in the group', 'found', g.dead, 'limit', q.max_dead_per_group);
+end if;
+return null;
+end $$;
+
+create or replace function "mtaio"._push_jobs(inout q "mtaio".queue_state, pushes "mtaio".new_job[], out results json[])
+language plpgsql as $$
+declare
+entry record;
+n "mtaio".new_job;
+holder "mtaio".job;
+reached json;
+rejected_caller int;
+accepted "mtaio".new_job[] := '{}';
+accepted_ids bytea[] := '{}';
+accepted_groups bytea[] := '{}';
+has_group_limit boolean := q.max_jobs_per_group is not null;
+earlier "mtaio".new_job;
+horizon constant bigint := q.now + 1000000;
+last_push bigint;
+begin
+results := '{}';
+q := "mtaio"._write_plain(q);
+if q.last_forgotten_push > horizon then
+q.last_forgotten_push := null;
+end if;
+for entry in
+select n_, row_number() over (partition by (n_).id order by i) > 1 as is_repeated,
+(select job from "mtaio".job where queue = q.queue and id = (n_).id) as holder
+from (select unnest(pushes) as n_, generate_subscripts(pushes, 1) as i) numbered
+order by i
+loop
+n := entry.n_;
+holder := entry.holder;
+if n.caller = rejected_caller then
+results := array_append(results, null);
+continue;
+end if;
+if n.replaces and (entry.is_repeated or holder.id is not null) then
+q := "mtaio"._insert_jobs(q, accepted, null);
+accepted := '{}';
+accepted_ids := '{}';
+accepted_groups := '{}';
+holder := "mtaio"._job(q, n.id);
+elsif entry.is_repeated then
+holder := "mtaio"._job(q, n.id);
+end if;
+earlier := case when entry.is_repeated then accepted[array_position(accepted_ids, n.id)] end;
+
+if n.inbox_number is not null then
+continue when n.body in (earlier.body, holder.body, (holder.successor).body);
+if n.replaces and holder.id is not null then
+continue when not exists(select from "mtaio".job_body where number = n.body);
+end if;
+end if;
+
+last_push := greatest(holder.pushed_at, (holder.successor).pushed_at, q.last_forgotten_push);
+if last_push between n.pushed_at and horizon then
+n.pushed_at := last_push + 1;
+end if;
+
+if earlier.id is not null or not n.replaces and "mtaio"._is_known(holder, q.now) then
+results := results || json_build_object('is_new', false, 'state', case
+when earlier.id is null then "mtaio"._shown_state(holder)
+when earlier.due_at > q.now then 'delayed' else 'waiting'
+end);
+if n.inbox_number is not null then
+delete from "mtaio".job_body where number = n.body;
+end if;
+continue;
+elsif holder.state < 'dead' then
+q := "mtaio"._replace(q, holder, n);
+results := results || json_build_object('is_new', true, 'state', "mtaio"._shown_state("mtaio"._job(q, n.id)));
+continue;
+end if;
+
+if n.inbox_number is null then
+reached := "mtaio"._reached_limit(
+q, "mtaio"._job_count(q) + cardinality(accepted), n.group_name,
+case when has_group_limit then cardinality(array_positions(accepted_groups, n.group_name)) else 0 end);
+if reached is not null then
+results := results || json_build_object('full', reached);
+rejected_caller := n.caller;
+continue;
+end if;
+accepted_groups := accepted_groups || n.group_name;
+results := results || json_build_object(
+'is_new', true, 'state', case when n.due_at > q.now then 'delayed' else 'waiting' end);
+end if;
+if holder.state = 'dead' then
+q := "mtaio"._cancel_jobs(q, array[holder]);
+end if;
+accepted := accepted || n;
+accepted_ids := accepted_ids || n.id;
+end loop;
+q := "mtaio"._insert_jobs(q, accepted, null);
+end $$;
+
+create or replace function "mtaio"._parse_push(request jsonb, pushed_at bigint) returns "mtaio".new_job language plpgsql as $$
+declare
+n "mtaio".new_job := jsonb_populate_record(null::"mtaio".new_job, request);
+begin
+n.body := nextval('"mtaio".job_body_number');
+n.pushed_at := pushed_at;
+n.arrived_at := pushed_at;
+n.due_at := coalesce(n.due_at, pushed_at + (request->'delay')::bigint);
+return n;
+end $$;
+
+create or replace function "mtaio"._push(inout q "mtaio".queue_state, jobs jsonb, out reply json) language plpgsql as $$
+declare
+pushes "mtaio".new_job[];
+bodies "mtaio".job_body[];
+plain record;
+done record;
+begin
+select
+array_agg(row(
+id, key, group_name, priority, body, size, remember, replaces, max_postponement, q.now, coalesce(due_at, q.now + delay),
+q.now, null, caller)::"mtaio".new_job),
+array_agg(row(body, payload, attributes, null, null)::"mtaio".job_body)
+into pushes, bodies
+from (
+select *, nextval('"mtaio".job_body_number') as body from jsonb_to_recordset(jobs) as (
+id bytea, key bytea, group_name bytea, priority int, size bigint, remember bigint, replaces boolean,
+max_postponement bigint, due_at bigint, delay bigint, caller int, payload bytea, attributes bytea)) parsed;
+
+if q.max_jobs_per_group is null and q.max_dead_per_group is null
+and "mtaio"._reached_limit(q, "mtaio"._job_count(q) + cardinality(pushes) - 1, '', 0) is null
+then
+plain := "mtaio"._push_plain(q, pushes);
+if plain.is_stored then
+q := plain.q;
+reply := to_json(array_fill('{"is_new":true,"state":"waiting"}'::json, array[cardinality(pushes)]));
+insert into "mtaio".job_body select * from unnest(bodies);
+return;
+end if;
+end if;
+
+done := "mtaio"._push_jobs(q, pushes);
+q := done.q;
+reply := to_json(done.results);
+insert into "mtaio".job_body
+select (content).* from (select unnest(pushes) as n, unnest(bodies) as content) pushed
+where (select (n).body in (body, (successor).body) from "mtaio".job where queue = q.queue and id = (n).id);
+end $$;
+
+
+create or replace function "mtaio"._replace(inout q "mtaio".queue_state, j "mtaio".job, n "mtaio".new_job) language plpgsql as $$
+declare
+has_started constant boolean := j.state = 'running' or j.attempts > 0 or j.has_steps or (j.successor).id is not null;
+inherited constant bigint := case
+when has_started then coalesce(j.successor_anchor, (j.successor).pushed_at) else coalesce(j.anchor, j.pushed_at)
+end;
+begin
+n.due_at := least(n.due_at, inherited + n.max_postponement);
+if j.state = 'running' or j.has_steps then
+q := "mtaio"._set_successor(q, j, n, inherited);
+elsif not has_started and (j.state = 'waiting' or j.at <= q.now) and n.due_at <= q.now
+and (j.key, j.group_name, j.priority) is not distinct from (n.key, n.group_name, n.priority)
+then
+delete from "mtaio".job_body where number = j.body;
+update "mtaio".job
+set body = n.body, size = n.size, remember = n.remember, pushed_at = n.pushed_at, anchor = inherited, error = null,
+progress = null, was_postponed = null, history = null, is_cancelling = false, compensates = false,
+is_compensating = false, is_displaced = false, is_woken = false
+where queue = q.queue and id = j.id;
+else
+q := "mtaio"._cancel_jobs(q, array["mtaio"._drop_successor(j)]);
+q := "mtaio"._insert_jobs(q, array[n], array[inherited]);
+end if;
+end $$;
+
+create or replace function "mtaio"._set_successor(inout q "mtaio".queue_state, j "mtaio".job, n "mtaio".new_job, inherited bigint)
+language plpgsql as $$
+declare
+earlier constant "mtaio".new_job := j.successor;
+joining constant "mtaio".job := "mtaio"._new_row(q.queue, n, inherited);
+reserved bigint;
+joins_at bigint;
+begin
+if n.key = j.key then
+if (j.successor_place is not null or j.successor_joins_at <= q.now) and n.due_at <= q.now
+and (earlier.group_name, earlier.priority) = (n.group_name, n.priority)
+then
+reserved := j.successor_place;
+joins_at := j.successor_joins_at;
+elsif n.due_at > n.arrived_at or "mtaio"._has_earlier_job(q, joining, n.inbox_number)
+or exists(select from "mtaio".job where queue = q.queue and key = n.key and successor_joins_at <= joining.at)
+then
+joins_at := joining.at;
+else
+q.clock := q.clock + 1;
+reserved := q.clock;
+end if;
+end if;
+delete from "mtaio".job_body where number = earlier.body;
+update "mtaio".job set successor = n, successor_anchor = inherited, successor_place = reserved, successor_joins_at = joins_at
+where queue = q.queue and id = j.id;
+end $$;
+
+create or replace function "mtaio"._drop_successor(inout j "mtaio".job) language plpgsql as $$
+begin
+if (j.successor).id is not null then
+delete from "mtaio".job_body where number = (j.successor).body;
+j.successor := null;
+j.successor_anchor := null;
+j.successor_place := null;
+j.successor_joins_at := null;
+end if;
+end $$;
+
+create or replace function "mtaio"._placed_successor(q "mtaio".queue_state, predecessor "mtaio".job, is_head boolean)
+returns "mtaio".job language plpgsql as $$
+declare
+j "mtaio".job := "mtaio"._new_row(q.queue, predecessor.successor, predecessor.successor_anchor);
+begin
+j.number := q.clock;
+j.state := 'waiting';
+j.at := q.clock;
+j.turn := case when is_head then q.clock end;
+j.place := predecessor.successor_place;
+j.since := q.now;
+return j;
+end $$;
+
+create or replace function "mtaio"._push_successors(inout q "mtaio".queue_state, predecessors "mtaio".job[]) language plpgsql as $$
+declare
+j "mtaio".job;
+n "mtaio".new_job;
+pushes "mtaio".new_job[] := '{}';
+anchors bigint[] := '{}';
+begin
+foreach j in array predecessors loop
+n := j.successor;
+n.arrived_at := least(j.successor_joins_at, q.now);
+n.due_at := least(j.successor_joins_at, n.due_at);
+n.inbox_number := null;
+pushes := pushes || n;
+anchors := array_append(anchors, j.successor_anchor);
+end loop;
+q := "mtaio"._insert_jobs(q, pushes, anchors);
+end $$;
+
+
+create or replace function "mtaio"._new_in_inbox(queue_name bytea, seen pg_snapshot) returns setof bigint
+language sql stable as $$
+select number from "mtaio".job_inbox
+where queue = queue_name and xid >= pg_snapshot_xmax(seen) and xid < pg_snapshot_xmax(pg_current_snapshot())
+union all
+select number from pg_snapshot_xip(seen) open_xid,
+lateral (select number from "mtaio".job_inbox where queue = queue_name and xid = open_xid offset 0) pushed
+$$;
+
+create or replace function "mtaio"._max_counted() returns int language sql stable as 'select 64 * "mtaio"._batch_size()';
+
+create or replace function "mtaio"._drain_inbox(inout q "mtaio".queue_state, ids bytea[]) language plpgsql as $$
+declare
+epoch constant bigint := "mtaio"._ensure_epoch(q.inbox_epoch);
+batch_size constant int := "mtaio"._batch_size();
+max_counted constant int := "mtaio"._max_counted();
+front record;
+admitted int;
+last bigint;
+begin
+if q.inbox_epoch is distinct from epoch then
+q.inbox_epoch := epoch;
+q.inbox_snapshot := pg_current_snapshot();
+q.first_inbox := 0;
+q.inbox_counted := 0;
+q.backlog := 0;
+end if;
+
+select arrived.*, batch.*, pg_current_snapshot()::text as snapshot,
+case when batch.pushes is not null then (
+select number from "mtaio".job_inbox where queue = q.name and number >= 0 order by number desc limit 1)
+end as newest
+into front
+from (
+select count(*) = max_counted as is_cut_short, min(number) as first,
+count(*) filter (where number between epoch and q.inbox_counted - 1) as late
+from (select number from "mtaio"._new_in_inbox(q.name, q.inbox_snapshot::pg_snapshot) number limit max_counted) unseen
+) arrived, lateral (
+select array_agg(ctid) as rows, array_agg(push) as pushes from (
+select ctid, push from "mtaio".job_inbox
+where queue = q.name and number >= case when is_cut_short then 0 else least(q.first_inbox, arrived.first) end
+order by number limit batch_size) first
+) batch;
+if front.pushes is null then
+q.backlog := 0;
+q.inbox_counted := 0;
+return;
+end if;
+
+q.inbox_snapshot := front.snapshot;
+admitted := "mtaio"._fitting_pushes(q, front.pushes);
+last := (front.pushes[admitted]).inbox_number;
+if last = front.newest and admitted = cardinality(front.pushes) then
+q.backlog := 0;
+q.inbox_counted := 0;
+q.first_inbox := greatest(q.first_inbox, last + 1);
+q := "mtaio"._admit(q, front.rows, front.pushes);
+return;
+end if;
+
+q.backlog := case when front.is_cut_short then 0 else q.backlog + front.late end;
+q := "mtaio"._count_backlog(
+q, greatest(case when not front.is_cut_short then q.inbox_counted end, (front.pushes[1]).inbox_number), front.newest);
+q.first_inbox := last;
+q := "mtaio"._admit(q, front.rows[:admitted], front.pushes[:admitted]);
+q := "mtaio"._admit_early(q, ids, front.newest);
+end $$;
+
+create or replace function "mtaio"._count_backlog(inout q "mtaio".queue_state, first bigint, newest bigint)
+language plpgsql as $$
+declare
+counted record;
+begin
+select count(*) as rows, max(number) + 1 as next into counted from (
+select number from "mtaio".job_inbox where queue = q.name and number between first and newest
+order by number limit "mtaio"._max_counted()) uncounted;
+q.backlog := greatest(q.backlog + counted.rows, 1);
+q.inbox_counted := coalesce(counted.next, first);
+end $$;
+
+create or replace function "mtaio"._fitting_pushes(q "mtaio".queue_state, pushes "mtaio".new_job[]) returns int
+language plpgsql as $$
+declare
+room int := "mtaio"._batch_size();
+n "mtaio".new_job;
+ids bytea[] := '{}';
+begin
+foreach n in array pushes loop
+room := room - case
+when n.replaces and (n.id = any(ids) or ("mtaio"._job(q, n.id)).id is not null) then "mtaio"._slow_step_cost() else 1
+end;
+exit when room < 0;
+ids := ids || n.id;
+end loop;
+return cardinality(ids);
+end $$;
+
+create or replace function "mtaio"._admit(inout q "mtaio".queue_state, rows tid[], pushes "mtaio".new_job[])
+language plpgsql as $$
+declare
+plain record;
+begin
+delete from "mtaio".job_inbox where ctid = any(rows);
+if q.backlog > 0 then
+q.backlog := greatest(q.backlog - (select count(*) from unnest(pushes) where inbox_number < q.inbox_counted), 1);
+end if;
+plain := "mtaio"._push_plain(q, pushes);
+q := case when plain.is_stored then plain.q else ("mtaio"._push_jobs(q, pushes)).q end;
+end $$;
+
+create or replace function "mtaio"._admit_early(inout q "mtaio".queue_state, ids bytea[], newest bigint)
+language plpgsql as $$
+declare
+lanes constant record := "mtaio"._first_of_each_lane(q);
+rows_per_id constant int := greatest("mtaio"._batch_size() / greatest(cardinality(ids), 1), 1);
+chosen record;
+fitting int;
+begin
+q := lanes.q;
+select array_agg(row order by rank, number) as rows, array_agg(push order by rank, number) as pushes into chosen
+from (
+select distinct on (early.row) early.row, push, number, first_rank + nth as rank
+from (select unnest(ids), 0, rows_per_id union all select unnest(lanes.ids), 1, 1) wanted(id, first_rank, max_rows),
+lateral (
+select ctid as row, push, number, row_number() over (order by number) as nth from "mtaio".job_inbox
+where queue = q.name and (push).id = wanted.id and number >= q.first_inbox
+order by number limit wanted.max_rows) early
+where number <= newest
+order by early.row, rank
+) ranked;
+if chosen.rows is not null then
+fitting := "mtaio"._fitting_pushes(q, chosen.pushes);
+q := "mtaio"._admit(
+q, chosen.rows[:fitting], array(select n from unnest(chosen.pushes[:fitting]) n order by n.inbox_number));
+end if;
+end $$;
+
+create or replace function "mtaio"._needs_more_of_inbox(q "mtaio".queue_state, ids bytea[], is_write boolean) returns boolean
+language plpgsql as $$
+declare
+wanted bytea;
+begin
+foreach wanted in array ids loop
+continue when not is_write and "mtaio"._is_known("mtaio"._job(q, wanted), q.now);
+if exists(select from "mtaio".job_inbox where queue = q.name and (push).id = wanted and number >= q.first_inbox) then
+return true;
+end if;
+end loop;
+return false;
+end $$;
+
+create or replace function "mtaio"._first_of_each_lane(inout q "mtaio".queue_state, out ids bytea[]) language plpgsql as $$
+declare
+max_lanes constant int := 32;
+ids_per_lane constant int := greatest("mtaio"._batch_size() / (2 * max_lanes), 1);
+lane "mtaio".new_job;
+begin
+ids := '{}';
+for i in 1 .. max_lanes loop
+lane := (
+select push from "mtaio".job_inbox
+where queue = q.name and (push).group_name is not null and number >= q.first_inbox
+and ((push).group_name, (push).priority) >= (q.inbox_group, q.inbox_priority + 1)
+order by (push).group_name, (push).priority limit 1);
+q.inbox_group := coalesce(lane.group_name, '');
+q.inbox_priority := coalesce(lane.priority, 0);
+exit when lane.id is null;
+ids := ids || array(
+select (push).id from "mtaio".job_inbox
+where queue = q.name and (push).group_name = lane.group_name and (push).priority = lane.priority and number >= q.first_inbox
+order by number limit ids_per_lane);
+end loop;
+end $$;
+
+create or replace function "mtaio"._due_until(q "mtaio".queue_state) returns bigint language plpgsql as $$
+begin
+if q.backlog = 0 then
+return q.now;
+end if;
+return least(q.now, (
+select (push).arrived_at - 1 from "mtaio".job_inbox
+where queue = q.name and number >= q.first_inbox order by number limit 1));
+end $$;
+
+
+create or replace function "mtaio"._advance(inout q "mtaio".queue_state) language plpgsql as $$
+declare
+due_until bigint;
+begin
+q := "mtaio"._write_plain(q);
+if least(q.first_unblock, q.first_group_expiry) <= q.now then
+q := "mtaio"._advance_groups(q);
+end if;
+if q.first_lease <= q.now then
+q := ("mtaio"._end_attempts(q, array(
+select row(id, fence, 'expired', null, null, null)::"mtaio".job_outcome from "mtaio".job
+where queue = q.queue and state = 'running' and at between q.first_lease and q.now
+order by at, number limit "mtaio"._batch_size()), null)).q;
+end if;
+if q.first_due <= q.now then
+due_until := "mtaio"._due_until(q);
+q := "mtaio"._enqueue(q, array(
+select job from "mtaio".job
+where queue = q.queue and state = 'delayed' and at between q.first_due and due_until
+order by at, number limit "mtaio"._batch_size()));
+q.first_due := "mtaio"._first_at(q, 'delayed', q.first_due);
+end if;
+end $$;
+
+create or replace function "mtaio"._first_at(q "mtaio".queue_state, in_state "mtaio".job_state, bound bigint) returns bigint
+language plpgsql as $$
+begin
+return (select at from "mtaio".job where queue = q.queue and state = in_state and at >= bound order by at limit 1);
+end $$;
+
+create or replace function "mtaio"._forget(inout q "mtaio".queue_state) language plpgsql as $$
+declare
+max_rows constant int := 4 * "mtaio"._batch_size();
+never constant bigint := 9223372036854775807;
+entry record;
+doomed tid[] := '{}';
+begin
+if q.first_forget <= q.now or q.remembered > q.max_remembered then
+for entry in
+select * from (
+(select ctid, at, number, pushed_at, length(result) as result_bytes from "mtaio".job
+where queue = q.queue and state = 'succeeded' and at >= q.first_forget order by at, number)
+union all
+(select ctid, at, number, pushed_at, length(result) from "mtaio".job
+where queue = q.queue and state = 'cancelled' and at >= q.first_forget
+and at <= coalesce((
+select at from "mtaio".job where queue = q.queue and state = 'succeeded' and at >= greatest(q.first_forget, q.now + 1)
+order by at offset least(greatest(q.remembered - q.max_remembered, 0), max_rows) limit 1), never)
+order by at, number)
+) ended order by at, number limit max_rows
+loop
+q.first_forget := entry.at;
+exit when entry.at > q.now and q.remembered <= q.max_remembered;
+doomed := doomed || entry.ctid;
+q.remembered := q.remembered - 1;
+q.last_forgotten_push := greatest(q.last_forgotten_push, entry.pushed_at);
+q.result_bytes := q.result_bytes - coalesce(entry.result_bytes, 0);
+end loop;
+delete from "mtaio".job where ctid = any(doomed);
+if q.remembered = 0 then
+q.first_forget := null;
+end if;
+end if;
+end $$;
+
+create or replace function "mtaio"._evict_results(inout q "mtaio".queue_state) language plpgsql as $$
+declare
+entry record;
+doomed tid[] := '{}';
+begin
+for entry in
+select ctid, at, length(result) as result_bytes from "mtaio".job
+where queue = q.queue and result is not null and at >= greatest(q.first_result, q.first_forget)
+order by at, number limit 4 * "mtaio"._batch_size()
+loop
+q.first_result := entry.at;
+exit when q.result_bytes <= q.max_result_bytes;
+doomed := doomed || entry.ctid;
+q.result_bytes := q.result_bytes - entry.result_bytes;
+end loop;
+update "mtaio".job set result = null, is_result_evicted = true where ctid = any(doomed);
+end $$;
+
+create or replace function "mtaio"._tighten_bounds(inout q "mtaio".queue_state) language plpgsql as $$
+declare
+never constant bigint := 9223372036854775807;
+max_lag constant bigint := 64 + 16 * q.running;
+lagging "mtaio".job_group[];
+begin
+q.first_due := case when q.delayed > 0 then "mtaio"._first_at(q, 'delayed', q.first_due) end;
+if q.running = 0 then
+q.first_lease := null;
+q.first_active_group := null;
+else
+q.first_lease := "mtaio"._first_at(q, 'running', q.first_lease);
+if q.first_active_group < q.clock - max_lag then
+lagging := array(
+select g from "mtaio".job_group g
+where queue = q.queue and running > 0 and version between q.first_active_group and q.clock - max_lag / 2
+order by version limit "mtaio"._batch_size());
+q := "mtaio"._put_groups(q, lagging, lagging);
+end if;
+q.first_active_group := (
+select version from "mtaio".job_group
+where queue = q.queue and running > 0 and version >= q.first_active_group order by version limit 1);
+end if;
+if q.first_unblock is not null then
+q.first_unblock := (
+select timer from "mtaio".job_group
+where queue = q.queue and is_blocked and timer >= q.first_unblock and timer < never order by timer limit 1);
+end if;
+end $$;
+
+
+create or replace function "mtaio"._max_reply_bytes() returns int language sql stable as 'select "mtaio"._batch_size() * 4096';
+
+create or replace function "mtaio"._next_jobs(q "mtaio".queue_state, groups "mtaio".job_group[], p int, wanted bigint)
+returns "mtaio".job[] language plpgsql as $$
+begin
+return array(
+with slot as (
+select name, running, turns[p] as turn, first_ready[p] as first_ready
+from unnest(groups), generate_series(0, least(
+wanted,
+ready[p],
+q.max_running_per_group - running,
+greatest(q.now - greatest(not_before, q.now - q.rate_window), 0) / q.rate_interval + 1
+) - 1) k
+order by running + k, k, turns[p] limit wanted
+),
+share as (select name, running, turn, first_ready, count(*) as jobs from slot group by 1, 2, 3, 4)
+select chosen.job from share, lateral (
+select job, row_number() over (order by turn) as k from (
+select job, job.turn from "mtaio".job
+where queue = q.queue and state = 'waiting' and group_name = share.name and priority = p
+and job.turn >= share.first_ready
+order by job.turn limit share.jobs) first
+) chosen
+order by share.running + chosen.k, chosen.k, share.turn);
+end $$;
+
+create or replace function "mtaio"._end_and_take(inout q "mtaio".queue_state, request jsonb, out reply json) language plpgsql as $$
+declare
+quotas constant jsonb := request->'overdue_quotas';
+outcomes "mtaio".job_outcome[];
+histories bytea[];
+overruled json[] := '{}';
+done record;
+begin
+if request->'outcomes' <> '[]' then
+select array_agg(jsonb_populate_record(null::"mtaio".job_outcome,
+case when value->'is_over_limit' = 'true' then value || '{"kind": "over_limit"}' else value end)),
+array_agg((value->>'history')::bytea)
+into outcomes, histories from jsonb_array_elements(request->'outcomes');
+done := "mtaio"._end_attempts(q, outcomes, histories);
+q := done.q;
+overruled := done.overruled;
+end if;
+if q.result_bytes > q.max_result_bytes then
+q := "mtaio"._evict_results(q);
+end if;
+done := "mtaio"._take(q, (request->'limit')::bigint, array[quotas->>0, quotas->>1, quotas->>2]::bigint[]);
+q := done.q;
+reply := case
+when (request->'wants_overruled')::boolean then json_build_object('jobs', done.reply, 'overruled', overruled)
+else done.reply
+end;
+end $$;
+
+create or replace function "mtaio"._take(inout q "mtaio".queue_state, wanted bigint, quotas bigint[], out reply json)
+language plpgsql as $$
+declare
+bytes_left bigint := "mtaio"._max_reply_bytes();
+rounds_left int := "mtaio"._batch_size() / "mtaio"._slow_step_cost();
+groups "mtaio".job_group[];
+candidates int;
+chosen int;
+overtakes boolean;
+chosen_groups "mtaio".job_group[];
+j "mtaio".job;
+batch "mtaio".job[];
+taken "mtaio".job[] := '{}';
+were_interrupted boolean[] := '{}';
+waits bigint[] := '{}';
+unusable "mtaio".job_outcome[];
+begin
+wanted := case when q.is_paused then 0 else least(wanted, q.max_running - q.running, "mtaio"._batch_size()) end;
+while wanted > 0 and bytes_left > 0 and rounds_left > 0 loop
+rounds_left := rounds_left - 1;
+candidates := 0;
+for p in reverse 3 .. 1 loop
+continue when q.eligible[p] = 0 or candidates > 0 and quotas[p] = 0;
+groups := "mtaio"._next_groups(q, p, case when candidates = 0 then wanted else 1 end);
+continue when cardinality(groups) = 0;
+continue when candidates > 0 and q.now - "mtaio"._ready_since(groups[1], p) < q.max_priority_wait;
+if candidates = 0 or q.served[p] < q.served[chosen] then
+chosen := p;
+chosen_groups := groups;
+overtakes := candidates > 0;
+end if;
+candidates := candidates + 1;
+end loop;
+exit when candidates = 0;
+if overtakes then
+quotas[chosen] := quotas[chosen] - 1;
+end if;
+
+batch := '{}';
+foreach j in array "mtaio"._next_jobs(q, chosen_groups, chosen, case when candidates = 1 then wanted else 1 end) loop
+were_interrupted := were_interrupted || (j.fence is not null);
+waits := array_append(waits, q.now - j.since);
+q.fence := greatest(q.fence + 1, q.now);
+q.clock := q.clock + 1;
+j.state := 'running';
+j.at := q.now + q.lease;
+j.turn := q.clock;
+j.since := q.now;
+j.fence := q.fence;
+j.attempts := j.attempts + 1;
+batch := batch || j;
+bytes_left := bytes_left - j.size - coalesce(length(j.history), 0);
+exit when bytes_left <= 0;
+end loop;
+if cardinality(batch) = 0 then
+raise 'a group of the queue lacks the ready jobs that it counts' using errcode = 'data_corrupted';
+end if;
+q.served[chosen] := q.fence;
+q := "mtaio"._start_attempts(q, batch);
+taken := taken || batch;
+wanted := wanted - cardinality(batch);
+end loop;
+
+select coalesce(json_agg(started) filter (where payload is not null), '[]'),
+array_agg(row(id, fence, 'dead', null, 'the job''s payload is missing from the database', null)::"mtaio".job_outcome)
+filter (where payload is null)
+into reply, unusable from (
+select id, fence, attempts, key, group_name, priority, pushed_at, q.now - pushed_at as age, error,
+were_interrupted[ordinality] as was_interrupted, content.payload, content.attributes,
+waits[ordinality] as waited, was_postponed, is_compensating, is_displaced, is_woken, history,
+case when has_steps then "mtaio"._steps(body) end as steps
+from unnest(taken) with ordinality
+left join lateral (select payload, attributes from "mtaio".job_body where job_body.number = body limit 1) content on true
+order by ordinality
+) started;
+if unusable is not null then
+q := ("mtaio"._end_attempts(q, unusable, null)).q;
+end if;
+end $$;
+
+create or replace function "mtaio"._start_attempts(inout q "mtaio".queue_state, jobs "mtaio".job[]) language plpgsql as $$
+begin
+q := "mtaio"._put_jobs(q, jobs);
+q.first_lease := least(q.first_lease, q.now + q.lease);
+insert into "mtaio".job_attempt (queue, fence, id, status)
+select queue, fence, id, case when fence = revoked_fence then 'revoked' else 'open' end from unnest(jobs);
+end $$;
+
+
+create or replace function "mtaio"._end_attempts(
+inout q "mtaio".queue_state, outcomes "mtaio".job_outcome[], histories bytea[], out overruled json[]
+) language plpgsql as $$
+declare
+retry_at constant bigint := q.now + 100000;
+entry record;
+o "mtaio".job_outcome;
+j "mtaio".job;
+fences bigint[] := '{}';
+attempts tid[] := '{}';
+ended "mtaio".job[] := '{}';
+begin
+overruled := '{}';
+for entry in
+select o_, listed.history, holder.job, attempt.ctid, attempt.status, attempt.result
+from (select unnest(outcomes) as o_, unnest(histories) as history) listed
+left join lateral (
+select job from "mtaio".job where queue = q.queue and id = (o_).id and fence = (o_).fence limit 1
+) holder on true
+left join lateral (
+select ctid, status, result from "mtaio".job_attempt where queue = q.queue and fence = (holder.job).fence
+for update skip locked
+) attempt on true
+loop
+j := entry.job;
+if j.fence is null or j.fence = any(fences) then
+overruled := overruled || json_build_array((entry.o_).fence, 'lost');
+continue;
+elsif (j.pending).kind is null then
+o := entry.o_;
+j.history := coalesce(entry.history, j.history);
+else
+o := j.pending;
+end if;
+if j.state = 'running' and entry.status is null then
+update "mtaio".job set at = retry_at, pending = case when o.kind <> 'expired' then o end, history = j.history
+where queue = q.queue and id = j.id;
+q.first_lease := least(q.first_lease, retry_at);
+q.clock := q.clock + (j.at > retry_at)::int;
+continue;
+end if;
+
+fences := fences || j.fence;
+attempts := attempts || entry.ctid;
+if j.is_removed and entry.status is distinct from 'finished'
+or j.is_compensating and (o.kind = 'succeeded' or entry.status = 'finished')
+then
+j.state := 'cancelled';
+overruled := overruled || json_build_array(o.fence, 'cancelled');
+elsif o.kind = 'succeeded' or entry.status = 'finished' then
+j.state := 'succeeded';
+j.is_removed := false;
+j.result := coalesce(o.result, entry.result);
+if o.kind <> 'succeeded' then
+overruled := overruled || json_build_array(o.fence, 'finished');
+end if;
+else
+if j.is_cancelling and not j.is_compensating then
+overruled := overruled || json_build_array(o.fence, 'cancelled');
+end if;
+j := "mtaio"._without_success(j, o, q.now);
+end if;
+ended := ended || j;
+end loop;
+if cardinality(ended) > 0 then
+delete from "mtaio".job_attempt where ctid = any(attempts);
+q := "mtaio"._move(q, ended);
+end if;
+end $$;
+
+create or replace function "mtaio"._without_success(inout j "mtaio".job, o "mtaio".job_outcome, now_micros bigint)
+language plpgsql as $$
+declare
+is_snoozed constant boolean := o.kind in ('snoozed', 'snoozing', 'sleeping');
+begin
+j.state := case when o.kind in ('expired', 'released') then 'waiting'
+when o.kind in ('dead', 'over_limit') then 'dead' else 'delayed' end;
+j.at := now_micros + o.delay;
+j.delay_reason := case
+when o.kind in ('failed', 'postponed') then 'awaiting_retry'
+when o.kind = 'snoozing' then 'snoozed'
+when o.kind = 'sleeping' then 'sleeping'
+end;
+if o.kind <> 'expired' then
+j.fence := null;
+end if;
+if o.error is not null then
+j.error := o.error;
+j.was_postponed := o.kind = 'postponed';
+end if;
+if is_snoozed or o.kind in ('released', 'postponed', 'over_limit') then
+j.attempts := greatest(j.attempts - 1, 0);
+end if;
+j.is_displaced := j.is_displaced and not is_snoozed and o.kind <> 'failed';
+j.is_woken := j.is_woken and not is_snoozed;
+
+if not j.is_cancelling or j.is_compensating then
+if (j.successor).id is not null and not j.has_steps then
+j.state := 'cancelled';
+end if;
+elsif j.compensates and j.has_steps then
+j := "mtaio"._compensating(j);
+j.state := 'waiting';
+else
+j.state := 'cancelled';
+end if;
+end $$;
+
+create or replace function "mtaio"._revoke(j "mtaio".job) returns text language plpgsql as $$
+declare
+attempt record;
+begin
+if j.state <> 'running' then
+update "mtaio".job set revoked_fence = fence where queue = j.queue and id = j.id;
+return null;
+end if;
+select ctid, status into attempt from "mtaio".job_attempt where queue = j.queue and fence = j.fence for update skip locked;
+if not found then
+return 'finishing';
+elsif attempt.status = 'open' then
+update "mtaio".job_attempt set status = 'revoked' where ctid = attempt.ctid;
+end if;
+return case when attempt.status = 'finished' then 'finished' end;
+end $$;
+
+create or replace function "mtaio"._update(inout q "mtaio".queue_state, updates jsonb, caller_compensates boolean, out reply json)
+language plpgsql as $$
+declare
+u record;
+step record;
+j "mtaio".job;
+hold text;
+holds text[] := '{}';
+begin
+for u in
+select * from jsonb_to_recordset(updates)
+as (id bytea, fence bigint, renews boolean, progress int, steps jsonb, is_last boolean)
+loop
+j := "mtaio"._job(q, u.id);
+if u.is_last and j.fence = u.fence then
+hold := "mtaio"._revoke(j);
+if hold is not null then
+holds := holds || hold;
+continue;
+end if;
+j.revoked_fence := j.fence;
+end if;
+if j.fence is distinct from u.fence or j.is_removed or (j.pending).kind is not null
+or j.state = 'waiting'
+and (q.running >= q.max_running or ("mtaio"._group(q.queue, j.group_name)).running >= q.max_running_per_group)
+then
+holds := holds || 'lost'::text;
+continue;
+end if;
+holds := holds || case when j.is_cancelling then 'cancelled' else 'held' end;
+continue when not u.renews;
+
+j.at := q.now + q.lease;
+j.progress := coalesce(u.progress, j.progress);
+for step in select * from jsonb_to_recordset(u.steps) as (name bytea, value bytea) loop
+j.size := j.size + length(step.value)
+- coalesce((select length(value) from "mtaio".job_step where body = j.body and name = step.name), 0);
+insert into "mtaio".job_step values (j.body, step.name, step.value)
+on conflict (body, name) do update set value = excluded.value;
+j.has_steps := true;
+j.attempts := 1;
+j.compensates := j.compensates or caller_compensates;
+j.is_woken := false;
+end loop;
+if j.state = 'waiting' then
+j.state := 'running';
+j.turn := null;
+q := "mtaio"._start_attempts(q, array[j]);
+else
+update "mtaio".job
+set at = j.at, progress = j.progress, size = j.size, has_steps = j.has_steps, attempts = j.attempts,
+compensates = j.compensates, is_woken = j.is_woken
+where queue = q.queue and id = j.id;
+q.first_lease := least(q.first_lease, j.at);
+end if;
+end loop;
+reply := to_json(holds);
+end $$;
+
+
+create or replace function "mtaio"._live_jobs(q "mtaio".queue_state, ids bytea[]) returns "mtaio".job[] language plpgsql as $$
+begin
+return array(
+select live.job
+from (select id, min(i) as i from unnest(ids) with ordinality listed(id, i) group by id) wanted,
+lateral (select job from "mtaio".job where queue = q.queue and id = wanted.id and state <= 'dead' limit 1) live
+order by wanted.i);
+end $$;
+
+create or replace function "mtaio"._matching(q "mtaio".queue_state, ids bytea[], request jsonb) returns bytea[]
+language plpgsql as $$
+declare
+in_state constant "mtaio".job_state := request->>'state';
+reason constant text := request->>'reason';
+begin
+return array(
+select j.id from unnest("mtaio"._live_jobs(q, ids)) j
+where "mtaio"._shown_state(j) = in_state and (reason is null or j.state = 'delayed' and "mtaio"._delay_reason(j) = reason));
+end $$;
+
+create or replace function "mtaio"._retry(inout q "mtaio".queue_state, ids bytea[], starts_over boolean, out reply json)
+language plpgsql as $$
+declare
+j "mtaio".job;
+jobs "mtaio".job[] := '{}';
+begin
+foreach j in array "mtaio"._live_jobs(q, ids) loop
+continue when j.state <> 'dead';
+j.attempts := 0;
+j.place := null;
+j.is_displaced := false;
+if starts_over then
+delete from "mtaio".job_step where body = j.body;
+j.has_steps := false;
+j.progress := null;
+end if;
+jobs := jobs || j;
+end loop;
+q := "mtaio"._enqueue(q, jobs);
+reply := to_json(cardinality(jobs));
+end $$;
+
+create or replace function "mtaio"._cancel(
+inout q "mtaio".queue_state, ids bytea[], op text, caller_compensates boolean, out reply json
+) language plpgsql as $$
+declare
+removes constant boolean := op <> 'cancel';
+j "mtaio".job;
+marked "mtaio".job[] := '{}';
+due "mtaio".job[] := '{}';
+ended "mtaio".job[] := '{}';
+changed int := 0;
+begin
+foreach j in array "mtaio"._live_jobs(q, ids) loop
+continue when "mtaio"._shown_state(j) = 'cancelled' or op = 'remove_dead' and j.state <> 'dead';
+j := "mtaio"._drop_successor(j);
+j.compensates := j.compensates or caller_compensates;
+changed := changed + (removes or j.is_removed or not j.is_cancelling)::int;
+if j.state = 'running' then
+j.is_cancelling := true;
+j.is_removed := j.is_removed or removes;
+j.turn := null;
+marked := marked || j;
+if removes then
+perform "mtaio"._revoke(j);
+end if;
+elsif j.is_compensating and not removes then
+marked := marked || j;
+elsif removes or not (j.compensates and j.has_steps) then
+ended := ended || j;
+elsif j.state = 'waiting' then
+marked := marked || "mtaio"._compensating(j);
+else
+j.place := case when j.state <> 'dead' then j.place end;
+due := due || "mtaio"._compensating(j);
+end if;
+end loop;
+q := "mtaio"._put_jobs(q, marked);
+q := "mtaio"._enqueue(q, due);
+q := "mtaio"._cancel_jobs(q, ended);
+reply := to_json(changed);
+end $$;
+
+create or replace function "mtaio"._run_now(
+inout q "mtaio".queue_state, ids bytea[], only_reason text, displaces boolean, out reply json
+) language plpgsql as $$
+declare
+j "mtaio".job;
+reason text;
+jobs "mtaio".job[] := '{}';
+begin
+foreach j in array "mtaio"._live_jobs(q, ids) loop
+continue when j.state <> 'delayed' or j.at <= q.now or displaces and j.is_compensating;
+reason := "mtaio"._delay_reason(j);
+continue when only_reason is not null and reason is distinct from only_reason;
+j.at := q.now;
+j.is_displaced := j.is_displaced or displaces;
+j.is_woken := j.is_woken or coalesce(reason = 'sleeping', j.has_steps);
+jobs := jobs || j;
+end loop;
+q := "mtaio"._enqueue_or_park(q, jobs, null);
+reply := to_json(cardinality(jobs));
+end $$;
+
+create or replace function "mtaio"._pause(inout q "mtaio".queue_state, pauses boolean, out reply json) language plpgsql as $$
+begin
+reply := to_json((q.is_paused <> pauses)::int);
+q.clock := q.clock + (q.is_paused <> pauses)::int;
+q.is_paused := pauses;
+end $$;
+
+create or replace function "mtaio"._control_group(inout q "mtaio".queue_state, op text, group_name bytea, delay bigint, out reply json)
+language plpgsql as $$
+declare
+was constant "mtaio".job_group := "mtaio"._group(q.queue, group_name);
+g "mtaio".job_group := was;
+begin
+case op
+when 'pause_group' then
+g.is_paused := true;
+when 'delay_group' then
+g.not_before := greatest(g.not_before, q.now + delay);
+when 'resume_group' then
+g.is_paused := false;
+g.not_before := least(g.not_before, q.now);
+end case;
+reply := to_json((g <> was)::int);
+if g <> was then
+q := "mtaio"._put_groups(q, array[was], array[g]);
+end if;
+end $$;
+
+
+create or replace function "mtaio"._job(q "mtaio".queue_state, job_id bytea) returns "mtaio".job language plpgsql as $$
+declare
+j "mtaio".job;
+begin
+select * into j from "mtaio".job where queue = q.queue and id = job_id;
+return j;
+end $$;
+
+create or replace function "mtaio"._is_known(j "mtaio".job, now_micros bigint) returns boolean language sql immutable as $$
+select (j.state <= 'dead' or j.at > now_micros) is true
+$$;
+
+create or replace function "mtaio"._shown_state(j "mtaio".job) returns "mtaio".job_state language sql immutable as $$
+select case when j.is_removed and (j.successor).id is null then 'cancelled' else j.state end
+$$;
+
+create or replace function "mtaio"._delay_reason(j "mtaio".job) returns text language plpgsql immutable as $$
+begin
+return case when j.since is null then 'scheduled' else j.delay_reason end;
+end $$;
+
+create or replace function "mtaio"._steps(body_number bigint) returns json language plpgsql as $$
+begin
+return (select json_agg(step) from (select name, value from "mtaio".job_step where body = body_number) step);
+end $$;
+
+create or replace function "mtaio"._record(q "mtaio".queue_state, j "mtaio".job, is_full boolean) returns json language plpgsql as $$
+declare
+state constant "mtaio".job_state := "mtaio"._shown_state(j);
+content "mtaio".job_body;
+begin
+if is_full and state <= 'dead' then
+select * into content from "mtaio".job_body where number = j.body;
+end if;
+return json_build_object(
+'id', j.id,
+'state', state,
+'key', j.key,
+'group_name', j.group_name,
+'priority', j.priority,
+'attempts', j.attempts,
+'age', q.now - j.pushed_at,
+'due_in', case when state = 'delayed' then j.at - q.now end,
+'delay_reason', case when state = 'delayed' then "mtaio"._delay_reason(j) end,
+'dead_for', case when state = 'dead' then q.now - j.since end,
+'running_for', case when state = 'running' then q.now - j.since end,
+'dead_number', case when state = 'dead' then j.at end,
+'progress', j.progress,
+'error', j.error,
+'is_cancelling', state <= 'dead' and j.is_cancelling,
+'is_displaced', state <= 'dead' and j.is_displaced,
+'has_successor', (j.successor).id is not null,
+'is_result_evicted', j.is_result_evicted,
+'payload', content.payload,
+'attributes', content.attributes,
+'steps', case when content.number is not null and j.has_steps then "mtaio"._steps(j.body) end,
+'history', case when is_full and state <= 'dead' then j.history end,
+'result', case when is_full then j.result end);
+end $$;
+
+create or replace function "mtaio"._find(q "mtaio".queue_state, ids bytea[], is_full boolean) returns json language plpgsql as $$
+declare
+id bytea;
+j "mtaio".job;
+records json[] := '{}';
+begin
+foreach id in array ids loop
+j := "mtaio"._job(q, id);
+records := array_append(records, case when "mtaio"._is_known(j, q.now) then "mtaio"._record(q, j, is_full) end);
+end loop;
+return to_json(records);
+end $$;
+
+create or replace function "mtaio"._list(q "mtaio".queue_state, request jsonb) returns json language plpgsql as $$
+declare
+in_group constant bytea := request->>'group_name';
+in_state constant "mtaio".job_state := request->>'state';
+after_at constant bigint := request->'after'->0;
+after_number constant bigint := request->'after'->1;
+bound constant bigint := case
+when in_state in ('waiting', 'dead') then after_at
+when in_state = 'delayed' then q.first_due
+when in_state = 'running' then q.first_lease
+else q.first_forget
+end;
+page_size constant int := request->'limit';
+is_full constant boolean := request->'is_full';
+max_seen constant int := case when in_group is null then page_size + 1 else greatest(page_size + 1, 1000) end;
+seen "mtaio".job[];
+j "mtaio".job;
+shown "mtaio".job_state;
+last bigint[];
+records json[] := '{}';
+has_more boolean;
+begin
+if in_group is not null then
+seen := array(
+select job from "mtaio".job
+where queue = q.queue and group_name = in_group and group_name <> '' and state <= 'dead' and number > after_number
+order by number limit max_seen);
+else
+seen := array(
+select job from (
+(select job, at, number from "mtaio".job
+where bound is not null and queue = q.queue and state = in_state and at is not null
+and (at, number) > (greatest(after_at, bound), case when bound > after_at then 0 else after_number end)
+order by at, number limit max_seen)
+union all
+select job, at, number from "mtaio".job
+where in_state = 'cancelled' and queue = q.queue and state = 'running' and at >= q.first_lease and is_removed
+and (at, number) > (after_at, after_number)
+) both_kinds order by at, number limit max_seen);
+end if;
+
+has_more := cardinality(seen) = max_seen;
+foreach j in array seen loop
+shown := "mtaio"._shown_state(j);
+if "mtaio"._is_known(j, q.now) and shown = coalesce(in_state, shown) and (in_group is null or shown <= 'dead') then
+if cardinality(records) = page_size then
+has_more := true;
+exit;
+end if;
+records := records || "mtaio"._record(q, j, is_full);
+end if;
+last := array[j.at, j.number];
+end loop;
+return json_build_object('jobs', records, 'next', case when has_more then last end);
+end $$;
+
+create or replace function "mtaio"._list_groups(q "mtaio".queue_state, request jsonb) returns json language plpgsql as $$
+declare
+wanted constant int := request->'limit';
+groups "mtaio".job_group[];
+begin
+case request->>'op'
+when 'named_group' then
+groups := array["mtaio"._group(q.queue, (request->>'group_name')::bytea)];
+when 'busiest_groups' then
+groups := array(
+select g from "mtaio".job_group g
+where queue = q.queue and waiting + delayed + running + dead > 0 and length(name) > 0
+order by waiting + delayed + running + dead desc limit wanted);
+when 'blocked_groups' then
+groups := array(
+select g from "mtaio".job_group g
+where queue = q.queue and is_blocked and timer > q.now and length(name) > 0
+order by timer limit wanted);
+end case;
+return (
+select coalesce(json_agg(status), '[]') from (
+select name, waiting, running, delayed, dead, is_paused,
+case when not_before > q.now then not_before - q.now end as blocked_for
+from unnest(groups)) status);
+end $$;
+
+create or replace function "mtaio"._next_timer(q "mtaio".queue_state) returns bigint language sql immutable as $$
+select least(q.first_due, q.first_lease, q.first_unblock)
+$$;
+
+create or replace function "mtaio"._summary(q "mtaio".queue_state, ready_since bigint) returns json language sql as $$
+select json_build_object(
+'version', q.clock,
+'waiting', q.waiting + q.backlog,
+'running', q.running,
+'delayed', q.delayed,
+'dead', q.dead,
+'remembered', q.remembered,
+'delay', q.now - ready_since,
+'is_paused', q.is_paused,
+'groups', q.groups,
+'blocked_groups', q.blocked_groups,
+'has_backlog', q.backlog > 0 or (least("mtaio"._next_timer(q), q.first_forget, q.first_group_expiry) < q.now) is true,
+'next_due', case
+when ready_since is not null and not q.is_paused and (q.running >= q.max_running) is not true then 0
+when "mtaio"._next_timer(q) is not null then greatest("mtaio"._next_timer(q) - q.now, 1000)
+end)
+$$;
+
+create or replace function "mtaio"._summarize(inout q "mtaio".queue_state, out summary json) language plpgsql as $$
+declare
+normal constant int := 2;
+g "mtaio".job_group;
+ready_since bigint;
+begin
+if q.plain_ready > 0 and (q.running >= q.max_running_per_group) is not true then
+g.queue := q.queue;
+g.name := '';
+g.first_ready := array[0, q.plain_first_ready, 0];
+ready_since := "mtaio"._ready_since(g, normal);
+end if;
+for p in 1 .. 3 loop
+continue when q.eligible[p] = 0 or q.plain_ready is not null;
+g := ("mtaio"._next_groups(q, p, 1))[1];
+continue when g.name is null;
+ready_since := least(ready_since, "mtaio"._ready_since(g, p));
+if g.running = 0 then
+q.first_idle_turn[p] := g.turns[p];
+end if;
+end loop;
+summary := "mtaio"._summary(q, ready_since);
+end $$;
+
+create or replace function "mtaio"._readable(bytes bytea) returns text language plpgsql stable strict as $$
+begin
+return convert_from(bytes, 'UTF8');
+exception when character_not_in_repertoire or untranslatable_character then
+return '\x' || encode(bytes, 'hex');
+end $$;
+
+
+create or replace function "mtaio"._write_plain(inout q "mtaio".queue_state) language plpgsql as $$
+begin
+if q.plain_ready is not null then
+q := "mtaio"._write_group(q);
+end if;
+if q.unwritten_takes is not null then
+q := "mtaio"._write_running(q);
+end if;
+end $$;
+
+create or replace function "mtaio"._write_running(inout q "mtaio".queue_state) language plpgsql as $$
+begin
+update "mtaio".job
+set state = 'running', at = lease_end, turn = null, since = taken_at, attempts = attempts + 1, fence = attempt.fence
+from (
+select fence, taken_at, lease_end, (select ctid from "mtaio".job where queue = q.queue and id = open.id) as job_row
+from unnest(q.unwritten_takes), lateral (
+select fence, id from "mtaio".job_attempt where queue = q.queue and fence between first_fence and last_fence offset 0) open
+offset 0) attempt
+where ctid = job_row;
+q.unwritten_takes := null;
+end $$;
+
+create or replace function "mtaio"._write_group(inout q "mtaio".queue_state) language plpgsql as $$
+declare
+normal constant int := 2;
+was constant "mtaio".job_group := "mtaio"._group(q.queue, '');
+g "mtaio".job_group := was;
+begin
+g.waiting := q.waiting;
+g.running := q.running;
+g.ready[normal] := q.plain_ready;
+g.first_ready[normal] := q.plain_first_ready;
+q.plain_ready := null;
+q.plain_first_ready := null;
+q := "mtaio"._put_groups(q, array[was], array[g]);
+end $$;
+
+create or replace function "mtaio"._may_be_plain(q "mtaio".queue_state) returns boolean language sql immutable as $$
+select q.groups + q.eligible[1] + q.eligible[3] + q.backlog = 0 and not q.is_paused and q.rate_interval is null
+and (q.result_bytes > q.max_result_bytes or "mtaio"._next_timer(q) <= q.now) is not true
+$$;
+
+create or replace function "mtaio"._is_empty_take(q "mtaio".queue_state, request jsonb) returns boolean language plpgsql as $$
+begin
+return request ? 'wants_overruled' and not "mtaio"._has_ready_jobs(q.plain_ready, q.eligible) and q.backlog = 0
+and (least("mtaio"._next_timer(q), q.first_forget, q.first_group_expiry) <= q.now
+or q.remembered > q.max_remembered or q.result_bytes > q.max_result_bytes) is not true;
+end $$;
+
+create or replace function "mtaio"._pass_keys(q "mtaio".queue_state, outcomes jsonb) returns int language plpgsql as $$
+declare
+normal constant int := 2;
+next record;
+begin
+select count(*) as jobs, array_agg(next_of_key.ctid) as rows, bool_and(priority = normal) as is_plain into next
+from jsonb_to_recordset(outcomes) o(id bytea),
+lateral (select key, place from "mtaio".job where queue = q.queue and id = o.id limit 1) j,
+lateral (
+select ctid, priority from "mtaio".job where queue = q.queue and key = j.key and place > j.place order by place limit 1
+) next_of_key;
+if next.is_plain then
+update "mtaio".job set turn = q.clock + array_position(next.rows, ctid), since = q.now where ctid = any(next.rows);
+end if;
+return case when next.is_plain is not false then next.jobs end;
+end $$;
+
+create or replace function "mtaio"._take_plain(q "mtaio".queue_state, stored "mtaio".queue_state, request jsonb) returns bytea
+language plpgsql as $$
+declare
+normal constant int := 2;
+max_unwritten_takes constant int := 16;
+ended constant int := jsonb_array_length(request->'outcomes');
+ending record;
+wanted int;
+last_fence bigint;
+taking record;
+begin
+if not "mtaio"._may_be_plain(q) or q.first_group_expiry <= q.now or ended + coalesce(q.plain_ready, q.eligible[normal]) = 0
+or request @? '$.outcomes[*] ? (@.kind != "succeeded" || @.result != null)'
+then
+return null;
+elsif q.plain_ready is null then
+select ready[normal], first_ready[normal] into q.plain_ready, q.plain_first_ready
+from "mtaio"._group(q.queue, '') where not is_blocked and not_before <= q.now;
+if not found then
+return null;
+end if;
+end if;
+
+if ended > 0 then
+select count(distinct o.fence) as jobs, array_agg(attempt.ctid) as attempts, array_agg(j.ctid) as rows,
+array_agg(body) as bodies, min(remember) as remember, count(place) as keys
+into ending
+from jsonb_to_recordset(request->'outcomes') o(id bytea, fence bigint),
+lateral (
+select ctid from "mtaio".job_attempt where queue = q.queue and fence = o.fence and id = o.id and result is null
+for update skip locked) attempt,
+lateral (
+select ctid, body, remember, place from "mtaio".job
+where queue = q.queue and id = o.id and not (is_removed or is_compensating or has_steps)
+and successor is null and pending is null
+limit 1) j;
+if ending.jobs < ended then
+return null;
+elsif ending.keys > 0 then
+q.plain_ready := q.plain_ready + "mtaio"._pass_keys(q, request->'outcomes');
+if q.plain_ready is null then
+return null;
+end if;
+end if;
+delete from "mtaio".job_attempt where ctid = any(ending.attempts);
+delete from "mtaio".job_body where number = any(ending.bodies);
+update "mtaio".job
+set state = 'succeeded', at = q.now + remember, attempts = attempts + (state = 'waiting')::int, turn = null, fence = null,
+error = null, progress = null, history = null
+where ctid = any(ending.rows);
+q.running := q.running - ended;
+q.remembered := q.remembered + ended;
+q.first_forget := least(q.first_forget, q.now + ending.remember);
+end if;
+
+wanted := greatest(0, least(
+(request->'limit')::bigint, q.plain_ready, "mtaio"._batch_size(), least(q.max_running, q.max_running_per_group) - q.running));
+last_fence := greatest(q.fence, q.now - 1);
+select count(payload) = wanted as is_plain, array_agg(id) as ids, max(turn) filter (where n <= wanted) as last_turn,
+min(since) filter (where n > wanted) as ready_since,
+string_agg(format(
+$j${"id":"\%s","fence":%s,"key":%s,"pushed_at":%s,"age":%s,"waited":%s,"payload":"\%s","attributes":"\%s","attempts":1,
+"group_name":"\\x","priority":2,"was_interrupted":false,"is_compensating":false,"is_displaced":false,"is_woken":false}$j$,
+id, last_fence + n, coalesce(to_json(key), 'null'), pushed_at, q.now - pushed_at, q.now - since, payload, attributes
+), ',') filter (where n <= wanted) as jobs
+into taking
+from (
+select id, key, turn, body, pushed_at, since, row_number() over (order by turn rows current row) as n,
+attempts = 0 and num_nonnulls(fence, error, history) = 0 and size * wanted < "mtaio"._max_reply_bytes()
+and not (has_steps or is_compensating or is_displaced or is_woken) as is_plain
+from "mtaio".job
+where queue = q.queue and state = 'waiting' and group_name = '' and priority = normal and turn >= q.plain_first_ready
+order by turn limit wanted + 1) j
+left join lateral (
+select payload, attributes from "mtaio".job_body where number = body and is_plain and n <= wanted limit 1) content on true;
+if ended = 0 and (wanted = 0 or not taking.is_plain) then
+return null;
+end if;
+
+if q.running = 0 then
+q.unwritten_takes := null;
+q.first_lease := null;
+elsif cardinality(q.unwritten_takes) >= max_unwritten_takes then
+q := "mtaio"._write_running(q);
+q.first_lease := "mtaio"._first_at(q, 'running', q.first_lease);
+end if;
+if wanted > 0 and taking.is_plain then
+insert into "mtaio".job_attempt (queue, fence, id)
+select q.queue, last_fence + generate_series(1, wanted), unnest(taking.ids[:wanted]);
+q.fence := last_fence + wanted;
+q.served[normal] := q.fence;
+q.unwritten_takes := q.unwritten_takes || row(last_fence + 1, q.fence, q.now, q.now + q.lease)::"mtaio".job_take;
+q.first_lease := least(q.first_lease, q.now + q.lease);
+q.waiting := q.waiting - wanted;
+q.running := q.running + wanted;
+q.plain_ready := q.plain_ready - wanted;
+q.plain_first_ready := taking.last_turn + 1;
+end if;
+q.clock := q.clock + ended + 1;
+if q.first_forget <= q.now or q.remembered > q.max_remembered then
+q := "mtaio"._forget(q);
+end if;
+perform "mtaio"._store_queue(q, stored), "mtaio"._wake_after_call(q, stored);
+if not taking.is_plain then
+return "mtaio"._run_locked(q.queue, request || '{"outcomes": []}');
+end if;
+return convert_to(format(
+case when request ? 'wants_overruled' then '{"value":{"jobs":[%s],"overruled":[]},"summary":%s}'
+else '{"value":[%s],"summary":%s}' end,
+taking.jobs,
+"mtaio"._summary(q, case when (q.running >= q.max_running_per_group) is not true then taking.ready_since end)), 'UTF8');
+end $$;
+
+create or replace function "mtaio"._push_plain(inout q "mtaio".queue_state, pushes "mtaio".new_job[], out is_stored boolean)
+language plpgsql as $$
+declare
+normal constant int := 2;
+stays_plain boolean;
+change record;
+g "mtaio".job_group;
+olds "mtaio".job_group[] := '{}';
+news "mtaio".job_group[] := '{}';
+begin
+select bool_and(group_name = '' and priority = normal), count(distinct id) = count(*) and bool_and(
+(due_at > arrived_at or pushed_at <= q.last_forgotten_push) is not true
+and (select true from "mtaio".job where queue = q.queue and id = n.id) is null
+and (key is null or (q.backlog > 0 or q.first_due <= q.now) is not true and (
+select true from "mtaio".job where queue = q.queue and key = n.key and successor_joins_at <= q.now limit 1) is null))
+into stays_plain, is_stored from unnest(pushes) n;
+if is_stored is not true then
+is_stored := false;
+return;
+elsif not stays_plain then
+q := "mtaio"._write_plain(q);
+end if;
+
+for change in
+with inserted as (
+insert into "mtaio".job (
+queue, id, number, state, at, turn, place, since, key, group_name, priority, body, size, pushed_at, remember,
+attempts, has_steps, is_cancelling, is_removed, is_result_evicted)
+select q.queue, id, number, 'waiting', number,
+case when key is null or row_number() over (partition by key order by number) = 1 and (
+select state < 'dead' from "mtaio".job
+where queue = q.queue and key = n.key and place is not null order by place desc limit 1
+) is not true then number end,
+case when key is not null then number end, q.now, key, group_name, priority, body, size, pushed_at, remember,
+0, false, false, false, false
+from (select *, q.clock + ordinality as number from unnest(pushes) with ordinality) n
+returning group_name, priority, turn)
+select group_name, priority, count(*) as jobs, count(turn) as ready, min(turn) as first_ready
+from inserted group by group_name, priority order by group_name
+loop
+if q.plain_ready is not null then
+q.plain_first_ready := case when q.plain_ready = 0 then q.clock + 1 else q.plain_first_ready end;
+q.plain_ready := q.plain_ready + change.ready;
+exit;
+elsif g.name is distinct from change.group_name then
+g := "mtaio"._group(q.queue, change.group_name);
+olds := olds || g;
+end if;
+g.waiting := g.waiting + change.jobs;
+if g.ready[change.priority] = 0 and change.ready > 0 then
+g.turns[change.priority] := change.first_ready;
+g.first_ready[change.priority] := change.first_ready;
+end if;
+g.ready[change.priority] := g.ready[change.priority] + change.ready;
+news[cardinality(olds)] := g;
+end loop;
+q.clock := q.clock + cardinality(pushes);
+q.waiting := q.waiting + cardinality(pushes);
+if q.plain_ready is null then
+q := "mtaio"._put_groups(q, olds, news);
+end if;
+end $$;
+
+
+create or replace function "mtaio"._queue_state(queue_id int) returns "mtaio".queue_state language plpgsql as $$
+declare
+q "mtaio".queue_state;
+begin
+select * into q from "mtaio".queue_state where queue = queue_id order by version desc limit 1;
+return q;
+end $$;
+
+create or replace function "mtaio"._lock_queue(queue_name bytea) returns "mtaio".queue language plpgsql as $$
+declare
+locked "mtaio".queue;
+begin
+perform pg_advisory_xact_lock('"mtaio".queue'::regclass::oid::int, hashtext(encode(queue_name, 'hex')));
+select * into locked from "mtaio".queue where name = queue_name;
+if not found then
+while locked.id is null loop
+insert into "mtaio".queue (name) values (queue_name) on conflict (id) do nothing returning * into locked;
+end loop;
+insert into "mtaio".queue_state (queue, name, inbox_snapshot) values (locked.id, queue_name, '3:3:');
+end if;
+return locked;
+end $$;
+
+create or replace function "mtaio"._dispatch(inout q "mtaio".queue_state, request jsonb, ids bytea[], out reply json)
+language plpgsql as $$
+declare
+op constant text := request->>'op';
+compensates constant boolean := (request->'compensates')::boolean is true;
+done record;
+begin
+case op
+when 'push' then
+done := "mtaio"._push(q, request->'jobs');
+when 'take' then
+done := "mtaio"._end_and_take(q, request);
+when 'update' then
+done := "mtaio"._update(q, request->'updates', compensates);
+when 'retry', 'restart' then
+done := "mtaio"._retry(q, ids, op = 'restart');
+when 'cancel', 'remove', 'remove_dead' then
+done := "mtaio"._cancel(q, ids, op, compensates);
+when 'cancel_if' then
+done := "mtaio"._cancel(q, "mtaio"._matching(q, ids, request), 'cancel', compensates);
+when 'remove_if' then
+done := "mtaio"._cancel(q, "mtaio"._matching(q, ids, request), 'remove', false);
+when 'run_now' then
+done := "mtaio"._run_now(q, ids, request->>'reason', false);
+when 'displace' then
+done := "mtaio"._run_now(q, ids, 'awaiting_retry', true);
+when 'pause', 'resume' then
+done := "mtaio"._pause(q, op = 'pause');
+when 'pause_group', 'delay_group', 'resume_group' then
+done := "mtaio"._control_group(q, op, (request->>'group_name')::bytea, (request->'delay')::bigint);
+else
+reply := case op
+when 'counts' then 'null'
+when 'find' then "mtaio"._find(q, ids, (request->'is_full')::boolean)
+when 'list' then "mtaio"._list(q, request)
+else "mtaio"._list_groups(q, request)
+end;
+return;
+end case;
+q := done.q;
+reply := done.reply;
+end $$;
+
+create or replace function "mtaio"._store_queue(q "mtaio".queue_state, stored "mtaio".queue_state) returns void
+language plpgsql as $$
+begin
+q.now := null;
+if q is distinct from stored then
+q.version := q.version + 1;
+delete from "mtaio".queue_state where queue = q.queue and version = stored.version;
+insert into "mtaio".queue_state select (q).*;
+end if;
+if "mtaio"._read_gauge(q.queue) <> "mtaio"._job_count(q) then
+perform "mtaio"._set_gauge(q.queue, "mtaio"._job_count(q));
+end if;
+end $$;
+
+create or replace function "mtaio"._run_locked(queue_id int, request jsonb) returns bytea language plpgsql as $$
+declare
+ids bytea[] := '{}';
+is_probe constant boolean := request->'settings'->'max_jobs' = '0';
+stored constant "mtaio".queue_state := "mtaio"._queue_state(queue_id);
+q "mtaio".queue_state := stored;
+reply bytea;
+done record;
+summarized record;
+begin
+if request->>'op' in ('push', 'take', 'update') and not is_probe then
+q := jsonb_populate_record(q, request->'settings');
+end if;
+q.now := "mtaio".now_micros();
+if request ? 'ids' then
+ids := array(select value::bytea from jsonb_array_elements_text(request->'ids'));
+end if;
+
+if q.backlog > 0 or (q.inbox_epoch = "mtaio"._epoch()) is not true
+or exists(select from "mtaio".job_inbox where queue = q.name and number >= q.first_inbox)
+or exists(select from "mtaio"._new_in_inbox(q.name, q.inbox_snapshot::pg_snapshot))
+then
+q := "mtaio"._drain_inbox(q, ids);
+if q.backlog > 0 and "mtaio"._needs_more_of_inbox(q, ids, (request->'is_write')::boolean and not is_probe) then
+perform "mtaio"._store_queue(q, stored);
+return null;
+end if;
+end if;
+if q.plain_ready is not null and q.first_group_expiry <= q.now then
+q := case when "mtaio"._may_be_plain(q) then "mtaio"._advance_groups(q) else q end;
+end if;
+if request->>'op' = 'take' then
+if request->'outcomes' = '[]' and q.clock = stored.clock and "mtaio"._is_empty_take(q, request) then
+perform "mtaio"._store_queue(q, stored);
+return convert_to(format('{"value":{"jobs":[],"overruled":[]},"summary":%s}', "mtaio"._summary(q, null)), 'UTF8');
+end if;
+reply := "mtaio"._take_plain(q, stored, request);
+if reply is not null then
+return reply;
+end if;
+end if;
+
+if q.plain_ready is null or request->>'op' not in ('push', 'counts') or not "mtaio"._may_be_plain(q) then
+q := "mtaio"._advance(q);
+end if;
+if is_probe then
+q.max_jobs := 0;
+end if;
+done := "mtaio"._dispatch(q, request, ids);
+q := done.q;
+if is_probe then
+q.max_jobs := stored.max_jobs;
+end if;
+q := "mtaio"._forget(q);
+if q.plain_ready is null then
+q := "mtaio"._tighten_bounds(q);
+end if;
+summarized := "mtaio"._summarize(q);
+perform "mtaio"._store_queue(summarized.q, stored);
+if q.clock <> stored.clock then
+perform "mtaio"._wake_after_call(q, stored);
+end if;
+return convert_to(json_build_object('value', done.reply, 'summary', summarized.summary)::text, 'UTF8');
+end $$;
+
+create or replace function "mtaio"._run_call(client_version bigint, request jsonb) returns bytea language plpgsql
+security definer set search_path = pg_catalog, pg_temp set lock_timeout = '3s' set bytea_output = hex
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off set enable_hashjoin = off
+set enable_mergejoin = off set enable_material = off set enable_memoize = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+locked "mtaio".queue;
+reply bytea;
+begin
+if current_setting('transaction_read_only')::boolean then
+raise 'the server is a standby, or is read-only' using errcode = 'read_only_sql_transaction';
+end if;
+locked := "mtaio"._lock_queue((request->>'queue')::bytea);
+perform "mtaio".require_version(client_version);
+reply := "mtaio"._run_locked(locked.id, request);
+if request ? 'rearms' and reply is not null then
+return convert_to(format('{"silent_commits":%s,', coalesce("mtaio"._rearm()::text, 'null')), 'UTF8') || substr(reply, 2);
+end if;
+return reply;
+end $$;
+
+create or replace procedure "mtaio".call(client_version bigint, request bytea, inout reply bytea) language plpgsql as $$
+declare
+parsed constant jsonb := convert_from(request, 'UTF8');
+must_flush boolean;
+begin
+loop
+if current_setting('transaction_isolation') <> 'read committed' then
+commit;
+set transaction isolation level read committed;
+end if;
+perform set_config('synchronous_commit', 'off', true);
+reply := "mtaio"._run_call(client_version, parsed);
+must_flush := pg_current_xact_id_if_assigned() is not null or (parsed->'is_write')::boolean;
+commit;
+exit when reply is not null;
+if clock_timestamp() > statement_timestamp() + '3s' then
+raise 'earlier pushes of the same job are still being admitted' using errcode = 'lock_not_available';
+end if;
+end loop;
+if must_flush then
+if current_setting('synchronous_commit') = 'off' then
+perform set_config('synchronous_commit', 'on', true);
+end if;
+perform "mtaio"._flush();
+end if;
+end $$;
+
+create or replace function "mtaio".poll(client_version bigint, queues bytea) returns bytea language plpgsql
+security definer set search_path = pg_catalog, pg_temp
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+request constant jsonb := convert_from(queues, 'UTF8');
+epoch constant bigint := "mtaio"._epoch();
+soon constant bigint := "mtaio".now_micros() + (request->'horizon')::bigint;
+silent_commits constant bigint := "mtaio"._silent_commits();
+is_armed boolean := false;
+polled record;
+begin
+perform "mtaio".require_version(client_version);
+if request->'listens' = 'true' then
+perform "mtaio"._request_wakeup();
+is_armed := "mtaio"._is_wakeup_armed();
+end if;
+
+select coalesce(json_agg(state.clock), '[]') as versions, coalesce(json_agg(has_work is true), '[]') as has_work into polled
+from jsonb_array_elements_text(coalesce(request->'queues', request)) left join lateral (
+select "mtaio"._has_ready_jobs(q.plain_ready, q.eligible) or "mtaio"._next_timer(q) <= soon as has_work, case
+when q.inbox_epoch = epoch
+and (select true from "mtaio".job_inbox where queue = q.name and number >= q.first_inbox limit 1) is null
+and (select true from "mtaio"._new_in_inbox(q.name, q.inbox_snapshot::pg_snapshot) limit 1) is null
+then q.clock
+end as clock
+from "mtaio".queue_state q where q.queue = (select id from "mtaio".queue where name = value::bytea)
+order by version desc limit 1) state on true;
+return convert_to(case
+when soon is null then polled.versions
+else json_build_object('versions', polled.versions, 'has_work', polled.has_work, 'is_armed', is_armed,
+'silent_commits', silent_commits)
+end::text, 'UTF8');
+end $$;
+
+
+create or replace function "mtaio"._transaction_began() returns bigint language sql stable as $$
+select (date_part('epoch', transaction_timestamp()) * 1e6)::bigint
+$$;
+
+create or replace function "mtaio"._put_in_inbox(queue_name bytea, n "mtaio".new_job) returns void language plpgsql as $$
+declare
+ignored text;
+begin
+n.arrived_at := "mtaio".now_micros();
+n.inbox_number := nextval('"mtaio".job_inbox_number');
+insert into "mtaio".job_inbox values (queue_name, n.inbox_number, pg_current_xact_id(), n);
+if current_setting('max_prepared_transactions') = '0' then
+ignored := "mtaio"._wake(queue_name, null);
+end if;
+end $$;
+
+create or replace function "mtaio"._enter_inbox() returns trigger language plpgsql
+security definer set search_path = pg_catalog, pg_temp as $$
+declare
+ignored text;
+begin
+if (new.push).arrived_at = "mtaio"._transaction_began() or (new.push).pushed_at >= "mtaio"._transaction_began() then
+ignored := "mtaio"._put_in_inbox(new.queue, new.push);
+end if;
+return null;
+end $$;
+
+create or replace function "mtaio"._state_by_name(queue_name bytea) returns "mtaio".queue_state language plpgsql as $$
+begin
+return (
+select (select q from "mtaio".queue_state q where q.queue = known.id order by version desc limit 1)
+from "mtaio".queue known where known.name = queue_name);
+end $$;
+
+create or replace function "mtaio"._append_to(
+queue_name bytea, q "mtaio".queue_state, n "mtaio".new_job, payload bytea, attributes bytea
+) returns json language plpgsql as $$
+declare
+measured bigint;
+reached json;
+ignored bigint;
+begin
+if q.queue is not null then
+measured := "mtaio"._read_gauge(q.queue);
+reached := "mtaio"._reached_limit(q, coalesce(measured, "mtaio"._job_count(q)), n.group_name, 0);
+if reached is not null then
+return reached;
+elsif measured is null then
+perform "mtaio"._set_gauge(q.queue, "mtaio"._job_count(q) + 1);
+else
+ignored := nextval("mtaio"._gauge(q.queue));
+end if;
+end if;
+
+ignored := "mtaio"._ensure_epoch(q.inbox_epoch);
+n.body := nextval('"mtaio".job_body_number');
+n.arrived_at := "mtaio"._transaction_began();
+insert into "mtaio".job_body select n.body, payload, attributes, queue_name, n
+where current_setting('session_replication_role') <> 'replica' and exists(
+select from pg_trigger where tgrelid = '"mtaio".job_body'::regclass and tgname = 'enter_inbox' and tgenabled in ('O', 'A'));
+if not found then
+insert into "mtaio".job_body values (n.body, payload, attributes);
+perform "mtaio"._put_in_inbox(queue_name, n);
+end if;
+return null;
+end $$;
+
+create or replace function "mtaio"._append(
+queue_name bytea, settings jsonb, n "mtaio".new_job, payload bytea, attributes bytea
+) returns json language plpgsql
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
+begin
+return "mtaio"._append_to(queue_name, jsonb_populate_record("mtaio"._state_by_name(queue_name), settings), n, payload, attributes);
+end $$;
+
+create or replace function "mtaio".push_in(client_version bigint, request bytea) returns bytea language plpgsql
+security definer set search_path = pg_catalog, pg_temp
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+parsed constant jsonb := convert_from(request, 'UTF8');
+jobs constant jsonb := coalesce(parsed->'jobs', jsonb_build_array(parsed->'job'));
+queue_name constant bytea := parsed->>'queue';
+q "mtaio".queue_state;
+job jsonb;
+reached json;
+begin
+perform "mtaio".require_version(client_version);
+q := jsonb_populate_record("mtaio"._state_by_name(queue_name), parsed->'settings');
+for appended in 0 .. jsonb_array_length(jobs) - 1 loop
+job := jobs->appended;
+reached := "mtaio"._append_to(
+queue_name, q, "mtaio"._parse_push(job, "mtaio".now_micros()), (job->>'payload')::bytea, (job->>'attributes')::bytea);
+if reached is not null then
+return convert_to((reached::jsonb || jsonb_build_object('appended', appended))::text, 'UTF8');
+end if;
+end loop;
+return null;
+end $$;
+
+create or replace function "mtaio".finish_in(client_version bigint, queue_name bytea, job_id bytea, job_fence bigint, job_result bytea)
+returns bytea language plpgsql security definer set search_path = pg_catalog, pg_temp
+set enable_seqscan = off set enable_bitmapscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+attempt tid;
+begin
+perform "mtaio".require_version(client_version);
+select ctid into attempt from "mtaio".job_attempt
+where queue = (select id from "mtaio".queue where name = queue_name) and fence = job_fence and id = job_id
+and status = 'open'
+for update skip locked;
+if not found then
+raise 'the attempt no longer holds its job' using errcode = 'MT003';
+end if;
+update "mtaio".job_attempt set status = 'finished', result = job_result where ctid = attempt;
+return null;
+end $$;
+
+create or replace function "mtaio"._checked_name(field text, name text) returns bytea language plpgsql as $$
+declare
+bytes constant bytea := convert_to(name, 'UTF8');
+begin
+if length(bytes) not between 1 and 200 then
+raise 'invalid `%`: % bytes, expected 1 to 200 bytes', field, length(bytes) using errcode = 'invalid_parameter_value';
+end if;
+return bytes;
+end $$;
+
+create or replace function "mtaio"._push_sql(
+queue text, payload jsonb, inout id text, key text, group_name text, priority text, run_at timestamptz,
+remember interval, out reached json
+) language plpgsql
+set enable_seqscan = off set enable_bitmapscan = off set enable_sort = off
+set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+max_size constant int := 16 * 1024 * 1024;
+century constant interval := '100 years';
+bytes constant bytea := convert_to(payload::text, 'UTF8');
+delay_prefix constant bytea := decode('01' || '03' || '0008', 'hex');
+attributes bytea := '';
+queue_name bytea;
+q "mtaio".queue_state;
+n "mtaio".new_job;
+begin
+n.priority := array_position(array['low', 'normal', 'high'], priority);
+if queue is null or payload is null then
+raise 'the queue and the payload must not be null' using errcode = 'null_value_not_allowed';
+elsif n.priority is null then
+raise 'invalid `priority`: %, expected low, normal or high', priority using errcode = 'invalid_parameter_value';
+elsif length(bytes) > max_size then
+raise 'the job has % bytes, expected % or less', length(bytes), max_size using errcode = 'invalid_parameter_value';
+elsif remember < '0' or remember > century then
+raise 'invalid `remember`: %, expected 0 to 100 years', remember using errcode = 'invalid_parameter_value';
+end if;
+remember := coalesce(remember, case when id is null then interval '10 minutes' else interval '1 day' end);
+id := coalesce(id, gen_random_uuid()::text);
+
+n.id := "mtaio"._checked_name('id', id);
+n.key := "mtaio"._checked_name('key', key);
+n.group_name := coalesce("mtaio"._checked_name('group_name', group_name), '');
+n.size := length(bytes);
+n.remember := date_part('epoch', remember) * 1e6;
+n.replaces := false;
+n.pushed_at := "mtaio".now_micros();
+n.due_at := date_part('epoch', least(greatest(run_at, 'epoch'), now() + century)) * 1e6;
+if n.due_at > n.pushed_at then
+attributes := delay_prefix || int8send((n.due_at - n.pushed_at) * 1000);
+end if;
+queue_name := "mtaio"._checked_name('queue', queue);
+q := "mtaio"._state_by_name(queue_name);
+if q.queue is null then
+raise warning 'no program has used the queue % yet, so its jobs may never run', to_json(queue)
+using hint = 'Check the name of the queue.';
+end if;
+reached := "mtaio"._append_to(queue_name, q, n, bytes, attributes);
+end $$;
+
+create or replace function "mtaio".push(
+queue text, payload jsonb, id text default null, key text default null, group_name text default null,
+priority text default 'normal', run_at timestamptz default null, remember interval default null
+) returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+pushed constant record := "mtaio"._push_sql(queue, payload, id, key, group_name, priority, run_at, remember);
+begin
+if pushed.reached is not null then
+raise 'the queue is full: % %, expected fewer than %',
+pushed.reached->>'found', pushed.reached->>'what', pushed.reached->>'limit'
+using errcode = 'configuration_limit_exceeded';
+end if;
+return pushed.id;
+end $$;
+comment on function "mtaio".push is
+'Pushes a job when the transaction commits, and returns its id. Raises if the queue is full. It changes lastval().';
+
+create or replace function "mtaio".try_push(
+queue text, payload jsonb, id text default null, key text default null, group_name text default null,
+priority text default 'normal', run_at timestamptz default null, remember interval default null
+) returns text language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
+declare
+pushed constant record := "mtaio"._push_sql(queue, payload, id, key, group_name, priority, run_at, remember);
+begin
+return case when pushed.reached is null then pushed.id end;
+end $$;
+comment on function "mtaio".try_push is
+'Pushes a job when the transaction commits, and returns its id, or null if the queue is full. It changes lastval().';
+
+create or replace function "mtaio".schema_version() returns int language sql stable as 'select 9';
+$sql$;
+
+  -- This part takes locks. Others would queue up behind a long wait, so it releases them all and tries again.
+  loop
+    began := clock_timestamp();
+    begin
+      -- With the lock of every queue, no call is left halfway through the old routines.
+      set local lock_timeout = '2s';
+      perform pg_advisory_xact_lock('"mtaio".queue'::regclass::oid::int, hashtext(encode(name, 'hex'))) from "mtaio".queue;
+      perform set_config('lock_timeout', wait_ms::text, true);
+if installed < 3 then execute $sql$
+
+
+alter table "mtaio".job
+add anchor bigint,
+add delay_reason text,
+add was_postponed boolean,
+add history bytea,
+add compensates boolean not null default false,
+add is_compensating boolean not null default false,
+add is_displaced boolean not null default false,
+add is_woken boolean not null default false,
+add revoked_fence bigint,
+add successor_anchor bigint,
+add successor_place bigint,
+add successor_joins_at bigint;
+
+create index job_with_joining_successor on "mtaio".job (queue, key, successor_joins_at) where successor_joins_at is not null;
+
+$sql$; end if;
+if installed < 4 then execute $sql$
+
+lock table "mtaio".queue, "mtaio".queue_state in share update exclusive mode;
+
+$sql$; end if;
+
+if installed < 1 then execute $sql$
+
+
+create constraint trigger enter_inbox after insert on "mtaio".job_body deferrable initially deferred
+for each row when (new.queue is not null) execute function "mtaio"._enter_inbox();
+
+revoke execute on function
+"mtaio".push, "mtaio".try_push, "mtaio".push_in, "mtaio".finish_in, "mtaio".poll, "mtaio"._run_call, "mtaio"._flush, "mtaio"._enter_inbox
+from public;
+
+$sql$; end if;
+if installed < 2 then execute $sql$
+
+
+create unique index job_identity on "mtaio".job (body, pushed_at);
+
+lock table "mtaio".queue, "mtaio".queue_state, "mtaio".job_group, "mtaio".job_inbox, "mtaio".job;
+
+alter table "mtaio".job replica identity using index job_identity;
+alter table "mtaio".job_group replica identity full;
+alter table "mtaio".job_inbox replica identity full;
+
+alter table "mtaio".queue_state
+add inbox_epoch bigint,
+add inbox_counted bigint not null default 0;
+
+update "mtaio".queue set gauge = null;
+
+$sql$; end if;
+if installed < 3 then execute $sql$
+
+lock table "mtaio".queue, "mtaio".queue_state;
+alter table "mtaio".queue_state add last_forgotten_push bigint;
+
+do $$
+begin
+if to_regprocedure('"mtaio"._take("mtaio".queue_state, bigint)') is not null then
+drop function
+"mtaio"._insert_jobs("mtaio".queue_state, "mtaio".new_job[]),
+"mtaio"._end_attempts("mtaio".queue_state, "mtaio".job_outcome[]),
+"mtaio"._take("mtaio".queue_state, bigint),
+"mtaio"._update("mtaio".queue_state, jsonb),
+"mtaio"._cancel("mtaio".queue_state, bytea[], boolean);
+end if;
+end $$;
+
+$sql$; end if;
+if installed < 4 then execute $sql$
+
+lock table "mtaio".queue, "mtaio".queue_state;
+
+alter table "mtaio".queue_state
+add unwritten_takes "mtaio".job_take[],
+add plain_ready bigint,
+add plain_first_ready bigint;
+
+$sql$; end if;
+
+      if installed < 4 then execute $sql$
+
+-- The view for people.
+
+create or replace view "mtaio".jobs as
+select
+  "mtaio"._readable(queue) as queue,
+  "mtaio"._readable(id) as id,
+  state::text,
+  "mtaio"._readable(key) as key,
+  "mtaio"._readable(nullif(group_name, '')) as group_name,
+  (array['low', 'normal', 'high'])[priority] as priority,
+  attempts,
+  to_timestamp(pushed_at / 1e6) as pushed_at,
+  to_timestamp(due_at / 1e6) as run_at,
+  progress / 1e6::float8 as progress,
+  "mtaio"._readable(error) as last_error,
+  "mtaio"._readable((select payload from "mtaio".job_body where number = body)) as payload,
+  "mtaio"._readable(result) as result,
+  delay_reason,
+  to_timestamp(died_at / 1e6) as died_at
+from (
+  select queue.name as queue, job.id, case when is_unwritten then 'running' else "mtaio"._shown_state(job) end as state,
+    key, group_name, priority, attempts + is_unwritten::int as attempts, pushed_at,
+    case when state = 'delayed' then at end as due_at, progress, error, body, result,
+    -- This doesn't call `_delay_reason`, which a reader of the view may not have been granted.
+    case when state <> 'delayed' then null when since is null then 'scheduled' else delay_reason end as delay_reason,
+    case when state = 'dead' then since end as died_at
+  from "mtaio".job join "mtaio".queue on queue.id = job.queue,
+    -- See routines/jobs/shortcuts.sql.
+    lateral (select state = 'waiting' and (job.queue, job.id) in (select queue, id from "mtaio".job_attempt)) running(is_unwritten)
+  -- Schedules keep their own state in two internal queues.
+  where not (size = 0 and queue.name like '% (runs of %)' or job.id = 'registration' and queue.name like '% (schedule %)')
+  union all
+  select queue, (push).id,
+    case when (push).due_at > (push).arrived_at then 'delayed' else 'waiting' end::"mtaio".job_state,
+    (push).key, (push).group_name, (push).priority, 0, (push).pushed_at,
+    case when (push).due_at > (push).arrived_at then (push).due_at end, null, null, (push).body, null,
+    case when (push).due_at > (push).arrived_at then 'scheduled' end, null
+  from "mtaio".job_inbox
+) all_jobs;
+comment on view "mtaio".jobs is 'The jobs of all queues, as of the last call of a store.';
+
+$sql$; end if;
+      exit;
+    exception when lock_not_available or deadlock_detected then
+      perform pg_sleep_for(greatest(2 * (clock_timestamp() - began), '100ms'));
+    end;
+
+    -- Another try is futile until the transactions that use the tables now have ended.
+    began := clock_timestamp();
+    blockers := null;
+    loop
+      if clock_timestamp() > deadline then
+        raise 'can''t migrate the schema "mtaio": other transactions have kept its tables in use for 30 s'
+          using errcode = 'lock_not_available', hint = 'Wait for long transactions and dumps to end, and migrate again.';
+      end if;
+      select array_agg(virtualtransaction) into blockers from pg_catalog.pg_locks
+        where relation = '"mtaio".queue'::regclass and pid is distinct from pg_backend_pid()
+          and database = (select oid from pg_catalog.pg_database where datname = current_database())
+          and (blockers is null or virtualtransaction = any(blockers));
+      exit when blockers is null;
+      perform pg_sleep(0.02);
+    end loop;
+    -- If short transactions overlap, there is no gap between them, and the wait has to be as long as they are.
+    if clock_timestamp() - began between wait_ms * interval '1ms' and '1s' then
+      wait_ms := least(2 * wait_ms, 1000);
+    end if;
+  end loop;
+  perform set_config('lock_timeout', caller_lock_timeout, true), set_config('role', caller_role, true);
+end
+$migrate$;
