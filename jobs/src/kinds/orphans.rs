@@ -16,8 +16,12 @@ const MIN_WAIT: Duration = Duration::from_secs(60);
 
 const INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// The maximum number of queues that one check looks at.
+/// The maximum number of queues that one check looks at, without the internal queues of schedules.
 const MAX_QUEUES: usize = 1_000;
+
+/// The maximum number of names that one call reads. A schedule's internal queues stay after it is
+/// removed, so they can far outnumber the others.
+const MAX_NAMES: usize = 64_000;
 
 impl<C> Jobs<C> {
     /// Never returns.
@@ -33,16 +37,34 @@ impl<C> Jobs<C> {
         }
     }
 
-    async fn report_orphans(&self, Shared { store, info, .. }: &Shared) -> Result<(), StoreError> {
-        for name in store.queue_names(info, MAX_QUEUES).await? {
-            if InternalQueue::matches(&name) || self.kinds.iter().any(|kind| kind.name == name) {
+    async fn report_orphans(&self, queue: &Shared) -> Result<(), StoreError> {
+        for name in user_queues(queue).await? {
+            if self.kinds.iter().any(|kind| kind.name == name) {
                 continue;
             }
-            let counts = store.counts(&QueueInfo::new(&*name, self.rt.clone())).await?;
+            let counts = queue.store.counts(&QueueInfo::new(&*name, self.rt.clone())).await?;
             if counts.running == 0 && !counts.is_paused && counts.delay >= Some(MIN_WAIT) {
                 log::orphaned(&name, counts.jobs());
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the names of up to [`MAX_QUEUES`] queues that aren't internal.
+///
+/// Stores can't filter or page their names, so this asks for more until it has enough.
+async fn user_queues(Shared { store, info, .. }: &Shared) -> Result<Vec<String>, StoreError> {
+    let mut limit = MAX_QUEUES;
+    loop {
+        let mut names = store.queue_names(info, limit).await?;
+        let is_last_call = names.len() < limit || limit >= MAX_NAMES;
+
+        names.retain(|name| !InternalQueue::matches(name));
+        if is_last_call || names.len() >= MAX_QUEUES {
+            names.truncate(MAX_QUEUES);
+            return Ok(names);
+        }
+        limit *= 4;
     }
 }

@@ -135,6 +135,25 @@ fn an_orphaned_queue_with_parentheses_is_not_taken_for_an_internal_one() {
 }
 
 #[test]
+fn an_orphaned_queue_is_found_behind_the_queues_of_removed_schedules() {
+    assert_warns(&[r#"queue="renamed" jobs=1"#], async |sim| {
+        let store = MemoryStore::new();
+        let jobs = Jobs::builder(&sim, store.clone());
+        let jobs = jobs.register(async |_: Job<Mail>, ()| anyhow::Ok(())).build()?;
+        for tenant in 0..1_001 {
+            let schedule = jobs.schedule("@yearly", |_| Mail::Plain)?;
+            let _schedule = schedule.name(format!("tenant {tenant}")).start()?;
+            sim.sleep(secs(1)).await;
+        }
+        JobQueue::builder("renamed").build(&sim, store)?.push(&0).await?;
+
+        let _workers = sim.spawn(jobs.workers(1, ()).into_future());
+        sim.sleep(secs(130)).await;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_step_that_is_larger_than_its_field_is_explained_and_keeps_its_meaning() {
     let cases = [
         ("*/90 * * * *", "0 * * * *", "`*/90` means once an hour, not every 90 minutes"),
