@@ -314,8 +314,8 @@ end $$;
 $sql$; end if;
 if installed < 9 then execute $sql$
 
-create sequence "mtaio".cache_swept;
-create sequence "mtaio".lease_swept;
+create sequence if not exists "mtaio".cache_swept;
+create sequence if not exists "mtaio".lease_swept;
 
 do $$
 declare
