@@ -14,7 +14,9 @@ use super::{Record, assert_conserved};
 
 const KEYS: u64 = 10;
 
-fn by_key(limit: usize) -> Parallel<ByKey<fn(&u64) -> u64>> {
+type KeyOf = fn(&u64) -> u64;
+
+fn by_key(limit: usize) -> Parallel<ByKey<KeyOf>> {
     Parallel::by_key(limit, |item| item % KEYS)
 }
 
