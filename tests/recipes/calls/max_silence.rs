@@ -6,7 +6,7 @@ use super::{ms, rt};
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/circuit_breakers.md#callers-that-leave-first", fetch_price);
+recipe!("docs/components/circuit_breakers.md#callers-that-are-cancelled-first", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 
