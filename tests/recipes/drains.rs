@@ -8,6 +8,9 @@ use crate::pages::{Page, ROOT};
 /// Docker's grace period is 10 s, and the process needs a moment to release its work and exit.
 const MAX_DRAIN: Duration = Duration::from_secs(9);
 
+/// This program waits for replies of several minutes, so its page must say how to get that much time.
+const LONG_DRAIN: &str = "docs/http/streaming.md#deploying-without-cutting-off-replies";
+
 /// The methods whose last argument limits a drain.
 const METHODS: [&str; 4] = [".drain(", ".drain_within(", ".run_until(", ".shutdown("];
 
@@ -16,7 +19,11 @@ fn every_drain_ends_before_docker_kills_the_process() {
     let mut checked = 0;
     let mut problems = Vec::new();
     for path in pages() {
-        for program in Page::read(&path).unwrap().programs {
+        let page = Page::read(&path).unwrap();
+        for program in page.programs {
+            if program.link == LONG_DRAIN && page.text.contains("terminationGracePeriodSeconds") {
+                continue;
+            }
             for limit in drain_limits(&program.code) {
                 checked += 1;
                 if limit > MAX_DRAIN {
