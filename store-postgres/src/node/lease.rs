@@ -29,7 +29,7 @@ impl LeaseStore for PostgresNode {
                 int(micros(queue_for)),
                 int(micros(request.retention)),
             ];
-            let reply = self.call("lease_hold", &arguments, &mut false).await?.unwrap_or_default();
+            let reply = self.call("lease_hold", &arguments).await?.unwrap_or_default();
             let reply = reply.try_into().map_err(|_| NodeError::protocol("expected 8 bytes"))?;
             Ok(match i64::from_be_bytes(reply) {
                 fence @ 1.. => LeaseReply::Held(fence.unsigned_abs()),
