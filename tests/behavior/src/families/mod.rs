@@ -8,6 +8,7 @@ mod endpoints;
 mod event;
 mod executor;
 mod impatient;
+mod job_pool;
 mod jobs;
 mod load;
 mod monitor;
@@ -44,6 +45,8 @@ pub(crate) const FAMILIES: &[Family] = &[
     Family { name: "event", seeds: 300, run: |w| Box::pin(event::run(w)) },
     Family { name: "executor", seeds: 400, run: |w| Box::pin(executor::run(w)) },
     Family { name: "impatient", seeds: 120, run: |w| Box::pin(impatient::run(w)) },
+    Family { name: "job_backlog", seeds: 60, run: |w| Box::pin(job_pool::backlog(w)) },
+    Family { name: "job_pool", seeds: 200, run: |w| Box::pin(job_pool::run(w)) },
     Family { name: "jobs", seeds: 200, run: |w| Box::pin(jobs::run(w)) },
     Family { name: "load", seeds: 300, run: |w| Box::pin(load::run(w)) },
     Family { name: "monitor", seeds: 100, run: |w| Box::pin(monitor::run(w)) },
