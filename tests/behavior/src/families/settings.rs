@@ -1,21 +1,27 @@
 //! The standard policy or one from `PolicySettings`, with an optional hot reload.
 
 use futures_util::FutureExt;
-use futures_util::future::join;
+use futures_util::future::join3;
 use mtaio::RuntimeExt;
 use mtaio::limit::ConcurrencyLimiter;
+use mtaio::monitor::Registry;
 use mtaio::policy::{
     Attempt, BoxPolicy, BreakerSettings, HedgeSettings, Policy, PolicySettings, RetrySettings,
     UnlessPermanent,
 };
 
-use crate::caller;
 use crate::service::Fault;
 use crate::world::{Error, World, ms};
+use crate::{caller, health};
 
 pub(crate) async fn run(w: World) -> Result<(), Error> {
     let reloads = w.flag("reload");
-    let policy = policy(&w, &if reloads { PolicySettings::default() } else { settings(&w) })?;
+    let initial = if reloads { PolicySettings::default() } else { settings(&w) };
+    let registry = Registry::new();
+    let policy = policy(&w, &initial)?;
+    if w.flag("watched") {
+        registry.watch_policy("supplier", &policy)?;
+    }
 
     let calls = w.number("calls", "4 15 40");
     let gap = ms(w.number("gap_ms", "300 20"));
@@ -28,8 +34,19 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
         policy.apply(&settings(&w))
     };
 
-    let ((), reloaded) = join(caller::send(&w, calls, gap, &call), reload).await;
+    let callers = caller::send(&w, calls, gap, &call);
+    let ((), reloaded, ()) = join3(callers, reload, health::check(&w, &registry)).await;
+    log_metrics(&w, &registry);
     Ok(reloaded?)
+}
+
+/// Logs each series as a field, so that new metrics are ignored.
+fn log_metrics(w: &World, registry: &Registry) {
+    let text = registry.render();
+    let samples = text.lines().filter(|line| line.starts_with("mtaio_policy_"));
+    for (series, value) in samples.filter_map(|sample| sample.split_once(' ')) {
+        w.log(&format!(".{series}"), value);
+    }
 }
 
 async fn call(w: &World, policy: &BoxPolicy<u64, Error>, id: u64) -> Result<String, Error> {
