@@ -15,7 +15,6 @@ use mtaio_bench::measure::{cpu_nanos, median};
 pub(crate) type Side = Box<dyn FnMut(u64) -> Outcome<f64>>;
 
 pub(crate) struct Benchmark {
-    pub(crate) name: String,
     /// Operations per round; `None`: as many as take `round`.
     operations: Option<u64>,
     round: Duration,
@@ -55,10 +54,9 @@ pub(crate) struct Row {
 }
 
 impl Benchmark {
-    pub(crate) fn new(name: impl Into<String>, ours: Side) -> Self {
-        let name = name.into();
+    pub(crate) fn new(ours: Side) -> Self {
         let round = Duration::from_millis(15);
-        Self { name, operations: None, round, max_rounds: usize::MAX, ours, peers: Vec::new() }
+        Self { operations: None, round, max_rounds: usize::MAX, ours, peers: Vec::new() }
     }
 
     /// Fixes the number of operations per round, for a side that does all of them together.
@@ -90,14 +88,14 @@ impl Benchmark {
             None => &mut self.ours,
             Some(name) => {
                 let peer = self.peers.iter_mut().find(|peer| peer.name.contains(name));
-                &mut peer.ok_or_else(|| format!("{} has no peer `{name}`", self.name))?.side
+                &mut peer.ok_or_else(|| format!("the benchmark has no peer `{name}`"))?.side
             }
         };
         side(operations).map(drop)
     }
 
-    pub(crate) fn run(mut self, rounds: usize) -> Outcome<Vec<Row>> {
-        let named = |error| format!("{}: {error}", self.name);
+    pub(crate) fn run(mut self, name: &str, rounds: usize) -> Outcome<Vec<Row>> {
+        let named = |error| format!("{name}: {error}");
         let mut sides: Vec<&mut Side> = vec![&mut self.ours];
         sides.extend(self.peers.iter_mut().map(|peer| &mut peer.side));
         let mut counts = Vec::new();
@@ -127,7 +125,7 @@ impl Benchmark {
                 Target::Wall(limit) => wall > limit,
             });
             Row {
-                benchmark: self.name.clone(),
+                benchmark: name.to_owned(),
                 peer: peer.name,
                 ours: median(samples[0].clone()),
                 theirs: median(samples[at].clone()),

@@ -6,6 +6,7 @@
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
 mod benchmarks;
+mod catalog;
 mod harness;
 mod traces;
 
@@ -16,6 +17,7 @@ use lexopt::prelude::*;
 use mtaio_bench::measure;
 
 use crate::benchmarks::TABLES;
+use crate::catalog::Entry;
 use crate::harness::{Outcome, TokioHost};
 
 const HELP: &str = "\
@@ -27,7 +29,8 @@ usage: mtaio-bench [OPTIONS] [NAME]
                 benchmarks whose names contain NAME
   --quick       at most 5 rounds instead of 31
   --check       exit with code 1 if a target is missed
-  --alone SIDE  run a single side of the first benchmark, `mtaio` or a peer by its name, for a profiler
+  --alone SIDE  for a profiler: set up only the benchmark called NAME, or else the first match,
+                and run a single side of it, `mtaio` or a peer by its name
   --times N     how many operations it does, 100000 by default
   --traces DIR  instead, print the hit ratios of caches for the traces in DIR:
                 little-endian u32 keys in files named *.u32.gz; if README.md there has
@@ -78,45 +81,63 @@ fn run() -> Outcome<ExitCode> {
         let is_met = traces::print_hit_ratios(&folder)?;
         return Ok(if options.check && !is_met { ExitCode::FAILURE } else { ExitCode::SUCCESS });
     }
+    if let Some(side) = &options.alone {
+        return run_alone(&options, side).map(|()| ExitCode::SUCCESS);
+    }
 
     compare(&options)
 }
 
+/// Sets up one benchmark, and runs one of its sides.
+fn run_alone(options: &Options, side: &str) -> Outcome {
+    let hosts = TokioHost::both()?;
+    let entries = TABLES.iter().flat_map(|table| table.select(&options.name, &hosts));
+    // An exact match wins, because some names are part of an earlier one.
+    let Entry { name, set_up } =
+        entries.min_by_key(|entry| entry.name != options.name).ok_or_else(|| no_match(options))?;
+
+    let mut benchmark = set_up()?.ok_or_else(|| no_server(&name))?;
+    let times = options.times.unwrap_or(100_000);
+    println!("{name}: {side}");
+    benchmark.run_side((side != "mtaio").then_some(side), times)
+}
+
 fn compare(options: &Options) -> Outcome<ExitCode> {
     let hosts = TokioHost::both()?;
-    let is_table = TABLES.iter().any(|table| table.name == options.name);
     let mut has_run = false;
     let mut code = ExitCode::SUCCESS;
-    for table in TABLES.iter().filter(|table| !is_table || table.name == options.name) {
-        let mut benchmarks = (table.benchmarks)(&hosts)?;
-        benchmarks.retain(|benchmark| is_table || benchmark.name.contains(&options.name));
-        let Some(first) = benchmarks.first_mut() else { continue };
-        if let Some(side) = options.alone.as_deref() {
-            first.run_side((side != "mtaio").then_some(side), options.times.unwrap_or(100_000))?;
-            return Ok(ExitCode::SUCCESS);
+    for table in &TABLES {
+        let entries = table.select(&options.name, &hosts);
+        if entries.is_empty() {
+            continue;
         }
 
-        has_run = true;
         println!("{}, on {}\n", table.name, measure::machine());
         measure::print_header(table.columns);
-        for benchmark in benchmarks {
-            let rows = benchmark.run(if options.quick { 5 } else { 31 })?;
+        for Entry { name, set_up } in entries {
+            let Some(benchmark) = set_up()? else {
+                eprintln!("skipped: {}", no_server(&name));
+                continue;
+            };
+            has_run = true;
+            let rows = benchmark.run(&name, if options.quick { 5 } else { 31 })?;
             (table.print)(&rows);
             for row in rows.iter().filter(|_| options.check) {
                 if let Some(target) = row.missed {
-                    eprintln!(
-                        "{} misses its target beside {}: {target:?}",
-                        row.benchmark, row.peer
-                    );
+                    eprintln!("{name} misses its target beside {}: {target:?}", row.peer);
                     code = ExitCode::FAILURE;
                 }
             }
         }
         println!();
     }
-    if has_run {
-        Ok(code)
-    } else {
-        Err(format!("no benchmark has `{}` in its name", options.name).into())
-    }
+    if has_run { Ok(code) } else { Err(no_match(options).into()) }
+}
+
+fn no_match(options: &Options) -> String {
+    format!("no available benchmark has `{}` in its name", options.name)
+}
+
+fn no_server(benchmark: &str) -> String {
+    format!("`{benchmark}` needs a server that isn't installed")
 }

@@ -12,6 +12,7 @@ use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
 use mtaio::settings::CacheSettings;
 use mtaio_tokio::Tokio;
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const KEYS: u64 = 100_000;
@@ -20,19 +21,22 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const INTEGER_TARGET: Target = Target::Cpu(1.4);
 const STRING_TARGET: Target = Target::Cpu(1.25);
 
-pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     let rt = &host.adapter;
-    let hits = Load::hits();
-    let popular = Load::popular();
-    Ok(vec![
-        hits_with_defaults(rt, &hits)?,
-        requests(rt, "cache hit, no TTL, integer keys", &hits, |key| key, INTEGER_TARGET)?,
-        requests(rt, "cache hit, no TTL, string keys", &hits, text, STRING_TARGET)?,
-        requests(rt, "cache get and insert, integer keys", &popular, |key| key, INTEGER_TARGET)?,
-        requests(rt, "cache get and insert, string keys", &popular, text, STRING_TARGET)?,
-        misses(host)?,
-        near_hits(host)?,
-    ])
+    catalog.add("cache hit, default settings", || hits_with_defaults(rt, &Load::hits()));
+    catalog.add("cache hit, no TTL, integer keys", || {
+        requests(rt, &Load::hits(), |key| key, INTEGER_TARGET)
+    });
+    catalog
+        .add("cache hit, no TTL, string keys", || requests(rt, &Load::hits(), text, STRING_TARGET));
+    catalog.add("cache get and insert, integer keys", || {
+        requests(rt, &Load::popular(), |key| key, INTEGER_TARGET)
+    });
+    catalog.add("cache get and insert, string keys", || {
+        requests(rt, &Load::popular(), text, STRING_TARGET)
+    });
+    catalog.add("cache miss in `get_or_load`", || misses(host));
+    catalog.add("near-cache hit", || near_hits(host));
 }
 
 fn text(key: u64) -> String {
@@ -103,7 +107,7 @@ fn hits_with_defaults(rt: &Tokio, load: &Load) -> Outcome<Benchmark> {
         }
     })?;
 
-    let benchmark = Benchmark::new("cache hit, default settings", ours);
+    let benchmark = Benchmark::new(ours);
     Ok(benchmark
         .peer("quick_cache with an expiry", Some(INTEGER_TARGET), quick)
         .peer("moka", None, moka))
@@ -117,13 +121,7 @@ fn warmed(keys: &Arc<Vec<u64>>, request: impl Fn(&u64) + 'static) -> Outcome<Sid
 }
 
 /// Each request gets the value of its key, and inserts it if it is missing. Nothing has a time to live.
-fn requests<K>(
-    rt: &Tokio,
-    name: &str,
-    load: &Load,
-    key: fn(u64) -> K,
-    target: Target,
-) -> Outcome<Benchmark>
+fn requests<K>(rt: &Tokio, load: &Load, key: fn(u64) -> K, target: Target) -> Outcome<Benchmark>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
 {
@@ -152,7 +150,7 @@ where
             moka.insert(key.clone(), 1);
         }
     });
-    Ok(Benchmark::new(name, ours).peer("quick_cache", Some(target), quick).peer("moka", None, moka))
+    Ok(Benchmark::new(ours).peer("quick_cache", Some(target), quick).peer("moka", None, moka))
 }
 
 /// Calls `request` for each key in turn.
@@ -196,7 +194,7 @@ fn misses(host: &TokioHost) -> Outcome<Benchmark> {
         }
     });
     let target = Some(Target::Cpu(3.0));
-    Ok(Benchmark::new("cache miss in `get_or_load`", ours).peer("quick_cache", target, quick))
+    Ok(Benchmark::new(ours).peer("quick_cache", target, quick))
 }
 
 fn new_keys(count: u64) -> Range<u64> {
@@ -205,8 +203,8 @@ fn new_keys(count: u64) -> Range<u64> {
     first..first + count
 }
 
-/// Uses a TTL and invalidations, on tokio's own clock. The values outlive all other benchmarks, because a value that
-/// has expired on the nodes is never a near-cache hit.
+/// Uses a TTL and invalidations, on tokio's own clock. The values outlive the benchmark, because a
+/// value that has expired on the nodes is never a near-cache hit.
 fn near_hits(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = host.adapter.clone();
     let ours = host.runtime.block_on(async {
@@ -246,5 +244,5 @@ fn near_hits(host: &TokioHost) -> Outcome<Benchmark> {
         }
     });
     let target = Some(Target::Cpu(0.6));
-    Ok(Benchmark::new("near-cache hit", ours).peer("moka future", target, moka))
+    Ok(Benchmark::new(ours).peer("moka future", target, moka))
 }

@@ -12,17 +12,18 @@ use tower::load::{CompleteOnResponse, PendingRequestsDiscover};
 use tower::{Service, ServiceExt, service_fn};
 
 use super::policies::answer_later;
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const CONCURRENCY: usize = 64;
 
-pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
-    let benchmark = |(endpoints, label)| {
-        let name = format!("call through {label} `Endpoints`");
-        let benchmark = Benchmark::new(name, ours(host, endpoints)?);
-        Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(2.5)), tower(host, endpoints)))
-    };
-    [(3, "3"), (20, "20"), (100, "100"), (1_000, "1,000")].into_iter().map(benchmark).collect()
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    for (endpoints, label) in [(3, "3"), (20, "20"), (100, "100"), (1_000, "1,000")] {
+        catalog.add(format!("call through {label} `Endpoints`"), move || {
+            let benchmark = Benchmark::new(ours(host, endpoints)?);
+            Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(2.5)), tower(host, endpoints)))
+        });
+    }
 }
 
 fn ours(host: &TokioHost, endpoints: u32) -> Outcome<Side> {

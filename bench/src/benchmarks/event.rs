@@ -9,6 +9,7 @@ use futures::future::join_all;
 use mtaio::event::{Event, EventEmitter, Priority};
 use smol::future::yield_now;
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const HANDLERS: u64 = 10;
@@ -19,15 +20,13 @@ impl Event for Number {
     const NAME: &'static str = "number";
 }
 
-pub(super) fn benchmarks(host: &TokioHost) -> [Benchmark; 2] {
-    [
-        compare::<1>(host, "emit to 10 handlers", 1.45),
-        compare::<16>(host, "one of 16 overlapping emits to 10 handlers", 1.9),
-    ]
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("emit to 10 handlers", || Ok(compare::<1>(host, 1.45)));
+    catalog.add("one of 16 overlapping emits to 10 handlers", || Ok(compare::<16>(host, 1.9)));
 }
 
-fn compare<const EMITS: u64>(host: &TokioHost, name: &str, target: f64) -> Benchmark {
-    let benchmark = Benchmark::new(name, ours::<EMITS>(host));
+fn compare<const EMITS: u64>(host: &TokioHost, target: f64) -> Benchmark {
+    let benchmark = Benchmark::new(ours::<EMITS>(host));
     benchmark.peer("boxed futures", Some(Target::Cpu(target)), by_hand::<EMITS>(host))
 }
 

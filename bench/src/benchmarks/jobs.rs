@@ -17,8 +17,7 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 const JOBS: u64 = 5_000;
 
 pub(super) fn benchmark(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {
-    let benchmark =
-        Benchmark::new("job on Redis", ours(host, server)?).operations(JOBS).max_rounds(7);
+    let benchmark = Benchmark::new(ours(host, server)?).operations(JOBS).max_rounds(7);
     let without_locks = theirs(host, server, false)?;
     let benchmark =
         benchmark.peer("apalis-redis without locks", Some(Target::Wall(1.2)), without_locks);

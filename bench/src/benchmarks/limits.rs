@@ -9,20 +9,20 @@ use mtaio::limit::{KeyedRateLimiter, Rate, RateLimiter};
 use mtaio_tokio::Tokio;
 
 use super::policies::MANY;
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
 
-pub(super) fn benchmarks(host: &TokioHost) -> Outcome<[Benchmark; 4]> {
-    let fast = host.adapter.clone().with_fast_clock();
-    Ok([
-        rate_check("default clock", &host.adapter, 3.5)?,
-        rate_check("fast clock", &fast, 1.5)?,
-        keyed_rate_check("default clock", &host.adapter, 2.0)?,
-        keyed_rate_check("fast clock", &fast, 1.2)?,
-    ])
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    let rt = &host.adapter;
+    let fast = || rt.clone().with_fast_clock();
+    catalog.add("rate limit check, default clock", || rate_check(rt, 3.5));
+    catalog.add("rate limit check, fast clock", move || rate_check(&fast(), 1.5));
+    catalog.add("rate limit check by key, default clock", || keyed_rate_check(rt, 2.0));
+    catalog.add("rate limit check by key, fast clock", move || keyed_rate_check(&fast(), 1.2));
 }
 
 /// governor always reads the CPU's time-stamp counter, as the fast clock does.
-fn rate_check(clock: &str, rt: &Tokio, target: f64) -> Outcome<Benchmark> {
+fn rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let ours = RateLimiter::new(rt, Rate::per_second(MANY.get())?, u32::MAX)?;
     let ours = repeated(move || ours.try_acquire().is_ok());
 
@@ -30,19 +30,19 @@ fn rate_check(clock: &str, rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let theirs = governor::RateLimiter::direct_with_clock(quota, DefaultClock::default());
     let theirs = repeated(move || theirs.check().is_ok());
 
-    let benchmark = Benchmark::new(format!("rate limit check, {clock}"), ours);
+    let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("governor", Some(Target::Cpu(target)), theirs))
 }
 
 /// The buckets refill slowly, so that no key is ever idle and forgotten.
-fn keyed_rate_check(clock: &str, rt: &Tokio, target: f64) -> Outcome<Benchmark> {
+fn keyed_rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let ours = KeyedRateLimiter::<u64>::new(rt, Rate::per_second(1)?, MANY.get())?;
     let ours = each_key(move |key| ours.try_acquire(&key).is_ok());
 
     let theirs = governor::RateLimiter::keyed(Quota::per_second(NonZeroU32::MIN).allow_burst(MANY));
     let theirs = each_key(move |key| theirs.check_key(&key).is_ok());
 
-    let benchmark = Benchmark::new(format!("rate limit check by key, {clock}"), ours);
+    let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("governor", Some(Target::Cpu(target)), theirs))
 }
 

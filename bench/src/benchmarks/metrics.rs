@@ -12,13 +12,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use tower::{Layer, Service, service_fn};
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
 
 /// Like a struct that derives `EncodeLabelSet`, this key hashes only the values.
 pub(super) type PeerCounters = Family<(&'static str, &'static str), Counter>;
 
-pub(super) fn benchmarks(host: &TokioHost) -> Outcome<[Benchmark; 2]> {
-    Ok([counter()?, server_layer(host)?])
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("counter with two labels", counter);
+    catalog.add("request through `MetricsLayer::opentelemetry`", || server_layer(host));
 }
 
 fn counter() -> Outcome<Benchmark> {
@@ -29,7 +31,7 @@ fn counter() -> Outcome<Benchmark> {
     let theirs = PeerCounters::default();
     let theirs = repeated(move || theirs.get_or_create(&labels().into()).inc());
 
-    let benchmark = Benchmark::new("counter with two labels", ours);
+    let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("prometheus-client", Some(Target::Cpu(1.0)), theirs))
 }
 
@@ -38,8 +40,7 @@ fn server_layer(host: &TokioHost) -> Outcome<Benchmark> {
     let standard = MetricsLayer::opentelemetry(rt, &Registry::new(), |_| "/users/{id}")?;
     let own = MetricsLayer::new(rt, &Registry::new(), |_| "/users/{id}")?;
 
-    let benchmark =
-        Benchmark::new("request through `MetricsLayer::opentelemetry`", requests(host, standard));
+    let benchmark = Benchmark::new(requests(host, standard));
     Ok(benchmark.peer("`MetricsLayer::new`", Some(Target::Cpu(1.7)), requests(host, own)))
 }
 

@@ -19,7 +19,8 @@ mod timed_batch;
 
 use mtaio_bench::measure::Number;
 
-use crate::harness::{Benchmark, Outcome, Row, TokioHost};
+use crate::catalog::{Catalog, Entry};
+use crate::harness::{Row, TokioHost};
 
 /// A wall ratio is printed only if it is further than this from the CPU ratio.
 const WALL_TOLERANCE: f64 = 0.02;
@@ -28,22 +29,37 @@ const WALL_TOLERANCE: f64 = 0.02;
 pub(crate) struct Table {
     pub(crate) name: &'static str,
     pub(crate) columns: &'static [&'static str],
-    pub(crate) benchmarks: fn(&[TokioHost; 2]) -> Outcome<Vec<Benchmark>>,
+    list: for<'a> fn(&mut Catalog<'a>, &'a [TokioHost; 2]),
     /// Prints the results of one benchmark.
     pub(crate) print: fn(&[Row]),
+}
+
+impl Table {
+    /// Returns this table's benchmarks that `name` selects. It is either a table's name, or a part
+    /// of a benchmark's name.
+    pub(crate) fn select<'a>(&self, name: &str, hosts: &'a [TokioHost; 2]) -> Vec<Entry<'a>> {
+        let mut catalog = Catalog::default();
+        (self.list)(&mut catalog, hosts);
+
+        let is_table = TABLES.iter().any(|table| table.name == name);
+        catalog
+            .entries
+            .retain(|entry| if is_table { self.name == name } else { entry.name.contains(name) });
+        catalog.entries
+    }
 }
 
 pub(crate) const TABLES: [Table; 3] = [
     Table {
         name: "components",
         columns: &["benchmark", "mtaio", "alternative", "its time", "CPU ratio", "middle half"],
-        benchmarks: components,
+        list: components,
         print: print_each_peer,
     },
     Table {
         name: "pipelines",
         columns: &["work", "mtaio", "futures", "tasks and channels", "pumps", "par-stream"],
-        benchmarks: pipelines::benchmarks,
+        list: pipelines::list,
         print: print_peers_side_by_side,
     },
     Table {
@@ -58,26 +74,26 @@ pub(crate) const TABLES: [Table; 3] = [
             "two threads",
             "speedup",
         ],
-        benchmarks: threads::benchmarks,
+        list: threads::list,
         print: threads::print,
     },
 ];
 
-fn components(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
-    let mut benchmarks = Vec::from(request::benchmarks(&hosts[0])?);
-    benchmarks.extend(tasks::benchmarks(hosts));
-    benchmarks.extend(cache::benchmarks(&hosts[0])?);
-    benchmarks.extend(limits::benchmarks(&hosts[0])?);
-    benchmarks.extend(policies::benchmarks(&hosts[0])?);
-    benchmarks.extend(endpoints::benchmarks(&hosts[0])?);
-    benchmarks.extend(metrics::benchmarks(&hosts[0])?);
-    benchmarks.extend(event::benchmarks(&hosts[0]));
-    benchmarks.extend(streams::benchmarks(&hosts[0]));
-    benchmarks.push(timed_batch::benchmark(&hosts[0]));
-    benchmarks.extend(queue::benchmarks(hosts));
-    benchmarks.extend(flagship::benchmarks(hosts));
-    benchmarks.extend(redis::benchmarks(&hosts[0])?);
-    Ok(benchmarks)
+fn components<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
+    let [one_thread, _] = hosts;
+    request::list(catalog, one_thread);
+    tasks::list(catalog, hosts);
+    cache::list(catalog, one_thread);
+    limits::list(catalog, one_thread);
+    policies::list(catalog, one_thread);
+    endpoints::list(catalog, one_thread);
+    metrics::list(catalog, one_thread);
+    event::list(catalog, one_thread);
+    streams::list(catalog, one_thread);
+    timed_batch::list(catalog, one_thread);
+    queue::list(catalog, hosts);
+    flagship::list(catalog, hosts);
+    redis::list(catalog, one_thread);
 }
 
 fn print_each_peer(rows: &[Row]) {

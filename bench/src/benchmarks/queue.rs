@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use mtaio::queue::Queue;
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Target, TokioHost};
 
 const ROOM: usize = 1_024;
 const ITEMS: u64 = 100_000;
 
-pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Vec<Benchmark> {
-    hosts.iter().map(one_to_one).collect()
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
+    for host in hosts {
+        catalog.add(format!("queue, one to one, {}", host.name), || Ok(one_to_one(host)));
+    }
 }
 
 fn one_to_one(host: &TokioHost) -> Benchmark {
@@ -70,7 +73,7 @@ fn one_to_one(host: &TokioHost) -> Benchmark {
         sending.await??;
         complete(received.await?, items)
     });
-    Benchmark::new(format!("queue, one to one, {}", host.name), ours)
+    Benchmark::new(ours)
         .operations(ITEMS)
         .peer("async-channel", Some(Target::Wall(1.0)), async_channel)
         .peer("tokio mpsc", None, tokio)

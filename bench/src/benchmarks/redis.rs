@@ -10,22 +10,26 @@ use mtaio_redis_rs::RedisRsNode;
 use redis::aio::MultiplexedConnection;
 
 use super::jobs;
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Target, TokioHost};
 
 const SCRIPT: &str = include_str!("../../../store-redis/src/limit/take_tokens.lua");
 /// A limit that is never reached, either as a rate or as a burst.
 const MANY: u32 = 1_000_000_000;
 
-/// Compares our calls with the bare client's, on the same kind of connection. Returns no benchmarks if `redis-server`
-/// is not available.
-pub(super) fn benchmarks(host: &TokioHost) -> Outcome<Vec<Benchmark>> {
-    let Some(server) = RedisServer::start()? else { return Ok(Vec::new()) };
-    let server = Arc::new(server);
-    Ok(vec![
-        rate_check(host, &server)?,
-        cache_call(host, &server)?,
-        jobs::benchmark(host, &server)?,
-    ])
+/// Compares our calls with the bare client's, on the same kind of connection.
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add_optional("shared rate check", || with_server(host, rate_check));
+    catalog.add_optional("shared cache call", || with_server(host, cache_call));
+    catalog.add_optional("job on Redis", || with_server(host, jobs::benchmark));
+}
+
+/// Starts a server for one benchmark. Returns `None` if `redis-server` is not installed.
+fn with_server(
+    host: &TokioHost,
+    set_up: fn(&TokioHost, &Arc<RedisServer>) -> Outcome<Benchmark>,
+) -> Outcome<Option<Benchmark>> {
+    RedisServer::start()?.map(|server| set_up(host, &Arc::new(server))).transpose()
 }
 
 fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {
@@ -58,7 +62,7 @@ fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
             Ok(())
         }
     });
-    let benchmark = Benchmark::new("shared rate check", ours);
+    let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("`EVALSHA` with `redis`", Some(Target::Wall(1.25)), theirs))
 }
 
@@ -87,7 +91,7 @@ fn cache_call(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
             Ok(())
         }
     });
-    let benchmark = Benchmark::new("shared cache call", ours);
+    let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("`GET` with `redis`", Some(Target::Wall(1.15)), theirs))
 }
 

@@ -19,24 +19,24 @@ use super::policies::{
     SharedService, answer_later_or_any_error, default_layers, default_layers_with_breaker,
 };
 use super::threads::{CAPACITY, KEYS, ROUND, key};
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const TASKS: u64 = 16;
 const WITH_BREAKER: &str = "other crates, with a breaker";
 const WITHOUT_BREAKER: &str = "other crates, without a breaker";
 
-pub(super) fn benchmarks(one_thread: &TokioHost) -> Outcome<[Benchmark; 6]> {
-    let two_threads = &TokioHost::two_threads()?;
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, one_thread: &'a TokioHost) {
+    let two_threads = TokioHost::two_threads;
     let targets =
         Targets { with_breaker: Some(Target::Cpu(0.85)), without_breaker: Some(Target::Cpu(1.25)) };
-    Ok([
-        typed("a whole request, one thread", one_thread, targets)?,
-        typed("a whole request, two threads", two_threads, Targets::default())?,
-        stored("a whole request, stored policy, one thread", one_thread)?,
-        stored("a whole request, stored policy, two threads", two_threads)?,
-        watched("a whole request, watched policy, one thread", one_thread)?,
-        watched("a whole request, watched policy, two threads", two_threads)?,
-    ])
+
+    catalog.add("a whole request, one thread", || typed(one_thread, targets));
+    catalog.add("a whole request, two threads", move || typed(&two_threads()?, Targets::default()));
+    catalog.add("a whole request, stored policy, one thread", || stored(one_thread));
+    catalog.add("a whole request, stored policy, two threads", move || stored(&two_threads()?));
+    catalog.add("a whole request, watched policy, one thread", || watched(one_thread));
+    catalog.add("a whole request, watched policy, two threads", move || watched(&two_threads()?));
 }
 
 #[derive(Default)]
@@ -45,38 +45,38 @@ struct Targets {
     without_breaker: Option<Target>,
 }
 
-fn typed(name: &str, host: &TokioHost, targets: Targets) -> Outcome<Benchmark> {
+fn typed(host: &TokioHost, targets: Targets) -> Outcome<Benchmark> {
     let policy = Policy::standard(&host.adapter, UnlessPermanent);
     let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
     let without_breaker = default_layers(answer_later_or_any_error);
 
-    Ok(Benchmark::new(name, ours(host, policy, Registry::new())?)
+    Ok(Benchmark::new(ours(host, policy, Registry::new())?)
         .round(ROUND)
         .peer(WITH_BREAKER, targets.with_breaker, theirs(host, with_breaker)?)
         .peer(WITHOUT_BREAKER, targets.without_breaker, theirs(host, without_breaker)?))
 }
 
 /// Every side erases the type of its policy, as it would for a struct field.
-fn stored(name: &str, host: &TokioHost) -> Outcome<Benchmark> {
+fn stored(host: &TokioHost) -> Outcome<Benchmark> {
     let policy = Policy::standard(&host.adapter, UnlessPermanent).into_dyn::<BoxError>();
     let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
     let without_breaker = default_layers(answer_later_or_any_error);
 
-    Ok(Benchmark::new(name, ours(host, policy, Registry::new())?)
+    Ok(Benchmark::new(ours(host, policy, Registry::new())?)
         .round(ROUND)
         .peer(WITH_BREAKER, None, theirs(host, BoxCloneSyncService::new(with_breaker))?)
         .peer(WITHOUT_BREAKER, None, theirs(host, BoxCloneSyncService::new(without_breaker))?))
 }
 
 /// The cost of exporting a stored policy's metrics.
-fn watched(name: &str, host: &TokioHost) -> Outcome<Benchmark> {
+fn watched(host: &TokioHost) -> Outcome<Benchmark> {
     let stored = || Policy::standard(&host.adapter, UnlessPermanent).into_dyn::<BoxError>();
     let policy = stored();
     let registry = Registry::new();
     registry.watch_policy("supplier", &policy)?;
 
     let unwatched = ours(host, stored(), Registry::new())?;
-    let benchmark = Benchmark::new(name, ours(host, policy, registry)?).round(ROUND);
+    let benchmark = Benchmark::new(ours(host, policy, registry)?).round(ROUND);
     Ok(benchmark.peer("the same, not watched", None, unwatched))
 }
 

@@ -7,26 +7,25 @@ use futures::{Stream, StreamExt as _, stream};
 use mtaio::StreamExt as _;
 
 use super::pipelines::{CONCURRENCY, wait_once};
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Target, TokioHost};
 
-pub(super) fn benchmarks(host: &TokioHost) -> [Benchmark; 2] {
-    let ours = |count: u64| stream::iter(0..count).map_async(CONCURRENCY, wait_once);
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    let mapped = |count: u64| stream::iter(0..count).map_async(CONCURRENCY, wait_once);
     let calls = |count: u64| stream::iter(0..count).map(wait_once);
-    let unordered =
-        host.side(move |count| async move { drain(ours(count)?.unordered(), count).await });
-    let ordered = host.side(move |count| async move { drain(ours(count)?, count).await });
-    [
-        Benchmark::new("`map_async`, unordered", unordered).peer(
-            "`buffer_unordered`",
-            Some(Target::Cpu(0.9)),
-            host.side(move |count| drain(calls(count).buffer_unordered(CONCURRENCY), count)),
-        ),
-        Benchmark::new("`map_async`, in order", ordered).peer(
-            "`buffered`",
-            Some(Target::Cpu(0.8)),
-            host.side(move |count| drain(calls(count).buffered(CONCURRENCY), count)),
-        ),
-    ]
+
+    catalog.add("`map_async`, unordered", move || {
+        let ours =
+            host.side(move |count| async move { drain(mapped(count)?.unordered(), count).await });
+        let theirs =
+            host.side(move |count| drain(calls(count).buffer_unordered(CONCURRENCY), count));
+        Ok(Benchmark::new(ours).peer("`buffer_unordered`", Some(Target::Cpu(0.9)), theirs))
+    });
+    catalog.add("`map_async`, in order", move || {
+        let ours = host.side(move |count| async move { drain(mapped(count)?, count).await });
+        let theirs = host.side(move |count| drain(calls(count).buffered(CONCURRENCY), count));
+        Ok(Benchmark::new(ours).peer("`buffered`", Some(Target::Cpu(0.8)), theirs))
+    });
 }
 
 async fn drain(results: impl Stream, expected: u64) -> Outcome {

@@ -10,17 +10,25 @@ use mtaio_smol::Smol;
 use smol::Executor;
 use smol::future::yield_now;
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 /// Longer than any round: this timer never fires.
 const LONG: Duration = Duration::from_secs(60);
 
-pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Vec<Benchmark> {
-    let mut benchmarks: Vec<_> = hosts.iter().map(spawn_and_join).collect();
-    benchmarks.push(spawn_and_join_on_smol());
-    benchmarks.extend(hosts.iter().map(timeout_that_waits));
-    benchmarks.extend(hosts.iter().map(sleeping_tasks));
-    benchmarks
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
+    for host in hosts {
+        catalog.add(format!("spawn and join, {}", host.name), || Ok(spawn_and_join(host)));
+    }
+    catalog.add("spawn and join, smol", || Ok(spawn_and_join_on_smol()));
+    for host in hosts {
+        catalog.add(format!("timeout that waits, {}", host.name), || Ok(timeout_that_waits(host)));
+    }
+    for host in hosts {
+        catalog.add(format!("one of 100,000 sleeping tasks, {}", host.name), || {
+            Ok(sleeping_tasks(host))
+        });
+    }
 }
 
 fn spawn_and_join(host: &TokioHost) -> Benchmark {
@@ -40,8 +48,7 @@ fn spawn_and_join(host: &TokioHost) -> Benchmark {
         }
         Ok(())
     });
-    let name = format!("spawn and join, {}", host.name);
-    Benchmark::new(name, ours).peer("tokio::spawn", Some(Target::Cpu(1.2)), theirs)
+    Benchmark::new(ours).peer("tokio::spawn", Some(Target::Cpu(1.2)), theirs)
 }
 
 fn spawn_and_join_on_smol() -> Benchmark {
@@ -68,7 +75,7 @@ fn spawn_and_join_on_smol() -> Benchmark {
         }
     });
     let target = Some(Target::Cpu(1.35));
-    Benchmark::new("spawn and join, smol", ours).peer("Executor::spawn", target, theirs)
+    Benchmark::new(ours).peer("Executor::spawn", target, theirs)
 }
 
 /// Times `body` in a task, like [`TokioHost::side`].
@@ -102,8 +109,7 @@ fn timeout_that_waits(host: &TokioHost) -> Benchmark {
         }
         Ok(())
     });
-    let name = format!("timeout that waits, {}", host.name);
-    Benchmark::new(name, ours).peer("tokio::time::timeout", Some(Target::Cpu(1.35)), theirs)
+    Benchmark::new(ours).peer("tokio::time::timeout", Some(Target::Cpu(1.35)), theirs)
 }
 
 /// The naps differ, so that timers with many deadlines are pending concurrently.
@@ -130,6 +136,5 @@ fn sleeping_tasks(host: &TokioHost) -> Benchmark {
         }
         Ok(())
     });
-    let name = format!("one of 100,000 sleeping tasks, {}", host.name);
-    Benchmark::new(name, ours).operations(100_000).max_rounds(9).peer("tokio", None, theirs)
+    Benchmark::new(ours).operations(100_000).max_rounds(9).peer("tokio", None, theirs)
 }

@@ -22,6 +22,7 @@ use super::policies::{
     LONG, MANY, PERMITS, SharedService, TOWER, TOWER_WITH_BREAKER, answer, call_service,
     default_layers, default_layers_with_breaker,
 };
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Row, Side, TokioHost};
 
 pub(super) const KEYS: u64 = 10_000;
@@ -39,14 +40,19 @@ impl Event for Number {
     const NAME: &'static str = "number";
 }
 
-pub(super) fn benchmarks([_, host]: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
-    let mut all = vec![nothing_shared(host)];
-    all.push(cache_hits(host, "cache hit, no TTL, 10,000 keys", key)?);
-    all.push(cache_hits(host, "cache hit, no TTL, one key", |_| 0)?);
-    all.push(standard_policy(host)?);
-    all.extend([policy(host)?, budget(host)?, timed_breaker(host)?, endpoints(host)?, emit(host)]);
-    all.extend([counter(host)?, kept_counter(host)?, histogram(host)?]);
-    Ok(all)
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, [_, host]: &'a [TokioHost; 2]) {
+    catalog.add("formatting a number, which shares nothing", || Ok(nothing_shared(host)));
+    catalog.add("cache hit, no TTL, 10,000 keys", || cache_hits(host, key));
+    catalog.add("cache hit, no TTL, one key", || cache_hits(host, |_| 0));
+    catalog.add("standard policy", || standard_policy(host));
+    catalog.add("policy of five stages", || policy(host));
+    catalog.add("deposit in a retry budget", || budget(host));
+    catalog.add("breaker with a time window", || timed_breaker(host));
+    catalog.add("the least busy of three `Endpoints`, with a retry", || endpoints(host));
+    catalog.add("emit to 10 empty handlers", || Ok(emit(host)));
+    catalog.add("labelled counter, looked up each time", || counter(host));
+    catalog.add("labelled counter, through a kept handle", || kept_counter(host));
+    catalog.add("histogram", || histogram(host));
 }
 
 /// Prints millions of calls per second. The rows are in the order of [`alone`] and [`beside`].
@@ -73,7 +79,7 @@ pub(super) fn key(call: u64) -> u64 {
 
 /// Shows what the machine allows: two virtual CPUs may share a core.
 fn nothing_shared(host: &TokioHost) -> Benchmark {
-    alone(host, "formatting a number, which shares nothing", async |call| {
+    alone(host, async |call| {
         black_box(black_box(call).to_string());
         Ok(())
     })
@@ -81,7 +87,6 @@ fn nothing_shared(host: &TokioHost) -> Benchmark {
 
 fn cache_hits(
     host: &TokioHost,
-    name: &str,
     key: impl Fn(u64) -> u64 + Copy + Send + Sync + 'static,
 ) -> Outcome<Benchmark> {
     let ours = TtlCache::builder(CAPACITY).default_ttl(None).build(&host.adapter)?;
@@ -92,14 +97,14 @@ fn cache_hits(
     }
 
     let hit = |value: Option<u64>| Ok(black_box(value).map(drop).ok_or("a lookup missed")?);
-    let ours = alone(host, name, async move |call| hit(ours.get(&key(call))));
+    let ours = alone(host, async move |call| hit(ours.get(&key(call))));
     Ok(beside(ours, "quick_cache", calls(host, async move |call| hit(theirs.get(&key(call))))))
 }
 
 fn standard_policy(host: &TokioHost) -> Outcome<Benchmark> {
     let call = || async { answer().await.map_err(BoxError::from) };
     let policy = Policy::standard(&host.adapter, UnlessPermanent);
-    let ours = alone(host, "standard policy", async move |_| {
+    let ours = alone(host, async move |_| {
         black_box(policy.run(|_: Attempt| call()).await.map_err(|error| format!("{error:?}"))?);
         Ok(())
     });
@@ -118,7 +123,7 @@ fn policy(host: &TokioHost) -> Outcome<Benchmark> {
         .concurrency_limit(&ConcurrencyLimiter::new(rt, PERMITS)?)
         .timeout(LONG)
         .build()?;
-    Ok(alone(host, "policy of five stages", async move |_| {
+    Ok(alone(host, async move |_| {
         black_box(policy.run(|_: Attempt| answer()).await?);
         Ok(())
     }))
@@ -126,7 +131,7 @@ fn policy(host: &TokioHost) -> Outcome<Benchmark> {
 
 fn budget(host: &TokioHost) -> Outcome<Benchmark> {
     let budget = RetryBudget::builder(0.2).build()?;
-    let ours = alone(host, "deposit in a retry budget", async move |_| {
+    let ours = alone(host, async move |_| {
         budget.deposit();
         Ok(())
     });
@@ -143,7 +148,7 @@ fn timed_breaker(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let breaker = CircuitBreaker::builder(rt).time_window(LONG).build()?;
     let policy = Policy::builder(rt).breaker(&breaker).build()?;
-    Ok(alone(host, "breaker with a time window", async move |_| {
+    Ok(alone(host, async move |_| {
         black_box(policy.run(|_: Attempt| answer()).await?);
         Ok(())
     }))
@@ -153,7 +158,7 @@ fn endpoints(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let endpoints = Endpoints::least_busy(["a", "b", "c"]).build(rt)?;
     let policy = Policy::builder(rt).retry(Retry::builder().build()?).build()?;
-    Ok(alone(host, "the least busy of three `Endpoints`, with a retry", async move |_| {
+    Ok(alone(host, async move |_| {
         black_box(endpoints.run(&policy, |_, _| answer()).await?);
         Ok(())
     }))
@@ -164,7 +169,7 @@ fn emit(host: &TokioHost) -> Benchmark {
     for _ in 0..10 {
         emitter.on(async |number: &Number| _ = black_box(number.0));
     }
-    alone(host, "emit to 10 empty handlers", async move |call| {
+    alone(host, async move |call| {
         emitter.emit(Number(call)).await;
         Ok(())
     })
@@ -172,7 +177,7 @@ fn emit(host: &TokioHost) -> Benchmark {
 
 fn counter(host: &TokioHost) -> Outcome<Benchmark> {
     let replies = Registry::new().counters("replies_total", "Replies.", ["method", "status"])?;
-    let ours = alone(host, "labelled counter, looked up each time", async move |call| {
+    let ours = alone(host, async move |call| {
         replies.with(labels(call)).inc();
         Ok(())
     });
@@ -188,7 +193,7 @@ fn counter(host: &TokioHost) -> Outcome<Benchmark> {
 fn kept_counter(host: &TokioHost) -> Outcome<Benchmark> {
     let replies = Registry::new().counters("replies_total", "Replies.", ["method", "status"])?;
     let ok = replies.with(["GET", "200"]);
-    let ours = alone(host, "labelled counter, through a kept handle", async move |_| {
+    let ours = alone(host, async move |_| {
         ok.inc();
         Ok(())
     });
@@ -203,7 +208,7 @@ fn kept_counter(host: &TokioHost) -> Outcome<Benchmark> {
 
 fn histogram(host: &TokioHost) -> Outcome<Benchmark> {
     let seconds = Registry::new().histogram("seconds", "Latency.")?;
-    let ours = alone(host, "histogram", async move |call| {
+    let ours = alone(host, async move |call| {
         seconds.record(latency(call));
         Ok(())
     });
@@ -219,11 +224,10 @@ fn histogram(host: &TokioHost) -> Outcome<Benchmark> {
 /// Runs our operation on two threads, and on one.
 fn alone(
     host: &TokioHost,
-    name: &str,
     operation: impl AsyncFn(u64) -> Outcome + Send + Sync + 'static,
 ) -> Benchmark {
     let ours = calls(host, operation);
-    let benchmark = Benchmark::new(name, on_threads(2, Arc::clone(&ours)));
+    let benchmark = Benchmark::new(on_threads(2, Arc::clone(&ours)));
     benchmark.round(ROUND).max_rounds(15).peer("one thread", None, on_threads(1, ours))
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const ROWS: u64 = 2_000;
@@ -22,12 +23,16 @@ const WITHIN: Duration = Duration::from_millis(10);
 /// Several times [`WITHIN`], whatever the size of the batch.
 const WRITE_TIME: Duration = Duration::from_millis(50);
 
-pub(super) fn benchmark(host: &TokioHost) -> Benchmark {
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("timed batch behind a slow sink, per row", || Ok(benchmark(host)));
+}
+
+fn benchmark(host: &TokioHost) -> Benchmark {
     let rt = host.adapter.clone();
     let ours = checked(host, move |rows| with_pipeline(rt.clone(), rows));
     let in_one_task = checked(host, |rows| write_in_chunks(fetched(rows)));
 
-    Benchmark::new("timed batch behind a slow sink, per row", ours)
+    Benchmark::new(ours)
         .operations(ROWS)
         .max_rounds(7)
         .peer("`chunks_timeout` behind a channel", Some(Target::Wall(1.2)), checked(host, spawned))

@@ -13,14 +13,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use self::faults::Faults;
 use self::program::{Alert, Desk, Journal, Lookups, Newspaper, Outputs, Summary, Tables};
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 /// The flights of January 2013, and what is known of them.
 const ROWS: u64 = 27_004;
 const ALERTS: usize = 13;
 
-pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Vec<Benchmark> {
-    hosts.iter().map(benchmark).collect()
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
+    for host in hosts {
+        catalog.add(format!("`flights`, per row, {}", host.name), || Ok(benchmark(host)));
+    }
 }
 
 /// With a lookup service that takes 0.2 to 1.2 ms.
@@ -38,10 +41,11 @@ fn benchmark(host: &TokioHost) -> Benchmark {
             complete(&summary, &paper.read().alerts)
         }
     });
-    Benchmark::new(format!("`flights`, per row, {}", host.name), ours)
-        .operations(ROWS)
-        .max_rounds(7)
-        .peer("hand-written", Some(Target::Cpu(1.5)), by_hand(host))
+    Benchmark::new(ours).operations(ROWS).max_rounds(7).peer(
+        "hand-written",
+        Some(Target::Cpu(1.5)),
+        by_hand(host),
+    )
 }
 
 fn by_hand(host: &TokioHost) -> Side {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 pub(super) const CONCURRENCY: usize = 64;
@@ -30,24 +31,21 @@ enum Work {
     Ordered { held: usize },
 }
 
-pub(super) fn benchmarks(hosts: &[TokioHost; 2]) -> Outcome<Vec<Benchmark>> {
-    let mut all = Vec::new();
+pub(super) fn list<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
     for host in hosts {
-        let ordered = |name, held, items| {
-            compare(host, name, Work::Ordered { held }).operations(items).max_rounds(5)
-        };
-        all.extend([
-            compare(host, "three trivial stages", Work::Trivial),
-            compare(host, "64 concurrent calls", Work::Concurrent),
-            compare(host, "batches of 100", Work::Batches),
-            ordered("ordered long tail", CONCURRENCY, 1_000),
-            ordered("ordered long tail with lookahead", LOOKAHEAD, 10_000),
-        ]);
+        let name = |work| format!("{work}, {}", host.name);
+        let ordered =
+            |held, items| Ok(compare(host, Work::Ordered { held }).operations(items).max_rounds(5));
+
+        catalog.add(name("three trivial stages"), || Ok(compare(host, Work::Trivial)));
+        catalog.add(name("64 concurrent calls"), || Ok(compare(host, Work::Concurrent)));
+        catalog.add(name("batches of 100"), || Ok(compare(host, Work::Batches)));
+        catalog.add(name("ordered long tail"), move || ordered(CONCURRENCY, 1_000));
+        catalog.add(name("ordered long tail with lookahead"), move || ordered(LOOKAHEAD, 10_000));
     }
-    Ok(all)
 }
 
-fn compare(host: &TokioHost, name: &str, work: Work) -> Benchmark {
+fn compare(host: &TokioHost, work: Work) -> Benchmark {
     let rt = host.adapter.clone();
     let ours = checked(host, work, move |work, items| ours::run(rt.clone(), work, items));
     // On several threads, the alternatives vary too much for a target.
@@ -56,7 +54,7 @@ fn compare(host: &TokioHost, name: &str, work: Work) -> Benchmark {
         ("current_thread", Work::Concurrent) => (Some(Target::Cpu(2.5)), None),
         _ => (None, None),
     };
-    Benchmark::new(format!("{name}, {}", host.name), ours)
+    Benchmark::new(ours)
         .peer("futures", futures, checked(host, work, with_futures::run))
         .peer("tasks and channels", tasks, checked(host, work, with_tasks::run))
         .peer("pumps", None, checked(host, work, with_pumps::run))
