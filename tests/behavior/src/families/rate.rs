@@ -73,7 +73,18 @@ impl Limiters {
     }
 
     async fn acquire(&self, w: &World, key: u64, weight: u32) -> Result<(), Error> {
-        match (w.choose("limiter", "plain keyed window"), w.flag("try")) {
+        let limiter = w.choose("limiter", "plain keyed window");
+        if w.flag("try") && w.flag("reserve") {
+            let reservation = match limiter {
+                "plain" => self.plain.try_reserve(weight)?,
+                "keyed" => self.keyed.try_reserve(&key, weight)?,
+                _ => self.window.try_reserve(weight)?,
+            };
+            reservation.settle(w.number("cost", "1 0 3"));
+            return Ok(());
+        }
+
+        match (limiter, w.flag("try")) {
             ("plain", true) => self.plain.try_acquire_many(weight)?,
             ("plain", false) => self.plain.acquire_many(weight).await?,
             ("keyed", true) => self.keyed.try_acquire_many(&key, weight)?,

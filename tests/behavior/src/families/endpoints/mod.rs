@@ -43,6 +43,9 @@ fn endpoints<V: Send + Sync + 'static>(
     if w.flag("max_silence") {
         builder = builder.max_silence(ms(1_200));
     }
+    if let Some(limit) = w.time("probe_streams_for", "none none none 1500") {
+        builder = builder.probe_streams_for(limit);
+    }
 
     let world = w.clone();
     let endpoints = builder

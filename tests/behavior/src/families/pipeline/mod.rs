@@ -72,7 +72,11 @@ fn one_to_one(w: &World, shape: &str) -> Result<Stages<Maybe>, Error> {
         "by_key" => {
             // Waiting items of different keys are dropped in hash order, which receipts would show.
             let key = if w.flag("serve") { one_busy_key } else { key };
-            begin.map_async(Parallel::by_key(limit(w), key), first).skip().build()?.boxed()
+            let mut parallel = Parallel::by_key(limit(w), key);
+            if let Some(items) = w.optional("lookahead", "none 5 8") {
+                parallel = parallel.lookahead(items);
+            }
+            begin.map_async(parallel, first).skip().build()?.boxed()
         }
         _ => {
             let service = w.clone();

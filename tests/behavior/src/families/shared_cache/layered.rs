@@ -157,7 +157,11 @@ fn layered(w: &World, nodes: Vec<Connection>) -> Result<LayeredCache<u64, u64>, 
     let ttl = ms(w.number("ttl", "60000 60000 1500 1500"));
     let mut remote = cluster::builder(w, &nodes).default_ttl(ttl);
     if w.flag("tags") {
-        remote = remote.tags_of(|key, _| [tag_of(*key)]);
+        remote = if w.flag("tags_of_key") {
+            remote.tags_of_key(|key| [tag_of(*key)])
+        } else {
+            remote.tags_of(|key, _| [tag_of(*key)])
+        };
     }
 
     let mut builder = LayeredCache::builder(&remote.build(w)?)
