@@ -29,24 +29,24 @@ impl Probes {
     pub(super) fn are_all_held(
         &self,
         now: Instant,
-        places: u32,
+        slots: u32,
         patience: Duration,
         streams: Option<OpenStreams>,
     ) -> bool {
         match streams {
-            Some(open) => self.fills(self.running.max(open.count), places) && now < open.pass_at,
-            None => self.fills(self.running, places) && now < self.since + patience,
+            Some(open) => self.fills(self.running.max(open.count), slots) && now < open.pass_at,
+            None => self.fills(self.running, slots) && now < self.since + patience,
         }
     }
 
-    fn fills(&self, running: u32, places: u32) -> bool {
+    fn fills(&self, running: u32, slots: u32) -> bool {
         // If new settings allow fewer probes than have already finished, admit one more to decide the state.
-        running > 0 && u64::from(running) + self.ended.calls >= places.into()
+        running > 0 && u64::from(running) + self.ended.calls >= slots.into()
     }
 
     /// Takes a slot, in a new round if none is free. The slots must not all be held.
-    pub(super) fn admit(&mut self, now: Instant, places: u32) {
-        if self.fills(self.running, places) {
+    pub(super) fn admit(&mut self, now: Instant, slots: u32) {
+        if self.fills(self.running, slots) {
             *self = Self { ended: self.ended, ..Self::new(now, self.round + 1) };
         }
         self.running += 1;
