@@ -14,6 +14,7 @@ mod max_silence;
 mod optional_parts;
 mod other_errors;
 mod own_loop;
+mod own_settings;
 mod policy;
 mod reconnect;
 mod reqwest_errors;

@@ -6,5 +6,6 @@ mod coarse_timers;
 mod per_client;
 mod per_host;
 mod shared;
+mod turns;
 mod urgent_calls;
 mod vendor_quota;
