@@ -5,6 +5,7 @@ mod deadline;
 mod error_enum;
 mod error_table;
 mod failover;
+mod first_retry;
 mod five_failures;
 mod health_check;
 mod hedging;

@@ -1,0 +1,10 @@
+//! Guarantees and remedies that the guide states without a program, each with its conditions.
+
+mod breakers;
+mod caches;
+mod deadlines;
+mod events;
+mod limits;
+mod pipelines;
+mod retries;
+mod shared_caches;
