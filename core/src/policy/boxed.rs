@@ -18,8 +18,9 @@ use crate::sync::lock;
 
 /// A type-erased [`Policy`] for calls that return one type. Returned by [`Policy::boxed`].
 ///
-/// Use it for a policy with a `fallback`, a `cache` or a key. For other policies, a
-/// [`DynPolicy`](super::DynPolicy) accepts calls of any type.
+/// Use it for a policy with a `fallback`, a `cache` or a key. A `cache` takes a key too, so it
+/// needs [`Policy::boxed_for`]. For other policies, a [`DynPolicy`](super::DynPolicy) accepts
+/// calls of any type.
 ///
 /// `T` and `E` are the value and error types that calls return. `Q` is the key type, if the policy was boxed with
 /// [`Policy::boxed_for`] and is [run for](Policy::run_for) a key. Clones share the policy. Boxing costs one allocation

@@ -5,7 +5,8 @@ use super::entry::Entry;
 use super::error::StreamError;
 use super::id::Id;
 
-/// An entry that failed permanently, with its last error. Returned by [`Consumer::dead`].
+/// An entry that failed and won't be tried again, with its last error. Returned by
+/// [`Consumer::dead`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetter {

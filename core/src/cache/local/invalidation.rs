@@ -41,6 +41,10 @@ where
     /// filtered or mapped events. The keys are removed before listeners of normal priority run, so they never see the
     /// old values. A load that is in flight when its key is invalidated is not cached.
     ///
+    /// If one cache loads from another, call this method on the inner cache first. Otherwise, a
+    /// read can copy the old value back into the outer cache. If you [pipe](View::pipe) events,
+    /// pass the first emitter, because a pipe runs at normal priority.
+    ///
     /// # Examples
     ///
     /// ```

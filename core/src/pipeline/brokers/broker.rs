@@ -120,7 +120,7 @@ pub enum Reply<'a> {
     /// The attempt failed. Redeliver the message after this delay.
     #[doc(alias = "nack")]
     Retry(Duration),
-    /// The message failed permanently. Store it as a dead letter, and then remove it.
+    /// The message won't be tried again. Store it as a dead letter, and then remove it.
     #[doc(alias = "dead letter")]
     Dead(&'a Failure),
     /// The message was not processed. Redeliver it immediately, if possible without counting the
