@@ -14,6 +14,7 @@ mod keeping_state;
 mod max_silence;
 mod optional_parts;
 mod other_errors;
+mod overloaded_endpoints;
 mod own_loop;
 mod own_settings;
 mod policy;

@@ -7,6 +7,7 @@ mod flush;
 mod hyper_client;
 mod hyper_drain;
 mod idempotency;
+mod overloaded_hosts;
 mod server;
 mod server_connections;
 mod streaming;

@@ -2,6 +2,7 @@
 
 pub(crate) mod callers;
 pub(crate) mod net;
+pub(crate) mod regions;
 mod service;
 pub(crate) mod streams;
 pub(crate) mod sweeps;
