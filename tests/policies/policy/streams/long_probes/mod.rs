@@ -140,6 +140,15 @@ impl World {
         self.calls().iter().filter(|call| call.is_broken).count()
     }
 
+    fn broken_share(&self) -> f64 {
+        self.broken() as f64 / self.calls().len() as f64
+    }
+
+    /// How often the first endpoint has been ejected.
+    fn ejections(&self) -> u64 {
+        self.endpoints.stats().endpoints[0].ejections
+    }
+
     /// The times of the calls that `endpoint` has served.
     fn served_by(&self, endpoint: usize) -> Vec<u64> {
         let served = self.calls().into_iter().filter(|call| call.endpoint == Some(endpoint));

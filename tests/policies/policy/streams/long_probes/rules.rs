@@ -1,8 +1,9 @@
 //! Each rule of the setting, with a primary and a backup.
 
 use mtaio::policy::BreakerSettings;
+use mtaio_test::Rng;
 
-use super::Reply::{Breaks, Ends, Refuses, Rejects};
+use super::Reply::{Breaks, Ends, Hangs, Refuses, Rejects};
 use super::*;
 
 const fn primary_breaks(endpoint: usize, _now: u64) -> Reply {
@@ -17,7 +18,7 @@ async fn on_trial(
     later: impl Fn(u64) -> Reply + Send + Sync + 'static,
 ) -> (World, u64) {
     let mut world = World::new(rt, endpoints, primary_breaks);
-    while world.endpoints.stats().endpoints[0].ejections < 2 {
+    while world.ejections() < 2 {
         world.run_until(world.now() + 1, 1).await;
     }
     while world.endpoints.stats().endpoints[0].is_ejected {
@@ -39,44 +40,71 @@ fn returned_after(world: &World, began: u64) -> u64 {
 
 #[test]
 fn few_streams_break_if_the_primary_breaks_all_of_its_streams_late() {
-    let broken = |endpoints, period| {
+    let share = |endpoints, period| {
         simulate(async |rt| {
             let mut world = World::new(&rt, endpoints, primary_breaks);
             world.run_until(3_600, period).await;
             rt.sleep(seconds(LIMIT)).await;
-            let broken = world.broken();
-            println!("{broken} of {} streams broke", world.calls().len());
-            broken
+            println!("{} of {} streams broke", world.broken(), world.calls().len());
+            world.broken_share()
         })
     };
-    assert!(broken(Endpoints::in_order([0, 1]), 5) > 360, "the default should not have changed");
-    assert!(broken(two(), 5) < 72);
-    assert!(broken(two(), 1) < 216);
+    assert!(share(Endpoints::in_order([0, 1]), 5) > 0.5, "the default should not have changed");
+    assert!(share(two(), 5) < 0.1);
+    assert!(share(two(), 1) < 0.06);
+}
+
+/// Makes a call every two seconds for an hour. Each client `reads_for` a time that depends on its
+/// number.
+async fn assert_few_streams_break(mut world: World, reads_for: fn(u32) -> u64) {
+    for number in 0..1_800 {
+        world.call(reads_for(number));
+        world.rt.sleep(seconds(2)).await;
+    }
+    assert!(world.broken_share() < 0.15, "{} streams broke", world.broken());
 }
 
 #[test]
-fn it_also_protects_with_hedges_max_silence_a_slow_start_and_clients_that_disconnect() {
-    for variant in 0..5 {
-        simulate(async |rt| {
-            let endpoints = match variant {
-                0 => two().max_silence(seconds(10)),
-                1 => two().breaker(BreakerSettings::default()),
-                _ => two(),
-            };
-            let mut world = World::new(&rt, endpoints, primary_breaks);
-            // The first item takes longer than a hedge waits, and than the first ejections.
-            world.latency = if variant >= 3 { 12 } else { 0 };
-            if variant == 4 {
-                world.hedge();
-            }
+fn few_streams_break_with_max_silence() {
+    simulate(async |rt| {
+        let world = World::new(&rt, two().max_silence(seconds(10)), primary_breaks);
+        assert_few_streams_break(world, |_| FOREVER).await;
+    });
+}
 
-            for number in 0..1_800 {
-                world.call(if variant == 2 && number % 5 == 0 { 10 } else { FOREVER });
-                rt.sleep(seconds(2)).await;
-            }
-            assert!(world.broken() < 270, "variant {variant}: {} broke", world.broken());
-        });
-    }
+#[test]
+fn few_streams_break_with_a_large_window_and_several_probes() {
+    simulate(async |rt| {
+        let world = World::new(&rt, two().breaker(BreakerSettings::default()), primary_breaks);
+        assert_few_streams_break(world, |_| FOREVER).await;
+    });
+}
+
+#[test]
+fn few_streams_break_if_some_clients_disconnect() {
+    simulate(async |rt| {
+        let world = World::new(&rt, two(), primary_breaks);
+        assert_few_streams_break(world, |number| if number % 5 == 0 { 10 } else { FOREVER }).await;
+    });
+}
+
+#[test]
+fn few_streams_break_if_the_first_item_takes_longer_than_the_first_ejections() {
+    simulate(async |rt| {
+        let mut world = World::new(&rt, two(), primary_breaks);
+        world.latency = 12;
+        assert_few_streams_break(world, |_| FOREVER).await;
+    });
+}
+
+#[test]
+fn few_streams_break_if_the_first_item_takes_longer_than_a_hedge_waits() {
+    simulate(async |rt| {
+        let mut world = World::new(&rt, two(), primary_breaks);
+        world.latency = 12;
+        world.hedge();
+        assert_few_streams_break(world, |_| FOREVER).await;
+    });
 }
 
 #[test]
@@ -96,7 +124,7 @@ fn a_rolling_restart_has_the_same_results_as_without_the_setting() {
                 simulate(async |rt| {
                     let mut world = World::new(&rt, endpoints, plan);
                     world.run_until(800, period).await;
-                    assert!(world.endpoints.stats().endpoints[0].ejections > 0);
+                    assert!(world.ejections() > 0);
                     world.calls()
                 })
             };
@@ -144,6 +172,107 @@ fn a_short_probe_proves_nothing_during_the_first_limit() {
         world.run_until(began + 3 * LIMIT, 1).await;
         assert_eq!(returned_after(&world, began), LIMIT + 10);
     });
+}
+
+#[test]
+fn an_endpoint_with_ordinary_errors_returns_within_three_times_the_limit() {
+    for seed in 0..20 {
+        simulate(async |rt| {
+            // Its replies are now short, and it refuses 2% of the calls.
+            let mut rng = Rng::new(seed);
+            let replies =
+                (0..=3 * LIMIT).map(|_| if rng.below(50) == 0 { Refuses } else { Ends(2) });
+            let replies = Vec::from_iter(replies);
+            let (mut world, began) = on_trial(&rt, two(), move |at| replies[at as usize]).await;
+
+            // During a trial, the primary gets only one of these streams at a time.
+            while !world.served_by(0).ends_with(&[world.now() - 2, world.now() - 1]) {
+                assert!(world.now() - began <= 3 * LIMIT, "seed {seed}: it should have returned");
+                world.run_until(world.now() + 1, 1).await;
+            }
+            println!("seed {seed}: it returned after {} s", world.now() - began);
+        });
+    }
+}
+
+#[test]
+fn time_out_of_service_does_not_count_as_time_on_trial() {
+    const OUTAGE: u64 = 2 * LIMIT;
+    simulate(async |rt| {
+        let later = |since| if since < OUTAGE { Refuses } else { Ends(9) };
+        let (mut world, began) = on_trial(&rt, two(), later).await;
+        world.run_until(began + OUTAGE + 2 * LIMIT, 1).await;
+
+        let first_probe = world.served_by(0).into_iter().find(|at| *at >= began).unwrap();
+        assert_eq!(returned_after(&world, first_probe), LIMIT + 10);
+    });
+}
+
+#[test]
+fn a_broken_probe_starts_the_time_on_trial_again() {
+    simulate(async |rt| {
+        let later = |since| if since == 100 { Breaks(20) } else { Ends(9) };
+        let (mut world, began) = on_trial(&rt, two(), later).await;
+        world.run_until(began + 3 * LIMIT, 1).await;
+
+        let next_probe = world.served_by(0).into_iter().find(|at| *at > began + 100).unwrap();
+        assert_eq!(returned_after(&world, next_probe), LIMIT + 10);
+    });
+}
+
+#[test]
+fn an_ordinary_probe_whose_stream_breaks_makes_the_next_probe_last() {
+    simulate(async |rt| {
+        let mut world = World::new(&rt, two(), primary_breaks);
+        world.run_until(5, 1).await;
+        rt.sleep(seconds(90)).await;
+        assert_eq!(world.ejections(), 1);
+
+        // This probe restores the primary at its first item, and then breaks.
+        world.call(FOREVER);
+        rt.sleep(seconds(90)).await;
+        assert_eq!(world.ejections(), 2);
+
+        let began = world.now();
+        world.run_until(began + 10, 1).await;
+        assert_eq!(world.served_by(1), Vec::from_iter(began + 1..began + 10));
+    });
+}
+
+#[test]
+fn a_probe_that_is_slow_to_start_fails_at_its_first_item() {
+    for (latency, ejections) in [(2, 2), (4, 3)] {
+        simulate(async |rt| {
+            let slow_after = Some(seconds(3));
+            let breaker =
+                BreakerSettings { window: 5, probes: 1, slow_after, ..Default::default() };
+            let (mut world, _) = on_trial(&rt, two().breaker(breaker), |_| Ends(100)).await;
+
+            world.latency = latency;
+            world.call(FOREVER);
+            rt.sleep(seconds(latency + 1)).await;
+            assert_eq!(world.ejections(), ejections, "with a first item after {latency} s");
+        });
+    }
+}
+
+#[test]
+fn the_first_item_of_a_long_probe_ends_the_silence() {
+    for (third_reply, ejections) in [(Hangs, 3), (Ends(1), 2)] {
+        simulate(async |rt| {
+            // The first abandoned probe starts the silence, and two more exceed its limit.
+            let endpoints = two().max_silence(seconds(PATIENCE + 10));
+            let (mut world, _) = on_trial(&rt, endpoints, |_| Hangs).await;
+            for reply in [Hangs, Hangs, third_reply, Hangs] {
+                if world.ejections() == 2 {
+                    world.plan = Arc::new(move |_, _| reply);
+                    world.call(FOREVER);
+                    rt.sleep(seconds(PATIENCE + 1)).await;
+                }
+            }
+            assert_eq!(world.ejections(), ejections, "{third_reply:?}");
+        });
+    }
 }
 
 #[test]
@@ -217,6 +346,6 @@ fn an_endpoint_that_is_added_later_has_the_setting() {
         let mut world = World::new(&rt, endpoints, primary_breaks);
         world.endpoints.replace([0, 1]).unwrap();
         world.run_until(3_600, 5).await;
-        assert!(world.broken() < 72, "{} broke", world.broken());
+        assert!(world.broken_share() < 0.1, "{} broke", world.broken());
     });
 }
