@@ -88,11 +88,17 @@ impl<'a> Driver<'a, '_> {
     /// earlier, so its wakeup was lost. There are two exceptions. A task whose timer is late will still be woken, and
     /// may already see from the clock that its deadline has passed. And a task that already had an earlier timer would
     /// have been woken in time to create the new one.
+    ///
+    /// Nothing is polled while a host is stalled, because a stall delays wakeups on purpose.
     fn rescue(
         &mut self,
         mut state: MutexGuard<'a, State>,
         tasks: Vec<TaskId>,
     ) -> (MutexGuard<'a, State>, Option<Finding>) {
+        if state.tasks.any_stalled() {
+            return (state, None);
+        }
+
         let mut finding = self.finding(&state, Diagnosis::LostWakeup, Vec::new());
         let mut stale = Vec::new();
         let (known_panics, known_caught) = (state.panics.len(), state.caught.len());

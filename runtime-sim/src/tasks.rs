@@ -7,6 +7,7 @@ use mtaio_runtime::TaskName;
 
 use crate::Schedule;
 use crate::choice::Choices;
+use crate::freeze::Held;
 use crate::process::Process;
 use crate::schedule::Picker;
 use crate::waker::TaskWaker;
@@ -57,6 +58,8 @@ pub(crate) enum Work {
     /// The scenario's own future. The driver owns it, because it may borrow and need not be `Send`.
     Root,
     Detached(Pin<Box<dyn Future<Output = ()> + Send>>),
+    /// A task that runs even while its process is stalled.
+    Unstalled(Pin<Box<dyn Future<Output = ()> + Send>>),
 }
 
 /// A task that was removed from its slot, so that it can be polled and dropped outside the lock.
@@ -151,6 +154,28 @@ impl Tasks {
         let (waker, work) = task.at_rest.take()?;
         task.woken = false;
         Some(Running { id, waker, work })
+    }
+
+    /// Whether a task that was taken out has to wait for the end of a stall. If so, it is woken then.
+    #[inline]
+    pub(crate) fn defer_if_stalled(&self, running: &Running) -> bool {
+        let process = self.task(running.id).and_then(|task| task.process.as_ref());
+        let Some(process) = process.filter(|process| process.freeze.holds(Held::Tasks)) else {
+            return false;
+        };
+        if matches!(running.work, Work::Unstalled(_)) {
+            return false;
+        }
+
+        process.freeze.keep(Held::Tasks, Arc::clone(&running.waker).into());
+        true
+    }
+
+    /// Whether a stall holds back anything in any process. Each stall has a task.
+    pub(crate) fn any_stalled(&self) -> bool {
+        let mut processes =
+            self.slots.iter().filter_map(|slot| slot.task.as_ref()?.process.as_ref());
+        processes.any(|process| process.freeze.is_active())
     }
 
     /// Records the start of a poll. If the task's waker was kept somewhere, the task gets a new one

@@ -6,6 +6,7 @@ use mtaio_runtime::Accept;
 
 use super::network::Topic;
 use super::{Connection, Host};
+use crate::freeze::Held;
 
 /// A listening socket on a [`Host`]. Dropping it closes the port.
 #[doc(alias = "TcpListener")]
@@ -33,7 +34,10 @@ impl Listener {
         let (net, host, port) = (self.host.net(), self.host.number(), self.address.port());
         let accepted =
             net.until(Topic::Connected(host, port), |network| network.accept(host, port, self.id));
-        let connection = Connection::new(net, accepted.await?);
+        let process = self.host.process();
+        let place = process.freeze.gate(Held::Sockets, accepted).await?;
+
+        let connection = Connection::new(net, place, process);
         let client = connection.peer_addr();
         Ok((connection, client))
     }
