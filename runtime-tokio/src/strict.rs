@@ -58,6 +58,10 @@ impl Runtime for StrictTokio {
         CurrentTokio.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        CurrentTokio.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> CurrentSleep {
         CurrentSleep::strict(deadline, || missing_runtime("a timer"))
     }

@@ -26,7 +26,7 @@ impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
         let replicas = &self.0.replicas;
         let (namespace, rest) = gap.key.split_at(replicas.namespace().len());
         let key = [namespace, MARK, rest].concat();
-        let token = replicas.rt.entropy().to_le_bytes();
+        let token = replicas.rt.id_entropy().to_le_bytes();
 
         let nodes = replicas.places.pick(&gap.key);
         for node in nodes.iter() {
