@@ -2,7 +2,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::client::Client;
-use super::eviction::{EvictionRisk, report_eviction};
+use super::eviction::{EvictionStatus, report_eviction};
 use super::store::{LeaseReply, LeaseWarning};
 use crate::cache::NodeError;
 use crate::monitor::{Collection, Problem, Severity, Stats};
@@ -25,6 +25,8 @@ pub struct LeaseStats {
     pub may_be_evicted: bool,
     /// Whether a Redis server hides its eviction policy, usually because the user may not run `INFO`.
     pub is_eviction_unknown: bool,
+    /// Whether `may_be_evicted` differs from the result of the first check.
+    has_eviction_changed: bool,
 }
 
 #[derive(Default)]
@@ -60,7 +62,7 @@ impl Counts {
         }
     }
 
-    pub(super) fn stats(&self, eviction: Option<EvictionRisk>) -> LeaseStats {
+    pub(super) fn stats(&self, eviction: EvictionStatus) -> LeaseStats {
         let ended = self.ended.load(Ordering::Relaxed);
         let taken = self.taken.load(Ordering::Relaxed);
         LeaseStats {
@@ -68,8 +70,9 @@ impl Counts {
             taken,
             lost: self.lost.load(Ordering::Relaxed),
             is_reachable: !self.is_failing.load(Ordering::Relaxed),
-            may_be_evicted: eviction == Some(EvictionRisk::Evicts),
-            is_eviction_unknown: eviction == Some(EvictionRisk::Unknown),
+            may_be_evicted: eviction.may_be_evicted,
+            is_eviction_unknown: eviction.is_unknown,
+            has_eviction_changed: eviction.has_changed,
         }
     }
 }
@@ -86,6 +89,11 @@ impl Stats for LeaseStats {
             metrics.problem(Problem::new(Severity::Critical, "can't use its server"));
         }
         metrics.problem(Problem::counted(Severity::Warning, "loses its lease", self.lost));
-        report_eviction(metrics, self.may_be_evicted, self.is_eviction_unknown);
+        let eviction = EvictionStatus {
+            may_be_evicted: self.may_be_evicted,
+            has_changed: self.has_eviction_changed,
+            is_unknown: self.is_eviction_unknown,
+        };
+        report_eviction(metrics, eviction);
     }
 }

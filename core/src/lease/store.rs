@@ -31,10 +31,11 @@ pub trait LeaseStore: Send + Sync + 'static {
     /// The request may take effect after the future was dropped.
     fn hold<'a>(&'a self, request: LeaseRequest<'a>) -> NodeFuture<'a, LeaseReply>;
 
-    /// Returns whether the server may delete `key` early. Called after each acquisition until it has succeeded once.
+    /// Returns whether the server may delete `key` early. Called after each acquisition until it
+    /// has succeeded once, and then periodically.
     #[doc(hidden)]
     fn eviction_risk<'a>(&'a self, _key: &'a str) -> NodeFuture<'a, EvictionRisk> {
-        Box::pin(async { Ok(EvictionRisk::None) })
+        Box::pin(async { Ok(EvictionRisk::Impossible) })
     }
 
     /// Logs a warning. `mtaio-redis` overrides this to use its own log target and `tracing` feature.

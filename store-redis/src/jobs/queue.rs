@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::push::Pushes;
 use super::script::KEYS;
 use super::wakeups::Wakeups;
-use crate::eviction::Eviction;
+use crate::eviction::{Eviction, Keys};
 
 /// The state that a process keeps for a queue.
 pub(super) struct Queue {
@@ -36,11 +36,13 @@ impl Queues {
         if let Some(queue) = queues.get(name) {
             return Arc::clone(queue);
         }
+        let keys = keys(prefix, name);
+        let eviction = Eviction::new(&keys[0], Keys::Persistent);
         let queue = Arc::new(Queue {
-            keys: keys(prefix, name),
+            keys,
             wakeups: Arc::default(),
             is_checked: AtomicBool::new(false),
-            eviction: Eviction::default(),
+            eviction,
             pushes: Pushes::default(),
         });
         queues.insert(name.into(), Arc::clone(&queue));
