@@ -15,6 +15,8 @@ mod deployments;
 mod failover;
 mod failures;
 mod faults;
+#[cfg(all(feature = "jobs", feature = "streams"))]
+mod filled;
 mod full;
 mod invalidations;
 #[cfg(feature = "jobs")]
