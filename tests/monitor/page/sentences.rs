@@ -39,6 +39,41 @@ fn every_sentence_belongs_to_a_text_that_a_component_reports() {
     assert!(orphans.is_empty(), "no component reports {orphans:?}");
 }
 
+/// The source of each detail that the script parses or continues: its file, its format, and the
+/// piece of the script that relies on that wording.
+#[rustfmt::skip]
+const PARSED_DETAILS: [(&str, &str, &str); 7] = [
+    ("core/src/monitor/alerts/history.rs", "rules on rates ignore {count} of them, so raise `keep`", "detail.replace('of them', 'series')"),
+    ("core/src/monitor/collecting/lag.rs", "tasks ran {max:.2} s late", "overloaded, so ${amount}"),
+    ("core/src/monitor/problems/symptoms/course.rs", "{count} in a row", "const runs = parseInt(facts.amount)"),
+    ("jobs/src/kinds/metrics.rs", "{running} of {size}, while {name} has waited for {delay:.0?}", "detail.replace(',', ' workers,')"),
+    ("jobs/src/queue/stats.rs", "the next job has waited for {delay:.0?}", r"(\d+)s(?=( old)?$)"),
+    ("jobs/src/queue/stats.rs", "{} wait", "amount: parseInt(facts.amount)"),
+    ("store-redis/src/stream/stats.rs", "the oldest entry is {age:.0?} old", r"(\d+)s(?=( old)?$)"),
+];
+
+/// Rewording one of these details would garble its sentence.
+#[test]
+fn every_detail_that_the_script_parses_has_the_wording_that_it_expects() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let script = fs::read_to_string(root.join("core/src/monitor/page/sentences.js")).unwrap();
+
+    for (file, format, parser) in PARSED_DETAILS {
+        let source = fs::read_to_string(root.join(file)).unwrap();
+        assert!(
+            source.contains(&format!("\"{format}\"")),
+            "`{parser}` expects {format:?} in {file}"
+        );
+        assert!(script.contains(parser), "the script should read {format:?} with `{parser}`");
+    }
+
+    let parsers = ["detail.replace(", "parseInt(facts.amount)"];
+    for line in script.lines().filter(|line| parsers.iter().any(|parser| line.contains(parser))) {
+        let is_known = PARSED_DETAILS.iter().any(|(.., parser)| line.contains(parser));
+        assert!(is_known, "the script should parse no further detail: {line}");
+    }
+}
+
 /// Reports what `Endpoints`, a pipeline and a job queue do after `seconds` of an incident.
 fn report(metrics: &mut Collection, seconds: f64) {
     let warning = |text| Problem::new(Severity::Warning, text);
