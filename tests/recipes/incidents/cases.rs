@@ -8,9 +8,10 @@ use self::Page::{Misses, Shows};
 use super::http::HANG;
 use super::http::Naming::{OpenTelemetry, Own};
 use super::recording::Start;
+use super::redis::Eviction::{AnyKey, KeysWithTtl};
 use super::service::Fault::{self, Fail, Hang, Reject, Slow};
 use super::service::{Service, TICK};
-use super::{background, caches, calls, http, jobs, monitoring, outsiders, queues};
+use super::{background, caches, calls, http, jobs, monitoring, outsiders, queues, redis};
 use crate::support::{MINUTE, SECOND};
 
 /// A name, a service, the rule that fires within 15 minutes, if any, and what the page does by then.
@@ -105,7 +106,7 @@ pub(super) static VARIANTS: [Incident; 10] = [
 
 /// Incidents of the rules that the tables above don't fire, and those that other traffic can hide.
 #[rustfmt::skip]
-pub(super) static FURTHER_INCIDENTS: [Incident; 9] = [
+pub(super) static FURTHER_INCIDENTS: [Incident; 17] = [
     ("one instance of six hangs", |it| outsiders::one_of_six_drops(it, Own, 1), Some("InstanceHangs"), Shows),
     ("opentelemetry instance hangs", |it| outsiders::one_of_six_drops(it, OpenTelemetry, 1), Some("InstanceHangs"), Shows),
     ("server hangs beside a greedy client", |it| outsiders::greedy_client(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
@@ -115,6 +116,14 @@ pub(super) static FURTHER_INCIDENTS: [Incident; 9] = [
     ("job queue full", jobs::queue_is_full, Some("JobQueueRejectsPushes"), Shows),
     ("job key stuck", jobs::key_is_stuck, Some("JobKeyIsStuck"), Misses),
     ("limiter times out", outsiders::limiter_times_out, Some("CallsAreShed"), Shows),
+    ("overload behind a limit", |it| outsiders::overload(it, Own, |_| 18), Some("RequestsAreLimited"), Shows),
+    ("opentelemetry overload behind a limit", |it| outsiders::overload(it, OpenTelemetry, |_| 18), Some("RequestsAreLimited"), Shows),
+    ("overload hovers at the bound", |it| outsiders::overload(it, Own, outsiders::hovering), Some("RequestsAreLimited"), Shows),
+    ("overload falls below the bound", |it| outsiders::overload(it, Own, outsiders::just_above_then_just_below), Some("RequestsAreLimited"), Shows),
+    ("jobs may be evicted", |it| redis::job_queue(it, AnyKey), Some("ServerMayEvictWork"), Misses),
+    ("stream may be evicted", |it| redis::consumer(it, AnyKey), Some("ServerMayEvictWork"), Misses),
+    ("shared cache on a full disk", |it| redis::cache_on_a_full_disk(it, TICK), Some("RemovalsAreStuck"), Shows),
+    ("one removal on a full disk", |it| redis::cache_on_a_full_disk(it, 31 * MINUTE), Some("RemovalsAreStuck"), Shows),
 ];
 
 /// Services that work as they should while a client or an operator disturbs them. A warning can be
@@ -130,7 +139,7 @@ pub(super) static DISTURBED: [Healthy; 6] = [
 ];
 
 #[rustfmt::skip]
-pub(super) static HEALTHY: [Healthy; 29] = [
+pub(super) static HEALTHY: [Healthy; 32] = [
     ("idle", idle, &[]),
     ("bursty", |it| calls::limiter(it, OK, 50, 100), &[]),
     ("deploy", http::deploy, &[]),
@@ -160,6 +169,9 @@ pub(super) static HEALTHY: [Healthy; 29] = [
     ("some clients exceed their quota", outsiders::some_exceed_their_quota, &[]),
     ("limiter sheds in a rare burst", |it| outsiders::limiter_sheds(it, 15 * MINUTE), &[]),
     ("busy job key", jobs::busy_key, &[]),
+    ("jobs on a server that evicts keys with a TTL", |it| redis::job_queue(it, KeysWithTtl), &[]),
+    ("stream on a server that evicts keys with a TTL", |it| redis::consumer(it, KeysWithTtl), &[]),
+    ("cancelled removals", redis::cancelled_removals, &[]),
 ];
 
 pub(super) fn incidents() -> impl Iterator<Item = &'static Incident> {

@@ -14,6 +14,7 @@ mod outsiders;
 mod promtool;
 mod queues;
 mod recording;
+mod redis;
 mod rules;
 mod service;
 mod set_up;

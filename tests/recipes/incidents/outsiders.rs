@@ -6,7 +6,7 @@ use anyhow::Result;
 use mtaio::limit::ConcurrencyLimiter;
 
 use super::http::{HANG, NO_ROUTE, Naming, serve, server};
-use super::service::{Fault, Service, TICK};
+use super::service::{EVENT_START, Fault, Service, TICK};
 use crate::support::SECOND;
 
 /// A request arrives in every second, and gets a 200. During the event, `during_event` returns the
@@ -32,6 +32,33 @@ pub(super) fn scanner(service: &Service, naming: Naming) -> Result<()> {
 pub(super) fn greedy_client(service: &Service, naming: Naming, status: u16) -> Result<()> {
     let plan = move |number| ("shop", if number % 10 == 0 { status } else { 429 });
     serve_disturbed(service, naming, plan)
+}
+
+/// A slow handler fills the server's concurrency limit. Of every 100 requests, 67 get a 429, and
+/// `dropped`, given the minute of the event, says how many of the others are dropped.
+pub(super) fn overload(service: &Service, naming: Naming, dropped: fn(u32) -> u32) -> Result<()> {
+    serve_disturbed(service, naming, move |second| {
+        // This spreads each outcome over the 100 seconds.
+        let rank = second * 37 % 100;
+        let minute = (second - EVENT_START.as_secs() as u32) / 60;
+        let status = match rank.checked_sub(67) {
+            None => 429,
+            Some(rank) if rank < dropped(minute) => HANG,
+            Some(_) => 200,
+        };
+        ("shop", status)
+    })
+}
+
+/// The share of dropped requests crosses the bound of `RequestsAreNotServed` every few minutes, so
+/// that rule never fires.
+pub(super) fn hovering(minute: u32) -> u32 {
+    if minute % 10 < 5 { 29 } else { 23 }
+}
+
+/// `RequestsAreNotServed` fires, and then resolves while the overload continues.
+pub(super) fn just_above_then_just_below(minute: u32) -> u32 {
+    if minute < 16 { 29 } else { 23 }
 }
 
 pub(super) fn some_exceed_their_quota(service: &Service) -> Result<()> {
