@@ -8,3 +8,5 @@ mod limits;
 mod pipelines;
 mod retries;
 mod shared_caches;
+mod stopping;
+mod unpolled_calls;
