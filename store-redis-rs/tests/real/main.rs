@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
+mod busy_shard;
 mod caches;
 #[path = "../../../store-redis/tests/common/mod.rs"]
 mod common;
