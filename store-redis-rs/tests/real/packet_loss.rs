@@ -2,6 +2,8 @@
 //!
 //! The node has the default timeouts, and its user has only the permissions that the guide lists.
 
+mod host_names;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -35,10 +37,16 @@ struct Shards {
 
 impl Shards {
     async fn start(on: &On, count: u8) -> Self {
+        Self::announcing(on, count, |number| format!("cluster-announce-ip 127.0.0.{number}")).await
+    }
+
+    /// `endpoint` returns the settings that say how clients reach the host with that number.
+    async fn announcing(on: &On, count: u8, endpoint: fn(u8) -> String) -> Self {
         let start = |number| {
             let settings = format!(
-                "cluster-enabled yes\ncluster-announce-ip 127.0.0.{number}\n\
-                 cluster-node-timeout 5000\ncluster-require-full-coverage no"
+                "cluster-enabled yes\n{}\n\
+                 cluster-node-timeout 5000\ncluster-require-full-coverage no",
+                endpoint(number)
             );
             Host::redis(number, &settings)
         };
@@ -100,7 +108,10 @@ struct Service {
 impl Service {
     async fn connect(on: &On, shards: &Shards) -> Self {
         let urls = shards.primaries.iter().map(|host| format!("redis://app:pw@{}", host.address()));
-        let client = ClusterClient::new(urls).expect("valid URLs");
+        Self::connect_with(on, ClusterClient::new(urls).expect("valid URLs")).await
+    }
+
+    async fn connect_with(on: &On, client: ClusterClient) -> Self {
         let connects = Arc::<AtomicU32>::default();
         let counted = Arc::clone(&connects);
         let connect = async move || {
@@ -258,6 +269,32 @@ fn a_failover_while_another_shard_is_dead_is_followed_when_that_shard_returns() 
         heal();
         shards.primaries[0].vanish();
         service.until_writable(&replaced).await;
+        reader.assert_no_failure().await;
+    });
+}
+
+/// What the guide advises for a service that doesn't use the dead shard.
+#[test]
+#[ignore = "needs redis-server, nftables and network namespaces"]
+fn a_restart_follows_a_failover_while_another_shard_is_dead() {
+    in_namespace(async |on| {
+        let shards = Shards::start(&on, 5).await;
+        let [replaced, healthy] = [0, 2].map(|shard| shards.key(shard));
+        let service = Service::connect(&on, &shards).await;
+        let reader = service.read_steadily(healthy.clone());
+
+        shards.primaries[0].vanish();
+        shards.primaries[1].vanish();
+        shards.promotion(&on).await;
+        service.call_for(15 * SECOND, &replaced, PATIENCE).await;
+        let stuck = service.node.get(replaced.as_bytes()).await;
+        assert!(stuck.is_err(), "the guide says that the node doesn't follow this failover");
+        reader.assert_no_failure().await;
+
+        let restarted = Service::connect(&on, &shards).await;
+        let reader = restarted.read_steadily(healthy);
+        restarted.node.insert(replaced.as_bytes(), b"1", None).await.unwrap();
+        assert_eq!(restarted.call_for(10 * SECOND, &replaced, PATIENCE).await, 0);
         reader.assert_no_failure().await;
     });
 }

@@ -50,9 +50,10 @@ pub(crate) fn heal() {
     run("nft", "flush chain ip test lost");
 }
 
-/// A server at the address `127.0.0.NUMBER`.
+/// A server at the address `127.0.0.NUMBER`, which can move to `127.0.1.NUMBER`.
 pub(crate) struct Host {
     pub(crate) ip: String,
+    next_ip: String,
     pub(crate) server: Server,
 }
 
@@ -69,9 +70,11 @@ impl Host {
 
     fn start(number: u8, config: &str, arguments: &[&str]) -> Self {
         let ip = format!("127.0.0.{number}");
-        let bind = format!("--bind 127.0.0.1 {ip} --bind-source-addr {ip} --protected-mode no");
+        let next_ip = format!("127.0.1.{number}");
+        let bind =
+            format!("--bind 127.0.0.1 {ip} {next_ip} --bind-source-addr {ip} --protected-mode no");
         let arguments = [&[bind.as_str()], arguments].concat();
-        Self { server: Server::start_in(&[("server.conf", config)], &arguments), ip }
+        Self { server: Server::start_in(&[("server.conf", config)], &arguments), ip, next_ip }
     }
 
     /// `IP:PORT`.
@@ -95,6 +98,14 @@ impl Host {
     /// Drops every packet from or to this host.
     pub(crate) fn vanish(&self) {
         self.drop_packets("127.0.0.0/8");
+    }
+
+    /// Vanishes and returns at another address, as a rescheduled container does.
+    pub(crate) fn move_away(&mut self) {
+        let source = format!("CONFIG SET bind-source-addr {}", self.next_ip);
+        assert_eq!(self.server.say(&source), "+OK");
+        self.vanish();
+        self.ip.clone_from(&self.next_ip);
     }
 
     /// Drops the packets between this host and the other servers. Clients still reach it.
