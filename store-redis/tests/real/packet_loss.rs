@@ -9,6 +9,7 @@ use mtaio::lease::{Lease, Once};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_redis::{Endpoint, RedisNode};
 use mtaio_test::log::Recorder;
+use mtaio_test::redis::IS_VALKEY;
 use mtaio_tokio::Tokio;
 
 use crate::common::hosts::On;
@@ -158,6 +159,61 @@ fn min_replicas_to_write_with_two_replicas_shortens_the_loss_of_writes() {
         };
         on.until("the node should move to the new primary", follows).await;
         assert_eq!(new.server.say("EXISTS lost"), ":0");
+    });
+}
+
+/// Writes new keys throughout a planned failover, and counts the confirmed ones that are lost.
+async fn writes_lost_by(on: &On, failover: &str) -> usize {
+    IS_VALKEY.set(true);
+    let deployment = Deployment::start(on, 1, "").await;
+    let node = deployment.node();
+    on.until_reachable(&node).await;
+    let sentinel = &deployment.sentinels[0].server;
+    let new_address = format!("address={},", deployment.replicas[0].address());
+    // The sentinels disconnect the servers' clients, which `Server::say` doesn't survive.
+    let new = on.node(&deployment.replicas[0].server);
+
+    let mut confirmed = Vec::new();
+    let mut has_started = false;
+    on.until("writes should reach the new primary", async || {
+        has_started = has_started || sentinel.say(failover) == "+OK";
+        let is_promoted = sentinel.say("INFO sentinel").contains(&new_address);
+
+        let key = format!("key-{}", confirmed.len()).into_bytes();
+        if node.insert(&key, b"1", None).await.is_err() {
+            return false;
+        }
+        let has_moved = is_promoted && matches!(new.get(&key).await, Ok(Some(_)));
+        confirmed.push(key);
+        has_moved && confirmed.len() >= 400
+    })
+    .await;
+
+    let keys = Vec::from_iter(confirmed.iter().map(Vec::as_slice));
+    let mut lost = 0;
+    on.until("the new primary should reply", async || {
+        let Ok(values) = new.get_many(&keys).await else { return false };
+        lost = values.iter().filter(|value| value.is_none()).count();
+        true
+    })
+    .await;
+    println!("`{failover}` lost {lost} of {} writes", confirmed.len());
+    lost
+}
+
+#[test]
+#[ignore = "needs Valkey 9, nftables and network namespaces"]
+fn a_coordinated_failover_on_valkey_9_loses_no_write() {
+    in_namespace(async |on| {
+        assert_eq!(writes_lost_by(&on, "SENTINEL FAILOVER main COORDINATED").await, 0);
+    });
+}
+
+#[test]
+#[ignore = "needs Valkey 9, nftables and network namespaces"]
+fn a_plain_failover_on_valkey_9_loses_writes() {
+    in_namespace(async |on| {
+        assert!(writes_lost_by(&on, "SENTINEL FAILOVER main").await > 0);
     });
 }
 
