@@ -1,9 +1,10 @@
 //! A TCP proxy in front of a test server, whose connections can be slow, fall silent or be lost.
+//! It can also stand for a host name that moves to another server.
 
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use event_listener::Event;
@@ -25,6 +26,10 @@ pub(crate) struct Proxy {
 
 #[derive(Default)]
 struct Faults {
+    /// The server that new connections reach.
+    server_port: AtomicU16,
+    /// The port of a server whose connections are silent.
+    vanished: Mutex<Option<u16>>,
     /// The bytes after which a connection falls silent. The first connection that sends them takes them out.
     trigger: Mutex<Option<&'static [u8]>>,
     delays: Mutex<Delays>,
@@ -45,7 +50,7 @@ impl Proxy {
     pub(crate) async fn start(rt: &impl Runtime, server_port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
-        let faults = Arc::<Faults>::default();
+        let faults = Arc::new(Faults { server_port: server_port.into(), ..Faults::default() });
 
         let shared = Arc::clone(&faults);
         let listener = rt.spawn(async move {
@@ -53,11 +58,15 @@ impl Proxy {
                 let faults = Arc::clone(&shared);
                 let disconnected = faults.disconnect.listen();
                 tokio::spawn(async move {
-                    select(disconnected, pin!(forward(client, server_port, &faults))).await;
+                    select(disconnected, pin!(forward(client, &faults))).await;
                 });
             }
         });
         Ok(Self { port, faults, _listener: listener })
+    }
+
+    pub(crate) const fn port(&self) -> u16 {
+        self.port
     }
 
     pub(crate) fn url(&self) -> String {
@@ -84,14 +93,30 @@ impl Proxy {
         self.faults.is_down.store(is_down, Ordering::SeqCst);
     }
 
+    /// Sends new connections to another server. The open ones stay where they are.
+    pub(crate) fn redirect(&self, server_port: u16) {
+        self.faults.server_port.store(server_port, Ordering::SeqCst);
+    }
+
+    /// Silences all connections to that server, without closing them.
+    pub(crate) fn let_vanish(&self, server_port: u16) {
+        *self.faults.vanished.lock() = Some(server_port);
+    }
+
+    /// Closes the open connections. The proxy doesn't pass it on when a server closes them.
+    pub(crate) fn disconnect(&self) {
+        self.faults.disconnect.notify(usize::MAX);
+    }
+
     /// Closes the open connections, and slows down all later ones.
     pub(crate) fn disconnect_and_delay(&self, delays: Delays) {
         *self.faults.delays.lock() = delays;
-        self.faults.disconnect.notify(usize::MAX);
+        self.disconnect();
     }
 }
 
-async fn forward(mut client: TcpStream, server_port: u16, faults: &Faults) -> io::Result<()> {
+async fn forward(mut client: TcpStream, faults: &Faults) -> io::Result<()> {
+    let server_port = faults.server_port.load(Ordering::SeqCst);
     let delays = *faults.delays.lock();
     let connected = sleep(delays.connect);
 
@@ -116,6 +141,7 @@ async fn forward(mut client: TcpStream, server_port: u16, faults: &Faults) -> io
             let request = &buffer[..length];
             let contains = |bytes: &[u8]| request.windows(bytes.len()).any(|part| part == bytes);
             is_silent |= faults.is_down.load(Ordering::SeqCst);
+            is_silent |= *faults.vanished.lock() == Some(server_port);
             if is_silent {
                 continue;
             }

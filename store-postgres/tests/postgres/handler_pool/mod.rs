@@ -11,6 +11,10 @@ include!("guide_program.rs");
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
+pub(crate) fn guides_options(rt: &Tokio) -> PgPoolOptions {
+    pool_options(rt)
+}
+
 #[test]
 fn the_guide_shows_the_tested_code() {
     let guide = include_str!("../../../../docs/jobs/postgres.md");
