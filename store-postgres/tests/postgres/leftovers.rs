@@ -3,8 +3,8 @@
 use mtaio_postgres::Schema;
 use serde_json::{Value, json};
 
-use crate::migrations::version_5_sql;
 use crate::server::{Server, unique_schema};
+use crate::versions::version_sql;
 
 const QUEUE: &str = "leftovers";
 const HOUR_MICROS: u64 = 3_600_000_000;
@@ -79,7 +79,7 @@ impl<'a> Leftovers<'a> {
 #[ignore = "needs PostgreSQL"]
 fn unread_pushes_unwritten_takes_and_finished_attempts_of_version_5_migrate_whole() {
     let (server, schema) = (Server::shared(), unique_schema());
-    server.sql(&version_5_sql(&schema));
+    server.sql(&version_sql::<5>(&schema));
     let leftovers = Leftovers::create(server, schema.clone());
     server.sql(&schema.migration_sql());
     leftovers.assert_whole();

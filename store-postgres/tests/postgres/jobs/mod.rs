@@ -44,8 +44,8 @@ use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 use sqlx::PgPool;
 
-use crate::migrations::{Migration, version_4_sql};
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
+use crate::versions::{Migration, version_sql};
 
 /// A time that even an overloaded machine does not need.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -81,7 +81,7 @@ impl<'a> Setup<'a> {
 
     /// Uses the oldest schema that this release runs on.
     fn version_4() -> Self {
-        Self::migrated_by(version_4_sql)
+        Self::migrated_by(version_sql::<4>)
     }
 
     fn migrated_by(migration: Migration) -> Self {

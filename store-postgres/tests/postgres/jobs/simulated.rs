@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use super::ms;
-use crate::migrations::{Migration, version_4_sql};
 use crate::server::{Server, unique_schema};
+use crate::versions::{Migration, version_sql};
 
 pub(super) const SEEDS: u64 = 4;
 
@@ -145,7 +145,7 @@ fn the_promises_hold() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_promises_hold_on_version_4() {
-    check_promises(1, version_4_sql, &Server::shared().url());
+    check_promises(1, version_sql::<4>, &Server::shared().url());
 }
 
 pub(super) fn check_promises(seeds: u64, migration: Migration, url: &str) {

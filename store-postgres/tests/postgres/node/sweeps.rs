@@ -7,8 +7,8 @@ use mtaio_postgres::Schema;
 use tokio_postgres::error::SqlState;
 
 use super::{Driver, HOUR, PATIENCE, Setup};
-use crate::migrations::version_8_sql;
 use crate::server::{Server, deadpool};
+use crate::versions::version_sql;
 
 /// The number of a call that sweeps from the hint.
 const REGULAR_SWEEP: u32 = 17;
@@ -79,7 +79,7 @@ fn rows_are_deleted_after_the_clock_went_back() {
 fn a_role_with_only_the_grants_of_version_8_still_deletes_rows() {
     let server = Server::start();
     server.sql("alter default privileges revoke execute on routines from public");
-    server.sql(&version_8_sql(&Schema::default()));
+    server.sql(&version_sql::<8>(&Schema::default()));
     server.sql(
         "create role app; grant usage on schema mtaio to app;
          grant all on all tables in schema mtaio to app;

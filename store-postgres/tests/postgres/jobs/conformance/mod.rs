@@ -11,8 +11,8 @@ use mtaio_tokio::Tokio;
 
 use self::clock::TestClock;
 use super::{ms, soak, store};
-use crate::migrations::Migration;
 use crate::server::{PgBouncer, Server, deadpool, sqlx_pool, unique_schema};
+use crate::versions::Migration;
 
 pub(super) const READ_COMMITTED: &str = "read%5C%20committed";
 const REPEATABLE_READ: &str = "repeatable%5C%20read";
