@@ -9,7 +9,7 @@ use std::time::Duration;
 use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::Retry;
-use super::attempts::Attempts;
+use super::attempts::{Attempts, Names};
 use super::classify::{Classify, Verdict};
 use crate::policy::error::GaveUp;
 use crate::policy::listener::Listener;
@@ -102,8 +102,9 @@ impl<C, L: Listener> BatchAttempts<'_, C, L> {
         };
 
         let text = error.and_then(|error| retry.classify.describe(error));
+        let description = (type_name::<E>(), text);
         let wait =
-            self.attempts.pause(retry, self.rt, verdict, None, (type_name::<E>(), text), None);
+            self.attempts.pause(retry, self.rt, verdict, None, description, Names::default());
         wait.ok().map(|wait| wait.pause(self.rt))
     }
 
