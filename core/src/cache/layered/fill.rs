@@ -14,6 +14,7 @@
 //! 4. read back   a stored value whose own load may have invalidated it is cached from the nodes
 //! ```
 
+use std::any::type_name;
 use std::collections::HashMap;
 use std::future::Future;
 use std::hash::Hash;
@@ -32,6 +33,7 @@ use crate::cache::codec::Kind;
 use crate::cache::distributed::{Fetched, Gap, Put, Recheck, Substitute, Undecodable, Unread};
 use crate::cache::local::loading::lease::Lease;
 use crate::cache::local::loading::load_many::by_key;
+use crate::log;
 use crate::sync::{KeyedState, lock};
 
 /// The keys that are done, with their near entries.
@@ -125,6 +127,7 @@ where
                 if !gaps.is_empty() {
                     Box::pin(self.check_suspects(&keys_of(&missing))).await;
                 }
+                self.warn_if_stale(&missing, type_name::<E>());
                 return Err(LayeredError::Failed(Arc::new(error)));
             }
         };
@@ -138,6 +141,14 @@ where
             Box::pin(self.read_back(uncached)).await;
         }
         Ok(resolved)
+    }
+
+    /// Warns if a stale value is about to replace the origin's error, whose type is `kind`.
+    fn warn_if_stale(&self, missing: &[Missing<'_, K, V, R>], kind: &str) {
+        let may_warn = log::wants_warnings() && self.settings.stale_on_error.is_some();
+        if may_warn && missing.iter().any(|one| self.local.has_stale(&one.key)) {
+            self.local.log.stale_served(self.remote.runtime(), kind);
+        }
     }
 
     async fn fetch(&self, keys: Vec<K>, epoch: u64) -> (Resolved<K, V>, Vec<Missing<'_, K, V, R>>) {
