@@ -1,5 +1,7 @@
+use futures::future::join_all;
 use mtaio::time::Deadline;
 
+use crate::service::Capacity;
 use crate::support::{
     Caller, Fault, MINUTE, SECOND, Service, call, elapsed, printed, simulate, sleep,
 };
@@ -45,13 +47,36 @@ fn a_permanent_error_is_not_retried() {
 #[test]
 fn tasks_that_hang_time_out_and_release_their_slots() {
     simulate(async |rt| {
-        // As many as the executor's limit.
+        // As many as there are permits.
         ORDERS.inject(Fault::Hang, 1..=8);
         run(rt).await.unwrap();
 
         assert_eq!(printed("giving up after attempt 3: ").len(), 2);
         assert_eq!(ORDERS.succeeded(), [3]);
         assert!((240 * SECOND..241 * SECOND).contains(&elapsed()), "{:?}", elapsed());
+    });
+}
+
+#[test]
+fn all_calls_succeed_again_after_a_spike() {
+    simulate(async |rt| {
+        // It can handle two calls a second.
+        ORDERS.set_capacity(Capacity { concurrency: 8, latency: 4 * SECOND });
+        let orders = Orders::new(rt).unwrap();
+        let call = async |arrival: Duration| {
+            sleep(arrival).await;
+            (arrival, orders.status(1).await.is_ok())
+        };
+
+        // Six calls a second for a minute, and then 80% of the capacity for ten minutes.
+        let spike = (0..360).map(|number| number * SECOND / 6);
+        let calm = (0..960).map(|number| MINUTE + number * SECOND * 5 / 8);
+        let results = join_all(spike.chain(calm).map(call)).await;
+
+        let failures = results.into_iter().filter(|(_, is_ok)| !is_ok);
+        let (last_failure, _) = failures.max().expect("the spike should overload the service");
+        // The backlog shrinks only by the spare 20% of the capacity.
+        assert!(last_failure < 4 * MINUTE, "a call still failed at {last_failure:?}");
     });
 }
 
