@@ -64,6 +64,19 @@ fn the_limit_follows_a_capacity_that_falls_and_returns() {
 }
 
 #[test]
+fn the_limit_follows_a_service_that_stays_fifty_times_slower() {
+    let phases =
+        [(30, Profile::new(30, 100, Tail(3.5))), (600, Profile::new(30, 5_000, Tail(3.5)))];
+    Scenario::new(&phases).score().assert(0.6, 1.3);
+}
+
+#[test]
+fn the_limit_follows_quick_calls_that_give_way_to_calls_of_eight_seconds() {
+    let phases = [(10, Profile::new(30, 50, Tail(3.5))), (900, Profile::new(30, 8_000, Tail(3.5)))];
+    Scenario::new(&phases).score().assert(0.6, 1.3);
+}
+
+#[test]
 fn rejections_and_429s_stay_rare() {
     for excess in [Excess::Rejects, Excess::RateLimits] {
         let profile = Profile { excess, error_rate: 0.015, ..Profile::new(36, 400, Tail(4.5)) };

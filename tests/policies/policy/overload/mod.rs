@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod adaptive_recovery;
 mod caches;
 mod differential;
 mod endpoints;
