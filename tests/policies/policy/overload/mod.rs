@@ -7,6 +7,7 @@
 mod adaptive_recovery;
 mod caches;
 mod differential;
+mod emptied_cache;
 mod endpoints;
 mod outliving;
 mod pauses;
