@@ -73,7 +73,6 @@ async fn the_limits_reject_most_of_a_sudden_burst_of_slow_calls() {
     assert_eq!(Client::without_limits(&rt()).unwrap().burst().await, 2_000);
 
     let served = client(&rt()).unwrap().burst().await;
-    println!("{served} calls were served");
     assert!((40..1_000).contains(&served), "{served} calls were served");
 }
 
