@@ -31,7 +31,7 @@ impl Client {
         self.regions.run(&self.policy, |host, _| Service(*host).call(id.into())).await
     }
 
-    /// Returns how many of 2,000 concurrent calls of 900 ms succeed. The regions could serve them all.
+    /// Returns how many of 2,000 concurrent calls of 900 ms succeed. The regions could serve all.
     async fn burst(&self) -> usize {
         for region in [EU, US] {
             region.set_capacity(Capacity { concurrency: 2_000, latency: SECOND * 9 / 10 });

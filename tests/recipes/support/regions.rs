@@ -57,8 +57,8 @@ impl Regions {
 
     /// Sends random traffic at `load` times the total capacity.
     ///
-    /// Returns the share of the calls that succeed in each 10 s of a minute, which begins 10 s after
-    /// the slowdown has ended.
+    /// Returns the share of the calls that succeed in each 10 s of a minute, which begins 10 s
+    /// after the slowdown has ended.
     pub(crate) async fn after_a_slowdown<F>(&self, load: f64, call: impl Fn() -> F) -> [f64; 6]
     where
         F: Future<Output = bool> + Send + 'static,

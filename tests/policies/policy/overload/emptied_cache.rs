@@ -14,7 +14,7 @@ use super::scores::measure_seeds;
 
 const KEYS: u64 = 500;
 
-/// The origin can handle 30 loads a second. It gets about 13, because most of the 50 calls are hits.
+/// The origin can handle 30 loads a second. It gets about 13, since most of the 50 calls are hits.
 const TRAFFIC: Traffic = Traffic {
     service: Profile::new(6, 200, Shape::Tail(2.0)),
     finishes_abandoned: true,
