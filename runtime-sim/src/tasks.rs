@@ -2,14 +2,16 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Waker;
 
 use mtaio_runtime::TaskName;
 
 use crate::Schedule;
 use crate::choice::Choices;
-use crate::freeze::Held;
+use crate::freeze::{Freeze, Held};
 use crate::process::Process;
 use crate::schedule::Picker;
+use crate::timers::Owner;
 use crate::waker::TaskWaker;
 
 /// The tasks that have not ended, and the queue of those that can run.
@@ -156,19 +158,36 @@ impl Tasks {
         Some(Running { id, waker, work })
     }
 
-    /// Whether a task that was taken out has to wait for the end of a stall. If so, it is woken then.
-    #[inline]
-    pub(crate) fn defer_if_stalled(&self, running: &Running) -> bool {
-        let process = self.task(running.id).and_then(|task| task.process.as_ref());
-        let Some(process) = process.filter(|process| process.freeze.holds(Held::Tasks)) else {
-            return false;
+    /// Returns a task that was taken out, unless its process is stalled. In that case the task is put
+    /// back, and woken when the stall ends.
+    #[cold]
+    pub(crate) fn defer_poll(&mut self, running: Running) -> Option<Running> {
+        let Some(freeze) = self.freeze_of(running.id, Some(&running.work)) else {
+            return Some(running);
         };
-        if matches!(running.work, Work::Unstalled(_)) {
-            return false;
-        }
+        freeze.keep(Held::Tasks, Arc::clone(&running.waker).into());
 
-        process.freeze.keep(Held::Tasks, Arc::clone(&running.waker).into());
-        true
+        // It was just taken out, so it hasn't been woken since.
+        self.task_mut(running.id)?.at_rest = Some((running.waker, running.work));
+        None
+    }
+
+    /// Returns a waker that the task `owner` has registered, unless its process is stalled. In that
+    /// case the waker is called when the stall ends.
+    pub(crate) fn defer_waker(&self, owner: &Owner, waker: Waker) -> Option<Waker> {
+        let freeze = owner.as_ref().and_then(|(id, _)| {
+            let work = self.task(*id)?.at_rest.as_ref().map(|(_, work)| work);
+            self.freeze_of(*id, work)
+        });
+        let Some(freeze) = freeze else { return Some(waker) };
+        freeze.keep(Held::Tasks, waker);
+        None
+    }
+
+    /// The stall that holds back a task, if any.
+    fn freeze_of(&self, id: TaskId, work: Option<&Work>) -> Option<&Freeze> {
+        let freeze = &self.task(id)?.process.as_ref()?.freeze;
+        (freeze.holds(Held::Tasks) && !matches!(work, Some(Work::Unstalled(_)))).then_some(freeze)
     }
 
     /// Whether a stall holds back anything in any process. Each stall has a task.

@@ -1,12 +1,9 @@
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::Arc;
 use std::task::Waker;
 
 use mtaio_runtime::{Instant, TaskName};
 
-use crate::freeze::Held;
-use crate::process::Process;
 use crate::tasks::TaskId;
 
 /// The pending timers, in the order in which they fire.
@@ -29,8 +26,6 @@ pub(crate) struct Timer {
     pub(crate) deadline: Instant,
     /// The task that polled the timer last, for diagnoses.
     pub(crate) owner: Owner,
-    /// The process whose stalls delay the wakeup, if any.
-    pub(crate) process: Option<Arc<Process>>,
 }
 
 pub(crate) type Owner = Option<(TaskId, TaskName)>;
@@ -73,17 +68,24 @@ impl Timers {
     }
 
     /// Removes the timers that fire at `at`, the [next](Self::next) instant, and moves their wakers
-    /// to `wakers`. A stalled process keeps its wakers until it resumes.
+    /// to `wakers`.
     pub(crate) fn fire(&mut self, at: Instant, wakers: &mut Vec<Waker>) {
         while self.queue.first_key_value().is_some_and(|(first, _)| first.at == at) {
-            let Some((_, Timer { waker, process, .. })) = self.queue.pop_first() else { return };
-            match process {
-                Some(process) if process.freeze.holds(Held::Timers) => {
-                    process.freeze.keep(Held::Timers, waker);
-                }
-                _ => wakers.push(waker),
-            }
+            wakers.extend(self.queue.pop_first().map(|(_, timer)| timer.waker));
         }
+    }
+
+    /// Like [`fire`](Self::fire), but `defer` may keep a waker instead of returning it.
+    #[cold]
+    pub(crate) fn fire_or_defer(
+        &mut self,
+        at: Instant,
+        wakers: &mut Vec<Waker>,
+        defer: impl Fn(&Owner, Waker) -> Option<Waker>,
+    ) {
+        let later = self.queue.split_off(&TimerKey { at, id: u64::MAX });
+        let due = mem::replace(&mut self.queue, later).into_values();
+        wakers.extend(due.filter_map(|timer| defer(&timer.owner, timer.waker)));
     }
 
     /// The number of pending timers.

@@ -23,7 +23,7 @@ impl Waiter {
     }
 
     /// Returns the waker if `at`, the time when the task can continue, has been reached. Otherwise sets an alarm to
-    /// recheck the connection at that time.
+    /// recheck the connection at that time. If the task is stalled, its process keeps the waker.
     pub(super) fn ready(
         &mut self,
         net: &Arc<Shared>,
@@ -36,7 +36,10 @@ impl Waiter {
             sim.remove_timer(&mut self.alarm);
         }
         match at {
-            Some(at) if at <= sim.now() => self.waker.take(),
+            Some(at) if at <= sim.now() => match self.waker.take() {
+                Some(waker) if sim.has_stalled() => sim.defer_waker(&self.owner, waker),
+                waker => waker,
+            },
             Some(at) if self.alarm.is_none() => {
                 let alarm = Arc::new(Alarm { net: Arc::clone(net), wire });
                 self.alarm = Some(sim.set_alarm(at, Waker::from(alarm), self.owner.clone()));

@@ -13,7 +13,6 @@ use super::network::Network;
 use super::pipe::{HELD, Pipe};
 use super::waiter::Waiter;
 use super::{Link, Shared};
-use crate::freeze::Held;
 
 /// A connection. Side 0 is the client, and side 1 is the server.
 pub(super) struct Wire {
@@ -316,9 +315,8 @@ impl Network {
             let read = [me.incoming.next(), me.reset].into_iter().flatten().min();
             let has_room = peer.is_gone || peer.incoming.len() < link.buffer;
             let write = if has_room { Some(now) } else { me.reset };
-            let defer = |waker| self.hosts[me.host].process.freeze.defer(Held::Sockets, waker);
-            self.woken.extend(me.reader.ready(net, id, read).and_then(defer));
-            self.woken.extend(me.writer.ready(net, id, write).and_then(defer));
+            self.woken.extend(me.reader.ready(net, id, read));
+            self.woken.extend(me.writer.ready(net, id, write));
         }
     }
 

@@ -1,7 +1,7 @@
 //! `Host::stall`.
 
 use std::collections::BTreeSet;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::io::ErrorKind;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
@@ -156,9 +156,13 @@ fn wakers_from_before_the_stall_run_after_it() {
         let clock = Arc::new(Clock(rt.clone(), Mutex::default()));
         let waker = Waker::from(Arc::clone(&clock));
         let mut timer = api.sleep(ms(10));
-        let mut byte = [0];
-        assert!(Pin::new(&mut timer).poll(&mut Context::from_waker(&waker)).is_pending());
-        assert!(pin!(own.read(&mut byte)).poll(&mut Context::from_waker(&waker)).is_pending());
+        let _task = api.spawn(async move {
+            let cx = || Context::from_waker(&waker);
+            assert!(Pin::new(&mut timer).poll(&mut cx()).is_pending());
+            assert!(pin!(own.read(&mut [0])).poll(&mut cx()).is_pending());
+            pending::<()>().await;
+        });
+        rt.run_until_stalled().await;
 
         api.stall(ms(100));
         peer.write_all(&[0]).await.unwrap();
