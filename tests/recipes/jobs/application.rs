@@ -96,3 +96,22 @@ fn a_mail_that_goes_out_after_its_timeout_is_sent_again() {
         process.shut_down().await
     });
 }
+
+#[test]
+fn a_stall_that_is_longer_than_the_lease_loses_no_mail() {
+    simulate(async || {
+        MAILER.start_incident(Fault::Delay(2 * SECOND));
+        for _ in 0..2 {
+            let sent = MAILER.succeeded().len();
+            let process = start().await?;
+            process.stall(5 * MINUTE);
+            sleep(20 * MINUTE).await;
+
+            let mut mails = MAILER.succeeded().split_off(sent);
+            mails.dedup();
+            assert_eq!(mails, [WELCOME, NEWS]);
+            process.shut_down().await?;
+        }
+        Ok(())
+    });
+}

@@ -77,3 +77,20 @@ fn a_report_that_goes_out_after_its_timeout_is_not_sent_again() {
         Ok(())
     });
 }
+
+#[test]
+fn an_instance_that_stalls_keeps_its_claim() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        MAILER.start_incident(Fault::Delay(5 * SECOND));
+        let stalled = Process::start("a", main());
+        sleep(SECOND).await;
+        stalled.stall(90 * SECOND);
+        sleep(80 * SECOND).await;
+
+        Process::start("b", main()).exit().await?;
+        stalled.exit().await?;
+        assert_eq!(MAILER.called().len(), 1);
+        Ok(())
+    });
+}

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use mtaio::Runtime;
+use mtaio_sim::net::Link;
 
 use super::simulated::{
     Current, Process, call, mtaio_redis, mtaio_tokio, net, sim, simulate, sleep,
@@ -137,6 +138,29 @@ fn a_write_that_commits_after_its_leader_has_crashed_has_an_older_token() {
         sleep(5 * MINUTE).await;
         let fences = MAILER.succeeded();
         assert!(fences[1..].iter().any(|fence| *fence < fences[0]), "{fences:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leader_that_stalls_leads_again_within_a_second_or_is_replaced() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        // With some latency, the reply to a late renewal can't save the lease.
+        net().set_all_links(Link::new().latency(SECOND / 1_000));
+        let a = Process::start("a", main());
+        sleep(SECOND).await;
+        for leaders in [2, 3] {
+            a.stall(12 * SECOND);
+            sleep(13 * SECOND).await;
+            assert_eq!(MAILER.succeeded().len(), leaders, "each new leader sends immediately");
+        }
+
+        let _b = Process::start("b", main());
+        let first = sole_leader().await;
+        a.stall(12 * SECOND);
+        sleep(13 * SECOND).await;
+        assert!(sole_leader().await > first);
         Ok(())
     });
 }

@@ -1,6 +1,7 @@
 //! Instances that rebuild an index, one at a time.
 
 use mtaio::Runtime;
+use mtaio_sim::net::Link;
 
 use super::simulated::{
     Current, Process, call, mtaio_redis, mtaio_tokio, net, sim, simulate, sleep,
@@ -62,5 +63,27 @@ fn a_holder_that_is_cut_off_stops_before_the_next_one_starts() {
         holder.exit().await.unwrap_err();
         assert_eq!(INDEX.called().len(), 1);
         waiter.exit().await
+    });
+}
+
+#[test]
+fn a_holder_that_stalls_gets_an_error_and_leaves_the_lease_free() {
+    simulate(async || {
+        mtaio_redis::start_server();
+        net().set_all_links(Link::new().latency(SECOND / 1_000));
+        INDEX.start_incident(Fault::Delay(20 * SECOND));
+        for _ in 0..2 {
+            let holder = Process::start("a", main());
+            sleep(SECOND).await;
+            holder.stall(12 * SECOND);
+            sleep(13 * SECOND).await;
+            holder.exit().await.unwrap_err();
+
+            let began = sim().now();
+            Process::start("b", main()).exit().await?;
+            assert!(sim().now() - began < 21 * SECOND, "the lease should be free");
+        }
+        assert_eq!(INDEX.succeeded().len(), 2);
+        Ok(())
     });
 }

@@ -100,6 +100,11 @@ impl Process {
         })
     }
 
+    /// Stops the process for `duration`, and returns immediately.
+    pub(crate) fn stall(&self, duration: Duration) {
+        self.host.stall(duration);
+    }
+
     pub(crate) fn crash(self) {
         self.host.crash();
     }

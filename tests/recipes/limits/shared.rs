@@ -77,6 +77,33 @@ fn the_total_rate_holds_during_and_after_each_outage() {
 }
 
 #[test]
+fn a_busy_instance_that_stalls_does_not_need_its_fallback() {
+    for seed in 0..4 {
+        Sim::run(seed, async |rt| {
+            let net = Net::new(&rt);
+            net.set_all_links(Link::new().latency(ms(1)));
+            Redis::new(&rt).listen(&net.host("redis"), 6379).unwrap();
+            let host = net.host("one");
+            let node = RedisNode::builder("redis://redis".parse().unwrap()).connect(&host);
+            let limiter = partner(&host, &node.unwrap()).unwrap();
+            limiter.acquire().await.unwrap();
+
+            for _ in 0..2 {
+                rt.sleep(SECOND).await;
+                let calls = [(); 20].map(|()| {
+                    let limiter = limiter.clone();
+                    host.spawn(async move { limiter.acquire().await })
+                });
+                rt.sleep(ms(1) / 2).await;
+                host.stall(ms(700));
+                assert!(join_all(calls).await.iter().all(|call| matches!(call, Ok(Ok(())))));
+            }
+            assert_eq!(limiter.stats().fallbacks, 0);
+        });
+    }
+}
+
+#[test]
 fn twice_the_rate_is_shed_in_time() {
     const PARTNER: Service = Service("partner");
     Sim::run(0, async |rt| {

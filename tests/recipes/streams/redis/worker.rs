@@ -69,3 +69,21 @@ fn another_worker_bills_the_order_that_a_crash_or_a_shutdown_interrupts() {
         third.shut_down().await
     });
 }
+
+#[test]
+fn every_order_is_billed_although_the_worker_stalls_for_longer_than_its_lease() {
+    simulate(async || {
+        let shop = Shop::start("orders")?;
+        let worker = Process::start("worker", main());
+        TENANTS[0].start_incident(Fault::Delay(2 * SECOND));
+        for cents in [12, 13] {
+            shop.publish(0, &cents.to_string()).await?;
+            sleep(SECOND).await;
+            worker.stall(MINUTE);
+            sleep(2 * MINUTE).await;
+            assert!(TENANTS[0].succeeded().contains(&cents));
+        }
+        assert_eq!(shop.dead_letters("billing").await?, 0);
+        worker.shut_down().await
+    });
+}
