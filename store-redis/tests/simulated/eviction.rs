@@ -153,7 +153,8 @@ impl Service {
                 self.registry.watch($name, move || watched.stats()).unwrap();
             )+};
         }
-        watch!("leader": lease, "permits": permits, "tokens": tokens, "mails": queue, "orders": orders);
+        watch!("leader": lease, "permits": permits, "tokens": tokens);
+        watch!("mails": queue, "orders": orders);
 
         let _permit = permits.acquire().await.unwrap();
         let calls = async {
