@@ -158,8 +158,8 @@ impl Tasks {
         Some(Running { id, waker, work })
     }
 
-    /// Returns a task that was taken out, unless its process is stalled. In that case the task is put
-    /// back, and woken when the stall ends.
+    /// Returns a task that was taken out, unless its process is stalled. In that case the task is
+    /// put back, and woken when the stall ends.
     #[cold]
     pub(crate) fn defer_poll(&mut self, running: Running) -> Option<Running> {
         let Some(freeze) = self.freeze_of(running.id, Some(&running.work)) else {
