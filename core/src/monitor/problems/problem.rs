@@ -20,7 +20,7 @@ use crate::monitor::metrics::snapshot::Labels;
 /// | the problem is | use | it ends |
 /// | --- | --- | --- |
 /// | a state, such as "is unreachable" | [`new`](Self::new) | with the first reading that doesn't report it |
-/// | events that are counted, such as "drops items" | [`counted`](Self::counted) | a minute after the last event |
+/// | events that are counted, such as "drops items" | [`counted`](Self::counted) | a minute after the page has noticed the last event |
 /// | a value that should come down again, such as a delay | [`rising`](Self::rising) | when the value stops rising |
 ///
 /// Write the text so that it follows the component's name, as in "payments *is unreachable*".
@@ -109,7 +109,8 @@ impl Problem {
     /// Creates a problem that lasts as long as events keep occurring. `total` is the number of events since the
     /// component started. Keep reporting it even while no events occur.
     ///
-    /// The page shows how many events occurred and when they started. The problem ends a minute after the last event.
+    /// The page shows how many events occurred and when they started. The problem ends a minute
+    /// after the page has noticed the last event.
     pub fn counted(severity: Severity, text: impl Into<Cow<'static, str>>, total: u64) -> Self {
         Self { measure: Measure::Count(total), ..Self::new(severity, text) }
     }

@@ -1,0 +1,61 @@
+//! The client's breaker, according to "HTTP and gRPC", and stalled uploads, according to
+//! "Networking".
+
+use std::io;
+
+use axum::Router;
+use axum::routing::post;
+use bytes::Bytes;
+use futures::{AsyncReadExt, AsyncWriteExt};
+use http::{Request, Response};
+use mtaio::time::timeout;
+use mtaio::{CancellationToken, RuntimeExt};
+use mtaio_http::{ClientLayer, ReceiveDeadline};
+use mtaio_hyper::Server;
+use mtaio_sim::Sim;
+use mtaio_sim::net::Net;
+
+use crate::support::{MINUTE, SECOND};
+
+#[test]
+fn only_statuses_that_are_5xx_failures_open_the_breaker() {
+    Sim::run(0, async |rt| {
+        for status in [408, 429, 500, 501, 502, 503, 504, 507, 520] {
+            let host = tower::service_fn(move |_: Request<Bytes>| async move {
+                Response::builder().status(status).body(String::new()).map_err(io::Error::other)
+            });
+            let client = ClientLayer::new(&rt).unwrap().wrap(host);
+
+            let mut is_rejected = false;
+            for _ in 0..30 {
+                let request = Request::get("http://users/").body(Bytes::new()).unwrap();
+                is_rejected |= client.send(request).await.is_err();
+            }
+            assert_eq!(is_rejected, matches!(status, 500 | 502..=504), "status {status}");
+        }
+    });
+}
+
+#[test]
+fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
+    for has_deadline in [true, false] {
+        Sim::run(0, async |rt| {
+            let net = Net::new(&rt);
+            let host = net.host("shop");
+            let mut router = Router::new().route("/", post(async |body: String| body));
+            if has_deadline {
+                router = router.layer(ReceiveDeadline::new(&host, 5 * SECOND).unwrap());
+            }
+            let server = Server::bounded_builder().bind(&host, "0.0.0.0:80").unwrap();
+            let _server = host.spawn(server.serve(router, &CancellationToken::new()));
+
+            let mut client = net.host("laptop").connect("shop:80").await.unwrap();
+            let request = b"POST / HTTP/1.1\r\nhost: shop\r\ncontent-length: 9\r\n\r\nhalf";
+            client.write_all(request).await.unwrap();
+
+            let mut response = Vec::new();
+            let closed = timeout(&rt, 60 * MINUTE, client.read_to_end(&mut response)).await;
+            assert_eq!(closed.is_ok(), has_deadline);
+        });
+    }
+}
