@@ -57,7 +57,11 @@ fn a_full_server_warns_once_and_counts_its_connections() {
         assert_eq!(metrics(&registry).join(", "), format!("{expected}, max_connections 2"));
         assert_eq!(
             warnings.fields(),
-            ["message=all connections are in use, so new clients have to wait", "limit=2"]
+            [
+                "message=all connections are in use, so new clients have to wait",
+                "address=10.0.0.1:80",
+                "limit=2"
+            ]
         );
         running.shut_down().await?;
         host.sleep(millis(1)).await;
@@ -122,6 +126,11 @@ fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
             let fields = warnings.fields();
             let count = fields.iter().filter(|field| field.ends_with("set `max_streams`")).count();
             assert_eq!(count, usize::from(warns), "{fields:?}");
+            assert_eq!(
+                fields.iter().any(|field| field == "address=10.0.0.1:80"),
+                warns,
+                "{fields:?}"
+            );
             Ok(())
         });
     }
