@@ -61,6 +61,7 @@ impl<R: Runtime> Lookups<R> {
             .build()?;
         // The service is still useful if half of the calls fail.
         let breaker = CircuitBreaker::builder(rt)
+            .name("service")
             .window(200)
             .failure_rate(0.8)
             .open_for(BREAKER_OPEN_FOR)
@@ -75,7 +76,8 @@ impl<R: Runtime> Lookups<R> {
             .rate_limit(&rate)
             .concurrency_limit(&permits)
             .timeout(ATTEMPT_TIMEOUT)
-            .build()?;
+            .build()?
+            .named("service")?;
         let service = Arc::new(Service { rt: rt.clone(), tables, faults });
         Ok(Self {
             service,
@@ -85,8 +87,14 @@ impl<R: Runtime> Lookups<R> {
             rate,
             permits,
             // The service's tables don't change, so cached results never expire.
-            known_aircraft: TtlCache::builder(CACHE_CAPACITY).default_ttl(None).build(rt)?,
-            known_airlines: TtlCache::builder(CACHE_CAPACITY).default_ttl(None).build(rt)?,
+            known_aircraft: TtlCache::builder(CACHE_CAPACITY)
+                .name("aircraft")
+                .default_ttl(None)
+                .build(rt)?,
+            known_airlines: TtlCache::builder(CACHE_CAPACITY)
+                .name("airlines")
+                .default_ttl(None)
+                .build(rt)?,
         })
     }
 

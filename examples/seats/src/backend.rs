@@ -57,6 +57,7 @@ impl Backend {
         emitter: &EventEmitter,
     ) -> Result<Self, ConfigError> {
         let cache = TtlCache::builder(10_000)
+            .name("seats")
             .ttl_jitter(0.1)
             .default_ttl(Self::TTL)
             // Clients choose the keys, so caching `None` would let them evict the stale results.
@@ -75,6 +76,7 @@ impl Backend {
             .listener(counts.clone())
             .build()?;
         let breaker = CircuitBreaker::builder(rt)
+            .name("store")
             .window(20)
             .failure_rate(0.8)
             .open_for(Duration::from_millis(300))
@@ -88,7 +90,8 @@ impl Backend {
             .retry(retry)
             .breaker(&breaker)
             .timeout(Duration::from_millis(100))
-            .build()?;
+            .build()?
+            .named("store")?;
         let (store, policy, emitter) = (store.clone(), policy.into_dyn(), emitter.clone());
         Ok(Self { store, cache, policy, calls, breaker, counts, emitter })
     }
