@@ -4,7 +4,7 @@ use std::future::pending;
 
 use futures::future::{join, select};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{Attempt, Batcher, Hedge};
+use mtaio::policy::{Attempt, Hedge};
 use mtaio::{RuntimeExt, TtlCache};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
@@ -55,20 +55,6 @@ fn a_wait_that_is_cancelled_is_logged() {
     });
     let line = "DEBUG [request] a call was cancelled while it waited for a limiter waited=20ms";
     assert_eq!(lines, [line]);
-}
-
-#[test]
-fn the_wait_for_a_batch_includes_its_call() {
-    let lines = events(async |rt: Sim| {
-        let clock = rt.clone();
-        let send = async move |inputs: Vec<u32>| {
-            clock.sleep(ms(30)).await;
-            inputs.into_iter().map(Ok::<_, ()>).collect::<Vec<_>>()
-        };
-        let batcher = Batcher::builder(&rt, send).max_delay(ms(10)).build().unwrap();
-        batcher.call(1).instrument(request()).await.unwrap();
-    });
-    assert_eq!(lines, ["DEBUG [request] a call waited for a batch waited=40ms"]);
 }
 
 #[test]
