@@ -33,7 +33,8 @@ pub struct ErrorSummary {
 #[non_exhaustive]
 pub struct ErrorCount {
     /// The first 500 bytes of the message, with `*` for each word that has a digit or an `@`, and for a string that a
-    /// decoding error quotes. Status codes, as in `HTTP 503`, are kept. Pass it to
+    /// decoding error quotes. Status codes from 400 to 599 are kept in forms such as `HTTP 503` and
+    /// `403 Forbidden`, but not in `got 503`. Pass it to
     /// [`error_pattern`](super::Selection::error_pattern), but don't store it: later releases may fold messages differently.
     pub pattern: String,
     /// How many jobs have it.

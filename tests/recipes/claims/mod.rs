@@ -6,6 +6,7 @@ mod deadlines;
 mod events;
 mod failover;
 mod http;
+mod jobs;
 mod limits;
 mod pipelines;
 mod redis;

@@ -31,7 +31,7 @@ impl JobKind for Signal {
     }
 }
 
-/// Call this in the order's handler. Returns whether it was paid within `window` of its push.
+/// Call this in the order's handler. Returns whether it was paid. `window` counts from its push.
 async fn wait_for_payment(job: &Job<Order>, app: &App, window: Duration) -> Result<bool> {
     let wait = job.step("payment", async |_| match read(app, job.id()).await? {
         Some(is_paid) => Ok(is_paid),
