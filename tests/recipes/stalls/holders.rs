@@ -2,13 +2,15 @@
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use mtaio::cache::DistributedCache;
 use mtaio::lease::{Lease, Once};
 use mtaio::pipeline::{Parallel, pipeline};
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt, TaskName};
 use mtaio_jobs::{Job, JobKind, Jobs};
 use mtaio_redis::jobs::RedisJobs;
+use mtaio_redis::limit::SharedConcurrencyLimiter;
 use mtaio_redis::stream::{Consumer, Entry, Publisher};
 use mtaio_sim::net::Host;
 
@@ -136,6 +138,34 @@ fn a_healthy_entry_dies_if_its_last_attempt_stalls_for_longer_than_the_lease() {
     }
 }
 
+#[test]
+fn a_stall_can_grant_a_permit_twice_if_the_limiter_has_a_long_timeout() {
+    for (timeout, is_granted_twice) in [(SECOND / 2, false), (2 * SECOND, true)] {
+        let results = outcomes(async |World { rt, net, api, .. }| {
+            let connected = async |host: &Host| {
+                let node = node().connect(host).unwrap();
+                let limiter = SharedConcurrencyLimiter::builder(&node, "exports", 1);
+                let limiter = limiter.ttl(SECOND).timeout(timeout).build(host).unwrap();
+                drop(limiter.acquire().await.unwrap());
+                host.sleep(SECOND / 10).await;
+                limiter
+            };
+            let other = connected(&net.host("other")).await;
+            let stalled = connected(&api).await;
+            let waiter = api.spawn(async move { stalled.acquire().await.unwrap() });
+            // The request is then in flight.
+            rt.sleep(Duration::from_micros(500)).await;
+
+            api.stall(Duration::from_millis(1_800));
+            rt.sleep(Duration::from_millis(1_200)).await;
+            let _permit = other.acquire().await.unwrap();
+            rt.sleep(SECOND).await;
+            waiter.is_finished()
+        });
+        assert_eq!(results, [is_granted_twice], "{timeout:?}");
+    }
+}
+
 /// A process that was restored from a snapshot, so it has the same entropy as all other copies.
 /// As in the adapters, only its ids differ.
 #[derive(Clone)]
@@ -196,5 +226,55 @@ fn copies_of_one_snapshot_are_different_holders_and_push_different_jobs() {
             futures::join!(jobs.push(&Export).into_future(), jobs.push(&Export).into_future());
         drop([first.unwrap(), second.unwrap()]);
         assert_eq!(jobs.queue::<Export>().unwrap().counts().await.unwrap().waiting, 2);
+    });
+}
+
+#[test]
+fn copies_that_build_a_limiter_after_the_restore_share_its_permits() {
+    outcomes(async |World { api, .. }| {
+        let node = node().connect(&api).unwrap();
+        let rt = Restored(api);
+        let [first, second] = [(); 2].map(|()| {
+            let limiter = SharedConcurrencyLimiter::builder(&node, "exports", 1);
+            limiter.build(&rt).unwrap().without_waiting()
+        });
+
+        let _permit = first.acquire().await.unwrap();
+        assert!(second.acquire().await.is_err(), "the only permit is in use");
+    });
+}
+
+#[test]
+fn copies_that_build_a_consumer_after_the_restore_have_different_names() {
+    outcomes(async |World { api, .. }| {
+        let node = node().connect(&api).unwrap();
+        let rt = Restored(api);
+        let [first, second] = [(); 2].map(|()| {
+            let consumer = Consumer::builder(&node, "orders", "billing").build(&rt).unwrap();
+            format!("{consumer:?}")
+        });
+
+        assert_ne!(first, second);
+    });
+}
+
+#[test]
+fn a_copy_invalidates_a_tag_that_another_copy_has_invalidated_before() {
+    outcomes(async |World { api, .. }| {
+        let node = node().connect(&api).unwrap();
+        let rt = Restored(api);
+        let [first, second] = [(); 2].map(|()| {
+            let cache = DistributedCache::<String, u32>::builder().namespace("ages");
+            let cache = cache.node("redis", node.clone()).tags_of_key(|_| ["acme".to_owned()]);
+            cache.build(&rt).unwrap()
+        });
+        let ada = "ada".to_owned();
+
+        first.invalidate_tag("acme").await.unwrap();
+        first.insert(&ada, &36).await.unwrap();
+        assert_eq!(second.get(&ada).await.unwrap(), Some(36));
+
+        second.invalidate_tag("acme").await.unwrap();
+        assert_eq!(first.get(&ada).await.unwrap(), None);
     });
 }
