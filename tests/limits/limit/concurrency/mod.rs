@@ -16,6 +16,7 @@ mod goodput;
 mod late_calls;
 mod resource;
 mod runtime_shutdown;
+mod stalls;
 mod weighted_dips;
 mod yielding;
 
