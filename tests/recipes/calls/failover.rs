@@ -5,7 +5,7 @@ use tokio::time::sleep;
 
 use super::{rt, timed};
 use crate::support::callers::{impatient, with_deadline};
-use crate::support::sweeps::{assert_overload_ends, assert_survives_bad_items};
+use crate::support::sweeps::{assert_overload_ends_at_a_light_load, assert_survives_bad_items};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
 recipe!("docs/components/failover.md#a-client-for-two-regions", get);
@@ -100,5 +100,5 @@ async fn failovers_do_not_sustain_an_overload_of_both_regions() {
     EU.set_capacity(each);
     US.set_capacity(each);
     let both = Capacity { concurrency: 2, ..each };
-    assert_overload_ends(&rt(), both, async |_| client.price().await).await;
+    assert_overload_ends_at_a_light_load(&rt(), both, async |_| client.price().await).await;
 }

@@ -4,7 +4,7 @@ use mtaio_test::callers::Callers;
 
 use super::upstream::reqwest;
 use crate::jobs::simulated::{sim, simulate, sleep};
-use crate::support::sweeps::assert_overload_ends;
+use crate::support::sweeps::assert_overload_ends_at_a_light_load;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/http.md#failover");
@@ -79,7 +79,7 @@ fn failovers_do_not_sustain_an_overload_of_both_regions() {
 
         let both = Capacity { concurrency: 2, ..each };
         let call = async |_| user(&client).await.ok().filter(|status| *status == 200).ok_or(());
-        assert_overload_ends(&sim(), both, call).await;
+        assert_overload_ends_at_a_light_load(&sim(), both, call).await;
         Ok(())
     });
 }

@@ -4,7 +4,7 @@ use mtaio_test::callers::Callers;
 
 use super::upstream::{BODIES, serve};
 use crate::jobs::simulated::{net, simulate, sleep};
-use crate::support::sweeps::assert_overload_ends;
+use crate::support::sweeps::assert_overload_ends_at_a_light_load;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/http/networking.md#client");
@@ -93,7 +93,8 @@ fn failovers_do_not_sustain_an_overload_of_both_servers() {
         let client = client(&rt)?;
 
         let both = Capacity { concurrency: 2, ..each };
-        assert_overload_ends(&rt, both, async |_| print_stock(&rt, &client).await).await;
+        assert_overload_ends_at_a_light_load(&rt, both, async |_| print_stock(&rt, &client).await)
+            .await;
         Ok(())
     });
 }

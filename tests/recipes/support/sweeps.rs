@@ -95,7 +95,7 @@ pub(crate) async fn assert_survives_overload<T, E>(
 }
 
 /// Asserts that all callers are served again after ten seconds at twice `capacity`, which is the
-/// total of the services behind `call`.
+/// total of the services behind `call`. The load then falls to two thirds of the capacity.
 ///
 /// Without a limit, a recipe can't serve an overload, but its retries must not sustain one.
 pub(crate) async fn assert_overload_ends<T, E>(
@@ -103,10 +103,31 @@ pub(crate) async fn assert_overload_ends<T, E>(
     capacity: Capacity,
     call: impl AsyncFn(u32) -> Result<T, E>,
 ) {
+    overload_and_then(capacity.interval() * 3 / 2, rt, capacity, call).await;
+}
+
+/// Like [`assert_overload_ends`], but the load falls to a quarter of the capacity.
+///
+/// This is only for endpoints without limits, whose pages warn that nothing sheds their load.
+pub(crate) async fn assert_overload_ends_at_a_light_load<T, E>(
+    rt: &impl Runtime,
+    capacity: Capacity,
+    call: impl AsyncFn(u32) -> Result<T, E>,
+) {
+    overload_and_then(capacity.interval() * 4, rt, capacity, call).await;
+}
+
+/// After the overload, a caller arrives once in `every`.
+async fn overload_and_then<T, E>(
+    every: Duration,
+    rt: &impl Runtime,
+    capacity: Capacity,
+    call: impl AsyncFn(u32) -> Result<T, E>,
+) {
     let rush = twice(capacity, 10 * SECOND);
     rush.run(rt, async |number| call(3_000 + number as u32).await).await;
 
-    let calm = Callers { every: 4 * capacity.interval(), during: 2 * MINUTE, ..rush };
+    let calm = Callers { every, during: 2 * MINUTE, ..rush };
     let visits = calm.run(rt, async |number| call(4_000 + number as u32).await).await;
     visits.assert_served(90 * SECOND..);
 }
