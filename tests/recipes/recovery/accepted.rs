@@ -1,0 +1,60 @@
+//! The slow recoveries that we accept. Any other fails the sweep.
+
+use std::fs;
+use std::path::Path;
+
+use super::plan::{Limit, Plan, Rule};
+use crate::pages::ROOT;
+
+pub(super) struct Accepted {
+    pub(super) cause: &'static str,
+    /// The first case that applies to a service counts.
+    pub(super) applies_to: fn(&Plan) -> bool,
+    /// `None` if the guide says that such a service may never recover.
+    max_seconds: Option<usize>,
+    /// How many of the sweep's services may be slow for this cause.
+    pub(super) max_services: usize,
+    /// The page that warns of it, and words from that warning.
+    warning: (&'static str, &'static str),
+}
+
+const LIMITS: &str = "docs/components/limits.md";
+
+pub(super) const ACCEPTED: [Accepted; 3] = [
+    Accepted {
+        cause: "the default rule of an adaptive rate keeps it while the load is above 0.5",
+        applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Steps),
+        max_seconds: None,
+        max_services: 12,
+        warning: (LIMITS, "so it may never recover"),
+    },
+    Accepted {
+        cause: "an adaptive rate regrows by one step for each report",
+        applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Aimd),
+        max_seconds: Some(300),
+        max_services: 10,
+        warning: (LIMITS, "it regrows by one step per report"),
+    },
+    Accepted {
+        cause: "an adaptive concurrency limit needs hundreds of calls for a measurement",
+        applies_to: |plan| plan.limit == Limit::AdaptiveConcurrency,
+        max_seconds: Some(360),
+        max_services: 20,
+        warning: (LIMITS, "A dip lasts a few hundred calls"),
+    },
+];
+
+impl Accepted {
+    /// `seconds` is `None` for a service that hasn't recovered.
+    pub(super) fn allows(&self, seconds: Option<usize>) -> bool {
+        self.max_seconds.is_none_or(|max| seconds.is_some_and(|seconds| seconds <= max))
+    }
+}
+
+#[test]
+fn the_guide_warns_of_each_accepted_case() {
+    for Accepted { warning: (page, words), .. } in ACCEPTED {
+        let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
+        assert!(text.contains(words), "{page}: expected {words:?}");
+    }
+}

@@ -1,0 +1,72 @@
+//! Services that ignore one of the guide's pitfalls fail the sweep, and pass it with the remedy.
+
+use super::goodput::{Recovery, TARGET};
+use super::plan::{Client, Disturbance, Front, Limit, Order, Plan, Rule, Timeouts};
+use crate::support::SECOND;
+
+const SERVICE: Plan = Plan {
+    seed: 0,
+    workers: 8,
+    latency: SECOND,
+    load_before: 75,
+    load_after: 75,
+    instances: 1,
+    patience: SECOND.saturating_mul(10),
+    has_deadline: false,
+    front: Front::Direct,
+    client: Client::Policy,
+    timeouts: Timeouts::Short,
+    limit: Limit::None,
+    first_limit: 4,
+    has_hedge: false,
+    disturbance: Disturbance::Slowdown { factor: 10 },
+    hits_all: true,
+    duration: SECOND.saturating_mul(30),
+};
+
+#[test]
+fn endpoints_need_limits() {
+    let plan = Plan { client: Client::Endpoints(Order::LeastBusy), ..SERVICE };
+    assert_cures(plan, Plan { limit: Limit::AdaptiveConcurrency, ..plan });
+}
+
+#[test]
+fn a_hedge_needs_a_limit() {
+    let plan = Plan { has_hedge: true, timeouts: Timeouts::Standard, ..SERVICE };
+    assert_cures(plan, Plan { limit: Limit::Concurrency, ..plan });
+}
+
+#[test]
+fn the_adaptive_limits_of_several_instances_must_start_below_the_capacity() {
+    let plan = Plan {
+        instances: 4,
+        client: Client::Endpoints(Order::LeastBusy),
+        limit: Limit::AdaptiveConcurrency,
+        first_limit: 20,
+        ..SERVICE
+    };
+    assert_cures(plan, Plan { first_limit: 1, ..plan });
+}
+
+#[test]
+fn a_busy_service_needs_the_aimd_rule_for_its_rate_to_regrow() {
+    let plan = Plan { limit: Limit::AdaptiveRate(Rule::Steps), ..Plan::generate(721) };
+    let remedy = Plan { limit: Limit::AdaptiveRate(Rule::Aimd), ..plan };
+    assert_eq!(Recovery::within(&plan, 3 * TARGET).seconds, None);
+    assert!(Recovery::within(&remedy, 3 * TARGET).seconds.is_some());
+}
+
+/// A weak twin counts as a failure, since a pitfall can bring the twin down too.
+#[track_caller]
+fn assert_cures(pitfall: Plan, remedy: Plan) {
+    let healthy_seeds = |plan: Plan| {
+        let recoveries = (0..5).map(|seed| Recovery::within(&Plan { seed, ..plan }, TARGET));
+        recoveries.filter(|recovery| recovery.seconds.is_some() && !recovery.has_weak_twin).count()
+    };
+    let before = healthy_seeds(pitfall);
+    let after = healthy_seeds(remedy);
+    assert!(
+        before <= 2 && after >= 4,
+        "the remedy should cure most of five seeds: {before} to {after}"
+    );
+}
