@@ -20,27 +20,34 @@ pub(super) struct Accepted {
 
 const LIMITS: &str = "docs/components/limits.md";
 
-pub(super) const ACCEPTED: [Accepted; 3] = [
+pub(super) const ACCEPTED: [Accepted; 4] = [
     Accepted {
         cause: "the default rule of an adaptive rate keeps it while the load is above 0.5",
         applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Steps),
         max_seconds: None,
-        max_services: 12,
+        max_services: 8,
         warning: (LIMITS, "so it may never recover"),
     },
     Accepted {
         cause: "an adaptive rate regrows by one step for each report",
         applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Aimd),
         max_seconds: Some(300),
-        max_services: 10,
+        max_services: 5,
         warning: (LIMITS, "it regrows by one step per report"),
     },
     Accepted {
         cause: "an adaptive concurrency limit needs hundreds of calls for a measurement",
         applies_to: |plan| plan.limit == Limit::AdaptiveConcurrency,
         max_seconds: Some(360),
-        max_services: 20,
+        max_services: 15,
         warning: (LIMITS, "A dip lasts a few hundred calls"),
+    },
+    Accepted {
+        cause: "a rate limit lets hedges keep a small service busy",
+        applies_to: |plan| plan.has_hedge && matches!(plan.limit, Limit::Rate | Limit::SharedRate),
+        max_seconds: Some(420),
+        max_services: 3,
+        warning: ("docs/components/hedging.md", "hedges can keep a small service overloaded"),
     },
 ];
 
