@@ -9,6 +9,7 @@ mod caches;
 mod differential;
 mod emptied_cache;
 mod endpoints;
+mod impatient_callers;
 mod outliving;
 mod pauses;
 mod scenarios;
