@@ -1,5 +1,7 @@
 //! An adaptive limit notices a stall, in whichever order the calls end afterwards.
 
+#![allow(clippy::unwrap_used, reason = "helpers of tests")]
+
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
