@@ -1,7 +1,7 @@
 //! Services that ignore one of the guide's pitfalls fail the sweep, and pass it with the remedy.
 
 use super::goodput::{Recovery, TARGET};
-use super::plan::{Client, Disturbance, Front, Limit, Order, Plan, Timeouts};
+use super::plan::{Client, Disturbance, Front, Limit, Order, Plan, Rule, Timeouts};
 use crate::support::SECOND;
 
 const SERVICE: Plan = Plan {
@@ -46,6 +46,14 @@ fn the_adaptive_limits_of_several_instances_must_start_below_the_capacity() {
         ..SERVICE
     };
     assert_cures(plan, Plan { first_limit: 1, ..plan });
+}
+
+#[test]
+fn a_busy_service_needs_the_aimd_rule_for_its_rate_to_regrow() {
+    let plan = Plan { limit: Limit::AdaptiveRate(Rule::Steps), ..Plan::generate(721) };
+    let remedy = Plan { limit: Limit::AdaptiveRate(Rule::Aimd), ..plan };
+    assert_eq!(Recovery::within(&plan, 3 * TARGET).seconds, None);
+    assert!(Recovery::within(&remedy, 3 * TARGET).seconds.is_some());
 }
 
 /// A weak twin counts as a failure, since a pitfall can bring the twin down too.
