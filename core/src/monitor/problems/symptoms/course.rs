@@ -91,8 +91,10 @@ impl Course {
                 let age = Duration::try_from_secs_f64(read(age)).ok()?;
                 (age >= PATIENCE).then(|| symptom.began(now - age))
             }
-            // `new` gives each test its own variant.
-            _ => None,
+            _ => {
+                debug_assert!(false, "`new` should give each test its own variant");
+                None
+            }
         }
     }
 }
