@@ -76,7 +76,7 @@ async fn a_lease_survives_a_vanished_primary_with_two_connections_but_not_with_f
     let acquire = async |size: u32| {
         let pool = sqlx_pool(&proxy.url(), size);
         fill(&pool, size).await?;
-        let lease = Lease::builder(&PostgresNode::new(rt, pool), &format!("pool of {size}"));
+        let lease = Lease::builder(&PostgresNode::new(rt, pool), format!("pool of {size}"));
         anyhow::Ok(lease.ttl(TTL).timeout(TIMEOUT).build(rt)?.acquire().await?)
     };
     let with_two = acquire(2).await?;
