@@ -209,6 +209,10 @@ fn policies(rt: &Sim, table: &mut Table) {
     let custom = Policy::builder(rt).build().unwrap().max_silence(Duration::from_secs(1));
     let expected = "one that was built with `standard` or `settings`";
     table.refused(of, "max_silence", "a policy with other stages", expected, custom);
+    let renamed = Policy::standard(rt, Always).named("stock").unwrap().named("prices");
+    let value = r#""prices" for a policy that is named "stock""#;
+    let expected = "the name that the policy and its clones already have";
+    table.refused("policy::Policy::named", "name", value, expected, renamed);
     let of = "policy::Policy::apply";
     table.refused(of, "settings", "retry.max_attempts = 0", SOME, in_use.apply(&settings));
     // A private type.
