@@ -155,7 +155,7 @@ async fn a_retry_stops_at_a_permanent_error_only_with_a_classifier() {
 #[tokio::test(start_paused = true)]
 async fn a_breaker_ignores_a_permanent_error_only_with_a_predicate() {
     assert_row(
-        "a breaker, in `breaker_with`",
+        "a breaker, in `run_with` or `breaker_with`",
         ["!GiveUp::is_in(e.as_ref())", "`Retryable::is_outage`", "!is_permanent(e)", "opens it"],
     );
     macro_rules! check {
