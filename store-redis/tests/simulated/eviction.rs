@@ -33,7 +33,7 @@ const ALL_KEYS: i64 = 1;
 const DENIED: i64 = 2;
 const VOLATILE: i64 = 3;
 
-/// The keys of the components that a `volatile-*` policy can evict, and then those of the others.
+/// The components' keys. The keys that a `volatile-*` policy can evict come first.
 const KEYS: [&str; 6] = [
     "mtaio:lease:leader",
     "mtaio:once:reports",
@@ -111,7 +111,7 @@ impl ScriptNode for Server {
     }
 }
 
-/// What an operator sees of a service that uses every component.
+/// The signals that a service with every component gives its operator.
 struct Service {
     server: Server,
     registry: Registry,
@@ -264,7 +264,7 @@ fn a_denied_check_keeps_the_last_result_and_is_the_last_check() {
     }
 }
 
-/// The components run outside of the host, so a check that outlived them would count as a leak.
+/// The components run outside the host, so a check that outlived them would count as a leak.
 #[test]
 fn a_check_that_hangs_delays_no_renewal_and_ends_with_its_component() {
     const TTL: Duration = Duration::from_secs(3);

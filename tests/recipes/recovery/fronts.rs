@@ -1,4 +1,4 @@
-//! What an instance puts between its requests and its client.
+//! The components that an instance puts between its requests and its client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,7 @@ impl Instance<'_> {
         };
         let cache = Arc::new(builder.build(self.host)?);
 
-        // It starts warm, or the start would be a second disturbance.
+        // The cache is filled first, because a cold cache would be a second disturbance.
         let mut rng = Rng::new(self.plan.seed);
         for key in 0..keys - (keys as f64 / REQUESTS_PER_LOAD) as u64 {
             cache.insert(key, SECOND * (1 + rng.below(TTL.as_secs()) as u32));
