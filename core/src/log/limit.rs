@@ -24,10 +24,3 @@ impl LogLimit {
         is_due
     }
 }
-
-impl Default for LogLimit {
-    /// Admits one event a minute.
-    fn default() -> Self {
-        Self::new(Duration::from_secs(60))
-    }
-}
