@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, join4, select};
 use mtaio::RuntimeExt;
-use mtaio::cache::NodeFuture;
+use mtaio::cache::{CacheNode, NodeFuture};
 use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio::monitor::{Monitor, Page, Registry};
@@ -18,9 +18,9 @@ use mtaio_redis::lease::RedisLeases;
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_redis::stream::Consumer;
 use mtaio_redis::{Endpoint, RedisNode, Script, ScriptNode};
-use mtaio_sim::Sim;
 use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::{Redis, Reply};
+use mtaio_sim::{Explore, Sim};
 use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::ms;
 
@@ -262,6 +262,30 @@ fn a_denied_check_keeps_the_last_result_and_is_the_last_check() {
             assert_eq!(service.raised_gauges(), gauges);
         });
     }
+}
+
+/// A serverless process is frozen once it has replied. A check that timed out meanwhile would close
+/// the connection under the next call.
+#[test]
+fn a_claim_leaves_no_check_in_flight() {
+    Sim::explore(Explore::new().seeds(0..20), async |rt| {
+        let Server { host, node, checks, .. } = Server::start(&rt, NO_EVICTION);
+        let once = Once::builder(&node, "reports").build(&host).unwrap();
+        let process = host.clone();
+        let requests = host.spawn(async move {
+            drop(once.claim("first").await.unwrap());
+            process.sleep(MINUTE).await;
+            drop(once.claim("second").await.unwrap());
+            process.sleep(Duration::from_micros(200)).await;
+
+            process.stall(ms(3_000));
+            process.sleep(ms(1)).await;
+            node.ping().await
+        });
+
+        requests.await.unwrap().unwrap();
+        assert_eq!(checks.load(Ordering::Relaxed), 2);
+    });
 }
 
 /// The components run outside the host, so a check that outlived them would count as a leak.
