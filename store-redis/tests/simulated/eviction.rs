@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{Either, join4, select};
-use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, NodeFuture};
 use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio::monitor::{Monitor, Page, Registry};
 use mtaio::pipeline::Source;
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_jobs::{Job, JobQueue};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::lease::RedisLeases;
@@ -53,10 +53,14 @@ const RAISED_GAUGES: [&str; 4] = [
 /// A server whose policy the test controls, and a client of it.
 #[derive(Clone)]
 struct Server {
+    net: Net,
     host: Host,
     node: RedisNode,
     policy: Arc<AtomicI64>,
+    /// The checks that the server has run.
     checks: Arc<AtomicUsize>,
+    /// The checks that were started through this type's `ScriptNode`.
+    attempted_checks: Arc<AtomicUsize>,
     do_checks_hang: Arc<AtomicBool>,
 }
 
@@ -78,7 +82,15 @@ impl Server {
 
         let host = net.host("api");
         let node = RedisNode::builder(Endpoint::new("redis", 6379)).connect(&host).unwrap();
-        Self { host, node, policy, checks, do_checks_hang: Arc::default() }
+        Self {
+            net,
+            host,
+            node,
+            policy,
+            checks,
+            attempted_checks: Arc::default(),
+            do_checks_hang: Arc::default(),
+        }
     }
 
     /// Changes the policy, and waits for a minute.
@@ -95,8 +107,11 @@ impl ScriptNode for Server {
         key: &'a [u8],
         arguments: &'a [&'a [u8]],
     ) -> NodeFuture<'a, Vec<i64>> {
-        if script.text() == CHECK && self.do_checks_hang.load(Ordering::Relaxed) {
-            return Box::pin(pending());
+        if script.text() == CHECK {
+            self.attempted_checks.fetch_add(1, Ordering::Relaxed);
+            if self.do_checks_hang.load(Ordering::Relaxed) {
+                return Box::pin(pending());
+            }
         }
         self.node.run_script(script, key, arguments)
     }
@@ -285,6 +300,36 @@ fn a_claim_leaves_no_check_in_flight() {
 
         requests.await.unwrap().unwrap();
         assert_eq!(checks.load(Ordering::Relaxed), 2);
+    });
+}
+
+/// A claim starts a check that is due before it knows whether the server is up.
+#[test]
+fn checks_that_fail_in_an_outage_delay_no_claim_and_resume_after_it() {
+    Sim::explore(Explore::new().seeds(0..20), async |rt| {
+        let server = Server::start(&rt, NO_EVICTION);
+        let builder = Once::builder(&RedisLeases::new(&server), "reports").timeout(ms(500));
+        let once = builder.build(&server.host).unwrap();
+        drop(once.claim("first").await.unwrap());
+
+        server.net.partition(["api"], ["redis"]);
+        server.policy.store(ALL_KEYS, Ordering::Relaxed);
+        let before = server.attempted_checks.load(Ordering::Relaxed);
+        for id in 0..100 {
+            let next = rt.now() + ms(1_000);
+            once.claim(&format!("during {id}")).await.unwrap_err();
+            assert!(rt.now() + ms(400) < next, "a claim should end at its timeout");
+            rt.sleep_until(next).await;
+        }
+        assert_eq!(server.attempted_checks.load(Ordering::Relaxed) - before, 3);
+
+        server.net.heal();
+        rt.sleep(ms(5_000)).await;
+        for id in 0..30 {
+            drop(once.claim(&format!("after {id}")).await.unwrap());
+            rt.sleep(ms(1_000)).await;
+        }
+        assert_eq!(server.checks.load(Ordering::Relaxed), 2);
     });
 }
 
