@@ -4,7 +4,7 @@ use mtaio::time::timeout;
 use mtaio::{RuntimeExt, Task};
 use mtaio_jobs::RunReport;
 
-use super::simulated::{call, sim, simulate, sleep, store};
+use super::simulated::{call, net, sim, simulate, sleep, store};
 use crate::support::sweeps::twice;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
@@ -109,6 +109,31 @@ fn callers_leave_in_an_overload_but_each_export_is_written_once() {
         sleep(10 * SECOND).await;
         assert_eq!(STORAGE.succeeded(), Vec::from_iter(1..=100).repeat(10));
         timeout(&sim(), callers.leave_after, export_now(&jobs, 7)).await??;
+        Ok(())
+    });
+}
+
+#[test]
+fn another_instance_finishes_the_export_of_a_stalled_one() {
+    simulate(async || {
+        STORAGE.start_incident(Fault::Delay(SECOND / 10));
+        let host = net().host("stalled");
+        let stalled = Jobs::builder(&host, store()).register(export).build()?;
+        let _stalled = host.spawn(stalled.workers(1, ()).into_future());
+
+        for account in 0..2 {
+            let id = stalled.push(&Export { account }).await?.id;
+            sleep(5 * SECOND).await;
+            host.stall(5 * MINUTE);
+
+            let (jobs, _workers) = start()?;
+            timeout(&sim(), 2 * MINUTE, jobs.queue::<Export>()?.wait(&id)).await??.into_result()?;
+            let pages = STORAGE.called().len();
+
+            sleep(6 * MINUTE).await;
+            assert!(STORAGE.called().len() <= pages + 1, "the old attempt should stop");
+            assert_eq!(progress(&jobs, &id).await?.0, JobState::Succeeded);
+        }
         Ok(())
     });
 }

@@ -3,8 +3,8 @@
 use mtaio::RuntimeExt;
 use mtaio_jobs::JobState;
 
-use super::simulated::{call, sim, simulate, sleep, store};
-use crate::support::{Fault, MINUTE, Service};
+use super::simulated::{call, net, sim, simulate, sleep, store};
+use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/durable_steps.md#a-job-with-steps", charge, ship);
 
@@ -36,6 +36,30 @@ fn a_shipment_that_hangs_or_fails_is_retried_without_a_second_charge() {
         assert_eq!(CHARGES.called(), [ORDER]);
         assert_eq!(SHIPMENTS.called(), [PAYMENT; 3]);
         assert_eq!(queue.status("order").await?.state, JobState::Succeeded);
+        Ok(())
+    });
+}
+
+#[test]
+fn another_worker_ships_the_order_of_a_stalled_one_without_a_second_charge() {
+    simulate(async || {
+        SHIPMENTS.start_incident(Fault::CommitAfter(2 * SECOND));
+        let host = net().host("stalled");
+        let stalled = orders().build(&host, store())?;
+        let _stalled = host.spawn(async move { stalled.run(1, fulfill).await });
+        let queue = orders().build(&sim(), store())?;
+
+        for (stalls, id) in [(1, "first"), (2, "second")] {
+            queue.push(&ORDER).id(id).await?;
+            sleep(SECOND).await;
+            host.stall(5 * MINUTE);
+            queue.run(1, fulfill).until_empty().await.into_result()?;
+
+            sleep(10 * MINUTE).await;
+            assert_eq!(queue.status(id).await?.state, JobState::Succeeded);
+            assert_eq!(CHARGES.called().len(), stalls);
+            assert_eq!(SHIPMENTS.called().len(), 2 * stalls, "the page asks for a key");
+        }
         Ok(())
     });
 }

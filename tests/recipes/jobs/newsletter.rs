@@ -1,8 +1,9 @@
 //! A job that pushes a mail for each subscriber.
 
+use mtaio::RuntimeExt;
 use mtaio_jobs::{JobState, JobsBuilder};
 
-use super::simulated::{call, sim, simulate, store};
+use super::simulated::{assert_at_least_once, call, net, sim, simulate, sleep, store};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/jobs_recipes.md#sending-a-newsletter");
@@ -104,6 +105,27 @@ fn a_mailer_that_takes_half_of_the_workers_gets_each_mail_once() {
 
         run(app(jobs, 100)?).await?;
         assert_eq!((MAILER.called().len(), recipients()), (100, Vec::from_iter(0..100)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stall_duplicates_only_the_mails_in_flight() {
+    simulate(async || {
+        MAILER.start_incident(Fault::CommitAfter(2 * SECOND));
+        // This call is in flight during the first stall, so its mail needs a second attempt.
+        MAILER.inject(Fault::Hang, 20..=20);
+        let host = net().host("worker");
+        let jobs = Jobs::builder(&host, store()).register(send);
+        let newsletter = host.spawn(run(app(jobs, 100)?));
+
+        for _ in 0..2 {
+            sleep(3 * SECOND).await;
+            host.stall(2 * MINUTE);
+            sleep(2 * MINUTE).await;
+        }
+        assert_eq!(newsletter.await??, JobState::Succeeded);
+        assert_at_least_once(MAILER, 0..100, 2 * 16);
         Ok(())
     });
 }

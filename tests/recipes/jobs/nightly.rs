@@ -99,3 +99,44 @@ fn a_report_that_commits_after_its_timeout_is_written_again_for_the_same_night()
         process.shut_down().await
     });
 }
+
+#[test]
+fn a_report_that_becomes_due_during_a_stall_is_written_once_afterwards() {
+    simulate(async || {
+        skip_to(0);
+        mtaio_redis::start_server();
+        let process = Process::start("a", main());
+        for (number, expected) in [(0, &[0][..]), (1, &[0, 1])] {
+            skip_to(number);
+            sleep(MINUTE).await;
+            process.stall(HOUR);
+
+            sleep(HOUR + 2 * MINUTE).await;
+            assert_eq!(DATABASE.succeeded(), expected);
+        }
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn another_instance_writes_the_report_of_a_stalled_one() {
+    simulate(async || {
+        skip_to(0);
+        mtaio_redis::start_server();
+        DATABASE.hang_once();
+        let stalled = Process::start("a", main());
+        sleep(6 * MINUTE).await;
+        stalled.stall(20 * MINUTE);
+
+        let other = Process::start("b", main());
+        sleep(5 * MINUTE).await;
+        assert_eq!(DATABASE.succeeded(), [0]);
+        other.shut_down().await?;
+
+        sleep(20 * MINUTE).await;
+        skip_to(1);
+        sleep(10 * MINUTE).await;
+        assert_eq!(DATABASE.called(), [0, 0, 1]);
+        stalled.shut_down().await
+    });
+}

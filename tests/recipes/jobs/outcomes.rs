@@ -94,6 +94,25 @@ fn a_success_is_recorded_although_its_insert_fails_hangs_or_commits_late() {
 }
 
 #[test]
+fn a_stall_during_the_insert_leaves_one_row() {
+    simulate(async || {
+        let worker = start_worker()?;
+        DATABASE.start_incident(Fault::CommitAfter(2 * SECOND));
+        for id in ["first", "second"] {
+            push(id).await?;
+            sleep(SECOND).await;
+            assert_eq!(state(id).await?, JobState::Running);
+            worker.stall(5 * MINUTE);
+
+            sleep(10 * MINUTE).await;
+            assert_eq!(state(id).await?, JobState::Succeeded);
+            assert_eq!(OUTCOMES.take(), BTreeMap::from([(id.to_owned(), None)]));
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_job_dies_without_a_row_if_its_hook_fails() {
     simulate(async || {
         start_worker()?;

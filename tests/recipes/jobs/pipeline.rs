@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use super::simulated::{
-    Current, Open, Process, call, file, mtaio_jobs, mtaio_tokio, sim, simulate, sleep,
+    Current, Open, Process, assert_at_least_once, call, file, mtaio_jobs, mtaio_tokio, sim,
+    simulate, sleep,
 };
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
@@ -133,6 +134,23 @@ fn no_image_is_retried_when_they_arrive_at_twice_the_capacity() {
         sleep(10 * MINUTE).await;
         assert_stored_once(0..100);
         assert_eq!(ORIGIN.called().len(), 100);
+        process.shut_down().await
+    });
+}
+
+#[test]
+fn stalls_that_are_longer_than_the_lease_lose_no_image() {
+    simulate(async || {
+        STORAGE.start_incident(Fault::CommitAfter(2 * SECOND));
+        let process = Process::start("a", main());
+        for (stalls, start) in [(1, 0), (2, 30)] {
+            push(start..start + 30).await?;
+            sleep(5 * SECOND).await;
+            process.stall(10 * MINUTE);
+
+            sleep(20 * MINUTE).await;
+            assert_at_least_once(STORAGE, 0..start + 30, 2 * stalls);
+        }
         process.shut_down().await
     });
 }

@@ -8,7 +8,7 @@ use mtaio::RuntimeExt;
 use mtaio::time::timeout;
 
 use self::mtaio_postgres::Migrate;
-use super::simulated::{call, sim, simulate, sleep, store};
+use super::simulated::{call, net, sim, simulate, sleep, store};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/postgres.md#postgresql", send);
@@ -103,6 +103,25 @@ fn no_receipt_is_retried_when_orders_arrive_at_twice_the_mailers_capacity() {
 
         sleep(2 * MINUTE).await;
         assert_eq!((MAILER.called().len(), MAILER.succeeded().len()), (100, 100));
+        Ok(())
+    });
+}
+
+#[test]
+fn stalls_of_the_worker_lose_no_receipt() {
+    simulate(async || {
+        let host = net().host("worker");
+        let jobs = open(&host, "postgres://shop").await?;
+        let _workers = host.spawn(jobs.workers(1, PgPool::new()).into_future());
+        for order in 0..2 {
+            MAILER.hang_once();
+            place_order(&jobs, &PgPool::new(), order).await?;
+            sleep(5 * SECOND).await;
+            host.stall(5 * MINUTE);
+            sleep(10 * MINUTE).await;
+        }
+        assert_eq!(MAILER.called(), [0, 0, 1, 1]);
+        assert_eq!(MAILER.succeeded(), [0, 1]);
         Ok(())
     });
 }

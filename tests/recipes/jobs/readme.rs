@@ -1,7 +1,8 @@
 //! The README's program, which pushes one receipt at startup.
 
 use super::simulated::{
-    Open, Process, call, file, mtaio_jobs, mtaio_tokio as mtaio_smol, sim, simulate, sleep,
+    Open, Process, assert_at_least_once, call, file, mtaio_jobs, mtaio_tokio as mtaio_smol, sim,
+    simulate, sleep,
 };
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
@@ -84,6 +85,25 @@ fn no_receipt_is_retried_when_they_arrive_at_twice_the_capacity() {
 
         sleep(2 * MINUTE).await;
         assert_eq!((MAILER.called().len(), MAILER.succeeded().len()), (101, 101));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_receipt_survives_two_stalls_during_its_call() {
+    simulate(async || {
+        MAILER.start_incident(Fault::Delay(20 * SECOND));
+        let process = Process::start_blocking("shop", main);
+        for attempts in 1..=2 {
+            while MAILER.called().len() < attempts {
+                sleep(SECOND).await;
+            }
+            process.stall(5 * MINUTE);
+            sleep(5 * MINUTE).await;
+        }
+
+        sleep(10 * MINUTE).await;
+        assert_at_least_once(MAILER, 17..18, 2);
         Ok(())
     });
 }

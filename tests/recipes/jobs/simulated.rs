@@ -3,9 +3,10 @@
 //! Jobs follow the wall clock, which tokio can't pause.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use ::mtaio_jobs::MemoryStore;
@@ -71,6 +72,18 @@ pub(crate) async fn sleep(time: Duration) {
 
 pub(crate) async fn call(service: Service, argument: u64) -> Result<()> {
     service.call_on(&sim(), argument).await
+}
+
+/// Asserts that each of `items` has succeeded at `service`, and that at most `max_duplicates` calls
+/// were duplicates.
+#[track_caller]
+pub(crate) fn assert_at_least_once(service: Service, items: Range<u64>, max_duplicates: usize) {
+    let succeeded = service.succeeded();
+    let distinct = BTreeSet::from_iter(succeeded.iter().copied());
+    assert_eq!(distinct, BTreeSet::from_iter(items));
+
+    let duplicates = succeeded.len() - distinct.len();
+    assert!(duplicates <= max_duplicates, "{duplicates} duplicates: {succeeded:?}");
 }
 
 /// A program's `main` on a host of its own.

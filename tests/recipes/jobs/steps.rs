@@ -3,7 +3,7 @@
 use mtaio::{RuntimeExt, Task};
 use mtaio_jobs::{JobState, RunReport};
 
-use super::simulated::{HOUR, call, mtaio_jobs, sim, simulate, sleep, store};
+use super::simulated::{HOUR, call, mtaio_jobs, net, sim, simulate, sleep, store};
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!(
@@ -124,6 +124,31 @@ fn the_undo_follows_a_late_charge_unless_that_has_timed_out() {
 
         sleep(5 * MINUTE).await;
         assert_eq!(CHARGES.succeeded().len(), 2, "the page has the provider void the reference");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_charge_that_a_stall_interrupts_is_retried_with_its_key_and_not_refunded() {
+    simulate(async || {
+        let host = net().host("worker");
+        let jobs = jobs(&host, store())?;
+        let _workers = host.spawn(jobs.workers(1, Arc::new(App)).into_future());
+
+        for order in 1..=2 {
+            let call = CHARGES.called().len() + 1;
+            CHARGES.inject(Fault::LoseResponse, call..=call);
+            let id = jobs.push(&Order { item: "tea".into() }).await?.id;
+            sleep(SECOND).await;
+            host.stall(5 * MINUTE);
+            sleep(HOUR + 10 * MINUTE).await;
+
+            let keys = CHARGES.called().split_off(call - 1);
+            assert_eq!(keys, [keys[0]; 2]);
+            assert_eq!(SHIPMENTS.called().len(), order);
+            assert_eq!(jobs.queue::<Order>()?.status(&id).await?.state, JobState::Succeeded);
+        }
+        assert!(REFUNDS.called().is_empty());
         Ok(())
     });
 }

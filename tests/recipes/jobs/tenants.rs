@@ -1,9 +1,9 @@
 //! Deliveries to the servers of two tenants.
 
-use mtaio::{RetryAfter, Retryable, RuntimeExt, Task};
+use mtaio::{RetryAfter, Retryable, Runtime, RuntimeExt, Task};
 use mtaio_jobs::{JobState, RunReport};
 
-use super::simulated::{HOUR, call, sim, simulate, sleep, store};
+use super::simulated::{HOUR, call, net, sim, simulate, sleep, store};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
 recipe!("docs/jobs/jobs_features.md#concurrency-and-rate-limits");
@@ -13,8 +13,12 @@ const HEALTHY: Service = Service("healthy");
 const DECADES: Duration = Duration::from_secs(1_000_000_000);
 
 fn start() -> anyhow::Result<(Jobs, Task<RunReport>)> {
+    start_on(&sim())
+}
+
+fn start_on(rt: &impl Runtime) -> anyhow::Result<(Jobs, Task<RunReport>)> {
     // `back_off` takes a `Jobs` without a context, so the handler gets a second handle.
-    let jobs = Jobs::builder(&sim(), store()).declare::<Delivery>().build()?;
+    let jobs = Jobs::builder(rt, store()).declare::<Delivery>().build()?;
     let handle = jobs.clone();
     let deliver = async move |job: Job<Delivery>, (): ()| {
         let server = if job.url == BUSY.0 { BUSY } else { HEALTHY };
@@ -24,8 +28,8 @@ fn start() -> anyhow::Result<(Jobs, Task<RunReport>)> {
             None => Err(error),
         }
     };
-    let workers = Jobs::builder(&sim(), store()).register(deliver).build()?.workers(16, ());
-    Ok((jobs, sim().spawn(workers.into_future())))
+    let workers = Jobs::builder(rt, store()).register(deliver).build()?.workers(16, ());
+    Ok((jobs, rt.spawn(workers.into_future())))
 }
 
 async fn push(jobs: &Jobs, Service(tenant): Service) -> anyhow::Result<String> {
@@ -147,6 +151,33 @@ fn a_tenant_at_twice_its_capacity_gets_each_delivery_once_and_delays_no_other() 
 
         sleep(MINUTE + SECOND).await;
         assert_eq!((BUSY.called().len(), BUSY.succeeded().len()), (60, 60));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stalled_instance_occupies_a_tenants_slots_only_until_its_leases_expire() {
+    simulate(async || {
+        let host = net().host("stalled");
+        let (jobs, _stalled) = start_on(&host)?;
+        for incident in 1..=2 {
+            BUSY.start_incident(Fault::Hang);
+            for _ in 0..20 {
+                push(&jobs, BUSY).await?;
+            }
+            sleep(5 * SECOND).await;
+            host.stall(10 * MINUTE);
+            BUSY.recover();
+
+            let _other = start()?;
+            sleep(10 * SECOND).await;
+            assert_eq!(BUSY.succeeded().len(), 20 * (incident - 1));
+            sleep(2 * MINUTE).await;
+            assert_eq!(BUSY.succeeded().len(), 20 * incident);
+
+            sleep(10 * MINUTE).await;
+            assert_eq!(BUSY.called().len(), (8 + 20) * incident);
+        }
         Ok(())
     });
 }

@@ -100,3 +100,107 @@ mod tokens {
         });
     }
 }
+
+mod reports {
+    use mtaio::RuntimeExt;
+
+    use super::{call_origin, start_origin};
+    use crate::stalls::outcomes;
+    use crate::support::{MINUTE, SECOND};
+
+    recipe!("docs/components/caches.md#finishing-slow-loads", build_report);
+
+    async fn build_report(id: u32) -> anyhow::Result<String> {
+        call_origin().await.map(|_| format!("report {id}"))
+    }
+
+    #[test]
+    fn a_load_that_a_stall_interrupts_fails_its_key_for_at_most_the_error_ttl() {
+        outcomes(async |world| {
+            start_origin(&world);
+            let reports = reports(&world.api).unwrap();
+            for id in 0..2 {
+                timeout(&world.rt, SECOND / 20, report(&reports, id)).await.unwrap_err();
+                world.api.stall(10 * MINUTE);
+
+                world.rt.sleep(10 * MINUTE + 6 * SECOND).await;
+                assert_eq!(report(&reports, id).await.unwrap(), format!("report {id}"));
+            }
+        });
+    }
+}
+
+mod profiles {
+    use mtaio::RuntimeExt;
+
+    use super::{call_origin, start_origin};
+    use crate::stalls::outcomes;
+    use crate::support::{MINUTE, SECOND};
+
+    recipe!("docs/components/caches.md#caching-errors", fetch_profile);
+
+    async fn fetch_profile(id: u32) -> anyhow::Result<String> {
+        call_origin().await.map(|_| format!("user {id}"))
+    }
+
+    #[test]
+    fn a_stall_can_cache_a_false_timeout_but_only_for_the_error_ttl() {
+        let results = outcomes(async |world| {
+            start_origin(&world);
+            let profiles = profiles(&world.api).unwrap();
+            let cache = Arc::clone(&profiles);
+            let request = world.api.spawn(async move { profile(&cache, 7).await.is_ok() });
+            world.rt.sleep(SECOND / 20).await;
+            world.api.stall(10 * MINUTE);
+
+            let first = request.await.unwrap();
+            let second = profile(&profiles, 7).await.is_ok();
+            world.rt.sleep(5 * SECOND).await;
+            [first, second, profile(&profiles, 7).await.is_ok()]
+        });
+        assert_eq!(results, [[false, false, true], [true, true, true]]);
+    }
+}
+
+mod prices {
+    use mtaio::RuntimeExt;
+
+    use super::{call_origin, seconds, start_origin};
+    use crate::stalls::outcomes;
+    use crate::support::{MINUTE, tracing_subscriber};
+
+    recipe!("docs/start/getting_started.md#the-whole-program", fetch_price);
+
+    async fn fetch_price(_item: String) -> anyhow::Result<Option<u32>> {
+        call_origin().await.map(Some)
+    }
+
+    #[test]
+    fn no_request_fails_after_a_stall_and_the_price_is_fresh_within_half_a_minute() {
+        outcomes(async |world| {
+            start_origin(&world);
+            let prices = Arc::new(Prices::new(&world.api).unwrap());
+            let request = || {
+                let prices = Arc::clone(&prices);
+                let price = async move { prices.get("tea", fetch_price).await.unwrap().unwrap() };
+                world.api.spawn(price)
+            };
+            request().await.unwrap();
+
+            for _ in 0..2 {
+                world.rt.sleep(MINUTE).await;
+                let interrupted = request();
+                world.rt.sleep(SECOND / 20).await;
+                world.api.stall(10 * MINUTE);
+                interrupted.await.unwrap();
+
+                for _ in 0..30 {
+                    world.rt.sleep(SECOND).await;
+                    request().await.unwrap();
+                }
+                let price = request().await.unwrap();
+                assert!(seconds(&world.rt) - price <= 11);
+            }
+        });
+    }
+}

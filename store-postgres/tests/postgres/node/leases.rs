@@ -2,14 +2,17 @@
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::future::try_join_all;
-use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, NodeError};
 use mtaio::lease::{Lease, LeaseError, Once};
+use mtaio::time::timeout;
+use mtaio::{DynRuntime, RuntimeExt};
 use mtaio_postgres::PostgresNode;
+use mtaio_smol::Smol;
 
 use super::{Driver, HOUR, PATIENCE, Setup, on_both_drivers};
 use crate::server::Server;
@@ -113,6 +116,38 @@ async fn a_renewal_extends_the_lease_unless_it_was_taken_over() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_holder_that_stalls_is_replaced_and_can_lead_again() -> Result<()> {
+    let setup = on_tokio();
+    let node = setup.instance();
+    let stalled = lease(&setup, &node, Duration::from_millis(600)).acquire().await?;
+
+    let take_over = || {
+        let rival = Setup {
+            rt: DynRuntime::new(&Smol::global()),
+            server: setup.server,
+            schema: setup.schema.clone(),
+            driver: Driver::SqlxOnSmol,
+        };
+        let lease = lease(&rival, &rival.instance(), HOUR);
+        smol::block_on(timeout(&rival.rt, PATIENCE, lease.acquire()))
+    };
+    // This blocks tokio's only thread, and so the renewals, until the lease has expired.
+    let successor = thread::scope(|scope| scope.spawn(take_over).join()).expect("no panic")??;
+    assert!(successor.fence() > stalled.fence());
+    assert!(!stalled.is_valid());
+    let work = timeout(&setup.rt, PATIENCE, stalled.run(pending::<()>())).await?;
+    assert!(matches!(work, Err(LeaseError::Lost)), "{work:?}");
+
+    stalled.release().await;
+    let resumed = lease(&setup, &node, HOUR);
+    assert!(resumed.try_acquire().await?.is_none(), "a former holder released the lease");
+    successor.release().await;
+    resumed.try_acquire().await?.context("it was released")?.release().await;
+    Ok(())
+}
+
 /// Calls the procedure directly, with a clock that stands still between calls.
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
@@ -155,7 +190,7 @@ async fn a_clock_that_went_back_extends_no_lease_and_shrinks_no_token() -> Resul
     let fence = setup.sql(
         "update mtaio.lease set fence = fence + 86400e6, ends_at = fence + 86400e6, ttl = 20000 returning fence",
     );
-    let held = mtaio::time::timeout(&setup.rt, PATIENCE, lease.acquire()).await??;
+    let held = timeout(&setup.rt, PATIENCE, lease.acquire()).await??;
     assert_eq!(held.fence(), fence.parse::<u64>()? + 1);
     Ok(())
 }
