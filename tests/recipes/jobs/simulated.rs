@@ -60,7 +60,7 @@ pub(crate) fn store() -> MemoryStore {
     world().2
 }
 
-/// What `FileStore::open` returns. It survives a restart, but no other host sees it.
+/// Returns the stand-in for a job file. It survives a restart, but no other host sees it.
 pub(crate) fn file(host: &str, path: &str) -> MemoryStore {
     let key = [host, path].map(str::to_owned);
     FILES.with_borrow_mut(|files| files.entry(key).or_default().clone())
