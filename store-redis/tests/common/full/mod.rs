@@ -15,6 +15,7 @@ use mtaio_redis::ScriptNode;
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_redis::stream::StreamNode;
+use mtaio_test::TempDir;
 use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, PATIENCE};
@@ -82,11 +83,27 @@ impl<N: Node> Deployment<'_, N> {
         replies.find(|reply| !reply.starts_with("-MOVED")).expect("a server should have the key")
     }
 
-    /// Runs an operator's `redis-cli` commands in a shell, and returns the lines of their output.
+    /// Runs an operator's `redis-cli` commands against the first server.
     fn shell(&self, commands: &str) -> Vec<String> {
-        let port = self.servers[0].port();
-        let script = format!("redis-cli() {{ command redis-cli -p {port} \"$@\"; }}\n{commands}");
-        let output = Command::new("bash").args(["-c", &script]).output().expect("bash should run");
+        self.shell_on(0, commands)
+    }
+
+    /// Runs the commands in `sh`, as the guide marks them, and returns the lines of their output.
+    fn shell_on(&self, server: usize, commands: &str) -> Vec<String> {
+        // A program on the `PATH` adds the port, since `xargs` can't call a shell function.
+        const ADD_PORT: &str = r#"
+            printf '#!/bin/sh\nexec "%s" -p %s "$@"\n' "$(command -v redis-cli)" "$PORT" >redis-cli
+            chmod +x redis-cli || exit
+            PATH=$PWD:$PATH
+        "#;
+
+        let folder = TempDir::new();
+        let output = Command::new("sh")
+            .args(["-c", &format!("{ADD_PORT}{commands}")])
+            .env("PORT", self.servers[server].port().to_string())
+            .current_dir(&*folder)
+            .output()
+            .expect("`sh` should run");
         assert!(output.status.success(), "{output:?}");
 
         String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
@@ -111,6 +128,7 @@ macro_rules! with_scenarios {
             limits::limits_are_enforced_on_a_full_server,
             limits::subkeys_do_not_grow_a_full_server,
             runbook::jobs_that_need_room_finish_after_the_steps,
+            runbook::the_command_for_a_rollback_deletes_only_its_queue,
             runbook::the_steps_save_the_jobs_of_a_damaged_queue,
             streams::a_new_group_consumes_a_stream_that_fills_the_server,
             streams::a_lower_max_len_makes_room,

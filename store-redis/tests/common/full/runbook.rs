@@ -1,4 +1,5 @@
-//! The steps of "Job operations: Redis is full" and "A Redis queue is damaged".
+//! The steps of "Job operations: Redis is full" and "A Redis queue is damaged", and the command in
+//! "Upgrading" that deletes a queue.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -12,6 +13,7 @@ use super::{Deployment, HOUR, Node, push_backlog};
 use crate::common::hosts::PATIENCE;
 
 const PAGE: &str = include_str!("../../../../docs/jobs/jobs_operations.md");
+const UPGRADING: &str = include_str!("../../../../docs/reference/upgrading.md");
 const PAYLOAD: &str = "ada@example.com";
 
 pub(crate) async fn jobs_that_need_room_finish_after_the_steps(it: Deployment<'_, impl Node>) {
@@ -54,9 +56,6 @@ pub(crate) async fn jobs_that_need_room_finish_after_the_steps(it: Deployment<'_
 }
 
 pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_, impl Node>) {
-    let lines = PAGE.lines().map(str::trim).filter(|line| line.starts_with("redis-cli "));
-    let commands = lines.collect::<Vec<_>>().join("\n");
-
     for lost in ["jobs", "ready", "payloads"] {
         let queue = it.queue("mails");
         push_one_of_each(&queue).await;
@@ -65,7 +64,7 @@ pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_
         let error = report.error.expect("the workers should stop");
         assert!(matches!(error.downcast_ref(), Some(StoreError::Damaged { .. })), "{error}");
 
-        it.shell(&commands);
+        it.shell(shell_block(PAGE));
         let queue = it.queue("mails");
         for pair in it.shell("redis-cli -c hgetall 'saved:{mails}'").chunks_exact(2) {
             assert_eq!(pair[1], format!("{PAYLOAD:?}"), "expected the payload as JSON");
@@ -86,6 +85,28 @@ pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_
             server.say("FLUSHALL");
         }
     }
+}
+
+pub(crate) async fn the_command_for_a_rollback_deletes_only_its_queue(
+    it: Deployment<'_, impl Node>,
+) {
+    push_one_of_each(&it.queue("mails")).await;
+    let neighbor = it.queue("mails-2");
+    neighbor.push(&PAYLOAD.to_owned()).id("kept").await.expect("`push` should succeed");
+
+    for server in 0..it.servers.len() {
+        it.shell_on(server, shell_block(UPGRADING));
+        let keys = it.shell_on(server, "redis-cli --scan");
+        assert!(!keys.iter().any(|key| key.contains("{mails}")), "these keys are left: {keys:?}");
+    }
+    assert_eq!(run_all(&neighbor).await, BTreeSet::from(["kept".to_owned()]));
+}
+
+/// Returns the page's only shell block, so that a new one can't go untested.
+fn shell_block(page: &str) -> &str {
+    let blocks = Vec::from_iter(page.split("```sh\n").skip(1));
+    assert_eq!(blocks.len(), 1, "each shell block of a runbook should have a test");
+    blocks[0].split_once("```").expect("the block should end").0
 }
 
 /// Leaves jobs of many sorts, which are named after their sort.
