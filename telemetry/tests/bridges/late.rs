@@ -140,6 +140,7 @@ fn metrics_of_new_components(rt: &Sim) -> BTreeSet<String> {
     watch(&registry, (event::TopicsStats::default(), event::SubscriberStats::default()));
     watch(&registry, (executor::ExecutorStats::default(), queue::QueueStats::default()));
     watch(&registry, (keyed::DebouncerStats::default(), pipeline::BrokerStats::default()));
+    watch(&registry, queue::BatchWriterStats::default());
     watch(&registry, (observable::ObservableStats::default(), time::TimeoutsStats::default()));
     watch(&registry, (MapStats::default(), BroadcastStats::default()));
     watch(&registry, (MonitorStats::default(), ProfilerStats::default()));

@@ -77,7 +77,8 @@ pub(super) fn emitters_and_near_caches_are_shown(browser: &mut Browser) {
 }
 
 /// These components describe their own `Section`.
-const DESCRIBED: [&str; 9] = [
+const DESCRIBED: [&str; 10] = [
+    "batch_writer_",
     "broker_",
     "cache_node_",
     "debouncer_",

@@ -15,6 +15,7 @@ const NOUNS = [
   [/^(subscriber|broadcast)_/, 'subscriber'],
   [/^(breaker|client|debouncer|emitter|lease|monitor|pipeline|policy|registry|runtime|server)_/],
   [/^batch_listener_/, 'listener'],
+  [/^batch_writer_/, 'writer'],
   [/^bulk_/, 'batcher'],
   [/^endpoint_/, 'service'],
   [/^executor_/, 'task group'],

@@ -1,0 +1,60 @@
+//! What a failed call means for its batch.
+
+use std::error::Error;
+use std::time::Duration;
+
+use mtaio_runtime::Panic;
+
+use super::error::Cause;
+use crate::contain::{contain, discard};
+use crate::retryable::verdict::copy_error;
+use crate::retryable::{GiveUp, Retryable};
+
+/// The longest delay that an error can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// The error of a call, unchanged, so that `on_discard` can downcast it.
+pub(super) struct CallError {
+    pub(super) error: BoxError,
+    is_invalid: bool,
+}
+
+/// What the writer keeps of a [`CallError`]. It holds no user code.
+pub(super) struct Failure {
+    pub(super) cause: Cause,
+    pub(super) is_permanent: bool,
+    pub(super) retry_after: Duration,
+}
+
+impl CallError {
+    pub(super) fn judged<E: Into<BoxError>>(error: E, is_invalid: &dyn Fn(&E) -> bool) -> Self {
+        let is_invalid = contain(|| is_invalid(&error)).map_err(discard).unwrap_or(false);
+        Self { error: error.into(), is_invalid }
+    }
+
+    pub(super) fn transient(error: impl Into<BoxError>) -> Self {
+        Self { error: error.into(), is_invalid: false }
+    }
+
+    pub(super) fn panicked(panic: Panic) -> Self {
+        let error = format!("the batch writer's function panicked: {}", panic.message());
+        discard(panic);
+        Self::transient(error)
+    }
+
+    /// Reads the error. Its methods are user code, so they may panic.
+    pub(super) fn failure(&self) -> Failure {
+        let error = &*self.error;
+        let verdict = contain(|| (GiveUp::is_in(error), error.retry_after()));
+        let (is_give_up, retry_after) = verdict.map_err(discard).unwrap_or_default();
+        let copy = contain(|| copy_error(error)).map_err(discard);
+
+        Failure {
+            cause: copy.unwrap_or_else(|()| "an error that can't be displayed".into()).into(),
+            is_permanent: self.is_invalid || is_give_up,
+            retry_after: retry_after.unwrap_or_default().min(MAX_RETRY_AFTER),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Decides whether a writer has room for an item, and which waiting put gets it.
+//!
+//! Free room is reserved for the first waiting puts before they run. So later puts can't overtake
+//! them, and a put that is no longer polled blocks only the room for its own item.
+
+use std::mem;
+use std::task::Waker;
+
+use super::limits::Limits;
+use crate::sync::{Numbered, Wakes};
+
+/// A number of items, and their total weight.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Load {
+    pub(super) items: usize,
+    /// Wider than an item's weight, so that no sum overflows.
+    pub(super) weight: u128,
+}
+
+impl Load {
+    #[inline]
+    pub(super) const fn of_item(weight: usize) -> Self {
+        Self { items: 1, weight: weight as u128 }
+    }
+
+    pub(super) fn limit(items: usize, weight: Option<usize>) -> Self {
+        Self { items, weight: weight.map_or(u128::MAX, |weight| weight as u128) }
+    }
+
+    #[inline]
+    pub(super) const fn plus(self, other: Self) -> Self {
+        Self { items: self.items + other.items, weight: self.weight + other.weight }
+    }
+
+    #[inline]
+    const fn minus(self, other: Self) -> Self {
+        Self { items: self.items - other.items, weight: self.weight - other.weight }
+    }
+
+    #[inline]
+    pub(super) const fn reaches(self, limit: Self) -> bool {
+        self.items >= limit.items || self.weight >= limit.weight
+    }
+
+    #[inline]
+    pub(super) const fn exceeds(self, limit: Self) -> bool {
+        self.items > limit.items || self.weight > limit.weight
+    }
+}
+
+struct WaitingPut {
+    load: Load,
+    waker: Waker,
+}
+
+pub(super) struct Room {
+    limit: Load,
+    pending: Load,
+    /// The room of puts that have left `waiting`, but haven't run yet.
+    reserved: Load,
+    /// Empty unless all room is pending or reserved.
+    waiting: Numbered<WaitingPut>,
+}
+
+impl Room {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            limit: Load::limit(limits.max_pending, limits.max_pending_weight),
+            pending: Load::default(),
+            reserved: Load::default(),
+            waiting: Numbered::new(),
+        }
+    }
+
+    pub(super) const fn pending(&self) -> usize {
+        self.pending.items
+    }
+
+    /// Returns whether the pending items use all room, so that no batch can grow.
+    #[inline]
+    pub(super) const fn is_used_up(&self) -> bool {
+        self.pending.reaches(self.limit)
+    }
+
+    #[inline]
+    const fn has_free_room(&self) -> bool {
+        !self.pending.plus(self.reserved).reaches(self.limit)
+    }
+
+    /// Returns whether there is room for a put. It has a `place` if it has waited.
+    #[inline]
+    pub(super) fn admits(&self, place: Option<u64>) -> bool {
+        match place {
+            None => self.has_free_room(),
+            Some(place) => self.waiting.get(place).is_none(),
+        }
+    }
+
+    /// Adds the item of a put that is [admitted](Self::admits).
+    #[inline]
+    pub(super) const fn occupy(&mut self, place: Option<u64>, load: Load) {
+        if place.is_some() {
+            self.reserved = self.reserved.minus(load);
+        }
+        self.pending = self.pending.plus(load);
+    }
+
+    /// Queues a put, or updates its waker. Drop the returned waker outside the lock.
+    pub(super) fn wait(
+        &mut self,
+        place: &mut Option<u64>,
+        load: Load,
+        waker: Waker,
+    ) -> Option<Waker> {
+        if let Some(known) = place.and_then(|place| self.waiting.get_mut(place)) {
+            return Some(mem::replace(&mut known.waker, waker));
+        }
+        *place = Some(self.waiting.insert(WaitingPut { load, waker }));
+        None
+    }
+
+    /// Removes a put that has waited, and passes its room on. Drop the returned waker outside the
+    /// lock.
+    pub(super) fn leave(&mut self, place: u64, load: Load, wakes: &mut Wakes) -> Option<Waker> {
+        let waker = self.waiting.remove(place).map(|put| put.waker);
+        if waker.is_none() {
+            self.reserved = self.reserved.minus(load);
+            self.serve(wakes);
+        }
+        waker
+    }
+
+    /// Frees the room of a batch that has ended.
+    pub(super) fn release(&mut self, load: Load, wakes: &mut Wakes) {
+        self.pending = self.pending.minus(load);
+        self.serve(wakes);
+    }
+
+    /// Wakes all waiting puts, which then find that the writer is closed.
+    pub(super) fn wake_all(&mut self, wakes: &mut Wakes) {
+        while self.serve_first(wakes) {}
+    }
+
+    fn serve(&mut self, wakes: &mut Wakes) {
+        while self.has_free_room() && self.serve_first(wakes) {}
+    }
+
+    /// Reserves room for the first waiting put, and returns whether there was one.
+    fn serve_first(&mut self, wakes: &mut Wakes) -> bool {
+        let first = self.waiting.first().map(|(place, _)| place);
+        let Some(put) = first.and_then(|place| self.waiting.remove(place)) else { return false };
+
+        self.reserved = self.reserved.plus(put.load);
+        wakes.push(put.waker);
+        true
+    }
+}
