@@ -94,6 +94,10 @@ use mtaio::policy::{
     RetryStage as _, SettingsStage as _, Stage as _, StageFor as _, Stageable as _,
     TimeoutStage as _, Value as _, Verdict as _, tower as _,
 };
+// These were added later.
+use mtaio::queue::{
+    BatchWriter as _, BatchWriterBuilder as _, BatchWriterStats as _, FlushError as _, Mark as _,
+};
 use mtaio::queue::{
     Channel as _, Closed as _, Latch as _, LifoQueue as _, Overflow as _, PriorityQueue as _,
     PutError as _, Queue as _, QueueStats as _, TaskDoneError as _, TryGetError as _,

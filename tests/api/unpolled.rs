@@ -17,7 +17,7 @@ use mtaio::limit::{
 use mtaio::observable::Observable;
 use mtaio::pipeline::{Parallel, pipeline};
 use mtaio::policy::{Batcher, CircuitBreaker, Endpoints, Policy, Retry};
-use mtaio::queue::{Latch, Overflow, Queue};
+use mtaio::queue::{BatchWriter, Latch, Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt, StreamExt, TaskExecutor};
@@ -32,6 +32,7 @@ in_virtual_time!(
     policies,
     caches,
     queues_and_events,
+    batch_writers,
     tasks_and_pipelines,
     for_each_and_tasks_avoid_the_deadlock_of_a_loop,
 );
@@ -208,6 +209,24 @@ struct Tick;
 
 impl Event for Tick {
     const NAME: &'static str = "tick";
+}
+
+async fn batch_writers(rt: DynRuntime) {
+    let rt = &rt;
+    let full = async || {
+        let own = rt.clone();
+        let write = move |_: Vec<u32>| work(&own).map(|_| ok(()));
+        let writer = BatchWriter::builder(rt, 2).max_pending(4).build(write, |_| false).unwrap();
+        while writer.try_put(1).is_ok() {}
+        writer
+    };
+
+    Sweep::new(rt, LONG)
+        .with("BatchWriter::put", full, async |it| it.put(1).await)
+        .with("BatchWriter::flush", full, async |it| it.flush(2 * LONG).await)
+        .with("BatchWriter::shutdown", full, async |it| it.shutdown(2 * LONG).await)
+        .run()
+        .await;
 }
 
 async fn queues_and_events(rt: DynRuntime) {

@@ -17,6 +17,7 @@ mod limit;
 mod monitor;
 mod parts;
 mod policy;
+mod queue;
 mod sim;
 mod stream;
 mod table;
@@ -39,6 +40,7 @@ fn table() -> Table {
         monitor::refuse(&rt, &mut table);
         parts::refuse(&rt, &mut table);
         policy::refuse(&rt, &mut table);
+        queue::refuse(&rt, &mut table);
         stream::refuse(&rt, &mut table);
         time::refuse(&rt, &mut table);
         table

@@ -17,7 +17,7 @@ use mtaio::monitor::{Monitor, Unsupported};
 use mtaio::observable::Conflict;
 use mtaio::pipeline::{PipelineError, ServeError};
 use mtaio::policy::{Batcher, BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
-use mtaio::queue::{Closed, PutError};
+use mtaio::queue::{BatchWriter, Closed, PutError};
 use mtaio::scope::ScopeError;
 use mtaio::supervisor::TriggerError;
 use mtaio::time::{CascadeError, Elapsed, GroupError, timeout};
@@ -84,6 +84,17 @@ fn errors_without_an_inner_one() {
     kept(PublishError::Closed("news"), false);
     unwrapped(GroupError::Elapsed(elapsed()));
     check(GroupError::Join(JoinError::RuntimeGone), &JoinError::RuntimeGone.to_string(), false);
+}
+
+#[test]
+fn a_flush_error_is_retryable_until_items_are_lost() {
+    Sim::run(0, async |rt| {
+        let write = async |_: Vec<u32>| Err::<(), _>("down");
+        let writer = BatchWriter::builder(&rt, 1).build(write, |_| false).unwrap();
+        writer.try_put(1).unwrap();
+        kept(writer.flush(Duration::from_secs(1)).await.unwrap_err(), true);
+        kept(writer.shutdown(Duration::from_secs(1)).await.unwrap_err(), false);
+    });
 }
 
 #[test]

@@ -8,6 +8,7 @@ use mtaio::keyed::Debouncer;
 use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
 use mtaio::policy::{Again, Batcher, CircuitBreaker, Cost, Endpoints, Fallback, Hedge, Policy};
 use mtaio::policy::{Always, PolicyError, PolicySettings, Retry, Stage, Verdict};
+use mtaio::queue::BatchWriter;
 use mtaio_test::on_a_small_stack;
 use mtaio_test::stack::{Tokio, large, runs};
 
@@ -168,6 +169,12 @@ async fn debouncer(rt: Tokio) {
     assert!(debouncer.shutdown(MINUTE).await.is_empty());
 }
 
+async fn batch_writer(rt: Tokio) {
+    let writer = BatchWriter::builder(&rt, 1).build(|_: Vec<u32>| call(), |_| false).unwrap();
+    writer.put(1).await.unwrap();
+    writer.shutdown(MINUTE).await.unwrap();
+}
+
 on_a_small_stack!(
     run,
     run_local,
@@ -195,4 +202,5 @@ on_a_small_stack!(
     batcher,
     keyed_batcher,
     debouncer,
+    batch_writer,
 );
