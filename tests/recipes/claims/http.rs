@@ -1,15 +1,18 @@
-//! The client's breaker, according to "HTTP and gRPC", and stalled uploads, according to
-//! "Networking".
+//! The client's breaker and a retry around the client, according to "HTTP and gRPC", and stalled
+//! uploads, according to "Networking".
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::Router;
 use axum::routing::post;
 use bytes::Bytes;
 use futures::{AsyncReadExt, AsyncWriteExt};
 use http::{Request, Response};
+use mtaio::policy::{Retry, Verdict};
 use mtaio::time::timeout;
-use mtaio::{CancellationToken, RuntimeExt};
+use mtaio::{CancellationToken, GiveUp, RuntimeExt};
 use mtaio_http::{ClientLayer, ReceiveDeadline};
 use mtaio_hyper::Server;
 use mtaio_sim::Sim;
@@ -32,6 +35,40 @@ fn only_statuses_that_are_5xx_failures_open_the_breaker() {
                 is_rejected |= client.send(request).await.is_err();
             }
             assert_eq!(is_rejected, matches!(status, 500 | 502..=504), "status {status}");
+        }
+    });
+}
+
+#[test]
+fn a_retry_around_the_client_resends_a_failed_post_unless_it_gives_up() {
+    Sim::run(0, async |rt| {
+        let retry = Retry::builder().classify(|error: &anyhow::Error| Verdict::of(&**error));
+        let retry = retry.build().unwrap();
+
+        let cases = [("POST", 500), ("POST", 504), ("PATCH", 502)];
+        for ((method, status), gives_up) in cases.into_iter().flat_map(|c| [(c, false), (c, true)])
+        {
+            let received = Arc::new(AtomicU32::new(0));
+            let counter = Arc::clone(&received);
+            let host = tower::service_fn(move |_: Request<Bytes>| {
+                counter.fetch_add(1, Ordering::Relaxed);
+                let response = Response::builder().status(status).body(String::new());
+                async move { response.map_err(io::Error::other) }
+            });
+            let client = ClientLayer::new(&rt).unwrap().wrap(host);
+
+            let call = retry.run(&rt, |_| async {
+                let request = Request::builder().method(method).uri("http://payments/");
+                let response = client.send(request.body(Bytes::new())?).await?;
+                match client.failure(&response) {
+                    Some(failure) if gives_up => Err(GiveUp::new(failure).into()),
+                    Some(failure) => Err(failure.into()),
+                    None => anyhow::Ok(()),
+                }
+            });
+            call.await.unwrap_err();
+            let expected = if gives_up { 1 } else { 3 };
+            assert_eq!(received.load(Ordering::Relaxed), expected, "{method} {status}");
         }
     });
 }
