@@ -23,11 +23,10 @@ const CLOSE: Duration = Duration::from_secs(6);
 ///
 /// If an option is invalid, the port is taken, the self-test fails, the server ends early, or a
 /// task fails or is cut off during the shutdown.
-pub async fn run(
-    rt: &impl Network,
-    signal: impl Future + Send + 'static,
-) -> Result<(), Box<dyn Error>> {
+pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn Error>> {
     let (args, stop) = (Args::read()?, CancellationToken::new());
+    // It outlives a drain that begins without a signal. The self-test drops it, so Ctrl-C ends that.
+    let mut signal = args.serve.is_some().then_some(Box::pin(signal));
 
     // The scope closes resources in reverse order.
     let scope = ResourceScope::new(rt).close_within(CLOSE)?;
@@ -44,13 +43,12 @@ pub async fn run(
             closing.cancel();
         }
 
-        if args.serve.is_some() {
+        if let Some(signal) = &mut signal {
             // A second signal ends the process at any time.
-            stop.cancel_on(rt, signal);
-            stop.cancelled().await; // `/ready` returns 503 from now on.
+            stop.run_until_cancelled(signal).await;
+            stop.cancel(); // `/ready` returns 503 from now on.
             rt.sleep(args.pause).await;
         } else {
-            drop(signal); // Ctrl-C ends the self-test.
             self_test(rt, &service, connector(rt.clone(), address), &stop).await?;
         }
         closing.cancel();
