@@ -25,8 +25,8 @@ pub struct LeaseStats {
     pub may_be_evicted: bool,
     /// Whether a Redis server hides its eviction policy, usually because the user may not run `INFO`.
     pub is_eviction_unknown: bool,
-    /// Whether `may_be_evicted` differs from the result of the first check.
-    has_eviction_changed: bool,
+    /// What `may_be_evicted` was after the first check.
+    was_evictable_at_first: bool,
 }
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl Counts {
             is_reachable: !self.is_failing.load(Ordering::Relaxed),
             may_be_evicted: eviction.may_be_evicted,
             is_eviction_unknown: eviction.is_unknown,
-            has_eviction_changed: eviction.has_changed,
+            was_evictable_at_first: eviction.was_evictable_at_first,
         }
     }
 }
@@ -91,7 +91,7 @@ impl Stats for LeaseStats {
         metrics.problem(Problem::counted(Severity::Warning, "loses its lease", self.lost));
         let eviction = EvictionStatus {
             may_be_evicted: self.may_be_evicted,
-            has_changed: self.has_eviction_changed,
+            was_evictable_at_first: self.was_evictable_at_first,
             is_unknown: self.is_eviction_unknown,
         };
         report_eviction(metrics, eviction);
