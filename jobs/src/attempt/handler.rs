@@ -50,7 +50,7 @@ pub(crate) fn run_attempt<'a>(
 }
 
 async fn attempt(queue: Arc<Shared>, job: Handed, begin: Begin<'_>) -> Outcome {
-    let (started, running) = job;
+    let Handed { started, running } = job;
     let mut attempt = Attempt::new(&queue, &started, Arc::clone(&running));
     let number = attempt.number;
     let run = async move {

@@ -36,7 +36,10 @@ use crate::queue::dead_hook::BoundHook;
 use crate::store::Started;
 
 /// A job that the keeper hands to a worker.
-pub(crate) type Handed = (Started, Arc<Running>);
+pub(crate) struct Handed {
+    pub(crate) started: Started,
+    pub(crate) running: Arc<Running>,
+}
 
 pub(crate) struct Attempt {
     shared: Arc<Shared>,

@@ -13,7 +13,7 @@ use crate::store::{Priority, QueueInfo};
 /// An overdue priority gets one in this many running jobs.
 const SHARE: u32 = 8;
 
-pub(super) struct Shares([Share; 2]);
+pub(super) struct PriorityQuotas([Share; 2]);
 
 struct Share {
     priority: Priority,
@@ -21,7 +21,7 @@ struct Share {
     paused_until: Instant,
 }
 
-impl Shares {
+impl PriorityQuotas {
     pub(super) fn new() -> Self {
         let share = |priority| Share { priority, running: 0, paused_until: Instant::ZERO };
         Self([Priority::Normal, Priority::Low].map(share))

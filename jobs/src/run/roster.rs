@@ -8,10 +8,10 @@ use mtaio_runtime::{Instant, Runtime};
 
 use super::link::{Link, Message};
 use super::outbox::Outbox;
-use super::priorities::Shares;
+use super::priorities::PriorityQuotas;
 use super::renewal::Leases;
 use super::report::RunReport;
-use crate::attempt::{Context, Outcome, Running};
+use crate::attempt::{Context, Handed, Outcome, Running};
 use crate::log;
 use crate::queue::Shared;
 use crate::store::{End, Started, StoreError, Taken};
@@ -33,7 +33,7 @@ pub(super) struct Roster {
     /// Jobs that were handed over for requests that have since been withdrawn.
     surplus: usize,
     pub(super) leases: Arc<Leases>,
-    shares: Shares,
+    quotas: PriorityQuotas,
     /// Outcomes that the store has not confirmed.
     pub(super) outcomes: Outbox,
     /// The callers waiting for the store to confirm those outcomes.
@@ -53,7 +53,7 @@ impl Roster {
             demand: 0,
             surplus: 0,
             leases,
-            shares: Shares::new(),
+            quotas: PriorityQuotas::new(),
             outcomes: Outbox::default(),
             waiters: Vec::new(),
             // Once the leases have expired, the jobs run again anyway.
@@ -68,9 +68,9 @@ impl Roster {
         }
         // Release surplus jobs only after handling all messages, since a new request often follows a withdrawal.
         while self.surplus > 0 {
-            let Ok((Started { fence, .. }, _)) = self.link.jobs.try_get() else { break };
+            let Ok(job) = self.link.jobs.try_get() else { break };
             self.surplus -= 1;
-            self.record(Outcome::released(fence));
+            self.record(Outcome::released(job.started.fence));
         }
         if self.outcomes.is_empty() {
             self.notify_waiters();
@@ -100,7 +100,7 @@ impl Roster {
             member.ended(&running, outcome.end.as_ref());
         }
         let (now, busy) = (running.now(), self.busy() + 1);
-        self.shares.ended(&self.queue.info, running.priority, now - running.taken_at, busy, now);
+        self.quotas.ended(&self.queue.info, running.priority, now - running.taken_at, busy, now);
         // A revoked lease may mean that the job was removed. If so, reporting any outcome frees the job's key. If not,
         // the store ignores the outcome.
         let end = outcome.end.or_else(|| running.state().is_revoked.then_some(End::GivenBack));
@@ -133,9 +133,9 @@ impl Roster {
             let fence = job.fence;
             let running = Arc::new(Running::new(&self.context, &mut job, sent_at, now));
             self.leases.insert(Arc::clone(&running));
-            self.shares.started(running.priority);
+            self.quotas.started(running.priority);
             self.demand = self.demand.saturating_sub(1);
-            if link.jobs.try_put((job, running)).is_err() {
+            if link.jobs.try_put(Handed { started: job, running }).is_err() {
                 // The run began to shut down during the call.
                 self.record(Outcome::released(fence));
             }
@@ -149,7 +149,7 @@ impl Roster {
         limit: usize,
         now: Instant,
     ) -> Result<Taken, StoreError> {
-        let info = self.shares.with_quotas(&self.queue.info, self.busy(), now);
+        let info = self.quotas.with_quotas(&self.queue.info, self.busy(), now);
         let taken = self.outcomes.exchange(&self.queue, &info, limit, &mut self.report).await?;
         if self.outcomes.is_empty() {
             self.notify_waiters();

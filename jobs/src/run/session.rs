@@ -17,7 +17,9 @@ use super::retention::Retention;
 use crate::queue::Shared;
 
 /// Keeps a [`Keeper`] running. Dropping it signals that the run has ended.
-pub(crate) struct Session(pub(super) Arc<Link>);
+pub(crate) struct Session {
+    pub(super) link: Arc<Link>,
+}
 
 impl Session {
     pub(super) fn start(
@@ -30,7 +32,7 @@ impl Session {
         let name = format!("jobs {}", shared.info.name);
         let spawn = || shared.info.rt.spawn_named(name, keeper);
         let keeper = Ambient::current().without_deadline().enter(spawn);
-        (Arc::new(Self(link)), Detached(Some(keeper)))
+        (Arc::new(Self { link }), Detached(Some(keeper)))
     }
 }
 
@@ -50,7 +52,7 @@ async fn with_retention(queue: Arc<Shared>, keeper: Keeper, until: Until) -> Run
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.0.messages.close();
+        self.link.messages.close();
     }
 }
 

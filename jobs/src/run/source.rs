@@ -104,16 +104,16 @@ impl<T: Send + 'static> JobQueue<T> {
         session: &Arc<Session>,
         job: Handed,
     ) -> Result<(Job<T>, Receipt), Option<HookTask>> {
-        if let Some(undo) = self.on_cancel.clone().filter(|_| job.1.role == Role::Undoing) {
+        if let Some(undo) = self.on_cancel.clone().filter(|_| job.running.role == Role::Undoing) {
             let begin = attempt::bind(self, move |job| undo.call(Box::new(job)));
             let undoing = attempt::run_attempt(&self.shared, job, begin);
             let session = Arc::clone(session);
-            let report = async move { session.0.report(undoing.await) };
+            let report = async move { session.link.report(undoing.await) };
             let spawn = || self.shared.info.rt.spawn_named("job", report);
             return Err(Some(Detached(Some(Ambient::current().without_deadline().enter(spawn)))));
         }
 
-        let (started, running) = job;
+        let Handed { started, running } = job;
         let mut attempt = Attempt::new(&self.shared, &started, running);
         let begun = catch_unwind(AssertUnwindSafe(|| attempt.begin(self, started)));
         match begun.unwrap_or_else(|panic| Err(attempt.panicked(panic))) {
@@ -157,20 +157,20 @@ impl Session {
         let outcome = match attempt.conclude(outcome) {
             Conclusion::Pending(outcome) => outcome,
             Conclusion::Ready(outcome) => {
-                self.0.send(Message::Ended(outcome, waiter));
+                self.link.send(Message::Ended(outcome, waiter));
                 return None;
             }
         };
         let session = Arc::clone(self);
         let task = attempt.running.context.info.rt.spawn_named("dead job hook", async move {
-            session.0.send(Message::Ended(outcome.await, waiter));
+            session.link.send(Message::Ended(outcome.await, waiter));
         });
         Some(Detached(Some(task)))
     }
 
     /// Waits for 1 to `max` jobs.
     async fn receive(&self, max: usize) -> Result<Vec<Handed>, StoreError> {
-        let link = &self.0;
+        let link = &self.link;
         let mut request = Request { session: self, unfilled: max };
         link.send(Message::Request(max));
         let Ok(first) = link.jobs.get().await else {
@@ -195,7 +195,7 @@ struct Request<'a> {
 impl Drop for Request<'_> {
     fn drop(&mut self) {
         if self.unfilled > 0 {
-            self.session.0.send(Message::Withdraw(self.unfilled));
+            self.session.link.send(Message::Withdraw(self.unfilled));
         }
     }
 }
@@ -205,7 +205,7 @@ fn shared_session(queue: &Arc<Shared>) -> Arc<Session> {
     let mut current = lock(&queue.session);
     let session =
         current.as_ref().and_then(|session| session.upgrade()?.downcast::<Session>().ok());
-    if let Some(session) = session.filter(|session| !session.0.jobs.is_closed()) {
+    if let Some(session) = session.filter(|session| !session.link.jobs.is_closed()) {
         return session;
     }
     let (session, _keeper) = Session::start(queue, Until::Stopped, None);

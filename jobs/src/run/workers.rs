@@ -12,7 +12,6 @@ use mtaio_runtime::{Instant, Runtime};
 use super::link::{Link, Message};
 use crate::attempt::{Handed, Outcome};
 use crate::queue::Shared;
-use crate::store::Started;
 
 /// Runs jobs until the job queue is closed and all jobs have ended, or until the drain times out. Returns the drain's
 /// deadline.
@@ -30,17 +29,17 @@ where
     let mut jobs = link.jobs.stream();
     let mut running = FuturesUnordered::new();
     let mut stopped = stop.cancelled().fuse();
-    let mut drained = None;
-    let mut drained_at = None;
+    let mut drain_timer = None;
+    let mut drain_deadline = None;
     poll_fn(move |cx| {
         if stopped.poll_unpin(cx).is_ready() {
             link.jobs.close();
             // Jobs that arrived in the meantime are not started.
-            for (Started { fence, .. }, _) in link.jobs.try_get_batch(usize::MAX) {
-                link.report(Outcome::released(fence));
+            for job in link.jobs.try_get_batch(usize::MAX) {
+                link.report(Outcome::released(job.started.fence));
             }
-            drained_at = drain.map(|drain| rt.now().saturating_add(drain));
-            drained = drained_at.map(|at| rt.sleep_until(at));
+            drain_deadline = drain.map(|drain| rt.now().saturating_add(drain));
+            drain_timer = drain_deadline.map(|at| rt.sleep_until(at));
         }
         let is_over = loop {
             match jobs.poll_next_unpin(cx) {
@@ -55,12 +54,12 @@ where
                     link.report(outcome);
                     link.send(Message::Request(1));
                 }
-                None if is_over => return Poll::Ready(drained_at),
+                None if is_over => return Poll::Ready(drain_deadline),
                 None => break,
             }
         }
-        let timer = drained.as_mut().map_or(Poll::Pending, |timer| timer.poll_unpin(cx));
-        timer.map(|()| drained_at)
+        let timer = drain_timer.as_mut().map_or(Poll::Pending, |timer| timer.poll_unpin(cx));
+        timer.map(|()| drain_deadline)
     })
     .await
 }

@@ -46,7 +46,7 @@ enum State {
     /// An attempt is running. Calls use the old connection meanwhile.
     Reconnecting(Reason),
     /// An attempt has ended, and the next one may start at this time.
-    Waiting { until: Instant },
+    Idle { next_attempt_at: Instant },
 }
 
 /// Why a connection is being replaced.
@@ -187,7 +187,7 @@ impl Rules {
         let may_start = match self.state {
             State::Connected => true,
             State::Reconnecting(_) => false,
-            State::Waiting { until } => now >= until,
+            State::Idle { next_attempt_at } => now >= next_attempt_at,
         };
         if may_start {
             self.state = State::Reconnecting(reason);
@@ -206,7 +206,8 @@ impl Rules {
     }
 
     pub(crate) fn end_attempt(&mut self, ending: Ending, now: Instant) {
-        let attempt = mem::replace(&mut self.state, State::Waiting { until: now + RETRY_INTERVAL });
+        let idle = State::Idle { next_attempt_at: now + RETRY_INTERVAL };
+        let attempt = mem::replace(&mut self.state, idle);
         self.health = Health::default();
         self.failure = None;
 

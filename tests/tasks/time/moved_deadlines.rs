@@ -146,7 +146,7 @@ fn an_inner_scope_that_loses_a_race_in_the_same_poll() {
 }
 
 #[test]
-fn an_inner_scope_that_is_dropped_in_the_same_poll() {
+fn a_deadline_ends_on_time_after_an_inner_scope_is_dropped_in_the_same_poll() {
     ends_on_time(|rt, end| async move {
         let body = async {
             let mut inner = Box::pin(Deadline::after(&rt, ms(5)).run(&rt, pending::<()>()));

@@ -38,7 +38,7 @@ fn node(rt: &Sim) -> Result<FaultNode<MemoryNode>> {
 
 /// The rate and the queue's limits are divided alike, since a million attempts take minutes.
 #[test]
-fn ten_writes_a_second_keep_succeeding_through_a_three_hour_outage() -> Result<()> {
+fn writes_keep_succeeding_through_a_three_hour_outage() -> Result<()> {
     let divisor = 1_000 / scaled(10) as u32;
     Sim::run(0, async |rt| {
         let node = node(&rt)?;

@@ -119,10 +119,10 @@ fn plain_jobs_start_and_finish_as_in_the_second_release() {
         for store in [&new, &pusher] {
             store.push_all(&info, ["a", "b", "c"].map(job).into()).await.unwrap();
         }
-        let take = async |ended: Vec<Ended>, most| {
+        let take = async |ended: Vec<Ended>, limit| {
             sim.sleep(SECOND).await;
-            let taken = new.take(&info, ended.clone(), most).await.unwrap();
-            old.take(&info, ended, most).await.unwrap();
+            let taken = new.take(&info, ended.clone(), limit).await.unwrap();
+            old.take(&info, ended, limit).await.unwrap();
             assert_eq!(stored(&world), stored(&old_world));
             taken
         };
@@ -190,7 +190,7 @@ fn plain_jobs_count_against_the_size_of_a_reply() {
 fn one_take_serves_groups_in_the_order_of_single_takes() {
     Sim::run(0, |sim| async move {
         let mut orders = Vec::new();
-        for most in [1, 24] {
+        for limit in [1, 24] {
             let (_world, store, _) = open(&sim);
             let info =
                 formats::info(&JobQueue::builder("jobs").build(&sim, store.clone()).unwrap());
@@ -202,8 +202,8 @@ fn one_take_serves_groups_in_the_order_of_single_takes() {
             });
             store.push_all(&info, jobs.collect()).await.unwrap();
             let mut order = Vec::new();
-            for _ in 0..24 / most {
-                let taken = store.take(&info, Vec::new(), most).await.unwrap();
+            for _ in 0..24 / limit {
+                let taken = store.take(&info, Vec::new(), limit).await.unwrap();
                 order.extend(taken.jobs.into_iter().map(|job| job.id));
             }
             assert_eq!(order.len(), 24);

@@ -96,7 +96,7 @@ pub(super) fn tokio() -> Tokio {
 /// The rules test the SQL, so one driver is enough. This isolation level is the hardest for concurrent calls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
-async fn rules() {
+async fn the_store_follows_the_rules_under_serializable_isolation() {
     check_rules(Schema::migration_sql, Route::Direct(SERIALIZABLE)).await;
 }
 
