@@ -62,6 +62,7 @@ impl Accepted {
 fn the_guide_warns_of_each_accepted_case() {
     for Accepted { warning: (page, words), .. } in ACCEPTED {
         let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
         assert!(text.contains(words), "{page}: expected {words:?}");
     }
 }

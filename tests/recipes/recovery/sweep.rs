@@ -6,7 +6,7 @@ use std::{env, thread};
 
 use super::accepted::ACCEPTED;
 use super::goodput::{Recovery, TARGET};
-use super::plan::Plan;
+use super::plan::{Client, Disturbance, Front, Limit, Plan};
 
 const SERVICES: u64 = 1_000;
 
@@ -29,19 +29,50 @@ fn a_thousand_services_recover() {
 
 #[test]
 fn each_component_meets_each_disturbance() {
-    let plans = Vec::from_iter((0..SERVICES).map(|seed| format!("{:?}", Plan::generate(seed))));
-    let fronts = ["Direct", "Shedding", "Cache", "Batcher", "Executor", "Pipeline", "Jobs"];
-    let clients = ["Policy", "Layer", "Endpoints", "Upstreams", "instances: 4"];
-    let limits = ["limit: Concurrency", "limit: Rate", "AdaptiveConcurrency", "AdaptiveRate"];
-    let shared = ["SharedConcurrency", "SharedRate"];
+    type Condition = (&'static str, fn(&Plan) -> bool);
+    macro_rules! conditions {
+        ($($field:ident: $pattern:pat),* $(,)?) => {
+            [$((stringify!($field: $pattern), |plan| matches!(plan.$field, $pattern))),*]
+        };
+    }
 
-    for component in [&fronts[..], &clients, &limits, &shared].concat() {
-        for disturbance in ["Outage", "Hang", "Slowdown", "Spike", "Throttling", "Stall"] {
-            let has_both = |plan: &String| plan.contains(component) && plan.contains(disturbance);
+    let components: &[Condition] = &conditions![
+        front: Front::Direct,
+        front: Front::Shedding,
+        front: Front::Cache(_),
+        front: Front::Batcher,
+        front: Front::Executor,
+        front: Front::Pipeline,
+        front: Front::Jobs,
+        client: Client::Policy,
+        client: Client::Layer,
+        client: Client::Endpoints(_),
+        client: Client::Upstreams(_),
+        instances: 4,
+        limit: Limit::Concurrency,
+        limit: Limit::AdaptiveConcurrency,
+        limit: Limit::SharedConcurrency,
+        limit: Limit::Rate,
+        limit: Limit::AdaptiveRate(_),
+        limit: Limit::SharedRate,
+    ];
+    let disturbances: &[Condition] = &conditions![
+        disturbance: Disturbance::Outage,
+        disturbance: Disturbance::Hang { .. },
+        disturbance: Disturbance::Slowdown { .. },
+        disturbance: Disturbance::Spike { .. },
+        disturbance: Disturbance::Throttling { .. },
+        disturbance: Disturbance::Stall,
+    ];
+
+    let plans = Vec::from_iter((0..SERVICES).map(Plan::generate));
+    for (component, has_component) in components {
+        for (disturbance, has_disturbance) in disturbances {
+            let has_both = |plan| has_component(plan) && has_disturbance(plan);
             assert!(plans.iter().any(has_both), "expected {component} with {disturbance}");
         }
     }
-    assert!(plans.iter().any(|plan| plan.contains("EmptiedCache")));
+    assert!(plans.iter().any(|plan| plan.disturbance == Disturbance::EmptiedCache));
 }
 
 fn assert_recover(seeds: &[u64]) {
