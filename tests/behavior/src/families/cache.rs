@@ -34,6 +34,9 @@ fn cache(w: &World) -> Result<Cache, Error> {
         .on_removed(move |key, value, cause| {
             listener.log("removed", format_args!("{key} {value} {cause:?}"));
         });
+    if w.flag("named") {
+        cache = cache.name("prices");
+    }
     if w.flag("jitter") {
         cache = cache.ttl_jitter(0.3);
     }

@@ -56,6 +56,9 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
 
 fn debouncer(w: &World, store: Store) -> Result<Debouncer<u64, Arc<Version>>, Error> {
     let mut builder = Debouncer::builder(w, ms(w.number("quiet", "300 50 2000")));
+    if w.flag("named") {
+        builder = builder.name("autosave");
+    }
     if let Some(delay) = w.time("max_delay", "none none 200 1000") {
         builder = builder.max_delay(delay);
     }

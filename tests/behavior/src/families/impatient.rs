@@ -99,8 +99,11 @@ struct Origin {
 impl Origin {
     fn new(w: &World) -> Result<Self, Error> {
         let classifier = give_up_if(|fault: &Fault| *fault == Fault::Permanent);
-        let policy =
+        let mut policy =
             Policy::builder(w).settings(&PolicySettings::default(), classifier)?.build()?;
+        if w.flag("named") {
+            policy = policy.named("stock")?;
+        }
         let permits = ConcurrencyLimiter::new(w, 2)?;
         Ok(Self { w: w.clone(), policy: Arc::new(policy.boxed()), permits })
     }

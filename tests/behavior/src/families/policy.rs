@@ -114,6 +114,9 @@ fn breaker(w: &World) -> Result<CircuitBreaker, Error> {
         .window(100)
         .min_calls(w.number("min_calls", "100 3 8"))
         .open_for(ms(1_500));
+    if w.flag("named") {
+        breaker = breaker.name("stock");
+    }
     if w.flag("slow_calls") {
         breaker = breaker.slow_calls(ms(500), 0.5);
     }

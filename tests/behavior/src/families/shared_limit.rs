@@ -82,6 +82,10 @@ async fn pages(w: &World, limiter: &Limiter) {
 async fn outage(w: &World, net: &Net) -> Result<(), Error> {
     let kind = w.choose("outage", "none none none partition restart");
     if kind == "none" {
+        if let Some(stall) = w.time("server_stall", "none none none none 1000") {
+            w.sleep(w.about(ms(500), "stall")).await;
+            net.host(SERVER).stall(stall);
+        }
         return Ok(());
     }
 
