@@ -1,5 +1,5 @@
-//! Copies each example under "Patterns" in the README, and the Redis version of one, in a form that
-//! a test can include.
+//! Copies each example under "Patterns" in the README, the Redis version of one, and the analytics
+//! client, in a form that a test can include.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -17,7 +17,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rustc-env=PATTERNS={}", names.join(" "));
 
     let patterns = names.iter().map(|name| (".", *name));
-    for (folder, name) in patterns.chain([("../store-redis/examples", "layered_redis")]) {
+    let others = [(".", "analytics_client"), ("../store-redis/examples", "layered_redis")];
+    for (folder, name) in patterns.chain(others) {
         let file = format!("{folder}/{name}.rs");
         println!("cargo::rerun-if-changed={file}");
         let source = fs::read_to_string(&file).map_err(|error| format!("{file}: {error}"))?;

@@ -28,6 +28,8 @@ macro_rules! eprintln {
 }
 
 mod adaptive_limit;
+mod analytics_client;
+mod analytics_on_threads;
 mod batch_stage;
 mod cache_invalidation;
 mod caller;

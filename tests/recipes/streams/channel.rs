@@ -77,6 +77,20 @@ async fn the_seventh_failure_is_returned_and_closes_the_channel() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shutdown_just_after_an_outage_can_time_out_in_a_backoff() {
+    DATABASE.inject(Fault::Fail, 1..=6);
+    let (sender, writer) = start();
+    send(&sender, 0..3).await;
+    while DATABASE.called().len() < 6 {
+        sleep(SECOND).await;
+    }
+
+    drop(sender);
+    assert!(timeout(5 * SECOND, writer).await.is_err(), "the page lists this pitfall");
+    assert_stored(0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn senders_that_leave_during_a_hang_lose_no_accepted_row() {
     DATABASE.hang_once();
     let (sender, writer) = start();

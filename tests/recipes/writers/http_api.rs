@@ -1,0 +1,170 @@
+//! The writer for an HTTP API, with a client that needs no sockets.
+
+use std::cell::Cell;
+
+use tokio::time::{Instant, sleep};
+
+use super::conditions::{Recipe, SINK, assert_stored, stored};
+use crate::support::{Fault, MINUTE, SECOND, finish, tracing_subscriber};
+
+recipe!("docs/components/background_writes.md#an-http-api");
+
+thread_local! {
+    /// The status of every response, and whether it has a `Retry-After`.
+    static FORCED: Cell<Option<(u16, bool)>> = const { Cell::new(None) };
+}
+
+/// Replaces reqwest's client with an API that stores the first number of each line.
+mod reqwest {
+    use mtaio::{RetryAfter, Retryable};
+    pub(super) use reqwest::{Response, Url, redirect};
+
+    use super::super::conditions::write;
+    use super::FORCED;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("error sending request")]
+    pub(super) struct Error;
+
+    impl Error {
+        pub(super) const fn without_url(self) -> Self {
+            self
+        }
+    }
+
+    /// Also serves as its own builder, and as a request with this body.
+    #[derive(Clone, Default)]
+    pub(super) struct Client(String);
+
+    impl Client {
+        pub(super) fn builder() -> Self {
+            Self::default()
+        }
+
+        pub(super) fn redirect(self, _policy: redirect::Policy) -> Self {
+            self
+        }
+
+        pub(super) const fn build(self) -> Result<Self, Error> {
+            Ok(self)
+        }
+
+        pub(super) fn post(&self, _url: Url) -> Self {
+            self.clone()
+        }
+
+        pub(super) const fn header(self, _name: &str, _value: &str) -> Self {
+            self
+        }
+
+        pub(super) fn body(self, body: String) -> Self {
+            Self(body)
+        }
+
+        pub(super) async fn send(self) -> Result<Response, Error> {
+            let lines = Vec::from_iter(self.0.lines().filter_map(first_number));
+            let (status, retry_after) = if let Some((status, is_paused)) = FORCED.get() {
+                (status, is_paused.then_some(60))
+            } else if self.0.lines().count() > 500 || self.0.len() > 1_000_000 {
+                (413, None)
+            } else if let Err(error) = write(lines).await {
+                let delay = error.downcast_ref().and_then(RetryAfter::retry_after);
+                (429, Some(delay.ok_or(Error)?.as_secs()))
+            } else {
+                (202, None)
+            };
+
+            let mut response = http::Response::builder().status(status);
+            if let Some(seconds) = retry_after {
+                response = response.header("retry-after", seconds);
+            }
+            Ok(response.body("").unwrap().into())
+        }
+    }
+
+    /// The writer's own warnings have none that the tests have put.
+    fn first_number(line: &str) -> Option<u64> {
+        let mut words = line.split(|c: char| !c.is_ascii_digit());
+        words.find_map(|word| word.parse().ok()).filter(|_| !line.contains("mtaio::queue"))
+    }
+}
+
+pub(super) fn start() -> BatchWriter<String> {
+    http_writer(&Tokio::current().unwrap(), "http://sink.invalid/".parse().unwrap()).unwrap()
+}
+
+fn line(number: u64, bytes: usize) -> String {
+    format!("{number}{}\n", " ".repeat(bytes))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_program_posts_its_event() {
+    finish(main()).await.unwrap();
+    assert_eq!(stored(), [7]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_survives_the_usual_faults() {
+    let item = |number| line(number, 0);
+    Recipe { start: &start, item, max_size: 500 }.assert_survives_faults().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_statuses_of_invalid_items_discard_a_batch() {
+    let events = start();
+    let statuses = [301, 400, 401, 403, 404, 408, 413, 422, 429, 500, 503];
+    for (status, is_paused) in statuses.into_iter().flat_map(|code| [(code, false), (code, true)]) {
+        let mark = events.mark();
+        FORCED.set(Some((status, is_paused)));
+        track(&events, "1", "click");
+        sleep(2 * MINUTE).await;
+
+        FORCED.set(None);
+        let is_written = events.flush_since(mark, 2 * MINUTE).await.is_ok();
+        assert_eq!(is_written, ![400, 413, 422].contains(&status), "{status}, {is_paused}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_request_is_sent_before_retry_after_ends_even_in_a_shutdown() {
+    let events = start();
+    SINK.inject(Fault::Throttle(20 * MINUTE), 1..=1);
+    track(&events, "0", "click");
+
+    let start = Instant::now();
+    events.shutdown(30 * MINUTE).await.unwrap();
+    assert_eq!((SINK.called().len(), start.elapsed().as_secs() / 60), (2, 20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_events_stay_within_the_limits_of_the_memory_and_of_the_api() {
+    let events = start();
+    SINK.start_incident(Fault::Fail);
+    let accepted = (0..).take_while(|id| events.try_put(line(*id, 400_000)).is_ok()).count();
+    assert_eq!(accepted, 80, "32 MB should fill the writer");
+    track(&events, "80", "click");
+    assert_eq!(events.stats().rejected, 2);
+    sleep(MINUTE).await;
+
+    SINK.recover();
+    events.shutdown(SECOND).await.unwrap();
+    assert_stored(0..80);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_exceeds_the_apis_limit_is_the_only_loss() {
+    let events = start();
+    for (id, bytes) in [(0, 0), (99, 1_000_000), (1, 0)] {
+        events.try_put(line(id, bytes)).unwrap();
+    }
+    assert_eq!(events.shutdown(SECOND).await.unwrap_err().discarded, 1);
+    assert_stored(0..2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_with_a_newline_stays_on_its_line() {
+    let events = start();
+    track(&events, "0", "a\n5");
+    events.shutdown(SECOND).await.unwrap();
+    assert_eq!(SINK.succeeded(), [1]);
+}

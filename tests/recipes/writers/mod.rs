@@ -1,0 +1,12 @@
+//! The programs of "Background writes".
+
+mod command_line;
+mod conditions;
+mod first_program;
+mod halving;
+mod http_api;
+mod http_sockets;
+mod log_layer;
+mod offsets;
+mod postgres;
+mod statics;
