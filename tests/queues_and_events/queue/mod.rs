@@ -9,6 +9,7 @@
 
 mod against_model;
 mod allocations;
+mod batch_writer;
 mod callbacks;
 mod cancel;
 mod close;

@@ -1,0 +1,106 @@
+//! The default backoff, timeout and retry time, and delays that the sink asks for.
+
+use std::io;
+use std::time::Duration;
+
+use mtaio::queue::BatchWriter;
+use mtaio::time::{Backoff, Deadline};
+use mtaio::{Runtime, RuntimeExt};
+use mtaio_sim::Sim;
+use mtaio_test::ms;
+
+use super::{HOUR, Log, MINUTE, Reply, SECOND, Sink, fill};
+
+fn gaps(sink: &Sink) -> Vec<Duration> {
+    sink.times().windows(2).map(|pair| pair[1] - pair[0]).collect()
+}
+
+#[test]
+fn by_default_a_batch_is_retried_for_ten_minutes_with_jitter() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 1);
+        let (writer, sink) = Sink::attach(&rt, builder, |_| (ms(0), Reply::Down));
+        let begun = rt.now();
+        fill(&writer, [1]);
+        rt.sleep(HOUR).await;
+
+        let last = *sink.times().last().unwrap();
+        assert!((10 * MINUTE..10 * MINUTE + 30 * SECOND).contains(&last), "{last:?}");
+        let gaps = gaps(&sink);
+        assert!(gaps[0] <= SECOND && gaps.iter().all(|gap| *gap <= 30 * SECOND), "{gaps:?}");
+        assert!(gaps[6..].iter().any(|gap| *gap < 10 * SECOND), "{gaps:?}");
+        assert!(gaps[6..].iter().any(|gap| *gap > 20 * SECOND), "{gaps:?}");
+
+        assert_eq!(sink.discards.all(), [(vec![1], "down".to_owned())]);
+        writer.shutdown(HOUR).await.unwrap_err();
+        assert_eq!(rt.now() - begun, HOUR);
+    });
+}
+
+#[test]
+fn the_default_timeout_doubles_up_to_four_minutes_and_falls_back() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 1).max_retry_time(None);
+        let script = |call| (if call == 5 { SECOND } else { HOUR }, Reply::Stored);
+        let (writer, sink) = Sink::attach(&rt, builder.backoff(Backoff::constant(SECOND)), script);
+        fill(&writer, [1, 2]);
+        rt.sleep(13 * MINUTE).await;
+
+        assert_eq!(gaps(&sink)[..7], [31, 61, 121, 241, 241, 1, 31].map(Duration::from_secs));
+        writer.shutdown(SECOND).await.unwrap_err();
+    });
+}
+
+#[test]
+fn retry_after_is_limited_to_an_hour_and_uses_up_no_retry_time() {
+    Sim::run(0, async |rt| {
+        let throttled = Reply::RetryAfter(Duration::MAX);
+        let script = move |call| (ms(0), if call < 100 { throttled } else { Reply::Stored });
+        let (writer, sink) = Sink::attach(&rt, BatchWriter::builder(&rt, 1), script);
+        fill(&writer, [1]);
+        writer.flush(Duration::MAX).await.unwrap();
+        assert_eq!(gaps(&sink), [HOUR; 100]);
+        writer.shutdown(SECOND).await.unwrap();
+    });
+}
+
+#[test]
+fn a_backoff_of_zero_still_lets_time_pass() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 1).backoff(Backoff::constant(Duration::ZERO));
+        let fail = async |_: Vec<u32>| Err::<(), _>("down");
+        let writer = builder.max_retry_time(ms(50)).build(fail, |_| false).unwrap();
+        fill(&writer, [1]);
+        assert_eq!(writer.flush(SECOND).await.unwrap_err().discarded, 1);
+        writer.shutdown(SECOND).await.unwrap_err();
+    });
+}
+
+#[test]
+fn the_hook_can_downcast_the_error_of_an_invalid_batch() {
+    Sim::run(0, async |rt| {
+        let kinds = Log::new();
+        let seen = kinds.clone();
+        let builder = BatchWriter::builder(&rt, 1).on_discard(move |_, error| {
+            seen.push(error.downcast_ref::<io::Error>().map(io::Error::kind));
+        });
+        let fail = async |_: Vec<u32>| Err(io::Error::from(io::ErrorKind::InvalidInput));
+        let writer = builder.build(fail, |_| true).unwrap();
+        fill(&writer, [1]);
+        writer.shutdown(SECOND).await.unwrap_err();
+        assert_eq!(kinds.all(), [Some(io::ErrorKind::InvalidInput)]);
+    });
+}
+
+#[test]
+fn calls_inherit_no_deadline() {
+    Sim::run(0, async |rt| {
+        let write = async |_: Vec<u32>| Deadline::current().map_or(Ok(()), |_| Err("a deadline"));
+        let request = async {
+            let writer = BatchWriter::builder(&rt, 1).build(write, |_| true).unwrap();
+            writer.put(1).await.unwrap();
+            writer.shutdown(SECOND).await.unwrap();
+        };
+        Deadline::after(&rt, MINUTE).attach(request).await;
+    });
+}

@@ -1,0 +1,139 @@
+//! Shutdowns that are cancelled or overlap, and dropping the last clone.
+
+use std::error::Error;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Context;
+
+use futures::future::join;
+use mtaio::queue::BatchWriter;
+use mtaio::time::{Backoff, Deadline};
+use mtaio::{Runtime, RuntimeExt};
+use mtaio_sim::{Explore, Sim};
+use mtaio_test::{Held, ms, poll_once, waker_fn};
+
+use super::{HOUR, Log, MINUTE, Reply, SECOND, Sink, fill};
+
+const STOPPED: &str = "the batch writer stopped before it could write the items";
+
+#[test]
+fn a_cancelled_shutdown_keeps_its_limit_even_without_a_clone() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 1);
+        let (writer, sink) = Sink::attach(&rt, builder, |_| (20 * SECOND, Reply::Stored));
+        fill(&writer, 0..5);
+        assert!(poll_once(&mut pin!(writer.shutdown(70 * SECOND))).await.is_pending());
+        drop(writer);
+
+        rt.sleep(HOUR).await;
+        assert_eq!(sink.discards.all(), [(vec![3, 4], STOPPED.to_owned())]);
+    });
+}
+
+#[test]
+fn dropping_the_last_clone_begins_a_shutdown_of_30_s_or_of_the_timeout() {
+    for (timeout, left) in [(None, vec![3, 4]), (Some(10 * SECOND), vec![1, 2, 3, 4])] {
+        Sim::run(0, async |rt| {
+            let mut builder = BatchWriter::builder(&rt, 1);
+            if let Some(timeout) = timeout {
+                builder = builder.timeout(timeout);
+            }
+            let (writer, sink) = Sink::attach(&rt, builder, |_| (9 * SECOND, Reply::Stored));
+            fill(&writer, 0..5);
+            drop(writer);
+
+            rt.sleep(HOUR).await;
+            assert_eq!(sink.discards.all(), [(left, STOPPED.to_owned())]);
+        });
+    }
+}
+
+#[test]
+fn the_earliest_limit_ends_all_shutdowns() {
+    for limits in [[SECOND, MINUTE], [MINUTE, SECOND]] {
+        Sim::run(0, async |rt| {
+            let builder = BatchWriter::builder(&rt, 1);
+            let (writer, _) = Sink::attach(&rt, builder, |_| (HOUR, Reply::Stored));
+            fill(&writer, [1]);
+            let begun = rt.now();
+            let (one, other) = join(writer.shutdown(limits[0]), writer.shutdown(limits[1])).await;
+            assert_eq!(rt.now() - begun, SECOND);
+            assert_eq!((one.unwrap_err().discarded, other.unwrap_err().discarded), (1, 1));
+        });
+    }
+}
+
+#[test]
+fn a_shutdown_ignores_the_inherited_deadline() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 9);
+        let (writer, _) = Sink::attach(&rt, builder, |_| (5 * SECOND, Reply::Stored));
+        fill(&writer, [1]);
+        let shutdown = Deadline::after(&rt, SECOND).attach(writer.shutdown(MINUTE));
+        shutdown.await.unwrap();
+    });
+}
+
+#[test]
+fn a_sink_that_recovers_just_before_the_limit_gets_the_items() {
+    Sim::explore(Explore::new().seeds(0..20), async |rt| {
+        for backoff in [None, Some(Backoff::constant(MINUTE))] {
+            let clock = rt.clone();
+            let recovers = rt.now() + MINUTE + ms(4_800);
+            let write =
+                async move |_: Vec<u32>| (clock.now() >= recovers).then_some(()).ok_or("down");
+            let mut builder = BatchWriter::builder(&rt, 1);
+            if let Some(backoff) = backoff {
+                builder = builder.backoff(backoff);
+            }
+
+            let writer = builder.build(write, |_| false).unwrap();
+            fill(&writer, [1]);
+            rt.sleep(MINUTE).await;
+            writer.shutdown(5 * SECOND).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn the_error_names_the_last_loss_and_not_an_earlier_one() {
+    for (last, source, hooked) in [
+        ((HOUR, Reply::Stored), STOPPED, STOPPED.to_owned()),
+        ((ms(1), Reply::Down), "down", format!("{STOPPED}: down")),
+    ] {
+        Sim::run(0, async |rt| {
+            let script = move |call| if call == 0 { (ms(1), Reply::Invalid) } else { last };
+            let (writer, sink) = Sink::attach(&rt, BatchWriter::builder(&rt, 1), script);
+            fill(&writer, [1, 2, 3]);
+            let error = writer.shutdown(SECOND).await.unwrap_err();
+            assert_eq!(error.source().unwrap().to_string(), source);
+            assert_eq!(sink.discards.all()[1], (vec![2, 3], hooked));
+        });
+    }
+}
+
+/// A waker sees the moment at which another thread could return from the shutdown.
+#[test]
+fn the_functions_are_dropped_before_a_shutdown_can_return() {
+    Sim::run(0, async |rt| {
+        let (pool, is_dropped) = Held::new();
+        let pool = Arc::new(pool);
+        let file = Arc::clone(&pool);
+        let write = async move |_: Vec<u32>| {
+            drop(pool);
+            anyhow::Ok(())
+        };
+        let builder = BatchWriter::builder(&rt, 1).on_discard(move |_, _| drop(file.clone()));
+        let writer = builder.build(write, |_| false).unwrap();
+
+        let seen = Log::new();
+        let log = seen.clone();
+        let waker = waker_fn(move || {
+            log.push(is_dropped());
+        });
+        let mut shutdown = pin!(writer.shutdown(SECOND));
+        assert!(shutdown.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        rt.sleep(SECOND).await;
+        assert_eq!(seen.all(), [true]);
+    });
+}
