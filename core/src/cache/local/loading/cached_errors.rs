@@ -52,6 +52,10 @@ impl<K> CachedErrors<K> {
         self.0.is_none()
     }
 
+    pub(in crate::cache) fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |table| table.errors.len())
+    }
+
     /// Returns the error of `key`, unless it has expired.
     pub(in crate::cache) fn get(&self, hash: u32, key: &K, now: Instant) -> Option<AnyError>
     where
