@@ -26,6 +26,7 @@ mod kills;
 mod layered;
 mod missed_values;
 mod nodes;
+mod overflows;
 mod picky;
 mod refresh;
 mod rejections;
