@@ -39,6 +39,7 @@ mod recent_percentile;
 mod recurring;
 mod reference;
 mod registry;
+mod scrapes;
 mod shutdown;
 mod signals;
 mod stats;
