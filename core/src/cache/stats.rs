@@ -135,6 +135,10 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
     ///
     /// This also finds the age of the oldest running load, for the metrics, which takes time in
     /// proportion to the number of loads. While many loads run, it does so at most once in 100 ms.
+    ///
+    /// After [`invalidate_tag`](Self::invalidate_tag) has invalidated many entries, this takes time
+    /// linear in the size of the cache: tens of milliseconds for a million entries. That lasts until
+    /// they have all been freed, which [`maintain_every`](Self::maintain_every) does in the background.
     pub fn stats(&self) -> CacheStats {
         let mut stats = CacheStats::default();
         for shard in 0..self.shards.len() {

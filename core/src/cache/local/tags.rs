@@ -20,6 +20,9 @@ impl<K, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     /// [`run_maintenance`](Self::run_maintenance). If the cache has a [listener](crate::cache::TtlCacheBuilder::on_removed),
     /// they are all reported to it and dropped immediately.
     ///
+    /// Until the entries are dropped, [`stats`](Self::stats), [`len`](Self::len) and
+    /// [`weight`](Self::weight) take time linear in the size of the cache.
+    ///
     /// In-flight loads continue, but a loaded value that has the tag is not cached, since it may predate the
     /// invalidation. Later callers then start a fresh load.
     /// [Cached errors](crate::cache::TtlCacheBuilder::error_ttl) have no tags, so they stay.
