@@ -12,5 +12,7 @@ mod pipelines;
 mod redis;
 mod retries;
 mod shared_caches;
+mod slow_links;
 mod stopping;
 mod unpolled_calls;
+mod wrong_clocks;

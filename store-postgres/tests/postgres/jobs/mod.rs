@@ -7,6 +7,7 @@ mod bulk;
 mod calls;
 mod conformance;
 mod crashes;
+mod distance;
 mod drivers;
 mod finish_in;
 mod fleet;
@@ -18,6 +19,8 @@ mod limits;
 mod matrix;
 mod older_versions;
 mod operations;
+#[cfg(feature = "tracing")]
+mod passwords;
 mod push_all_in;
 mod push_in;
 mod pushes_in_migrations;
@@ -32,6 +35,7 @@ mod stress;
 mod version_4;
 mod waiting;
 mod wakeups;
+mod wrong_clocks;
 
 use std::time::Duration;
 
