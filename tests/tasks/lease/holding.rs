@@ -1,5 +1,6 @@
 //! Holding a lease: renewal, loss and release.
 
+use std::cell::Cell;
 use std::future::pending;
 
 use mtaio::lease::LeaseAction::{Acquire, Release, Renew};
@@ -7,7 +8,7 @@ use mtaio::lease::{Lease, LeaseError};
 use mtaio::monitor::Registry;
 use mtaio::time::Deadline;
 use mtaio::{Instant, Retryable, Runtime};
-use mtaio_sim::Sim;
+use mtaio_sim::{Explore, Faults, Sim};
 use mtaio_test::{Gate, Hooked, Hooks, ms};
 
 use super::store::{Mode, Server};
@@ -139,6 +140,21 @@ fn work_does_not_resume_after_a_stall_even_before_a_timer_fires() {
         assert!(matches!(lease.run(work).await, Err(LeaseError::Lost)));
         assert_eq!(lease.stats().lost, 1);
     });
+}
+
+#[test]
+fn a_simulation_that_ends_after_late_timers_have_lost_a_lease_leaks_no_task() {
+    let losses = Cell::new(0);
+    let explore = Explore::new().seeds(0..30).faults(Faults::new().late_timers(TTL));
+    Sim::explore(explore, async |rt| {
+        let store = Server::new(&rt).connect();
+        store.script(&[Mode::Up]);
+        store.set(Mode::SlowReply(ms(10)));
+
+        let result = store.lease().run(|_| rt.sleep_until(rt.now() + 10 * TTL)).await;
+        losses.set(losses.get() + u32::from(matches!(result, Err(LeaseError::Lost))));
+    });
+    assert!(losses.get() > 0, "some seeds should lose the lease");
 }
 
 #[test]
