@@ -10,6 +10,10 @@ from .difference import GRADES
 
 FILE = "tests/behavior/intended"
 SEEDS = re.compile(r"\s+seeds=(\d+(?:,\d+)*)$")
+# Any change to a limiter shifts these programs' counts, so a condition would match, and excuse, every loss.
+LIMITER_FAMILIES = {"load", "slowdown"}
+# With the other grades, all counts are the same.
+GRADES_WITH_LOSSES = {"worse", "events"}
 
 
 class Declaration(NamedTuple):
@@ -17,10 +21,12 @@ class Declaration(NamedTuple):
     pattern: str
     # A line with several seeds is one declaration for each.
     seed: Optional[int]
+    # The share of any count that a program may lose.
+    max_loss: float
 
     def covers(self, difference, symptom):
         families, grades, kinds, *conditions = (word.split("|") for word in self.pattern.split())
-        if self.seed not in (None, difference.seed):
+        if self.seed not in (None, difference.seed) or difference.largest_loss() > self.max_loss:
             return False
 
         is_same_group = difference.family in families and symptom.grade in grades and symptom.kind in kinds
@@ -60,7 +66,7 @@ def read(text):
         keys = {}
         lines = []
         for line in paragraph.splitlines():
-            if match := re.fullmatch(r"(who|accepted): (.+)", line):
+            if match := re.fullmatch(r"(who|accepted|max_loss): (.+)", line):
                 if match[1] in keys:
                     raise ValueError(f"got a second `{match[1]}:` in one paragraph, expected an empty line before `{line}`")
                 keys[match[1]] = match[2]
@@ -72,7 +78,15 @@ def read(text):
 def expand(line, keys):
     match = SEEDS.search(line)
     seeds = map(int, match[1].split(",")) if match else [None]
-    return [Declaration(keys.get("who"), SEEDS.sub("", line), seed) for seed in seeds]
+    return [Declaration(keys.get("who"), SEEDS.sub("", line), seed, max_loss(keys)) for seed in seeds]
+
+
+def max_loss(keys):
+    if "max_loss" not in keys:
+        return 1
+    if not (match := re.fullmatch(r"(\d\d?(?:\.\d+)?) ?%", keys["max_loss"])):
+        raise ValueError(f"got `max_loss: {keys['max_loss']}`, expected a percentage below 100, such as `3 %`")
+    return float(match[1]) / 100
 
 
 def check(line, keys):
@@ -86,5 +100,9 @@ def check(line, keys):
         raise ValueError(f"got `{line}`, expected FAMILY GRADE KIND seeds=N,N..: {reason}")
 
     required = ["who", "accepted"] if is_worse else ["who"]
+    if LIMITER_FAMILIES & set(words[0].split("|")) and GRADES_WITH_LOSSES & set(words[1].split("|")):
+        if not SEEDS.search(line):
+            raise ValueError(f"got `{line}`, expected FAMILY GRADE KIND seeds=N,N..: a limiter's change must name its programs")
+        required.append("max_loss")
     if missing := [key for key in required if key not in keys]:
         raise ValueError(f"the paragraph of `{line}` lacks a line that starts with `{missing[0]}:`")

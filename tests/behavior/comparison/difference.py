@@ -56,6 +56,11 @@ class Difference:
             losses = {what: losses[what] for what in confirmed(set(losses), rerun)}
         return losses | lost(counts("deliveries", self.old), counts("deliveries", self.new), above=0)
 
+    def largest_loss(self):
+        """The largest share that any count has lost in this run, even if that is little or chance."""
+        shares = (lost(counts(kind, self.old), counts(kind, self.new), above=0) for kind in COUNTS)
+        return max((share for each in shares for share in each.values()), default=0)
+
     def find_changes(self):
         old = [line for line in self.old if is_event(line)]
         new = [line for line in self.new if is_event(line)]

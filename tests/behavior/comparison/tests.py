@@ -29,9 +29,9 @@ class Edited:
         return ["stop=token", *HISTORY], ["stop=token", *new.values()]
 
 
-def is_excused(lines, intended, seeds=1):
+def is_excused(lines, intended, seeds=1, family="pipeline"):
     with contextlib.redirect_stdout(io.StringIO()):
-        return compare(Edited(lines), "pipeline", seeds, declarations.parse(intended))
+        return compare(Edited(lines), family, seeds, declarations.parse(intended))
 
 
 def losing_programs(programs, draw):
@@ -115,6 +115,17 @@ class Tests(unittest.TestCase):
         ]:
             self.assertEqual(is_excused({6: "- deliveries row 99"}, ACCEPTED + pattern, seeds=2), passes, pattern)
 
+    def test_a_limiter_loses_no_more_than_its_declared_bound(self):
+        for successes, declaration, passes in [
+            (9, "max_loss: 10 %\nload events -successes seeds=0", True),
+            (9, "max_loss: 5 %\nload events -successes seeds=0", False),
+            (11, "max_loss: 0 %\nload events -successes seeds=0", True),
+            (5, "max_loss: 50 %\nload worse call seeds=0", True),
+            (4, "max_loss: 50 %\nload worse call seeds=0", False),
+        ]:
+            lines = {5: f"- successes call {successes}"}
+            self.assertEqual(is_excused(lines, ACCEPTED + declaration, family="load"), passes, declaration)
+
     def test_a_declared_seed_must_show_its_difference(self):
         self.assertFalse(is_excused({}, ACCEPTED + "pipeline worse row seeds=0"))
         self.assertTrue(is_excused({}, ACCEPTED + "pipeline worse row seeds=1\nstream worse row seeds=0"))
@@ -133,6 +144,9 @@ class Tests(unittest.TestCase):
             (HEADER + "pipeline worse row seeds=0", "`accepted:`"),
             (HEADER + "pipeline|stream times -drop seeds=0", "one family"),
             (HEADER + "pipeline times -drop stop seeds=0", "seeds=N,N"),
+            (HEADER + "max_loss: 3 %\nload|slowdown events -total limit=adaptive", "must name its programs"),
+            (HEADER + "slowdown events -total seeds=0", "`max_loss:`"),
+            (HEADER + "max_loss: 100 %\nload events -total seeds=0", "below 100"),
             (HEADER + "cost of: A repair.", "expected FAMILY GRADE KIND"),
             (HEADER + HEADER + "pipeline times -drop", "a second `who:`"),
             (HEADER + "pipeline slower -drop", "expected FAMILY GRADE KIND"),
