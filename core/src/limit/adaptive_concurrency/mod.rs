@@ -3,3 +3,4 @@
 #[expect(clippy::module_inception, reason = "the type that the module is about")]
 pub(super) mod adaptive_concurrency;
 mod controller;
+mod dip_change;

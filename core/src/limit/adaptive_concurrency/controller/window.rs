@@ -39,7 +39,7 @@ pub(in crate::limit) struct Load {
 pub(super) struct Latency {
     /// In nanoseconds, and never zero.
     pub(super) mean: f64,
-    /// The variance, divided by the square of the mean.
+    /// The squared coefficient of variation: the variance, divided by the square of the mean.
     pub(super) spread: f64,
     pub(super) calls: f64,
 }
