@@ -3,20 +3,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mtaio_runtime::TaskName;
 
-use crate::freeze::Freeze;
+use crate::stall::StallState;
 
 /// One run of a simulated [`Host`](crate::net::Host), from its start to its crash. Its tasks end
 /// with it.
 pub(crate) struct Process {
     host: Arc<str>,
     has_ended: AtomicBool,
-    pub(crate) freeze: Freeze,
+    pub(crate) stall: StallState,
 }
 
 impl Process {
     pub(crate) fn new(host: &Arc<str>) -> Arc<Self> {
-        let freeze = Freeze::default();
-        Arc::new(Self { host: Arc::clone(host), has_ended: AtomicBool::new(false), freeze })
+        let stall = StallState::default();
+        Arc::new(Self { host: Arc::clone(host), has_ended: AtomicBool::new(false), stall })
     }
 
     /// Appends the host name to a task name, because several hosts may run the same code.

@@ -8,9 +8,9 @@ use mtaio_runtime::TaskName;
 
 use crate::Schedule;
 use crate::choice::Choices;
-use crate::freeze::{Freeze, Held};
 use crate::process::Process;
 use crate::schedule::Picker;
+use crate::stall::{Held, StallState};
 use crate::timers::Owner;
 use crate::waker::TaskWaker;
 
@@ -162,10 +162,10 @@ impl Tasks {
     /// put back, and woken when the stall ends.
     #[cold]
     pub(crate) fn defer_poll(&mut self, running: Running) -> Option<Running> {
-        let Some(freeze) = self.freeze_of(running.id, Some(&running.work)) else {
+        let Some(stall) = self.stall_of(running.id, Some(&running.work)) else {
             return Some(running);
         };
-        freeze.keep(Held::Tasks, Arc::clone(&running.waker).into());
+        stall.keep(Held::Tasks, Arc::clone(&running.waker).into());
 
         // It was just taken out, so it hasn't been woken since.
         self.task_mut(running.id)?.at_rest = Some((running.waker, running.work));
@@ -175,26 +175,26 @@ impl Tasks {
     /// Returns a waker that the task `owner` has registered, unless its process is stalled. In that
     /// case the waker is called when the stall ends.
     pub(crate) fn defer_waker(&self, owner: &Owner, waker: Waker) -> Option<Waker> {
-        let freeze = owner.as_ref().and_then(|(id, _)| {
+        let stall = owner.as_ref().and_then(|(id, _)| {
             let work = self.task(*id)?.at_rest.as_ref().map(|(_, work)| work);
-            self.freeze_of(*id, work)
+            self.stall_of(*id, work)
         });
-        let Some(freeze) = freeze else { return Some(waker) };
-        freeze.keep(Held::Tasks, waker);
+        let Some(stall) = stall else { return Some(waker) };
+        stall.keep(Held::Tasks, waker);
         None
     }
 
     /// The stall that holds back a task, if any.
-    fn freeze_of(&self, id: TaskId, work: Option<&Work>) -> Option<&Freeze> {
-        let freeze = &self.task(id)?.process.as_ref()?.freeze;
-        (freeze.holds(Held::Tasks) && !matches!(work, Some(Work::Unstalled(_)))).then_some(freeze)
+    fn stall_of(&self, id: TaskId, work: Option<&Work>) -> Option<&StallState> {
+        let stall = &self.task(id)?.process.as_ref()?.stall;
+        (stall.holds(Held::Tasks) && !matches!(work, Some(Work::Unstalled(_)))).then_some(stall)
     }
 
     /// Whether a stall holds back anything in any process. Each stall has a task.
     pub(crate) fn any_stalled(&self) -> bool {
         let mut processes =
             self.slots.iter().filter_map(|slot| slot.task.as_ref()?.process.as_ref());
-        processes.any(|process| process.freeze.is_active())
+        processes.any(|process| process.stall.is_active())
     }
 
     /// Records the start of a poll. If the task's waker was kept somewhere, the task gets a new one

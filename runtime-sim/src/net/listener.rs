@@ -6,7 +6,7 @@ use mtaio_runtime::Accept;
 
 use super::network::Topic;
 use super::{Connection, Host};
-use crate::freeze::Held;
+use crate::stall::Held;
 
 /// A listening socket on a [`Host`]. Dropping it closes the port.
 #[doc(alias = "TcpListener")]
@@ -35,7 +35,7 @@ impl Listener {
         let accepted =
             net.until(Topic::Connected(host, port), |network| network.accept(host, port, self.id));
         let process = self.host.process();
-        let place = process.freeze.gate(Held::Sockets, accepted).await?;
+        let place = process.stall.gate(Held::Sockets, accepted).await?;
 
         let connection = Connection::new(net, place, process);
         let client = connection.peer_addr();

@@ -1,9 +1,9 @@
 //! The state behind [`Host::stall`](crate::net::Host::stall).
 //!
-//! The scheduler asks a process's [`Freeze`] before it polls one of its tasks. It also asks before
-//! it calls a waker that such a task has given to a timer or a socket, since wakers may read the
-//! clock. Timers and sockets ask before they are ready. A process that never stalls makes no choice
-//! and sets no timer here, so its seeds are unaffected.
+//! The scheduler asks a process's [`StallState`] before it polls one of its tasks. It also asks
+//! before it calls a waker that such a task has given to a timer or a socket, since wakers may read
+//! the clock. Timers and sockets ask before they are ready. A process that never stalls makes no
+//! choice and sets no timer here, so its seeds are unaffected.
 
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -22,7 +22,7 @@ use crate::shared::Shared;
 
 /// What a stall holds back in one process.
 #[derive(Default)]
-pub(crate) struct Freeze {
+pub(crate) struct StallState {
     /// Whether the phase is other than `Running`, so that a running process takes no lock.
     is_active: AtomicBool,
     state: Mutex<State>,
@@ -62,7 +62,7 @@ impl Phase {
     }
 }
 
-impl Freeze {
+impl StallState {
     /// Whether anything is held back.
     #[inline]
     pub(crate) fn is_active(&self) -> bool {
@@ -136,11 +136,11 @@ const TASK: TaskName = TaskName::new("mtaio-sim stall");
 impl Stall {
     /// Stalls `process` until `until`, unless it is already stalled for at least that long.
     pub(crate) fn begin(shared: &Arc<Shared>, process: &Arc<Process>, until: Instant) {
-        if matches!(process.freeze.phase(), Phase::Stalled { until: end } if end >= until) {
+        if matches!(process.stall.phase(), Phase::Stalled { until: end } if end >= until) {
             return;
         }
         shared.note_stall();
-        process.freeze.enter(Phase::Stalled { until });
+        process.stall.enter(Phase::Stalled { until });
 
         // The task belongs to the process, so a stall that is longer than the scenario is no leak.
         let stall = Self { shared: Arc::clone(shared), process: Arc::clone(process), until };
@@ -150,22 +150,22 @@ impl Stall {
     async fn run(self) {
         let Self { shared, process, until } = &self;
         SimSleep::exact(shared, *until).await;
-        if process.freeze.phase() != (Phase::Stalled { until: *until }) {
+        if process.stall.phase() != (Phase::Stalled { until: *until }) {
             // A longer stall has taken over.
             return;
         }
 
-        let (first, last) = match shared.lock().choices.choose(Stream::Thaw, 2) {
+        let (first, last) = match shared.lock().choices.choose(Stream::Resume, 2) {
             0 => ("sockets", Held::Timers),
             _ => ("timers", Held::Sockets),
         };
         shared.note_event(|| format!("the stall ends, {first} first"));
-        process.freeze.enter(Phase::Resuming { last });
+        process.stall.enter(Phase::Resuming { last });
 
         // The clock only advances when no task can run, so all that comes first has run by then.
         SimSleep::exact(shared, shared.now().saturating_add(Duration::from_nanos(1))).await;
-        if matches!(process.freeze.phase(), Phase::Resuming { .. }) {
-            process.freeze.enter(Phase::Running);
+        if matches!(process.stall.phase(), Phase::Resuming { .. }) {
+            process.stall.enter(Phase::Running);
         }
     }
 }
@@ -175,7 +175,7 @@ impl Drop for Stall {
     /// does the end of the run, since the wakers may own the process.
     fn drop(&mut self) {
         if self.process.has_ended() || self.shared.has_ended() {
-            self.process.freeze.enter(Phase::Running);
+            self.process.stall.enter(Phase::Running);
         }
     }
 }
