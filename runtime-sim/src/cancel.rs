@@ -1,3 +1,5 @@
+use mtaio_runtime::TaskName;
+
 /// Cancels a task at each of its awaits, to find state that cancellation leaves broken.
 ///
 /// # Examples
@@ -34,6 +36,9 @@ pub enum Cancel {
     /// If several tasks share the name, each run drops one of them, until every point of every task has been tried.
     /// Code that awaits the dropped task gets [`JoinError::RuntimeGone`](mtaio_runtime::JoinError::RuntimeGone).
     ///
+    /// The name `job` also selects the attempts of every job queue, which reports call
+    /// ``job of `QUEUE` ``.
+    ///
     /// An exploration panics if no task with this name is ever polled, because it would test
     /// nothing.
     AtEveryAwait(&'static str),
@@ -50,7 +55,7 @@ impl Cancel {
 /// The point in one run at which the task is dropped.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CancelPlan {
-    pub(crate) name: &'static str,
+    name: &'static str,
     /// The zero-based index of the cancellation point. A replay ignores it.
     pub(crate) at: u64,
     /// The number of cancellation points passed so far.
@@ -61,4 +66,21 @@ impl CancelPlan {
     pub(crate) const fn new(cancel: Cancel, at: u64) -> Self {
         Self { name: cancel.name(), at, passed: 0 }
     }
+
+    pub(crate) fn applies_to(self, task: &TaskName) -> bool {
+        let name = task.to_string();
+        let mut aliases = ALIASES.iter().filter(|(alias, _)| *alias == self.name);
+        name == self.name || aliases.any(|(_, start)| name.starts_with(start))
+    }
 }
+
+/// Shorter names by which existing tests cancel our own tasks, each with the start of a task's name.
+const ALIASES: [(&str, &str); 7] = [
+    ("job", "job of `"),
+    ("job", "cancel hook of `"),
+    ("dead job hook", "dead job hook of `"),
+    ("mtaio abandoned call", "mtaio cache load"),
+    ("mtaio abandoned call", "mtaio lease request"),
+    ("mtaio abandoned call", "mtaio-redis rate limit request"),
+    ("mtaio abandoned call", "mtaio-redis stream read"),
+];

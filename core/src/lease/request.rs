@@ -78,7 +78,7 @@ impl Request {
     pub(super) async fn attempt(self, queue_for: Duration) -> Result<Attempt, LeaseError> {
         let rt = &self.lease.client.rt.clone();
         let call = Ambient::current().without_deadline().attach(self.call(queue_for));
-        let call = RunToCompletion::new(rt, call);
+        let call = RunToCompletion::new(rt, "mtaio lease request", call);
         until_deadline(rt, call).await.map_err(|elapsed| LeaseError::Server(elapsed.into()))?
     }
 

@@ -8,14 +8,18 @@ use mtaio_runtime::{DynRuntime, Runtime, TaskName};
 #[doc(hidden)]
 pub struct RunToCompletion<T: Send + 'static> {
     rt: DynRuntime,
+    /// The name of that task.
+    name: &'static str,
     future: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
 }
 
-const TASK: TaskName = TaskName::new("mtaio abandoned call");
-
 impl<T: Send + 'static> RunToCompletion<T> {
-    pub fn new(rt: &DynRuntime, future: impl Future<Output = T> + Send + 'static) -> Self {
-        Self { rt: rt.clone(), future: Some(Box::pin(future)) }
+    pub fn new(
+        rt: &DynRuntime,
+        name: &'static str,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Self {
+        Self { rt: rt.clone(), name, future: Some(Box::pin(future)) }
     }
 }
 
@@ -36,7 +40,7 @@ impl<T: Send + 'static> Future for RunToCompletion<T> {
 impl<T: Send + 'static> Drop for RunToCompletion<T> {
     fn drop(&mut self) {
         if let Some(future) = self.future.take() {
-            self.rt.spawn_detached(TASK, async move { drop(future.await) });
+            self.rt.spawn_detached(TaskName::new(self.name), async move { drop(future.await) });
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mtaio_core::CancellationToken;
-use mtaio_runtime::{DynNetwork, RuntimeExt, Task};
+use mtaio_runtime::{Ambient, DynNetwork, RuntimeExt, Task};
 use parking_lot::Mutex;
 
 type Work = BoxFuture<'static, ()>;
@@ -27,13 +27,14 @@ impl IdleTask {
 
         let slot = Arc::clone(&work);
         let started = has_work.cancelled();
-        let task = rt.spawn_isolated(async move {
+        let idle = async move {
             started.await;
             let work = slot.lock().take();
             if let Some(work) = work {
                 work.await;
             }
-        });
+        };
+        let task = Ambient::empty().enter(|| rt.spawn_named("http-client-connect", idle));
         Self { task, work, has_work }
     }
 

@@ -42,7 +42,7 @@ pub(crate) struct Handed {
 }
 
 pub(crate) struct Attempt {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) running: Arc<Running>,
     /// The number that the attempt started with.
     pub(crate) number: u32,

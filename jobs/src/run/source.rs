@@ -109,7 +109,8 @@ impl<T: Send + 'static> JobQueue<T> {
             let undoing = attempt::run_attempt(&self.shared, job, begin);
             let session = Arc::clone(session);
             let report = async move { session.link.report(undoing.await) };
-            let spawn = || self.shared.info.rt.spawn_named("job", report);
+            let name = self.shared.task_names.cancel_hook.clone();
+            let spawn = || self.shared.info.rt.spawn_named(name, report);
             return Err(Some(Detached(Some(Ambient::current().without_deadline().enter(spawn)))));
         }
 
@@ -162,7 +163,8 @@ impl Session {
             }
         };
         let session = Arc::clone(self);
-        let task = attempt.running.context.info.rt.spawn_named("dead job hook", async move {
+        let name = attempt.shared.task_names.dead_hook.clone();
+        let task = attempt.running.context.info.rt.spawn_named(name, async move {
             session.link.send(Message::Ended(outcome.await, waiter));
         });
         Some(Detached(Some(task)))

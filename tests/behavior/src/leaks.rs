@@ -56,5 +56,23 @@ impl Leaks {
 /// A task without a name is named after its source location, which differs between commits.
 fn label(name: &TaskName) -> String {
     let name = name.to_string();
-    if name.contains(".rs:") { "unnamed".to_owned() } else { name }
+    match RENAMED.iter().find(|(start, _)| name.starts_with(start)) {
+        Some((_, label)) => (*label).to_owned(),
+        None if name.contains(".rs:") => "unnamed".to_owned(),
+        None => name,
+    }
 }
+
+/// The starts of the task names that differ in a baseline, each with the task's label there.
+const RENAMED: [(&str, &str); 10] = [
+    ("job of `", "job"),
+    ("cancel hook of `", "job"),
+    ("dead job hook of `", "dead job hook"),
+    ("mtaio cache load", "mtaio abandoned call"),
+    ("mtaio lease request", "mtaio abandoned call"),
+    ("mtaio-redis rate limit request", "mtaio abandoned call"),
+    ("mtaio-redis stream read", "mtaio abandoned call"),
+    ("http-client-connect", "unnamed"),
+    ("idempotency store", "unnamed"),
+    ("idempotency release", "unnamed"),
+];
