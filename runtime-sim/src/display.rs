@@ -1,16 +1,22 @@
 //! Prints a [`Failure`](crate::Failure).
 
+use std::collections::HashMap;
 use std::fmt;
+use std::hash::Hash;
 use std::time::Duration;
 
 use mtaio_runtime::{Instant, Panic, TaskName};
 
-use crate::failure::{Diagnosis, Inside, Shortest};
-use crate::inside_tokio::{INSIDE_TOKIO, NEEDS_TOKIO, needs_tokio};
+use crate::failure::{Diagnosis, Finding, Inside, Shortest};
+use crate::hint::Hint;
+use crate::inside_tokio::needs_tokio;
 use crate::trace::{Step, Why};
 
 /// Limits on what is printed. A long list of steps is shortened in the middle.
 const MAX_NAMES: usize = 20;
+const MAX_PANICS: usize = 10;
+/// If tasks of more names have the same panic, they share a line.
+const MAX_NAMES_PER_PANIC: usize = 2;
 const MAX_STEPS: usize = 40;
 const FIRST_STEPS: usize = 10;
 const MAX_REPLAY_CHARS: usize = 400;
@@ -18,7 +24,7 @@ const MAX_REPLAY_CHARS: usize = 400;
 impl Inside {
     pub(crate) fn print(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let finding = &self.finding;
-        let (name, what, tasks) = finding.diagnosis.words();
+        let (name, ..) = finding.diagnosis.words();
         write!(f, "mtaio-sim: {name} with ")?;
         match self.seed {
             Some(seed) => write!(f, "seed {seed}")?,
@@ -26,20 +32,22 @@ impl Inside {
         }
         let (time, polls) = (time(finding.at), finding.polls);
         writeln!(f, ", at {time:?} of virtual time, after {polls} polls")?;
-        writeln!(f, "  {what}")?;
-        if let Some(detail) = &finding.detail {
-            writeln!(f, "  {detail}")?;
-        }
-        if finding.diagnosis == Diagnosis::Panicked {
-            for (task, panic) in finding.tasks.iter().zip(&finding.panics) {
-                print_panic(f, task, panic.message())?;
-            }
+
+        // Panics come first, since they may be the cause of everything else.
+        let failed = self.failed();
+        if failed.diagnosis == Diagnosis::Panicked {
+            failed.print_tasks(f)?;
+            self.print_earlier_panics(f)?;
         } else {
-            list(f, tasks, &finding.tasks)?;
-            list(f, "pending timers, by the task that waits for them", &finding.timers)?;
+            self.print_earlier_panics(f)?;
+            failed.print_tasks(f)?;
         }
-        self.print_earlier_panics(f)?;
-        self.print_hint(f)?;
+        if self.unrepeatable.is_some() {
+            writeln!(f, "  that was one run of the seed, but its runs differ:")?;
+            finding.print_tasks(f)?;
+        }
+
+        self.print_hints(f)?;
         if let Some(shortest) = &self.shortest {
             shortest.print(f)?;
         }
@@ -68,33 +76,99 @@ impl Inside {
     }
 
     fn print_earlier_panics(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.report.earlier_panics.is_empty() {
+        let earlier = &self.report.earlier_panics;
+        if earlier.is_empty() {
             return Ok(());
         }
-        writeln!(f, "  earlier panics that were caught ({}):", self.report.earlier_panics.len())?;
-        for (task, panic) in self.report.earlier_panics.iter().take(MAX_NAMES) {
-            print_panic(f, task, panic.message())?;
-        }
-        if self.report.earlier_panics.len() > MAX_NAMES {
-            writeln!(f, "    and {} more", self.report.earlier_panics.len() - MAX_NAMES)?;
-        }
-        Ok(())
+        writeln!(f, "  earlier panics that were caught ({}):", earlier.len())?;
+        print_panics(f, earlier.iter().map(|(task, panic)| (task, panic.message())))
     }
 
-    fn print_hint(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let earlier = self.report.earlier_panics.iter().map(|(_, panic)| panic.message());
-        if self.finding.is_inside_tokio {
-            writeln!(f, "  hint: {INSIDE_TOKIO}")?;
-        } else if self.finding.panics.iter().map(Panic::message).chain(earlier).any(needs_tokio) {
-            writeln!(f, "  hint: {NEEDS_TOKIO}")?;
+    fn print_hints(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut hints = self.finding.hints.clone();
+        if self.finding.diagnosis == Diagnosis::Nondeterminism {
+            hints.push(Hint::Nondeterminism);
         }
-        Ok(())
+
+        let earlier = self.report.earlier_panics.iter().map(|(_, panic)| panic.message());
+        let mut messages = self.failed().panics.iter().map(Panic::message).chain(earlier);
+        if !hints.contains(&Hint::InsideTokio) && messages.any(needs_tokio) {
+            hints.push(Hint::NeedsTokio);
+        }
+        hints.iter().try_for_each(|hint| writeln!(f, "  hint: {hint}"))
+    }
+
+    /// How the run itself has failed, even if another run has then behaved differently.
+    fn failed(&self) -> &Finding {
+        self.unrepeatable.as_ref().unwrap_or(&self.finding)
     }
 }
 
-fn print_panic(f: &mut fmt::Formatter<'_>, task: &TaskName, message: &str) -> fmt::Result {
+impl Finding {
+    fn print_tasks(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (_, what, tasks) = self.diagnosis.words();
+        writeln!(f, "  {what}")?;
+        if let Some(detail) = &self.detail {
+            writeln!(f, "  {detail}")?;
+        }
+        if self.diagnosis == Diagnosis::Panicked {
+            return print_panics(f, self.tasks.iter().zip(self.panics.iter().map(Panic::message)));
+        }
+        list(f, tasks, &self.tasks)?;
+        list(f, "pending timers, by the task that waits for them", &self.timers)
+    }
+}
+
+/// Prints each panic once, with the number of times it occurs, in the order of the first occurrences.
+fn print_panics<'a>(
+    f: &mut fmt::Formatter<'_>,
+    panics: impl Iterator<Item = (&'a TaskName, &'a str)>,
+) -> fmt::Result {
+    let messages = group(panics.map(|(task, message)| (message, task)));
+    for (message, tasks) in messages.iter().take(MAX_PANICS) {
+        let names = group(tasks.iter().map(|task| (task, ())));
+        if names.len() > MAX_NAMES_PER_PANIC {
+            let others = names.len() - 1;
+            let who = format!("{} and {others} other tasks ({} times)", tasks[0], tasks.len());
+            print_panic(f, &who, message)?;
+            continue;
+        }
+        for (name, times) in names {
+            match times.len() {
+                1 => print_panic(f, name, message)?,
+                times => print_panic(f, &format!("{name} ({times} times)"), message)?,
+            }
+        }
+    }
+
+    let hidden: usize = messages.iter().skip(MAX_PANICS).map(|(_, tasks)| tasks.len()).sum();
+    if hidden > 0 {
+        writeln!(f, "    and {hidden} more")?;
+    }
+    Ok(())
+}
+
+pub(crate) fn print_panic(
+    f: &mut fmt::Formatter<'_>,
+    task: &dyn fmt::Display,
+    message: &str,
+) -> fmt::Result {
     // Assertion messages span several lines.
     writeln!(f, "    - {task}: {}", message.replace('\n', "\n      "))
+}
+
+/// Collects the values of each key. The keys keep the order in which they first appear.
+fn group<K: Copy + Eq + Hash, V>(pairs: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
+    let mut groups = Vec::new();
+    let mut places = HashMap::new();
+    for (key, value) in pairs {
+        let place = *places.entry(key).or_insert_with(|| {
+            groups.push((key, Vec::new()));
+            groups.len() - 1
+        });
+        groups[place].1.push(value);
+    }
+    groups
 }
 
 impl Shortest {
@@ -137,6 +211,10 @@ impl Shortest {
                 writeln!(f, "    {:>15}  * {event}", "")?;
             }
         }
+        if let Some(details) = &self.other_details {
+            writeln!(f, "  with this schedule, the panic's message continues:")?;
+            writeln!(f, "      {}", details.replace('\n', "\n      "))?;
+        }
         Ok(())
     }
 }
@@ -164,7 +242,7 @@ impl Diagnosis {
             ),
             Self::Livelock => (
                 "livelock",
-                "the run exceeded a limit (raise it if the scenario needs more)",
+                "the run exceeded a limit: either the scenario never ends, or it needs a higher limit",
                 "tasks that kept running",
             ),
             Self::Leak => (
@@ -189,7 +267,7 @@ fn time(at: Instant) -> Duration {
 }
 
 /// Prints each name once, with the number of times it occurs.
-fn list(f: &mut fmt::Formatter<'_>, title: &str, names: &[TaskName]) -> fmt::Result {
+pub(crate) fn list(f: &mut fmt::Formatter<'_>, title: &str, names: &[TaskName]) -> fmt::Result {
     if names.is_empty() {
         return Ok(());
     }

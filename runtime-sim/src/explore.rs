@@ -108,6 +108,9 @@ impl Explore {
 
     /// Limits the virtual time of one run. A run that needs more is a
     /// [`Livelock`](crate::Diagnosis::Livelock). Default: no limit.
+    ///
+    /// Set it if the scenario has periodic timers, as job workers and Redis clients do. Without it,
+    /// they keep a stuck run going until [`max_polls`](Self::max_polls), which can take minutes.
     pub const fn max_time(mut self, time: Duration) -> Self {
         let nanos = time.as_nanos();
         assert!(nanos > 0, "`Explore::max_time` was given zero, expected 1 ns or more");
@@ -212,7 +215,7 @@ impl Explore {
         seed: u64,
         f: impl FnOnce(Sim) -> F,
     ) -> (Report, Result<F::Output, Failure>) {
-        let (ran, output) = self.once(seed).run(self.settings, root_name(), f);
+        let (ran, output) = self.once(seed).run(self.settings, root_name(), Some(seed), f);
         let report = ran.report.clone();
         match output {
             Ok(output) => (report, Ok(output)),
@@ -261,7 +264,7 @@ impl Explore {
         let choices = Choices::from_replay(replay.clone());
         let once =
             Once { choices, cancel: self.cancel.map(|cancel| (cancel, 0)), records_steps: true };
-        let (ran, output) = once.run(self.settings, root_name(), f);
+        let (ran, output) = once.run(self.settings, root_name(), None, f);
         output.map_err(|finding| Failure::replayed(replay.clone(), finding, ran))
     }
 
@@ -271,7 +274,7 @@ impl Explore {
     where
         F: Future<Output = ()>,
     {
-        Search { explore: self, name: root_name(), scenario: &|rt| Box::pin(f(rt)) }.run()
+        Search::new(self, root_name(), &|rt| Box::pin(f(rt))).run()
     }
 }
 

@@ -5,6 +5,8 @@ use std::fmt;
 use mtaio_runtime::{Instant, Panic, TaskName};
 
 use crate::driver::Ran;
+use crate::hint::Hint;
+use crate::panic_hook::Origin;
 use crate::trace::Step;
 use crate::{Replay, Report};
 
@@ -64,6 +66,8 @@ pub(crate) struct Inside {
     pub(crate) finding: Finding,
     pub(crate) report: Report,
     pub(crate) shortest: Option<Shortest>,
+    /// For a [`Diagnosis::Nondeterminism`], the failure of one of the runs that differ.
+    pub(crate) unrepeatable: Option<Finding>,
     /// Set if the run is part of an exploration. Holds the test's name, if there is one.
     pub(crate) test: Option<Option<String>>,
 }
@@ -79,7 +83,9 @@ pub(crate) struct Finding {
     pub(crate) detail: Option<String>,
     /// The panics that failed the run, one for each of `tasks`.
     pub(crate) panics: Vec<Panic>,
-    pub(crate) is_inside_tokio: bool,
+    /// The places in the source that the first panic came from. Empty if they are unknown.
+    pub(crate) locations: Vec<String>,
+    pub(crate) hints: Vec<Hint>,
 }
 
 /// The shortest schedule that was found to fail in the same way.
@@ -89,35 +95,82 @@ pub(crate) struct Shortest {
     /// The number of deviations before shrinking, and the number of runs that shrinking took.
     pub(crate) before: Option<(usize, u64)>,
     pub(crate) steps: Vec<Step>,
+    /// The [details](Finding::panic_details) of this schedule's panic, if they differ from the seed's.
+    pub(crate) other_details: Option<String>,
 }
 
 impl Finding {
-    /// Whether this looks like the same failure as `other`: the same diagnosis, the same first line of the panic
-    /// message, and no tasks that aren't also in `other`.
+    pub(crate) const fn new(diagnosis: Diagnosis, at: Instant, polls: u64) -> Self {
+        Self {
+            diagnosis,
+            at,
+            polls,
+            tasks: Vec::new(),
+            timers: Vec::new(),
+            detail: None,
+            panics: Vec::new(),
+            locations: Vec::new(),
+            hints: Vec::new(),
+        }
+    }
+
+    /// Whether this looks like the same failure as `other`: the same diagnosis, the same first line
+    /// of the panic message, from the same place if both are known, and no tasks that aren't also in
+    /// `other`.
     pub(crate) fn is_alike(&self, other: &Self) -> bool {
-        let first_line = |finding: &Self| {
-            let panic = finding.panics.first()?;
-            panic.message().lines().next().map(str::to_owned)
-        };
+        let is_place_unknown = self.locations.is_empty() || other.locations.is_empty();
         let others: HashSet<&TaskName> = other.tasks.iter().collect();
         self.diagnosis == other.diagnosis
-            && first_line(self) == first_line(other)
+            && self.summary() == other.summary()
+            && (is_place_unknown || self.locations == other.locations)
             && self.tasks.iter().all(|task| others.contains(task))
+    }
+
+    /// Looks up the first panic's locations among the `origins` of all panics of the run.
+    ///
+    /// A panic has several locations if its message quotes an earlier one, as when the scenario
+    /// unwraps a `JoinError`.
+    pub(crate) fn located(mut self, origins: Vec<Origin>) -> Self {
+        let Some(summary) = self.summary() else { return self };
+        let quoted = origins.into_iter().filter(|origin| summary.contains(&origin.summary));
+        let mut locations: Vec<_> = quoted.map(|origin| origin.location).collect();
+        locations.sort_unstable();
+        locations.dedup();
+
+        self.locations = locations;
+        self
+    }
+
+    /// The first panic's message after its first line, such as the values of an `assert_eq!`.
+    pub(crate) fn panic_details(&self) -> Option<&str> {
+        Some(self.panics.first()?.message().split_once('\n')?.1)
+    }
+
+    /// The first line of the first panic's message.
+    fn summary(&self) -> Option<&str> {
+        Some(self.panics.first()?.message().lines().next().unwrap_or_default())
     }
 }
 
 impl Failure {
     pub(crate) fn new(seed: Option<u64>, finding: Finding, report: Report) -> Self {
-        Self(Box::new(Inside { seed, finding, report, shortest: None, test: None }))
+        let inside =
+            Inside { seed, finding, report, shortest: None, unrepeatable: None, test: None };
+        Self(Box::new(inside))
     }
 
     pub(crate) fn replayed(replay: Replay, finding: Finding, ran: Ran) -> Self {
-        let shortest = Shortest { replay, before: None, steps: ran.steps };
+        let shortest = Shortest { replay, before: None, steps: ran.steps, other_details: None };
         Self::new(None, finding, ran.report).with_shortest(shortest)
     }
 
     pub(crate) fn with_shortest(mut self, shortest: Shortest) -> Self {
         self.0.shortest = Some(shortest);
+        self
+    }
+
+    pub(crate) fn with_unrepeatable(mut self, finding: Option<Finding>) -> Self {
+        self.0.unrepeatable = finding;
         self
     }
 

@@ -108,6 +108,9 @@ impl Panic {
     ///
     /// Always, with the payload that was caught. The panic hook is not called again.
     pub fn resume(self) -> ! {
+        if let Some(logged) = &self.0.logged {
+            logged.mark_resumed();
+        }
         resume_unwind(self.into_payload())
     }
 }

@@ -24,6 +24,7 @@ pub struct PanicLog {
 pub struct LoggedPanic {
     message: String,
     is_lost: AtomicBool,
+    is_resumed: AtomicBool,
 }
 
 impl PanicLog {
@@ -49,7 +50,11 @@ impl PanicLog {
         LOG.with(|log| {
             let mut log = log.borrow_mut();
             let log = log.as_mut()?;
-            log.push(Arc::new(LoggedPanic { message: message.into(), is_lost: false.into() }));
+            log.push(Arc::new(LoggedPanic {
+                message: message.into(),
+                is_lost: false.into(),
+                is_resumed: false.into(),
+            }));
             log.last().cloned()
         })
     }
@@ -70,6 +75,16 @@ impl LoggedPanic {
     /// Returns whether the panic ended a task whose handle was detached, or dropped without being awaited.
     pub fn is_lost(&self) -> bool {
         self.is_lost.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the panic was resumed, so that whoever catches it next logs it again.
+    pub fn is_resumed(&self) -> bool {
+        self.is_resumed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn mark_resumed(&self) {
+        // If the next entry is skipped, this one stays the panic's only entry.
+        self.is_resumed.store(!SKIP_NEXT.get(), Ordering::Relaxed);
     }
 
     pub(super) fn mark_lost(&self) {

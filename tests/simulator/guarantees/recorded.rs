@@ -86,7 +86,10 @@ fn replays_keep_their_runs() {
         ("d0=500000", 0x06f4_3fef_438a_e953),
         ("f0=1", 0x85c6_6323_5c70_ee3d),
         ("t0=1", 0xb3e7_7b24_dad9_4473),
-        ("s1=2,e1=9,p2=1,l1=900000,w0=700000,b0=1,c9=1,n1=7,d2=800000,f1=2,t0=1", 0xf063_058f_a774_b1f1),
+        (
+            "s1=2,e1=9,p2=1,l1=900000,w0=700000,b0=1,c9=1,n1=7,d2=800000,f1=2,t0=1",
+            0xf063_058f_a774_b1f1,
+        ),
     ];
     let hashes = recorded.map(|(replay, _)| {
         let failure = EXPLORE.run_replay(&replay.parse().unwrap(), scenario).unwrap_err();

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::pin;
 
-use mtaio_runtime::{DynRuntime, Panic};
+use mtaio_runtime::{DynRuntime, Panic, PanicLog};
 
 use super::each::BatchFunction;
 use crate::contain::{Contained, discard};
@@ -111,6 +111,8 @@ async fn call_checked<In, F: BatchFunction<In>>(
 }
 
 fn copy_of<Err>(panic: &Panic) -> Fault<Err> {
+    // A simulation should count the batch's panic once, not once for each item.
+    PanicLog::skip_next();
     Fault::Panic(Panic::new(Box::new(panic.message().to_owned())))
 }
 

@@ -1,0 +1,93 @@
+//! A shrunk run shows the failure that was reported, and is found with a bounded amount of work.
+
+use std::cell::{Cell, RefCell};
+
+use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_sim::{Diagnosis, Explore, Failure, Sim};
+
+use crate::guarantees::diagnoses::failed;
+
+fn shrunk<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) -> Failure {
+    failed(Sim::try_explore(Explore::new(), scenario), Diagnosis::Panicked)
+}
+
+#[test]
+fn every_run_of_a_failing_seed_has_its_random_bits() {
+    let drawn = RefCell::new(Vec::new());
+    let scenario = async |rt: Sim| {
+        drawn.borrow_mut().push([rt.entropy(), rt.entropy()]);
+        let _irrelevant = rt.buggify(1.0);
+        assert!(!rt.buggify(1.0), "on purpose");
+    };
+    let failure =
+        failed(Sim::try_explore(Explore::new().seeds(7..8), scenario), Diagnosis::Panicked);
+    let replay = failure.replay().unwrap();
+    assert_eq!((replay.to_string().as_str(), replay.len()), ("random=7,b1=1", 1));
+
+    let again = Explore::new().run_replay(&"random=7,b1=1".parse().unwrap(), scenario).unwrap_err();
+    assert!(!again.to_string().contains("hint"), "{again}");
+    let drawn = drawn.into_inner();
+    assert!(drawn.len() > 4 && drawn.iter().all(|bits| *bits == drawn[0]), "{drawn:?}");
+}
+
+#[test]
+fn a_replay_without_random_bits_says_that_they_are_zero() {
+    let scenario = async |rt: Sim| assert_ne!(rt.entropy(), rt.entropy());
+    let replayed = Explore::new().run_replay(&"b0=1".parse().unwrap(), scenario);
+    let report = failed(replayed, Diagnosis::Panicked).to_string();
+    assert!(report.contains("put `random=0,` in front of the replay"), "{report}");
+    Explore::new().run_replay(&"random=0,b0=1".parse().unwrap(), scenario).unwrap();
+}
+
+/// Panics with the same message on one of two lines.
+fn unwrap_either(is_rare: bool) {
+    let rare = (!is_rare).then_some(());
+    let common = is_rare.then_some(());
+    rare.unwrap();
+    common.unwrap();
+}
+
+#[test]
+fn the_same_message_from_another_line_is_another_failure() {
+    let in_the_scenario = shrunk(async |rt| unwrap_either(rt.buggify(1.0)));
+    let in_a_detached_task = shrunk(async |rt| {
+        let is_rare = rt.buggify(1.0);
+        rt.spawn(async move { unwrap_either(is_rare) }).detach();
+    });
+    let in_an_awaited_task = shrunk(async |rt| {
+        let is_rare = rt.buggify(1.0);
+        rt.spawn(async move { unwrap_either(is_rare) }).await.unwrap();
+    });
+    for failure in [in_the_scenario, in_a_detached_task, in_an_awaited_task] {
+        assert_eq!(failure.replay().unwrap().to_string(), "b0=1", "{failure}");
+    }
+}
+
+#[test]
+fn a_schedule_that_never_ends_is_abandoned_early() {
+    let polls = Cell::new(0);
+    let failure = shrunk(async |rt| {
+        // Without the deviation, the detached panic is followed by a loop that never ends.
+        rt.spawn(async { panic!("on purpose") }).detach();
+        if rt.buggify(1.0) {
+            return;
+        }
+        loop {
+            polls.set(polls.get() + 1);
+            rt.yield_now().await;
+        }
+    });
+    assert!(polls.get() < 5_000, "{} polls", polls.get());
+    assert_eq!(failure.replay().unwrap().to_string(), "b0=1", "{failure}");
+}
+
+#[test]
+fn the_values_of_the_shrunk_run_are_shown_if_they_differ() {
+    let failure = shrunk(async |rt| {
+        let lost = (0..3).filter(|_| rt.buggify(1.0)).count();
+        assert_eq!(lost, 0);
+    });
+    let report = failure.to_string();
+    let (seed, schedule) = report.split_once("with this schedule").expect(&report);
+    assert!(seed.contains("left: 3") && schedule.contains("left: 1"), "{report}");
+}
