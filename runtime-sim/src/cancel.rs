@@ -74,7 +74,7 @@ impl CancelPlan {
     }
 }
 
-/// Shorter names by which existing tests cancel our own tasks, each with the start of a task's name.
+/// Other names by which tests can cancel our own tasks, each with the prefix of a task's name.
 const ALIASES: [(&str, &str); 7] = [
     ("job", "job of `"),
     ("job", "cancel hook of `"),

@@ -7,7 +7,7 @@ thread_local! {
     static QUIET: RefCell<Option<Vec<Origin>>> = const { RefCell::new(None) };
 }
 
-/// Where a panic was raised. Only a panic hook is told that.
+/// The source of a panic, which only a panic hook can see.
 pub(crate) struct Origin {
     /// The first line of the message.
     pub(crate) summary: String,

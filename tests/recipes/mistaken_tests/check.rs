@@ -72,7 +72,7 @@ impl Mistake {
         assert!(!report.contains("/src/"), "should name no task by our source: {report}");
     }
 
-    /// The steps in the report are those of the failure's replay, whichever command is printed.
+    /// The report's steps come from the failure's replay, even if the command names a seed.
     fn check_steps(&self, failure: &Failure) {
         let replay = |is_fixed| {
             let scenario = |sim| (self.scenario)(World::new(sim, is_fixed, &Polls::default()));

@@ -1,4 +1,4 @@
-//! What a scenario runs in.
+//! The runtime, network and stand-ins of a scenario.
 
 use std::future::poll_fn;
 use std::pin::pin;
