@@ -32,6 +32,8 @@ fn client(rt: &Tokio, address: SocketAddr) -> Result<Client, Box<dyn Error>> {
 }
 
 /// Serves on a free port. No request may take longer than 5 s.
+///
+/// The callers are your own services. On a public port, add `ignore_callers()` to the layer.
 async fn serve(rt: &Tokio, service: Checked) -> Result<SocketAddr, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;

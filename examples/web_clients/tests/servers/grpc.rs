@@ -20,18 +20,18 @@ use tower::{Layer, ServiceBuilder};
 /// Replies to each call in order, and then with `Ok`. `Cancelled` makes it hang instead of
 /// replying.
 #[derive(Clone, Default)]
-struct Flaky {
+pub struct Flaky {
     replies: Arc<Mutex<Vec<Code>>>,
     calls: Arc<Mutex<usize>>,
 }
 
 impl Flaky {
-    fn expect<const N: usize>(&self, replies: [Code; N]) {
+    pub fn expect<const N: usize>(&self, replies: [Code; N]) {
         *self.replies.lock().unwrap() = replies.into_iter().rev().collect();
         *self.calls.lock().unwrap() = 0;
     }
 
-    fn calls(&self) -> usize {
+    pub fn calls(&self) -> usize {
         *self.calls.lock().unwrap()
     }
 }

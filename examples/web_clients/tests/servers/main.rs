@@ -10,7 +10,9 @@
 
 mod give_up_if;
 mod grpc;
+mod grpc_retries;
 mod idempotency;
+mod public_port;
 mod rejections;
 mod server;
 
