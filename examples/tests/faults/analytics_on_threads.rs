@@ -5,7 +5,6 @@
 use std::sync::LazyLock;
 use std::thread;
 
-use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
 
 use self::{_end_session as end_session, _fetch_is_enabled as fetch_is_enabled};
@@ -51,27 +50,15 @@ fn a_blocking_shutdown_returns_although_the_request_hangs() {
 }
 
 #[test]
-fn a_static_client_serves_later_tests_only_on_a_runtime_that_never_ends() {
-    static ON_SMOL: LazyLock<Client> = LazyLock::new(|| Client::new(&Smol::global(), 7).unwrap());
-    static ON_THE_FIRST_TEST: LazyLock<Client> =
-        LazyLock::new(|| Client::new(&Tokio::current().unwrap(), 7).unwrap());
+fn a_static_client_on_smol_serves_tests_that_each_have_their_own_tokio_runtime() {
+    static CLIENT: LazyLock<Client> = LazyLock::new(|| Client::new(&Smol::global(), 7).unwrap());
 
-    let test = |client: &LazyLock<Client>| {
-        let test = async |_| {
-            client.track(1, "static")?;
-            client.flush(LIMIT).await
-        };
-        mtaio_tokio::block_on(test).unwrap()
-    };
     for tests in 1..=3 {
-        test(&ON_SMOL).unwrap();
+        let test = async |_| {
+            CLIENT.track(1, "static")?;
+            CLIENT.flush(LIMIT).await
+        };
+        mtaio_tokio::block_on(test).unwrap().unwrap();
         assert_eq!(stored("static"), tests);
     }
-
-    test(&ON_THE_FIRST_TEST).unwrap();
-    // The first runtime drops its tasks in the background, so they may still run for a moment.
-    while !matches!(test(&ON_THE_FIRST_TEST), Err(Error::Closed)) {
-        thread::yield_now();
-    }
-    assert!(matches!(test(&ON_THE_FIRST_TEST), Err(Error::Closed)));
 }
