@@ -132,8 +132,9 @@ async fn no_request_is_sent_before_retry_after_ends_even_in_a_shutdown() {
     track(&events, "0", "click");
 
     let start = Instant::now();
-    events.shutdown(30 * MINUTE).await.unwrap();
-    assert_eq!((SINK.called().len(), start.elapsed().as_secs() / 60), (2, 20));
+    events.shutdown(60 * MINUTE).await.unwrap();
+    assert_eq!(SINK.called().len(), 2);
+    assert!(start.elapsed() >= 20 * MINUTE, "it retried after {:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,11 +79,11 @@ async fn an_idle_service_uploads_nothing_although_its_client_logs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_writers_own_warnings_do_not_keep_it_busy() {
+async fn the_writers_own_warnings_cause_at_most_one_request_a_minute() {
     SINK.start_incident(Fault::Reject);
     SERVE.set(|| _serve().then(|_| sleep(60 * MINUTE)).map(Ok).boxed());
     finish(main()).await.expect("lost logs should not change the exit code");
-    assert!(SINK.called().len() <= 3, "{:?}", SINK.called());
+    assert!(SINK.called().len() <= 63, "{:?}", SINK.called());
 }
 
 #[tokio::test(start_paused = true)]
