@@ -57,6 +57,7 @@ impl Attempt {
 
         match queue.codec.decode(&started.payload) {
             Ok(value) => {
+                self.warn_of_missing_undo();
                 let headers = self.start_timeout(attributes);
                 Ok(Job::new(value, started, headers, Arc::clone(&self.running)))
             }

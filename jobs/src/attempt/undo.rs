@@ -48,7 +48,10 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// A handler that gives up can return `JobError::Cancelled` itself. That has the effect of
     /// `cancel`, so it also drops a [successor](crate::Push::replace).
     ///
-    /// Any instance may cancel the job, but all of the queue's workers need the handler.
+    /// Any instance may cancel the job, but all of the queue's workers need the handler. **A worker
+    /// without it runs the main handler instead**, and logs a warning that names the job. The first
+    /// new step then fails, but any work before that step is done, although the job is cancelled.
+    /// So deploy the handler before you cancel jobs: see [Deploying changes: Steps].
     ///
     /// # Examples
     ///
@@ -65,6 +68,8 @@ impl<T, C> JobQueueBuilder<T, C> {
     ///
     /// let orders = JobQueue::builder("orders").on_cancel(undo);
     /// ```
+    ///
+    /// [Deploying changes: Steps]: ../mtaio/guide/deploying/index.html#steps
     #[doc(alias("saga", "rollback", "compensation"))]
     pub fn on_cancel<F, E>(mut self, undo: F) -> Self
     where
@@ -101,6 +106,14 @@ impl Attempt {
     pub(super) fn lacks_undo(&self) -> Outcome {
         let error = "can't undo the job: only `Jobs::workers` runs its kind's `on_cancel` handler";
         self.failed(error.to_owned(), None)
+    }
+
+    /// Names each job whose undo may be skipped. The main handler has to run all the same, because
+    /// it may be the one that compensates.
+    pub(super) fn warn_of_missing_undo(&self) {
+        if self.running.role == Role::LegacyUndoing && !self.shared.settings.compensate_on_cancel {
+            log::undo_missing(&self.shared.info.name, self.id());
+        }
     }
 
     /// Cancels the job at its handler's request. If that fails, so does the attempt.
