@@ -7,6 +7,7 @@ mod bulk;
 mod calls;
 mod conformance;
 mod crashes;
+mod deploys;
 mod distance;
 mod drivers;
 mod finish_in;
