@@ -45,7 +45,7 @@ pub(crate) struct App {
 #[derive(Clone, Copy)]
 pub(crate) struct Request<'a> {
     pub(crate) number: u64,
-    /// What the release [pushes](App::pushes).
+    /// The value that the release [pushes](App::pushes).
     pub(crate) value: Value,
     pub(crate) queue: &'a Queue,
     pub(crate) process: &'a Process,

@@ -40,7 +40,7 @@ const OLD: Shop = Shop {
     invalidates: None,
 };
 
-/// What the instances share.
+/// The cache node and the database, which all instances share.
 #[derive(Clone)]
 struct Backend {
     node: MemoryNode,

@@ -254,7 +254,7 @@ impl Fleet {
     }
 }
 
-/// What a release gets from its surroundings.
+/// One run of a release, with its runtime and its connection to the job store.
 #[derive(Clone)]
 pub(crate) struct Process {
     pub(crate) host: Host,

@@ -91,7 +91,7 @@ impl Journal {
         self.state().resent.insert(request);
     }
 
-    /// Adds this run's findings to those of the other seeds.
+    /// Adds this run's findings to `outcome`.
     pub(super) fn evaluate(&self, seed: u64, outcome: &mut Outcome) {
         let state = self.state();
         let mut find = |fault, request, effect: &str| {
@@ -130,7 +130,7 @@ impl Journal {
     }
 }
 
-/// What went wrong, over all seeds.
+/// The findings of all seeds.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) findings: Vec<Finding>,
