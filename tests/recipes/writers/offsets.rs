@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::ops::Range;
 
 use mtaio_tokio::Tokio;
+use tokio::time::sleep;
 
 use super::conditions::{SINK, stored, write};
 use crate::support::callers::{leave_at, with_deadline};
@@ -38,7 +39,7 @@ async fn consume(rows: &BatchWriter<String>, offsets: Range<u64>) -> anyhow::Res
 #[tokio::test(start_paused = true)]
 async fn an_offset_is_committed_only_after_its_rows_and_the_consumer_carries_on_after_a_loss() {
     let rows = start();
-    for fault in [Fault::Reject, Fault::Fail, Fault::Hang, Fault::Throttle(MINUTE)].repeat(2) {
+    for fault in [Fault::Reject, Fault::Fail, Fault::Hang].repeat(2) {
         let read = COMMITTED.get()..COMMITTED.get() + 6;
         SINK.start_incident(fault);
         finish(consume(&rows, read.clone())).await.unwrap_err();
@@ -49,6 +50,37 @@ async fn an_offset_is_committed_only_after_its_rows_and_the_consumer_carries_on_
         assert_eq!(COMMITTED.get(), read.end, "after {fault:?}");
     }
     assert!(rows.flush(SECOND).await.is_err(), "the page says that `flush` never recovers");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_waits_through_an_outage_and_stores_each_row_once() {
+    let rows = start();
+    for fault in [Fault::Fail, Fault::Hang, Fault::Throttle(MINUTE)].repeat(2) {
+        let first = COMMITTED.get();
+        SINK.start_incident(fault);
+        let outage = async {
+            sleep(5 * MINUTE).await;
+            SINK.recover();
+        };
+        futures::join!(finish(consume(&rows, first..first + 6)), outage).0.unwrap();
+    }
+    assert_eq!((COMMITTED.get(), SINK.succeeded().iter().sum::<u64>()), (36, 36));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_beside_the_consumer_ends_it_and_commits_only_what_was_written() {
+    for (fault, committed) in [(Fault::Hang, 0), (Fault::Fail, 0), (Fault::Delay(2 * SECOND), 6)] {
+        let rows = start();
+        SINK.start_incident(fault);
+        let stop = async {
+            sleep(SECOND).await;
+            rows.shutdown(5 * SECOND).await
+        };
+        let both = async { futures::join!(consume(&rows, 0..6), stop) };
+        let (consumed, stopped) = tokio::time::timeout(7 * SECOND, both).await.unwrap();
+        assert_eq!([consumed.is_ok(), stopped.is_ok()], [committed > 0; 2], "during {fault:?}");
+        assert_eq!(COMMITTED.get(), committed);
+    }
 }
 
 #[tokio::test(start_paused = true)]
