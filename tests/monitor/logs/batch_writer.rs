@@ -10,6 +10,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::canary::{CANARY, Search};
 use mtaio_test::log::set_subscriber;
+use mtaio_test::{Host, TokioCurrentThread};
 
 use super::{logged, recorder};
 
@@ -69,20 +70,57 @@ fn failures_are_logged_once_a_minute_and_the_last_loss_always() {
 }
 
 #[test]
-fn discards_are_logged_once_a_minute_with_their_total() {
+fn discards_are_logged_once_a_minute_and_none_is_left_out() {
     let (lines, _) = logged(async |rt: Sim| {
         let audit = writer(&rt, |builder| builder);
-        for _ in 0..10 {
+        for pause in [7, 7, 7, 600, 1, 1, 1] {
             audit.try_put("invalid".into()).unwrap();
-            rt.sleep(10 * SECOND).await;
+            rt.sleep(pause * SECOND).await;
         }
         audit.shutdown(SECOND).await.unwrap_err();
     });
-    let discarded = |total| {
-        let fields = format!("items=1 total={total} error=\"too\\nlong\"");
+    let discarded = |(items, total)| {
+        let fields = format!("items={items} total={total} error=\"too\\nlong\"");
         warning("a batch writer discarded items", &fields)
     };
-    assert_eq!(lines, [discarded(1), discarded(7)]);
+    assert_eq!(lines, [(1, 1), (3, 4), (1, 5), (2, 7)].map(discarded));
+}
+
+#[test]
+fn a_writer_that_outlives_its_runtime_warns_once() {
+    let log = recorder();
+    let _guard = set_subscriber(log.clone());
+    let audit = TokioCurrentThread::run(async |rt| writer(&rt, |builder| builder));
+    assert!(audit.try_put("good".into()).unwrap_err().is_closed());
+    drop(audit);
+
+    let lines = super::event_lines(&log);
+    assert!(matches!(&*lines, [line] if line.contains("runtime has shut down")), "{lines:?}");
+}
+
+#[test]
+fn a_batch_that_keeps_failing_stays_a_problem_between_its_calls() {
+    Sim::run(0, async |rt| {
+        let audit = writer(&rt, |builder| builder.timeout(4 * MINUTE));
+        let registry = Registry::new();
+        let watched = audit.clone();
+        registry.watch("audit", move || watched.stats()).unwrap();
+        let page = Page::new(&rt, "shop", &registry);
+
+        audit.try_put("hung".into()).unwrap();
+        rt.sleep(4 * MINUTE).await;
+        for _ in 0..40 {
+            rt.sleep(10 * SECOND).await;
+            assert_eq!(page.problems().len(), 1);
+        }
+
+        audit.shutdown(Duration::ZERO).await.unwrap_err();
+        for _ in 0..12 {
+            page.problems();
+            rt.sleep(10 * SECOND).await;
+        }
+        assert!(page.problems().is_empty());
+    });
 }
 
 #[test]

@@ -10,7 +10,8 @@ pub(super) struct Limits {
     pub(super) max_size: usize,
     pub(super) max_weight: Option<usize>,
     pub(super) max_delay: Duration,
-    pub(super) max_pending: usize,
+    /// `None` if it isn't set, and four batches are too many to count.
+    pub(super) max_pending: Option<usize>,
     pub(super) max_pending_weight: Option<usize>,
     pub(super) max_retry_time: Option<Duration>,
     pub(super) timeout: Duration,
@@ -25,7 +26,7 @@ impl Limits {
             max_size,
             max_weight: None,
             max_delay: Duration::from_secs(1),
-            max_pending: max_size.saturating_mul(4).max(10_000),
+            max_pending: max_size.checked_mul(4).map(|items| items.max(10_000)),
             max_pending_weight: None,
             max_retry_time: Some(Duration::from_secs(600)),
             timeout: Duration::from_secs(30),
@@ -40,7 +41,7 @@ impl Limits {
         for (field, limit) in [
             ("max_size", Some(self.max_size)),
             ("max_weight", self.max_weight),
-            ("max_pending", Some(self.max_pending)),
+            ("max_pending", self.max_pending),
             ("max_pending_weight", self.max_pending_weight),
         ] {
             check(limit != Some(0), field, 0, "1 or more")?;
@@ -49,6 +50,9 @@ impl Limits {
             let allowed = "`max_weight` to be set too";
             check(self.max_weight.is_some(), "max_pending_weight", weight, allowed)?;
         }
+        let is_bounded = self.max_pending.is_some() || self.max_pending_weight.is_some();
+        let allowed = "a smaller size, or `max_pending` or `max_pending_weight` to be set too";
+        check(is_bounded, "max_size", self.max_size, allowed)?;
 
         check_period("max_delay", self.max_delay)?;
         check_period("timeout", self.timeout)?;

@@ -22,7 +22,7 @@ enum Stage {
     BackingOff { failed: Instant, delay: Duration },
 }
 
-/// Who has asked for an early retry since the last call began.
+/// Who has asked for an early retry since the last retry began.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Haste {
     None,
@@ -88,7 +88,12 @@ impl Pacing {
             let remaining = deadline.saturating_duration_since(failed);
             delay = delay.min((remaining / 2).max(MIN_SHUTDOWN_BACKOFF));
         }
-        (failed + delay).max(self.paused_until)
+
+        // Writers that were all asked to wait until the same time shouldn't return together.
+        let is_relaxed = self.haste == Haste::None && deadline.is_none();
+        let pause = self.paused_until.saturating_duration_since(failed);
+        let spread = if is_relaxed { delay.min(pause / 2) } else { Duration::ZERO };
+        (failed + delay).max(self.paused_until + spread)
     }
 
     /// Begins a call, and returns its timeout.
@@ -96,9 +101,9 @@ impl Pacing {
         if let Stage::BackingOff { failed, delay } = self.stage {
             // The pause began at `failed`, so this is the part of the backoff that came after it.
             self.retry_time += now.min(failed + delay).saturating_duration_since(self.paused_until);
+            self.haste = Haste::None;
         }
         self.stage = Stage::Calling { began: now };
-        self.haste = Haste::None;
         self.timeout
     }
 

@@ -65,7 +65,7 @@ pub(super) struct Room {
 impl Room {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
-            limit: Load::limit(limits.max_pending, limits.max_pending_weight),
+            limit: Load::limit(limits.max_pending.unwrap_or(usize::MAX), limits.max_pending_weight),
             pending: Load::default(),
             reserved: Load::default(),
             waiting: Numbered::new(),
@@ -76,22 +76,17 @@ impl Room {
         self.pending.items
     }
 
-    /// Returns whether the pending items use all room, so that no batch can grow.
+    /// Returns whether all room is pending or reserved.
     #[inline]
     pub(super) const fn is_used_up(&self) -> bool {
-        self.pending.reaches(self.limit)
-    }
-
-    #[inline]
-    const fn has_free_room(&self) -> bool {
-        !self.pending.plus(self.reserved).reaches(self.limit)
+        self.pending.plus(self.reserved).reaches(self.limit)
     }
 
     /// Returns whether there is room for a put. It has a `place` if it has waited.
     #[inline]
     pub(super) fn admits(&self, place: Option<u64>) -> bool {
         match place {
-            None => self.has_free_room(),
+            None => !self.is_used_up(),
             Some(place) => self.waiting.get(place).is_none(),
         }
     }
@@ -142,7 +137,7 @@ impl Room {
     }
 
     fn serve(&mut self, wakes: &mut Wakes) {
-        while self.has_free_room() && self.serve_first(wakes) {}
+        while !self.is_used_up() && self.serve_first(wakes) {}
     }
 
     /// Reserves room for the first waiting put, and returns whether there was one.

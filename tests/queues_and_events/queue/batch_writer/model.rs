@@ -106,7 +106,7 @@ impl Plan {
 enum Stage {
     Idle,
     Calling { began: Duration, ends: Duration, reply: Reply },
-    BackingOff { began: Duration, failed: Duration, delay: Duration },
+    BackingOff { failed: Duration, delay: Duration },
     Stopped { at: Duration },
 }
 
@@ -118,6 +118,9 @@ struct Model<'a> {
     batch: Vec<u32>,
     next_backoff: Duration,
     has_restarted_backoff: bool,
+    /// Whether a flush, or the shutdown, has begun since the last retry did.
+    is_hurried: bool,
+    is_backoff_ended: bool,
     retry_time: Duration,
     paused_until: Duration,
 
@@ -139,6 +142,8 @@ impl<'a> Model<'a> {
             batch: Vec::new(),
             next_backoff: plan.first_backoff,
             has_restarted_backoff: false,
+            is_hurried: false,
+            is_backoff_ended: false,
             retry_time: Duration::ZERO,
             paused_until: Duration::ZERO,
             puts: Vec::new(),
@@ -156,6 +161,10 @@ impl<'a> Model<'a> {
             model.advance(at);
             if plan.puts.get(model.puts.len()).is_some_and(|(next, _)| *next == at) {
                 model.put();
+            } else if at == plan.closed {
+                model.is_backoff_ended = true;
+            } else if at != plan.deadline {
+                model.is_hurried |= !(model.batch.is_empty() && model.queued.is_empty());
             }
         }
         model.advance(Duration::MAX);
@@ -210,15 +219,20 @@ impl<'a> Model<'a> {
 
     fn due(&self) -> Option<Duration> {
         let plan = self.plan;
-        let due = if let Stage::BackingOff { began, failed, mut delay } = self.stage {
-            if plan.is_flushed(began, self.now) {
+        let due = if let Stage::BackingOff { failed, mut delay } = self.stage {
+            if self.is_hurried {
                 delay = delay.min(plan.first_backoff);
             }
             if self.is_closed() {
                 let fitted = ((plan.deadline - failed) / 2).max(ms(100));
-                delay = if began < plan.closed { Duration::ZERO } else { delay.min(fitted) };
+                delay = if self.is_backoff_ended { Duration::ZERO } else { delay.min(fitted) };
             }
-            failed + delay
+            if self.is_hurried || self.is_closed() {
+                failed + delay
+            } else {
+                let jitter = delay.min((self.paused_until - failed) / 2);
+                (failed + delay).max(self.paused_until + jitter)
+            }
         } else {
             let (since, _) = plan.puts[*self.queued.front()? as usize];
             let is_urgent = self.queued.len() >= plan.max_size
@@ -233,8 +247,10 @@ impl<'a> Model<'a> {
 
     fn begin_call(&mut self) {
         let plan = self.plan;
-        if let Stage::BackingOff { .. } = self.stage {
-            self.retry_time += self.now - self.paused_until;
+        if let Stage::BackingOff { failed, delay } = self.stage {
+            self.retry_time += self.now.min(failed + delay).saturating_sub(self.paused_until);
+            self.is_hurried = false;
+            self.is_backoff_ended = false;
         } else {
             while let Some(next) = self.queued.front() {
                 let is_too_heavy = plan.weight(self.batch.iter().chain([next])) > plan.max_weight;
@@ -268,11 +284,14 @@ impl<'a> Model<'a> {
             self.has_restarted_backoff = true;
             self.next_backoff = self.plan.first_backoff;
         }
-        self.stage = Stage::BackingOff { began, failed: self.now, delay: self.next_backoff };
-        self.next_backoff = (2 * self.next_backoff).min(8 * self.plan.first_backoff);
+        self.stage = Stage::BackingOff { failed: self.now, delay: self.next_backoff };
+        let is_permanent = matches!(reply, Reply::Invalid | Reply::GiveUp);
+        if !is_permanent {
+            self.next_backoff = (2 * self.next_backoff).min(8 * self.plan.first_backoff);
+        }
 
         let is_out_of_time = self.plan.max_retry_time.is_some_and(|max| self.retry_time >= max);
-        if is_out_of_time || matches!(reply, Reply::Invalid | Reply::GiveUp) {
+        if is_out_of_time || is_permanent {
             self.discards.push(self.batch.clone());
             self.end_batch(false);
         }

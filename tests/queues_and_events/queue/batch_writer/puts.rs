@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use mtaio::RuntimeExt;
 use mtaio::queue::{BatchWriter, PutError};
+use mtaio::time::timeout;
 use mtaio_sim::Sim;
 use mtaio_test::{lets_others_run, poll_once};
 
@@ -117,6 +118,25 @@ fn loops_that_never_wait_let_other_tasks_run() {
         assert!(seen.iter().any(|pending| (1..9_000).contains(pending)), "{seen:?}");
 
         lets_others_run(&rt, async { while writer.shutdown(MINUTE).await.is_ok() {} }).await;
+        writer.shutdown(MINUTE).await.unwrap();
+    });
+}
+
+#[test]
+fn a_put_that_is_no_longer_polled_makes_no_batch_wait_for_its_item() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 100).max_pending(10).max_delay(HOUR);
+        let (writer, _) = Sink::attach(&rt, builder, in_a_second);
+        fill(&writer, 0..10);
+        let mut unpolled = Box::pin(writer.put(99));
+        assert!(poll_once(&mut unpolled).await.is_pending());
+
+        let puts = async {
+            for item in 0..90 {
+                writer.put(item).await.unwrap();
+            }
+        };
+        timeout(&rt, MINUTE, puts).await.unwrap();
         writer.shutdown(MINUTE).await.unwrap();
     });
 }

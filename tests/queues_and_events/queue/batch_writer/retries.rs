@@ -59,7 +59,12 @@ fn retry_after_is_limited_to_an_hour_and_uses_up_no_retry_time() {
         let (writer, sink) = Sink::attach(&rt, BatchWriter::builder(&rt, 1), script);
         fill(&writer, [1]);
         writer.flush(Duration::MAX).await.unwrap();
-        assert_eq!(gaps(&sink), [HOUR; 100]);
+
+        // The flush removes the jitter from one retry.
+        let gaps = gaps(&sink);
+        assert_eq!((gaps.len(), gaps[0]), (100, HOUR));
+        assert!(gaps.iter().all(|gap| (HOUR..=HOUR + 30 * SECOND).contains(gap)), "{gaps:?}");
+        assert!(gaps.iter().any(|gap| *gap > HOUR + 20 * SECOND), "{gaps:?}");
         writer.shutdown(SECOND).await.unwrap();
     });
 }

@@ -137,3 +137,14 @@ fn the_functions_are_dropped_before_a_shutdown_can_return() {
         assert_eq!(seen.all(), [true]);
     });
 }
+
+#[test]
+fn the_error_names_a_retry_after_whose_own_batch_is_gone() {
+    Sim::run(0, async |rt| {
+        let builder = BatchWriter::builder(&rt, 1).max_retry_time(ms(0));
+        let (writer, _) = Sink::attach(&rt, builder, |_| (ms(1), Reply::RetryAfter(MINUTE)));
+        fill(&writer, [1, 2]);
+        let error = writer.shutdown(SECOND).await.unwrap_err();
+        assert_eq!((error.discarded, error.source().unwrap().to_string()), (2, "throttled".into()));
+    });
+}
