@@ -11,7 +11,7 @@ use super::recording::Start;
 use super::redis::Eviction::{AnyKey, KeysWithTtl};
 use super::service::Fault::{self, Fail, Hang, Reject, Slow};
 use super::service::{Service, TICK};
-use super::{background, caches, calls, http, jobs, monitoring, outsiders, queues, redis};
+use super::{background, caches, calls, http, jobs, monitoring, outsiders, queues, redis, writers};
 use crate::support::{MINUTE, SECOND};
 
 /// A name, a service, the rule that fires within 15 minutes, if any, and what the page does by then.
@@ -106,7 +106,7 @@ pub(super) static VARIANTS: [Incident; 10] = [
 
 /// Incidents of the rules that the tables above don't fire, and those that other traffic can hide.
 #[rustfmt::skip]
-pub(super) static FURTHER_INCIDENTS: [Incident; 17] = [
+pub(super) static FURTHER_INCIDENTS: [Incident; 21] = [
     ("one instance of six hangs", |it| outsiders::one_of_six_drops(it, Own, 1), Some("InstanceHangs"), Shows),
     ("opentelemetry instance hangs", |it| outsiders::one_of_six_drops(it, OpenTelemetry, 1), Some("InstanceHangs"), Shows),
     ("server hangs beside a greedy client", |it| outsiders::greedy_client(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
@@ -124,6 +124,10 @@ pub(super) static FURTHER_INCIDENTS: [Incident; 17] = [
     ("stream may be evicted", |it| redis::consumer(it, AnyKey), Some("ServerMayEvictWork"), Misses),
     ("shared cache on a full disk", |it| redis::cache_on_a_full_disk(it, TICK), Some("RemovalsAreStuck"), Shows),
     ("one removal on a full disk", |it| redis::cache_on_a_full_disk(it, 31 * MINUTE), Some("RemovalsAreStuck"), Shows),
+    ("writer fails", |it| writers::writer(it, Fail), Some("WorkFails"), Shows),
+    ("writer hangs", |it| writers::writer(it, Hang), Some("WorkFails"), Shows),
+    ("writer rejects", writers::falls_behind, Some("WorkIsDropped"), Shows),
+    ("writer discards", writers::invalid_items, Some("WorkIsDropped"), Shows),
 ];
 
 /// Services that work as they should while a client or an operator disturbs them. A warning can be
@@ -139,7 +143,7 @@ pub(super) static DISTURBED: [Healthy; 6] = [
 ];
 
 #[rustfmt::skip]
-pub(super) static HEALTHY: [Healthy; 32] = [
+pub(super) static HEALTHY: [Healthy; 35] = [
     ("idle", idle, &[]),
     ("bursty", |it| calls::limiter(it, OK, 50, 100), &[]),
     ("deploy", http::deploy, &[]),
@@ -172,6 +176,9 @@ pub(super) static HEALTHY: [Healthy; 32] = [
     ("jobs on a server that evicts keys with a TTL", |it| redis::job_queue(it, KeysWithTtl), &[]),
     ("stream on a server that evicts keys with a TTL", |it| redis::consumer(it, KeysWithTtl), &[]),
     ("cancelled removals", redis::cancelled_removals, &[]),
+    ("healthy writer", |it| writers::writer(it, OK), &[]),
+    ("writer with a flaky sink", |it| writers::flaky(it, SECOND), &[]),
+    ("writer with a flaky sink and a long max_delay", |it| writers::flaky(it, 20 * MINUTE), &[]),
 ];
 
 pub(super) fn incidents() -> impl Iterator<Item = &'static Incident> {

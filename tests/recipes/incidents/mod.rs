@@ -20,3 +20,4 @@ mod service;
 mod set_up;
 mod staged;
 mod streams;
+mod writers;
