@@ -1,4 +1,4 @@
-//! What an operator sees of a batch writer: its warnings, metrics and problems, but none of its items.
+//! The warnings, metrics and problems of a batch writer. None of them contains an item.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a failed call means for its batch.
+//! Classifies the error of a failed call.
 
 use std::error::Error;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) struct CallError {
     is_invalid: bool,
 }
 
-/// What the writer keeps of a [`CallError`]. It holds no user code.
+/// The parts that the writer keeps of a [`CallError`]. It holds no user code.
 pub(super) struct Failure {
     pub(super) cause: Cause,
     pub(super) is_permanent: bool,

@@ -22,7 +22,7 @@ enum Stage {
     BackingOff { failed: Instant, delay: Duration },
 }
 
-/// Who has asked for an early retry since the last retry began.
+/// The strongest request for an early retry since the last retry began.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Haste {
     None,
@@ -32,7 +32,7 @@ pub(super) enum Haste {
     Shutdown,
 }
 
-/// What happens to a batch whose call has failed.
+/// The decision about a batch whose call has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Retry,

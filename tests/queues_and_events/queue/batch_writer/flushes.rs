@@ -1,4 +1,4 @@
-//! What a flush waits for, and what it reports.
+//! The waits and the results of flushes.
 
 use std::error::Error;
 use std::pin::pin;
