@@ -49,7 +49,7 @@ const FEW_SLOW_CALLS: Service = Service {
     ..FLAPPING
 };
 
-/// Ten minutes of slow calls take the limit to its minimum, where measurements take longest.
+/// Ten minutes of slow calls take the limit so low that its measurements take long.
 const LONG_SLOWDOWN: Service = Service {
     workers: 48,
     millis: 200,

@@ -35,7 +35,7 @@ use self::margin::{Margin, Waited};
 use self::settings::AdaptiveConcurrencySettings as Settings;
 use crate::{Instant, Result};
 
-/// Those of `Adaptation::new`.
+/// The defaults of `Adaptation::new`.
 const DEFAULTS: Settings = Settings { min: 1, max: 1_000, start: 20, tolerance: 1.2 };
 
 /// The limit that each client of a service has.

@@ -1,4 +1,4 @@
-//! What a run is judged by.
+//! The figures by which a run is judged.
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
 //! Two regions with an adaptive limit each.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -25,6 +26,16 @@ impl Client {
         let retry = Retry::builder().unless_permanent().build()?;
         let policy = Policy::builder(rt).retry(retry).timeout(SECOND).build()?;
         Ok(Self { regions, policy: policy.into_dyn() })
+    }
+
+    /// The recipe, with another `start` and `timeout`.
+    fn tuned(rt: &impl Runtime, start: u32, timeout: Duration) -> anyhow::Result<Self> {
+        let regions = Endpoints::in_order([EU.0, US.0]).configure(move |_, region| {
+            let limit = AdaptiveConcurrency::new(region.runtime(), Adaptation::new().start(start))?;
+            Ok(region.concurrency_limit(&limit.max_wait(SECOND / 2)?))
+        });
+        let regions = regions.max_wait(SECOND / 5).timeout(timeout).build(rt)?;
+        Ok(Self { regions, ..client(rt)? })
     }
 
     async fn get(&self, id: u32) -> Result<(), PolicyError<anyhow::Error>> {
@@ -68,6 +79,30 @@ fn without_the_limits_no_call_succeeds_again() {
     assert_eq!(after_a_slowdown(0, 0.65, Client::without_limits), [0.0; 6]);
 }
 
+/// Fifty instances with `start(1)` take turns. The shares begin 70 s after the slowdown.
+fn fleet_after_a_slowdown(timeout: Duration) -> [f64; 6] {
+    simulate(0, async |rt, regions| {
+        let fleet = [(); 50].map(|()| Arc::new(Client::tuned(&rt, 1, timeout).unwrap()));
+        let turn = Cell::new(0);
+        let call = || {
+            let client = Arc::clone(&fleet[turn.replace(turn.get() + 1) % fleet.len()]);
+            let regions = regions.clone();
+            let attempt =
+                move |host: Arc<&'static str>, _| async move { regions.call(&host).await };
+            async move { client.regions.run(&client.policy, attempt).await.is_ok() }
+        };
+        regions.shares_from(120, 0.65, call).await
+    })
+}
+
+#[test]
+fn fifty_instances_at_a_limit_of_1_recover_only_with_a_longer_timeout() {
+    assert_eq!(fleet_after_a_slowdown(SECOND), [0.0; 6]);
+
+    let shares = fleet_after_a_slowdown(2 * SECOND);
+    assert!(shares.iter().all(|share| *share >= 0.9), "{shares:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_limits_reject_most_of_a_sudden_burst_of_slow_calls() {
     assert_eq!(Client::without_limits(&rt()).unwrap().burst().await, 2_000);
@@ -78,12 +113,7 @@ async fn the_limits_reject_most_of_a_sudden_burst_of_slow_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn a_higher_start_admits_the_burst() {
-    let regions = Endpoints::in_order([EU.0, US.0]).configure(|_, region| {
-        let limit = AdaptiveConcurrency::new(region.runtime(), Adaptation::new().start(1_000))?;
-        Ok(region.concurrency_limit(&limit.max_wait(SECOND / 2)?))
-    });
-    let regions = regions.max_wait(SECOND / 5).timeout(SECOND).build(&rt()).unwrap();
-    assert_eq!(Client { regions, ..client(&rt()).unwrap() }.burst().await, 2_000);
+    assert_eq!(Client::tuned(&rt(), 1_000, SECOND).unwrap().burst().await, 2_000);
 }
 
 #[tokio::test(start_paused = true)]

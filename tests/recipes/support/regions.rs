@@ -63,6 +63,19 @@ impl Regions {
     where
         F: Future<Output = bool> + Send + 'static,
     {
+        self.shares_from(SLOW_SECONDS.end as usize + 10, load, call).await
+    }
+
+    /// Like [`after_a_slowdown`](Self::after_a_slowdown), for the minute from the second `first`.
+    pub(crate) async fn shares_from<F>(
+        &self,
+        first: usize,
+        load: f64,
+        call: impl Fn() -> F,
+    ) -> [f64; 6]
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
         // It supplies only the arrivals, since it has only one service.
         let traffic = Traffic {
             service: USUAL,
@@ -70,11 +83,12 @@ impl Regions {
             rate: load * TOTAL_CAPACITY,
             disturbance: Disturbance::Hang,
             during: 0..0,
-            seconds: 120,
+            seconds: first + 60,
         };
         let timeline = traffic.run(&self.rt, |_| call()).await;
 
-        let shares = [60, 70, 80, 90, 100, 110].map(|from| timeline.success_rate(from..from + 10));
+        let starts = [0, 10, 20, 30, 40, 50].map(|offset| first + offset);
+        let shares = starts.map(|from| timeline.success_rate(from..from + 10));
         println!("at a load of {load}: {shares:.2?}");
         shares
     }
