@@ -13,6 +13,7 @@ mod leaving_callers;
 mod namespace;
 #[cfg(target_os = "linux")]
 mod packet_loss;
+mod passwords;
 #[cfg(target_os = "linux")]
 #[path = "../../../store-redis/tests/common/permissions.rs"]
 mod permissions;
