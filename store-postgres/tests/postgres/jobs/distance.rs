@@ -1,4 +1,4 @@
-//! What a distant server adds to each job, according to "Jobs".
+//! The cost of a distant server, according to "Jobs".
 
 use anyhow::Result;
 use mtaio::{Runtime, RuntimeExt};

@@ -1,4 +1,4 @@
-//! What lasts after the server's clock was ahead, according to "Job operations".
+//! The lasting effects of a server clock that was ahead, according to "Job operations".
 
 use std::future::pending;
 use std::pin::pin;
