@@ -1,5 +1,6 @@
 //! The benchmarks, in the order of their tables.
 
+mod batch_writer;
 mod cache;
 mod endpoints;
 mod event;
@@ -92,6 +93,7 @@ fn components<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
     streams::list(catalog, one_thread);
     timed_batch::list(catalog, one_thread);
     queue::list(catalog, hosts);
+    batch_writer::list(catalog, one_thread);
     flagship::list(catalog, hosts);
     redis::list(catalog, one_thread);
 }
