@@ -1,5 +1,6 @@
 //! Each scenario uses the public API from two to four threads. See README.md.
 
+mod batch_writer;
 mod breaker;
 mod cache;
 mod cache_invalidation;

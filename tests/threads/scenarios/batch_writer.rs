@@ -1,0 +1,113 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use futures_util::FutureExt;
+use mtaio::queue::{BatchWriter, BatchWriterBuilder, PutError};
+use mtaio::time::Backoff;
+use mtaio_threads::{Counter, NEVER, Result, Rt, check, on_threads, race, switch};
+
+/// Adds up the items that were written. Each item is another power of two.
+#[derive(Clone, Default)]
+struct Sink {
+    sum: Arc<AtomicU32>,
+    writing: Counter,
+}
+
+impl Sink {
+    fn writer(&self, builder: BatchWriterBuilder<u32>) -> Result<BatchWriter<u32>> {
+        let sink = self.clone();
+        let write = async move |items: Vec<u32>| {
+            sink.writing.assert_exclusive();
+            sink.sum.fetch_add(items.iter().sum(), Ordering::SeqCst);
+            Ok::<_, String>(())
+        };
+        Ok(builder.build(write, |_| false)?)
+    }
+
+    fn sum(&self) -> u32 {
+        self.sum.load(Ordering::SeqCst)
+    }
+}
+
+/// No timer fires, so a lost wake-up is a deadlock.
+fn builder(rt: &Rt, max_size: usize) -> BatchWriterBuilder<u32> {
+    BatchWriter::builder(rt, max_size).max_delay(NEVER).backoff(Backoff::constant(NEVER))
+}
+
+#[test]
+fn a_put_during_a_shutdown_is_written_or_rejected() {
+    check(async |rt| {
+        let sink = Sink::default();
+        let writer = sink.writer(builder(&rt, 2).max_pending(1))?;
+        writer.try_put(1)?;
+
+        let (put, (result, sum)) =
+            race!(writer.put(2).await, (writer.shutdown(NEVER).await, sink.sum()));
+        result?;
+        assert!(matches!((put, sum), (Ok(()), 3) | (Err(PutError::Closed(2)), 1)));
+        Ok(())
+    });
+}
+
+#[test]
+fn each_flush_covers_its_own_put() {
+    check(async |rt| {
+        let sink = Sink::default();
+        let writer = sink.writer(builder(&rt, 9))?;
+
+        on_threads([1, 2], async |item| {
+            writer.try_put(item).unwrap();
+            writer.flush(NEVER).await.unwrap();
+            assert_ne!(sink.sum() & item, 0);
+        });
+        writer.shutdown(NEVER).await?;
+        assert_eq!(sink.sum(), 3);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_cancelled_put_passes_its_room_on() {
+    check(async |rt| {
+        let sink = Sink::default();
+        let writer = sink.writer(builder(&rt, 1).max_pending(1))?;
+        writer.try_put(1)?;
+
+        let (cancelled, put) = race!(writer.put(2).now_or_never(), writer.put(4).await);
+        put?;
+        writer.shutdown(NEVER).await?;
+        let expected = if cancelled.is_some() { (7, 0) } else { (5, 1) };
+        assert_eq!((sink.sum(), writer.stats().rejected), expected);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shutdown_ends_the_backoff_after_a_call_that_was_running() {
+    check(async |rt| {
+        let calls = Counter::default();
+        let counted = calls.clone();
+        let write = async move |_| {
+            let call = counted.increment();
+            switch();
+            if call == 1 { Err("down") } else { Ok(()) }
+        };
+        let writer = builder(&rt, 1).build(write, |_| false)?;
+        writer.try_put(1)?;
+
+        while calls.get() == 0 {
+            shuttle::thread::yield_now();
+        }
+        writer.shutdown(NEVER).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn dropping_the_last_clone_ends_the_task() {
+    check(async |rt| {
+        let writer = Sink::default().writer(builder(&rt, 9))?;
+        on_threads([writer.clone(), writer], async |writer| writer.try_put(1).unwrap());
+        Ok(())
+    });
+}
