@@ -31,6 +31,9 @@ opt-level = 1
 [dependencies]
 """
 
+# The package's features, each with a path that the libraries need for it. Remove one once the latest baseline has its path.
+FEATURES = {"batch-writer": "core/src/queue/batch_writer"}
+
 
 def output(*command, cwd=ROOT, **options):
     result = subprocess.run(command, cwd=cwd, stdout=subprocess.PIPE, **options)
@@ -55,7 +58,8 @@ def build_against(libraries, name, incremental=False):
     shutil.copytree(PACKAGE / "src", package / "src")
     shutil.copy(libraries / "Cargo.lock", package)
     ours = next(member for member in metadata()["packages"] if member["name"] == "mtaio-behavior")
-    (package / "Cargo.toml").write_text(MANIFEST + "".join(requirement(each, libraries) for each in ours["dependencies"]))
+    requirements = "".join(requirement(each, libraries) for each in ours["dependencies"])
+    (package / "Cargo.toml").write_text(MANIFEST + requirements + features(libraries))
 
     # One target directory for all commits, so that third-party crates are built once.
     environment = os.environ | ({"CARGO_INCREMENTAL": "1"} if incremental else {})
@@ -80,6 +84,12 @@ def unpack(commit, folder):
         shutil.rmtree(folder, ignore_errors=True)
         partial.rename(folder)
     return folder
+
+
+def features(libraries):
+    """The manifest's features. Those that the libraries in a folder support are on by default."""
+    supported = [name for name, path in FEATURES.items() if (libraries / path).exists()]
+    return f"\n[features]\ndefault = {json.dumps(supported)}\n" + "".join(f"{name} = []\n" for name in FEATURES)
 
 
 def requirement(dependency, libraries):

@@ -17,8 +17,11 @@ class Sides:
         self.processes = [subprocess.Popen([binary], **pipes) for binary in (old, new)]
 
         old_families, new_families = (process.stdout.readline().split() for process in self.processes)
-        if not old_families or old_families != new_families:
-            sys.exit(f"error: the binaries have the families {old_families} and {new_families}, expected the same")
+        if not old_families or not set(old_families) <= set(new_families):
+            sys.exit(f"error: the binaries have the families {old_families} and {new_families}, expected all of the first in the second")
+        for family in new_families:
+            if family not in old_families:
+                print(f"{family.partition('=')[0]}: not compared, since the base lacks its component")
         self.seeds = {name: int(seeds) for name, seeds in (family.split("=") for family in old_families)}
 
     def close(self):

@@ -1,5 +1,7 @@
 //! A family is a program whose shape and settings are choices.
 
+#[cfg(feature = "batch-writer")]
+mod batch_writer;
 mod batcher;
 mod broker;
 mod cache;
@@ -35,6 +37,8 @@ pub(crate) struct Family {
 }
 
 pub(crate) const FAMILIES: &[Family] = &[
+    #[cfg(feature = "batch-writer")]
+    Family { name: "batch_writer", seeds: 500, run: |w| Box::pin(batch_writer::run(w)) },
     Family { name: "batcher", seeds: 300, run: |w| Box::pin(batcher::run(w)) },
     Family { name: "broker", seeds: 300, run: |w| Box::pin(broker::run(w)) },
     Family { name: "cache", seeds: 500, run: |w| Box::pin(cache::run(w)) },
