@@ -79,6 +79,29 @@ fn a_request_has_the_time_that_its_caller_waits() {
 }
 
 #[test]
+fn ignoring_callers_gives_the_whole_limit_and_removes_every_deadline_header() {
+    Sim::run(0, |rt| async move {
+        let handler = service_fn(|request: Request<Body>| {
+            let left = Deadline::current().unwrap().remaining(&rt);
+            let names = Vec::from_iter(request.headers().keys().map(HeaderName::to_string));
+            async move { Ok::<_, Infallible>(Response::new((left, names))) }
+        });
+        let layer = ReceiveDeadline::new(&rt, seconds(5)).unwrap().ignore_callers();
+        let server = layer.header(HeaderName::from_static(OWN)).layer(handler);
+
+        for (header, value) in [(MILLIS, "0"), (OWN, "50"), (GRPC, "50m"), (GRPC, "soon")] {
+            let mut request = request(header, value);
+            for (header, value) in [(MILLIS, "1"), (OWN, "1"), (GRPC, "1m")] {
+                request.headers_mut().append(header, value.parse().unwrap());
+            }
+
+            let seen = server.clone().oneshot(request).await.unwrap().into_body();
+            assert_eq!(seen, (seconds(5), vec!["content-type".to_owned()]), "{header}: {value}");
+        }
+    });
+}
+
+#[test]
 fn the_shorter_time_is_sent() {
     Sim::run(0, |rt| async move {
         let day = seconds(86_400);

@@ -1,4 +1,4 @@
-//! Databases and processors, which also finish the work whose callers have left.
+//! Databases and processors, which also finish the work of cancelled callers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -62,7 +62,7 @@ struct State {
 }
 
 impl Database {
-    /// Creates the database of `route`. That of route 0 has the graph's fault during `period`.
+    /// Creates the database of `route`. Route 0's database has the graph's fault during `period`.
     pub(super) fn new(graph: &Graph, route: usize, period: Range<Instant>) -> Self {
         // Workers come in whole numbers, so adjust the time of a query to get the exact load.
         let capacity = graph.route_rate(graph.last_hop(), route) / graph.load;
@@ -70,7 +70,7 @@ impl Database {
         Self(Arc::new(Mutex::new(State {
             workers: Workers::new(workers as usize),
             query_time: Duration::from_secs_f64(workers / capacity),
-            rng: Rng::new(graph.seed << 8 | route as u64),
+            rng: Rng::new((graph.seed << 8) | route as u64),
             fault: if route == 0 { graph.fault } else { Fault::None },
             period,
         })))

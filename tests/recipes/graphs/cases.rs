@@ -16,6 +16,7 @@ fn chain(instances: &[u32], fault: Fault) -> Graph {
         hops: instances.iter().map(|&instances| Hop { instances, is_split: false }).collect(),
         routes: vec![30, 70],
         fan_out: 1,
+        fails_fast: true,
         tenants: 4,
         per_second: 20,
         posts: 0,
@@ -137,4 +138,15 @@ fn an_overloaded_database_recovers() {
     let outcome = simulate(&graph, Config::Page);
     assert_all_succeed(outcome.unrelated);
     assert_all_succeed(outcome.afterwards);
+}
+
+#[test]
+fn a_fan_out_lets_a_breaker_close_only_if_it_does_not_cancel_the_probes() {
+    let graph = chain(&[1, 1], Fault::DeadDatabase);
+    let graph = Graph { routes: vec![100], fan_out: 10, per_second: 4, load: 0.3, ..graph };
+    let graph = Graph { query_time: SECOND, duration: 5 * SECOND, recovery: 20 * SECOND, ..graph };
+    assert_below(simulate(&graph, Config::Page).afterwards, 50.0);
+
+    let graph = Graph { fails_fast: false, ..graph };
+    assert_all_succeed(simulate(&graph, Config::Page).afterwards);
 }

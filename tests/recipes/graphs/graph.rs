@@ -15,6 +15,8 @@ pub(super) struct Graph {
     pub(super) routes: Vec<u32>,
     /// How many concurrent calls to the last hop each request causes.
     pub(super) fan_out: u32,
+    /// Whether the first failure of a fan-out cancels its other calls.
+    pub(super) fails_fast: bool,
     pub(super) tenants: u32,
     /// The mean rate of requests at the gateway, without those that a fault adds.
     pub(super) per_second: u32,
@@ -112,6 +114,7 @@ impl Graph {
             hops,
             routes,
             fan_out,
+            fails_fast: true,
             tenants: rng.pick(&[4, 6, 10]),
             per_second: if fan_out > 1 { 15 } else { rng.pick(&[20, 20, 20, 30, 30, 80]) },
             posts: rng.pick(&[0, 20]),

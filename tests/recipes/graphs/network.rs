@@ -47,7 +47,7 @@ impl Network {
         Self(Arc::new(Shared { sim: sim.clone(), round_trip, ports: Mutex::default() }))
     }
 
-    /// Serves until the host crashes. A handler is dropped once its caller has left.
+    /// Serves until the host crashes. A handler is dropped if its caller disconnects.
     pub(super) fn serve(&self, host: &Host, router: Router) {
         let (backlog, mut accepted) = mpsc::unbounded::<Exchange>();
         let port = Port { backlog, requests: 0 };
@@ -64,7 +64,7 @@ impl Network {
                     else {
                         return;
                     };
-                    let _may_have_left = caller.send(response);
+                    let _may_have_disconnected = caller.send(response);
                 };
                 rt.spawn(handle).detach();
             }

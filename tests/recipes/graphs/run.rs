@@ -51,6 +51,10 @@ impl Tally {
     pub(super) fn percent(self) -> f64 {
         100.0 * f64::from(self.succeeded) / f64::from(self.sent)
     }
+
+    pub(super) fn is_poor(self) -> bool {
+        self.sent > 0 && self.percent() < 90.0
+    }
 }
 
 impl fmt::Display for Tally {
@@ -95,7 +99,7 @@ async fn scenario(sim: Sim, graph: &Graph, config: Config) -> Result<Outcome> {
         sim: sim.clone(),
         world: Arc::clone(&world),
         outcome: Arc::clone(&outcome),
-        rng: Rng::new(graph.seed << 32 | 1 << 31 | u64::from(is_flood)),
+        rng: Rng::new((graph.seed << 32) | (1 << 31) | u64::from(is_flood)),
         sent: vec![0; graph.tenants as usize],
         is_flood,
     };

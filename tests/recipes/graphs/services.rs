@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use axum::response::IntoResponse;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use http::Method;
 use mtaio::Instant;
 use mtaio::limit::Rate;
@@ -64,7 +64,7 @@ pub(super) enum Config {
     /// The page, but with 100 permits in each instance, whatever its traffic.
     PageWithoutSizing,
     /// A default `ClientLayer` for each service, `Policy::standard` for each database, and the same
-    /// time limit at every hop. The servers' concurrency and rate limits are those of the page.
+    /// time limit at every hop. The servers keep the page's concurrency and rate limits.
     Defaults,
     /// The defaults, with `ignore_callers` at the gateway.
     DefaultsIgnoringCallers,
@@ -72,7 +72,7 @@ pub(super) enum Config {
     Upstreams { timeout: Duration },
 }
 
-/// What all instances of a graph share.
+/// The state that all instances of a graph share.
 pub(super) struct World {
     pub(super) graph: Graph,
     pub(super) config: Config,
@@ -83,7 +83,7 @@ pub(super) struct World {
     pub(super) period: Range<Instant>,
 }
 
-/// What one route of an instance calls.
+/// The dependency of one route of an instance.
 #[derive(Clone)]
 enum Next {
     Service(Upstream),
@@ -231,7 +231,13 @@ async fn handle(State(handler): State<Arc<Handler>>, head: Parts, body: Bytes) -
         let response = handler.call(head.clone(), body.into()).await;
         if response.status().is_success() { Ok(()) } else { Err(response) }
     };
-    try_join_all((0..handler.calls).map(call)).await.map(drop).into_response()
+    let calls = (0..handler.calls).map(call);
+    let result = if handler.world.graph.fails_fast {
+        try_join_all(calls).await.map(drop)
+    } else {
+        join_all(calls).await.into_iter().collect()
+    };
+    result.into_response()
 }
 
 impl Handler {

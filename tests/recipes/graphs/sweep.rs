@@ -15,9 +15,6 @@ const GRAPHS: u64 = 240;
 
 /// The mean percentage of the unrelated requests that must succeed, without a fan-out.
 const MIN_MEAN: f64 = 99.0;
-/// A graph below this percentage must be an accepted case. A graph has recovered once this
-/// percentage of all requests succeeds.
-const MIN_PERCENT: f64 = 90.0;
 const MAX_RECOVERY: Duration = Duration::from_secs(45);
 
 type Results = [(Graph, Outcome)];
@@ -80,7 +77,7 @@ fn measure(seeds: &[u64], config: Config) -> Vec<(Graph, Outcome)> {
     let next_graph = || seeds.lock().unwrap().next().copied().map(Graph::generate);
     let measure = |mut graph| {
         let mut outcome = simulate(&graph, config);
-        if is_poor(outcome.afterwards) {
+        if outcome.afterwards.is_poor() {
             graph.recovery = MAX_RECOVERY;
             outcome = simulate(&graph, config);
         }
@@ -107,10 +104,10 @@ fn assert_contained(results: &Results) {
     let mut accepted = ACCEPTED.each_ref().map(|_| Vec::new());
     for (graph, outcome) in results {
         let Tally { sent, succeeded } = outcome.unrelated;
-        if (graph.fault == Fault::None && succeeded < sent) || is_poor(outcome.afterwards) {
+        if graph.fault == Fault::None && succeeded < sent {
             problems.push(describe(graph, outcome));
-        } else if is_poor(outcome.unrelated) {
-            match ACCEPTED.iter().position(|case| (case.applies_to)(graph)) {
+        } else if outcome.unrelated.is_poor() || outcome.afterwards.is_poor() {
+            match ACCEPTED.iter().position(|case| (case.applies_to)(graph, outcome)) {
                 Some(case) => accepted[case].push(graph.seed),
                 None => problems.push(describe(graph, outcome)),
             }
@@ -125,10 +122,6 @@ fn assert_contained(results: &Results) {
         }
     }
     assert!(problems.is_empty(), "faults should not spread:\n{}", problems.join("\n"));
-}
-
-fn is_poor(tally: Tally) -> bool {
-    tally.sent > 0 && tally.percent() < MIN_PERCENT
 }
 
 fn mean_without_fan_out(results: &Results) -> f64 {
@@ -160,10 +153,10 @@ fn report(config: Config, results: &Results) {
             "{fan_out:7} {fault:19} {:6} {:8.2}% {:9} {:8.1}% {:15} {:11}\n",
             group.len(),
             mean(outcomes().map(|outcome| outcome.unrelated)),
-            outcomes().filter(|outcome| is_poor(outcome.unrelated)).count(),
+            outcomes().filter(|outcome| outcome.unrelated.is_poor()).count(),
             mean(outcomes().map(|outcome| outcome.dependent)),
             group.iter().filter(|(graph, _)| graph.recovery == MAX_RECOVERY).count(),
-            outcomes().filter(|outcome| is_poor(outcome.afterwards)).count(),
+            outcomes().filter(|outcome| outcome.afterwards.is_poor()).count(),
         );
     }
     println!("{text}");
