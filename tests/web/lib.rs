@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use mtaio::cache::{DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::policy::{Policy, Retry};
-use mtaio::time::timeout;
+use mtaio::queue::{BatchWriter, FlushError};
+use mtaio::time::{Backoff, timeout};
 use mtaio::{ConfigError, TtlCache};
 use mtaio_runtime::conformance::{Capability, Suite};
-use mtaio_runtime::{Runtime, RuntimeExt};
+use mtaio_runtime::{Runtime, RuntimeExt, Task};
 use mtaio_web::{Exception, Web, local};
 use wasm_bindgen::prelude::*;
 
@@ -133,6 +134,28 @@ pub async fn fail_to_remove(keeps_cache: bool) -> Result<bool, JsError> {
         Ok::<_, ConfigError>(has_failed)
     });
     Ok(has_failed.await??)
+}
+
+/// Sends the words to the service in the background, two in each call. Returns the number of calls.
+///
+/// The words are put outside any task, as an event handler would put them.
+#[wasm_bindgen]
+pub async fn write_in_batches(words: String) -> Result<f64, JsError> {
+    let calls = put_and_shut_down(&words)?;
+    Ok(calls.await??)
+}
+
+fn put_and_shut_down(words: &str) -> Result<Task<Result<f64, FlushError>>, JsError> {
+    let write = |words: Vec<String>| local(async move { answer(&words.join(" ")).await.map(drop) });
+    let backoff = Backoff::constant(Duration::from_millis(5));
+    let writer = BatchWriter::builder(&Web, 2).backoff(backoff).build(write, |_| false)?;
+    for word in words.split(' ') {
+        writer.try_put(word.to_owned())?;
+    }
+
+    Ok(Web.spawn(async move {
+        writer.shutdown(Duration::from_secs(60)).await.map(|()| writer.stats().calls as f64)
+    }))
 }
 
 /// Starts a task that sleeps, and returns without waiting for it.

@@ -18,6 +18,11 @@ globalThis.askService = async (question) => {
 assert.equal(await tests.ask("tea"), "TEA: YES");
 assert.deepEqual(calls, ["tea", "tea", "tea"]);
 
+// A batch writer retries with the same items, and leaves no timer that keeps Node running.
+calls.length = 0;
+assert.equal(await tests.write_in_batches("a b c"), 4);
+assert.deepEqual(calls, ["a b", "a b", "a b", "c"]);
+
 // Concurrent calls share a load.
 assert.deepEqual(await Promise.all(["a", "a", "b", "a"].map(tests.load)), [1, 1, 2, 1]);
 
