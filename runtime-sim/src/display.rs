@@ -105,6 +105,16 @@ impl Inside {
 }
 
 impl Finding {
+    /// Describes this failure in the report of a destructor that has panicked after it.
+    pub(crate) fn as_cause_of_teardown(&self) -> String {
+        let (name, _, label) = self.diagnosis.words();
+        let tasks = Vec::from_iter(self.tasks.iter().take(MAX_NAMES).map(ToString::to_string));
+        format!(
+            "it was being dropped because the run had already failed: {name} ({label}: {})",
+            tasks.join(", ")
+        )
+    }
+
     fn print_tasks(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, what, tasks) = self.diagnosis.words();
         writeln!(f, "  {what}")?;

@@ -138,3 +138,26 @@ fn nondeterminism_shows_the_assertion_and_the_usual_causes() {
         assert!(report.contains("the order of a `HashMap`"), "{report}");
     }
 }
+
+#[test]
+fn a_destructor_that_panics_after_a_deadlock_does_not_hide_it() {
+    struct Mock;
+
+    impl Drop for Mock {
+        fn drop(&mut self) {
+            panic!("expected a call");
+        }
+    }
+
+    let run = Sim::try_run(0, async |rt| {
+        let holder = rt.spawn_named("holder", async {
+            let _mock = Mock;
+            pending::<()>().await;
+        });
+        holder.detach();
+        pending::<()>().await;
+    });
+    let report = failed(run, Diagnosis::Panicked).to_string();
+    assert!(report.contains("expected a call"), "{report}");
+    assert!(report.contains("already failed: deadlock (tasks that wait: "), "{report}");
+}

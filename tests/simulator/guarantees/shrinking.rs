@@ -36,7 +36,9 @@ fn a_replay_without_random_bits_says_that_they_are_zero() {
     let replayed = Explore::new().run_replay(&"b0=1".parse().unwrap(), scenario);
     let report = failed(replayed, Diagnosis::Panicked).to_string();
     assert!(report.contains("put `random=0,` in front of the replay"), "{report}");
-    Explore::new().run_replay(&"random=0,b0=1".parse().unwrap(), scenario).unwrap();
+    for replay in ["random=0,b0=1", "random=0,"] {
+        Explore::new().run_replay(&replay.parse().unwrap(), scenario).unwrap();
+    }
 }
 
 /// Panics with the same message on one of two lines.
@@ -90,4 +92,13 @@ fn the_values_of_the_shrunk_run_are_shown_if_they_differ() {
     let report = failure.to_string();
     let (seed, schedule) = report.split_once("with this schedule").expect(&report);
     assert!(seed.contains("left: 3") && schedule.contains("left: 1"), "{report}");
+}
+
+#[test]
+fn a_schedule_gets_random_bits_even_if_the_failing_seed_drew_none() {
+    let failure = shrunk(async |rt| {
+        let has_failed = rt.buggify(1.0) || rt.entropy() == rt.entropy();
+        assert!(!has_failed, "on purpose");
+    });
+    assert_eq!(failure.replay().unwrap().to_string(), "b0=1", "{failure}");
 }
