@@ -255,3 +255,26 @@ fn a_deadline_travels_over_two_hops() {
         }
     });
 }
+
+#[test]
+fn ignoring_callers_removes_every_header_that_a_later_hop_reads() {
+    Sim::run(0, |rt| async move {
+        let layer = ReceiveDeadline::new(&rt, seconds(5)).unwrap();
+        let layer = layer.header(HeaderName::from_static(OWN)).ignore_callers();
+        let echo = service_fn(async |request: Request<Body>| {
+            Ok::<_, Infallible>(Response::new(request.headers().clone()))
+        });
+
+        for header in [
+            MILLIS,
+            GRPC,
+            OWN,
+            "x-envoy-expected-rq-timeout-ms",
+            "x-envoy-upstream-rq-timeout-ms",
+            "x-envoy-upstream-rq-per-try-timeout-ms",
+        ] {
+            let response = layer.layer(echo).oneshot(request(header, "1")).await.unwrap();
+            assert_eq!(Vec::from_iter(response.body().keys()), ["content-type"], "{header}");
+        }
+    });
+}
