@@ -68,7 +68,7 @@ fn a_panic_that_is_caught_and_resumed_counts_once() {
     async fn resumes(rt: Sim) {
         let caught = catch_unwind(|| panic!("on purpose")).map_err(Panic::new);
         rt.yield_now().await;
-        caught.unwrap_or_else(|panic| panic.resume())
+        caught.unwrap_or_else(|panic| panic.resume());
     }
 
     let report = after_deadlock(async |rt| {
