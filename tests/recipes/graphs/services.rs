@@ -41,6 +41,26 @@ mod last_hop {
     ) -> Result<(), StatusCode> {
         policy.run(async |_| database.query(host).await).await.map_err(status)
     }
+
+    #[test]
+    fn invalid_input_locks_out_other_tenants_only_if_it_reaches_the_policy() {
+        for is_inside_ok in [false, true] {
+            mtaio_sim::Sim::run(0, async |rt| {
+                let policy = database_policy(&rt, Duration::from_secs(3)).unwrap();
+                for _ in 0..30 {
+                    let invalid = async |_| match is_inside_ok {
+                        true => Ok(StatusCode::BAD_REQUEST),
+                        false => anyhow::bail!("invalid input syntax for type uuid"),
+                    };
+                    let _ = policy.run(invalid).await;
+                }
+
+                let neighbor = policy.run(async |_| Ok(())).await.map_err(status);
+                let rejected = Err(StatusCode::SERVICE_UNAVAILABLE);
+                assert_eq!(neighbor, if is_inside_ok { Ok(()) } else { rejected });
+            });
+        }
+    }
 }
 
 mod gateway {
