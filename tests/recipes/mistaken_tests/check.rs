@@ -38,7 +38,8 @@ impl Mistake {
         let report = failure.to_string();
         println!("{report}\nthe report took {} polls", polls.total());
         assert!(polls.total() <= MAX_POLLS, "expected at most {MAX_POLLS} polls");
-        assert!(report.lines().count() <= MAX_LINES, "expected at most {MAX_LINES} lines");
+        let lines = report.lines().filter(|line| !is_backtrace(line)).count();
+        assert!(lines <= MAX_LINES, "expected at most {MAX_LINES} lines");
         assert_eq!(failure.diagnosis(), self.diagnosis);
         self.assert_explains(&report);
 
@@ -97,6 +98,13 @@ impl Mistake {
         let (has_passed, output) = run(setting, test, "fixed");
         assert!(has_passed, "the command should pass on the twin: {output}");
     }
+}
+
+/// With `RUST_BACKTRACE` set, a panic that prints an `anyhow::Error` has the error's stack frames.
+fn is_backtrace(line: &str) -> bool {
+    let line = line.trim_start();
+    line.starts_with("at ")
+        || line.split_once(": ").is_some_and(|(frame, _)| frame.parse::<u32>().is_ok())
 }
 
 /// Runs `test` in another process, with a `setting` of the form `VARIABLE=value`. Returns whether
