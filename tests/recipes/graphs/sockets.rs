@@ -61,3 +61,16 @@ async fn requests_are_forwarded_past_a_dead_instance_and_statuses_say_who_has_fa
     assert_eq!(post(format!("{cut_off}/200")).await?.status(), 503);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_path_that_leaves_the_base_url_is_the_clients_fault() -> anyhow::Result<()> {
+    let last = serve(Router::new().fallback(async || ())).await?;
+    let http = reqwest::Client::builder().no_proxy().build()?;
+    let next = Upstream::new(&Tokio::current()?, &http, &[&last], MINUTE)?;
+
+    for (path, expected) in [("/orders/%2e%2e", 400), ("/../admin", 400), ("/orders/7", 200)] {
+        let response = next.call(Request::get(path).body(Bytes::new())?).await;
+        assert_eq!(response.map_or_else(|status| status, |ok| ok.status()), expected, "{path}");
+    }
+    Ok(())
+}
