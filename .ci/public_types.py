@@ -7,7 +7,7 @@ import json
 import sys
 
 OURS = ("mtaio", "mtaio_runtime", "mtaio_sim", "mtaio_smol", "mtaio_tokio", "mtaio_http", "mtaio_redis",
-        "mtaio_redis_rs", "mtaio_telemetry", "mtaio_core", "mtaio_jobs", "mtaio_web", "mtaio_hyper",
+        "mtaio_redis_rs", "mtaio_telemetry", "mtaio_jobs", "mtaio_web", "mtaio_hyper",
         "mtaio_postgres")
 OF_RUST = ("std", "core", "alloc")
 

@@ -53,13 +53,13 @@ const REDIS: Order = &[
 const MAX_LINES: usize = 500;
 
 /// The folders whose thread-locals are listed and counted.
-const WITH_THREAD_LOCALS: [&str; 2] = ["core/src", "runtime/src"];
+const WITH_THREAD_LOCALS: [&str; 2] = ["src", "runtime/src"];
 /// The limit for those folders together. Lower it when one is removed.
 const MAX_THREAD_LOCALS: usize = 22;
 
 #[test]
 fn imports_go_one_way() {
-    check_imports("core/src", CORE);
+    check_imports("src", CORE);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn calls_can_be_followed_in_one_direction() {
     let architecture = read(&workspace().join("ARCHITECTURE.md"));
     let (_, section) = architecture.split_once("\n## Following a call\n").unwrap();
     let section = section.split("\n## ").next().unwrap_or_default();
-    let tables: Vec<&str> = section.split("\n| file of `core/src/").skip(1).collect();
+    let tables: Vec<&str> = section.split("\n| file of `src/").skip(1).collect();
     assert!(!tables.is_empty(), "found no table");
     for table in tables {
         let (part, rows) = table.split_once('`').unwrap();
@@ -99,7 +99,7 @@ fn calls_can_be_followed_in_one_direction() {
         let files: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
         assert!(!files.is_empty(), "{part}: found no file");
         for (place, file) in files.iter().enumerate() {
-            let source = read(&workspace().join("core/src").join(part).join(file));
+            let source = read(&workspace().join("src").join(part).join(file));
             for above in &files[..place] {
                 let module = above.trim_end_matches(".rs").replace('/', "::");
                 let sibling = module.rsplit("::").next().unwrap_or_default();
@@ -286,7 +286,7 @@ fn the_test_map_has_every_folder_and_no_outdated_path() {
 
 /// The core's public modules in alphabetical order, except the hidden ones.
 fn documented_modules() -> Vec<String> {
-    let source = read(&workspace().join("core/src/lib.rs"));
+    let source = read(&workspace().join("src/lib.rs"));
     let items = source.split(';').filter_map(|item| item.split_once("\npub mod "));
     let documented = items.filter(|(attributes, _)| !attributes.contains("\n#[doc(hidden)]"));
     let mut names: Vec<_> = documented.map(|(_, name)| name.to_owned()).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{page, read, root};
 
-const HISTORY: &str = "core/src/monitor/alerts/history.rs";
+const HISTORY: &str = "src/monitor/alerts/history.rs";
 const MAIN_BUDGET: &str = "tests/docs/main_budget.txt";
 
 fn is_metric(name: &&str) -> bool {

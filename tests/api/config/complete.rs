@@ -166,7 +166,7 @@ fn error_fields_have_names_that_users_know() {
 
 /// All public functions in the core, both methods and free functions.
 fn signatures() -> BTreeMap<String, Signature> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut known = BTreeMap::new();
     for file in files(&root) {
         let within = file.strip_prefix(&root).unwrap().to_owned();

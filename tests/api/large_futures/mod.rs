@@ -1,6 +1,6 @@
 //! A 32 KiB future runs on a 1 MiB stack through every entry point that takes one.
 //!
-//! If a test overflows, see `core/src/large.rs` for the remedies.
+//! If a test overflows, see `src/large.rs` for the remedies.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 

@@ -1,10 +1,10 @@
 //! Stands in for `mtaio::limit`, so that the library's files compile here unchanged.
 
 #[allow(dead_code, unused_imports, reason = "the corpus has no settings file and no log")]
-#[path = "../../../core/src/limit/adaptive_concurrency/controller/mod.rs"]
+#[path = "../../../src/limit/adaptive_concurrency/controller/mod.rs"]
 mod controller;
 #[allow(dead_code, reason = "the corpus has no ambient deadline")]
-#[path = "../../../core/src/limit/margin.rs"]
+#[path = "../../../src/limit/margin.rs"]
 mod margin;
 
 mod limiter {

@@ -13,7 +13,7 @@ use super::attention::entries;
 use super::tab::{MINUTE, SECOND, Tab, monitored};
 
 /// The folders of the crates whose components report problems.
-const SOURCES: [&str; 4] = ["core/src", "hyper/src", "jobs/src", "store-redis/src"];
+const SOURCES: [&str; 4] = ["src", "hyper/src", "jobs/src", "store-redis/src"];
 
 fn rust_in(folder: &Path) -> String {
     let paths = folder.read_dir().unwrap().map(|entry| entry.unwrap().path());
@@ -30,7 +30,7 @@ fn rust_in(folder: &Path) -> String {
 fn every_sentence_belongs_to_a_text_that_a_component_reports() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let rust = SOURCES.map(|folder| rust_in(&root.join(folder))).concat();
-    let script = fs::read_to_string(root.join("core/src/monitor/page/sentences.js")).unwrap();
+    let script = fs::read_to_string(root.join("src/monitor/page/sentences.js")).unwrap();
 
     let keys = script.lines().filter_map(|line| line.strip_prefix("  \"")?.split_once("\":"));
     let texts: Vec<_> = keys.map(|(text, _)| format!("\"{text}\"")).collect();
@@ -43,9 +43,9 @@ fn every_sentence_belongs_to_a_text_that_a_component_reports() {
 /// piece of the script that relies on that wording.
 #[rustfmt::skip]
 const PARSED_DETAILS: [(&str, &str, &str); 7] = [
-    ("core/src/monitor/alerts/history.rs", "rules on rates ignore {count} of them, so raise `keep`", "detail.replace('of them', 'series')"),
-    ("core/src/monitor/collecting/lag.rs", "tasks ran {max:.2} s late", "overloaded, so ${amount}"),
-    ("core/src/monitor/problems/symptoms/course.rs", "{count} in a row", "const runs = parseInt(facts.amount)"),
+    ("src/monitor/alerts/history.rs", "rules on rates ignore {count} of them, so raise `keep`", "detail.replace('of them', 'series')"),
+    ("src/monitor/collecting/lag.rs", "tasks ran {max:.2} s late", "overloaded, so ${amount}"),
+    ("src/monitor/problems/symptoms/course.rs", "{count} in a row", "const runs = parseInt(facts.amount)"),
     ("jobs/src/kinds/metrics.rs", "{running} of {size}, while {name} has waited for {delay:.0?}", "detail.replace(',', ' workers,')"),
     ("jobs/src/queue/stats.rs", "the next job has waited for {delay:.0?}", r"(\d+)s(?=( old)?$)"),
     ("jobs/src/queue/stats.rs", "{} wait", "amount: parseInt(facts.amount)"),
@@ -56,7 +56,7 @@ const PARSED_DETAILS: [(&str, &str, &str); 7] = [
 #[test]
 fn every_detail_that_the_script_parses_has_the_wording_that_it_expects() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let script = fs::read_to_string(root.join("core/src/monitor/page/sentences.js")).unwrap();
+    let script = fs::read_to_string(root.join("src/monitor/page/sentences.js")).unwrap();
 
     for (file, format, parser) in PARSED_DETAILS {
         let source = fs::read_to_string(root.join(file)).unwrap();
