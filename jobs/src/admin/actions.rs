@@ -71,9 +71,6 @@ async fn requeued(queue: &Shared, id: &str, was_dead: bool) -> Result<bool, Fail
     if was_dead {
         return Ok(true);
     }
-    if !queue.features.control {
-        return Err(Failure::not_found("dead job", id));
-    }
     Err(wrong_state(id, known_job(queue, id).await?.state, "dead"))
 }
 

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::reply::Failure;
 use crate::queue::Shared;
-use crate::queue::features::Features;
 use crate::select::Action;
 use crate::store::{Counts, QueueInfo, StoreError};
 use crate::sync::lock;
@@ -77,7 +76,6 @@ pub(super) fn seconds_between(start: SystemTime, end: SystemTime) -> f64 {
 }
 
 pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
-    let Features { control, groups, steps, lifecycle, repair, .. } = queue.features;
     let error = counts.as_ref().err().map(|failure| &failure.message);
     let counts = counts.as_ref().ok();
     let by_state = counts.map(|Counts { waiting, running, delayed, dead, .. }| {
@@ -91,7 +89,6 @@ pub(super) fn queue(queue: &Shared, counts: Result<Counts, Failure>) -> Value {
         "delay": seconds(counts.and_then(|counts| counts.delay)),
         "groups": counts.map(|counts| counts.groups),
         "blocked_groups": counts.map(|counts| counts.blocked_groups),
-        "features": { "control": control, "groups": groups, "steps": steps, "lifecycle": lifecycle, "repair": repair },
         "rejects_pushes": counts.and_then(|counts| why_full(&queue.info, counts)),
         "last_rejection": last_rejection.map(|(ago, error)| json!({ "ago": ago.as_secs_f64(), "error": error })),
         "schedules": lock(&queue.schedules).len(),

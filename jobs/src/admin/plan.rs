@@ -9,7 +9,7 @@ use super::json::bulk_action_name;
 use super::reply::Failure;
 use crate::queue::Shared;
 use crate::select::{Action, Progress};
-use crate::store::{Feature, StoreError};
+use crate::store::StoreError;
 use crate::sync::lock;
 
 pub(super) struct Plan {
@@ -17,7 +17,7 @@ pub(super) struct Plan {
     /// The request's parameters, for the log.
     pub(super) filter: String,
     main: (Action, Filters),
-    /// The jobs that are made due as well, if the store can do that.
+    /// The jobs that are made due as well.
     backoffs: Option<Filters>,
 }
 
@@ -46,9 +46,7 @@ impl Plan {
         report: impl Fn(Progress) + Sync,
     ) -> Result<(), StoreError> {
         let mut parts = vec![self.main];
-        if self.backoffs.is_some() && !queue.lacks(Feature::Repair).await? {
-            parts.extend(self.backoffs.map(|filters| (Action::RunNow, filters)));
-        }
+        parts.extend(self.backoffs.map(|filters| (Action::RunNow, filters)));
 
         let all = Mutex::new(vec![None; parts.len()]);
         let update = &|index: usize, progress| {

@@ -14,7 +14,7 @@ use super::schedules;
 use crate::queue::Shared;
 use crate::queue::list::MAX_LIMIT;
 use crate::select::{Criteria, Scan};
-use crate::store::{Counts, Feature, Filter, GroupQuery, StoreError};
+use crate::store::{Counts, Filter, GroupQuery, StoreError};
 use crate::{Group, JobPage, JobState, JobStatus, List, Selection};
 
 /// How long a route for all queues waits for a store before it reports the others without it.
@@ -99,18 +99,12 @@ pub(super) async fn known_job(queue: &Shared, id: &str) -> Result<JobStatus, Fai
 async fn one_queue(queue: &Arc<Shared>) -> Result<Value, Failure> {
     let counts = queue.counts().await?;
     let mut running = Vec::new();
-    if counts.running > 0 && queue.features.control {
+    if counts.running > 0 {
         running = List::new(queue, Filter::State(JobState::Running)).limit(MAX_LIMIT).await?.jobs;
     }
     // Of several that started together, the first in the list is shown.
     let longest = running.iter().rev().max_by_key(|job| job.running_for);
     let mut value = json::queue(queue, Ok(counts));
-    for (name, feature) in [("lifecycle", Feature::Lifecycle), ("repair", Feature::Repair)] {
-        // The page must not offer what the store only claims. A failed probe leaves the claim.
-        if matches!(queue.lacks(feature).await, Ok(true)) {
-            value["features"][name] = false.into();
-        }
-    }
     value["longest_running"] = json!(longest.map(json::job_summary));
     Ok(value)
 }

@@ -23,7 +23,7 @@ mod enabled {
     }
 
     async fn describe(queue: &Shared, schedule: &Control) -> Result<Value, Failure> {
-        let last_run = if queue.features.control { schedule.last_run(queue).await? } else { None };
+        let last_run = schedule.last_run(queue).await?;
         let now = queue.info.rt.wall_clock();
         let (expression, time_zone) = schedule.expression();
         Ok(json!({

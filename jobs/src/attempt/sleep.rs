@@ -19,7 +19,7 @@ impl Running {
         name: String,
         time: Duration,
     ) -> Result<(), JobError> {
-        let pushed_at = self.require_steps()?;
+        let pushed_at = self.push_time()?;
         // Use the store's clock, since another instance may continue the job.
         let store_time = || pushed_at.saturating_add(micros(self.age()));
         let stored = self.claim(&name).await?;

@@ -3,15 +3,8 @@
 //! - **Rules**: one scenario for each requirement of the trait, including concurrent callers and unusual content.
 //! - **Random calls**, whose results are compared with a model, while the store crashes and the wall clock jumps.
 //!
-//! Both parts test the optional features that the store
-//! [supports](crate::store::JobStore::supports). They work in the simulator and against a real
-//! server. In real time they take a few seconds, and a slow machine only makes them check less.
-//!
-//! A store that doesn't declare [`Lifecycle`](crate::store::Feature::Lifecycle) passes whether or
-//! not its [successors](crate::store::Replace) follow the rules of that feature, as long as it is
-//! consistent. A store that claims every feature is not tested for `Lifecycle` or `Repair` if it
-//! rejects their commands. No store is tested for `Conditions` if it rejects that feature's
-//! commands.
+//! Both parts work in the simulator and against a real server. In real time they take a few
+//! seconds, and a slow machine only makes them check less.
 //!
 //! ```
 //! use mtaio_jobs::MemoryStore;
@@ -31,7 +24,6 @@
 
 mod clock;
 mod model;
-mod probe;
 mod random;
 mod rules;
 

@@ -26,9 +26,8 @@ const MAX_NAMES: usize = 64_000;
 impl<C> Jobs<C> {
     /// Never returns.
     pub(super) async fn keep_reporting_orphans(&self) {
-        // Other stores may apply the default limits of a call to the queue that it counts.
-        let kind = self.kinds.first().filter(|kind| kind.shared.features.lifecycle);
-        let Some(kind) = kind.filter(|_| cfg!(feature = "tracing")) else { return pending().await };
+        let kind = self.kinds.first().filter(|_| cfg!(feature = "tracing"));
+        let Some(kind) = kind else { return pending().await };
         self.rt.sleep(MIN_WAIT * 2).await;
         loop {
             // The keepers report failures of the store.

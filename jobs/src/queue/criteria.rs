@@ -1,6 +1,5 @@
-use super::Shared;
 use super::error_pattern::pattern_of;
-use crate::store::{DelayReason, Feature, JobRecord, JobState, StoreError};
+use crate::store::{DelayReason, JobRecord};
 
 /// The filters that a store can't apply. They look only at a job's summary, and never at its payload, headers or steps,
 /// which the admin service may have to hide.
@@ -14,20 +13,6 @@ pub(crate) struct Criteria {
 }
 
 impl Criteria {
-    /// Fails if these jobs can't match because their store doesn't record why a job is delayed.
-    pub(crate) async fn check_page(
-        &self,
-        queue: &Shared,
-        jobs: &[JobRecord],
-    ) -> Result<(), StoreError> {
-        let has_no_reason =
-            |job: &JobRecord| job.state == JobState::Delayed && job.delay_reason.is_none();
-        if self.delay_reason.is_some() && jobs.iter().any(has_no_reason) {
-            queue.verify(Feature::Lifecycle).await?;
-        }
-        Ok(())
-    }
-
     pub(crate) fn matches(&self, job: &JobRecord) -> bool {
         let Self { key, error_contains, error_patterns, delay_reason } = self;
         let error = job.last_error.as_deref();

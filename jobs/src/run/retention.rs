@@ -8,7 +8,7 @@ use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 use super::chunk_size::ChunkSize;
 use crate::log;
 use crate::queue::Shared;
-use crate::store::{Feature, Filter, JobRecord, JobState, StoreError};
+use crate::store::{Filter, JobRecord, JobState, StoreError};
 
 /// How often the counts that the workers have seen are compared with the settings. That takes no call to the store.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -95,12 +95,6 @@ impl<'a> Retention<'a> {
         if let Some(next) = kept.first() {
             let time_left = self.time_left(next).min(MAX_AGE_INTERVAL);
             self.next_expiry = queue.info.rt.now().saturating_add(time_left);
-
-            // Without times of death, no job would ever expire.
-            let has_max_age = queue.settings.remove_dead_after.is_some();
-            if removed == 0 && has_max_age && next.dead_for.is_none() {
-                queue.verify(Feature::Repair).await?;
-            }
         }
         Ok(removed)
     }

@@ -7,7 +7,7 @@ use mtaio_runtime::Runtime;
 
 use super::scan::Scan;
 use super::{Selection, invalid};
-use crate::store::{Condition, Feature, JobState, StoreError};
+use crate::store::{Command, Condition, JobState, StoreError};
 
 /// How many jobs one call changes. The queue's workers wait for each call.
 const MAX_BATCH: usize = 250;
@@ -59,7 +59,7 @@ impl Selection {
         Ok(progress.changed)
     }
 
-    /// Checks that the action applies to the selected jobs, and that the store supports it.
+    /// Checks that the action applies to the selected jobs.
     pub(crate) fn check(&self, action: Action) -> Result<(), StoreError> {
         let state = self.state;
         match action {
@@ -68,7 +68,6 @@ impl Selection {
             Action::RunNow if self.criteria.delay_reason.is_none() => {
                 Err(invalid("delay_reason", None::<()>, "a reason, such as `awaiting_retry()`"))
             }
-            Action::RunNow => self.queue.features.require(Feature::Repair),
             _ if state.is_final() && state != JobState::Dead => {
                 Err(invalid("state", state, "Waiting, Delayed, Running or Dead"))
             }
@@ -82,15 +81,15 @@ impl Selection {
         let condition = Condition { state: self.state, delay_reason: self.criteria.delay_reason };
         match action {
             _ if ids.is_empty() => Ok(0),
-            Action::Retry => queue.store.repeat(&queue.info, ids).await,
+            Action::Retry => queue.store.retry(&queue.info, ids).await,
             Action::Cancel => queue.cancel_if(ids, Some(condition)).await,
             Action::Remove if self.state == JobState::Dead => queue.remove_dead(ids).await,
             Action::Remove => {
-                let removed = queue.remove_if(ids.clone(), condition).await?;
+                let removed = queue.control(Command::RemoveIf(ids.clone(), condition)).await?;
                 queue.wake_waiters(ids.iter().map(String::as_str));
                 Ok(removed)
             }
-            Action::RunNow => queue.make_due(ids, self.criteria.delay_reason).await,
+            Action::RunNow => queue.control(Command::RunNow(ids, condition.delay_reason)).await,
         }
     }
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
 use super::{Selection, invalid};
+use crate::queue::check_group;
 use crate::queue::list::MAX_LIMIT;
-use crate::store::{Detail, Feature, Filter, JobRecord, JobState, StoreError};
+use crate::store::{Detail, Filter, JobRecord, JobState, StoreError};
 
 /// Stores round their times to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -40,7 +41,7 @@ impl<'a> Scan<'a> {
         if self.is_over {
             return Ok(None);
         }
-        let Selection { queue, state, group, criteria, .. } = self.selection;
+        let Selection { queue, state, group, .. } = self.selection;
         let filter = match group.clone() {
             Some(name) => Filter::Group { name, state: Some(*state) },
             None => Filter::State(*state),
@@ -49,7 +50,6 @@ impl<'a> Scan<'a> {
         self.selection.queue.info.rt.yield_now().await;
         let min_age = self.min_age();
         let mut page = queue.store.list(&queue.info, filter, self.cursor.take(), MAX_LIMIT).await?;
-        criteria.check_page(queue, &page.jobs).await?;
         self.scanned += page.jobs.len();
         self.is_over = page.next.is_none();
         self.cursor = page.next;
@@ -81,16 +81,12 @@ impl<'a> Scan<'a> {
 
 impl Selection {
     pub(super) fn check_filters(&self) -> Result<(), StoreError> {
-        let Self { queue, state, group, criteria, .. } = self;
-        queue.features.require(Feature::Control)?;
+        let Self { state, group, criteria, .. } = self;
         if let Some(name) = group {
-            queue.check_group(name)?;
+            check_group(name)?;
         }
-        if criteria.delay_reason.is_some() {
-            queue.features.require(Feature::Lifecycle)?;
-            if *state != JobState::Delayed {
-                return Err(invalid("state", state, "Delayed, since a `delay_reason` is set"));
-            }
+        if criteria.delay_reason.is_some() && *state != JobState::Delayed {
+            return Err(invalid("state", state, "Delayed, since a `delay_reason` is set"));
         }
         Ok(())
     }

@@ -18,8 +18,8 @@ macro_rules! job_store_by_ledger {
             use std::pin::Pin;
 
             use $crate::store::{
-                Command, Counts, DeadJob, Detail, Ended, Feature, Filter, GroupQuery, GroupStatus,
-                Hold, JobRecord, JobStore, NewJob, Pushed, RecordPage, Start, Taken, Update,
+                Command, Counts, DeadJob, Detail, Ended, Filter, GroupQuery, GroupStatus, Hold,
+                JobRecord, JobStore, NewJob, Pushed, RecordPage, Taken, Update,
             };
 
             impl JobStore for $store {
@@ -52,14 +52,6 @@ macro_rules! job_store_by_ledger {
                     Box::pin(self.signals().after(queue, since))
                 }
 
-                fn renew<'a>(
-                    &'a self,
-                    queue: &'a QueueInfo,
-                    starts: Vec<Start>,
-                ) -> StoreFuture<'a, Vec<bool>> {
-                    self.call(queue, CallKind::Worker, move |ledger| ledger.renew(&starts))
-                }
-
                 fn dead<'a>(
                     &'a self,
                     queue: &'a QueueInfo,
@@ -69,12 +61,12 @@ macro_rules! job_store_by_ledger {
                     self.call(queue, CallKind::Client, move |ledger| ledger.dead(after, most))
                 }
 
-                fn repeat<'a>(
+                fn retry<'a>(
                     &'a self,
                     queue: &'a QueueInfo,
                     ids: Vec<String>,
                 ) -> StoreFuture<'a, usize> {
-                    self.call(queue, CallKind::Client, move |ledger| ledger.repeat(&ids))
+                    self.call(queue, CallKind::Client, move |ledger| ledger.retry(&ids))
                 }
 
                 fn remove<'a>(
@@ -95,18 +87,6 @@ macro_rules! job_store_by_ledger {
                     limit: usize,
                 ) -> StoreFuture<'a, Vec<String>> {
                     self.call(queue, CallKind::Client, move |ledger| ledger.queue_names(limit))
-                }
-
-                fn supports(&self, feature: Feature) -> bool {
-                    matches!(
-                        feature,
-                        Feature::Control
-                            | Feature::Groups
-                            | Feature::Steps
-                            | Feature::Lifecycle
-                            | Feature::Repair
-                            | Feature::Conditions
-                    )
                 }
 
                 fn push_all<'a>(
@@ -132,6 +112,16 @@ macro_rules! job_store_by_ledger {
                     detail: Detail,
                 ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
                     self.call(queue, CallKind::Client, move |ledger| ledger.find(&ids, detail))
+                }
+
+                fn find_durable<'a>(
+                    &'a self,
+                    queue: &'a QueueInfo,
+                    ids: Vec<String>,
+                    detail: Detail,
+                ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+                    // A call returns only after its transaction, and all earlier ones, are synced.
+                    self.find(queue, ids, detail)
                 }
 
                 fn list<'a>(

@@ -14,7 +14,7 @@ pub enum Priority {
     High,
 }
 
-/// The caps and limits of [`Feature::Groups`](super::Feature::Groups). Jobs without a group form one more group, to which
+/// The caps and limits of groups and priorities. Jobs without a group form one more group, to which
 /// they apply as well.
 ///
 /// A call applies the limits in its own [`QueueInfo`](super::QueueInfo) to the jobs of all instances. A store may keep a

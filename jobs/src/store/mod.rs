@@ -41,7 +41,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-pub use self::control::{Command, Condition, Feature, Replace};
+pub use self::control::{Command, Condition, Replace};
 pub use self::error::StoreError;
 #[cfg(feature = "file")]
 pub use self::file::Recovered;
@@ -78,7 +78,7 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 /// - **One at a time**: jobs with the same key form a per-key queue, and only its head can be taken. The head holds the
 ///   key until it is finished, dead or removed, even while it waits for a retry.
 /// - **In order**: a job joins the end of its per-key queue when it is pushed, a delayed job when it is due, and a dead job
-///   when it is [requeued](Self::repeat).
+///   when it is [requeued](Self::retry).
 /// - **Fair**: when a job leaves its per-key queue, the next one goes behind the jobs that are already ready.
 /// - **Leases**: an attempt holds its job for [`QueueInfo::lease`] after the take or the last renewal, by the store's own
 ///   clock. After that, the job can be taken again. The memory and file stores use the runtime's monotonic clock. Redis
@@ -90,8 +90,8 @@ pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>>
 /// - **Any content**: names, ids, keys, groups and errors may contain any character, including NUL. A delay or due time
 ///   may be huge; the store may shorten it to 100 years.
 ///
-/// The methods that have defaults belong to optional [features](Feature). A store that wraps another must forward them, or
-/// it lacks those features.
+/// Only [`push_all`](Self::push_all) has a default, so the compiler tells you if a store that wraps
+/// another doesn't forward a method.
 ///
 /// Workers retry failed calls with backoff. They stop only after [`Damaged`](StoreError::Damaged),
 /// [`Newer`](StoreError::Newer), [`InUse`](StoreError::InUse) or [`RuntimeGone`](StoreError::RuntimeGone).
@@ -128,12 +128,6 @@ pub trait JobStore: Send + Sync + 'static {
         since: u64,
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-    /// Renews the leases of attempts. Returns, for each, whether it still holds its job.
-    ///
-    /// An attempt whose lease has expired may get its job back if no other attempt has taken it, unless that would exceed a
-    /// cap on running jobs.
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>>;
-
     /// Returns up to `most` dead jobs whose [`number`](DeadJob::number) is greater than `after`, in the order in which
     /// they died.
     fn dead<'a>(
@@ -144,42 +138,16 @@ pub trait JobStore: Send + Sync + 'static {
     ) -> StoreFuture<'a, Vec<DeadJob>>;
 
     /// Requeues dead jobs with a fresh set of attempts. Returns how many of `ids` were dead jobs.
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize>;
+    fn retry<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize>;
 
     /// Removes jobs in any state, with their [successors](Replace). Their ids are remembered, as cancelled jobs. Returns how
     /// many there were.
     ///
-    /// A running attempt loses its job: its next renewal returns `false`.
+    /// A running attempt loses its job: its next [update](Self::update) gets [`Hold::Lost`].
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize>;
 
     /// Counts the jobs.
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts>;
-
-    /// Returns whether the store has a feature. Default: `false`.
-    ///
-    /// List the features that you implement, and return `false` for any other. A wrapper forwards
-    /// the call.
-    ///
-    /// A store that returns `true` for everything is presumed to have [`Control`](Feature::Control),
-    /// [`Groups`](Feature::Groups), [`Steps`](Feature::Steps), [`Lifecycle`](Feature::Lifecycle) and
-    /// [`Repair`](Feature::Repair), but no feature of a later release. If it rejects the commands of
-    /// one of the last two, it is treated as lacking that feature. To find out, the queue may send it
-    /// commands for a job that doesn't exist.
-    ///
-    /// Using a feature that the store lacks is an error. Without `Lifecycle`, a store keeps its own
-    /// rules for replacements and priorities, and a schedule removes a failed run instead of
-    /// displacing it. If a store claims everything, but rejects those commands with an error that
-    /// isn't retryable:
-    ///
-    /// | use | result |
-    /// | --- | --- |
-    /// | schedules, removing dead jobs, a queue's admin page, the conformance suite | work as on a store that doesn't declare the feature |
-    /// | `run_now`, filters by delay reason, `cancel` with `on_cancel` | fail with `StoreError::Unsupported` |
-    /// | `remove_dead_after` | removes nothing, and workers log `Unsupported` as a store error |
-    fn supports(&self, feature: Feature) -> bool {
-        let _ = feature;
-        false
-    }
 
     /// Pushes up to 1,000 jobs in order, and returns the result of each. The results end with the first error, and the jobs
     /// after that one are not stored. If the whole call fails, the first jobs, or all of them, may have been stored.
@@ -202,48 +170,42 @@ pub trait JobStore: Send + Sync + 'static {
         })
     }
 
-    /// Like [`renew`](Self::renew), and also stores progress and steps, and reports cancellations. Returns a reply for each
-    /// update. It belongs to [`Feature::Control`].
+    /// Renews the leases of attempts, stores their progress and steps, and reports cancellations.
+    /// Returns a reply for each update.
+    ///
+    /// An attempt whose lease has expired may get its job back if no other attempt has taken it,
+    /// unless that would exceed a cap on running jobs.
     fn update<'a>(
         &'a self,
         queue: &'a QueueInfo,
         updates: Vec<Update>,
-    ) -> StoreFuture<'a, Vec<Hold>> {
-        let _ = (queue, updates);
-        unsupported(Feature::Control)
-    }
+    ) -> StoreFuture<'a, Vec<Hold>>;
 
-    /// Looks up at most 1,000 jobs by id. An id that is unknown, or whose deduplication window has closed, gives `None`. It
-    /// belongs to [`Feature::Control`].
+    /// Looks up at most 1,000 jobs by id. An id that is unknown, or whose deduplication window has closed, gives `None`.
     fn find<'a>(
         &'a self,
         queue: &'a QueueInfo,
         ids: Vec<String>,
         detail: Detail,
-    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
-        let _ = (queue, ids, detail);
-        unsupported(Feature::Control)
-    }
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>>;
 
     /// Like [`find`](Self::find), but returns only once the states that it has read are as durable as
     /// a confirmed write. [`JobQueue::wait`](crate::JobQueue::wait) reads a job's final state with it.
     ///
-    /// The default calls `find`. Override it if a write can be visible before it is durable, as on
-    /// PostgreSQL. Read and confirm in one request: after a failover, a separate confirmation could
-    /// succeed on a server that never had those states.
+    /// If a write is durable before it is visible, call `find`. Otherwise, as on PostgreSQL, read
+    /// and confirm in one request: after a failover, a separate confirmation could succeed on a
+    /// server that never had those states.
     ///
-    /// **A wrapper must forward this method**, or `wait` can report a state that a failover undoes.
+    /// **A wrapper must call the inner store's `find_durable`**, or `wait` can report a state that
+    /// a failover undoes.
     fn find_durable<'a>(
         &'a self,
         queue: &'a QueueInfo,
         ids: Vec<String>,
         detail: Detail,
-    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
-        self.find(queue, ids, detail)
-    }
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>>;
 
-    /// Lists up to `limit` jobs (1 to 1,000), from the start or `after` the [end of the previous page](RecordPage::next). It
-    /// belongs to [`Feature::Control`].
+    /// Lists up to `limit` jobs (1 to 1,000), from the start or `after` the [end of the previous page](RecordPage::next).
     ///
     /// A call looks at a bounded number of jobs, however many there are. A job that doesn't change while the pages are read
     /// is listed exactly once, except that a renewal, or a backlog of delayed jobs coming due, may list a job again. An
@@ -254,38 +216,25 @@ pub trait JobStore: Send + Sync + 'static {
         filter: Filter,
         after: Option<String>,
         limit: usize,
-    ) -> StoreFuture<'a, RecordPage> {
-        let _ = (queue, filter, after, limit);
-        unsupported(Feature::Control)
-    }
+    ) -> StoreFuture<'a, RecordPage>;
 
-    /// Carries out a command with up to 1,000 ids, and returns how many things it changed. It belongs to
-    /// [`Feature::Control`].
-    fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize> {
-        let _ = (queue, command);
-        unsupported(Feature::Control)
-    }
+    /// Carries out a command with up to 1,000 ids, and returns how many things it changed.
+    fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize>;
 
-    /// Looks up at most 1,000 groups. It belongs to [`Feature::Groups`].
+    /// Looks up at most 1,000 groups.
     fn groups<'a>(
         &'a self,
         queue: &'a QueueInfo,
         query: GroupQuery,
-    ) -> StoreFuture<'a, Vec<GroupStatus>> {
-        let _ = (queue, query);
-        unsupported(Feature::Groups)
-    }
+    ) -> StoreFuture<'a, Vec<GroupStatus>>;
 
     /// Returns the names of up to `limit` queues in the store, so that [`Jobs`](crate::Jobs) can warn of jobs that no kind
-    /// runs. `queue` is any queue of the caller. The default returns none, as should a store that would need a long scan.
+    /// runs. `queue` is any queue of the caller. A store that would need a long scan should return none.
     fn queue_names<'a>(
         &'a self,
         queue: &'a QueueInfo,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<String>> {
-        let _ = (queue, limit);
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
+    ) -> StoreFuture<'a, Vec<String>>;
 
     /// Says where the jobs are, such as `Redis`, so that a database store can reject another store's queue in a user's
     /// transaction. `None` means unknown, as for a user's wrapper, and is never rejected.
@@ -299,10 +248,6 @@ pub trait JobStore: Send + Sync + 'static {
     fn as_any(&self) -> Option<&dyn Any> {
         None
     }
-}
-
-fn unsupported<'a, T: Send + 'a>(feature: Feature) -> StoreFuture<'a, T> {
-    Box::pin(std::future::ready(Err(StoreError::Unsupported { feature })))
 }
 
 impl<S: JobStore + ?Sized> JobStore for Arc<S> {
@@ -327,10 +272,6 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
         (**self).wait(queue, since)
     }
 
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        (**self).renew(queue, starts)
-    }
-
     fn dead<'a>(
         &'a self,
         queue: &'a QueueInfo,
@@ -340,8 +281,8 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
         (**self).dead(queue, after, most)
     }
 
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        (**self).repeat(queue, ids)
+    fn retry<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
+        (**self).retry(queue, ids)
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
@@ -350,10 +291,6 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
         (**self).counts(queue)
-    }
-
-    fn supports(&self, feature: Feature) -> bool {
-        (**self).supports(feature)
     }
 
     fn push_all<'a>(

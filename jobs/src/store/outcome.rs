@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-#[cfg(doc)]
-use super::{Feature, Started};
-
 /// Identifies an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Start {
@@ -23,7 +20,7 @@ pub struct Ended {
     pub end: End,
 }
 
-/// The outcome of an attempt. A store returns an error for an outcome that it doesn't support.
+/// The outcome of an attempt. A store returns an error for an outcome that it doesn't know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum End {
@@ -52,8 +49,7 @@ pub enum End {
     },
     /// The job is released: it is due again immediately, and the attempt doesn't count.
     GivenBack,
-    /// Like [`Failed`](Self::Failed), but the attempt doesn't count. Workers report it only to stores that set
-    /// [`Started::was_interrupted`] or support [`Feature::Control`].
+    /// Like [`Failed`](Self::Failed), but the attempt doesn't count.
     #[non_exhaustive]
     Postponed {
         /// The delay, by the store's wall clock.
@@ -63,7 +59,7 @@ pub enum End {
         /// See [`End::history`].
         history: Vec<u8>,
     },
-    /// Like [`Postponed`](Self::Postponed), but the job's last error stays. It needs [`Feature::Control`].
+    /// Like [`Postponed`](Self::Postponed), but the job's last error stays.
     #[non_exhaustive]
     Snoozed {
         /// The delay, by the store's wall clock.
@@ -73,7 +69,7 @@ pub enum End {
         /// See [`End::history`].
         history: Vec<u8>,
     },
-    /// Like [`Finished`](Self::Finished), with a result that is kept as long as the id. It needs [`Feature::Control`].
+    /// Like [`Finished`](Self::Finished), with a result that is kept as long as the id.
     #[non_exhaustive]
     Succeeded {
         /// The encoded result, which may be empty.
@@ -112,8 +108,7 @@ impl End {
         Self::Succeeded { result: result.into() }
     }
 
-    /// Returns the history of the job's attempts: up to 2,048 bytes that only the queue interprets. It belongs to
-    /// [`Feature::Repair`].
+    /// Returns the history of the job's attempts: up to 2,048 bytes that only the queue interprets.
     ///
     /// Unless it is empty, it replaces the job's stored history. That is deleted when the job ends or is replaced, but a
     /// dead job keeps it, even if it is requeued or restarted.

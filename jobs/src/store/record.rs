@@ -38,7 +38,7 @@ pub struct JobRecord {
     /// For a delayed job, why it is delayed. It may be unknown if an older release delayed it.
     pub delay_reason: Option<DelayReason>,
     /// For a dead job, the time since it died. If an older release made it one, this may count from its last attempt's
-    /// start or from its push. It belongs to [`Feature::Repair`](super::Feature::Repair).
+    /// start or from its push.
     pub dead_for: Option<Duration>,
     /// For a running job, the time since its attempt started.
     pub running_for: Option<Duration>,

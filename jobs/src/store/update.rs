@@ -43,7 +43,7 @@ pub enum Hold {
     Held,
     /// The attempt holds its job, and should stop because the job was [cancelled](super::Command::Cancel).
     Cancelled,
-    /// The attempt has lost its job, as when [`renew`](super::JobStore::renew) returns `false`.
+    /// The attempt has lost its job.
     Lost,
     /// The attempt has already finished its job, in a transaction of the user's. See [`Update::is_last`].
     Finished,

@@ -39,9 +39,7 @@ pub(super) async fn report(queues: &[Arc<Shared>], cache: &Cache, bulk: &BulkAct
         queues.iter().zip(readings).map(|(queue, Reading { counts, read_at })| Snapshot {
             queue,
             now: queue.info.rt.now(),
-            lists: lists(queue, &counts)
-                .map(|(list, _)| (list, cache.tally(queue, list)))
-                .collect(),
+            lists: lists(&counts).map(|(list, _)| (list, cache.tally(queue, list))).collect(),
             counts,
             counted_at: read_at,
             bulk: bulk.status(queue)["bulk"].take(),
@@ -61,16 +59,16 @@ async fn counts(queue: &Shared, cache: &Cache, queues: usize) -> Reading {
 }
 
 /// Returns the lists of a queue that have jobs, with their lengths.
-fn lists(queue: &Shared, counts: &Result<Counts, Failure>) -> impl Iterator<Item = (Source, u64)> {
+fn lists(counts: &Result<Counts, Failure>) -> impl Iterator<Item = (Source, u64)> {
     let lengths = counts.iter().flat_map(|counts| Source::ALL.map(|list| (list, list.len(counts))));
-    lengths.filter(|(list, len)| *len > 0 && list.is_supported(queue))
+    lengths.filter(|(_, len)| *len > 0)
 }
 
 async fn refresh_tallies(queues: &[Arc<Shared>], readings: &[Reading], cache: &Cache) {
     let mut all = Vec::new();
     for (index, (queue, Reading { counts, .. })) in queues.iter().zip(readings).enumerate() {
         let stop_at = queue.info.rt.now().saturating_add(START_READS_FOR);
-        all.extend(lists(queue, counts).map(|(list, len)| (index, list, len, stop_at)));
+        all.extend(lists(counts).map(|(list, len)| (index, list, len, stop_at)));
     }
     // No list starves, and on the first request, short lists don't wait for long ones. Routine
     // reads come last, and take no share of the others' rate, so that they delay no error.

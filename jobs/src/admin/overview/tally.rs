@@ -68,16 +68,6 @@ impl Source {
         }
     }
 
-    pub(super) const fn is_supported(self, queue: &Shared) -> bool {
-        match self {
-            // Other stores don't say which delayed jobs await a retry.
-            Self::Delayed => queue.features.lifecycle,
-            // A store that can't list them fails the read, which the report then shows.
-            Self::Dead => true,
-            Self::RunningBehind | Self::RunningOnTime => queue.features.control,
-        }
-    }
-
     /// Delayed jobs are listed by due time, so retries tend to come first. The latest deaths come
     /// last, so that limit is twice the default `max_dead`.
     const fn state_and_limit(self) -> (JobState, usize) {

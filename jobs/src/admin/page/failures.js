@@ -18,9 +18,9 @@ const isInView = ({ name }) => view.queue == null || name === view.queue;
 const isRecentError = error => error.shares.some(share => share.recent);
 const shownFailures = errors => (view.all_errors ? errors : errors.slice(0, ERRORS_SHOWN));
 
-/** An empty pattern selects nothing, and not every store can end a backoff. */
+/** An empty pattern selects nothing. */
 function repairable({ pattern, shares }) {
-  return pattern === '' ? 0 : sum(shares, share => share.dead + (share.queue.features.repair ? share.awaiting_retry : 0));
+  return pattern === '' ? 0 : sum(shares, share => share.dead + share.awaiting_retry);
 }
 
 const mayHaveMore = error => error.shares.some(share => share.queue.scan.truncated);
@@ -70,7 +70,7 @@ function gapsIn(queues) {
   return [
     ...[...failures].map(error => gap('bad', `Can’t read the errors (${printable(error)}):`, ({ scan }) => scan.error === error)),
     gap('notable', 'The store doesn’t say whether some delayed jobs have failed:',
-      queue => (queue.features.lifecycle ? queue.delay_reasons?.unknown : queue.counts?.delayed) > 0),
+      queue => queue.delay_reasons?.unknown > 0),
     gap(null, 'Still reading:', ({ scan }) => scan.pending),
     gap('notable', 'Too many jobs to read them all, so there may be more errors:', ({ scan }) => scan.truncated && !scan.error),
   ].filter(isPresent);

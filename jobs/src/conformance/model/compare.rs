@@ -107,21 +107,17 @@ impl Model {
             found,
             (known.successor.is_some(), known.is_cancelling || known.marks.is_compensating),
         )?;
-        self.compare_record_marks(known, record)
+        Self::compare_record_marks(known, record)
     }
 
-    fn compare_record_marks(&self, known: &Known, record: &JobRecord) -> Checked {
-        if self.rules.has_lifecycle {
-            let reason = (record.state == JobState::Delayed).then_some(known.delay_reason);
-            let found = (record.delay_reason, record.is_displaced);
-            expect("(delay_reason, is_displaced)", found, (reason, known.marks.is_displaced))?;
-        }
-        if self.rules.has_repair {
-            let found = (&record.history, record.dead_for.is_some());
-            let expected = (&known.marks.history, known.place == Place::Dead);
-            expect("(history, whether it has a time of death)", found, expected)?;
-        }
-        Ok(())
+    fn compare_record_marks(known: &Known, record: &JobRecord) -> Checked {
+        let reason = (record.state == JobState::Delayed).then_some(known.delay_reason);
+        let found = (record.delay_reason, record.is_displaced);
+        expect("(delay_reason, is_displaced)", found, (reason, known.marks.is_displaced))?;
+
+        let found = (&record.history, record.dead_for.is_some());
+        let expected = (&known.marks.history, known.place == Place::Dead);
+        expect("(history, whether it has a time of death)", found, expected)
     }
 
     /// Compares a whole list, whose last page was read by `now`.

@@ -21,7 +21,6 @@ use crate::store::{
 pub(super) struct Model {
     lease: Duration,
     limits: GroupLimits,
-    pub(super) rules: Rules,
     pub(super) wall_clock: WallClock,
     pub(super) jobs: BTreeMap<String, Known>,
     /// The per-key queues. An id that occurs twice also marks the place of its successor.
@@ -33,15 +32,6 @@ pub(super) struct Model {
     /// Counts events. Jobs that become ready in the same event may be taken in any order.
     turn: u64,
     fence: u64,
-}
-
-/// The optional rules that the store follows.
-#[derive(Clone, Copy)]
-pub(super) struct Rules {
-    /// Successors take over early and keep their place.
-    pub(super) has_early_successors: bool,
-    pub(super) has_lifecycle: bool,
-    pub(super) has_repair: bool,
 }
 
 /// The effect of the wall clock on delays.
@@ -70,7 +60,7 @@ pub(super) struct Known {
     pub(super) marks: Marks,
 }
 
-/// What only stores with `Feature::Lifecycle` or `Feature::Repair` know about a job.
+/// A job's flags and history.
 #[derive(Default)]
 pub(super) struct Marks {
     /// It compensates if it is cancelled while it has steps.
@@ -207,11 +197,10 @@ impl Known {
 }
 
 impl Model {
-    pub(super) const fn new(lease: Duration, limits: GroupLimits, rules: Rules) -> Self {
+    pub(super) const fn new(lease: Duration, limits: GroupLimits) -> Self {
         Self {
             lease,
             limits,
-            rules,
             wall_clock: WallClock::Steady,
             jobs: BTreeMap::new(),
             keys: BTreeMap::new(),
@@ -243,7 +232,7 @@ impl Model {
     /// Whether a job's successor takes over as soon as the job is not running.
     fn yields_to_successor(&self, id: &str) -> bool {
         let yields = |job: &Known| job.successor.is_some() && job.steps.is_empty();
-        self.rules.has_early_successors && self.jobs.get(id).is_some_and(yields)
+        self.jobs.get(id).is_some_and(yields)
     }
 
     /// Leases may expire early after a crash, because the store may know that no other process is using it.
@@ -280,7 +269,7 @@ impl Model {
     fn set_successor(&mut self, job: NewJob, span: Span) {
         let id = job.id.clone();
         let old = &self.jobs[&id];
-        let has_place = self.rules.has_early_successors && job.key == old.job.key;
+        let has_place = job.key == old.job.key;
         if !old.successor.as_ref().is_some_and(|earlier| keeps_place(earlier, &job)) {
             self.drop_successor(&id);
             if let Some(key) = job.key.clone().filter(|_| has_place) {

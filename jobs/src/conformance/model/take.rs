@@ -76,7 +76,7 @@ impl Model {
         expect("(group, priority)", (&job.group, job.priority), (&pushed.group, pushed.priority))?;
         expect("the attributes", &job.attributes, &pushed.attributes)?;
         check(known.has_steps(&job.steps), || format!("its steps are not {:?}", known.steps))?;
-        self.compare_marks(job, known)?;
+        Self::compare_marks(job, known)?;
 
         self.fence = job.fence;
         if let Some(known) = self.jobs.get_mut(&job.id) {
@@ -86,10 +86,7 @@ impl Model {
         Ok(())
     }
 
-    fn compare_marks(&self, job: &Started, Known { marks, error, .. }: &Known) -> Checked {
-        if !self.rules.has_lifecycle {
-            return Ok(());
-        }
+    fn compare_marks(job: &Started, Known { marks, error, .. }: &Known) -> Checked {
         let found = (&job.last_error, job.was_postponed);
         expect("(last_error, was_postponed)", found, (error, marks.was_postponed))?;
         let found = (job.is_cancelled, job.is_displaced, job.is_woken);

@@ -1,7 +1,7 @@
-//! Random calls, whose results are compared with the model. This file has the calls of every store, and `features` those of
-//! optional features.
+//! Random calls, whose results are compared with the model. This file has pushes, takes and
+//! renewals, and `control` has the commands, replacements and lookups.
 
-mod features;
+mod control;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use mtaio_runtime::{DynRuntime, Instant, Runtime, RuntimeExt};
 
+use super::Suite;
 use super::clock::ShiftedClock;
-use super::model::{Checked, Model, Rules, Span, WallClock, expect};
-use super::{Suite, probe};
+use super::model::{Checked, Model, Span, WallClock, expect};
 use crate::store::{
-    End, Ended, Feature, Hold, JobStore, NewJob, Priority, QueueInfo, Start, Started, StoreError,
+    End, Ended, Hold, JobStore, NewJob, Priority, QueueInfo, Start, Started, StoreError,
     StoreFuture, Update,
 };
 
@@ -26,13 +26,6 @@ pub(super) async fn check<S: JobStore>(
     mut open: impl AsyncFnMut() -> S,
 ) {
     let mut test = Test::new(suite, store);
-    let scratch = suite.queue("random probe", suite.rt.clone());
-    test.model.rules.has_lifecycle =
-        test.done(probe::has_feature(&*test.store, &scratch, Feature::Lifecycle).await);
-    test.model.rules.has_repair =
-        test.done(probe::has_feature(&*test.store, &scratch, Feature::Repair).await);
-    test.model.rules.has_early_successors =
-        test.done(probe::has_early_successors(&*test.store, &scratch).await);
     for _ in 0..suite.steps {
         if let Some(crash) = test.step().await {
             test.store = Arc::new(open().await);
@@ -70,13 +63,10 @@ impl Test {
         let mut info = suite.queue("random", DynRuntime::new(&clock));
         info.lease = suite.lease;
         let limits = &mut info.group_limits;
-        if store.supports(Feature::Groups) {
-            limits.max_running = (rt.entropy() % 3 == 0).then_some(3);
-            limits.max_running_per_group = Some(rt.entropy() % 3).filter(|cap| *cap > 0);
-        }
-        // `check` probes the store for them.
-        let rules = Rules { has_early_successors: false, has_lifecycle: false, has_repair: false };
-        let (model, log) = (Model::new(suite.lease, *limits, rules), Vec::new());
+        limits.max_running = (rt.entropy() % 3 == 0).then_some(3);
+        limits.max_running_per_group = Some(rt.entropy() % 3).filter(|cap| *cap > 0);
+        let model = Model::new(suite.lease, *limits);
+        let log = Vec::new();
         Self { rt, clock, info, store, model, delay: suite.delay, pushed: 0, failed: None, log }
     }
 
@@ -97,21 +87,19 @@ impl Test {
     /// The settings of a caller whose limits must not apply, because it only reads or sends commands.
     fn operator(&self) -> QueueInfo {
         let mut info = self.info.clone();
-        if self.model.rules.has_lifecycle {
-            (info.max_remembered, info.max_result_bytes) = (0, 0);
-        }
+        (info.max_remembered, info.max_result_bytes) = (0, 0);
         info
     }
 
     async fn step(&mut self) -> Option<Crash> {
-        if self.store.supports(Feature::Control) && self.below(5) < 2 {
-            return self.feature_step().await;
+        if self.below(5) < 2 {
+            return self.control_step().await;
         }
         match self.below(16) {
             0..=4 => return self.push().await,
             5..=10 => return self.take().await,
             11 => self.renew().await,
-            12 => self.repeat_or_remove().await,
+            12 => self.retry_or_remove().await,
             13 => {
                 let time = if self.one_in(2) { self.delay } else { self.info.lease };
                 self.note(format!("{time:?} pass"));
@@ -174,17 +162,15 @@ impl Test {
         } else if self.one_in(2) {
             job.key = Some(format!("key {}", self.below(3)));
         }
-        if self.store.supports(Feature::Control) && self.one_in(4) {
+        if self.one_in(4) {
             job.attributes = format!("attributes {}", self.pushed).into();
         }
-        if self.store.supports(Feature::Groups) {
-            job.group = Some(self.some_group()).filter(|_| !self.one_in(3));
-            job.priority = match self.below(6) {
-                0 => Priority::High,
-                1 => Priority::Low,
-                _ => Priority::Normal,
-            };
-        }
+        job.group = Some(self.some_group()).filter(|_| !self.one_in(3));
+        job.priority = match self.below(6) {
+            0 => Priority::High,
+            1 => Priority::Low,
+            _ => Priority::Normal,
+        };
         job
     }
 
@@ -208,11 +194,9 @@ impl Test {
 
     /// Random outcomes for some of the known attempts.
     fn outcomes(&self) -> Vec<Ended> {
-        let Rules { has_lifecycle, has_repair, .. } = self.model.rules;
-        let kinds = if self.store.supports(Feature::Control) { 13 } else { 8 };
         let outcome = |start: Start| {
             let text = format!("of attempt {}", start.fence);
-            let end = match self.below(kinds) {
+            let end = match self.below(13) {
                 0..=2 => End::Finished,
                 3 => End::failed(text, self.delay),
                 4 => End::given_up(text),
@@ -220,14 +204,14 @@ impl Test {
                 8 => End::succeeded(text),
                 9 if self.one_in(2) => End::snoozed(self.delay),
                 9 => End::postponed(text, self.delay),
-                10 if has_lifecycle => End::sleeping(self.delay),
+                10 => End::sleeping(self.delay),
                 _ => return None,
             };
-            let has_history = has_repair && self.one_in(2);
+            let has_history = self.one_in(2);
             let history = if has_history { start.fence.to_string().into() } else { Vec::new() };
             Some(Ended { start, end: end.with_history(history) })
         };
-        let late = self.failed.clone().filter(|_| has_lifecycle && self.one_in(4));
+        let late = self.failed.clone().filter(|_| self.one_in(4));
         self.model.starts().into_iter().chain(late).filter_map(outcome).collect()
     }
 
@@ -247,8 +231,7 @@ impl Test {
     /// The settings for a take. Sometimes all priorities are overdue, and only quotas hold them back.
     fn worker(&self) -> QueueInfo {
         let mut info = self.info.clone();
-        if self.model.rules.has_lifecycle && self.store.supports(Feature::Groups) && self.one_in(3)
-        {
+        if self.one_in(3) {
             info.group_limits.max_priority_wait = Duration::ZERO;
             info.set_overdue_quota(Priority::Normal, self.below(2));
             info.set_overdue_quota(Priority::Low, self.below(2));
@@ -258,11 +241,9 @@ impl Test {
 
     fn reported(&mut self, ended: &[Ended], mut overruled: Vec<(u64, Hold)>, start: Instant) {
         let mut expected = self.model.all_ended(ended, self.since(start));
-        if self.model.rules.has_lifecycle {
-            overruled.sort_by_key(|(fence, _)| *fence);
-            expected.sort_by_key(|(fence, _)| *fence);
-            self.check(expect("the overruled outcomes", overruled, expected));
-        }
+        overruled.sort_by_key(|(fence, _)| *fence);
+        expected.sort_by_key(|(fence, _)| *fence);
+        self.check(expect("the overruled outcomes", overruled, expected));
         if let Some(failed) = ended.iter().find(|ended| matches!(ended.end, End::Failed { .. })) {
             self.failed = Some(failed.start.clone());
         }
@@ -284,14 +265,10 @@ impl Test {
     async fn renew(&mut self) {
         let starts = self.some_starts();
         self.note(format!("renew {starts:?}"));
-        let start = self.rt.now();
-        let held = self.done(self.store.renew(&self.info, starts.clone()).await);
-        self.check(expect("the number of replies", held.len(), starts.len()));
-        let reply = |(is_held, start): (bool, &Start)| {
-            if is_held { self.model.jobs[&start.id].hold() } else { Hold::Lost }
-        };
-        let replies = held.into_iter().zip(&starts).map(reply).collect();
         let updates: Vec<_> = starts.into_iter().map(Update::new).collect();
+
+        let start = self.rt.now();
+        let replies = self.done(self.store.update(&self.info, updates.clone()).await);
         self.updated(&updates, replies, &self.info.clone(), start);
     }
 
@@ -310,7 +287,7 @@ impl Test {
         }
     }
 
-    async fn repeat_or_remove(&mut self) {
+    async fn retry_or_remove(&mut self) {
         let dead = self.done(self.store.dead(&self.operator(), 0, 1_000).await);
         self.check(self.model.compare_dead(&dead));
         let ids: Vec<String> =
@@ -318,8 +295,8 @@ impl Test {
         if self.one_in(2) {
             return self.remove(ids).await;
         }
-        self.note(format!("repeat {ids:?}"));
-        let requeued = self.done(self.store.repeat(&self.operator(), ids.clone()).await);
+        self.note(format!("retry {ids:?}"));
+        let requeued = self.done(self.store.retry(&self.operator(), ids.clone()).await);
         self.check(expect("the requeued jobs", requeued, ids.len()));
         ids.iter().for_each(|id| self.model.requeued(id));
     }

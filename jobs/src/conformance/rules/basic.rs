@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::queue::{Queue, ended, job, keyed};
 use crate::conformance::HOUR;
-use crate::store::{End, Feature, NewJob, Pushed, StoreError};
+use crate::store::{End, NewJob, Pushed, StoreError};
 
 rules![
     renewals_extend_a_lease,
@@ -150,7 +150,7 @@ async fn texts_may_contain_any_character(queue: Queue) {
     let dead = queue.ok(queue.store.dead(&queue.info, 0, 100).await);
     let found: Vec<_> = dead.iter().map(|job| (&*job.id, &*job.error)).collect();
     queue.expect("(id, error) of the dead jobs", found, ids.iter().map(|id| (*id, *id)).collect());
-    queue.expect("the number of requeued jobs", queue.repeat(&["a\0"]).await, 1);
+    queue.expect("the number of requeued jobs", queue.retry(&["a\0"]).await, 1);
     queue.expect("the number of removed jobs", queue.remove(&["a\0b", "\0\0"]).await, 1);
     queue.finish_in_order(&["a\0"]).await;
 }
@@ -158,8 +158,7 @@ async fn texts_may_contain_any_character(queue: Queue) {
 async fn delays_may_be_huge(queue: Queue) {
     // More nanoseconds than fit in 64 bits.
     let millennium = HOUR * 24 * 365 * 1_000;
-    let longest = if queue.supports(Feature::Control) { Duration::MAX } else { millennium };
-    for (id, delay) in [("a", millennium), ("b", longest)] {
+    for (id, delay) in [("a", millennium), ("b", Duration::MAX)] {
         queue.push(NewJob { delay, ..job(id) }).await;
         queue.run(job(&format!("failed {id}")), End::failed("no", delay)).await;
         let done = NewJob { remember: delay, ..job(&format!("done {id}")) };

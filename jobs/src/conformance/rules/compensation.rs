@@ -1,4 +1,4 @@
-//! Cancelled jobs that run again, which needs `Feature::Lifecycle` and `Feature::Steps`.
+//! Cancelled jobs that run again.
 
 use super::queue::{Queue, ended, job, keyed, replacing, start, strings, unsuccessful_ends};
 use crate::conformance::HOUR;
@@ -143,7 +143,7 @@ async fn a_job_that_compensates_keeps_its_place(queue: Queue) {
     queue.end(&second, End::given_up("no")).await;
     let head = queue.begin_with_step(keyed("head")).await;
     queue.end(&head, End::sleeping(HOUR)).await;
-    queue.repeat(&["second"]).await;
+    queue.retry(&["second"]).await;
     queue.push(keyed("last")).await;
     queue.cancel(&["second"], 1).await;
     queue.expect_idle().await;
@@ -183,7 +183,7 @@ async fn compensation_is_retried_and_may_die(queue: Queue) {
     queue.cancel(&["a"], 0).await;
     let record = queue.record("a").await;
     queue.expect("(state, is_cancelling)", (record.state, record.is_cancelling), (Dead, true));
-    queue.expect("the requeued jobs", queue.repeat(&["a"]).await, 1);
+    queue.expect("the requeued jobs", queue.retry(&["a"]).await, 1);
     queue.compensate("a").await;
 }
 

@@ -7,7 +7,7 @@ use mtaio_runtime::RuntimeExt;
 
 use super::queue::{Queue, ended, job, replacing, start, strings};
 use crate::store::{
-    Command, End, Ended, Feature, JobState, NewJob, Started, StoreError, StoredStep, Update,
+    Command, End, Ended, JobState, NewJob, Started, StoreError, StoredStep, Update,
 };
 use crate::sync::lock;
 
@@ -117,12 +117,10 @@ async fn work(
 
 async fn concurrent_workers_share_no_job_key_or_slot(queue: Queue) {
     share_jobs(queue.clone(), &[None]).await;
-    if queue.supports(Feature::Groups) {
-        let capped = queue.sibling(" capped").with_limits(|limits| {
-            (limits.max_running, limits.max_running_per_group) = (Some(5), Some(2));
-        });
-        share_jobs(capped, &[None, Some("a"), Some("b")]).await;
-    }
+    let capped = queue.sibling(" capped").with_limits(|limits| {
+        (limits.max_running, limits.max_running_per_group) = (Some(5), Some(2));
+    });
+    share_jobs(capped, &[None, Some("a"), Some("b")]).await;
 }
 
 /// Each caller pushes jobs with a key of its own, and takes any jobs.
@@ -181,7 +179,7 @@ async fn concurrent_retries_and_removals_count_once(queue: Queue) {
     })
     .await;
     queue.expect_counts([0, 0, 0, 3]).await;
-    let requeued = together(&queue, |queue, _| async move { queue.repeat(&IDS).await }).await;
+    let requeued = together(&queue, |queue, _| async move { queue.retry(&IDS).await }).await;
     queue.expect("the requeued jobs", requeued.iter().sum(), IDS.len());
     queue.expect_counts([3, 0, 0, 0]).await;
     let removed = together(&queue, |queue, _| async move { queue.remove(&IDS).await }).await;
@@ -190,14 +188,10 @@ async fn concurrent_retries_and_removals_count_once(queue: Queue) {
 }
 
 async fn concurrent_commands_and_updates_lose_nothing(queue: Queue) {
-    if !queue.supports(Feature::Control) {
-        return;
-    }
-    let has_steps = queue.supports(Feature::Steps);
     let running = start(&queue.begin(job("running")).await);
     let changed = together(&queue, |queue, caller| {
         let mut update = Update::new(running.clone());
-        update.steps.extend(has_steps.then(|| StoredStep::new(caller.to_string(), [])));
+        update.steps.push(StoredStep::new(caller.to_string(), []));
         async move {
             queue.push(replacing(job("replaced"), &caller.to_string())).await;
             let cancel = Command::Cancel(strings(&["running"]));
@@ -210,6 +204,6 @@ async fn concurrent_commands_and_updates_lose_nothing(queue: Queue) {
     queue.expect_counts([1, 1, 0, 0]).await;
     let record = queue.record("running").await;
     let found = (record.state, record.is_cancelling, record.steps.len());
-    let expected = (JobState::Running, true, if has_steps { CALLERS } else { 0 });
+    let expected = (JobState::Running, true, CALLERS);
     queue.expect("(state, is_cancelling, steps)", found, expected);
 }

@@ -1,10 +1,10 @@
-//! `Feature::Conditions`.
+//! Cancellations and removals that apply only in a given state.
 
 use super::queue::{Queue, delayed, job, keyed, replacing, start, strings};
 use crate::conformance::HOUR;
 use crate::store::DelayReason::{AwaitingRetry, Scheduled, Sleeping, Snoozed};
 use crate::store::JobState::{Cancelled, Dead, Delayed, Running, Succeeded, Waiting};
-use crate::store::{Command, Condition, End, Feature, Hold, Update};
+use crate::store::{Command, Condition, End, Hold, Update};
 
 rules![
     a_condition_selects_one_state,
@@ -73,9 +73,6 @@ async fn a_spared_job_keeps_its_attempt_and_its_successor(queue: Queue) {
 }
 
 async fn only_a_conditional_cancellation_compensates(queue: Queue) {
-    if !queue.supports(Feature::Steps) {
-        return;
-    }
     for id in ["cancelled", "removed"] {
         let attempt = queue.begin_with_step(job(id)).await;
         queue.end(&attempt, End::sleeping(HOUR)).await;

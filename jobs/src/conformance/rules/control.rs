@@ -1,4 +1,4 @@
-//! Updates, outcomes, cancellations and pauses, which belong to `Feature::Control`.
+//! Updates, outcomes, cancellations and pauses.
 
 use std::time::{Duration, SystemTime};
 
@@ -167,7 +167,7 @@ async fn whatever_frees_a_job_ends_a_wait(queue: Queue) {
     queue.end(&b, End::failed("no", HOUR)).await;
     queue.expect_wakeup("a cancellation that frees a key", Box::pin(queue.cancel(&["b"], 1))).await;
     queue.finish_in_order(&["c"]).await;
-    let retry = async { queue.expect("the requeued jobs", queue.repeat(&["a"]).await, 1) };
+    let retry = async { queue.expect("the requeued jobs", queue.retry(&["a"]).await, 1) };
     queue.expect_wakeup("a retry", Box::pin(retry)).await;
 }
 

@@ -1,4 +1,4 @@
-//! `Feature::Groups`. The first character of an id is the job's group, and `-` stands for none.
+//! Groups, priorities and caps. The first character of an id is the job's group, and `-` stands for none.
 
 use std::time::Duration;
 

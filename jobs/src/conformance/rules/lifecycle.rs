@@ -1,4 +1,4 @@
-//! Reasons for delays, overruled outcomes, displaced jobs, quotas and limits, which belong to `Feature::Lifecycle`.
+//! Reasons for delays, overruled outcomes, displaced jobs, quotas and limits.
 
 use std::time::Duration;
 
@@ -10,8 +10,7 @@ use crate::store::DelayReason::{AwaitingRetry, Scheduled, Sleeping, Snoozed};
 use crate::store::JobState::{Cancelled, Dead, Delayed, Running, Succeeded, Unknown, Waiting};
 use crate::store::Priority::{High, Low, Normal};
 use crate::store::{
-    Command, DelayReason, Detail, End, Feature, Filter, GroupQuery, GroupRate, Hold, NewJob,
-    Started, Update,
+    Command, DelayReason, Detail, End, Filter, GroupQuery, GroupRate, Hold, NewJob, Started, Update,
 };
 
 rules![
@@ -65,14 +64,12 @@ impl Queue {
         self.find(&["spare"], Detail::Full).await;
         self.list(&Filter::State(Succeeded), None, 10).await;
         self.ok(self.store.dead(&self.info, 0, 10).await);
-        self.repeat(&["unknown"]).await;
+        self.retry(&["unknown"]).await;
         self.control(Command::Pause, 1).await;
         self.control(Command::Resume, 1).await;
         self.cancel(&["unknown"], 0).await;
         self.expect("the removed jobs", self.remove(&["spare"]).await, 1);
-        if self.supports(Feature::Groups) {
-            self.groups(GroupQuery::Busiest(10)).await;
-        }
+        self.groups(GroupQuery::Busiest(10)).await;
     }
 }
 
@@ -103,7 +100,7 @@ async fn workers_learn_whether_a_job_was_postponed(queue: Queue) {
     ] {
         let what = format!("`was_postponed` after {end:?}");
         queue.end(&attempt, end).await;
-        queue.repeat(&["a"]).await;
+        queue.retry(&["a"]).await;
         queue.outlast(delay).await;
         [attempt] = queue.take(["a"]).await;
         queue.expect(&what, attempt.was_postponed, expected);
@@ -208,7 +205,7 @@ async fn a_displaced_job_is_marked_until_it_runs_as_usual(queue: Queue) {
     queue.end(&attempt, End::given_up("no")).await;
     let record = queue.record("a").await;
     queue.expect("(state, is_displaced)", (record.state, record.is_displaced), (Dead, true));
-    queue.repeat(&["a"]).await;
+    queue.retry(&["a"]).await;
     queue.take_displaced("a", false).await;
 }
 
@@ -218,7 +215,7 @@ async fn only_dead_jobs_are_removed_as_dead(queue: Queue) {
     queue.run(job("failed"), End::failed("no", HOUR)).await;
     queue.begin(job("running")).await;
     queue.run(job("requeued"), End::given_up("no")).await;
-    queue.repeat(&["requeued"]).await;
+    queue.retry(&["requeued"]).await;
     let ids = ["dead", "done", "failed", "running", "requeued", "unknown", "dead"];
     queue.control(Command::RemoveDead(strings(&ids)), 1).await;
     let states = [Cancelled, Succeeded, Delayed, Running, Waiting, Unknown];
@@ -251,9 +248,6 @@ async fn only_takes_evict_results(queue: Queue) {
 }
 
 async fn reads_do_not_reset_a_rate(queue: Queue) {
-    if !queue.supports(Feature::Groups) {
-        return;
-    }
     let rate = GroupRate { interval: HOUR, burst: 2 };
     let rated = queue.with_limits(|limits| limits.rate_per_group = Some(rate));
     let member = |id| NewJob { group: Some("group".to_owned()), ..job(id) };
@@ -267,9 +261,7 @@ async fn reads_do_not_reset_a_rate(queue: Queue) {
 }
 
 async fn quotas_limit_overdue_priorities(queue: Queue) {
-    let Some(queue) = with_overdue_jobs(&queue, &["l1", "l2", "l3", "n1", "n2", "n3"]).await else {
-        return;
-    };
+    let queue = with_overdue_jobs(&queue, &["l1", "l2", "l3", "n1", "n2", "n3"]).await;
     queue.push_all(["h1", "h2", "h3", "h4", "h5", "h6", "h7"].map(ranked).into()).await;
     with_quotas(&queue, 0, 0).take(["h1", "h2"]).await;
     with_quotas(&queue, 0, 1).take(["l1", "h3", "h4"]).await;
@@ -281,7 +273,7 @@ async fn quotas_limit_overdue_priorities(queue: Queue) {
 }
 
 async fn quotas_only_apply_while_a_higher_priority_has_a_job(queue: Queue) {
-    let Some(queue) = with_overdue_jobs(&queue, &["l1", "l2", "n1", "n2"]).await else { return };
+    let queue = with_overdue_jobs(&queue, &["l1", "l2", "n1", "n2"]).await;
     queue.control(Command::PauseGroup("paused".to_owned()), 1).await;
     queue.push(NewJob { group: Some("paused".to_owned()), ..ranked("h1") }).await;
     with_quotas(&queue, 0, 0).take_all(["n1", "n2", "l1", "l2"]).await;
@@ -297,14 +289,11 @@ fn ranked(id: &str) -> NewJob {
     NewJob { priority, ..job(id) }
 }
 
-/// Pushes jobs and waits until they are overdue, if the store has priorities.
-async fn with_overdue_jobs(queue: &Queue, ids: &[&str]) -> Option<Queue> {
-    if !queue.supports(Feature::Groups) {
-        return None;
-    }
+/// Pushes jobs and waits until they are overdue.
+async fn with_overdue_jobs(queue: &Queue, ids: &[&str]) -> Queue {
     queue.push_all(ids.iter().map(|id| ranked(id)).collect()).await;
     queue.outlast(queue.delay).await;
-    Some(queue.with_limits(|limits| limits.max_priority_wait = queue.delay))
+    queue.with_limits(|limits| limits.max_priority_wait = queue.delay)
 }
 
 fn with_quotas(queue: &Queue, normal: u64, low: u64) -> Queue {

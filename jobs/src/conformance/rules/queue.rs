@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, join, select};
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 
-use crate::conformance::{HOUR, ROUNDING, probe};
+use crate::conformance::{HOUR, ROUNDING};
 use crate::store::{
-    Command, Counts, Detail, End, Ended, Feature, Filter, GroupLimits, GroupQuery, GroupStatus,
-    Hold, JobRecord, JobState, JobStore, NewJob, Pushed, QueueInfo, Replace, Start, Started,
-    StoreError, StoredStep, Taken, Update,
+    Command, Counts, Detail, End, Ended, Filter, GroupLimits, GroupQuery, GroupStatus, Hold,
+    JobRecord, JobState, JobStore, NewJob, Pushed, QueueInfo, Replace, Start, Started, StoreError,
+    StoredStep, Taken, Update,
 };
 
 /// How long a `wait` may take after something has happened.
@@ -98,15 +98,6 @@ impl Queue {
     /// Another queue, whose name starts with this one's.
     pub(super) fn sibling(&self, suffix: &str) -> Self {
         self.with(|info| info.name = format!("{}{suffix}", info.name).into())
-    }
-
-    pub(super) fn supports(&self, feature: Feature) -> bool {
-        self.store.supports(feature)
-    }
-
-    /// See [`probe::has_early_successors`].
-    pub(super) async fn has_early_successors(&self) -> bool {
-        self.ok(probe::has_early_successors(&*self.store, &self.sibling(" probe").info).await)
     }
 
     pub(super) fn now(&self) -> Instant {
@@ -284,10 +275,11 @@ impl Queue {
         matches!(waiting.await, Either::Left(_))
     }
 
+    /// Renews a lease, and returns whether the attempt still holds its job.
     pub(super) async fn renew(&self, job: &Started) -> bool {
-        let held = self.ok(self.store.renew(&self.info, vec![start(job)]).await);
-        self.expect("the number of replies", held.len(), 1);
-        held[0]
+        let replies = self.ok(self.store.update(&self.info, vec![Update::new(start(job))]).await);
+        self.expect("the number of replies", replies.len(), 1);
+        replies[0] != Hold::Lost
     }
 
     /// Sends an update, which must get this reply.
@@ -296,8 +288,8 @@ impl Queue {
         self.expect("the reply to an update", replies, vec![expected]);
     }
 
-    pub(super) async fn repeat(&self, ids: &[&str]) -> usize {
-        self.ok(self.store.repeat(&self.info, strings(ids)).await)
+    pub(super) async fn retry(&self, ids: &[&str]) -> usize {
+        self.ok(self.store.retry(&self.info, strings(ids)).await)
     }
 
     pub(super) async fn remove(&self, ids: &[&str]) -> usize {

@@ -1,4 +1,4 @@
-//! States, results and lists, which belong to `Feature::Control`.
+//! States, results and lists.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ async fn records_describe_their_jobs(queue: Queue) {
         };
         queue.expect("(payload, attributes)", (record.payload, record.attributes), expected);
     }
-    queue.expect("the requeued jobs", queue.repeat(&["a", "a", "unknown"]).await, 1);
+    queue.expect("the requeued jobs", queue.retry(&["a", "a", "unknown"]).await, 1);
     let [attempt] = queue.take(["a"]).await;
     queue.expect("after a retry", (attempt.attempt, &attempt.attributes), (1, &attributes));
     queue.end(&attempt, End::Finished).await;

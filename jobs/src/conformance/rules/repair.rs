@@ -1,11 +1,11 @@
-//! `Feature::Repair`.
+//! Running delayed jobs now, histories, and times of death.
 
 use super::basic::large_value;
 use super::queue::{Queue, delayed, job, keyed, replacing, start, strings};
 use crate::conformance::{HOUR, ROUNDING};
 use crate::store::DelayReason::{AwaitingRetry, Scheduled, Sleeping, Snoozed};
 use crate::store::JobState::{Delayed, Waiting};
-use crate::store::{Command, Detail, End, Feature, Hold, NewJob, Started, Update};
+use crate::store::{Command, Detail, End, Hold, NewJob, Started, Update};
 
 rules![
     a_dead_job_has_a_time_of_death,
@@ -30,7 +30,7 @@ impl Queue {
         self.end(attempt, end).await;
         let ids = vec![attempt.id.clone()];
         self.ok(self.store.control(&self.info, Command::RunNow(ids, None)).await);
-        self.repeat(&[&attempt.id]).await;
+        self.retry(&[&attempt.id]).await;
         let [next] = self.take_all([&attempt.id]).await;
         next
     }
@@ -48,7 +48,7 @@ async fn a_dead_job_has_a_time_of_death(queue: Queue) {
         let range = queue.delay..=(queue.now() - began) + queue.delay / 4 + ROUNDING;
         let is_right = found.is_some_and(|found| range.contains(&found));
         queue.expect(&format!("whether `dead_for`, {found:?}, is in {range:?}"), is_right, true);
-        queue.repeat(&["a"]).await;
+        queue.retry(&["a"]).await;
         [attempt] = queue.take(["a"]).await;
     }
 }
@@ -82,16 +82,13 @@ async fn jobs_run_now_for_one_reason(queue: Queue) {
 
 async fn a_job_that_runs_now_keeps_its_attempts_and_its_place(queue: Queue) {
     let first = queue.begin(keyed("a")).await;
-    let has_steps = queue.supports(Feature::Steps);
-    if has_steps {
-        queue.store_step(&first, Hold::Held).await;
-    }
+    queue.store_step(&first, Hold::Held).await;
     queue.end(&first, End::failed("no", HOUR)).await;
     queue.push(keyed("behind")).await;
     queue.expect_wakeup("running a job now", Box::pin(queue.run_now(&["a"], 1))).await;
     let [second] = queue.take_all(["a"]).await;
     let found = (second.attempt, second.last_error.as_deref(), second.steps.len(), second.is_woken);
-    let expected = (2, Some("no"), has_steps.into(), false);
+    let expected = (2, Some("no"), 1, false);
     queue.expect("(attempt, last_error, steps, is_woken)", found, expected);
     queue.expect("the push time", second.pushed_at, first.pushed_at);
 }
@@ -109,9 +106,6 @@ async fn a_scheduled_job_joins_its_key_when_it_runs_now(queue: Queue) {
 }
 
 async fn running_now_respects_pauses_and_caps(queue: Queue) {
-    if !queue.supports(Feature::Groups) {
-        return;
-    }
     let queue = queue.with_limits(|limits| limits.max_running_per_group = Some(1));
     let member = |id: &str| NewJob { group: Some(id[..1].to_owned()), ..job(id) };
     queue.run(member("a1"), End::failed("no", HOUR)).await;
@@ -149,9 +143,6 @@ async fn a_sleeping_job_is_woken_until_it_is_snoozed(queue: Queue) {
 }
 
 async fn a_step_or_compensation_clears_the_woken_mark(queue: Queue) {
-    if !queue.supports(Feature::Steps) {
-        return;
-    }
     let first = queue.begin_with_step(job("a")).await;
     let woken = queue.rerun(&first, End::sleeping(HOUR)).await;
     queue.store_step(&woken, Hold::Held).await;

@@ -1,4 +1,4 @@
-//! Replacements and successors, which belong to `Feature::Control`.
+//! Replacements and successors.
 
 use super::queue::{Queue, ended, job, keyed, replacing, start};
 use crate::conformance::HOUR;
@@ -13,7 +13,6 @@ rules![
     postponement_is_limited,
     a_started_job_gets_one_successor,
     a_successor_is_pushed_when_its_predecessor_is_over,
-    a_successor_waits_for_retries,
     cancelling_or_removing_drops_the_successor,
     a_removed_job_can_be_replaced_while_it_runs,
 ];
@@ -53,15 +52,11 @@ async fn a_waiting_job_is_replaced_in_place(queue: Queue) {
     let queue = queue.with(|info| info.max_jobs = 4);
     let first = NewJob { attributes: b"old".to_vec(), ..keyed("a") };
     queue.push_all(vec![first, job("b"), keyed("c"), keyed("d")]).await;
-    queue.outlast(queue.delay).await;
     let third = NewJob { attributes: b"new".to_vec(), ..keyed("c") };
     queue.push_all(vec![replacing(third, "c2"), replacing(keyed("a"), "a2")]).await;
     queue.expect_counts([4, 0, 0, 0]).await;
     let [a, _] = queue.take_all(["a", "b"]).await;
     queue.expect("(payload, attributes)", (&a.payload[..], &a.attributes[..]), (b"a2", b""));
-    if !queue.has_early_successors().await {
-        queue.expect("whether the push time is inherited", a.age >= queue.delay, true);
-    }
     let c = queue.expect_take(vec![ended(&a, End::Finished)], 2, &["c"]).await.remove(0);
     queue.expect("(payload, attributes)", (&c.payload[..], &c.attributes[..]), (b"c2", b"new"));
 }
@@ -138,7 +133,6 @@ async fn a_started_job_gets_one_successor(queue: Queue) {
 }
 
 async fn a_successor_is_pushed_when_its_predecessor_is_over(queue: Queue) {
-    let keeps_place = queue.has_early_successors().await;
     for (id, end) in [("succeeded", End::succeeded("old")), ("dead", End::given_up("no"))] {
         let first = queue.begin(NewJob { attributes: b"old".to_vec(), ..keyed(id) }).await;
         queue.update(Update { progress: Some(7), ..Update::new(start(&first)) }, Hold::Held).await;
@@ -155,31 +149,8 @@ async fn a_successor_is_pushed_when_its_predecessor_is_over(queue: Queue) {
         let found = (record.last_error, record.result, record.attributes);
         queue.expect("(last_error, result, attributes)", found, (None, None, Vec::new()));
         queue.expect_counts([2, 0, 0, 0]).await;
-        queue.finish_in_order(&if keeps_place { [id, &behind] } else { [&behind, id] }).await;
+        queue.finish_in_order(&[id, &behind]).await;
     }
-}
-
-async fn a_successor_waits_for_retries(queue: Queue) {
-    if queue.has_early_successors().await {
-        return;
-    }
-    queue.run(job("a"), End::failed("no", queue.delay)).await;
-    queue.push(replacing(NewJob { delay: HOUR, ..job("a") }, "new")).await;
-    queue.outlast(queue.delay).await;
-    let [retry] = queue.take_all(["a"]).await;
-    queue.expect("(payload, attempt)", (&retry.payload[..], retry.attempt), (b"a", 2));
-    queue.expect_take(vec![ended(&retry, End::Finished)], 1, &[]).await;
-    queue.expect_states(&[("a", Delayed)]).await;
-
-    // The job has used no attempt, but it has a successor, so it has started.
-    let first = queue.begin(job("b")).await;
-    queue.push(replacing(job("b"), "second")).await;
-    queue.end(&first, End::GivenBack).await;
-    queue.push(replacing(job("b"), "third")).await;
-    let [again] = queue.take_all(["b"]).await;
-    queue.expect("the payload", &again.payload[..], b"b");
-    queue.end(&again, End::Finished).await;
-    queue.expect_replacement("b", "third").await;
 }
 
 async fn cancelling_or_removing_drops_the_successor(queue: Queue) {

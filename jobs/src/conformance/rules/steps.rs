@@ -1,4 +1,4 @@
-//! `Feature::Steps`.
+//! Durable steps.
 
 use super::basic::{large_value, unusual_texts};
 use super::queue::{Queue, ended, job, replacing, start, strings};
@@ -85,7 +85,7 @@ async fn a_dead_job_keeps_its_steps(queue: Queue) {
     queue.control(restart(), 0).await;
     queue.end(&first, End::given_up("no")).await;
     queue.expect("the steps of a dead job", &queue.record("a").await.steps, &steps);
-    queue.expect("the requeued jobs", queue.repeat(&["a"]).await, 1);
+    queue.expect("the requeued jobs", queue.retry(&["a"]).await, 1);
     let [second] = queue.take(["a"]).await;
     let found = (&second.steps, second.pushed_at);
     queue.expect("(steps, pushed_at) after a retry", found, (&steps, first.pushed_at));

@@ -1,11 +1,11 @@
-//! Replacements and successors with `Feature::Lifecycle`.
+//! When a successor takes over, and which place it gets.
 
 use std::time::Duration;
 
 use super::queue::{Queue, delayed, ended, job, keyed, replacing, start, unsuccessful_ends};
 use crate::conformance::{HOUR, ROUNDING};
 use crate::store::JobState::{Cancelled, Delayed, Waiting};
-use crate::store::{End, Feature, Hold, NewJob, Priority, Replace, Update};
+use crate::store::{End, Hold, NewJob, Priority, Replace, Update};
 
 rules![
     a_successor_takes_over_when_the_lease_expires,
@@ -113,9 +113,6 @@ async fn a_successor_takes_over_when_it_is_pushed(queue: Queue) {
 }
 
 async fn a_successor_waits_for_a_job_with_steps(queue: Queue) {
-    if !queue.supports(Feature::Steps) {
-        return;
-    }
     let first = queue.begin_with_step(keyed("a")).await;
     queue.end(&first, End::failed("no", queue.delay)).await;
     queue.push_all(vec![replacing(keyed("a"), "new"), keyed("behind")]).await;
@@ -158,15 +155,13 @@ async fn a_delayed_successor_gets_its_place_when_it_is_due(queue: Queue) {
 }
 
 async fn a_successor_passes_its_place_on(queue: Queue) {
-    let mut cases = vec![
+    let cases = [
         (keyed("a"), true),
         (delayed(keyed("a"), HOUR), false),
         (NewJob { key: Some("other".to_owned()), ..job("a") }, false),
+        (NewJob { group: Some("other".to_owned()), ..keyed("a") }, false),
+        (NewJob { priority: Priority::High, ..keyed("a") }, false),
     ];
-    if queue.supports(Feature::Groups) {
-        cases.push((NewJob { group: Some("other".to_owned()), ..keyed("a") }, false));
-        cases.push((NewJob { priority: Priority::High, ..keyed("a") }, false));
-    }
     for (index, (second, keeps_place)) in cases.into_iter().enumerate() {
         let queue = queue.sibling(&format!(" case {index}"));
         let first = queue.begin(keyed("a")).await;
@@ -196,9 +191,6 @@ async fn a_dropped_successor_frees_its_place(queue: Queue) {
     queue.push(replacing(keyed("a"), "new")).await;
     queue.end(&first, End::GivenBack).await;
     queue.finish_in_order(&["b", "a"]).await;
-    if !queue.supports(Feature::Steps) {
-        return;
-    }
     for id in ["cancelled", "removed"] {
         let first = queue.begin_with_step(keyed(id)).await;
         queue.end(&first, End::sleeping(HOUR)).await;

@@ -8,7 +8,7 @@ use mtaio_runtime::RuntimeExt;
 use mtaio_sim::{Explore, Sim};
 use serde_json::json;
 
-use super::stores::{Outage, UNREACHABLE, basic_queue};
+use super::stores::{Outage, UNREACHABLE};
 use super::{HOUR, admin_of, application, each, get, give_up_on_all, incident, post, queue};
 
 async fn kill(queue: &JobQueue<String>, errors: impl IntoIterator<Item = impl ToString>) {
@@ -116,10 +116,11 @@ fn changes_from_elsewhere_appear() {
 #[test]
 fn queues_that_cant_be_read_are_named_and_hide_no_other() {
     Sim::run(0, async |rt| {
-        let readable = [basic_queue(&rt), queue(&rt, "mails"), queue(&rt, "texts")];
+        let writable =
+            [Outage::Unreadable.queue(&rt, "unreadable"), queue(&rt, "mails"), queue(&rt, "texts")];
         let mut admin =
             admin_of(&Outage::Hanging.queue(&rt, "hanging")).queue(&UNREACHABLE.queue(&rt, "down"));
-        for queue in &readable {
+        for queue in &writable {
             queue.push(&"bug".to_owned()).id("a/1").await.unwrap();
             give_up_on_all(queue).await;
             admin = admin.queue(queue);
@@ -133,7 +134,7 @@ fn queues_that_cant_be_read_are_named_and_hide_no_other() {
 
         let found = get(&admin, "/jobs/a%2F1").await;
         assert_eq!(each(&found["jobs"], "queue"), ["mails", "texts"]);
-        assert_eq!(each(&found["unsearched"], "queue"), ["hanging", "down", "basic"]);
+        assert_eq!(each(&found["unsearched"], "queue"), ["hanging", "down", "unreadable"]);
         assert!(found["jobs"][0].get("payload").is_none());
         assert_eq!(get(&admin, "/jobs/other").await["jobs"], json!([]));
     });

@@ -17,7 +17,7 @@ use smol::block_on;
 use super::input::{click, find_job};
 use super::outage::an_outage_is_repaired;
 use super::server::serve;
-use super::stores::basic_queue;
+use super::stores::UNREACHABLE;
 use super::{
     HOUR, ODD_NAMES, admin_of, encode, moving_rows, providers, questions, queue, shop, status,
     views,
@@ -239,12 +239,12 @@ pub(super) fn assert_fits(browser: &mut Browser, name: &str) {
 }
 
 fn failures_are_shown(browser: &mut Browser) {
-    let basic = basic_queue(&Smol::global());
+    let down = UNREACHABLE.queue(&Smol::global(), "down");
     let mails = queue(&Smol::global(), "mails");
-    let (url, server) = serve(admin_of(&basic).queue(&mails).allow_actions().build().unwrap());
+    let (url, server) = serve(admin_of(&down).queue(&mails).allow_actions().build().unwrap());
     browser.open(&url);
     click(browser, "#queues tbody a");
-    browser.wait_for_text("#jobs", "The job store doesn't support job status and control");
+    browser.wait_for_text("#jobs", "Job store unavailable: connection refused");
     browser.open(&format!("{url}#queue=mails&job=7"));
     browser.wait_for_text("#job", r#"No such job: "7""#);
     click(browser, "#queues [data-action=pause]");

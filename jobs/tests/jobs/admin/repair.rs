@@ -10,7 +10,7 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use serde_json::{Value, json};
 
-use super::stores::{UNREACHABLE, basic_queue};
+use super::stores::UNREACHABLE;
 use super::{
     HOUR, admin_of, changed, each, encode, error, get, give_up_on_all, parse, post, queue, send,
     try_get,
@@ -117,14 +117,11 @@ fn a_long_action_reports_its_progress_and_can_be_stopped() {
 #[test]
 fn a_bulk_action_reports_the_failure_of_its_store() {
     Sim::run(0, |rt| async move {
-        let admin = admin_of(&UNREACHABLE.queue(&rt, "down")).queue(&basic_queue(&rt));
+        let admin = admin_of(&UNREACHABLE.queue(&rt, "down"));
         let admin = admin.allow_actions().build().unwrap();
         let (_, reply) = post(&admin, "/queues/down/bulk/retry?state=dead").await;
         assert_eq!(progress(&reply), json!(["failed", null, 0, 0]));
         assert_eq!(reply["bulk"]["error"], "job store unavailable: connection refused");
-        for path in ["bulk/retry?state=dead", "jobs/1/run_now"] {
-            assert_eq!(post(&admin, &format!("/queues/basic/{path}")).await.0, 501);
-        }
     });
 }
 

@@ -1,4 +1,4 @@
-//! Stores that fail, hang or lack features.
+//! Stores that fail or hang.
 
 use std::future::{pending, ready};
 use std::time::Duration;
@@ -7,20 +7,15 @@ use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
 use mtaio_jobs::{JobQueue, MemoryStore};
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
-use serde_json::json;
 
-use super::{admin_of, changed, error, get, give_up_on_all, post, queue, try_get};
-use crate::contract::custom::Custom;
+use super::{admin_of, error, get, post, queue, try_get};
 use crate::support::proxy::{Call, Hook, Proxy};
-
-/// A queue whose store implements only the required methods.
-pub(super) fn basic_queue(rt: &impl Runtime) -> JobQueue<String> {
-    JobQueue::builder("basic").build(rt, Custom::new(MemoryStore::new(), |_| {})).unwrap()
-}
 
 pub(super) enum Outage {
     Failing(fn() -> StoreError),
     Hanging,
+    /// Only lists and lookups fail.
+    Unreadable,
 }
 
 impl Outage {
@@ -32,13 +27,17 @@ impl Outage {
 impl Hook for Outage {
     fn around<'a, T: Send + 'a>(
         &'a self,
-        _: Call,
+        call: Call,
         _: &'a QueueInfo,
-        _: StoreFuture<'a, T>,
+        next: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
         match self {
             Self::Failing(error) => Box::pin(ready(Err(error()))),
             Self::Hanging => Box::pin(pending()),
+            Self::Unreadable if matches!(call, Call::List | Call::Find) => {
+                Box::pin(ready(Err(StoreError::refused("permission denied"))))
+            }
+            Self::Unreadable => next,
         }
     }
 }
@@ -80,38 +79,5 @@ fn a_rejected_login_is_not_blamed_on_the_request() {
             try_get(&admin_of(&locked).build().unwrap(), "/queues/locked/jobs?state=dead&after=1")
                 .await;
         assert_eq!(response, error(503, "the job store rejected the call: wrong password"));
-    });
-}
-
-#[test]
-fn a_store_without_optional_features_has_counts_and_retries() {
-    Sim::run(0, |rt| async move {
-        let basic = basic_queue(&rt);
-        basic.push(&String::new()).id("1").await.unwrap();
-        give_up_on_all(&basic).await;
-        let admin = admin_of(&basic).allow_actions().build().unwrap();
-        let summary = get(&admin, "/queues/basic").await;
-        assert_eq!(summary["counts"]["dead"], 1);
-        assert_eq!(
-            summary["features"],
-            json!({ "control": false, "groups": false, "steps": false, "lifecycle": false, "repair": false })
-        );
-
-        let no_control = error(501, "the job store doesn't support job status and control");
-        for path in ["jobs", "jobs/1"] {
-            assert_eq!(try_get(&admin, &format!("/queues/basic/{path}")).await, no_control);
-        }
-        for path in ["pause", "jobs/1/cancel", "jobs/1/restart"] {
-            assert_eq!(post(&admin, &format!("/queues/basic/{path}")).await, no_control);
-        }
-        let no_groups = error(501, "the job store doesn't support groups, priorities and caps");
-        assert_eq!(try_get(&admin, "/queues/basic/groups").await, no_groups);
-        assert_eq!(post(&admin, "/queues/basic/groups/ada/pause").await, no_groups);
-
-        assert_eq!(post(&admin, "/queues/basic/jobs/1/retry").await, changed(true));
-        assert_eq!(
-            post(&admin, "/queues/basic/jobs/1/retry").await,
-            error(404, r#"no such dead job: "1""#)
-        );
     });
 }

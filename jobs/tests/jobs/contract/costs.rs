@@ -167,9 +167,9 @@ fn a_job_costs_the_same_with_10_000_groups() {
     assert!(many <= 1.1 * one, "{many} row operations per job, against {one} with one group");
 }
 
-/// Four operations for the push, six for the take and five for the outcome, as in format 1.
+/// Four operations for the push, six for the take and five for the outcome.
 #[test]
-fn a_plain_job_pays_nothing_for_the_optional_features() {
+fn a_plain_job_pays_nothing_for_features_that_it_does_not_use() {
     Sim::run(0, |rt| async move {
         let store = MemoryStore::new();
         let queue = Direct::new(&rt, store.clone());

@@ -1,5 +1,5 @@
-//! A third-party store, written against the first release: it implements only the required methods, and builds its
-//! replies with the public constructors. That is why it doesn't use `Proxy`.
+//! A third-party store, which builds its replies with the public constructors. That is why it
+//! doesn't use `Proxy`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -9,9 +9,10 @@ use mtaio::CancellationToken;
 use mtaio::pipeline::{Outcome, Source};
 use mtaio::time::timeout;
 use mtaio_jobs::store::{
-    DeadJob, Ended, JobStore, NewJob, Pushed, QueueInfo, Start, Started, StoreFuture, Taken,
+    Command, Counts, DeadJob, Detail, Ended, Filter, GroupQuery, GroupStatus, Hold, JobRecord,
+    JobStore, NewJob, Pushed, QueueInfo, RecordPage, Started, StoreFuture, Taken, Update,
 };
-use mtaio_jobs::{JobQueue, MemoryStore};
+use mtaio_jobs::{Job, JobExt, JobQueue, MemoryStore};
 use mtaio_sim::Sim;
 
 use crate::support::stores::{Notes, builder, push, run_calls};
@@ -36,6 +37,14 @@ impl Custom {
     pub(crate) fn info(&self) -> QueueInfo {
         self.info.lock().unwrap().clone().unwrap()
     }
+}
+
+macro_rules! forward {
+    ($($method:ident($($name:ident: $type:ty),*) -> $output:ty;)+) => {$(
+        fn $method<'a>(&'a self, queue: &'a QueueInfo, $($name: $type),*) -> StoreFuture<'a, $output> {
+            self.store.$method(queue, $($name),*)
+        }
+    )+};
 }
 
 impl JobStore for Custom {
@@ -75,10 +84,6 @@ impl JobStore for Custom {
         self.store.wait(queue, since)
     }
 
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        self.store.renew(queue, starts)
-    }
-
     fn dead<'a>(
         &'a self,
         queue: &'a QueueInfo,
@@ -91,16 +96,17 @@ impl JobStore for Custom {
         })
     }
 
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.repeat(queue, ids)
-    }
-
-    fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.remove(queue, ids)
-    }
-
-    fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, mtaio_jobs::store::Counts> {
-        self.store.counts(queue)
+    forward! {
+        retry(ids: Vec<String>) -> usize;
+        remove(ids: Vec<String>) -> usize;
+        counts() -> Counts;
+        update(updates: Vec<Update>) -> Vec<Hold>;
+        find(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;
+        find_durable(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;
+        list(filter: Filter, after: Option<String>, limit: usize) -> RecordPage;
+        control(command: Command) -> usize;
+        groups(query: GroupQuery) -> Vec<GroupStatus>;
+        queue_names(limit: usize) -> Vec<String>;
     }
 }
 
@@ -110,13 +116,29 @@ fn a_store_of_another_crate_works() {
         let store = Custom::new(MemoryStore::new(), |_| {});
         let queue = builder("tests").max_attempts(1).build(&rt, store).unwrap();
         push(&queue, &["good", "bad"]).await;
-        let work = async |job: mtaio_jobs::Job<String>| {
+        let work = async |job: Job<String>| {
             if *job == "bad" { Err("no".to_owned()) } else { Ok(()) }
         };
         let report = run_calls(&queue, 1, 2, work).await;
         assert_eq!((report.succeeded, report.given_up), (1, 1));
         let dead = queue.dead(0, 9).await.unwrap();
         assert_eq!((dead[0].error.as_str(), dead[0].attempts), ("no", 1));
+    });
+}
+
+/// Without a push time, the step would get the idempotency key of an earlier job with the same id.
+#[test]
+fn a_step_does_not_run_if_the_store_omits_the_push_time() {
+    Sim::run(0, |rt| async move {
+        let store = Custom::new(MemoryStore::new(), |_| {});
+        let queue = builder("tests").max_attempts(1).build(&rt, store).unwrap();
+        push(&queue, &["a"]).await;
+
+        let work = async |job: Job<String>| job.step("a", async |_| Err::<(), _>("it ran")).await;
+        assert_eq!(queue.run(1, work).until_empty().await.given_up, 1);
+
+        let error = queue.dead(0, 1).await.unwrap().remove(0).error;
+        assert!(error.ends_with("without setting `pushed_at`"), "{error}");
     });
 }
 

@@ -1,7 +1,6 @@
 //! The contract between a queue and its store, for our stores and third-party ones.
 
 mod chunks;
-mod claims;
 mod conformance;
 mod costs;
 pub(crate) mod custom;

@@ -2,35 +2,15 @@
 
 use mtaio_jobs::MemoryStore;
 use mtaio_jobs::conformance::Suite;
-use mtaio_jobs::store::Feature;
 use mtaio_sim::Explore;
 
 use crate::support::faulty::{Bug, Planted};
 
 #[derive(Clone, Copy)]
 enum Part {
-    /// The whole suite, for a store that declares no features.
-    Basic,
-    /// The rules, for a store that declares no features.
-    BasicRules,
-    /// The whole suite, for a store that follows the rules of all features but declares only the earlier ones.
-    Undeclared,
-    /// The whole suite, for a store that declares only `Control` and `Lifecycle`.
-    OnlyLifecycle,
+    Both,
     Rules,
     Random,
-}
-
-impl Part {
-    const fn features(self) -> &'static [Feature] {
-        use Feature::{Conditions, Control, Groups, Lifecycle, Repair, Steps};
-        match self {
-            Self::Basic | Self::BasicRules => &[],
-            Self::Undeclared => &[Control, Groups, Steps],
-            Self::OnlyLifecycle => &[Control, Lifecycle],
-            Self::Rules | Self::Random => &[Control, Groups, Steps, Lifecycle, Repair, Conditions],
-        }
-    }
 }
 
 /// Returns the message of the first failure.
@@ -40,14 +20,12 @@ fn failure(bug: Bug, part: Part, seeds: u64) -> Option<String> {
             let store = MemoryStore::new();
             let open = async || {
                 store.crash();
-                Planted::new(store.clone(), bug, part.features())
+                Planted::new(store.clone(), bug)
             };
             match part {
-                Part::Basic | Part::Undeclared | Part::OnlyLifecycle => {
-                    Suite::new(&rt).check(open).await;
-                }
+                Part::Both => Suite::new(&rt).check(open).await,
                 Part::Random => Suite::new(&rt).check_random(open).await,
-                _ => Suite::new(&rt).check_rules(open().await).await,
+                Part::Rules => Suite::new(&rt).check_rules(open().await).await,
             }
         });
         run.err().map(|failure| failure.to_string())
@@ -68,17 +46,9 @@ fn assert_found(part: Part, seeds: u64, bugs: &[(Bug, &str)]) {
 
 #[test]
 fn a_wrapper_without_bugs_passes() {
-    for (part, seeds) in
-        [(Part::Basic, 20), (Part::BasicRules, 3), (Part::Rules, 3), (Part::Random, 10)]
-    {
+    for (part, seeds) in [(Part::Rules, 3), (Part::Random, 10)] {
         assert_eq!(failure(Bug::None, part, mtaio_test::scaled(seeds)), None);
     }
-}
-
-#[test]
-fn a_wrapper_that_declares_fewer_features_passes() {
-    assert_eq!(failure(Bug::None, Part::Undeclared, 8), None);
-    assert_eq!(failure(Bug::None, Part::OnlyLifecycle, 3), None);
 }
 
 #[test]
@@ -90,7 +60,7 @@ fn bugs_in_the_basic_rules_are_found() {
         Bug::FinishesFailures,
         Bug::RenewsLostLeases,
     ] {
-        assert!(failure(bug, Part::Basic, 20).is_some(), "{bug:?}");
+        assert!(failure(bug, Part::Both, 20).is_some(), "{bug:?}");
     }
 }
 
@@ -102,12 +72,12 @@ fn calls_that_are_not_atomic_are_found() {
         (Bug::ReportsThenTakes, "a_release_and_a_take_are_one_step"),
         (Bug::CountsThenRemoves, "concurrent_retries_and_removals_count_once"),
     ];
-    assert_found(Part::BasicRules, 5, &bugs);
+    assert_found(Part::Rules, 5, &bugs);
     assert_found(Part::Rules, 20, &[(Bug::ChecksCapThenTakes, "whether the queue has a slot")]);
 }
 
 #[test]
-fn unusual_content_is_checked_in_a_store_without_features() {
+fn unusual_content_is_checked() {
     let bugs = [
         (Bug::CutsIdsAtNul, "texts_may_contain_any_character"),
         (Bug::CutsErrorsAtNul, "texts_may_contain_any_character"),
@@ -116,7 +86,7 @@ fn unusual_content_is_checked_in_a_store_without_features() {
         (Bug::PushAllGoesOn, "push_all_stops_at_the_first_error"),
         (Bug::NeverWakes, "a_push_ends_a_wait"),
     ];
-    assert_found(Part::BasicRules, 1, &bugs);
+    assert_found(Part::Rules, 1, &bugs);
 }
 
 #[test]

@@ -142,7 +142,8 @@ impl Hook for Listings {
         _: &'a QueueInfo,
         next: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
-        self.0.fetch_add(usize::from(matches!(call, Call::List | Call::Other)), Ordering::Relaxed);
+        let is_counted = matches!(call, Call::List | Call::Control | Call::Other);
+        self.0.fetch_add(usize::from(is_counted), Ordering::Relaxed);
         next
     }
 }

@@ -263,7 +263,7 @@ fn a_job_that_crashes_its_process_kills_no_job_of_another_kind() {
 }
 
 #[test]
-fn a_store_without_optional_features_works_until_a_permanent_error_stops_all_kinds() {
+fn a_permanent_error_stops_all_kinds() {
     explore(3, async |sim| {
         let store = Proxy::new(MemoryStore::new());
         let (jobs, app) = (eight_kinds(&sim, store.clone()).build().unwrap(), App::new(&sim));

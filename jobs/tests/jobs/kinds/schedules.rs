@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{App, K, eight_kinds, push, work};
 use crate::support::clock::{WallClock, day};
-use crate::support::proxy::Proxy;
 use crate::support::simulated::secs;
 
 #[derive(Serialize, Deserialize)]
@@ -134,12 +133,11 @@ fn six_fields_that_could_mean_two_things_are_rejected() {
 #[test]
 fn invalid_options_are_rejected_before_the_first_run() {
     Sim::run(0, async |sim| {
-        let jobs = eight_kinds(&sim, Proxy::new(MemoryStore::new())).build().unwrap();
+        let jobs = eight_kinds(&sim, MemoryStore::new()).build().unwrap();
         let schedule = || jobs.schedule("@daily", |_| K::<0>(work(0))).unwrap();
         let error = |schedule: ScheduleBuilder<_>| schedule.start().unwrap_err().to_string();
         assert!(error(schedule().group("")).starts_with("invalid `group`"));
         assert!(error(schedule().timeout(secs(0))).starts_with("invalid `timeout`: 0"));
-        assert!(error(schedule().priority(Priority::Low)).contains("a store that lacks it"));
         let workers = jobs.workers(1, App::new(&sim)).schedule(schedule()).schedule(schedule());
         assert!(workers.await.error.unwrap().to_string().starts_with("invalid `name`: k0"));
     });

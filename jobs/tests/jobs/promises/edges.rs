@@ -6,7 +6,6 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use mtaio::queue::Queue;
-use mtaio_jobs::store::{Command, Condition, JobStore, StoreError};
 use mtaio_jobs::{Job, JobQueue, JobState};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::net::{Host, Net};
@@ -17,20 +16,8 @@ use super::generator::{Dice, ms, secs};
 const JOBS: u32 = 30;
 
 pub(super) async fn scenario(mut dice: Dice, net: &Net, connect: &Connect) {
-    // PostgreSQL's schema 4 makes neither promise.
-    let operator = net.host("operator");
-    if !has_conditions(&operator, connect(&operator)).await {
-        return;
-    }
     bulk_actions_spare_jobs_that_have_started(&mut dice, net, connect).await;
     only_attempts_that_ran_are_counted(1 + dice.below(3) as u32, net, connect).await;
-}
-
-async fn has_conditions(host: &Host, store: Arc<dyn JobStore>) -> bool {
-    let queue = JobQueue::<u32>::builder("probe").build(host, Arc::clone(&store)).unwrap();
-    let info = queue.push(&0).into_new_job().unwrap().0.clone();
-    let command = Command::CancelIf(vec!["unknown".to_owned()], Condition::new(JobState::Waiting));
-    !matches!(store.control(&info, command).await, Err(StoreError::Unsupported { .. }))
 }
 
 /// Workers keep taking the jobs that an operator has just listed as waiting.

@@ -1,12 +1,11 @@
 //! `run_now`, bulk actions and the summary of errors.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join;
 use mtaio::CancellationToken;
 use mtaio::time::Backoff;
-use mtaio_jobs::store::{Feature, QueueInfo, StoreError, StoreFuture};
+use mtaio_jobs::store::{QueueInfo, StoreFuture};
 use mtaio_jobs::{DelayReason, GiveUp, Job, JobExt, JobQueue, JobState, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -282,54 +281,6 @@ fn an_action_that_does_not_apply_is_an_error() {
             let message = result.unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");
         }
-    });
-}
-
-/// A store of a release that had none of these features. It counts its calls.
-#[derive(Default)]
-pub(crate) struct Lacks(pub(crate) Vec<Feature>, pub(crate) Mutex<usize>);
-
-impl Hook for std::sync::Arc<Lacks> {
-    fn supports(&self, feature: Feature) -> bool {
-        !self.0.contains(&feature)
-    }
-
-    fn around<'a, T: Send + 'a>(
-        &'a self,
-        _: Call,
-        _: &'a QueueInfo,
-        next: StoreFuture<'a, T>,
-    ) -> StoreFuture<'a, T> {
-        *self.1.lock().unwrap() += 1;
-        next
-    }
-}
-
-#[test]
-fn an_older_store_does_what_it_can_and_names_what_it_lacks() {
-    Sim::run(0, |rt| async move {
-        let lacks = Lacks(vec![Feature::Lifecycle, Feature::Repair], Mutex::default());
-        let store = Proxy::with_hook(MemoryStore::new(), std::sync::Arc::new(lacks));
-        let queue = builder("tests").build(&rt, store).unwrap();
-        add_dead(&queue, outage(3)).await;
-        let dead = || queue.select(JobState::Dead);
-        assert_eq!(dead().error_contains("mail 0").retry().await.unwrap(), 1);
-        assert_eq!(dead().error_contains("mail 1").remove().await.unwrap(), 1);
-        assert_eq!(queue.remove_all_dead().await.unwrap(), 1);
-
-        let lacking = |error| match error {
-            StoreError::Unsupported { feature } => feature,
-            other => panic!("{other}"),
-        };
-        let retries = queue.select(JobState::Delayed).awaiting_retry();
-        assert_eq!(lacking(queue.run_now("0").await.unwrap_err()), Feature::Repair);
-        assert_eq!(lacking(retries.run_now().await.unwrap_err()), Feature::Repair);
-        assert_eq!(lacking(retries.count().await.unwrap_err()), Feature::Lifecycle);
-        let basic = builder::<String>("tests").build(&rt, Proxy::new(MemoryStore::new())).unwrap();
-        assert_eq!(
-            lacking(basic.select(JobState::Dead).retry().await.unwrap_err()),
-            Feature::Control
-        );
     });
 }
 

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod bulk_races;
+mod bulk_refusals;
 mod call_sites;
 mod control;
 mod deprecated;

@@ -1,11 +1,9 @@
-//! Invalid settings, and features that a store lacks.
+//! Invalid settings.
 
 use mtaio::limit::Rate;
-use mtaio::with_causes;
-use mtaio_jobs::{Job, JobExt, JobQueue, JobState, MemoryStore, Priority};
+use mtaio_jobs::{Job, JobExt, MemoryStore};
 use mtaio_sim::Sim;
 
-use crate::contract::custom::Custom;
 use crate::support::simulated::secs;
 use crate::support::stores::builder;
 
@@ -78,60 +76,5 @@ fn huge_settings_and_delays_do_not_overflow() {
         });
         assert_eq!(run.until_idle().await.snoozed, 2);
         assert!(queue.status("0").await.unwrap().due_in > Some(secs(99 * 365 * 86_400)));
-    });
-}
-
-/// `Custom` implements only the methods of the first release.
-#[test]
-fn an_older_store_runs_plain_jobs_and_rejects_every_new_feature() {
-    const CONTROL: &str = "the job store doesn't support job status and control";
-    const GROUPS: &str = "the job store doesn't support groups, priorities and caps";
-    const STEPS: &str = "the job store doesn't support durable steps";
-    Sim::run(0, |sim| async move {
-        let store = Custom::new(MemoryStore::new(), |_| {});
-        let new = || builder::<u32>("tests");
-        for (builder, field) in [
-            (new().snooze_when_rejected(), "snooze_when_rejected"),
-            (new().max_result_size(1), "max_result_size"),
-            (new().max_running(1), "max_running"),
-            (new().max_dead_per_group(1), "max_dead_per_group"),
-            (new().rate_per_group(Rate::per_second(1).unwrap()), "rate_per_group"),
-            (new().max_steps(1), "max_steps"),
-        ] {
-            let error = builder.build(&sim, store.clone()).unwrap_err();
-            assert!(error.field() == field && error.allowed().starts_with("a store that supports"));
-        }
-        let builder = new().max_attempts(1).lease(secs(1)).timeout(secs(9));
-        let queue: JobQueue<u32> = builder.build(&sim, store).unwrap();
-        for (error, expected) in [
-            (with_causes(&queue.push(&0).group("a").await.unwrap_err()), GROUPS),
-            (with_causes(&queue.push(&0).priority(Priority::Low).await.unwrap_err()), GROUPS),
-            (with_causes(&queue.push(&0).header("a", 1).await.unwrap_err()), CONTROL),
-            (with_causes(&queue.push(&0).timeout(secs(1)).await.unwrap_err()), CONTROL),
-            (with_causes(&queue.push(&0).id(1).replace().await.unwrap_err()), CONTROL),
-            (with_causes(&queue.status("a").await.unwrap_err()), CONTROL),
-            (with_causes(&queue.wait("a").await.unwrap_err()), CONTROL),
-            (with_causes(&queue.cancel("a").await.unwrap_err()), CONTROL),
-            (with_causes(&queue.pause().await.unwrap_err()), CONTROL),
-            (with_causes(&queue.list(JobState::Dead).await.unwrap_err()), CONTROL),
-            (with_causes(&queue.group("a").pause().await.unwrap_err()), GROUPS),
-        ] {
-            assert!(error.ends_with(expected), "{error}");
-        }
-        queue.push_all([0, 1, 2, 3, 4].iter().map(|value| queue.push(value))).await.unwrap();
-        let run = queue.run(1, async |job: Job<u32>| {
-            match *job {
-                0 => mtaio::time::sleep(&sim, secs(5)).await?,
-                1 => job.set_result(&1)?,
-                2 => anyhow::bail!(job.snooze(secs(1))),
-                3 => job.step("a", async |_| Err::<(), _>("it ran")).await?,
-                _ => job.checkpoint(&1).await?,
-            }
-            Ok(())
-        });
-        assert_eq!(run.until_empty().await.succeeded, 1);
-        let errors: Vec<_> =
-            queue.dead(0, 9).await.unwrap().into_iter().map(|job| job.error).collect();
-        assert_eq!(errors, [CONTROL, &format!("can't snooze: {CONTROL}"), STEPS, STEPS]);
     });
 }

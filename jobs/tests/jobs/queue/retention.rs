@@ -1,16 +1,17 @@
 //! Removing dead jobs by their age or their number.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join;
-use mtaio_jobs::store::Feature;
+use mtaio_jobs::store::{QueueInfo, StoreFuture};
 use mtaio_jobs::{GiveUp, Job, JobQueue, JobQueueBuilder, JobState, MemoryStore};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
-use crate::queue::bulk::{Lacks, Slow, add_dead, ids};
-use crate::support::proxy::Proxy;
+use crate::queue::bulk::{Slow, add_dead, ids};
+use crate::support::proxy::{Call, Hook, Proxy};
 use crate::support::stores::{builder, stores};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -92,18 +93,33 @@ fn with_retention_only_an_explicit_limit_rejects_pushes() {
     });
 }
 
+#[derive(Default)]
+struct CountsCalls(AtomicUsize);
+
+impl Hook for Arc<CountsCalls> {
+    fn around<'a, T: Send + 'a>(
+        &'a self,
+        _: Call,
+        _: &'a QueueInfo,
+        next: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        next
+    }
+}
+
 #[test]
 fn retention_makes_no_calls_while_nothing_is_due() {
     let calls = |dead: usize, configure: fn(_) -> JobQueueBuilder<String>| {
         Sim::run(0, |rt| async move {
-            let hook = Arc::new(Lacks::default());
+            let hook = Arc::new(CountsCalls::default());
             let store = Proxy::with_hook(MemoryStore::new(), Arc::clone(&hook));
             let queue = configure(builder("tests")).build(&rt, store).unwrap();
             for _ in 0..dead {
                 queue.push(&String::new()).await.unwrap();
             }
             work_for(&rt, &queue, 9 * MINUTE).await;
-            *hook.1.lock().unwrap()
+            hook.0.load(Ordering::Relaxed)
         })
     };
     let retaining =
@@ -117,8 +133,6 @@ fn retention_makes_no_calls_while_nothing_is_due() {
 fn invalid_retention_is_rejected() {
     Sim::run(0, |rt| async move {
         let builder = || builder::<String>("tests");
-        let older = Arc::new(Lacks(vec![Feature::Repair], 0.into()));
-        let older = Proxy::with_hook(MemoryStore::new(), older);
         for (built, expected) in [
             (
                 builder().remove_dead_after(Duration::ZERO).build(&rt, MemoryStore::new()),
@@ -128,7 +142,6 @@ fn invalid_retention_is_rejected() {
                 builder().remove_dead_above(5).max_dead(5).build(&rt, MemoryStore::new()),
                 "less than `max_dead`",
             ),
-            (builder().remove_dead_after(MINUTE).build(&rt, older), "times of death"),
         ] {
             let message = built.unwrap_err().to_string();
             assert!(message.contains("remove_dead_") && message.contains(expected), "{message}");

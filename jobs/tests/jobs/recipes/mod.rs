@@ -7,14 +7,11 @@ mod webhook;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mtaio_jobs::store::{Feature, StoreError};
 use mtaio_jobs::{MemoryStore, RunReport};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_sim::net::{Host, Net};
 
-use crate::support::proxy::Proxy;
-use crate::support::stores::builder;
 
 fn up_to(rt: &impl Runtime, millis: u64) -> Duration {
     Duration::from_millis(rt.entropy() % millis)
@@ -58,15 +55,4 @@ fn the_guide_shows_the_tested_code() {
     assert!(guide.contains(include_str!("webhook_recipe.rs")));
     assert!(guide.contains(include_str!("fan_in_recipe.rs")));
     assert!(guide.contains(include_str!("invalidation_recipe.rs")));
-}
-
-#[test]
-fn an_older_store_reports_the_feature_that_a_recipe_needs() {
-    Sim::run(0, async |sim| {
-        let queue = builder::<u32>("old").build(&sim, Proxy::new(MemoryStore::new())).unwrap();
-        let error = queue.statuses(["a"]).await.unwrap_err();
-        assert!(matches!(error, StoreError::Unsupported { feature: Feature::Control }));
-        let error = queue.end_snooze("a").await.unwrap_err();
-        assert!(matches!(error, StoreError::Unsupported { feature: Feature::Repair }));
-    });
 }

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use mtaio_jobs::store::{
-    Command, Counts, DeadJob, Detail, End, Ended, Feature, Filter, GroupQuery, GroupStatus, Hold,
-    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, Replace, Start, StoreError,
-    StoreFuture, Taken, Update,
+    Command, Counts, DeadJob, Detail, End, Ended, Filter, GroupQuery, GroupStatus, Hold, JobRecord,
+    JobStore, NewJob, Pushed, QueueInfo, RecordPage, Replace, StoreError, StoreFuture, Taken,
+    Update,
 };
 use mtaio_jobs::{JobQueue, JobState, MemoryStore, Priority};
 
@@ -84,7 +84,6 @@ pub(crate) enum Bug {
 pub(crate) struct Planted {
     store: MemoryStore,
     bug: Bug,
-    features: &'static [Feature],
     /// Whether a queue was paused since the last crash.
     has_paused: AtomicBool,
 }
@@ -99,8 +98,8 @@ fn unlimited(queue: &QueueInfo) -> QueueInfo {
 }
 
 impl Planted {
-    pub(crate) const fn new(store: MemoryStore, bug: Bug, features: &'static [Feature]) -> Self {
-        Self { store, bug, features, has_paused: AtomicBool::new(false) }
+    pub(crate) const fn new(store: MemoryStore, bug: Bug) -> Self {
+        Self { store, bug, has_paused: AtomicBool::new(false) }
     }
 
     async fn state(&self, queue: &QueueInfo, id: &str) -> Option<JobState> {
@@ -220,10 +219,6 @@ impl Planted {
 }
 
 impl JobStore for Planted {
-    fn supports(&self, feature: Feature) -> bool {
-        self.features.contains(&feature)
-    }
-
     fn push<'a>(&'a self, queue: &'a QueueInfo, job: NewJob) -> StoreFuture<'a, Pushed> {
         Box::pin(self.faulty_push(queue, job))
     }
@@ -268,13 +263,6 @@ impl JobStore for Planted {
         self.store.wait(queue, if self.bug == Bug::NeverWakes { u64::MAX } else { since })
     }
 
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        Box::pin(async move {
-            let renewed = self.store.renew(queue, starts).await?.into_iter();
-            Ok(renewed.map(|is_held| is_held || self.bug == Bug::RenewsLostLeases).collect())
-        })
-    }
-
     fn dead<'a>(
         &'a self,
         queue: &'a QueueInfo,
@@ -284,8 +272,8 @@ impl JobStore for Planted {
         self.store.dead(queue, after, limit)
     }
 
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.store.repeat(queue, ids)
+    fn retry<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
+        self.store.retry(queue, ids)
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
@@ -328,6 +316,7 @@ impl JobStore for Planted {
             let replies = store.update(queue, updates.clone()).await?.into_iter().zip(updates);
             let falsify = |(reply, update): (Hold, Update)| match (bug, reply) {
                 (Bug::HidesCancellations, Hold::Cancelled) => Hold::Held,
+                (Bug::RenewsLostLeases, Hold::Lost) if update.steps.is_empty() => Hold::Held,
                 (Bug::ConfirmsLostSteps, Hold::Lost) if !update.steps.is_empty() => Hold::Held,
                 _ => reply,
             };
@@ -348,6 +337,23 @@ impl JobStore for Planted {
             }
             Ok(records)
         })
+    }
+
+    fn find_durable<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        ids: Vec<String>,
+        detail: Detail,
+    ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
+        self.find(queue, ids, detail)
+    }
+
+    fn queue_names<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<String>> {
+        self.store.queue_names(queue, limit)
     }
 
     fn list<'a>(
@@ -374,7 +380,7 @@ impl JobStore for Planted {
         self.has_paused.fetch_or(command == Command::Pause, Ordering::Relaxed);
         match (bug, command) {
             (Bug::CancelsByRemoving, Command::Cancel(ids)) => store.remove(queue, ids),
-            (Bug::RestartKeepsSteps, Command::Restart(ids)) => store.repeat(queue, ids),
+            (Bug::RestartKeepsSteps, Command::Restart(ids)) => store.retry(queue, ids),
             (Bug::NeverPausesGroups, Command::PauseGroup(_)) => Box::pin(async { Ok(1) }),
             (Bug::RemovesLiveJobsAsDead, Command::RemoveDead(ids)) => store.remove(queue, ids),
             (Bug::RemovesInAnyState, Command::RemoveIf(ids, _)) => store.remove(queue, ids),

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mtaio_jobs::store::{
-    Command, Counts, DeadJob, Detail, Ended, Feature, Filter, GroupQuery, GroupStatus, Hold,
-    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, Start, StoreError, StoreFuture,
-    Taken, Update,
+    Command, Counts, DeadJob, Detail, Ended, Filter, GroupQuery, GroupStatus, Hold, JobRecord,
+    JobStore, NewJob, Pushed, QueueInfo, RecordPage, StoreError, StoreFuture, Taken, Update,
 };
 use mtaio_runtime::{Runtime, RuntimeExt};
 
@@ -19,11 +18,6 @@ pub(crate) struct Proxy<H = Arc<Mutex<State>>> {
 }
 
 pub(crate) trait Hook: Send + Sync + 'static {
-    /// Returns `false` to hide one of the store's features.
-    fn supports(&self, _: Feature) -> bool {
-        true
-    }
-
     /// Returns an error to fail a take that reports these outcomes.
     fn check_outcomes(&self, _: &[Ended]) -> Result<(), StoreError> {
         Ok(())
@@ -49,19 +43,20 @@ pub(crate) enum Call {
     /// Holds the number of jobs.
     PushAll(usize),
     Take,
-    Renew,
     Update(Vec<Update>),
     Find,
     List,
+    Control,
     Other,
 }
 
-/// The settings and counters of the default hook, which hides all optional features.
+/// The settings and counters of the default hook.
 #[derive(Default)]
 pub(crate) struct State {
     /// The maximum of each push's random delay.
     pub(crate) push_jitter: Duration,
     pub(crate) take_delay: Duration,
+    /// The delay of every update.
     pub(crate) renewal_delay: Duration,
     /// Takes fail with this error.
     pub(crate) error: Option<fn() -> StoreError>,
@@ -80,10 +75,6 @@ impl Proxy {
 }
 
 impl Hook for Arc<Mutex<State>> {
-    fn supports(&self, _: Feature) -> bool {
-        false
-    }
-
     fn around<'a, T: Send + 'a>(
         &'a self,
         call: Call,
@@ -97,10 +88,10 @@ impl Hook for Arc<Mutex<State>> {
                 state.takes += 1;
                 (state.take_delay, state.error)
             }
-            Call::Renew => (state.renewal_delay, None),
+            Call::Update(_) => (state.renewal_delay, None),
             _ => return next,
         };
-        let renewal_began = matches!(call, Call::Renew).then(|| rt.now());
+        let renewal_began = matches!(call, Call::Update(_)).then(|| rt.now());
         Box::pin(async move {
             rt.sleep(delay).await;
             if let Some(error) = error {
@@ -130,19 +121,6 @@ impl<H: Hook> Proxy<H> {
         // Some stores start a call before its future is polled, so create that future lazily.
         self.hook.around(call, queue, Box::pin(async move { forward().await }))
     }
-
-    fn call_if<'a, T: Send + 'a>(
-        &'a self,
-        feature: Feature,
-        call: Call,
-        queue: &'a QueueInfo,
-        forward: impl FnOnce() -> StoreFuture<'a, T> + Send + 'a,
-    ) -> StoreFuture<'a, T> {
-        if !self.hook.supports(feature) {
-            return Box::pin(ready(Err(StoreError::Unsupported { feature })));
-        }
-        self.call(call, queue, forward)
-    }
 }
 
 impl<H: Hook> JobStore for Proxy<H> {
@@ -166,10 +144,6 @@ impl<H: Hook> JobStore for Proxy<H> {
         self.store.wait(queue, since)
     }
 
-    fn renew<'a>(&'a self, queue: &'a QueueInfo, starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>> {
-        self.call(Call::Renew, queue, move || self.store.renew(queue, starts))
-    }
-
     fn dead<'a>(
         &'a self,
         queue: &'a QueueInfo,
@@ -179,8 +153,8 @@ impl<H: Hook> JobStore for Proxy<H> {
         self.call(Call::Other, queue, move || self.store.dead(queue, after, limit))
     }
 
-    fn repeat<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
-        self.call(Call::Other, queue, move || self.store.repeat(queue, ids))
+    fn retry<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
+        self.call(Call::Other, queue, move || self.store.retry(queue, ids))
     }
 
     fn remove<'a>(&'a self, queue: &'a QueueInfo, ids: Vec<String>) -> StoreFuture<'a, usize> {
@@ -189,10 +163,6 @@ impl<H: Hook> JobStore for Proxy<H> {
 
     fn counts<'a>(&'a self, queue: &'a QueueInfo) -> StoreFuture<'a, Counts> {
         self.call(Call::Other, queue, move || self.store.counts(queue))
-    }
-
-    fn supports(&self, feature: Feature) -> bool {
-        self.hook.supports(feature) && self.store.supports(feature)
     }
 
     fn push_all<'a>(
@@ -209,7 +179,7 @@ impl<H: Hook> JobStore for Proxy<H> {
         updates: Vec<Update>,
     ) -> StoreFuture<'a, Vec<Hold>> {
         let call = Call::Update(updates.clone());
-        self.call_if(Feature::Control, call, queue, move || self.store.update(queue, updates))
+        self.call(call, queue, move || self.store.update(queue, updates))
     }
 
     fn find<'a>(
@@ -218,9 +188,7 @@ impl<H: Hook> JobStore for Proxy<H> {
         ids: Vec<String>,
         detail: Detail,
     ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
-        self.call_if(Feature::Control, Call::Find, queue, move || {
-            self.store.find(queue, ids, detail)
-        })
+        self.call(Call::Find, queue, move || self.store.find(queue, ids, detail))
     }
 
     fn find_durable<'a>(
@@ -229,7 +197,7 @@ impl<H: Hook> JobStore for Proxy<H> {
         ids: Vec<String>,
         detail: Detail,
     ) -> StoreFuture<'a, Vec<Option<JobRecord>>> {
-        self.call_if(Feature::Control, Call::Find, queue, move || {
+        self.call(Call::Find, queue, move || {
             Box::pin(async move {
                 let records = self.store.find_durable(queue, ids, detail).await;
                 if let Some(delay) = self.hook.replication_delay()? {
@@ -247,15 +215,11 @@ impl<H: Hook> JobStore for Proxy<H> {
         after: Option<String>,
         limit: usize,
     ) -> StoreFuture<'a, RecordPage> {
-        self.call_if(Feature::Control, Call::List, queue, move || {
-            self.store.list(queue, filter, after, limit)
-        })
+        self.call(Call::List, queue, move || self.store.list(queue, filter, after, limit))
     }
 
     fn control<'a>(&'a self, queue: &'a QueueInfo, command: Command) -> StoreFuture<'a, usize> {
-        self.call_if(Feature::Control, Call::Other, queue, move || {
-            self.store.control(queue, command)
-        })
+        self.call(Call::Control, queue, move || self.store.control(queue, command))
     }
 
     fn groups<'a>(
@@ -263,6 +227,14 @@ impl<H: Hook> JobStore for Proxy<H> {
         queue: &'a QueueInfo,
         query: GroupQuery,
     ) -> StoreFuture<'a, Vec<GroupStatus>> {
-        self.call_if(Feature::Groups, Call::Other, queue, move || self.store.groups(queue, query))
+        self.call(Call::Other, queue, move || self.store.groups(queue, query))
+    }
+
+    fn queue_names<'a>(
+        &'a self,
+        queue: &'a QueueInfo,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<String>> {
+        self.call(Call::Other, queue, move || self.store.queue_names(queue, limit))
     }
 }

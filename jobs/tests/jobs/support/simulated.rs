@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use mtaio_jobs::store::{Feature, JobStore, QueueInfo, StoreError, StoreFuture, Update};
+use mtaio_jobs::store::{JobStore, QueueInfo, StoreError, StoreFuture, Update};
 use mtaio_jobs::{Job, JobQueue, JobState, MemoryStore, RunReport};
 use mtaio_runtime::{RuntimeExt, Task};
 use mtaio_sim::{Explore, Sim};
@@ -61,7 +61,7 @@ pub(crate) async fn state(queue: &JobQueue<u32>, id: &str) -> JobState {
     queue.status(id).await.unwrap().state
 }
 
-/// A store without groups, whose calls are recorded and can fail.
+/// A store whose calls are recorded and can fail.
 pub(crate) type Spy = Proxy<Arc<Mutex<Calls>>>;
 
 #[derive(Default)]
@@ -88,10 +88,6 @@ impl Spy {
 }
 
 impl Hook for Arc<Mutex<Calls>> {
-    fn supports(&self, feature: Feature) -> bool {
-        feature != Feature::Groups
-    }
-
     fn around<'a, T: Send + 'a>(
         &'a self,
         call: Call,

@@ -1,4 +1,4 @@
-//! Random calls for the optional features.
+//! Random commands, replacements, updates and lookups.
 //!
 //! They avoid what the model could not follow: changing a job that a lost call may have taken, and leaving a lease to
 //! expire at an unknown moment if that would cancel its job or let a successor take over. The rules cover the latter.
@@ -11,23 +11,22 @@ use super::{Crash, Test, describe_push};
 use crate::conformance::HOUR;
 use crate::conformance::model::{Known, Place, expect};
 use crate::store::{
-    Command, DelayReason, Detail, Feature, Filter, GroupQuery, JobState, QueueInfo, Replace,
-    StoredStep, Update,
+    Command, DelayReason, Detail, Filter, GroupQuery, JobState, QueueInfo, Replace, StoredStep,
+    Update,
 };
 
 /// More pages than any list of this test has.
 const MAX_PAGES: usize = 10_000;
 
 impl Test {
-    pub(super) async fn feature_step(&mut self) -> Option<Crash> {
-        let has_groups = self.store.supports(Feature::Groups);
-        match self.below(if self.model.rules.has_lifecycle { 26 } else { 20 }) {
+    pub(super) async fn control_step(&mut self) -> Option<Crash> {
+        match self.below(26) {
             0..=5 if self.model.is_paused => self.command(Command::Resume).await,
             0..=3 => self.replace().await,
             4..=7 => self.update().await,
             8..=10 => self.cancel_or_remove().await,
             11 => self.command(Command::Pause).await,
-            12 | 13 if has_groups => {
+            12 | 13 => {
                 let command =
                     if self.one_in(3) { Command::PauseGroup } else { Command::ResumeGroup };
                 self.command(command(self.some_group())).await;
@@ -37,8 +36,8 @@ impl Test {
                 self.command(Command::Restart(vec![id.to_string()])).await;
             }
             15 => return Some(Crash::BetweenCalls),
-            16 if has_groups => self.compare_group().await,
-            16 | 17 => self.compare_state_list().await,
+            16 => self.compare_group().await,
+            17 => self.compare_state_list().await,
             20 | 21 => self.update().await,
             22 => {
                 let id = self.some_id(|job| job.place == Place::Dead);
@@ -73,11 +72,6 @@ impl Test {
         self.check(checked);
     }
 
-    /// Whether the next caller compensates.
-    fn compensates(&self) -> bool {
-        self.model.rules.has_lifecycle && self.store.supports(Feature::Steps) && self.one_in(2)
-    }
-
     /// Displaces a job, or runs it now.
     async fn end_delay(&mut self) {
         use DelayReason::{AwaitingRetry, Scheduled, Sleeping, Snoozed};
@@ -87,7 +81,7 @@ impl Test {
             return;
         }
         let awaits_retry = job.is_some_and(|job| job.delay_reason == AwaitingRetry);
-        if !self.model.rules.has_repair || self.one_in(if awaits_retry { 2 } else { 5 }) {
+        if self.one_in(if awaits_retry { 2 } else { 5 }) {
             return self.command(Command::Displace(vec![id])).await;
         }
         let reason = [Scheduled, AwaitingRetry, Snoozed, Sleeping].get(self.below(8) as usize);
@@ -148,12 +142,12 @@ impl Test {
             if update.renews && self.one_in(2) {
                 update.progress = Some(self.below(1_000_001) as u32);
             }
-            if update.renews && self.store.supports(Feature::Steps) && self.one_in(2) {
+            if update.renews && self.one_in(2) {
                 let name = "s".repeat(self.below(3) as usize);
                 update.steps.push(StoredStep::new(name, self.log.len().to_string()));
             }
         }
-        let caller = QueueInfo { compensates: self.compensates(), ..self.info.clone() };
+        let caller = QueueInfo { compensates: self.one_in(2), ..self.info.clone() };
         self.note(format!("{updates:?}{}", describe_caller(&caller)));
         let start = self.rt.now();
         let replies = self.done(self.store.update(&caller, updates.clone()).await);
@@ -169,7 +163,7 @@ impl Test {
         let id = self.some_id(is_wanted).to_string();
         let job = self.model.jobs.get(&id);
         // Whether a repeated cancellation flags a running job is left open.
-        let compensates = self.compensates() && job.is_none_or(|job| !job.is_cancelling);
+        let compensates = self.one_in(2) && job.is_none_or(|job| !job.is_cancelling);
         let caller = QueueInfo { compensates, ..self.operator() };
         match job {
             Some(Known { place: Place::MaybeRunning { .. }, .. }) => {}
