@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
 use mtaio_jobs::store::{
-    Command, Counts, DeadJob, Detail, Ended, Feature, Filter, GroupQuery, GroupStatus, Hold,
-    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, Start, StoreError, StoreFuture,
-    Taken, Update,
+    Command, Counts, DeadJob, Detail, Ended, Filter, GroupQuery, GroupStatus, Hold, JobRecord,
+    JobStore, NewJob, Pushed, QueueInfo, RecordPage, StoreError, StoreFuture, Taken, Update,
 };
 
 static TAKES: AtomicU64 = AtomicU64::new(0);
@@ -42,10 +41,6 @@ impl<S: JobStore> JobStore for Counted<S> {
         self.0.wait(queue, since)
     }
 
-    fn supports(&self, feature: Feature) -> bool {
-        self.0.supports(feature)
-    }
-
     fn storage_location(&self) -> Option<String> {
         self.0.storage_location()
     }
@@ -57,10 +52,9 @@ impl<S: JobStore> JobStore for Counted<S> {
     forward! {
         push(job: NewJob) -> Pushed;
         push_all(jobs: Vec<NewJob>) -> Vec<Result<Pushed, StoreError>>;
-        renew(starts: Vec<Start>) -> Vec<bool>;
         update(updates: Vec<Update>) -> Vec<Hold>;
         dead(after: u64, limit: usize) -> Vec<DeadJob>;
-        repeat(ids: Vec<String>) -> usize;
+        retry(ids: Vec<String>) -> usize;
         remove(ids: Vec<String>) -> usize;
         counts() -> Counts;
         find(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;

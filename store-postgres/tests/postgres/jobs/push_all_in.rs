@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use mtaio::with_causes;
 use mtaio_jobs::store::{
-    Counts, DeadJob, Ended, JobStore, NewJob, Pushed, QueueInfo, Start, StoreFuture, Taken,
+    Command, Counts, DeadJob, Detail, Ended, Filter, GroupQuery, GroupStatus, Hold, JobRecord,
+    JobStore, NewJob, Pushed, QueueInfo, RecordPage, StoreFuture, Taken, Update,
 };
 use mtaio_jobs::{Job, JobQueue, MemoryStore, PushError};
 use mtaio_postgres::{FinishError, PostgresJobs};
@@ -162,9 +163,15 @@ impl JobStore for Wrapper {
         push(job: NewJob) -> StoreFuture<'a, Pushed>;
         take(ended: Vec<Ended>, limit: usize) -> StoreFuture<'a, Taken>;
         wait(since: u64) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
-        renew(starts: Vec<Start>) -> StoreFuture<'a, Vec<bool>>;
+        update(updates: Vec<Update>) -> StoreFuture<'a, Vec<Hold>>;
+        find(ids: Vec<String>, detail: Detail) -> StoreFuture<'a, Vec<Option<JobRecord>>>;
+        find_durable(ids: Vec<String>, detail: Detail) -> StoreFuture<'a, Vec<Option<JobRecord>>>;
+        list(filter: Filter, after: Option<String>, limit: usize) -> StoreFuture<'a, RecordPage>;
+        control(command: Command) -> StoreFuture<'a, usize>;
+        groups(query: GroupQuery) -> StoreFuture<'a, Vec<GroupStatus>>;
+        queue_names(limit: usize) -> StoreFuture<'a, Vec<String>>;
         dead(after: u64, limit: usize) -> StoreFuture<'a, Vec<DeadJob>>;
-        repeat(ids: Vec<String>) -> StoreFuture<'a, usize>;
+        retry(ids: Vec<String>) -> StoreFuture<'a, usize>;
         remove(ids: Vec<String>) -> StoreFuture<'a, usize>;
         counts() -> StoreFuture<'a, Counts>;
     }

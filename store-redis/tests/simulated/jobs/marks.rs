@@ -168,7 +168,7 @@ fn plain_jobs_that_fail_or_die_stay_readable_in_the_first_format() {
 
         let dead = first.store.dead(&first.info, 0, 9).await.unwrap();
         assert_eq!((&*dead[0].id, &*dead[0].error), ("run", "displaced"));
-        assert_eq!(first.store.repeat(&first.info, ids("run")).await.unwrap(), 1);
+        assert_eq!(first.store.retry(&first.info, ids("run")).await.unwrap(), 1);
         let record = new.find("run").await;
         assert_eq!((record.is_displaced, &*record.history), (false, &b"one"[..]));
         assert_eq!(first.attempt(End::Finished).await.attempt, 1);
