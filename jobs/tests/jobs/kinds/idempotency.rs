@@ -54,8 +54,7 @@ struct App {
 
 async fn pay<K: JobKind>(job: Job<K>, app: App) -> anyhow::Result<()> {
     let key = match app.key {
-        #[expect(deprecated, reason = "the version before the upgrade")]
-        Key::Id => job.idempotency_key(),
+        Key::Id => job.id().to_owned(),
         Key::WithKind => job.idempotency_key_with_kind(),
         Key::WithKindSince(time) => job.idempotency_key_with_kind_since(time),
     };

@@ -1,7 +1,7 @@
 //! Typical uses of the API compile with anyhow, and their futures can be spawned.
 
 use mtaio::CancellationToken;
-use mtaio_jobs::{Job, JobExt, JobQueue, MemoryStore, Priority, State};
+use mtaio_jobs::{Job, JobExt, JobQueue, JobState, MemoryStore, Priority};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 
@@ -24,7 +24,7 @@ async fn service(orders: JobQueue<u32>, rows: Vec<u32>, tenant: &str) -> anyhow:
     orders.push_all(rows.iter().map(|row| orders.push(row).group(tenant))).await?;
     orders.push(&8).group(tenant).priority(Priority::High).await?;
     orders.group(tenant).pause_for(secs(1)).await?;
-    assert_eq!(orders.list(State::Waiting).limit(100).await?.jobs.len(), 4);
+    assert_eq!(orders.list(JobState::Waiting).limit(100).await?.jobs.len(), 4);
 
     let (stop, url) = (CancellationToken::new(), "https://example.org");
     let run = orders.run(32, async move |job: Job<u32>| {

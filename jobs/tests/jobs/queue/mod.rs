@@ -5,7 +5,6 @@ mod bulk_races;
 mod bulk_refusals;
 mod call_sites;
 mod control;
-mod deprecated;
 mod full;
 mod limits;
 mod payloads;
