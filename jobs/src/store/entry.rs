@@ -177,11 +177,6 @@ impl Entry {
         if self.order == 0 { Some(DelayReason::Scheduled) } else { self.marks.current.delay_reason }
     }
 
-    /// Whether a release that only knows format 1 would treat this job wrongly.
-    pub(super) fn needs_format_2(&self) -> bool {
-        self.group.is_some() || self.priority != Priority::Normal || self.is_cancelling
-    }
-
     pub(super) fn encode(&self) -> Vec<u8> {
         debug_assert_ne!(self.place, Place::Absent, "such a job has no row");
         let place = self.place.encode();

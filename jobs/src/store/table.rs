@@ -1,13 +1,15 @@
 //! The encoding of row keys, as described in `docs/internals/formats.md`. Any change here is a format change.
 
-/// The format of a new file. It lasts until something is stored that older releases would misread or ignore.
+/// The oldest format that is read. It is a subset of [`FORMAT`].
 #[cfg(feature = "file")]
 pub(super) const FIRST_FORMAT: u32 = 1;
 
-/// The newest format that this release reads and writes.
+/// The format that is written. Opening a file raises it to this one.
+#[cfg(feature = "file")]
 pub(super) const FORMAT: u32 = 2;
 
 /// The key of the row that stores the format version.
+#[cfg(feature = "file")]
 pub(super) const FORMAT_KEY: &[u8] = b"\0format";
 
 /// The key of the row that counts how many times the store was opened.
@@ -77,11 +79,6 @@ pub(super) enum Table {
 
 /// The length of the prefix that all keys of a table share. Its last byte is the table.
 const PREFIX: usize = 5;
-
-/// Whether a key of a queue is in a table that format 1 lacks.
-pub(super) fn needs_format_2(key: &[u8]) -> bool {
-    key.get(PREFIX - 1).is_some_and(|table| *table > Table::Backlog as u8)
-}
 
 /// Builds keys of one queue.
 #[derive(Clone, Copy)]

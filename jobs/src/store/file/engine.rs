@@ -62,6 +62,10 @@ impl Engine {
             if !(FIRST_FORMAT..=FORMAT).contains(&found) {
                 return Err(StoreError::Newer { found, supported: FORMAT });
             }
+            if found < FORMAT {
+                put(rows, FORMAT_KEY, FORMAT.into())?;
+            }
+
             let session = number(rows, SESSION_KEY)? + 1;
             put(rows, SESSION_KEY, session)?;
             Ok(session)
@@ -236,7 +240,7 @@ fn claim(database: &Database) -> Result<(), StoreError> {
         return Err(foreign_database());
     }
     if !has_format {
-        put(&mut rows, FORMAT_KEY, FIRST_FORMAT.into())?;
+        put(&mut rows, FORMAT_KEY, FORMAT.into())?;
     }
     drop(rows);
     if has_format {

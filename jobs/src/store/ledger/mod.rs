@@ -38,9 +38,7 @@ use super::fields::{Fields, put_number};
 use super::info::QueueInfo;
 use super::now::Now;
 use super::rows::{Row, Rows};
-use super::table::{
-    FORMAT, FORMAT_KEY, Keys, LAST_QUEUE_KEY, MAX_QUEUES, Table, needs_format_2, queue_key,
-};
+use super::table::{Keys, LAST_QUEUE_KEY, MAX_QUEUES, Table, queue_key};
 
 /// The state machine of one queue over sorted rows, for the duration of one transaction.
 ///
@@ -84,7 +82,6 @@ use super::table::{
 ///   them. In the same way, the counters say whether the tables of groups are empty.
 /// - Whatever may let a sleeping worker take a job raises the queue's version.
 /// - Transitions that depend on time happen lazily, at the start of each transaction: see [`advance`](Self::advance).
-/// - The transaction that first writes something that an older release would misread or ignore also raises the format.
 pub(super) struct Ledger<'a, R> {
     rows: &'a mut R,
     keys: Keys,
@@ -96,7 +93,6 @@ pub(super) struct Ledger<'a, R> {
     stored: Option<Counters>,
     backlog: Option<Backlog>,
     stored_backlog: Option<Backlog>,
-    needs_format_2: bool,
     /// Whether the caller's rate is the queue's. One that has none may be an admin service with default settings, unless it
     /// pushes, takes or updates.
     knows_rate: bool,
@@ -163,40 +159,30 @@ impl<'a, R: Rows> Ledger<'a, R> {
             stored,
             backlog,
             stored_backlog: backlog,
-            needs_format_2: false,
             knows_rate: info.group_limits.rate_per_group.is_some(),
         };
         ledger.advance()?;
         Ok(ledger)
     }
 
-    /// Stores the counters and the format.
+    /// Stores the counters.
     fn close(mut self) -> Result<(), StoreError> {
         self.save_backlog()?;
         // A new queue stores its counters even if they are unchanged: recovery compares them with the jobs that it
         // finds.
         if self.stored.as_ref() != Some(&self.counters) {
-            self.needs_format_2 |= self.counters.is_paused;
             self.put(&self.keys.table(Table::Counters), &self.counters.encode())?;
-        }
-        if self.needs_format_2 {
-            let format = number_row(FORMAT);
-            if self.rows.get(FORMAT_KEY)?.as_ref() != Some(&format) {
-                self.rows.put(FORMAT_KEY, &format)?;
-            }
         }
         Ok(())
     }
 
     /// Writes a row of the queue.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.needs_format_2 |= needs_format_2(key);
         self.rows.put(key, value)
     }
 
     /// Writes an entry whose state has not changed.
     fn save(&mut self, id: &str, entry: &Entry) -> Result<(), StoreError> {
-        self.needs_format_2 |= entry.needs_format_2();
         self.put(&self.keys.job(id), &entry.encode())
     }
 

@@ -12,7 +12,7 @@ use redb::{Database, ReadableTable, TableDefinition};
 
 use crate::file::files::Folder;
 use crate::file::formats::sample;
-use crate::file::upgrades::{format, open};
+use crate::file::upgrades::open;
 use crate::support::direct::{DECADES, Direct, ids, job, job_with};
 
 const JOBS: u8 = 1;
@@ -109,7 +109,7 @@ fn jobs_of_an_earlier_release_have_no_marks() {
 }
 
 #[test]
-fn marks_survive_a_restart_and_a_recovery_in_format_1() {
+fn marks_survive_a_restart_and_a_recovery() {
     let folder = Folder::new();
     mtaio_tokio::block_on(async |rt| {
         let queue = open(&rt, &folder.file());
@@ -119,7 +119,6 @@ fn marks_survive_a_restart_and_a_recovery_in_format_1() {
         queue.end(&displaced, End::postponed("busy", DECADES)).await;
         queue.control(displace("displaced")).await;
         drop(queue);
-        assert_eq!(format(&folder.file(), None), 1);
         for queue in [recover(&rt, &folder, 2), open(&rt, &folder.file())] {
             let record = queue.find("sleeping").await.unwrap();
             let expected = (Some(DelayReason::Sleeping), &b"history"[..]);

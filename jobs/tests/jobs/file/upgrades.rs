@@ -1,4 +1,4 @@
-//! The optional features in a file: old files gain them, the format says when they are used, and recovery keeps them.
+//! The formats of a file: format 1 is read and raised, and recovery keeps all that format 2 stores.
 
 use std::fs;
 use std::path::Path;
@@ -63,7 +63,7 @@ fn jobs_of_format_1_in_every_state_work_with_the_new_methods() {
         assert_eq!(found, (Some("bob"), 1, Some("timed out")));
         assert_eq!(record.payload.unwrap(), b"\"retrying\"");
         drop(queue);
-        assert_eq!(format(&folder.file(), None), 1);
+        assert_eq!(format(&folder.file(), None), 2);
 
         // The old jobs count as one group, and can be cancelled, replaced and given steps.
         let queue = Direct::with(&rt, FileStore::open(folder.file()).unwrap(), |builder| {
@@ -95,66 +95,20 @@ fn jobs_of_format_1_in_every_state_work_with_the_new_methods() {
     .unwrap();
 }
 
-/// Uses one feature that an older release would misread or ignore.
-async fn use_feature(queue: &Direct, feature: &str) {
-    let running = queue.begin(job("running")).await;
-    match feature {
-        "group" => queue.push([grouped("a", "tenant")]).await,
-        "priority" => {
-            queue
-                .push([job_with("a", |job| (job.priority, job.delay) = (Priority::Low, DECADES))])
-                .await;
-        }
-        "attributes" => queue.push([job_with("a", |job| job.attributes = vec![1])]).await,
-        "successor" => queue.push([replacing("running", "")]).await,
-        "step" => queue.step(&running, "", b"").await,
-        "result" => queue.end(&running, End::succeeded("")).await,
-        "cancellation" => queue.cancel("running").await,
-        "pause" => queue.control(Command::Pause).await,
-        "group pause" => queue.control(Command::PauseGroup("tenant".to_owned())).await,
-        _ => panic!("unknown feature {feature}"),
+#[test]
+fn opening_a_file_gives_it_format_2() {
+    let new = Folder::new();
+    let old = Folder::new();
+    fs::write(old.file(), sample("format_1")).unwrap();
+    assert_eq!(format(&old.file(), None), 1);
+
+    for folder in [new, old] {
+        mtaio_tokio::block_on(async |rt| {
+            open(&rt, &folder.file()).counts().await;
+        })
+        .unwrap();
+        assert_eq!(format(&folder.file(), None), 2);
     }
-}
-
-#[test]
-fn the_first_use_of_a_feature_raises_the_format() {
-    mtaio_tokio::block_on(async |rt| {
-        for feature in [
-            "group",
-            "priority",
-            "attributes",
-            "successor",
-            "step",
-            "result",
-            "cancellation",
-            "pause",
-            "group pause",
-        ] {
-            let folder = Folder::new();
-            use_feature(&open(&rt, &folder.file()), feature).await;
-            assert_eq!(format(&folder.file(), None), 2, "{feature}");
-        }
-    })
-    .unwrap();
-}
-
-#[test]
-fn a_file_keeps_format_1_while_a_rollback_is_safe() {
-    let folder = Folder::new();
-    mtaio_tokio::block_on(async |rt| {
-        let queue = Direct::with(&rt, FileStore::open(folder.file()).unwrap(), |builder| {
-            builder.max_running(5).max_running_per_group(5)
-        });
-        let attempt = queue.begin(job("snoozed")).await;
-        queue.set_progress(&attempt, 7).await;
-        queue.end(&attempt, End::snoozed(DECADES)).await;
-        queue.push([job("cancelled"), job("replaced"), replacing("replaced", "new")]).await;
-        queue.cancel("cancelled").await;
-        assert_eq!(ids(&queue.drain(5).await), ["replaced"]);
-        drop(queue);
-        assert_eq!(format(&folder.file(), None), 1);
-    })
-    .unwrap();
 }
 
 #[test]
