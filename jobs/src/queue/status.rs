@@ -58,7 +58,7 @@ pub struct JobStatus {
     pub age: Option<Duration>,
     /// For a delayed job, the time until it is due.
     pub due_in: Option<Duration>,
-    /// For a delayed job, why it is delayed. It may be unknown if an older release delayed it.
+    /// For a delayed job, why it is delayed. It may be unknown.
     pub delay_reason: Option<DelayReason>,
     /// For a dead job, the time since it died.
     pub dead_for: Option<Duration>,

@@ -60,8 +60,8 @@ impl Tally {
 
 /// A queue's counters, in the order in which they are stored.
 ///
-/// An older release preserves the fields after `remembered`, but doesn't update them. In format 1 they are therefore zero,
-/// or do no harm when they are stale.
+/// In a file of format 1, the fields after `remembered` may be missing or stale. They are then zero,
+/// or do no harm.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counters {
     /// The last sequence number issued. Pushes, per-key queue positions, turns and dead jobs share this sequence. It is also
@@ -124,7 +124,7 @@ impl Counters {
         let mut fields = Fields(bytes);
         let [last, fence] = fields.numbers()?;
         let (jobs, remembered) = (Tally::decode(&mut fields)?, fields.number()?);
-        // The counters of older releases end here.
+        // The counters of format 1 may end here.
         if fields.0.is_empty() {
             return Ok(Self { last, fence, jobs, remembered, ..Self::default() });
         }

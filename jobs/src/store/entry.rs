@@ -223,7 +223,7 @@ impl Entry {
             error: fields.text()?.map(str::to_owned),
             ..Self::default()
         };
-        // The entries of older releases end here.
+        // An entry of format 1 may end here.
         if !fields.0.is_empty() {
             entry.decode_extension(fields)?;
         }

@@ -35,9 +35,9 @@ pub struct JobRecord {
     pub age: Option<Duration>,
     /// For a delayed job, the time until it is due.
     pub due_in: Option<Duration>,
-    /// For a delayed job, why it is delayed. It may be unknown if an older release delayed it.
+    /// For a delayed job, why it is delayed. It may be unknown.
     pub delay_reason: Option<DelayReason>,
-    /// For a dead job, the time since it died. If an older release made it one, this may count from its last attempt's
+    /// For a dead job, the time since it died. If that time is unknown, this counts from its last attempt's
     /// start or from its push.
     pub dead_for: Option<Duration>,
     /// For a running job, the time since its attempt started.

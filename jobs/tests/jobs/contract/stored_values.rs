@@ -1,5 +1,5 @@
-//! The exact bytes of attributes, steps and histories, which every store keeps as they are and which older releases
-//! read too. `docs/internals/formats.md` describes them.
+//! The exact bytes of attributes, steps and histories, which every store keeps as they are.
+//! `docs/internals/formats.md` describes them.
 
 use std::time::{Duration, UNIX_EPOCH};
 
