@@ -67,6 +67,8 @@ impl JobStore for Custom {
             let jobs = found.jobs.into_iter().map(|job| {
                 let mut started = Started::new(job.fence, job.id, job.payload);
                 started.attempt = job.attempt;
+                started.last_error = job.last_error;
+                started.was_interrupted = job.was_interrupted;
                 started
             });
             let mut taken = Taken::new(jobs.collect(), found.counts);

@@ -11,6 +11,7 @@ use mtaio_jobs::{
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
+use crate::contract::custom::Custom;
 use crate::support::direct::{Direct, job, job_with, start};
 use crate::support::stores::Notes;
 
@@ -218,6 +219,29 @@ fn only_the_hook_runs_for_a_job_that_is_marked_as_dying() {
             assert_eq!(queue.status("a").await.unwrap().state, JobState::Dead);
         });
     }
+}
+
+/// `Custom` reports no marks, so only the error shows that the job was postponed before. A queue
+/// that didn't recognize it would wrap it in a second one.
+#[test]
+fn a_postponement_without_marks_is_recognized_by_its_error() {
+    const ERROR: &str = "the attempt was interrupted: its process died or lost the lease";
+
+    Sim::run(0, |sim| async move {
+        let memory = MemoryStore::new();
+        let store = Direct::with(&sim, memory.clone(), |queue| queue.lease(SECOND));
+        let attempt = store.begin(job("a")).await;
+        store.end(&attempt, End::postponed(ERROR, Duration::ZERO)).await;
+        store.take(1).await;
+        sim.sleep(2 * SECOND).await;
+
+        let queue = JobQueue::<String>::builder("mails").max_attempts(2);
+        let queue = queue.build(&sim, Custom::new(memory, |_| {})).unwrap();
+        queue.run(1, async |_| anyhow::Ok(())).until_idle().await.into_result().unwrap();
+
+        let record = store.find("a").await.unwrap();
+        assert_eq!((record.state, record.last_error.as_deref()), (JobState::Delayed, Some(ERROR)));
+    });
 }
 
 /// Cancels the job `a` after its step `charge`, and takes it to undo that.
