@@ -4,6 +4,7 @@ use std::time::Duration;
 
 /// Identifies an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct Start {
     /// The id of the job.
     pub id: String,
@@ -11,13 +12,28 @@ pub struct Start {
     pub fence: u64,
 }
 
+impl Start {
+    /// Identifies the attempt at the job `id` that has this fencing token.
+    pub fn new(id: impl Into<String>, fence: u64) -> Self {
+        Self { id: id.into(), fence }
+    }
+}
+
 /// An attempt and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Ended {
     /// The attempt.
     pub start: Start,
     /// How it ended.
     pub end: End,
+}
+
+impl Ended {
+    /// Pairs an attempt with its outcome.
+    pub const fn new(start: Start, end: End) -> Self {
+        Self { start, end }
+    }
 }
 
 /// The outcome of an attempt. A store returns an error for an outcome that it doesn't know.

@@ -119,7 +119,7 @@ fn cost_beside(obstacle: Obstacle, jobs: usize) -> u64 {
                     .take(jobs)
                     .await
                     .into_iter()
-                    .map(|job| Ended { start: start(&job), end: End::failed("no", DECADES) });
+                    .map(|job| Ended::new(start(&job), End::failed("no", DECADES)));
                 uncapped.store.take(&uncapped.info, failed.collect(), 0).await.unwrap();
             }
         }

@@ -41,7 +41,7 @@ pub(crate) fn replacing(id: &str, payload: &str) -> NewJob {
 }
 
 pub(crate) fn start(job: &Started) -> Start {
-    Start { id: job.id.clone(), fence: job.fence }
+    Start::new(job.id.clone(), job.fence)
 }
 
 pub(crate) struct Direct {
@@ -86,7 +86,7 @@ impl Direct {
     }
 
     pub(crate) async fn end(&self, job: &Started, end: End) {
-        self.store.take(&self.info, vec![Ended { start: start(job), end }], 0).await.unwrap();
+        self.store.take(&self.info, vec![Ended::new(start(job), end)], 0).await.unwrap();
     }
 
     /// Takes and finishes jobs in batches until none can be taken, and returns them.
@@ -97,8 +97,7 @@ impl Direct {
             if jobs.is_empty() {
                 return all;
             }
-            ended =
-                jobs.iter().map(|job| Ended { start: start(job), end: End::Finished }).collect();
+            ended = jobs.iter().map(|job| Ended::new(start(job), End::Finished)).collect();
             all.extend(jobs);
         }
     }

@@ -34,8 +34,8 @@ pub(crate) async fn expect_marks(sim: &Sim, store: impl JobStore) {
 
     let mut taken: Vec<Started> = Vec::new();
     loop {
-        let start = taken.last().map(|job| Start { id: job.id.clone(), fence: job.fence });
-        let ended = Vec::from_iter(start.map(|start| Ended { start, end: End::Finished }));
+        let start = taken.last().map(|job| Start::new(job.id.clone(), job.fence));
+        let ended = Vec::from_iter(start.map(|start| Ended::new(start, End::Finished)));
         let Some(job) = store.take(info, ended, 1).await.unwrap().jobs.pop() else { break };
         taken.push(job);
     }
