@@ -54,8 +54,8 @@ pub(crate) async fn take() -> Outcome<Vec<Cost>> {
         for _ in 0..calls {
             let mut taken = store.take(info, Vec::from_iter(ended.take()), 1).await?;
             let job = taken.jobs.pop().ok_or("the backlog is empty")?;
-            let start = Start { id: job.id, fence: job.fence };
-            ended = Some(Ended { start, end: End::Finished });
+            let start = Start::new(job.id, job.fence);
+            ended = Some(Ended::new(start, End::Finished));
         }
         Ok(calls)
     })

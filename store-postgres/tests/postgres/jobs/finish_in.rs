@@ -279,7 +279,7 @@ async fn regaining_an_expired_lease_does_not_let_a_dying_attempt_finish() -> any
     setup.sql("update mtaio.job set at = 0; update mtaio.queue_state set first_lease = 0");
     assert_eq!(queue.status("a").await?.state, JobState::Waiting);
 
-    let renewal = Update::new(Start { id: "a".into(), fence });
+    let renewal = Update::new(Start::new("a", fence));
     let mut last = renewal.clone();
     (last.renews, last.is_last) = (false, true);
     for update in [last, renewal] {

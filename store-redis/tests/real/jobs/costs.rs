@@ -111,7 +111,7 @@ async fn costs(on: &On, size: u32) -> Vec<u64> {
 
     let take = async |ended| {
         let job = store.take(info, ended, 1).await.expect("`take` should succeed").jobs.remove(0);
-        Start { id: job.id, fence: job.fence }
+        Start::new(job.id, job.fence)
     };
     let (first, second) = (take(Vec::new()).await, take(Vec::new()).await);
     let store_steps = async |names: std::ops::Range<u32>| {
@@ -125,7 +125,7 @@ async fn costs(on: &On, size: u32) -> Vec<u64> {
         let next = list().limit(20).await.expect("valid settings").next;
         assert_eq!(list().after(next).limit(20).await.expect("valid settings").jobs.len(), 20);
     };
-    let ended = vec![Ended { start: first, end: End::Finished }];
+    let ended = vec![Ended::new(first, End::Finished)];
     vec![
         count(&server, list(&|| queue.list(JobState::Waiting))).await,
         count(&server, list(&|| queue.list(JobState::Delayed))).await,

@@ -31,7 +31,7 @@ pub(super) fn info(queue: &JobQueue<String>) -> QueueInfo {
 }
 
 fn ended(job: &Started, end: End) -> Ended {
-    Ended { start: Start { id: job.id.clone(), fence: job.fence }, end }
+    Ended::new(Start::new(job.id.clone(), job.fence), end)
 }
 
 pub(super) fn keys(world: &World) -> Vec<String> {

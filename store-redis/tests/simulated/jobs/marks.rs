@@ -57,7 +57,7 @@ fn replacement(id: &str, key: Option<&str>, payload: &str) -> NewJob {
 }
 
 fn start(job: &Started) -> Start {
-    Start { id: job.id.clone(), fence: job.fence }
+    Start::new(job.id.clone(), job.fence)
 }
 
 fn ids(id: &str) -> Vec<String> {
@@ -74,7 +74,7 @@ impl Process {
     }
 
     async fn end(&self, job: &Started, end: End) -> Vec<(u64, Hold)> {
-        let ended = vec![Ended { start: start(job), end }];
+        let ended = vec![Ended::new(start(job), end)];
         self.store.take(&self.info, ended, 0).await.unwrap().overruled
     }
 
@@ -367,7 +367,7 @@ fn marks_that_older_scripts_leave_behind_are_deleted() {
             new.store.push_all(&new.info, jobs).await.unwrap();
             let jobs = new.store.take(&new.info, Vec::new(), BATCH).await.unwrap().jobs;
             let end = end.with_history(b"one".into());
-            let ended = jobs.iter().map(|job| Ended { start: start(job), end: end.clone() });
+            let ended = jobs.iter().map(|job| Ended::new(start(job), end.clone()));
             new.store.take(&new.info, ended.collect(), 0).await.unwrap();
             ids
         };
@@ -436,7 +436,7 @@ fn a_take_says_how_long_a_job_was_ready_in_both_formats() {
 fn a_take_of_several_calls_reports_all_overruled_outcomes() {
     Sim::run(0, |sim| async move {
         let (_world, [new, ..]) = releases(&sim);
-        let ended = |fence| Ended { start: Start { id: "gone".into(), fence }, end: End::Finished };
+        let ended = |fence| Ended::new(Start::new("gone", fence), End::Finished);
         let taken = new.store.take(&new.info, (1..=250).map(ended).collect(), 0).await.unwrap();
         assert!(taken.overruled.into_iter().eq((1..=250).map(|fence| (fence, Hold::Lost))));
     });

@@ -36,7 +36,7 @@ fn job(id: &str) -> NewJob {
 }
 
 fn finished(job: &Started) -> Ended {
-    Ended { start: Start { id: job.id.clone(), fence: job.fence }, end: End::Finished }
+    Ended::new(Start::new(job.id.clone(), job.fence), End::Finished)
 }
 
 /// Returns the value or score of everything on the server, by key and field.
