@@ -4,7 +4,7 @@
 //! cargo run --example analytics_client -- --runtime smol
 //! ```
 //!
-//! A library would depend on `mtaio-core` with the `queue` and `tracing` features, and put its
+//! A library would depend on `mtaio` with only the `queue` and `tracing` features, and put its
 //! blocking API and `mtaio-smol` behind a feature.
 
 mod common;

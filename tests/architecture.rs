@@ -123,7 +123,7 @@ fn dependencies_are_explained() {
     let root = workspace();
     let page = read(&root.join("docs/internals/dependencies.md"));
     let packages = [
-        "core",
+        "",
         "runtime",
         "runtime-tokio",
         "runtime-smol",

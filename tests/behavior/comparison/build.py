@@ -32,7 +32,7 @@ opt-level = 1
 """
 
 # The package's features, each with a path that the libraries need for it. Remove one once the latest baseline has its path.
-FEATURES = {"batch-writer": "core/src/queue/batch_writer"}
+FEATURES = {"batch-writer": "Cargo.toml"}
 
 
 def output(*command, cwd=ROOT, **options):
@@ -95,6 +95,8 @@ def features(libraries):
 def requirement(dependency, libraries):
     """A dependency's line in the manifest. Our own crates come from the folder `libraries`."""
     keys = {"default-features": dependency["uses_default_features"], "features": dependency["features"]}
+    if dependency["name"] == "mtaio" and (libraries / "core").exists():
+        keys["features"] = [name for name in keys["features"] if name != "full"]
     if "path" in dependency:
         keys["path"] = str(libraries / Path(dependency["path"]).relative_to(ROOT))
     else:

@@ -13,7 +13,7 @@ FOLDER = Path(__file__).resolve().parent.parent
 ROOT = FOLDER.parent.parent
 MAIN = "tests/corpus/src/main.rs"
 # The paths that `src/limit.rs` includes.
-LIBRARY = ["core/src/limit/adaptive_concurrency/controller", "core/src/limit/margin.rs"]
+LIBRARY = ["src/limit/adaptive_concurrency/controller", "src/limit/margin.rs"]
 
 # `src/score.rs` explains these.
 Score = namedtuple("Score", "goodput p99 least_share recovery digest")
@@ -78,8 +78,9 @@ def in_tree(paths):
 
 
 def in_commit(commit, paths):
-    files = output("git", "ls-tree", "-r", "--name-only", commit, "--", *paths).splitlines()
-    return {file: output("git", "show", f"{commit}:{file}") for file in files}
+    """Returns the files by today's paths. The commits that we compare with may have them in `core/`."""
+    files = output("git", "ls-tree", "-r", "--name-only", commit, "--", *paths, *(f"core/{path}" for path in paths)).splitlines()
+    return {file.removeprefix("core/"): output("git", "show", f"{commit}:{file}") for file in files}
 
 
 def full_hash(commit):
