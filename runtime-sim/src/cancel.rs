@@ -69,18 +69,10 @@ impl CancelPlan {
 
     pub(crate) fn applies_to(self, task: &TaskName) -> bool {
         let name = task.to_string();
-        let mut aliases = ALIASES.iter().filter(|(alias, _)| *alias == self.name);
-        name == self.name || aliases.any(|(_, start)| name.starts_with(start))
+        let is_job = || JOB_TASKS.iter().any(|prefix| name.starts_with(prefix));
+        name == self.name || (self.name == "job" && is_job())
     }
 }
 
-/// Other names by which tests can cancel our own tasks, each with the prefix of a task's name.
-const ALIASES: [(&str, &str); 7] = [
-    ("job", "job of `"),
-    ("job", "cancel hook of `"),
-    ("dead job hook", "dead job hook of `"),
-    ("mtaio abandoned call", "mtaio cache load"),
-    ("mtaio abandoned call", "mtaio lease request"),
-    ("mtaio abandoned call", "mtaio-redis rate limit request"),
-    ("mtaio abandoned call", "mtaio-redis stream read"),
-];
+/// The prefixes of the task names that `job` selects.
+const JOB_TASKS: [&str; 2] = ["job of `", "cancel hook of `"];

@@ -79,13 +79,6 @@ impl Explore {
         self
     }
 
-    /// An alias for [`schedule`](Self::schedule).
-    #[deprecated(note = "renamed to `schedule`")]
-    #[doc(hidden)]
-    pub const fn policy(self, schedule: Schedule) -> Self {
-        self.schedule(schedule)
-    }
-
     /// Injects faults. Default: none.
     pub const fn faults(mut self, faults: Faults) -> Self {
         self.settings.faults = faults;

@@ -134,11 +134,6 @@ pub struct SharedEvent<T> {
     seen_as: PhantomData<fn() -> T>,
 }
 
-/// The former name of [`SharedEvent`].
-#[deprecated(since = "0.1.0", note = "use `SharedEvent`")]
-#[doc(hidden)]
-pub type Ev<T> = SharedEvent<T>;
-
 impl<T: Send + Sync + 'static> SharedEvent<T> {
     /// Returns `None` if the event can't be viewed as a `T`.
     pub(super) fn new(event: AnyEvent) -> Option<Self> {

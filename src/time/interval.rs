@@ -112,8 +112,7 @@ impl<R: Runtime> Interval<R> {
     }
 
     /// Creates an interval. This is what [`interval`] calls.
-    #[doc(hidden)]
-    pub fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
+    pub(crate) fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
         check_period("period", period)?;
         let timer = Mutex::new(Box::pin(Timer::new()));
         let missed = MissedTick::default();

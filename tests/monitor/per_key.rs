@@ -95,7 +95,9 @@ fn a_key_whose_breaker_opens_is_shown_though_there_is_no_room_for_all() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let breakers = PerKey::<u32, _>::builder(&rt).max_keys(100_000);
-        let breakers = breakers.build(|rt, _| CircuitBreaker::new(rt, BreakerConfig::new()));
+        let breakers = breakers.build(|rt, _| {
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new())
+        });
         let breakers = breakers.unwrap();
         registry.watch_per_key("customers", &breakers, CircuitBreaker::stats).unwrap();
         (0..50_000).for_each(|key| drop(breakers.get(&key)));

@@ -189,7 +189,7 @@ fn an_open_breaker_is_listed_while_it_rejects_calls() {
         let registry = Registry::new();
         let page = Page::new(&rt, "shop", &registry);
         let config = BreakerConfig::new().open_for(MINUTE).probes(1);
-        let breaker = CircuitBreaker::new(&rt, config).unwrap();
+        let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
         let watched = breaker.clone();
         registry.watch("payments", move || watched.stats()).unwrap();
         for _ in 0..100 {

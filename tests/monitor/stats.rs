@@ -184,7 +184,10 @@ fn policy_metrics() {
         for event in [PolicyEvent::Limited, PolicyEvent::TimedOut { limit: ms(1) }] {
             counts.hear(&event);
         }
-        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new().listener(counts.clone()));
+        let breaker = CircuitBreaker::with_runtime(
+            &mtaio::DynRuntime::new(&rt),
+            BreakerConfig::new().listener(counts.clone()),
+        );
         let breaker = breaker.unwrap();
         breaker.run(async { Err::<(), _>("down") }).await.unwrap_err();
         let states = ["closed", "open", "half_open", "forced_closed", "forced_open"];

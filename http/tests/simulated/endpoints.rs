@@ -1,7 +1,5 @@
 //! Failover between base URLs.
 
-#![expect(deprecated, reason = "`base_urls` and `endpoints` have to keep working")]
-
 use std::io;
 
 use http::header::{CONNECTION, HOST};
@@ -18,7 +16,7 @@ use crate::common::{Body, Server, ms, request, seconds, survives};
 
 fn layer(rt: &Sim) -> ClientLayer {
     let urls = ["https://a.test/v1/", "http://b.test:81/secret", "https://c.test"];
-    ClientLayer::new(rt).unwrap().base_urls(urls).unwrap()
+    ClientLayer::new(rt).unwrap().upstreams(urls).unwrap()
 }
 
 fn get(path: &str) -> Request<Body> {
@@ -73,17 +71,17 @@ fn a_grpc_pushback_that_forbids_retries_pauses_no_endpoint() {
 }
 
 #[test]
-fn only_paths_are_routed_and_none_can_change_the_host() {
+fn no_path_can_change_the_host() {
     Sim::run(0, |rt| async move {
         let server = Server::new(&rt, &[]);
-        let layer = ClientLayer::new(&rt).unwrap().base_urls(["https://a.test/key"]).unwrap();
+        let layer = ClientLayer::new(&rt).unwrap().upstreams(["https://a.test/key"]).unwrap();
         let client = layer.wrap(server.clone());
         for target in ["/", "/?a=1", "//b.test/x", "http://b.test/x"] {
             client.send(get(target)).await.unwrap();
         }
         let base = "https://a.test/key";
         let expected =
-            [base, &format!("{base}?a=1"), &format!("{base}//b.test/x"), "http://b.test/x"];
+            [base, &format!("{base}?a=1"), &format!("{base}//b.test/x"), &format!("{base}/x")];
         assert_eq!(urls(&server), expected);
 
         for target in ["*".to_owned(), "/x".repeat(32_766)] {
@@ -240,7 +238,8 @@ fn the_list_can_be_replaced_and_its_metrics_name_only_the_hosts() {
         let url = |text: &str| text.parse::<BaseUrl>().unwrap();
         let endpoints = Endpoints::least_busy([url("http://a.test")]).build(&rt).unwrap();
         let server = Server::new(&rt, &[]);
-        let client = ClientLayer::new(&rt).unwrap().endpoints(&endpoints).wrap(server.clone());
+        let client =
+            ClientLayer::new(&rt).unwrap().upstream_endpoints(&endpoints).wrap(server.clone());
         client.send(get("/")).await.unwrap();
         endpoints.replace([url("http://b.test")]).unwrap();
         client.send(get("/")).await.unwrap();
@@ -281,7 +280,7 @@ fn an_invalid_base_url_is_rejected_without_showing_its_secrets() {
         assert_eq!((error.field(), error.value()), ("base_url", &*format!("{shown:?}")));
     }
     Sim::run(0, |rt| async move {
-        let error = ClientLayer::new(&rt).unwrap().base_urls::<&str>([]).unwrap_err();
+        let error = ClientLayer::new(&rt).unwrap().upstreams::<&str>([]).unwrap_err();
         assert_eq!(error.to_string(), "invalid `endpoints`: 0, expected 1 or more");
     });
 }

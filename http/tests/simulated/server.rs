@@ -113,7 +113,7 @@ fn the_policy_header_reports_the_rate() {
 fn errors_of_a_policy_become_responses() {
     Sim::run(0, |rt| async move {
         let breaker = BreakerConfig::new().open_for(ms(2_500)).window(1);
-        let breaker = CircuitBreaker::new(&rt, breaker).unwrap();
+        let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), breaker).unwrap();
         let limit = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
         let policy =
             Policy::builder(&rt).concurrency_limit(&limit).breaker(&breaker).timeout(ms(100));

@@ -174,12 +174,11 @@ fn a_burst_moves_on_whatever_the_retry_budget() {
 }
 
 #[test]
-#[expect(deprecated, reason = "only `base_urls` lets one client also call a single host")]
 fn an_expired_certificate_counts_against_its_endpoint() {
     for method in [Method::GET, Method::POST] {
         simulate(1, async |net| {
             let regions = Regions::new(&net, Outage::ExpiredCertificate, millis(1));
-            let layer = ClientLayer::new(&net.host("client"))?.base_urls(regions.urls)?;
+            let layer = ClientLayer::new(&net.host("client"))?.upstreams(regions.urls)?;
             let (client, registry) = (layer.wrap(regions.http.clone()), Registry::new());
             layer.watch(&registry, "api")?;
             for id in 0..40 {
@@ -190,6 +189,7 @@ fn an_expired_certificate_counts_against_its_endpoint() {
             assert!(text.contains(ejected), "{text}");
 
             // Without another host, a retry can't help.
+            let client = ClientLayer::new(&net.host("client"))?.wrap(regions.http.clone());
             let error = client.send(request(Version::HTTP_11, regions.urls[0])).await.unwrap_err();
             assert_eq!(error.policy().failed(), Some(&Failure::Permanent));
             assert!(!error.is_retryable());

@@ -13,8 +13,6 @@ use crate::sync::lock;
 
 /// Why an entry was removed from a cache, as passed to the
 /// [`on_removed`](crate::cache::TtlCacheBuilder::on_removed) listener.
-///
-/// `cache::Cause` is its former name, which still compiles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RemovalCause {

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use super::on_error::{Letter, OnError, Settled, sealed};
+use super::on_error::{Fail, Letter, Skip};
 use crate::callback::Callback;
 use crate::contain::Contained;
 use crate::pipeline::error::Fault;
@@ -14,7 +14,8 @@ use crate::pipeline::flow::ticket::Ticket;
 #[derive(Clone, Copy, Debug)]
 pub struct TryDeadLetter<F>(pub(crate) F);
 
-/// Like [`OnError`], but the handling itself can fail with the pipeline's error type `E`.
+/// The error handling of a stage: [`Fail`], [`Skip`] or [`TryDeadLetter`]. The handling itself can
+/// fail with the pipeline's error type `E`.
 #[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
 pub trait Recover<In, Err, E>: Send + Sync {
     /// What is kept of an item while the stage works on it.
@@ -22,9 +23,6 @@ pub trait Recover<In, Err, E>: Send + Sync {
 
     /// Whether `save` does anything.
     const SAVES: bool;
-
-    /// Warns if the errors of a dead-letter sink would be lost.
-    fn check_sink() {}
 
     /// Saves whatever is needed to handle a failure of this item.
     fn save(&self, item: &In) -> Option<Self::Saved>;
@@ -41,7 +39,7 @@ pub trait Recover<In, Err, E>: Send + Sync {
 #[allow(unnameable_types, reason = "internal: it only appears in sealed traits")]
 pub enum Recovery<Err, E> {
     Failed(Fault<Err>),
-    Skipped(Option<Fault<Err>>),
+    Skipped(Fault<Err>),
     DeadLettered,
     SinkFailed(E),
 }
@@ -51,7 +49,7 @@ impl<Err: Into<E>, E> Recovery<Err, E> {
     pub(crate) fn record(self, context: &RunContext<E>, ticket: Ticket<'_>, at: Place, name: &str) {
         let (end, fault) = match self {
             Self::Failed(fault) => (End::Failed, Some(fault)),
-            Self::Skipped(fault) => (End::Skipped, fault),
+            Self::Skipped(fault) => (End::Skipped, Some(fault)),
             Self::DeadLettered => (End::DeadLettered, None),
             Self::SinkFailed(error) => {
                 return context.fail_item(ticket, at, Fault::Error(error).of(name));
@@ -61,29 +59,31 @@ impl<Err: Into<E>, E> Recovery<Err, E> {
     }
 }
 
-// The explicit `Sealed` bound tells the compiler that this doesn't cover `TryDeadLetter`.
-impl<In, Err: Send, E, P: OnError<In, Err> + sealed::Sealed> Recover<In, Err, E> for P {
-    type Saved = P::Kept;
+impl<In, Err: Send, E> Recover<In, Err, E> for Fail {
+    type Saved = ();
 
-    const SAVES: bool = P::KEEPS;
+    const SAVES: bool = false;
 
-    fn check_sink() {
-        P::check_output();
+    fn save(&self, _item: &In) -> Option<()> {
+        None
     }
 
-    fn save(&self, item: &In) -> Option<P::Kept> {
-        self.keep(item)
+    async fn recover(&self, _saved: Option<()>, fault: Fault<Err>) -> Recovery<Err, E> {
+        Recovery::Failed(fault)
+    }
+}
+
+impl<In, Err: Send, E> Recover<In, Err, E> for Skip {
+    type Saved = ();
+
+    const SAVES: bool = false;
+
+    fn save(&self, _item: &In) -> Option<()> {
+        None
     }
 
-    async fn recover(&self, saved: Option<P::Kept>, fault: Fault<Err>) -> Recovery<Err, E> {
-        if self.skips() {
-            return Recovery::Skipped(Some(fault));
-        }
-        match self.settle(saved, fault).await {
-            Settled::Failed(fault) => Recovery::Failed(fault),
-            Settled::Skipped => Recovery::Skipped(None),
-            Settled::DeadLettered => Recovery::DeadLettered,
-        }
+    async fn recover(&self, _saved: Option<()>, fault: Fault<Err>) -> Recovery<Err, E> {
+        Recovery::Skipped(fault)
     }
 }
 

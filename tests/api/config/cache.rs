@@ -38,18 +38,11 @@ fn in_process(rt: &Sim, table: &mut Table) {
     let capacities = || [0, (1 << 48) + 1, usize::MAX];
     let allowed = "1 to 2^48";
     table.each("cache::TtlCache::new", "capacity", capacities(), allowed, |n| Cache::new(rt, n));
-    table.each("cache::TtlCache::with_runtime", "capacity", capacities(), allowed, |n| {
-        TtlCache::<u32, u32, Sim>::with_runtime(rt, n)
-    });
     for (of, build) in BUILDS {
         table.each(of, "capacity", capacities(), allowed, |n| build(rt, Cache::builder(n)));
     }
     table.each("cache::TtlCache::builder", "capacity", capacities(), allowed, |n| {
         Cache::builder(n).build(rt)
-    });
-    #[expect(deprecated, reason = "the former name is checked too")]
-    table.each("cache::TtlCache::up_to", "capacity", capacities(), allowed, |n| {
-        Cache::up_to(n).build(rt)
     });
     table.refused(
         "cache::TtlCacheBuilder::build_with_hasher",
@@ -256,10 +249,6 @@ fn distributed(rt: &Sim, table: &mut Table) {
         SOME,
         |n| three().max_value_size(n).build(rt),
     );
-    #[expect(deprecated, reason = "the former name is checked too")]
-    table.each("cache::DistributedCacheBuilder::largest_value", "largest_value", [0], SOME, |n| {
-        three().largest_value(n).build(rt)
-    });
     table.each("cache::DistributedCacheBuilder::node_calls", "node_calls", [0], SOME, |n| {
         three().node_calls(n).build(rt)
     });

@@ -166,10 +166,6 @@ fn permits(rt: &Sim, table: &mut Table) {
     });
     table
         .period("limit::ConcurrencyLimiter::max_wait", "max_wait", |d| limiter.clone().max_wait(d));
-    #[expect(deprecated, reason = "the former name is checked too")]
-    table.period("limit::ConcurrencyLimiter::longest_wait", "longest_wait", |d| {
-        limiter.clone().longest_wait(d)
-    });
     let settings = |limit| ConcurrencySettings { limit, ..ConcurrencySettings::default() };
     table.each("limit::ConcurrencyLimiter::apply", "limit", [0_u32], SOME, |n| {
         limiter.apply(&settings(n))
@@ -216,10 +212,6 @@ fn adaptive_concurrency(rt: &Sim, table: &mut Table) {
     let limiter = found(Adaptation::new()).unwrap();
     table.period("limit::AdaptiveConcurrency::max_wait", "max_wait", |d| {
         limiter.clone().max_wait(d)
-    });
-    #[expect(deprecated, reason = "the former name is checked too")]
-    table.period("limit::AdaptiveConcurrency::longest_wait", "longest_wait", |d| {
-        limiter.clone().longest_wait(d)
     });
 }
 
@@ -274,14 +266,6 @@ fn adaptive_rate(rt: &Sim, table: &mut Table) {
         [0_usize],
         SOME,
         |n| limiter().max_resources(n),
-    );
-    #[expect(deprecated, reason = "the former name is checked too")]
-    table.each(
-        "limit::AdaptiveRateLimiter::most_resources",
-        "most_resources",
-        [0_usize],
-        SOME,
-        |n| limiter().most_resources(n),
     );
     let loads = [-0.1, f64::NAN, f64::INFINITY, f64::NEG_INFINITY];
     let known = limiter();

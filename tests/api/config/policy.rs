@@ -82,18 +82,11 @@ fn budgets(table: &mut Table) {
 }
 
 fn breakers(rt: &Sim, table: &mut Table) {
-    type Make = fn(&Sim, BreakerConfig) -> Result<(), ConfigError>;
-    let makes: [(&str, Make); 2] = [
-        ("policy::CircuitBreaker::new", |rt, config| CircuitBreaker::new(rt, config).map(drop)),
-        ("policy::CircuitBreaker::with_runtime", |rt, config| {
-            CircuitBreaker::with_runtime(rt, config).map(drop)
-        }),
-    ];
-    for (of, make) in makes {
-        table.each(of, "probes", [0_u32], CALLS, |n| make(rt, BreakerConfig::new().probes(n)));
-    }
     let config = BreakerConfig::new;
-    let build = |config| CircuitBreaker::new(rt, config);
+    let build = |config| CircuitBreaker::with_runtime(rt, config);
+    table.each("policy::CircuitBreaker::with_runtime", "probes", [0_u32], CALLS, |n| {
+        build(config().probes(n))
+    });
     let calls = [0, 1_000_001, u32::MAX];
     table.each("policy::BreakerConfig::window", "window", calls, CALLS, |n| {
         build(config().window(n))
@@ -157,10 +150,6 @@ fn others(rt: &Sim, table: &mut Table) {
     table.each("policy::Hedge::max_calls", "max_calls", [0, 1, 101, u32::MAX], "2 to 100", |n| {
         hedge.clone().max_calls(n)
     });
-    #[expect(deprecated, reason = "the former name is checked too")]
-    table.each("policy::Hedge::at_most", "at_most", [0, 1, 101, u32::MAX], "2 to 100", |n| {
-        hedge.clone().at_most(n)
-    });
     table.period("policy::Fallback::last_good_within", "last_good_within", |d| {
         Fallback::<mtaio::policy::LastGood<u32>>::last_good_within(rt, d)
     });
@@ -219,7 +208,9 @@ fn policies(rt: &Sim, table: &mut Table) {
     let refused = in_use.boxed::<(), ()>().apply(&settings);
     table.refused("policy::Shared::take", "settings", "retry.max_attempts = 0", SOME, refused);
     table.each("policy::CircuitBreaker::apply", "probes", [0_u32], CALLS, |probes| {
-        let breaker = CircuitBreaker::new(rt, BreakerConfig::new()).unwrap();
+        let breaker =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new())
+                .unwrap();
         breaker.apply(&BreakerSettings { probes, ..BreakerSettings::default() })
     });
     table.each("policy::RetryBudget::apply", "ratio", [0.0], "0.001 to 10", |ratio| {

@@ -9,7 +9,6 @@ use crate::config::table::{SOME, Table};
 pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("time::interval", "period", |d| interval(rt, d));
     table.period("time::Interval::new", "period", |d| Interval::new(rt, d));
-    table.period("time::Interval::with_runtime", "period", |d| Interval::with_runtime(rt, d));
     table.period("time::TimeoutGroup::new", "limit", |d| TimeoutGroup::<()>::new(rt, d));
     table.period("time::TimeoutGroup::with_runtime", "limit", |d| {
         TimeoutGroup::<(), Sim>::with_runtime(rt, d)

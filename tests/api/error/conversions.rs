@@ -185,38 +185,6 @@ fn boxed_errors_convert_with_into_std() {
 }
 
 #[test]
-#[expect(deprecated, reason = "the former names have to work")]
-fn deprecated_names_behave_like_the_new_ones() {
-    Sim::run(0, |rt| async move {
-        assert_eq!(format!("{:?}", Retry::new()), format!("{:?}", Retry::builder()));
-        let policy = Policy::new(&rt).build().unwrap();
-        assert_eq!(policy.run(async |_| Ok::<_, ()>(1)).await, Ok(1));
-        let batcher =
-            Batcher::new(&rt, async |all: Vec<u8>| all.into_iter().map(Ok::<_, ()>).collect());
-        assert_eq!(batcher.build().unwrap().call(2).await, Ok(2));
-        assert_eq!(WeightError::new(9, 5).most(), 5);
-
-        let monitor = Monitor::new(&rt).start().unwrap();
-        monitor.stop().await;
-        assert!(!monitor.is_running());
-
-        // `up_to` shortens the default TTL of 300 s by up to 10 %, and `builder` does not.
-        let builders = [TtlCache::<u32, ()>::up_to(200), TtlCache::builder(200)];
-        let caches = builders.map(|cache| cache.build(&rt).unwrap());
-        for key in 0..100 {
-            for cache in &caches {
-                cache.insert(key, ());
-            }
-        }
-        rt.sleep(Duration::from_secs(285)).await;
-        let [jittered, exact] =
-            caches.map(|cache| (0..100).filter(|key| cache.get(key).is_some()).count());
-        assert!((25..75).contains(&jittered), "{jittered}");
-        assert_eq!(exact, 100);
-    });
-}
-
-#[test]
 fn errors_convert_with_the_question_mark() {
     async fn day<R: Runtime>(rt: &R) -> Result<u32, Error> {
         let outcome = ResourceScope::new(rt)

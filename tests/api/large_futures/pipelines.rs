@@ -28,13 +28,9 @@ fn fail_each(_: Vec<u32>) -> impl Future<Output = Vec<anyhow::Result<()>>> {
     large(vec![Err(anyhow::anyhow!("rejected"))])
 }
 
-fn set_aside(_: Letter<u32, Error>) -> impl Future<Output = ()> {
-    large(())
-}
-
-#[expect(deprecated, reason = "`dead_letter` still has to work")]
 async fn retried_stage_with_a_sink(rt: Tokio) {
-    let stages = pipeline::<Error>().then(fail).retry(&rt, Retry::default()).dead_letter(set_aside);
+    let stages =
+        pipeline::<Error>().then(fail).retry(&rt, Retry::default()).try_dead_letter(succeed);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 

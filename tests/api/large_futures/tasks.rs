@@ -101,13 +101,6 @@ async fn executor_spawn_background(rt: Tokio) {
     executor.shutdown(Drain::within(MINUTE)).await;
 }
 
-#[expect(deprecated, reason = "it still has to work")]
-async fn executor_try_spawn(rt: Tokio) {
-    let executor = executor(&rt);
-    executor.try_spawn("task", call());
-    executor.shutdown(Drain::within(MINUTE)).await;
-}
-
 async fn executor_spawn_when_ready(rt: Tokio) {
     executor(&rt).spawn_when_ready(large(())).await.unwrap().await.unwrap();
 }
@@ -231,7 +224,6 @@ on_a_small_stack!(
     executor_run,
     executor_spawn,
     executor_spawn_background,
-    executor_try_spawn,
     executor_spawn_when_ready,
     executor_try_spawn_when_ready,
     executor_gather,

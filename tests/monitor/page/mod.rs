@@ -53,7 +53,8 @@ fn service(rt: &impl Runtime) -> Service {
     let cache = Arc::new(TtlCache::new(rt, 10_000).unwrap());
     let watched = Arc::clone(&cache);
     registry.watch("sessions", move || watched.stats()).unwrap();
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new()).unwrap();
     let watched = breaker.clone();
     registry.watch(HOSTILE, move || watched.stats()).unwrap();
     let report = |metrics: &mut Collection| {

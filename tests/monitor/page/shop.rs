@@ -155,8 +155,10 @@ impl Backend {
         };
         let counts = PolicyCounts::new();
         let retry = Retry::exponential(ms(20)).jitter(Jitter::Full).max_attempts(3);
-        let breaker =
-            CircuitBreaker::new(rt, BreakerConfig::new().window(40).open_for(ms(15_000)))?;
+        let breaker = CircuitBreaker::with_runtime(
+            &mtaio::DynRuntime::new(rt),
+            BreakerConfig::new().window(40).open_for(ms(15_000)),
+        )?;
         let calls = ConcurrencyLimiter::new(rt, 8)?.max_waiting(40);
         let policy = Policy::builder(rt)
             .listener(counts.clone())

@@ -23,7 +23,8 @@ pub fn monitored(rt: &Sim, registry: &Registry) -> (Monitor, Page) {
 }
 
 pub fn watched_breaker(rt: &Sim, registry: &Registry, name: &str) -> CircuitBreaker {
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new()).unwrap();
     let watched = breaker.clone();
     registry.watch(name, move || watched.stats()).unwrap();
     breaker

@@ -86,7 +86,12 @@ async fn run(rt: Sim) -> Seen {
     monitor.start();
 
     let customers = PerKey::<String, _>::builder(&rt)
-        .build(|rt, _| CircuitBreaker::new(rt, BreakerConfig::new().open_for(MINUTE * 5)))
+        .build(|rt, _| {
+            CircuitBreaker::with_runtime(
+                &mtaio::DynRuntime::new(rt),
+                BreakerConfig::new().open_for(MINUTE * 5),
+            )
+        })
         .unwrap();
     registry.watch_per_key("customers", &customers, CircuitBreaker::stats).unwrap();
 

@@ -28,7 +28,8 @@ fn in_the_steady_state<F: Future<Output = Result<u32, PolicyError<String>>>>(
 }
 
 fn whole_policy<R: Runtime>(rt: &R) -> Policy<impl Stage<u32, String> + 'static> {
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new()).unwrap();
     let permits = ConcurrencyLimiter::new(rt, 2).unwrap();
     let rate = RateLimiter::new(rt, Rate::per_second(1_000_000).unwrap(), 1_000).unwrap();
     Policy::builder(rt)

@@ -12,7 +12,8 @@ use mtaio_test::{LONG, eventually, ms, on_every_runtime};
 use crate::policy::Count;
 
 async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_second(1_000).unwrap(), 100).unwrap();
     let policy = Policy::with_runtime(&rt)
@@ -80,7 +81,7 @@ async fn the_deadline_is_for_all_attempts<R: Runtime>(rt: R) {
 
 async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
     let config = BreakerConfig::new().window(2).min_calls(2).failure_rate(1.0).open_for(LONG);
-    let breaker = CircuitBreaker::new(&rt, config).unwrap();
+    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
     let retry = Retry::constant(ms(1)).max_attempts(9).build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let count = Count::default();
@@ -104,7 +105,7 @@ async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
 
 async fn some_errors_are_not_failures<R: Runtime>(rt: R) {
     let config = BreakerConfig::new().window(2).min_calls(1).open_for(LONG);
-    let breaker = CircuitBreaker::new(&rt, config).unwrap();
+    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
     let is_failure = |error: &&str| *error != "no such name";
     let policy = Policy::builder(&rt).breaker_with(&breaker, is_failure).build().unwrap();
     for _ in 0..3 {
@@ -119,7 +120,8 @@ async fn some_errors_are_not_failures<R: Runtime>(rt: R) {
 /// A call that an inner stage rejects doesn't count for a breaker, and its rate limit token is
 /// refunded.
 async fn a_call_rejected_by_an_inner_stage_is_not_made<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_day(1).unwrap(), 1).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let policy = Policy::builder(&rt)

@@ -43,7 +43,9 @@ fn hedge(delay: Duration) -> Hedge {
 #[test]
 fn invalid_stages_around_a_retry() {
     on_a_runtime(|rt| {
-        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let breaker =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                .unwrap();
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
         refused(
             Policy::builder(&rt).breaker(&breaker).retry(retry()),
@@ -148,7 +150,9 @@ fn hedges_that_never_call() {
 #[test]
 fn a_fallback_that_hides_failures() {
     on_a_runtime(|rt| {
-        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let breaker =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                .unwrap();
         let fallback = || Fallback::value(0);
         for (text, refusal) in [
             ("retry", Policy::builder(&rt).retry(retry()).fallback(fallback()).build().err()),
@@ -167,8 +171,12 @@ fn a_fallback_that_hides_failures() {
 #[test]
 fn one_breaker_twice_and_no_weight() {
     on_a_runtime(|rt| {
-        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
-        let other = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let breaker =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                .unwrap();
+        let other =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                .unwrap();
         refused(
             Policy::builder(&rt).breaker(&breaker).breaker(&breaker.clone()),
             "invalid `breaker`: the same as one outside of it, expected each breaker once",

@@ -26,7 +26,8 @@ async fn each_key_has_its_own_rate<R: Runtime>(rt: R) {
 
 async fn a_call_that_is_not_made_costs_no_token<R: Runtime>(rt: R) {
     let tenants = tenants(&rt, 1);
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     let policy =
         Policy::builder(&rt).rate_limit_by_key(&tenants).breaker(&breaker).build().unwrap();
     breaker.force_open();

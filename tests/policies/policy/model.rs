@@ -30,7 +30,7 @@ impl Shared {
     fn new(rt: &Sim) -> Self {
         let config = BreakerConfig::new().window(4).min_calls(3).open_for(ms(20)).probes(1);
         Self {
-            breaker: CircuitBreaker::new(rt, config).unwrap(),
+            breaker: CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).unwrap(),
             permits: ConcurrencyLimiter::new(rt, 2).unwrap().max_waiting(2),
             rate: RateLimiter::new(rt, Rate::per_second(500).unwrap(), 2).unwrap(),
         }

@@ -80,7 +80,9 @@ enum End {
 async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
     for end in [End::Late, End::Fails, End::Hangs, End::Panics] {
         for is_boxed in [false, true] {
-            let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+            let breaker =
+                CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                    .unwrap();
             let permits = ConcurrencyLimiter::new(&rt, 9).unwrap();
             let attempts = Count::default();
             let timeout = if end == End::Hangs { ms(10) } else { LONG };
@@ -122,7 +124,8 @@ async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
 }
 
 async fn a_rejection_is_not_retried<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let attempts = Count::default();
     let policy = policy(&rt, &breaker, &permits, &attempts, LONG);

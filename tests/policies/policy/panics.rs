@@ -10,7 +10,7 @@ use mtaio_test::{LONG, ms, on_every_runtime};
 
 async fn a_panic_is_a_failure_and_returns_its_permit<R: Runtime>(rt: R) {
     let config = BreakerConfig::new().window(2).min_calls(2).open_for(LONG);
-    let breaker = CircuitBreaker::new(&rt, config).unwrap();
+    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
         .deadline(LONG)

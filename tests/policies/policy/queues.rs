@@ -26,7 +26,7 @@ fn one_per<R: Runtime>(rt: &R, period: Duration) -> RateLimiter {
 /// A breaker that opens after two bad calls, of which slow ones take 20 ms.
 fn strict<R: Runtime>(rt: &R) -> CircuitBreaker {
     let config = BreakerConfig::new().window(2).min_calls(2).slow_calls(ms(20), 1.0);
-    CircuitBreaker::new(rt, config).unwrap()
+    CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).unwrap()
 }
 
 const SECOND: Duration = Duration::from_secs(1);

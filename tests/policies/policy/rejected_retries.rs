@@ -36,7 +36,7 @@ fn exhausted<E>(error: &PolicyError<E>) -> GaveUp {
 
 async fn the_last_failure_is_the_source<R: Runtime>(rt: R) {
     let config = BreakerConfig::new().window(2).open_for(LONG);
-    let breaker = CircuitBreaker::new(&rt, config).unwrap();
+    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
     let counts = PolicyCounts::new();
     let registry = Registry::new();
     let watched = counts.clone();
@@ -99,7 +99,8 @@ async fn a_timeout_does_not_report_an_earlier_failure_as_its_cause<R: Runtime>(r
 }
 
 async fn a_loop_of_calls_yields<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     breaker.force_open();
     let calls = async { while breaker.run(async { Ok::<_, ()>(()) }).await.is_err() {} };
     lets_others_run(&rt, calls).await;

@@ -224,7 +224,9 @@ fn an_admission_is_refunded_only_if_no_attempt_was_made() {
 fn a_callers_own_deadline_is_not_a_failure_of_the_service() {
     Sim::run(0, async |rt| {
         let told = Told::default();
-        let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let breaker =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                .unwrap();
         let policy = Policy::builder(&rt)
             .breaker(&breaker)
             .concurrency_limit(&told)

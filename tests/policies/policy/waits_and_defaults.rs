@@ -16,7 +16,7 @@ use crate::policy::Count;
 /// A breaker that opens after one failure.
 fn breaker<R: Runtime>(rt: &R, open_for: Duration) -> CircuitBreaker {
     let config = BreakerConfig::new().window(1).open_for(open_for).probes(1);
-    CircuitBreaker::new(rt, config).unwrap()
+    CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).unwrap()
 }
 
 async fn work_that_can_wait_outlasts_an_open_breaker<R: Runtime>(rt: R) {

@@ -26,7 +26,9 @@ async fn too_slow<R: Runtime>(rt: &R) -> Elapsed {
 }
 
 fn open<R: Runtime>(rt: &R) -> Open {
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new().window(1)).expect("valid settings");
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new().window(1))
+            .expect("valid settings");
     breaker.try_begin().expect("should be admitted").failure();
     breaker.try_begin().map(drop).expect_err("the breaker should be open")
 }
@@ -154,7 +156,9 @@ fn each_error_has_the_same_verdict_bare_and_wrapped() {
         says(open, true);
         says(BreakerError::<Elapsed>::Open(open), true);
         says(BreakerError::Failed(inherited), false);
-        let forced = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+        let forced =
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
+                .unwrap();
         forced.force_open();
         says(forced.try_begin().map(drop).expect_err("the breaker should be open"), false);
 

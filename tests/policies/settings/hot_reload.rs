@@ -98,7 +98,11 @@ impl Parts {
         let policy = Policy::builder(rt).settings(&any_policy(rt), Always).unwrap();
         Self {
             policy: policy.build().unwrap().boxed(),
-            breaker: CircuitBreaker::new(rt, (&any_breaker(rt)).into()).unwrap(),
+            breaker: CircuitBreaker::with_runtime(
+                &mtaio::DynRuntime::new(rt),
+                (&any_breaker(rt)).into(),
+            )
+            .unwrap(),
             permits: ConcurrencySettings { limit: 2, ..Default::default() }.build(rt).unwrap(),
             rate: any_rate(rt).build(rt).unwrap(),
             window: any_window(rt).build(rt).unwrap(),

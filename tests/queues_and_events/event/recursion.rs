@@ -84,7 +84,8 @@ async fn a_ring_with_a_policy_in_each_handler_leaves_room_on_the_stack<R: Runtim
     let journal = Journal::default();
     let emitter = noting(&journal);
     let retry = Retry::constant(Duration::from_millis(1)).build().unwrap();
-    let breaker = CircuitBreaker::new(&rt, BreakerConfig::new()).unwrap();
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).timeout(LONG);
     let policy = policy.build().unwrap();
     let deepest = Arc::new(AtomicUsize::new(usize::MAX));

@@ -156,15 +156,6 @@ fn schedules_run_tasks_in_the_order_that_they_name() {
     assert!(different(Schedule::Pct(2)) > 30);
 }
 
-#[test]
-#[expect(deprecated, reason = "the former name has to work")]
-fn policy_is_the_same_as_schedule() {
-    let (policy, schedule) =
-        (Explore::new().policy(Schedule::Lifo), Explore::new().schedule(Schedule::Lifo));
-    assert_eq!(format!("{policy:?}"), format!("{schedule:?}"));
-    assert_ne!(format!("{policy:?}"), format!("{:?}", Explore::new()));
-}
-
 /// The failure needs one task to run ten times before another one runs once.
 #[test]
 fn pct_finds_rare_orders_sooner_than_random() {

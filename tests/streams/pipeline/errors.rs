@@ -208,26 +208,3 @@ fn a_key_that_panics_ends_the_run() {
         assert_eq!(report.end, RunEnd::Failed);
     });
 }
-
-#[test]
-#[expect(deprecated, reason = "existing programs still call it")]
-fn the_deprecated_dead_letter_takes_a_sink_without_a_result() {
-    Sim::run(0, |rt| async move {
-        let letters = super::Record::default();
-        let sent = letters.clone();
-        let sink = async move |letter: Letter<u32, &'static str>| sent.push(letter.item);
-        let reject = |rejected: u32, n: u32| if n == rejected { Err("rejected") } else { Ok(n) };
-        let pipeline = pipeline::<String>()
-            .then(async move |n: u32| reject(1, n))
-            .dead_letter(sink.clone())
-            .batch_each(Batch::size(4), async move |batch: Vec<u32>| {
-                batch.into_iter().map(|n| reject(2, n)).collect::<Vec<_>>()
-            })
-            .dead_letter(sink)
-            .build()
-            .unwrap();
-
-        let (out, report) = pipeline.run(&rt, stream::iter(0..4)).collect().await;
-        assert_eq!((out, report.dead_lettered, letters.all()), (vec![0, 3], 2, vec![1, 2]));
-    });
-}

@@ -232,10 +232,7 @@ async fn an_absurd_period_is_refused<R: Runtime>(rt: R) {
             Interval::new(&rt, period).expect_err("the setting should be rejected"),
             refused
         );
-        assert_eq!(
-            Interval::with_runtime(&rt, period).expect_err("the setting should be rejected"),
-            refused
-        );
+        assert_eq!(interval(&rt, period).expect_err("the setting should be rejected"), refused);
     }
     for period in [Duration::from_nanos(1), CENTURY] {
         let mut ticks = interval(&rt, period).expect("valid period");

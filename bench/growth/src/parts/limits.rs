@@ -80,7 +80,7 @@ pub(super) fn parts() -> Vec<Part> {
             },
         ),
         Part::new("cache: entries expire", 1_000, |rt, n| async move {
-            let cache = TtlCache::<usize, Item, _>::with_runtime(&rt, 1 << 20)?;
+            let cache = TtlCache::<usize, Item>::builder(1 << 20).build_with_runtime(&rt)?;
             for key in 0..n {
                 cache.insert_with_ttl(key, ITEM, MINUTE);
             }
@@ -89,7 +89,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(cache)
         }),
         Part::new("cache: entries removed", 1_000, |rt, n| async move {
-            let cache = TtlCache::<usize, Item, _>::with_runtime(&rt, 1 << 20)?;
+            let cache = TtlCache::<usize, Item>::builder(1 << 20).build_with_runtime(&rt)?;
             for key in 0..n {
                 cache.insert(key, ITEM);
             }
@@ -99,7 +99,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(cache)
         }),
         Part::new("cache: loads in flight", 1_000, |rt, n| async move {
-            let cache = TtlCache::<usize, Item, _>::with_runtime(&rt, 1 << 20)?;
+            let cache = TtlCache::<usize, Item>::builder(1 << 20).build_with_runtime(&rt)?;
             let load = async |key: usize| {
                 cache.get_or_load(&key, pending::<Result<Item, Infallible>>).await.is_ok()
             };

@@ -33,7 +33,7 @@ impl Origin {
 }
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"))
+    Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"))
 }
 
 /// Starts a call whose load returns the result of `end` when the gate is opened.

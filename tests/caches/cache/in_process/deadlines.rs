@@ -45,7 +45,8 @@ async fn short_leader<R: Runtime>(rt: &R, cache: &Cache<R>, takes: Duration) -> 
 }
 
 async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
-    let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid capacity"));
+    let cache: Cache<R> =
+        Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid capacity"));
     let begun = rt.now();
     let leader = short_leader(&rt, &cache, LONG).await;
     let waits = rt.spawn({
@@ -65,7 +66,8 @@ async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
 /// The first caller times out or is dropped. Its load continues for the caller that still has time.
 async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
     for is_dropped in [false, true] {
-        let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid capacity"));
+        let cache: Cache<R> =
+            Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid capacity"));
         let (begun, gate) = (Gate::default(), Gate::default());
         let limit = if is_dropped { LONG } else { ms(20) };
         let first = spawn_with_deadline(&rt, limit, {
@@ -107,7 +109,8 @@ async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
 }
 
 async fn a_load_that_finishes_in_time_serves_all_callers<R: Runtime>(rt: R) {
-    let cache: Cache<R> = Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid capacity"));
+    let cache: Cache<R> =
+        Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid capacity"));
     // Timers of a real runtime may be late, but by less than the caller's deadline.
     let load = || async {
         assert_eq!(Deadline::current(), None, "a shared load should have no deadline");
@@ -186,7 +189,7 @@ mtaio_test::in_virtual_time!(
 #[test]
 fn deadlines_and_drops_in_any_order() {
     survives(|rt| async move {
-        let cache: Cache<_> = Arc::new(TtlCache::with_runtime(&rt, 100).unwrap());
+        let cache: Cache<_> = Arc::new(TtlCache::builder(100).build_with_runtime(&rt).unwrap());
         let census = Census::default();
         let callers: Vec<_> = (0..6)
             .map(|number| {
@@ -224,7 +227,7 @@ fn deadlines_and_drops_in_any_order() {
 #[test]
 fn a_load_outlives_its_callers_in_any_order() {
     survives(|rt| async move {
-        let cache: Cache<_> = Arc::new(TtlCache::with_runtime(&rt, 100).unwrap());
+        let cache: Cache<_> = Arc::new(TtlCache::builder(100).build_with_runtime(&rt).unwrap());
         let census = Census::default();
         let callers: Vec<_> = (0..6)
             .map(|number| {

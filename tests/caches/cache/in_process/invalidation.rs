@@ -23,7 +23,7 @@ impl Event for Cleared {
 }
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    let cache = Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"));
+    let cache = Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"));
     cache.insert_many([(1, 10), (2, 20), (3, 30)]);
     cache
 }

@@ -288,18 +288,3 @@ fn a_hit_does_not_wait_for_the_listener() {
         assert_eq!((cache.remove(&1), cache.stats().listener_panics), (Some(10), 0));
     });
 }
-
-#[test]
-#[expect(deprecated, reason = "they have to work")]
-fn deprecated_names_work() {
-    use mtaio::cache::Cause::{self, Replaced};
-    mtaio_sim::Sim::run(0, |rt| async move {
-        let list = Told::default();
-        let told_to = Arc::clone(&list);
-        let note = move |key: &u32, value: &u32, cause: Cause| push(&told_to, *key, *value, cause);
-        let cache = TtlCache::builder(2).on_evicted(note).build(&rt).unwrap();
-        cache.insert(1, 10);
-        cache.insert(1, 11);
-        assert_eq!(told(&list), [(1, 10, Replaced)]);
-    });
-}

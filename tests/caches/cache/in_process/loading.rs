@@ -14,7 +14,7 @@ use mtaio_test::{Gate, eventually, ms, on_every_runtime};
 pub type Cache<R> = Arc<TtlCache<u32, u32, R>>;
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"))
+    Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"))
 }
 
 /// Counts the loads. Each load returns its number.
@@ -314,8 +314,10 @@ async fn absence_has_a_time_of_its_own<R: Runtime>(rt: R) {
 }
 
 async fn a_cached_function_is_called_once_per_argument<R: Runtime>(rt: R) {
-    let (lengths, origin) =
-        (Arc::new(TtlCache::with_runtime(&rt, 100).expect("valid settings")), Origin::default());
+    let (lengths, origin) = (
+        Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid settings")),
+        Origin::default(),
+    );
     let calls = origin.clone();
     let length = cached(
         &lengths,

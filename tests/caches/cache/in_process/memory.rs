@@ -134,7 +134,8 @@ fn adaptive_eviction_uses_little_memory() {
 /// All loads and leases but the last few have ended.
 #[test]
 fn memory_shrinks_after_most_loads_have_finished() {
-    let cache = Sim::run(0, |rt| async move { TtlCache::<u64, u64, Sim>::with_runtime(&rt, 100) });
+    let cache =
+        Sim::run(0, |rt| async move { TtlCache::<u64, u64>::builder(100).build_with_runtime(&rt) });
     let cache = cache.unwrap();
     type Load<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
     let load = |key: u64| -> Load<'_> {

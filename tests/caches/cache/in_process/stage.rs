@@ -16,7 +16,7 @@ use mtaio_test::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
 type Cache<R> = Arc<TtlCache<String, u32, R>>;
 
 fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::with_runtime(rt, 100).expect("valid capacity"))
+    Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"))
 }
 
 /// Counts the calls.

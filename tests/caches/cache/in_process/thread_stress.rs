@@ -247,7 +247,8 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
 fn ten_thousand_callers_load_once() {
     watched("ten_thousand_callers_load_once", || {
         let host = |rt: Smol| async move {
-            let cache = Arc::new(TtlCache::<u64, u64, Smol>::with_runtime(&rt, 10).unwrap());
+            let cache =
+                Arc::new(TtlCache::<u64, u64>::builder(10).build_with_runtime(&rt).unwrap());
             let loads = Arc::new(AtomicU64::new(0));
             let callers: Vec<_> = (0..10_000)
                 .map(|_| {

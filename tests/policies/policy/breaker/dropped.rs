@@ -16,7 +16,9 @@ use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms, open};
 in_virtual_time!(seeds = 10; a_dropped_probe_frees_its_slot);
 
 async fn a_dropped_probe_frees_its_slot<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("valid settings");
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), SMALL.open_for(ms(20)))
+            .expect("valid settings");
     open(&breaker);
     rt.sleep(ms(20)).await;
     for _ in 0..100 {

@@ -19,7 +19,10 @@ fn listened<R: Runtime>(rt: &R, config: BreakerConfig) -> (CircuitBreaker, Heard
         let heard = Arc::clone(&heard);
         move |event: &PolicyEvent| heard.lock().unwrap_or_else(PoisonError::into_inner).push(*event)
     });
-    (CircuitBreaker::new(rt, config).expect("valid settings"), heard)
+    (
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).expect("valid settings"),
+        heard,
+    )
 }
 
 fn take(heard: &Heard) -> Vec<PolicyEvent> {
@@ -68,7 +71,9 @@ fn a_listener_may_reenter_and_panic() {
                 panic!("on purpose, at {event:?}");
             }
         });
-        let breaker = own.get_or_init(|| CircuitBreaker::new(&rt, config).unwrap());
+        let breaker = own.get_or_init(|| {
+            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap()
+        });
         for _ in 0..3 {
             open(breaker);
             assert!(!call(breaker, true));

@@ -15,7 +15,8 @@ in_virtual_time!(seeds = 3; of_a_thousand_callers_so_many_and_no_more);
 async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
     const PROBES: u32 = 7;
     let config = SMALL.probes(PROBES).open_for(ms(500)).failure_rate(1.0);
-    let breaker = CircuitBreaker::new(&rt, config).expect("valid settings");
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).expect("valid settings");
     open(&breaker);
     rt.sleep(ms(500)).await;
     let (census, gate, refused) = (Census::default(), Gate::default(), Arc::new(AtomicU32::new(0)));

@@ -14,7 +14,9 @@ on_every_runtime!(seeds = 10; a_wrapped_function_is_protected);
 in_virtual_time!(seeds = 10; it_opens_refuses_and_closes_again);
 
 async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(ms(20))).expect("valid settings");
+    let breaker =
+        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), SMALL.open_for(ms(20)))
+            .expect("valid settings");
     for answer in [Ok(1), Err("down"), Ok(2), Err("down")] {
         let answered = breaker.run(async move { answer }).await;
         assert_eq!(answered, answer.map_err(BreakerError::Failed));
@@ -32,7 +34,8 @@ async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
 }
 
 async fn a_wrapped_function_is_protected<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::new(&rt, SMALL.open_for(LONG)).expect("valid settings");
+    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), SMALL.open_for(LONG))
+        .expect("valid settings");
     let called = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let counted = std::sync::Arc::clone(&called);
     // The function counts its calls, not the polls of its future.

@@ -48,7 +48,8 @@ fn invalid_settings_are_named_with_their_value() {
             (GOOD.probes(u32::MAX), "probes", "4294967295"),
         ];
         for (config, field, value) in rates.chain(times).chain(others) {
-            let refused = CircuitBreaker::new(&rt, config).unwrap_err();
+            let refused =
+                CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap_err();
             assert_eq!((refused.field(), refused.value()), (field, value), "{config:?}");
         }
         for good in [
@@ -60,7 +61,7 @@ fn invalid_settings_are_named_with_their_value() {
             GOOD.time_window(Duration::from_nanos(10)),
             GOOD.time_window(CENTURY).open_for(CENTURY),
         ] {
-            let breaker = CircuitBreaker::new(&rt, good).unwrap();
+            let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), good).unwrap();
             assert!(call(&breaker, true));
         }
     });

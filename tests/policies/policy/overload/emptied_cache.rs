@@ -31,7 +31,11 @@ enum Stalled {
 }
 
 fn policy(rt: &Sim, is_limited: bool) -> BoxPolicy<(), Unavailable> {
-    let breaker = CircuitBreaker::new(rt, BreakerConfig::new().open_for(ms(5_000))).unwrap();
+    let breaker = CircuitBreaker::with_runtime(
+        &mtaio::DynRuntime::new(rt),
+        BreakerConfig::new().open_for(ms(5_000)),
+    )
+    .unwrap();
     let policy = Policy::builder(rt).hedge(Hedge::after(ms(350)).unwrap()).breaker(&breaker);
     if !is_limited {
         return policy.timeout(ms(1_000)).build().unwrap().boxed();
