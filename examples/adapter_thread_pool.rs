@@ -130,7 +130,7 @@ impl Host for PoolHost {
 }
 
 fn main() -> ExitCode {
-    let report = Suite::new().strict().run(PoolHost);
+    let report = Suite::new().run(PoolHost);
     print!("{report}");
     ExitCode::from(u8::from(report.failed().count() > 0))
 }

@@ -37,7 +37,7 @@ const PANICS: [&str; 3] = ["panic_", "blocking_panic", "context_ends_with_a_pani
 /// Runs the conformance suite. Returns its report, as an error if a check failed.
 #[wasm_bindgen]
 pub async fn conformance() -> Result<String, String> {
-    let mut suite = Suite::new().strict();
+    let mut suite = Suite::new();
     if !can_catch_panics() {
         suite = PANICS.iter().fold(suite, |suite, group| suite.except(*group));
     }

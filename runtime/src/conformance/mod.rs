@@ -37,10 +37,10 @@
 //! }
 //!
 //! // In a test: panics with a list of the failed checks and their reasons.
-//! Suite::new().strict().verify(MyHost);
+//! Suite::new().verify(MyHost);
 //!
 //! // Or get the report of some checks as a value.
-//! let report = Suite::new().strict().only("sleep_").run(MyHost);
+//! let report = Suite::new().only("sleep_").run(MyHost);
 //! for (check, reason) in report.failed() {
 //!     println!("{}: {reason}", check.name());
 //! }
@@ -61,7 +61,7 @@
 //!         Capability::ForeignCalls | Capability::ForeignWaits => Some("there are no threads"),
 //!         _ => None,
 //!     };
-//!     let report = Suite::new().strict().run_on(&rt, lacks).await;
+//!     let report = Suite::new().run_on(&rt, lacks).await;
 //!     assert!(report.conforms(), "{report}");
 //! }
 //! ```

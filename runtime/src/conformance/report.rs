@@ -9,7 +9,6 @@ use super::Check;
 pub struct Report {
     host: &'static str,
     verdicts: Vec<(Check, Verdict)>,
-    warnings: Vec<(Check, String)>,
 }
 
 /// The result of one check.
@@ -24,12 +23,8 @@ pub enum Verdict {
 }
 
 impl Report {
-    pub(super) const fn new(
-        host: &'static str,
-        verdicts: Vec<(Check, Verdict)>,
-        warnings: Vec<(Check, String)>,
-    ) -> Self {
-        Self { host, verdicts, warnings }
+    pub(super) const fn new(host: &'static str, verdicts: Vec<(Check, Verdict)>) -> Self {
+        Self { host, verdicts }
     }
 
     /// Returns whether no check failed.
@@ -60,12 +55,6 @@ impl Report {
         })
     }
 
-    /// Returns the checks that would have failed a [strict](super::Suite::strict) suite, with their
-    /// reasons. They have no [`Verdict`].
-    pub fn warnings(&self) -> impl Iterator<Item = (Check, &str)> {
-        self.warnings.iter().map(|(check, reason)| (*check, reason.as_str()))
-    }
-
     /// Returns the checks that don't apply to this runtime, with the host's reasons.
     pub fn not_applicable(&self) -> impl Iterator<Item = (Check, &str)> {
         self.verdicts().filter_map(|(check, verdict)| match verdict {
@@ -86,10 +75,8 @@ impl fmt::Display for Report {
             self.not_applicable().count(),
         )?;
 
-        let failures = self.failed().map(|failure| ("FAILED", failure));
-        let warnings = self.warnings().map(|warning| ("WARNING (fails a strict suite)", warning));
-        for (label, (check, reason)) in failures.chain(warnings) {
-            write!(f, "\n  {} {label}", check.name())?;
+        for (check, reason) in self.failed() {
+            write!(f, "\n  {} FAILED", check.name())?;
             write!(f, "\n    must hold: {}", check.contract())?;
             write!(f, "\n    but: {}", reason.replace('\n', "\n      "))?;
         }

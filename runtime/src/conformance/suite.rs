@@ -1,6 +1,5 @@
 use std::any::type_name;
 use std::future::{Future, poll_fn};
-use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -26,7 +25,7 @@ use crate::{Detached, Panic, Runtime, RuntimeExt};
 /// use mtaio_runtime::conformance::{Host, Suite};
 ///
 /// fn check_timers(host: impl Host) {
-///     let report = Suite::new().strict().only("sleep_").only("reset_").run(host);
+///     let report = Suite::new().only("sleep_").only("reset_").run(host);
 ///     assert!(report.conforms(), "{report}");
 /// }
 /// ```
@@ -38,27 +37,12 @@ pub struct Suite {
     only: Vec<String>,
     /// Prefixes of the names that are left out.
     except: Vec<String>,
-    is_strict: bool,
 }
 
 impl Suite {
     /// Creates a suite of all checks.
     pub const fn new() -> Self {
-        Self {
-            patience: Duration::from_secs(10),
-            only: Vec::new(),
-            except: Vec::new(),
-            is_strict: false,
-        }
-    }
-
-    /// Makes every check mandatory. Recommended.
-    ///
-    /// By default, the newer checks only produce [warnings](Report::warnings), so that updating this
-    /// crate doesn't fail an adapter's tests.
-    pub const fn strict(mut self) -> Self {
-        self.is_strict = true;
-        self
+        Self { patience: Duration::from_secs(10), only: Vec::new(), except: Vec::new() }
     }
 
     /// Selects the checks whose names start with `prefix`: `"sleep_"` for a group, a full name for
@@ -123,7 +107,7 @@ impl Suite {
         let host = Arc::new(host);
         let entries = entries.filter(|entry| self.wants(&entry.check));
         let verdicts = entries.map(|entry| (entry.check, self.judge(&host, entry)));
-        self.report(type_name::<H>(), verdicts.collect())
+        Report::new(type_name::<H>(), verdicts.collect())
     }
 
     /// Runs the selected checks one at a time in the current task, which must be running on `rt`. This needs no
@@ -157,7 +141,7 @@ impl Suite {
             };
             verdicts.push((check, verdict));
         }
-        self.report(type_name::<R>(), verdicts)
+        Report::new(type_name::<R>(), verdicts)
     }
 
     async fn judge_on<R: Runtime>(&self, rt: &R, check: Scenario<R>) -> Verdict {
@@ -184,19 +168,6 @@ impl Suite {
     #[track_caller]
     pub fn verify<H: Host>(&self, host: H) -> Report {
         verified(self.run(host))
-    }
-
-    fn report(&self, host: &'static str, results: Vec<(Check, Verdict)>) -> Report {
-        let mut verdicts = Vec::new();
-        let mut warnings = Vec::new();
-        for (check, verdict) in results {
-            let only_warns = !self.is_strict && checks::STRICT.contains(&check.name());
-            match verdict {
-                Verdict::Failed(reason) if only_warns => warnings.push((check, reason)),
-                verdict => verdicts.push((check, verdict)),
-            }
-        }
-        Report::new(host, verdicts, warnings)
     }
 
     fn wants(&self, check: &Check) -> bool {
@@ -235,14 +206,10 @@ impl Default for Suite {
     }
 }
 
-/// Panics if a check has failed, and prints any warnings.
+/// Panics if a check has failed.
 #[track_caller]
 fn verified(report: Report) -> Report {
     assert!(report.conforms(), "{report}");
-    if report.warnings().next().is_some() {
-        // The test harness would hide `eprintln!` in a test that passes.
-        let _ = writeln!(io::stderr(), "{report}");
-    }
     report
 }
 

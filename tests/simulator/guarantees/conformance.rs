@@ -60,27 +60,27 @@ fn seeds() -> Range<u64> {
 #[test]
 fn schedules() {
     for seed in seeds() {
-        Suite::new().strict().verify(Seed(seed));
+        Suite::new().verify(Seed(seed));
     }
 }
 
 #[test]
 fn schedules_erased() {
     for seed in seeds().step_by(5) {
-        Suite::new().strict().verify(Erased(Seed(seed)));
+        Suite::new().verify(Erased(Seed(seed)));
     }
 }
 
 #[test]
 fn schedules_of_a_host() {
     for seed in seeds().step_by(5) {
-        Suite::new().strict().verify(Networked(Seed(seed)));
+        Suite::new().verify(Networked(Seed(seed)));
     }
 }
 
 #[test]
 fn the_network_of_a_host() {
     for seed in seeds().step_by(5) {
-        Suite::new().strict().verify_network(Networked(Seed(seed)));
+        Suite::new().verify_network(Networked(Seed(seed)));
     }
 }

@@ -35,16 +35,6 @@ macro_rules! groups {
 
 groups!(spawn, wakers, clock, sleep, reset, cancel, panic, blocking, context, entropy, gone);
 
-/// The checks that fail only a strict suite. Every new check belongs here, so that an update doesn't
-/// break the tests of existing adapters.
-pub(super) const STRICT: &[&str] =
-    &["reset_keeps_the_waker", "reset_leaves_nothing_behind", "blocking_from_foreign_threads"];
-
-#[cfg(feature = "net")]
-pub(super) fn network() -> impl Iterator<Item = Check> + Clone {
-    net::CHECKS.iter().copied()
-}
-
 #[cfg(feature = "net")]
 pub(super) fn network_entries<H: Host<Runtime: crate::Network>>() -> impl Iterator<Item = Entry<H>>
 {

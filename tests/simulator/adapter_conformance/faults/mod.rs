@@ -10,7 +10,7 @@ mod end;
 mod jobs;
 mod panics;
 mod sleeps;
-mod strict;
+mod subtle;
 mod tasks;
 mod wakers;
 

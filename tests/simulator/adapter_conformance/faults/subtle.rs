@@ -1,4 +1,4 @@
-//! Faults that fail a strict suite, and are only warnings otherwise.
+//! Faults that only show after a timer is reset, or on another thread.
 
 use std::mem;
 use std::sync::{Arc, OnceLock};
@@ -7,26 +7,9 @@ use std::thread::{self, ThreadId};
 use mtaio_runtime::conformance::Suite;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use super::{BoxSleep, CustomSleep, Fault, InSim, Job};
-
-#[track_caller]
-fn fails_only_if_strict<F: Fault + Default>(name: &str, complaint: &str) {
-    let run = |suite: Suite| suite.only(name).run(InSim(Arc::new(F::default())));
-
-    let strict = run(Suite::new().strict());
-    let failures: Vec<_> = strict.failed().collect();
-    assert!(matches!(failures[..], [(_, reason)] if reason.contains(complaint)), "{strict}");
-    assert_eq!(strict.warnings().count(), 0);
-
-    let lenient = run(Suite::new());
-    assert!(lenient.conforms(), "{lenient}");
-    assert_eq!(lenient.passed().count(), 0);
-    assert_eq!(lenient.warnings().collect::<Vec<_>>(), failures);
-    assert!(lenient.to_string().contains(&format!("{name} WARNING")), "{lenient}");
-}
+use super::{BoxSleep, CustomSleep, Fault, Job, found};
 
 /// Replaces the timer on a reset, and so loses its waker.
-#[derive(Default)]
 struct ResetLosesWaker;
 
 impl Fault for ResetLosesWaker {
@@ -40,7 +23,7 @@ impl Fault for ResetLosesWaker {
 
 #[test]
 fn a_reset_that_loses_the_waker() {
-    fails_only_if_strict::<ResetLosesWaker>("reset_keeps_the_waker", "wakes its waker");
+    found(ResetLosesWaker, "reset_keeps_the_waker", "wakes its waker");
 }
 
 /// Leaves the old timer registered on a reset.
@@ -65,7 +48,7 @@ impl Fault for ResetLeaksTimer {
 #[test]
 fn a_reset_that_leaves_the_old_timer_registered() {
     let host = super::OnTokio(Arc::new(ResetLeaksTimer::default()));
-    let suite = Suite::new().strict().only("reset_leaves_nothing_behind");
+    let suite = Suite::new().only("reset_leaves_nothing_behind");
     let report = suite.patience(super::PATIENCE).run(host);
     assert!(report.failed().any(|(_, reason)| reason.contains("releases its waker")), "{report}");
 }
@@ -88,5 +71,5 @@ impl Fault for BlocksOnlyAtHome {
 
 #[test]
 fn blocking_jobs_of_other_threads_that_are_lost() {
-    fails_only_if_strict::<BlocksOnlyAtHome>("blocking_from_foreign_threads", "expected a value");
+    found(BlocksOnlyAtHome::default(), "blocking_from_foreign_threads", "expected a value");
 }
