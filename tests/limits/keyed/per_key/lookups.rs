@@ -38,7 +38,7 @@ async fn a_key_keeps_its_component<R: Runtime>(rt: R) {
     assert!(parts.is_empty());
     assert_eq!((*parts.get("ada"), *parts.get("bob"), *parts.get("ada")), (1, 2, 1));
     assert_eq!(parts.get("bob").key().unwrap(), "bob");
-    let mut all: Vec<_> = parts.clone().parts().iter().map(|part| **part).collect();
+    let mut all: Vec<_> = parts.clone().all_parts().iter().skip(1).map(|part| **part).collect();
     all.sort_unstable();
     assert_eq!((all, parts.len()), (vec![1, 2], 2));
 }
