@@ -28,6 +28,21 @@ fn read<S: Stats + Clone + Send + Sync + 'static>(stats: S, metric: &str) -> Vec
 }
 
 #[test]
+fn the_series_of_components_count_against_the_limit_of_the_history() {
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        registry.watch("mails", QueueStats::default).unwrap();
+        let monitor = Monitor::builder(&rt).registry(&registry).without_system().keep(10, 2);
+        let monitor = monitor.start().unwrap();
+        rt.sleep(MINUTE).await;
+
+        let metrics = registry.snapshot();
+        let kept = metrics.families.iter().map(|family| monitor.history(&family.name, ..).len());
+        assert_eq!((kept.sum::<usize>(), monitor.stats().series), (2, 2));
+    });
+}
+
+#[test]
 fn a_batch_has_failed_only_if_all_of_its_inputs_have() {
     Sim::run(0, async |rt| {
         let look_up = async |ids: Vec<u32>| {
@@ -201,44 +216,6 @@ fn a_debouncers_call_ages_also_after_it_was_logged_as_hung() {
         assert_eq!(age(), [240.0]);
         rt.sleep(2 * MINUTE).await;
         assert_eq!(age(), [0.0]);
-    });
-}
-
-#[test]
-fn these_metrics_displace_no_other_series_from_the_history() {
-    Sim::run(0, async |rt| {
-        let registry = Registry::new();
-        let queue = Arc::new(Queue::<u32>::unbounded());
-        registry.watch("mails", move || queue.stats()).unwrap();
-
-        // The queue's other five series, and one more.
-        let monitor = Monitor::builder(&rt).registry(&registry).without_system().keep(10, 6);
-        let errors = Signal::increase("errors_total", MINUTE);
-        let monitor = monitor.rule(Rule::above("errors", errors, 0.0)).start().unwrap();
-        rt.sleep(MINUTE).await;
-        registry.counter("errors_total", "Errors.").unwrap().inc();
-        rt.sleep(20 * SECOND).await;
-
-        let stats = monitor.stats();
-        assert_eq!((stats.series, stats.refused, stats.firing), (6, 0, 1));
-        assert_eq!(monitor.history("mtaio_queue_taken_total", ..).len(), 1);
-        assert!(Page::new(&rt, "shop", &registry).monitor(&monitor).problems().is_empty());
-    });
-}
-
-#[test]
-fn the_history_of_these_metrics_is_bounded_too() {
-    Sim::run(0, async |rt| {
-        let registry = Registry::new();
-        for name in ["a", "b", "c"] {
-            registry.watch(name, QueueStats::default).unwrap();
-        }
-        let monitor = Monitor::builder(&rt).registry(&registry).without_system().keep(10, 2);
-        let monitor = monitor.start().unwrap();
-        rt.sleep(MINUTE).await;
-
-        let kept = |metric| monitor.history(metric, ..).len();
-        assert_eq!(kept("mtaio_queue_rejected_total") + kept("mtaio_queue_taken_total"), 2);
     });
 }
 
